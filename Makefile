@@ -111,12 +111,11 @@ abuse: ## Abuse a member of 512 MiB on a volume of 1 GB for SECONDS (1800), at r
 fuzz: ## Fuzz every decoder for SECONDS (60) each; the corpus grows in the cache, a crash says how to replay it.
 	@SECONDS_EACH=$(or $(SECONDS),60) tests/fuzz/run
 
-bench: ## Measure the server, with etcd beside it where Go is present, and print the ratios.
-	@test -x tests/bench/run || { echo "make bench: tests/bench/run is missing" >&2; exit 1; }
+bench: ## Measure the server, beside etcd (needs Go) or beside the core that BEFORE names, and print the ratios.
 	@. .ci/env; \
 	export $(call binaries,release); \
 	cargo build --release --bins --locked; \
-	tests/bench/run
+	tests/bench/run $(if $(BEFORE),--before "$(BEFORE)") $(if $(ONLY),--only "$(ONLY)")
 
 image: ## Build the images metastore-core and metastore-sidecar with docker, podman or buildah.
 	@version=$$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1); \

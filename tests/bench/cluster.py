@@ -37,7 +37,7 @@ ENDS_WRITER = "put --warmup 0 --seconds 9"
 
 
 class Cluster:
-    def __init__(self, name, directory, etcd=None):
+    def __init__(self, name, directory, program=CORE):
         self.name = name
         ports = [(free_port(), free_port()) for _ in range(MEMBERS)]
         self.ports = [client for client, _ in ports]
@@ -47,7 +47,7 @@ class Cluster:
             data = directory / f"{name}-{number}"
             data.mkdir(mode=0o700)
             own = f"m{number}", data, f"http://127.0.0.1:{client}", f"http://127.0.0.1:{peer}"
-            command, variables = etcd_member(etcd, listed, *own) if etcd else our_member(listed, *own)
+            command, variables = (etcd_member if name == "etcd" else our_member)(program, listed, *own)
             self.starts.append((command, directory / f"{name}-{number}.log", variables))
         self.processes = [servers.start(*words) for words in self.starts]
         for port in self.ports:
@@ -131,15 +131,15 @@ def etcd_member(etcd, listed, name, data, client, peer):
     return command, {}
 
 
-def our_member(listed, name, data, client, _peer):
-    return [CORE], {"METASTORE_NAME": name, "METASTORE_DATA_DIR": str(data), "METASTORE_LISTEN_CLIENT_URLS": client,
+def our_member(core, listed, name, data, client, _peer):
+    return [core], {"METASTORE_NAME": name, "METASTORE_DATA_DIR": str(data), "METASTORE_LISTEN_CLIENT_URLS": client,
                     "METASTORE_INITIAL_CLUSTER": listed, "METASTORE_LOG_LEVEL": "error"}
 
 
-def measure_cluster(size, etcd, directory, chosen):
+def measure_cluster(size, programs, directory, chosen):
     place = directory / "cluster"
     place.mkdir()
-    both = ([Cluster("etcd", place, etcd)] if etcd else []) + [Cluster("metastore", place)]
+    both = [Cluster(name, place, program) for name, program in programs.items()]
     for one in both:
         load(one.ports[0], fill(size.keys))
     work = [one for one in WORK if one[0].startswith(chosen)]
@@ -157,7 +157,7 @@ def measure_cluster(size, etcd, directory, chosen):
                   for name, own in runs[label].items()}
         for name, own in median.items():
             wanted = []
-            if name != "etcd" and etcd:
+            if name != "etcd" and "etcd" in programs:
                 ops, cpu = (own[figure] / median["etcd"][figure] for figure in ("ops_per_s", "cpu_us_per_op"))
                 wanted = [(f"{ops:.2f}×" + (f" ≥ {least_ops}×" if least_ops else ""), not least_ops or ops >= least_ops),
                           (f"CPU {cpu:.2f}×" + (f" ≤ {most_cpu}×" if most_cpu else ""), not most_cpu or cpu <= most_cpu)]

@@ -29,18 +29,18 @@ def limited():
         (CONTROLLER / "cgroup.procs").write_text(str(os.getpid()))
 
 
-def measure_crowd(size, etcd, directory):
+def measure_crowd(size, programs, directory):
     if os.geteuid() != 0 or not (CONTROLLER / "memory.limit_in_bytes").exists():
         say("SKIPPED: crowd: needs root, and cgroup v1 with its controller memory")
         return
     keys = 1_000
     listed = f"--keys {keys} --value-bytes {VALUE_BYTES}"
     rows = []
-    for name in (["etcd"] if etcd else []) + ["metastore"]:
+    for name, program in programs.items():
         place = directory / f"crowd-{name}"
         place.mkdir()
         with limited():
-            server = Server(name, place, etcd if name == "etcd" else None)
+            server = Server(name, place, program)
         server.load(fill(keys, more=f"--value-bytes {VALUE_BYTES}"))
         work = f"crowd --connections {CLIENTS // HOSTS} {listed} --deadline 280"
         crowd = [servers.start_load(server.port, f"{work} --source 127.0.1.{host + 1}") for host in range(HOSTS)]

@@ -2,7 +2,6 @@
 certain to 2 %."""
 import contextlib
 import json
-import os
 import pathlib
 import random
 import signal
@@ -126,7 +125,7 @@ def cpu_verdict(most, low, high):
     return f"CPU ≤ {most}", None if low <= most < high else high <= most
 
 
-def measure_limits(size, directory):
+def measure_limits(size, programs, directory):
     place = directory / "limits"
     place.mkdir()
     report.head("settings against all off", "load", "operations ×", "CPU per operation ×", "90 % interval", "pairs", "target")
@@ -134,14 +133,12 @@ def measure_limits(size, directory):
         (place / "settings.env").touch()
         off = Server("off", place, variables={"METASTORE_ENV_FILE": str(place / "settings.env")})
         off.load(fill(size.keys))
-        if base := os.environ.get("METASTORE_BASE_CORE_BIN"):
-            before = Server("before", place, program=base)
+        if "before" in programs:
+            before = Server("before", place, programs["before"])
             before.load(fill(size.keys))
             measure_settings(size, "all off, against the program before", off, at_once(before, off), 0.97, 1.02)
             before.stop()
             before.remove()
-        else:
-            say("SKIPPED: another program with all off: METASTORE_BASE_CORE_BIN does not name it")
         for port, its in [(takes, "a collector that takes them"), (hangs, "a collector that hangs")]:
             for label, variables, least, most in [
                 (f"20 rules that are not reached, and 1 % of calls traced to {its}", LIMITED | tracing(port, "1%"), 0.97, 1.03),

@@ -1,5 +1,6 @@
 """From figures to Markdown: the tables, whether each target is met, and the machine they come from."""
 import datetime
+import math
 import os
 import pathlib
 import platform
@@ -11,11 +12,11 @@ MISSED = "**missed**"
 
 def median(runs, figure):
     values = [run[figure] for run in runs if run.get(figure) is not None]
-    return statistics.median(values) if values else float("nan")
+    return statistics.median(values) if values else math.nan
 
 
 def number(value):
-    if value != value:
+    if math.isnan(value):
         return "–"
     return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.3g}"
 
@@ -43,26 +44,36 @@ WORK_HEAD = ("work", "server", "ops/s", "p50 µs", "p99 µs", "CPU µs/op", "byt
 
 
 def work_rows(label, runs, targets):
-    """One row a server; ratios to etcd, the first server, are medians of the rounds' own ratios where there are several."""
+    """One row for each server. Ratios are those of the medians, to the first server. Targets of ratios hold beside etcd only."""
     least_ops, most_cpu, most_written = (*targets, None)[:3]
-    etcd = runs.get("etcd")
+    first = next(iter(runs.values()))
     for name, own in runs.items():
         cells = [number(median(own, figure)) for figure in ("ops_per_s", "p50_us", "p99_us", "cpu_us_per_op", "written", "rss_mb")]
         errors = sum(run.get("errors", 0) for run in own)
-        ratios, judged = [""] * 4, ""
-        if name != "etcd":
-            ratio = {figure: median(own, figure) / median(etcd, figure) if etcd else None
-                     for figure in ("ops_per_s", "cpu_us_per_op", "p99_us", "rss_mb")}
-            ratios = [f"{value:.2f}" if value is not None and value == value else "–" for value in ratio.values()]
-            wanted = []
+        ratios, wanted = [""] * 4, []
+        if own is not first:
+            ratios = [ratio_with_spread(own, first, figure) for figure in ("ops_per_s", "cpu_us_per_op", "p99_us", "rss_mb")]
+        if own is not first and "etcd" in runs:
             if least_ops:
-                wanted.append((f"ops ≥ {least_ops}", ratio["ops_per_s"] >= least_ops if etcd else None))
+                wanted.append((f"ops ≥ {least_ops}", ratio(own, first, "ops_per_s") >= least_ops))
             if most_cpu:
-                wanted.append((f"CPU ≤ {most_cpu}", ratio["cpu_us_per_op"] <= most_cpu if etcd else None))
-            if most_written:
-                wanted.append((f"bytes written ≤ {most_written}", median(own, "written") <= most_written))
-            judged = verdict(wanted)
-        row(label, name, *cells, errors, *ratios, judged)
+                wanted.append((f"CPU ≤ {most_cpu}", ratio(own, first, "cpu_us_per_op") <= most_cpu))
+        if most_written and name == "metastore":
+            wanted.append((f"bytes written ≤ {most_written}", median(own, "written") <= most_written))
+        row(label, name, *cells, errors, *ratios, verdict(wanted))
+
+
+def ratio(runs, others, figure):
+    return median(runs, figure) / (median(others, figure) or math.nan)
+
+
+def ratio_with_spread(runs, others, figure):
+    """The ratio, and in brackets the lowest and the highest ratio of a single round: they show the noise."""
+    whole = ratio(runs, others, figure)
+    if math.isnan(whole):
+        return "–"
+    rounds = [ratio([run], [other], figure) for run, other in zip(runs, others)]
+    return f"{whole:.2f}" + (f" ({min(rounds):.2f}–{max(rounds):.2f})" if min(rounds) < max(rounds) else "")
 
 
 def output_of(*command, cwd=None):
@@ -73,7 +84,7 @@ def output_of(*command, cwd=None):
     return done.stdout.strip() if done.returncode == 0 else ""
 
 
-def facts(root, core, etcd, directory):
+def facts(root, programs, directory):
     """What the figures depend on besides the code."""
     cpu = next((line.split(":", 1)[1].strip() for line in pathlib.Path("/proc/cpuinfo").read_text().splitlines()
                 if line.startswith("model name")), platform.machine())
@@ -84,8 +95,7 @@ def facts(root, core, etcd, directory):
         commit += " with changes not committed"
     print(f"* {datetime.datetime.now(datetime.timezone.utc):%Y-%m-%d %H:%M} UTC, commit {commit}")
     print(f"* {os.cpu_count()} cores ({cpu}), {memory:.0f} GiB, Linux {platform.release()}, data on {filesystem}")
-    print(f"* {output_of(str(core), '--version').splitlines()[0]}; "
-          + (", ".join(output_of(str(etcd), "--version").splitlines()[:1]) if etcd else "no etcd: Go is not here, so there are no ratios"))
+    print("* " + "; ".join(f"{name}: {output_of(str(program), '--version').splitlines()[0]}" for name, program in programs.items()))
     print(f"* load average at the start: {', '.join(f'{load:.2f}' for load in os.getloadavg())}", flush=True)
     if filesystem == "tmpfs":
         print("* **the data is in memory: syncs cost nothing and the figures of puts mean little** (set TMPDIR)", flush=True)

@@ -9,7 +9,6 @@ import socket
 import subprocess
 import sys
 import time
-import typing
 
 START_LIMIT_S = 60
 STOP_LIMIT_S = 60
@@ -41,11 +40,14 @@ def fill(keys, total=None, more=""):
     return f"fill --connections 10 --in-flight 500 --keys {keys} --total {total or keys} --deadline 280 {more}"
 
 
-def pair(directory, etcd):
-    """Both servers, fresh; etcd first, because ratios are to it."""
+def fresh(directory, programs):
+    """A server without data for each of `programs`, which has their paths by name."""
     directory.mkdir()
-    both = [Server("etcd", directory, etcd)] if etcd else []
-    return both + [Server("metastore", directory)]
+    return [Server(name, directory, program) for name, program in programs.items()]
+
+
+def cores(programs):
+    return {name: program for name, program in programs.items() if name != "etcd"}
 
 
 def free_port():
@@ -113,8 +115,8 @@ def reported(process):
 
 
 class Server:
-    def __init__(self, name, directory, etcd=None, variables=None, program=CORE):
-        self.name, self.etcd, self.variables, self.program = name, etcd, variables or {}, program
+    def __init__(self, name, directory, program=CORE, variables=None):
+        self.name, self.program, self.variables = name, program, variables or {}
         self.data, self.log = directory / name, directory / f"{name}.log"
         self.data.mkdir(mode=0o700)
         self.port, self.peer = free_port(), free_port()
@@ -125,8 +127,8 @@ class Server:
         """Seconds from the start of the process to its first answer to a linearizable read."""
         client, peer = f"http://127.0.0.1:{self.port}", f"http://127.0.0.1:{self.peer}"
         begin = time.monotonic()
-        if self.etcd:
-            self.process = start([self.etcd, "--data-dir", self.data, "--listen-client-urls", client, "--advertise-client-urls", client,
+        if self.name == "etcd":
+            self.process = start([self.program, "--data-dir", self.data, "--listen-client-urls", client, "--advertise-client-urls", client,
                                   "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", f"default={peer}",
                                   "--quota-backend-bytes", 8 << 30, "--log-level", "error"], self.log)
         else:

@@ -9,7 +9,7 @@ import typing
 
 import report
 import slow_disk
-from servers import fill, pair, say
+from servers import fill, fresh, say
 
 
 class Puts(typing.NamedTuple):
@@ -35,7 +35,7 @@ LARGE = "--prefix large/ --value-bytes 10000"
 DELETING_WRITES_MAX = 0.1  # bytes for each byte deleted
 
 
-def measure_puts(size, etcd, directory, chosen):
+def measure_puts(size, programs, directory, chosen):
     print("\nRandom overwrites, 100 in flight, of 20,000 keys (100 kB: 2,000):")
     report.head(*report.WORK_HEAD)
     for puts in PUTS:
@@ -43,12 +43,12 @@ def measure_puts(size, etcd, directory, chosen):
             continue
         say(puts.label)
         own = directory / "write"
-        servers = filled(pair(own, etcd), puts)
+        servers = filled(fresh(own, programs), puts)
         report.work_rows(puts.label, overwritten(servers, puts, size.rounds, size.writing_s), puts.targets)
         shutil.rmtree(own)
 
 
-def measure_slow_disk(size, etcd, directory, chosen, mb_per_s):
+def measure_slow_disk(size, programs, directory, chosen, mb_per_s):
     """One long round: in short ones a server could put off what the disk does not take."""
     if lacking := slow_disk.missing():
         print(f"\nPuts on a slow disk: **skipped**, {lacking}.", flush=True)
@@ -60,7 +60,7 @@ def measure_slow_disk(size, etcd, directory, chosen, mb_per_s):
             continue
         say(f"{puts.label}, on a slow disk")
         with slow_disk.mounted(directory / "slow") as disk:
-            servers = filled(pair(disk.path / "write", etcd), puts)
+            servers = filled(fresh(disk.path / "write", programs), puts)
             disk.take(mb_per_s * 1_000_000)
             report.work_rows(puts.label, overwritten(servers, puts, 1, size.slow_s), puts.targets)
         shutil.rmtree(directory / "slow")
@@ -103,10 +103,10 @@ def overwritten(servers, puts, rounds, seconds):
     return runs
 
 
-def measure_large_values(size, etcd, directory):
+def measure_large_values(size, programs, directory):
     """Keys without their values, then half of all deleted."""
     keys, deleted = size.large_values, size.large_values // 2
-    servers = pair(directory / "large-values", etcd)
+    servers = fresh(directory / "large-values", programs)
     lists = {server.name: [] for server in servers}
     for server in servers:
         say(f"{server.name}: {keys:,} values of 10 kB")

@@ -97,7 +97,7 @@ pub struct Parts {
 impl Context {
     pub fn new(parts: Parts) -> Self {
         let Parts { identity, settings, hooks, .. } = parts;
-        parts.metrics.durations.set_slow(settings.slow.apply);
+        parts.metrics.durations.set_slow(settings.warnings.apply_duration);
         Self {
             identity,
             proposer: parts.proposer,
@@ -165,14 +165,15 @@ impl Context {
     }
 
     pub(super) fn set(&self, settings: Settings) {
-        self.metrics.durations.set_slow(settings.slow.apply);
+        self.metrics.durations.set_slow(settings.warnings.apply_duration);
         self.settings.store(Arc::new(settings));
     }
 
     /// A call has ended that the server ends.
     pub(super) fn ended(&self, record: &Arc<CallRecord>, code: Code) {
         let took = Duration::from_micros(record.took_us().into());
-        let is_slow = record.rpc.rpc.kind == Kind::Unary && took > self.settings().slow.call;
+        let is_slow = record.rpc.rpc.kind == Kind::Unary
+            && took > self.settings().warnings.unary_request_duration;
         if is_slow {
             record.note_late_members(&self.board);
             self.slow.take(record, code);

@@ -1,6 +1,8 @@
-//! Every metric of core that is not about a single RPC (`rpc_metrics.rs`), a request's duration
-//! (`durations.rs`) or the process (`process_metrics.rs`): name, labels and help. Where the meaning is
-//! etcd's, the name is etcd's; docs/compatibility.md lists those that are missing.
+//! Core's metrics, with name, labels and help. Where the meaning is etcd's, the name is etcd's;
+//! docs/compatibility.md lists those that are missing.
+//!
+//! Five groups have their own files: `rpc_metrics.rs` (what every RPC has), `durations.rs`,
+//! `process_metrics.rs`, `peer/metrics.rs` and `traces/counts.rs`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -323,7 +325,7 @@ impl Gauges {
         self.in_use.set(bytes);
         self.quota.set(board.quota_bytes().max(0));
         self.keys.set(board.keys());
-        self.revision.set(board.revision());
+        self.revision.set(board.visible_revision());
         self.compacted.set(board.compacted());
         self.streams.set(count(board.watch_streams.load(Ordering::Relaxed)));
         self.watchers.set(count(board.watchers.load(Ordering::Relaxed)));

@@ -21,7 +21,7 @@ impl Context {
         *handed = lines;
         let change = self.settings().change_to(&fresh);
         let Settings { store, rates, traces, log, .. } = &change.settings;
-        self.quota.change(store.quota_bytes, store.capacity_bytes);
+        self.quota.change(store.quota_backend_bytes, store.capacity_bytes);
         self.rates.change(rates);
         self.traces.change(traces);
         (self.hooks.log_level)(log.level);

@@ -226,8 +226,8 @@ impl Command {
 
     /// Bytes that count for the quota, by etcd's estimate: 256 and the key and the value for each
     /// put, 64 for a lease. Of a transaction the larger branch counts.
-    pub fn quota_bytes(&self) -> u64 {
-        self.sum(Put::quota_bytes)
+    pub fn charged_bytes(&self) -> u64 {
+        self.sum(Put::charged_bytes)
     }
 
     /// Bytes that the puts may take on the disk until history is compacted.
@@ -272,7 +272,7 @@ impl Compare {
 }
 
 impl Put {
-    fn quota_bytes(&self) -> u64 {
+    fn charged_bytes(&self) -> u64 {
         256 + self.key.len() as u64 + self.value.len() as u64
     }
 

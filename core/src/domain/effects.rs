@@ -71,6 +71,7 @@ const SHORT_RESULTS: usize = 8;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TxnResponse {
+    /// Whether all compares held. If not, the failure branch ran, which is no error.
     pub succeeded: bool,
     pub results: Vec<OperationAnswer>,
 }

@@ -135,6 +135,9 @@ pub fn next(place: usize, members: &[(String, Option<Founder>)]) -> Step {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::Rng;
+    use proptest::test_runner::{RngAlgorithm, TestRng};
+
     use super::*;
 
     const COUNT: usize = 3;
@@ -145,17 +148,15 @@ mod tests {
         /// What each member has last heard of each other one.
         heard: Vec<Vec<Option<Founder>>>,
         volumes: u64,
-        seed: u64,
         clusters: Vec<Vec<u64>>,
     }
 
     impl Scene {
-        fn new(seed: u64) -> Self {
+        fn new() -> Self {
             let mut scene = Self {
                 members: Vec::new(),
                 heard: vec![vec![None; COUNT]; COUNT],
                 volumes: 0,
-                seed: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1,
                 clusters: Vec::new(),
             };
             scene.members = (0..COUNT).map(|place| scene.blank(place)).collect();
@@ -166,13 +167,6 @@ mod tests {
             self.volumes += 1;
             let (environment, name) = ("same".to_owned(), place.to_string());
             Founder { environment, name, volume: self.volumes, ..Founder::default() }
-        }
-
-        fn roll(&mut self, below: usize) -> usize {
-            self.seed ^= self.seed << 13;
-            self.seed ^= self.seed >> 7;
-            self.seed ^= self.seed << 17;
-            self.seed as usize % below
         }
 
         fn decide(&mut self, place: usize) -> Step {
@@ -204,7 +198,7 @@ mod tests {
 
     #[test]
     fn members_that_hear_each_other_begin_one_cluster() {
-        let mut scene = Scene::new(1);
+        let mut scene = Scene::new();
         for _ in 0..4 {
             for place in 0..COUNT {
                 if scene.members[place].cluster_id == 0 {
@@ -224,12 +218,14 @@ mod tests {
     #[test]
     fn two_clusters_never_begin() {
         let mut begun = 0;
-        for seed in 1..3000 {
-            let mut scene = Scene::new(seed);
+        let mut dice = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
+        let mut roll = |below| dice.next_u32() as usize % below;
+        for round in 1..3000 {
+            let mut scene = Scene::new();
             let mut is_wiped = false;
             for _ in 0..200 {
-                let (place, other) = (scene.roll(COUNT), scene.roll(COUNT));
-                match scene.roll(20) {
+                let (place, other) = (roll(COUNT), roll(COUNT));
+                match roll(20) {
                     0..10 => scene.heard[place][other] = Some(scene.members[other].clone()),
                     10..19 if scene.members[place].cluster_id == 0 => _ = scene.step(place),
                     19 if !is_wiped => {
@@ -240,7 +236,7 @@ mod tests {
                     _ => {}
                 }
             }
-            assert!(scene.clusters.len() <= 1, "seed {seed}: {:?}", scene.clusters);
+            assert!(scene.clusters.len() <= 1, "round {round}: {:?}", scene.clusters);
             begun += scene.clusters.len();
         }
         assert!(begun > 1000, "only {begun} have begun");

@@ -63,7 +63,7 @@ pub struct Turn {
 
 /// The leader has too many entries that are not committed. The proposals are not in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Overloaded;
+pub struct NotAppended;
 
 /// Consensus of one member.
 pub struct Driver {
@@ -118,7 +118,7 @@ impl Driver {
 
     /// Proposes entries, all or none. Each comes back in a [`Turn`] when it is committed, or never. To be
     /// called only on the leader.
-    pub fn propose(&mut self, entries: Vec<EntryData>) -> Result<(), Overloaded> {
+    pub fn propose(&mut self, entries: Vec<EntryData>) -> Result<(), NotAppended> {
         let entry = |data: EntryData| {
             let mut entry = Entry::default();
             if data.changes_members {
@@ -131,7 +131,7 @@ impl Driver {
         message.set_msg_type(MessageType::MsgPropose);
         message.from = self.node.raft.id;
         message.entries = entries.into_iter().map(entry).collect();
-        self.node.step(message).map_err(|_dropped| Overloaded)
+        self.node.step(message).map_err(|_dropped| NotAppended)
     }
 
     /// Whether a change of members is in the log and not applied. The library would replace another one by

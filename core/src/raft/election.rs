@@ -29,7 +29,8 @@ impl Driver {
     fn election_timeout(&self) -> usize {
         let raft = &self.node.raft;
         let voters = &self.node.store().configuration.voters;
-        // Numbers are mixed as in SplitMix64.
+        // All members must compute the same order, also with different versions of a library. So the
+        // mixing function of SplitMix64 is written out.
         let place = |id: u64| {
             let mixed = (id ^ raft.term.wrapping_mul(0x9e37_79b9_7f4a_7c15))
                 .wrapping_mul(0xbf58_476d_1ce4_e5b9);

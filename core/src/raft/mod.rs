@@ -77,7 +77,7 @@ pub mod wire;
 #[cfg(test)]
 mod hostile_tests;
 
-pub use driver::{Committed, Driver, DriverConfig, Overloaded, Turn};
+pub use driver::{Committed, Driver, DriverConfig, NotAppended, Turn};
 pub use log::{EntryData, HardState, LogEntry, LogStart, LogStore, LogWrite};
 pub use members::Members;
 pub use proposal::{Proposal, ProposalId, TraceContext};

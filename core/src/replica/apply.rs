@@ -1,5 +1,5 @@
 //! Applies committed entries: decides each of them, writes their changes together, and only then
-//! publishes and answers.
+//! hands out events and answers.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -96,7 +96,7 @@ impl Replica {
             let decided = self.decide(&mut left)?;
             self.write_group(&decided)?;
             outputs.wrote = true;
-            self.publish(decided, outputs);
+            self.answer_group(decided, outputs);
         }
         Ok(())
     }
@@ -139,8 +139,8 @@ impl Replica {
         Ok(decided)
     }
 
-    /// Writes all changes of the group at once, with the applied index, and then publishes the new
-    /// revision.
+    /// Writes all changes of the group at once, with the applied index, and then makes the new
+    /// revision visible.
     fn write_group(&mut self, decided: &[Decided]) -> Result<(), Fault> {
         // Before the write: a client that finds the keys of a lease deleted must find the lease
         // ended.
@@ -162,7 +162,7 @@ impl Replica {
             // Only now: after a crash the library begins with the members that are stored.
             self.driver.follow_members(members)?;
         }
-        self.board.publish_revision(self.machine.revision, self.machine.compacted);
+        self.board.make_visible(self.machine.revision, self.machine.compacted);
         self.board.show_apply(self.now_ms);
         // Before the answers: a client that has its answer may ask for these numbers next.
         self.board.show_machine(&self.machine);
@@ -170,7 +170,7 @@ impl Replica {
     }
 
     /// Hands out the events and the answers of a group that is written.
-    fn publish(&mut self, decided: Vec<Decided>, outputs: &mut Outputs) {
+    fn answer_group(&mut self, decided: Vec<Decided>, outputs: &mut Outputs) {
         let ReplicaConfig { member, boot, .. } = self.config;
         let is_own = |id: &ProposalId| id.member == member && id.boot == boot;
         let own = decided.iter().map(|entry| entry.id).filter(is_own);

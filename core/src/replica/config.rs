@@ -42,7 +42,7 @@ impl ReplicaConfig {
     };
 
     /// Between two ticks of the consensus clock.
-    pub(super) fn tick_ms(&self) -> i64 {
+    pub(super) fn heartbeat_ms(&self) -> i64 {
         let ticks = i64::try_from(self.election_ticks).unwrap_or(i64::MAX);
         self.election_timeout_ms / ticks.max(1)
     }

@@ -38,8 +38,8 @@ pub(super) struct Delays {
 }
 
 impl Delays {
-    pub(super) fn new(own: u64, tick_ms: i64) -> Self {
-        let (late_ms, members) = (LATE_TICKS * tick_ms, BTreeMap::new());
+    pub(super) fn new(own: u64, heartbeat_ms: i64) -> Self {
+        let (late_ms, members) = (LATE_TICKS * heartbeat_ms, BTreeMap::new());
         Self { own, late_ms, ticked_at: i64::MAX, members, leader: 0 }
     }
 

@@ -24,7 +24,7 @@ pub struct DiskShare {
     pub directory: PathBuf,
     /// `METASTORE_QUOTA_BACKEND_BYTES`: 0 means 80 % of the member's share, a negative number means
     /// no quota.
-    pub quota_bytes: i64,
+    pub quota_backend_bytes: i64,
     /// Bytes of the volume that belong to this member; 0: all.
     pub capacity_bytes: u64,
 }
@@ -33,8 +33,8 @@ impl DiskShare {
     /// The quota in force. What other programs have on the volume does not make it smaller: they may
     /// give the space back.
     pub(super) fn quota(&self) -> i64 {
-        if self.quota_bytes != 0 {
-            return self.quota_bytes;
+        if self.quota_backend_bytes != 0 {
+            return self.quota_backend_bytes;
         }
         let share = self.share_of(volume_bytes(&self.directory));
         i64::try_from(DEFAULT_QUOTA.bytes_of(share)).unwrap_or(i64::MAX)
@@ -49,7 +49,7 @@ impl DiskShare {
     }
 
     /// Free bytes below which the store must not grow.
-    pub fn kept_free(&self) -> u64 {
+    pub fn keep_free_bytes(&self) -> u64 {
         let hundredth = self.share_of(volume_bytes(&self.directory)) / 100;
         (hundredth * KEPT_PERCENT).clamp(KEPT_MIN.min(hundredth * KEPT_MIN_PERCENT), KEPT_MAX)
     }
@@ -91,8 +91,8 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    fn share(capacity_bytes: u64, quota_bytes: i64) -> DiskShare {
-        DiskShare { directory: std::env::temp_dir(), quota_bytes, capacity_bytes }
+    fn share(capacity_bytes: u64, quota_backend_bytes: i64) -> DiskShare {
+        DiskShare { directory: std::env::temp_dir(), quota_backend_bytes, capacity_bytes }
     }
 
     #[test]
@@ -122,7 +122,12 @@ mod tests {
     #[test]
     fn a_tenth_of_the_share_is_kept_free() {
         for (capacity, kept) in [(100 * MIB, 40), (1000 * MIB, 128), (4000 * MIB, 400)] {
-            assert_eq!(share(capacity, -1).kept_free() / MIB, kept, "of {} MiB", capacity / MIB);
+            assert_eq!(
+                share(capacity, -1).keep_free_bytes() / MIB,
+                kept,
+                "of {} MiB",
+                capacity / MIB
+            );
         }
     }
 }

@@ -34,7 +34,8 @@ pub enum Wanted {
 }
 
 impl Wanted {
-    /// What watches need together of an event whose key they have in their range.
+    /// Whether any of these watches wants an event, and its previous version too. The caller has
+    /// checked that the key is in their ranges.
     pub fn by<'s>(specs: impl IntoIterator<Item = &'s Spec>, is_delete: bool) -> Self {
         let mut wanted = Self::No;
         for spec in specs.into_iter().filter(|spec| spec.wants(is_delete)) {

@@ -11,7 +11,8 @@ use crate::domain::command::Command;
 use crate::raft::Proposal;
 
 /// Inputs that may wait. When there are more, a proposal is refused. (etcd: 5,000 entries committed
-/// and not applied.)
+/// and not applied.) Reads and the member's own proposals count too, so a write may be refused
+/// although it has a place (`api/limits/places.rs`).
 pub const INPUTS_MAX: usize = 5_000;
 /// Bytes of proposals that may wait, by the estimate for the quota. While they are logged and applied,
 /// they are in memory three times.
@@ -155,7 +156,7 @@ impl Inbox {
 /// About the bytes that a command takes in the queue.
 pub fn queued_bytes(command: &Command) -> u64 {
     match command {
-        Command::Put(_) | Command::Txn(_) => command.quota_bytes(),
+        Command::Put(_) | Command::Txn(_) => command.charged_bytes(),
         _ => 256,
     }
 }

@@ -111,7 +111,7 @@ impl Replica {
             leases.checkpoint(id, machine.leases.left(id), 0);
         }
         board.stage_revision(machine.revision);
-        board.publish_revision(machine.revision, machine.compacted);
+        board.make_visible(machine.revision, machine.compacted);
         let newest_mark = machine.marks.points().last().map(|(at, _)| *at);
         let replica = Self {
             config,
@@ -138,7 +138,7 @@ impl Replica {
             written: TurnTimes::default(),
             unsynced_traces: Vec::new(),
             replications: ReplicationTimes::default(),
-            delays: Delays::new(config.member, config.tick_ms()),
+            delays: Delays::new(config.member, config.heartbeat_ms()),
             own: OwnProposals::default(),
             foreign: ForeignProposals::default(),
             forwards_to: (0, 0),
@@ -286,7 +286,7 @@ impl Replica {
         }
     }
 
-    /// The second part: applies and publishes what is committed.
+    /// The second part: applies the committed entries, and hands out their events and answers.
     pub fn apply_committed(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
         if self.committed.is_empty() {
             return Ok(false);

@@ -1,10 +1,11 @@
-//! Whether the disk has space for a command. That is asked before the command is proposed. It never
-//! decides what is applied.
+//! Whether the disk and the quota have space for a command. That is asked before the command is
+//! proposed. It never decides what is applied.
 //!
 //! A write that makes the store grow is refused for one of two reasons. Each raises the alarm
 //! NOSPACE with a cause of its own:
 //!
-//! * The data has reached the quota (`Quota`). The alarm stays until it is disarmed, as in etcd.
+//! * The data has reached the quota (`Quota`). The alarm stays until it is disarmed, as in etcd, or
+//!   until a new quota has room for the data.
 //! * Little is free on the volume (`Disk`). Core clears this alarm when there is space again
 //!   (`alarms.rs`).
 //!
@@ -55,12 +56,12 @@ struct Share {
     /// In bytes; negative: none.
     quota: i64,
     /// Free bytes below which the store must not grow.
-    kept_free: u64,
+    keep_free_bytes: u64,
 }
 
 impl From<DiskShare> for Share {
     fn from(disk: DiskShare) -> Self {
-        Self { quota: disk.quota(), kept_free: disk.kept_free(), disk }
+        Self { quota: disk.quota(), keep_free_bytes: disk.keep_free_bytes(), disk }
     }
 }
 
@@ -96,9 +97,9 @@ impl Quota {
     }
 
     /// Puts other settings into force.
-    pub fn change(&self, quota_bytes: i64, capacity_bytes: u64) {
+    pub fn change(&self, quota_backend_bytes: i64, capacity_bytes: u64) {
         let directory = self.share.load().disk.directory.clone();
-        let share = Share::from(DiskShare { directory, quota_bytes, capacity_bytes });
+        let share = Share::from(DiskShare { directory, quota_backend_bytes, capacity_bytes });
         self.board.show_quota(share.quota);
         self.share.store(Arc::new(share));
     }
@@ -126,7 +127,7 @@ impl Quota {
                 return Err(AlarmCause::Disk);
             }
         }
-        let bytes = i64::try_from(command.quota_bytes()).unwrap_or(i64::MAX);
+        let bytes = i64::try_from(command.charged_bytes()).unwrap_or(i64::MAX);
         let used = self.board.logical_bytes().saturating_add(bytes);
         let quota = self.share.load().quota;
         if quota < 0 || used <= quota { Ok(()) } else { Err(AlarmCause::Quota) }
@@ -168,12 +169,12 @@ impl Quota {
         let (inodes, free) = self.measure();
         let share = self.share.load();
         self.board.show_writable(is_writable(&share.disk.directory));
-        let is_nearly_full = free < share.kept_free.min(KEPT_MIN) / 2;
+        let is_nearly_full = free < share.keep_free_bytes.min(KEPT_MIN) / 2;
         self.ballast.set_due(is_nearly_full || inodes == Inodes::Gone);
         if inodes == Inodes::Enough && self.has_room_for_ballast(free, physical) {
             self.ballast.fill();
         }
-        self.board.show_reserve(self.ballast.bytes(), share.kept_free);
+        self.board.show_reserve(self.ballast.bytes(), share.keep_free_bytes);
     }
 
     /// Frees the ballast if little is free. To be called before a flush or a compaction: they need
@@ -182,7 +183,7 @@ impl Quota {
         // The volume may have been filled a moment ago. Without the ballast there would be enough space
         // again, and no alarm.
         let (_inodes, free) = self.measure();
-        if free < self.share.load().kept_free.min(KEPT_MIN) * 2 {
+        if free < self.share.load().keep_free_bytes.min(KEPT_MIN) * 2 {
             self.ballast.set_due(true);
         }
         self.ballast.before_write();
@@ -213,16 +214,16 @@ impl Quota {
         let share = self.share.load();
         let used = self.physical_bytes().cast_unsigned().saturating_add(self.ballast.bytes());
         let for_growth = match inodes {
-            Inodes::Enough => share.disk.left(free, used).saturating_sub(share.kept_free),
+            Inodes::Enough => share.disk.left(free, used).saturating_sub(share.keep_free_bytes),
             Inodes::Few | Inodes::Gone => 0,
         };
         let level = match for_growth {
             0 => Level::Low,
-            bytes if bytes > share.kept_free / 2 => Level::Roomy,
+            bytes if bytes > share.keep_free_bytes / 2 => Level::Roomy,
             _ => Level::Between,
         };
         let for_deletes = free.saturating_add(self.ballast.bytes());
-        Measured { level, for_growth, for_deletes, enough: share.kept_free / 4 }
+        Measured { level, for_growth, for_deletes, enough: share.keep_free_bytes / 4 }
     }
 
     /// Whether the disk still has much space when the ballast is made.
@@ -234,7 +235,7 @@ impl Quota {
         let used = physical.saturating_add(self.ballast.bytes());
         let share = self.share.load();
         let left = share.disk.left(free, used).saturating_sub(missing);
-        left >= missing && left > share.kept_free * 2
+        left >= missing && left > share.keep_free_bytes * 2
     }
 }
 

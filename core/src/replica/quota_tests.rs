@@ -18,8 +18,11 @@ struct Place {
 /// A quota over a directory of this machine, with a ballast of 1 MiB.
 fn place(change: impl FnOnce(&mut DiskShare)) -> Place {
     let directory = tempfile::tempdir().unwrap();
-    let mut disk =
-        DiskShare { directory: directory.path().to_owned(), quota_bytes: -1, capacity_bytes: 0 };
+    let mut disk = DiskShare {
+        directory: directory.path().to_owned(),
+        quota_backend_bytes: -1,
+        capacity_bytes: 0,
+    };
     change(&mut disk);
     let ballast = Arc::new(Ballast::new(directory.path(), MIB));
     let store = Store::new(Arc::new(MemoryEngine::default()));
@@ -28,11 +31,11 @@ fn place(change: impl FnOnce(&mut DiskShare)) -> Place {
 }
 
 /// Sets the bytes that must stay free.
-fn keep_free(quota: &Quota, kept_free: u64) {
+fn keep_free(quota: &Quota, keep_free_bytes: u64) {
     let Share { disk, quota: bytes, .. } = &**quota.share.load();
-    let DiskShare { quota_bytes, capacity_bytes, .. } = *disk;
-    let disk = DiskShare { directory: disk.directory.clone(), quota_bytes, capacity_bytes };
-    quota.share.store(Arc::new(Share { disk, quota: *bytes, kept_free }));
+    let DiskShare { quota_backend_bytes, capacity_bytes, .. } = *disk;
+    let disk = DiskShare { directory: disk.directory.clone(), quota_backend_bytes, capacity_bytes };
+    quota.share.store(Arc::new(Share { disk, quota: *bytes, keep_free_bytes }));
 }
 
 fn put(bytes: usize) -> Command {
@@ -57,7 +60,7 @@ fn a_refused_write_has_the_cause_of_its_alarm() {
         (1, 1000, Err(AlarmCause::Disk)),
     ] {
         let Place { quota, _directory, .. } = place(|disk| {
-            (disk.capacity_bytes, disk.quota_bytes) = (capacity, limit);
+            (disk.capacity_bytes, disk.quota_backend_bytes) = (capacity, limit);
         });
         quota.check_disk();
         assert_eq!(quota.reserve_growth(&put(1000)), expected, "{capacity} bytes, quota {limit}");
@@ -140,7 +143,7 @@ fn a_delete_is_counted_only_where_not_all_could_be_deleted() {
 
 #[test]
 fn a_larger_quota_ends_its_alarm() {
-    let Place { quota, _directory, .. } = place(|disk| disk.quota_bytes = 1000);
+    let Place { quota, _directory, .. } = place(|disk| disk.quota_backend_bytes = 1000);
     let totals = Totals { live_bytes: 2000, ..Totals::default() };
     let (member, kind, cause) = (7, AlarmKind::NoSpace, AlarmCause::Quota);
     let alarms = Alarms::new(vec![Alarm { member, kind, cause }]);

@@ -103,7 +103,7 @@ impl Reader {
 
     /// The newest version of a key, and the revision at which it was that.
     pub fn get(&self, key: &[u8]) -> Result<(Option<Version>, i64), Fault> {
-        let revision = self.board.revision();
+        let revision = self.board.visible_revision();
         let version = self.report(self.store.newest().live(key))?;
         let lies_apart = version.as_ref().is_some_and(|version| version.fields().apart.is_some());
         if !lies_apart && self.board.staged() == revision {
@@ -120,7 +120,7 @@ impl Reader {
 
     /// Whether keys at this revision can be counted quickly.
     pub(super) fn is_new(&self, revision: i64) -> bool {
-        self.board.revision() - revision < NEW_REVISIONS
+        self.board.visible_revision() - revision < NEW_REVISIONS
     }
 
     /// Runs a transaction that only reads. Answers also the newest revision.

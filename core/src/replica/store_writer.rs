@@ -1,8 +1,9 @@
 //! Writes the changes of a group of entries to the store.
 //!
 //! All changes of a group are in one write, together with the applied index. A large change would
-//! not fit into memory. Some of its rows are written early, in pieces. Readers do not look at these
-//! rows before their revision is visible, and after a crash the entry is applied again.
+//! not fit into memory. Some of its rows are *spilled*: written earlier, in batches of their own.
+//! Readers do not look at these rows before their revision is visible, and after a crash the entry
+//! is applied again.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use crate::store::{Applied, Batch, Store};
 pub struct PartSizes {
     /// Keys that a delete reads at once.
     pub keys: usize,
-    /// Bytes of rows that are written early at once.
+    /// Bytes of rows that are spilled at once.
     pub bytes: usize,
     /// Values from this length on lie apart from their rows.
     pub apart_bytes: usize,
@@ -34,15 +35,16 @@ pub(super) struct StoreWriter {
     /// The rows of the next write.
     batch: Batch,
     births: ChunkChanges,
-    /// Rows of a large change that are to be written early.
-    early: Batch,
+    /// Rows of a large change that wait to be spilled.
+    to_spill: Batch,
     pub(super) sums: Summing,
 }
 
 impl StoreWriter {
     pub(super) fn new(store: Store, board: Arc<Board>, sizes: PartSizes, sums: Summing) -> Self {
-        let (batch, births, early) = (Batch::default(), ChunkChanges::default(), Batch::default());
-        Self { store, board, sizes, batch, births, early, sums }
+        let (batch, births, to_spill) =
+            (Batch::default(), ChunkChanges::default(), Batch::default());
+        Self { store, board, sizes, batch, births, to_spill, sums }
     }
 
     /// Adds a mutation to the next write.
@@ -79,7 +81,7 @@ impl StoreWriter {
         store.counts().track(births, mutation, store.engine().newest(), batch)
     }
 
-    /// Adds a part of a large change: writes its rows early where that is possible, and adds the
+    /// Adds a part of a large change: spills its rows where that is possible, and adds the
     /// others to the next write.
     fn add_part(&mut self, part: &[Mutation]) -> Result<(), Fault> {
         for mutation in part {
@@ -88,31 +90,31 @@ impl StoreWriter {
                 continue;
             }
             self.count(mutation)?;
-            self.early.add(mutation);
+            self.to_spill.add(mutation);
             let is_logged = matches!(mutation, Mutation::LogEvent(_) | Mutation::LogBirth { .. });
-            if is_logged && self.early.encoded_bytes() > self.sizes.bytes {
-                self.write_early()?;
+            if is_logged && self.to_spill.encoded_bytes() > self.sizes.bytes {
+                self.spill()?;
             }
         }
-        self.write_early()
+        self.spill()
     }
 
-    /// Pieces are written whole and in order. After a crash the first of them may be on the disk
-    /// already, and are not written twice: the disk may have no space for that. Each piece ends
+    /// Batches are spilled whole and in order. After a crash the first of them may be on the disk
+    /// already, and are not written twice: the disk may have no space for that. Each batch ends
     /// with a row of the event log, which is written once and which the same change never removes.
-    /// If that row is there, the piece is there, and so are all pieces before it.
-    fn write_early(&mut self) -> Result<(), Fault> {
-        if let Some((column, key)) = self.early.last_put()
+    /// If that row is there, the batch is there, and so are all batches before it.
+    fn spill(&mut self) -> Result<(), Fault> {
+        if let Some((column, key)) = self.to_spill.last_put()
             && self.store.engine().newest().get(column, key)?.is_some()
         {
-            self.early.clear();
+            self.to_spill.clear();
             return Ok(());
         }
-        self.early.sort();
+        self.to_spill.sort();
         self.board.enter(Operation::StoreWrite);
-        self.store.engine().write(&self.early)?;
+        self.store.engine().write(&self.to_spill)?;
         self.board.enter(Operation::StoreRead);
-        self.early.clear();
+        self.to_spill.clear();
         Ok(())
     }
 }

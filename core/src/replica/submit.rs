@@ -3,7 +3,7 @@
 use super::member::Replica;
 use super::outputs::{Answer, Outcome, Outputs, Unavailable};
 use super::proposals::{Arrival, Own};
-use crate::raft::{EntryData, Overloaded, Proposal, Role, Standing, payload};
+use crate::raft::{EntryData, NotAppended, Proposal, Role, Standing, payload};
 
 /// A proposal waits for a leader for this time and one and a half election timeouts. That is less than the timeout of a
 /// request, so its client learns that nothing was proposed.
@@ -82,14 +82,14 @@ impl Replica {
                 // With one voter, what is in the log is never lost.
                 Ok(()) if standing.is_sole_voter => {}
                 Ok(()) => self.own.given(own, standing.term),
-                Err(Overloaded) => self.own.put_back(own),
+                Err(NotAppended) => self.own.put_back(own),
             }
         }
         let mut foreign = self.foreign.take(standing.term, &mut may_change);
         // Appends them in parts, because the log may never have room for all of them at once.
         while !foreign.is_empty() {
             let rest = foreign.split_off(foreign.len().min(PART_ENTRIES));
-            if self.driver.propose(foreign.iter().map(stamped).collect()) == Err(Overloaded) {
+            if self.driver.propose(foreign.iter().map(stamped).collect()) == Err(NotAppended) {
                 foreign.extend(rest);
                 self.foreign.put_back(foreign);
                 break;

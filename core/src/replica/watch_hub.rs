@@ -46,8 +46,8 @@ pub struct CaughtUp {
     shares: Vec<Share>,
     revision: i64,
     /// A revision with too many events for one pass, and the watchers that need it next. The caller
-    /// sends them its events, and leaves them out of further passes until it has called
-    /// [`WatchHub::passed`].
+    /// (`api/etcd/watch/long.rs`) filters and sends the events of that revision. It leaves these
+    /// watchers out of further passes until it has called [`WatchHub::passed`].
     pub long: Option<(i64, Vec<(Spec, WatcherId)>)>,
     /// Watchers whose next event is compacted, with the compacted revision. The hub has removed
     /// them.
@@ -86,7 +86,7 @@ pub struct WatchHub {
 
 impl WatchHub {
     pub fn new(board: Arc<Board>, pass: Pass) -> Self {
-        let revision = board.revision();
+        let revision = board.visible_revision();
         Self {
             board,
             pass,
@@ -162,7 +162,7 @@ impl WatchHub {
     }
 
     /// Finds the watchers of new events, by their ranges and filters.
-    pub fn publish<'b>(&mut self, batch: &'b EventBatch) -> Vec<Delivery<'b>> {
+    pub fn deliveries<'b>(&mut self, batch: &'b EventBatch) -> Vec<Delivery<'b>> {
         if batch.revision <= self.revision {
             return Vec::new();
         }

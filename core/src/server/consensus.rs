@@ -22,7 +22,7 @@ pub(super) struct Consensus {
     pub mailboxes: Mailboxes,
     pub upkeep: Arc<Upkeep>,
     pub context: Arc<Context>,
-    pub tick: Duration,
+    pub heartbeat_interval: Duration,
     /// Becomes true when the log is replayed.
     pub recovered: watch::Sender<bool>,
     pub faults: mpsc::Sender<Fault>,
@@ -53,7 +53,7 @@ impl Consensus {
             self.replica.set_now(clock::monotonic_ms());
             if Instant::now() >= next_tick {
                 self.replica.tick(&mut outputs)?;
-                next_tick = Instant::now() + self.tick;
+                next_tick = Instant::now() + self.heartbeat_interval;
             }
             for input in inputs.drain(..) {
                 self.replica.step(input, &mut outputs)?;

@@ -107,7 +107,7 @@ pub(super) async fn run(edge: Arc<Edge>, every: Duration) {
 /// The hash of each member that answers and has compacted as much as this one.
 async fn hashes(edge: &Arc<Edge>) -> Result<BTreeMap<u64, u64>, Status> {
     let context = &edge.context;
-    let own = hash_at(context, context.board.revision()).await?;
+    let own = hash_at(context, context.board.visible_revision()).await?;
     let mut hashes = BTreeMap::from([(context.identity.member_id, u64::from(own.hash))]);
     for member in context.board.members().iter() {
         let Some(mut client) = context.peers.client(member.id) else { continue };

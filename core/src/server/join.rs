@@ -62,7 +62,7 @@ async fn receive(
     // With less free space this member would raise the alarm NOSPACE, which stops the writes of the whole cluster. It
     // does not keep twice as much, as a running member does: a volume as large as that of the leader must be enough.
     // Without a second voter there are no writes at all.
-    let kept = if is_needed { BESIDE_ROWS } else { share.kept_free() + BESIDE_ROWS };
+    let kept = if is_needed { BESIDE_ROWS } else { share.keep_free_bytes() + BESIDE_ROWS };
     let space = Space { free: share.left(incoming.free_bytes(), 0), kept };
     let begins = || {
         tracing::info!(member = format!("{id:x}"), "{COPIES}");

@@ -5,13 +5,16 @@
 //! | main | `run.rs`, `listener.rs` | starts and stops the others, accepts client connections, waits for signals |
 //! | `serve-N` | `serving.rs` | serves the gRPC connections that it was given |
 //! | `http` | `serving.rs` | serves probes, metrics and other plain HTTP |
-//! | `consensus` | `consensus.rs` | steps the replica: appends to the log, syncs it, applies, publishes |
+//! | `consensus` | `consensus.rs` | steps the replica: appends to the log, syncs it, applies, answers |
 //! | `log-sync` | `raft/files/syncer.rs` | syncs the log while `consensus` applies; a single member waits for each sync |
 //! | `admin` | `admin.rs` | serves the admin socket, also while the store is being opened |
 //! | `peers` | `peers.rs` | serves the port for other members, and keeps a connection to each |
 //! | `upkeep` | `upkeep.rs`, `flushes.rs` | each second: measures the disk, flushes rows, lets the log be cut |
 //! | `reclaim` | `reclaim.rs` | gives back the disk space of compacted history |
 //! | `traces` | `traces.rs` | sends traces to a collector |
+//! | `files` | `api/peer/files.rs` | sends the rows to another member; one thread for each transfer |
+//!
+//! Runtimes also have pools of threads for work that blocks, such as a long read (`threads.rs`).
 //!
 //! # A start, in this order
 //!
@@ -34,6 +37,17 @@
 //! finish. Then the thread `consensus` ends, and all rows are flushed, so that the next start has
 //! nothing to apply. After a fault core waits for nothing: it exits with the code of the fault. Nor does
 //! it wait if it is stopped before its data is open: there is nothing to finish.
+//!
+//! # The other files
+//!
+//! | question | file |
+//! |---|---|
+//! | how a member without data joins a cluster | `join.rs`, `transfer.rs` |
+//! | how wrong rows are found, and replaced | `hash_check.rs`, `refetch.rs` |
+//! | how a member goes on when the majority is lost | `force.rs` |
+//! | why a member ends | `signals.rs`, `leaving.rs`, `stall.rs` |
+//! | whether the process has enough open files, memory and CPU | `limits.rs` |
+//! | how connections share a serving thread | `turns.rs` |
 
 mod admin;
 mod consensus;

@@ -103,7 +103,7 @@ pub(super) fn open(
 pub(super) fn disk_share(settings: &Settings) -> DiskShare {
     DiskShare {
         directory: settings.member.data_dir.clone(),
-        quota_bytes: settings.store.quota_bytes,
+        quota_backend_bytes: settings.store.quota_backend_bytes,
         capacity_bytes: settings.store.capacity_bytes,
     }
 }

@@ -133,7 +133,7 @@ impl Incoming {
 
 /// Twice the free space at which core raises the alarm NOSPACE, which stops the writes of the whole cluster.
 fn free_bytes_to_keep(board: &Board) -> u64 {
-    2 * board.reserve().1
+    2 * board.keep_free_bytes()
 }
 
 fn bytes_in(directory: &Path) -> u64 {

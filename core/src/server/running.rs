@@ -72,7 +72,7 @@ impl Running {
             mailboxes: edges.mailboxes.clone(),
             upkeep: Arc::clone(&upkeep),
             context,
-            tick: settings.raft.heartbeat_interval,
+            heartbeat_interval: settings.raft.heartbeat_interval,
             recovered,
             faults,
         })?;

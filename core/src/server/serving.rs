@@ -280,7 +280,7 @@ fn is_misuse(error: &(dyn Error + 'static)) -> bool {
     false
 }
 
-/// HTTP/2 for gRPC, and HTTP/1.1 for curl and probes, on one mailbox.
+/// HTTP/2 for gRPC, and HTTP/1.1 for curl and probes, on one port.
 fn protocol(streams_max: u32) -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder

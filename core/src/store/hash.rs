@@ -166,13 +166,6 @@ fn visit_entries(
     Ok(())
 }
 
-/// A hash of all versions that can be read, to compare our own members. The same call of etcd
-/// hashes the file of its database, which no other program can reproduce.
-pub fn hash_all(rows: &Rows<'_>) -> Result<u32, Fault> {
-    let state = rows.state()?;
-    Ok(hash_kv(rows, state.revision, state.compacted)?.hash)
-}
-
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;

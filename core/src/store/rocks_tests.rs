@@ -1,16 +1,9 @@
 //! What RocksDB keeps, removes and refuses.
 
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
 use super::*;
-
-/// Random numbers that are the same in every run.
-struct Dice(u64);
-
-impl Dice {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (self.0 >> 33) % bound
-    }
-}
 
 #[test]
 fn a_program_with_one_column_more_keeps_the_data_and_this_one_refuses_that_column() {
@@ -140,12 +133,12 @@ fn files_of_events_go_whole_however_few_there_are() {
 fn many_rows_read_at_once_are_what_each_is_by_itself() {
     let place = tempfile::tempdir().unwrap();
     let engine = RocksEngine::open(place.path(), true, 1 << 20).unwrap();
-    let mut dice = Dice(7);
+    let mut dice = StdRng::seed_from_u64(7);
     for round in 0..60 {
         let mut batch = Batch::default();
         for _ in 0..40 {
-            let key = format!("key{:03}", dice.below(600));
-            match dice.below(5) {
+            let key = format!("key{:03}", dice.random_range(0..600));
+            match dice.random_range(0..5) {
                 0 => batch.delete(Column::Latest, &[key.as_bytes()]),
                 _ => batch.put(Column::Latest, &[key.as_bytes()], &[&[round; 20]]),
             }
@@ -157,7 +150,7 @@ fn many_rows_read_at_once_are_what_each_is_by_itself() {
             engine.flush().unwrap();
         }
         let mut keys: Vec<String> =
-            (0..100).map(|_| format!("key{:03}", dice.below(620))).collect();
+            (0..100).map(|_| format!("key{:03}", dice.random_range(0..620))).collect();
         keys.sort_unstable();
         keys.dedup();
         let keys: Vec<&[u8]> = keys.iter().map(String::as_bytes).collect();

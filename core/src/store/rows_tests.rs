@@ -77,7 +77,8 @@ fn seen(engine: &MemoryEngine) -> (Vec<(Bytes, Revision)>, u32) {
     };
     let all = &KeyRange::all();
     rows.scan_at(Order::Ascending, all, At::after(4), Detail::Whole, visit).unwrap();
-    (seen, crate::store::hash::hash_all(&rows).unwrap())
+    let state = rows.state().unwrap();
+    (seen, crate::store::hash::hash_kv(&rows, state.revision, state.compacted).unwrap().hash)
 }
 
 #[test]

@@ -190,7 +190,7 @@ fn no_ballast(fields: &Fields, settings: &Settings) -> Option<Warning> {
 
 /// Core refuses writes while less than a tenth of its part of the disk is free.
 fn quota_behind_the_disk(fields: &Fields, settings: &Settings) -> Option<Warning> {
-    let (capacity, quota) = (settings.store.capacity_bytes, settings.store.quota_bytes);
+    let (capacity, quota) = (settings.store.capacity_bytes, settings.store.quota_backend_bytes);
     let usable = (capacity / 10 * 9).saturating_sub(settings.store.ballast_bytes);
     let is_behind = capacity > 0 && quota > 0 && quota.unsigned_abs() > usable;
     is_behind.then(|| {
@@ -253,7 +253,7 @@ fn wrong_kind_of_retention(fields: &Fields, settings: &Settings) -> Option<Warni
 fn policy_without_compaction(fields: &Fields, settings: &Settings) -> Option<Warning> {
     let policy = [&fields.auto_compaction_retention, &fields.keep_revisions, &fields.keep_duration];
     let given: Option<&Field> = policy.into_iter().find(|field| field.is_given());
-    let field = given.filter(|_| !settings.sidecar.compaction.enabled)?;
+    let field = given.filter(|_| !settings.sidecar.compaction.auto_compact)?;
     let reason = "nothing is compacted: METASTORE_AUTO_COMPACT is false";
     Some(field.finding(reason, "set METASTORE_AUTO_COMPACT=true, or remove it"))
 }
@@ -263,7 +263,7 @@ fn seldom_checked(fields: &Fields, settings: &Settings) -> Option<Warning> {
     let is_by_time = fields.auto_compaction_retention.is_given()
         && CompactionMode::parse(fields.auto_compaction_mode.text())
             == Ok(CompactionMode::Periodic);
-    let is_seldom = policy.enabled && policy.check_interval > policy.keep_duration;
+    let is_seldom = policy.auto_compact && policy.check_interval > policy.keep_duration;
     (is_by_time && is_seldom).then(|| {
         let reason = "longer than METASTORE_AUTO_COMPACTION_RETENTION: more history stays than \
                       that allows";
@@ -275,7 +275,7 @@ fn seldom_checked(fields: &Fields, settings: &Settings) -> Option<Warning> {
 fn little_history(fields: &Fields, settings: &Settings) -> Option<Warning> {
     let policy = &settings.sidecar.compaction;
     let is_little = policy.keep_duration.is_zero() && policy.keep_revisions < REVISIONS_MIN;
-    (policy.enabled && is_little).then(|| {
+    (policy.auto_compact && is_little).then(|| {
         let reason = "a watcher that connects again may find its revision compacted";
         let remedy = "write for example 10m, or keep at least 1000 revisions";
         fields.keep_duration.finding(reason, remedy)

@@ -82,7 +82,7 @@ mod tests {
         assert_eq!(change.now, ["METASTORE_MAX_TXN_OPS", "METASTORE_RATE_LIMITS"]);
         assert_eq!(change.settings.member.name, "a");
         assert_eq!(change.settings.limits.max_txn_ops, 128);
-        assert_eq!(change.settings.rates.rules.len(), 1);
+        assert_eq!(change.settings.rates.limits.len(), 1);
         let back = change.settings.change_to(&old);
         assert_eq!((back.later, back.settings.limits.max_txn_ops), (vec![], 5));
     }

@@ -3,6 +3,18 @@
 //! [`read`] takes variables as values; only a `main` asks the process for them. It reports every
 //! mistake at once. Except for [`read_file`], nothing here looks at the machine: whether a directory
 //! can be written or a port is free is checked by the process that needs it.
+//!
+//! | question | file |
+//! |---|---|
+//! | which variables exist | `table.rs`, `variable.rs` |
+//! | what becomes of etcd's other settings, and of unknown names | `etcd.rs`, `unknown.rs` |
+//! | how variables become settings, and where each value comes from | `read.rs`, `file.rs`, `effective.rs` |
+//! | which fields the programs get | `settings.rs`, `sidecar.rs`, `traces.rs` |
+//! | how the text of a value is read | `parse.rs`, `urls.rs`, `rates.rs`, `value.rs` |
+//! | which combinations are errors, and which values get a warning | `check.rs`, `advice.rs` |
+//! | how an error or a warning is printed | `finding.rs`, `shown.rs` |
+//! | which new values a running process takes over | `change.rs` |
+//! | what `--help` and `docs/configuration.md` say | `docs.rs` |
 
 mod advice;
 mod change;
@@ -34,7 +46,7 @@ pub use rates::{Limited, RateRule, Unit};
 pub use read::{Review, read, read_with, review};
 pub use settings::{
     AdminSettings, DEFAULT_QUOTA, LimitSettings, ListenSettings, LogSettings, MemberSettings,
-    RaftSettings, RateSettings, Settings, SlowSettings, StoreSettings, WatchSettings,
+    RaftSettings, RateSettings, Settings, StoreSettings, WarningSettings, WatchSettings,
 };
 pub use shown::{harmless, harmless_json};
 pub use sidecar::{CompactionSettings, DiskSettings, HealthSettings, SidecarSettings};

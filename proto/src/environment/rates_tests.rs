@@ -22,7 +22,7 @@ fn a_rule_names_calls_and_a_rate() {
     ] {
         let Review { settings, mistakes, .. } = read(text);
         assert_eq!(mistakes, [], "{text}");
-        let rules: Vec<_> = settings.rates.rules.iter().map(RateRule::to_string).collect();
+        let rules: Vec<_> = settings.rates.limits.iter().map(RateRule::to_string).collect();
         assert_eq!(rules, [shown], "{text}");
     }
 }

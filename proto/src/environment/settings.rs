@@ -39,7 +39,7 @@ pub struct Settings {
     pub store: StoreSettings,
     pub limits: LimitSettings,
     pub rates: RateSettings,
-    pub slow: SlowSettings,
+    pub warnings: WarningSettings,
     pub traces: TraceSettings,
     pub watch: WatchSettings,
     pub metrics: MetricsDetail,
@@ -104,7 +104,7 @@ pub struct StoreSettings {
     /// Bytes of the file system that this member may use; 0: all.
     pub capacity_bytes: u64,
     /// Bytes; 0: [`DEFAULT_QUOTA`]; negative: no quota.
-    pub quota_bytes: i64,
+    pub quota_backend_bytes: i64,
     pub block_cache_bytes: u64,
     /// 0: no ballast.
     pub ballast_bytes: u64,
@@ -122,8 +122,8 @@ pub struct LimitSettings {
 /// How many calls are accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RateSettings {
-    pub rules: Vec<RateRule>,
-    /// Rules that only count.
+    pub limits: Vec<RateRule>,
+    /// Limits that count calls and refuse none.
     pub trial: Vec<RateRule>,
     /// How long a call waits for its turn.
     pub wait: Duration,
@@ -131,12 +131,12 @@ pub struct RateSettings {
     pub exempt: Vec<IpNet>,
 }
 
-/// What is slow.
+/// From which duration on core warns of slow work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SlowSettings {
-    pub call: Duration,
+pub struct WarningSettings {
+    pub unary_request_duration: Duration,
     /// For a group of writes.
-    pub apply: Duration,
+    pub apply_duration: Duration,
 }
 
 #[derive(Clone, Debug)]
@@ -190,7 +190,7 @@ impl Settings {
             store: StoreSettings::parse(fields, capacity_bytes, mistakes),
             limits: LimitSettings::parse(fields, mistakes),
             rates: RateSettings::parse(fields, mistakes),
-            slow: SlowSettings::parse(fields, mistakes),
+            warnings: WarningSettings::parse(fields, mistakes),
             traces: TraceSettings::parse(fields, mistakes),
             watch: WatchSettings::parse(fields, mistakes),
             metrics: fields.metrics.take(mistakes, MetricsDetail::parse),
@@ -301,7 +301,7 @@ impl StoreSettings {
     fn parse(fields: &Fields, capacity_bytes: u64, mistakes: &mut Vec<Mistake>) -> Self {
         Self {
             capacity_bytes,
-            quota_bytes: fields.quota_backend_bytes.take(mistakes, parse::signed_bytes),
+            quota_backend_bytes: fields.quota_backend_bytes.take(mistakes, parse::signed_bytes),
             block_cache_bytes: fields.block_cache_bytes.take(mistakes, parse::bytes),
             ballast_bytes: fields.ballast_bytes.take(mistakes, parse::bytes),
         }
@@ -324,7 +324,7 @@ impl LimitSettings {
 impl RateSettings {
     fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
         Self {
-            rules: rates::rules(&fields.rate_limits, mistakes),
+            limits: rates::rules(&fields.rate_limits, mistakes),
             trial: rates::rules(&fields.rate_limits_trial, mistakes),
             wait: fields.rate_limit_wait.take(mistakes, parse::duration),
             exempt: rates::networks(&fields.rate_limit_exempt, mistakes),
@@ -332,11 +332,13 @@ impl RateSettings {
     }
 }
 
-impl SlowSettings {
+impl WarningSettings {
     fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
         Self {
-            call: fields.warning_unary_request_duration.take(mistakes, parse::duration),
-            apply: fields.warning_apply_duration.take(mistakes, parse::duration),
+            unary_request_duration: fields
+                .warning_unary_request_duration
+                .take(mistakes, parse::duration),
+            apply_duration: fields.warning_apply_duration.take(mistakes, parse::duration),
         }
     }
 }

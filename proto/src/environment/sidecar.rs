@@ -43,13 +43,13 @@ pub struct DiskSettings {
     /// Bytes; 0: the whole file system.
     pub capacity_bytes: u64,
     /// The free part of the volume below which there is a warning.
-    pub warn: Share,
+    pub warn_free: Share,
 }
 
 /// What stays readable after a compaction: a revision that either rule keeps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CompactionSettings {
-    pub enabled: bool,
+    pub auto_compact: bool,
     /// The number of the newest revisions; at least 1.
     pub keep_revisions: i64,
     /// Revisions that are younger than this; zero: none.
@@ -88,7 +88,7 @@ impl HealthSettings {
 
 impl DiskSettings {
     fn parse(fields: &Fields, capacity_bytes: u64, mistakes: &mut Vec<Mistake>) -> Self {
-        Self { capacity_bytes, warn: fields.disk_warn_free.take(mistakes, Share::parse) }
+        Self { capacity_bytes, warn_free: fields.disk_warn_free.take(mistakes, Share::parse) }
     }
 }
 
@@ -107,7 +107,7 @@ impl CompactionSettings {
         let often = if revisions > 0 { REVISIONS_CHECK_INTERVAL } else { time };
         let is_default = !fields.check_interval.is_given();
         Self {
-            enabled: fields.auto_compact.take(mistakes, parse::boolean),
+            auto_compact: fields.auto_compact.take(mistakes, parse::boolean),
             keep_revisions: revisions.max(keep_revisions),
             keep_duration: time.max(keep_duration),
             check_interval: match is_asked && is_default {

@@ -11,7 +11,7 @@ const OTHER_PORTS: [&str; 2] = ["4318", "14268"];
 pub struct TraceSettings {
     pub is_enabled: bool,
     /// The collector's URL: `http://HOST:PORT`, or with `https`.
-    pub endpoint: String,
+    pub address: String,
     pub service_name: String,
     /// Empty: the member's name.
     pub instance_id: String,
@@ -23,7 +23,7 @@ impl TraceSettings {
     pub(super) fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
         Self {
             is_enabled: fields.enable_distributed_tracing.take(mistakes, parse::boolean),
-            endpoint: fields.distributed_tracing_address.take(mistakes, endpoint),
+            address: fields.distributed_tracing_address.take(mistakes, address),
             service_name: fields.distributed_tracing_service_name.take(mistakes, parse::text),
             instance_id: fields.distributed_tracing_instance_id.take(mistakes, parse::text),
             sampling_rate: fields
@@ -34,13 +34,13 @@ impl TraceSettings {
 }
 
 /// `HOST:PORT` is in plain text, as in etcd.
-fn endpoint(text: &str) -> Parsed<String> {
+fn address(text: &str) -> Parsed<String> {
     let refused = || {
         let remedy = "write the collector's host and port, as in collector:4317, or with https://";
         refusal("not a host and a port", remedy)
     };
-    let (scheme, address) = text.split_once("://").unwrap_or(("http", text));
-    let (host, port) = address.trim_end_matches('/').rsplit_once(':').ok_or_else(refused)?;
+    let (scheme, authority) = text.split_once("://").unwrap_or(("http", text));
+    let (host, port) = authority.trim_end_matches('/').rsplit_once(':').ok_or_else(refused)?;
     let is_host = !host.is_empty() && !host.contains(['/', '@', ' ', '?', '#']);
     let is_port = port.parse::<u16>().is_ok_and(|port| port > 0);
     match scheme {
@@ -51,7 +51,7 @@ fn endpoint(text: &str) -> Parsed<String> {
 
 /// A collector answers on the other ports too, but understands nothing there.
 pub(super) fn wrong_port(fields: &Fields, settings: &TraceSettings) -> Option<Warning> {
-    let port = settings.endpoint.rsplit(':').next().filter(|port| OTHER_PORTS.contains(port))?;
+    let port = settings.address.rsplit(':').next().filter(|port| OTHER_PORTS.contains(port))?;
     settings.is_enabled.then(|| {
         let reason = format!("port {port} does not take OTLP over gRPC");
         let remedy = "write port 4317, which collectors and Jaeger have for that";
@@ -72,10 +72,10 @@ mod tests {
             ("https://a.example:443", "https://a.example:443"),
             ("[::1]:4317", "http://[::1]:4317"),
         ] {
-            assert_eq!(endpoint(text).as_deref(), Ok(url));
+            assert_eq!(address(text).as_deref(), Ok(url));
         }
         for text in ["", "localhost", "a:0", "a:b", ":4317", "ftp://a:1", "u@a:1", "a/b:1"] {
-            assert!(endpoint(text).is_err(), "{text}");
+            assert!(address(text).is_err(), "{text}");
         }
     }
 

@@ -84,7 +84,7 @@ impl<C: CoreClient> Scheduler<C> {
                 () = changed(&mut self.tunable) => self.tune(&mut schedule),
             }
             let is_due = schedule.due <= Instant::now() || self.is_urgent(&schedule);
-            if schedule.settings.enabled && is_due {
+            if schedule.settings.auto_compact && is_due {
                 self.run_once(&mut schedule).await;
             }
         }
@@ -96,7 +96,7 @@ impl<C: CoreClient> Scheduler<C> {
         if settings == schedule.settings {
             return;
         }
-        match (schedule.settings.enabled, settings.enabled) {
+        match (schedule.settings.auto_compact, settings.auto_compact) {
             (true, false) => info!("compaction is off"),
             (false, true) => info!("compaction is on"),
             (true, true) | (false, false) => {}
@@ -202,9 +202,9 @@ impl<C: CoreClient> Scheduler<C> {
     /// Publishes the schedule.
     fn show(&self, schedule: &Schedule) {
         let lag = self.lag(&schedule.settings);
-        let due = schedule.settings.enabled.then(|| wall_time(schedule.due, (self.clock)()));
+        let due = schedule.settings.auto_compact.then(|| wall_time(schedule.due, (self.clock)()));
         self.publish.send_modify(|state| {
-            state.enabled = schedule.settings.enabled;
+            state.enabled = schedule.settings.auto_compact;
             state.next_due = due;
             state.lag = lag;
             self.metrics.show(state);
@@ -228,7 +228,7 @@ impl Schedule {
     /// Returns when the next run is due, or when a reason to skip it is to be counted again.
     async fn wait(&self) {
         match &self.skipped {
-            _ if !self.settings.enabled => pending().await,
+            _ if !self.settings.auto_compact => pending().await,
             Some(skipped) => sleep_until(skipped.counted_until).await,
             None => sleep_until(self.due).await,
         }

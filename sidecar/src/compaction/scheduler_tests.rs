@@ -22,7 +22,7 @@ fn wall_clock() -> SystemTime {
 
 fn settings() -> CompactionSettings {
     CompactionSettings {
-        enabled: true,
+        auto_compact: true,
         keep_revisions: 1000,
         keep_duration: Duration::ZERO,
         check_interval: INTERVAL,
@@ -271,13 +271,13 @@ async fn compaction_can_be_switched_off_and_on() {
     bench.observe(serving());
     let mut asking = bench.core.will_compact([Ok(4000), Ok(4000)]);
     asked(&mut asking, 4000).await;
-    bench.set(|settings| settings.enabled = false);
+    bench.set(|settings| settings.auto_compact = false);
     wait(2 * INTERVAL).await;
     assert!(asking.try_recv().is_err());
     assert_eq!((bench.state.borrow().enabled, bench.state.borrow().next_due), (false, None));
     assert_eq!(bench.metrics.shown()[3], 1.0);
 
-    bench.set(|settings| settings.enabled = true);
+    bench.set(|settings| settings.auto_compact = true);
     assert_within(asked(&mut asking, 4000).await, FIRST, FIRST_MOST);
     assert!(bench.state.borrow().enabled);
 }

@@ -35,8 +35,8 @@ pub fn warning(state: &DiskState) -> Option<String> {
 fn reading(state: &DiskState, settings: &DiskSettings) -> Option<Reading> {
     let (space, unit) = state.scarcer()?;
     let threshold = match unit {
-        "inodes" => settings.warn.of(space.total)?,
-        _ => settings.warn.bytes_of(space.total),
+        "inodes" => settings.warn_free.of(space.total)?,
+        _ => settings.warn_free.bytes_of(space.total),
     };
     Some(Reading::count(space.free, threshold, unit))
 }

@@ -91,7 +91,7 @@ impl DiskWatch {
         let response = observation.response();
         let share = volume.share(response, settings.capacity_bytes);
         let before = self.publish.borrow().level;
-        let level = judge(before, &share, settings.warn, response.is_some_and(is_low));
+        let level = judge(before, &share, settings.warn_free, response.is_some_and(is_low));
         drop(observation);
         let state = DiskState {
             space: Some(share.bytes),

@@ -173,7 +173,7 @@ fn compaction(facts: &Facts<'_>) -> Compaction {
     let state = facts.compaction;
     let until = |due: SystemTime| unix_ms(due).saturating_sub(unix_ms(facts.time));
     Compaction {
-        enabled: settings.enabled,
+        enabled: settings.auto_compact,
         policy: policy(settings),
         lag: state.lag,
         last_run: state.last.as_ref().map(|it| run(it, facts.time)),
@@ -195,7 +195,7 @@ fn run(run: &state::Run, time: SystemTime) -> Run {
 }
 
 fn policy(settings: &CompactionSettings) -> String {
-    if !settings.enabled {
+    if !settings.auto_compact {
         return "off: history stays until a client compacts it".to_owned();
     }
     let revisions = match unsigned(settings.keep_revisions) {
@@ -210,7 +210,7 @@ fn policy(settings: &CompactionSettings) -> String {
 }
 
 fn disk(facts: &Facts<'_>) -> Disk {
-    let (state, warn) = (facts.disk, facts.tunable.disk.warn);
+    let (state, warn) = (facts.disk, facts.tunable.disk.warn_free);
     let core = facts.observation.response().and_then(|response| response.disk);
     let marked = |space: space::Space, warn| Space { total: space.total, free: space.free, warn };
     Disk {

@@ -155,7 +155,7 @@ fn policies_in_words() {
     sample.tunable.compaction.keep_revisions = 1;
     sample.tunable.compaction.keep_duration = std::time::Duration::ZERO;
     assert_eq!(policy(&sample), "keep the newest revision; run every 1 h");
-    sample.tunable.compaction.enabled = false;
+    sample.tunable.compaction.auto_compact = false;
     assert_eq!(policy(&sample), "off: history stays until a client compacts it");
 }
 

@@ -84,7 +84,7 @@ fn of_another_program(data: &Path, settings: &Settings) -> Option<Finding> {
 }
 
 fn large_quota(total: Option<u64>, settings: &Settings) -> Option<Finding> {
-    let quota = u64::try_from(settings.store.quota_bytes).unwrap_or_default();
+    let quota = u64::try_from(settings.store.quota_backend_bytes).unwrap_or_default();
     let total = total.filter(|total| (1..quota).contains(total))?;
     let reason = format!(
         "more than the volume has ({}): the disk is full before the quota is reached",

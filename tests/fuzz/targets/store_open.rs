@@ -13,7 +13,7 @@ use libfuzzer_sys::fuzz_target;
 use metastore_core::domain::view::Detail;
 use metastore_core::domain::{At, Fault, KeyRange, Order, Revision, RowRef, Timeline, View};
 use metastore_core::store::columns::{FORMAT, META_FORMAT};
-use metastore_core::store::hash::{hash_all, hash_kv};
+use metastore_core::store::hash::hash_kv;
 use metastore_core::store::memory::MemoryEngine;
 use metastore_core::store::{Batch, Column, Rows, Store};
 use metastore_fuzz::Input;
@@ -78,5 +78,6 @@ fn whole(rows: &Rows<'_>, revision: i64, compacted: i64) -> Result<(), Fault> {
     rows.events(Revision::start_of(0), &mut |_event| ControlFlow::Continue(()))?;
     rows.dead_until(revision)?;
     hash_kv(rows, revision, compacted)?;
-    hash_all(rows).map(|_hash| ())
+    let state = rows.state()?;
+    hash_kv(rows, state.revision, state.compacted).map(|_hash| ())
 }

@@ -279,7 +279,7 @@ impl World {
             self.trace.line(format!("{answer:?}"));
         }
         for context in outputs.reads {
-            self.linear.released(context, member.board.revision())?;
+            self.linear.released(context, member.board.visible_revision())?;
             self.trace.line(format!("read {context}"));
         }
         member.published.extend(outputs.events);
@@ -292,7 +292,7 @@ impl World {
     fn check_linear(&self) -> Verdict {
         let Some(member) = &self.member else { return Ok(()) };
         if member.board.reads_are_linear() {
-            reads::check_fresh(member.board.revision(), self.answers.newest())?;
+            reads::check_fresh(member.board.visible_revision(), self.answers.newest())?;
         }
         Ok(())
     }

@@ -34,8 +34,8 @@ pub fn observe(
             quota_bytes: board.quota_bytes(),
             writable: board.is_writable(),
             last_sync_us: board.last_sync_us(),
-            ballast_bytes: board.reserve().0,
-            keep_free_bytes: board.reserve().1,
+            ballast_bytes: board.ballast_bytes(),
+            keep_free_bytes: board.keep_free_bytes(),
             probed_sync_us: board.probed_sync_us(),
             wants_room: board.room.has_refused_lately(clock::monotonic_ms()),
         }),
@@ -121,7 +121,7 @@ fn consensus(board: &Board, process: &Process) -> pb::Consensus {
 
 fn history(board: &Board) -> pb::History {
     pb::History {
-        revision: board.revision(),
+        revision: board.visible_revision(),
         compacted_revision: board.compacted().max(0),
         marks: marks(board),
         keys: board.keys(),

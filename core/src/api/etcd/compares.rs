@@ -12,7 +12,7 @@ const ROWS_MAX: i64 = 2_000_000;
 /// With fewer compares, each of a single key, the keys are not counted.
 const COUNTED_MIN: usize = 16;
 
-pub async fn check(call: &Call, txn: &Txn) -> Result<(), Status> {
+pub async fn check_cost(call: &Call, txn: &Txn) -> Result<(), Status> {
     let mut long = Vec::new();
     txn.visit_compares(&mut |compare| {
         if compare.may_be_long() {

@@ -16,5 +16,5 @@ pub fn at(context: &Context, revision: i64) -> ResponseHeader {
 
 /// A header with the newest revision, for a response that belongs to none.
 pub fn now(context: &Context) -> ResponseHeader {
-    at(context, context.board.revision())
+    at(context, context.board.visible_revision())
 }

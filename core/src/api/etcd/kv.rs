@@ -177,7 +177,7 @@ pub async fn txn(call: Call, encoded: EncodedTxn) -> Result<Reply, Status> {
     }
     context.metrics.txns.inc();
     let txn = convert::txn(request);
-    compares::check(&call, &txn).await?;
+    compares::check_cost(&call, &txn).await?;
     let kept = context.reader.keep();
     let (response, revision) = if is_read {
         read_txn(&call, txn, is_serializable).await?

@@ -1,7 +1,14 @@
 //! etcd's v3 API: the handlers, a file for each service, and what they share.
 //!
-//! `check.rs` refuses malformed requests, `convert.rs` turns requests into commands, `status.rs` has the
-//! errors. docs/compatibility.md says what is served of each RPC, and which test shows it.
+//! docs/compatibility.md says what is served of each RPC, and which test shows it.
+//!
+//! | question | file |
+//! |---|---|
+//! | which requests are malformed, or cost too much | `check.rs`, `compares.rs` |
+//! | how a request becomes a command | `convert.rs` |
+//! | how a response gets its rows and its header | `answer.rs`, `draft.rs`, `header.rs` |
+//! | which code and text an error has | `status.rs` |
+//! | which version of etcd clients are told | `version.rs` |
 
 pub mod answer;
 pub mod auth;

@@ -57,7 +57,7 @@ pub const LEADER_FAILED: Known = known(
 );
 pub const CONNECTION_LOST: Known =
     known(Code::Unavailable, "etcdserver: request timed out, possibly due to connection lost");
-/// etcd's server sends this text with the code Unknown. Clients with a retry policy need this one.
+/// etcd's server sends this text with the code Unknown. Retry policies need ResourceExhausted.
 const TOO_MANY_REQUESTS: Known = known(Code::ResourceExhausted, "etcdserver: too many requests");
 /// The client has cancelled the call.
 pub const CANCELLED: Known = known(Code::Cancelled, "context canceled");
@@ -147,7 +147,8 @@ pub fn unavailable(unavailable: Unavailable) -> Status {
     known.into()
 }
 
-/// The error for a call that comes too often. It tells gRPC's clients when to try again.
+/// The error for a call that exceeds a rate limit, or finds no place in the queue. It tells gRPC's
+/// clients when to try again.
 pub fn too_many(refused: TooMany) -> Status {
     let millis = refused.again_after.as_micros().div_ceil(1000);
     let mut metadata = MetadataMap::new();

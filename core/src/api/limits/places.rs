@@ -1,9 +1,9 @@
 //! The places of the queue to consensus, shared by clients.
 //!
-//! A client may hold as many places as are free, and not more than a fifth of all. So a client that comes
-//! later finds room at once, and its write is not behind thousands of others. Calls that get no place wait
-//! in front of the queue, in a line for each client. Each place that becomes free goes to the next client
-//! in turn.
+//! A client gets another place only while it holds fewer places than are free, and at most 1,000 of
+//! the 5,000. So a client that comes later finds a place at once, and its write is not behind
+//! thousands of others. Calls that get no place wait in front of the queue, in a line for each client.
+//! Each place that becomes free goes to the next client in turn.
 //!
 //! Revocations of leases, compactions and alarms are urgent. They keep to the places of their client as well, but
 //! they are first in its line, and a long line is no reason to refuse them.

@@ -334,7 +334,7 @@ mod tests {
     fn rate(text: &str) -> Rate {
         let line = ("METASTORE_RATE_LIMITS".to_owned(), text.to_owned());
         let settings: Settings = read_with([], [line]).unwrap().0;
-        Rate::new(settings.rates.rules.into_iter().next().unwrap())
+        Rate::new(settings.rates.limits.into_iter().next().unwrap())
     }
 
     fn take(rate: &Rate, number: usize, now: Duration, patience: Duration) -> Option<Duration> {

@@ -20,7 +20,7 @@ pub(super) const PLAIN: usize = READING_TXN + 1;
 /// The rules in force.
 #[derive(Debug, Default)]
 pub(super) struct Rules {
-    real: Vec<Arc<Rate>>,
+    limits: Vec<Arc<Rate>>,
     trial: Vec<Arc<Rate>>,
     wait: Duration,
     /// For each row the real rules, and those of the trial. Without any rule there are no rows.
@@ -107,22 +107,22 @@ impl Rules {
             };
             rules.iter().map(rate).collect()
         };
-        let real = keep(&settings.rules, &before.real);
+        let limits = keep(&settings.limits, &before.limits);
         let trial = keep(&settings.trial, &before.trial);
-        let rows = if real.is_empty() && trial.is_empty() { 0 } else { PLAIN + 1 };
-        let rows = (0..rows).map(|row| [&real, &trial].map(|rates| Group::new(rates, row)));
-        Self { rows: rows.collect(), real, trial, wait: settings.wait }
+        let rows = if limits.is_empty() && trial.is_empty() { 0 } else { PLAIN + 1 };
+        let rows = (0..rows).map(|row| [&limits, &trial].map(|rates| Group::new(rates, row)));
+        Self { rows: rows.collect(), limits, trial, wait: settings.wait }
     }
 
     pub(super) fn every(&self) -> impl Iterator<Item = &Arc<Rate>> {
-        self.real.iter().chain(&self.trial)
+        self.limits.iter().chain(&self.trial)
     }
 
     /// Whether the rules still hold under which a call of this row waits.
     pub(super) fn hold(&self, row: usize, reservation: &Reservation) -> bool {
         self.rows
             .get(row)
-            .is_some_and(|[real, _trial]| Arc::ptr_eq(&real.rates, &reservation.rates))
+            .is_some_and(|[limits, _trial]| Arc::ptr_eq(&limits.rates, &reservation.rates))
     }
 
     /// All rules, those of the trial last.
@@ -135,7 +135,7 @@ impl Rules {
                 used: rate.used(),
             }
         };
-        self.real.iter().map(of(false)).chain(self.trial.iter().map(of(true))).collect()
+        self.limits.iter().map(of(false)).chain(self.trial.iter().map(of(true))).collect()
     }
 
     /// How long a call may still wait that has waited already: as the settings say, and not beyond its deadline.
@@ -158,19 +158,19 @@ impl Rules {
         if self.rows.is_empty() || client.is_exempt.load(Ordering::Relaxed) {
             return Ok(Default::default());
         }
-        let Some([real, trial]) = self.rows.get(row()) else { return Ok(Default::default()) };
+        let Some([limits, trial]) = self.rows.get(row()) else { return Ok(Default::default()) };
         // The answer to a call that the trial refuses is not charged there: with real rules there would be none.
         let tried = trial.take(client.number, now, &mut may_wait);
-        let wait = real.take(client.number, now, &mut may_wait).map_err(|again_after| {
+        let wait = limits.take(client.number, now, &mut may_wait).map_err(|again_after| {
             client.refused.fetch_add(1, Ordering::Relaxed);
             TooMany { again_after }
         })?;
         let of_trial = tried.ok().and_then(|_wait| trial.of_bytes.clone());
-        let turn = Turn([real.of_bytes.clone(), of_trial]);
+        let turn = Turn([limits.of_bytes.clone(), of_trial]);
         for rate in turn.0.iter().flatten().flat_map(|rates| rates.iter()) {
             rate.charge_request(client.number, bytes);
         }
-        let later = (!wait.is_zero()).then(|| Reservation::new(client, &real.rates, bytes, wait));
+        let later = (!wait.is_zero()).then(|| Reservation::new(client, &limits.rates, bytes, wait));
         Ok((turn, later))
     }
 }

@@ -265,7 +265,7 @@ impl Peers for PeerService {
         let (context, revision) = (&self.edge()?.context, request.into_inner().revision);
         // This member may be behind the leader.
         let until = Instant::now() + context.request_timeout();
-        while context.board.revision() < revision && Instant::now() < until {
+        while context.board.visible_revision() < revision && Instant::now() < until {
             sleep(LOOK).await;
         }
         Ok(Response::new(hash_at(context, revision).await?))

@@ -15,9 +15,9 @@ const CERTIFICATE: &str = "OTEL_EXPORTER_OTLP_CERTIFICATE";
 
 /// Fails if the certificates cannot be read. `member` is the member's name.
 pub(super) fn exporter(settings: &TraceSettings, member: &str) -> Result<SpanExporter, String> {
-    let TraceSettings { endpoint, service_name, instance_id, .. } = settings;
-    let mut builder = SpanExporter::builder().with_tonic().with_endpoint(endpoint);
-    if endpoint.starts_with("https:") {
+    let TraceSettings { address, service_name, instance_id, .. } = settings;
+    let mut builder = SpanExporter::builder().with_tonic().with_endpoint(address);
+    if address.starts_with("https:") {
         builder = builder.with_tls_config(tls()?);
     }
     let mut exporter = builder.build().map_err(|error| error.to_string())?;

@@ -102,7 +102,7 @@ impl Exporter {
             Err(error) => {
                 self.collector = None;
                 if !std::mem::replace(&mut self.is_logged, true) {
-                    let address = &self.outgoing.settings.borrow().endpoint;
+                    let address = &self.outgoing.settings.borrow().address;
                     tracing::warn!(
                         address,
                         error,

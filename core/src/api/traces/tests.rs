@@ -23,7 +23,7 @@ const CLIENT: u64 = 0xb7ad_6b71_6920_3331;
 fn traces(is_enabled: bool, sampling_rate: u32) -> (Traces, Outgoing, Arc<Metrics>) {
     let settings = TraceSettings {
         is_enabled,
-        endpoint: String::new(),
+        address: String::new(),
         service_name: String::new(),
         instance_id: String::new(),
         sampling_rate,

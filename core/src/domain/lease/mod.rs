@@ -1,4 +1,4 @@
-//! Leases: which exist, and when they end.
+//! Leases: which exist (`table.rs`), and when they end (`expiry.rs`).
 
 pub mod expiry;
 mod table;

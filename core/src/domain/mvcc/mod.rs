@@ -1,5 +1,8 @@
 //! Versions of keys: how puts and deletes write them, how ranges read them, and what a compaction
 //! leaves.
+//!
+//! Each of the four operations has a file. Puts and deletes change rows through `writer.rs`, which
+//! also makes their events and updates the numbers in `totals.rs`.
 
 pub mod compact;
 pub mod delete;

@@ -1,4 +1,5 @@
-//! Transactions: compares choose a branch, and its operations happen at one revision.
+//! Transactions: compares choose a branch (`compare.rs`), and its operations happen at one revision
+//! (`evaluate.rs`).
 
 pub mod compare;
 pub mod evaluate;

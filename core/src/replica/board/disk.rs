@@ -22,11 +22,13 @@ impl Board {
         self.disk.quota_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// The bytes of the ballast, and the free bytes of the volume below which writes that need
-    /// space are refused.
-    pub fn reserve(&self) -> (u64, u64) {
-        let (ballast, keep_free) = (&self.disk.ballast_bytes, &self.disk.keep_free_bytes);
-        (ballast.load(Ordering::Relaxed), keep_free.load(Ordering::Relaxed))
+    pub fn ballast_bytes(&self) -> u64 {
+        self.disk.ballast_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The free bytes of the volume below which writes that need space are refused.
+    pub fn keep_free_bytes(&self) -> u64 {
+        self.disk.keep_free_bytes.load(Ordering::Relaxed)
     }
 
     pub fn show_reserve(&self, ballast_bytes: u64, keep_free_bytes: u64) {

@@ -17,7 +17,7 @@ use crate::replica::sent_rows::SentRows;
 
 /// Many threads read it, and for most numbers one thread writes. Each number is right by itself.
 /// Only the revisions have an order: `staged` is never behind what a reader of rows can see, and
-/// `published` is never ahead of it.
+/// `visible` is never ahead of it.
 #[derive(Debug, Default)]
 pub struct Board {
     pub(super) revisions: Revisions,
@@ -40,7 +40,7 @@ pub struct Board {
 
 #[derive(Debug, Default)]
 pub(super) struct Revisions {
-    pub(super) published: AtomicI64,
+    pub(super) visible: AtomicI64,
     pub(super) staged: AtomicI64,
     pub(super) compacted: AtomicI64,
     pub(super) reads_are_linear: AtomicBool,
@@ -143,7 +143,7 @@ impl Board {
     /// The board of a member that has not opened its store.
     pub fn new() -> Self {
         let board = Self::default();
-        board.revisions.published.store(1, Ordering::Relaxed);
+        board.revisions.visible.store(1, Ordering::Relaxed);
         board.revisions.staged.store(1, Ordering::Relaxed);
         board.revisions.compacted.store(-1, Ordering::Relaxed);
         board.disk.reclaiming_since.store(-1, Ordering::Relaxed);

@@ -6,12 +6,12 @@ use super::Board;
 
 impl Board {
     /// The newest revision that clients may be told.
-    pub fn revision(&self) -> i64 {
-        self.revisions.published.load(Ordering::Acquire)
+    pub fn visible_revision(&self) -> i64 {
+        self.revisions.visible.load(Ordering::Acquire)
     }
 
-    /// The newest revision that a reader of rows may have seen. It is ahead of [`Self::revision`]
-    /// for the moment between the write of its rows and its publication.
+    /// The newest revision that a reader of rows may have seen. It is ahead of
+    /// [`Self::visible_revision`] from the write of its rows until [`Self::make_visible`].
     pub fn staged(&self) -> i64 {
         self.revisions.staged.load(Ordering::Acquire)
     }
@@ -33,8 +33,8 @@ impl Board {
     }
 
     /// The rows of `revision` are written: clients may be told of it.
-    pub(in crate::replica) fn publish_revision(&self, revision: i64, compacted: i64) {
+    pub(in crate::replica) fn make_visible(&self, revision: i64, compacted: i64) {
         self.revisions.compacted.store(compacted, Ordering::Release);
-        self.revisions.published.store(revision, Ordering::Release);
+        self.revisions.visible.store(revision, Ordering::Release);
     }
 }

@@ -121,7 +121,7 @@ impl Cluster {
     fn read(&mut self, place: usize) -> Verdict {
         let Some(member) = &self.nodes[place].member else { return Ok(()) };
         if member.board.reads_are_linear() {
-            reads::check_fresh(member.board.revision(), self.newest)?;
+            reads::check_fresh(member.board.visible_revision(), self.newest)?;
         }
         Ok(())
     }

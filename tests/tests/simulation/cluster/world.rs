@@ -317,7 +317,7 @@ impl Cluster {
         }
         self.newest = self.newest.max(answers.newest());
         for context in outputs.reads {
-            let revision = member.board.revision();
+            let revision = member.board.visible_revision();
             linear.released(context, revision)?;
             self.newest = self.newest.max(revision);
             self.trace.line(format!("{place} read {context}"));

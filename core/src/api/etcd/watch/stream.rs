@@ -195,8 +195,8 @@ impl Reading {
 
     fn create(&self, request: pb::WatchCreateRequest) {
         let context = &self.edge.context;
-        // The newest published revision. A watcher without a start revision begins after it.
-        let revision = context.board.revision();
+        // The newest visible revision. A watcher without a start revision begins after it.
+        let revision = context.board.visible_revision();
         if request.start_revision < 0 {
             return self.refuse(revision, status::COMPACTED.text);
         }

@@ -132,7 +132,7 @@ impl Watching {
     /// Sends new events to the watchers that want them.
     pub fn deliver(&self, batch: &EventBatch) {
         let mut inner = self.inner.lock();
-        let deliveries = inner.hub.publish(batch);
+        let deliveries = inner.hub.deliveries(batch);
         inner.deliver(deliveries);
         inner.answer_progress();
         if inner.hub.has_lagging() {

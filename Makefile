@@ -20,7 +20,7 @@ help: ## Print this list.
 run: ## Build, start core on :2379 and the sidecar on :2381 with data in ./data; MEMBERS=3 starts a cluster.
 	@if [[ "$(or $(MEMBERS),1)" == 1 ]]; then exec .ci/dev; fi; MEMBERS="$(MEMBERS)" exec .ci/cluster
 
-test: ## Run every test, then etcd's clients against the real programs (absent toolchains are named).
+test: ## Run the tests, then etcd's clients against the real programs (absent toolchains are named).
 	@. .ci/env; \
 	export $(call binaries,debug); \
 	echo "step: compile the programs and the tests"; \

@@ -1,4 +1,4 @@
-//! Names clients in the log that are refused, or disconnected, because of how they send.
+//! Logs the clients that are refused or disconnected for unfinished requests or misuse of HTTP/2.
 
 use std::net::SocketAddr;
 

@@ -59,7 +59,7 @@ pub struct Context {
     pub peers: Peers,
     is_leaderless: Notify,
     pub(super) hooks: Hooks,
-    /// What the sidecar has handed over last. Locked while settings change.
+    /// The variables that the sidecar sent last. Locked while settings change.
     pub(super) handed: Mutex<Option<Variables>>,
 }
 
@@ -69,7 +69,7 @@ pub type Variables = Vec<(String, String)>;
 /// Settings with warnings, or every mistake in them.
 pub type Reading = Result<(Settings, Vec<Warning>), Vec<Mistake>>;
 
-/// What the process does for its settings.
+/// Callbacks into the process: one reads the settings again, one sets the log level.
 #[derive(Debug, Clone, Copy)]
 pub struct Hooks {
     /// Reads the environment again, with these lines in place of the file.
@@ -169,7 +169,7 @@ impl Context {
         self.settings.store(Arc::new(settings));
     }
 
-    /// A call has ended that the server ends.
+    /// Records the end of a finite call in the log of slow calls, the metrics and the traces.
     pub(super) fn ended(&self, record: &Arc<CallRecord>, code: Code) {
         let took = Duration::from_micros(record.took_us().into());
         let is_slow = record.rpc.rpc.kind == Kind::Unary
@@ -182,8 +182,8 @@ impl Context {
         self.traces.ended(record, code, is_slow);
     }
 
-    /// Whether this member only copies the data until an operator promotes it. One that replaces a lost volume
-    /// will vote in a moment, and serves as all others do.
+    /// Whether this member is a learner that waits for an operator to promote it. A learner that
+    /// replaces a lost volume does not count: it is promoted automatically, and serves all RPCs.
     pub fn serves_as_learner(&self) -> bool {
         let own = |member: &Member| member.id == self.identity.member_id;
         self.board.role() == Role::Learner

@@ -40,7 +40,7 @@ pub struct Edge {
     is_waking: Arc<AtomicBool>,
     proposals: Arc<Waiting<Outcome, Option<Place>>>,
     reads: WaitingReads,
-    /// Calls under way that the server ends. A member that stops waits for them.
+    /// Finite calls in flight, so no watch or keep-alive streams. A shutdown waits for these calls.
     pub finite_calls: AtomicUsize,
 }
 
@@ -193,8 +193,9 @@ impl Edge {
         Err(status::unavailable(unavailable))
     }
 
-    /// Calls `then` after this thread has taken all requests that have arrived, so that they are one group. That is a
-    /// task of its own: the client of the first one may cancel its call while others wait.
+    /// Calls `then` after this thread has taken all requests that have arrived, so that they form
+    /// one batch. It runs in its own task, because the first request may be cancelled while the
+    /// others still wait.
     fn after_arrivals(&self, then: impl FnOnce(&Context) + Send + 'static) {
         let context = Arc::clone(&self.context);
         tokio::spawn(async move {
@@ -224,8 +225,8 @@ impl Edge {
         place.map_err(status::too_many)
     }
 
-    /// The same for a call that no limit of rates holds for. It waits for a place as long as other calls wait for an
-    /// outcome. If the client's deadline comes first, the client cancels the call.
+    /// Takes a place in the queue for an urgent call, to which no rate limit applies. Waits at most
+    /// for the request timeout. If the client's deadline comes first, the client cancels the call.
     async fn urgent_place(&self, call: &CallRecord, bytes: usize) -> Result<Place, Status> {
         let Context { places, rates, .. } = &*self.context;
         let client = &call.connection.client;

@@ -54,7 +54,7 @@ pub async fn ask(edge: &Edge, mut request: MembersRequest) -> Result<MembersResp
             Err(status::NO_LEADER.into())
         };
         match asked {
-            // A leader that has failed since has made the change.
+            // An earlier attempt made the change, but its answer was lost.
             Err(refused) if may_be_done && is_about_done(&refused, request.kind()) => {
                 return Ok(answer(context, request.id));
             }
@@ -69,7 +69,7 @@ pub async fn ask(edge: &Edge, mut request: MembersRequest) -> Result<MembersResp
     }
 }
 
-/// Whether there is nothing to do for a change of this kind.
+/// Whether the error says that the change is made already: the member is gone, or is a voter.
 fn is_about_done(refused: &Status, kind: Kind) -> bool {
     match kind {
         Kind::Remove => refused.message() == status::MEMBER_NOT_FOUND.text,
@@ -78,7 +78,7 @@ fn is_about_done(refused: &Status, kind: Kind) -> bool {
     }
 }
 
-/// Whether another member may have another answer.
+/// Whether the error may come from a lost or changed leader, so that a retry may succeed.
 fn is_about_leader(refused: &Status) -> bool {
     let is_unhealthy = refused.message() == status::UNHEALTHY.text;
     refused.message() == status::NOT_LEADER.text
@@ -193,7 +193,7 @@ async fn check_in_step(context: &Context, id: u64) -> Result<(), Status> {
 
 fn is_in_step(context: &Context, id: u64) -> bool {
     let followers = context.board.followers();
-    // One that was added a moment ago may not be among them.
+    // A learner that was just added may not be in the list of followers yet.
     let matched = followers.iter().find(|it| it.id == id).map_or(0, |it| it.matched);
     matched.saturating_mul(10) >= context.board.commit_index().saturating_mul(9)
 }
@@ -246,8 +246,8 @@ async fn join(edge: &Edge, request: MembersRequest) -> Result<MembersResponse, S
     let members = context.board.members();
     let change = |change| edge.propose(None, Command::ChangeMember(change));
     let id = if let Some(announced) = announced(&members, &request) {
-        // Without the second of two voters nothing is committed. The first one is part of every quorum, so it does no
-        // harm if another volume gets the id later.
+        // Until the second of two voters starts, nothing can be committed, so the volume is not
+        // recorded. Another volume may safely get the id later: the first voter is in every quorum.
         if announced.volume == 0 && !lacks_second_voter(&members) {
             change(MemberChange::Take { id: announced.id, volume: request.volume }).await?;
         }
@@ -270,8 +270,8 @@ async fn join(edge: &Edge, request: MembersRequest) -> Result<MembersResponse, S
     Ok(answer(context, id))
 }
 
-/// The data directory that asks must answer at its URL. Otherwise any program could have a member removed that starts
-/// again at this moment.
+/// Checks that the joining volume answers at its peer URL. Otherwise any program could ask to join
+/// at the URL of a member that is restarting, and so have that member removed.
 async fn check_present(request: &MembersRequest) -> Result<(), Status> {
     for url in &request.peer_urls {
         let asking = async { connect(url).await?.meet(Introduction::default()).await.ok() };
@@ -285,7 +285,7 @@ async fn check_present(request: &MembersRequest) -> Result<(), Status> {
     Err(Status::failed_precondition(format!("the leader does not reach the new member at {urls}")))
 }
 
-/// The new member for a volume whose URL belongs to a silent one.
+/// The learner that replaces the unreachable member at the peer URLs of the request.
 fn successor(
     context: &Context,
     members: &[Member],
@@ -312,7 +312,7 @@ fn successor(
         id: *id,
         peer_urls: peer_urls.clone(),
         is_learner: true,
-        // One that did not vote, because `etcdctl member add --learner` has added it, stays a learner.
+        // The successor of a learner from `etcdctl member add --learner` stays a learner.
         is_joining: listed.iter().any(|member| !member.is_learner || member.is_joining),
         volume: *volume,
         ..Member::default()

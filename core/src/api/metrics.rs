@@ -169,7 +169,7 @@ impl Metrics {
         }
     }
 
-    /// The rules count by themselves, and some may be gone.
+    /// Copies the counts of the rate limits into the metric, and drops the series of removed rules.
     fn show_rates(&self, rates: &Rates) {
         self.rate_limits.reset();
         for RuleUse { name, is_trial, counts, .. } in rates.uses() {

@@ -1,4 +1,4 @@
-//! Keeps frequent messages from filling the log: one line a second, with the number of those that had none.
+//! Throttles a frequent log message to one line a second, and counts the suppressed lines.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 

@@ -129,17 +129,18 @@ fn made_later(
 ) -> impl Stream<Item = Result<Part, Status>> + Send {
     let Later { len, longest, next } = later;
     try_unfold((len, next, memory), move |(len, mut next, memory)| async move {
-        // Nothing is left to be read when all bytes were.
+        // Needs no memory once all bytes have been read.
         let mut own = memory.as_ref().filter(|_| len > 0).map(Share::another);
         let part_len = len.min(LATER_PART_BYTES + longest).min(COUNTED_MAX);
         if let Some(own) = &mut own
             && !own.wait_for(part_len).await
         {
-            // The answer may be that to a write, which was applied.
+            // `TIMED_OUT`, so that the client does not retry: this may answer an applied write.
             return Err(status::TIMED_OUT.into());
         }
-        // A task of its own waits for the place: this one stops while the client takes nothing, and would keep it.
-        // When the client cancels the call, the set ends the task.
+        // A separate task acquires the permit. This stream is not polled while the client does not
+        // read, and would block the permit. When the call is cancelled, the `JoinSet` aborts the
+        // task.
         let mut reading = JoinSet::new();
         reading.spawn(async move {
             let place = READERS.acquire().await;

@@ -65,8 +65,9 @@ fn is_grpc(head: &Parts) -> bool {
         && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
-/// A call has only the memory that its RPC needs. As a part of `serve` it would have that of the largest RPC, and the HTTP
-/// library moves that several times.
+/// A handler's future, boxed so that a call takes only the memory of its own RPC. Unboxed, the
+/// future of `serve` would be as large as the largest RPC's, and the HTTP library moves it several
+/// times.
 type Answering = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
 
 fn dispatch(call: Call, body: RequestBody) -> Answering {

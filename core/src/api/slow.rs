@@ -59,7 +59,7 @@ impl SlowCalls {
     }
 }
 
-/// `sync 812ms, apply 3ms`.
+/// Formats the stages that took at least 1 ms, for example `sync 812ms, apply 3ms`.
 fn stages(record: &CallRecord) -> String {
     let mut text = String::new();
     for span in record.spans() {

@@ -55,7 +55,7 @@ impl<T, K> Waiting<T, K> {
     /// Expects no answer to this request any more.
     pub fn withdraw(&self, counter: u64) {
         let withdrawn = self.inner.lock().unanswered.remove(&counter);
-        // After the lock: what it has kept may wake other requests.
+        // Dropped after the unlock, because dropping the `K` may wake other requests.
         drop(withdrawn);
     }
 

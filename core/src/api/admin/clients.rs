@@ -7,7 +7,7 @@ use crate::api::limits::{ClientUse, RuleUse};
 use crate::api::record::CallRecord;
 use crate::clock;
 
-/// Adds this to a report.
+/// Adds the use of each rate limit, the busiest clients and the newest slow calls to `report`.
 pub(super) fn add(context: &Context, report: &mut pb::ObserveResponse) {
     let rule = |rule: RuleUse| pb::RateRule {
         rule: rule.name,

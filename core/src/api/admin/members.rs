@@ -16,7 +16,7 @@ const BEHIND: &str =
 /// All members by name, this one too.
 pub(super) fn members(context: &Context) -> Vec<pb::ClusterMember> {
     let (board, now_ms) = (&context.board, clock::monotonic_ms());
-    // What an unreachable leader has said last is old.
+    // An unreachable leader counts as no leader: its last progress report is stale.
     let leader = if context.has_lost_leader() { 0 } else { board.leader() };
     let progress = if leader == 0 { Vec::new() } else { board.progress() };
     let member = |member: &Member| {

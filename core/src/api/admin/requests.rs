@@ -14,7 +14,7 @@ use crate::api::rpc_metrics::RpcMetrics;
 
 /// The time between two looks at the counters.
 const LOOK_MS: i64 = 5_000;
-/// Requests are counted over this time, and failed calls over the other one.
+/// The request rate covers the last minute. The count of failed calls covers five minutes.
 const REQUESTS_MS: i64 = 60_000;
 const FAILURES_MS: i64 = 300_000;
 
@@ -62,7 +62,7 @@ impl Requests {
             return pb::Requests::default();
         };
         let before = looks.iter().rfind(is_old).unwrap_or(first);
-        // The first requests count as they are: a rate of a few seconds would be a guess.
+        // Divides by at least a minute: a rate extrapolated from a few seconds would mislead.
         let span_ms = (last.at_ms - before.at_ms).max(REQUESTS_MS).unsigned_abs();
         pb::Requests {
             reads: Some(rate(&before.reads, &last.reads, span_ms)),

@@ -53,7 +53,8 @@ fn unknown() -> Process {
     Process { boot: 0, name: String::new(), cluster_id: 0, member_id: 0 }
 }
 
-/// The sidecar shows this on its page. It hands over only the variables that it knows.
+/// A warning for the sidecar's page if the versions of core and the sidecar differ. The sidecar
+/// passes on only the variables that its own version knows.
 fn of_another_version(sidecar: &str) -> Option<String> {
     let own = env!("CARGO_PKG_VERSION");
     let version = if sidecar.is_empty() { "an older version" } else { sidecar };

@@ -102,8 +102,8 @@ pub fn txn(request: &pb::TxnRequest, max_txn_ops: usize) -> Result<(), Known> {
     Ok(())
 }
 
-/// Checks a transaction and those nested in it. A nested one may have the operations that the one around
-/// it leaves of `max_txn_ops`.
+/// Checks a transaction and its nested transactions. The limit for a nested transaction is its
+/// parent's limit minus the length of the parent's longest list.
 fn operations(request: &pb::TxnRequest, max_txn_ops: usize, depth: usize) -> Result<(), Known> {
     let lists = [request.compare.len(), request.success.len(), request.failure.len()];
     let longest = lists.into_iter().max().unwrap_or_default();

@@ -100,8 +100,8 @@ async fn change(call: &Call, request: MembersRequest) -> Result<u64, Status> {
         _ => true,
     };
     if matches!(kind, Kind::Update | Kind::Promote) {
-        // The change is made, so the call succeeds also if the list is old. After an addition or a removal there may be no
-        // quorum for such a read, so those wait below.
+        // The change is committed, so the call succeeds even if this read fails. An addition or a
+        // removal may leave no quorum for a linearizable read, so these two poll the member list.
         drop(call.linearize().await);
     }
     while !is_applied() && Instant::now() < until {

@@ -62,7 +62,8 @@ fn is_get(query: &Range) -> bool {
         && !query.is_filtered()
 }
 
-/// Answers nothing if there is no memory for the value: then it has to be read while the client takes it.
+/// Reads one key. Returns `None` if the budget for answers has no memory for the value: the caller
+/// then uses `list`, which reads the value while it is sent.
 fn get(call: &Call, query: &Range) -> Result<Option<Reply>, Status> {
     let context = &call.edge.context;
     let found = context.reader.get(query.range.start());
@@ -106,7 +107,7 @@ async fn list(call: &Call, query: Range) -> Result<Reply, Status> {
     .await
 }
 
-/// Its memory counts for the client of the call.
+/// An empty response whose memory is charged to the calling client.
 fn empty_draft(call: &Call) -> Draft {
     Draft::new(call.edge.context.answers.share(&call.record.connection.client))
 }

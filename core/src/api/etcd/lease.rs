@@ -1,5 +1,5 @@
-//! The service Lease. A keep-alive only changes the deadline that this member keeps in memory: it is not
-//! proposed.
+//! The service Lease. A keep-alive moves the deadline in the leader's memory. It causes a proposal
+//! only if the lease has a checkpoint to clear (`api/leases.rs`).
 
 use std::convert::identity;
 use std::sync::Arc;

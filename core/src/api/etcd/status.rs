@@ -157,7 +157,7 @@ pub fn too_many(refused: TooMany) -> Status {
     Status::with_metadata(code, text, metadata)
 }
 
-/// The same where core does not know when it will have room.
+/// "Too many requests" when core cannot predict the wait. Tells the client to retry after 1 s.
 pub fn overloaded() -> Status {
     too_many(TooMany { again_after: Duration::from_secs(1) })
 }

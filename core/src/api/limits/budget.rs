@@ -1,7 +1,8 @@
 //! A budget of memory that requests share. A request that gets no more of it has to work with less.
 //!
-//! A client never holds more than is free: one client that asks for everything gets half, and another one
-//! still finds room. A little is always there for each client, and a client with long answers keeps room for short ones.
+//! A client never holds more bytes than remain free. So one client gets at most half of the budget,
+//! and the next client still finds room. A budget may guarantee each client a minimum. An eighth is
+//! reserved for shares of up to 64 KiB, so that long answers do not block short answers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -94,8 +95,8 @@ impl Share {
         self.budget.share(&self.client)
     }
 
-    /// Waits until it gets `bytes`. The requests of a client take turns: without them, one that has just given bytes
-    /// back would take them again, and the others would never get any.
+    /// Waits until this share has grown by `bytes`. The requests of a client take turns. Otherwise
+    /// a request that has just freed memory would take it again, and starve the other requests.
     ///
     /// Returns `false` after a minute without memory: the client does not take the answers that it has asked for.
     pub async fn wait_for(&mut self, bytes: usize) -> bool {
@@ -113,10 +114,10 @@ impl Share {
 
     async fn grow_when_free(&mut self, bytes: usize) {
         while !self.grow(bytes) {
-            // The one that is woken may hold too much to take what is free, so the others also try by themselves.
+            // Also polls: the notification may go to a request whose client is at its limit.
             let _late = timeout(RETRY, self.budget.freed.notified()).await;
         }
-        // There may be more.
+        // Wakes the next waiting request, because more memory may be free.
         self.budget.freed.notify_one();
     }
 }

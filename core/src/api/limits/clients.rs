@@ -11,13 +11,13 @@ use parking_lot::Mutex;
 
 /// Clients that have rates of their own. If more are connected, the others share one set of rates.
 pub(super) const NUMBERS: usize = 8 << 10;
-/// The number of all clients that get none of their own.
+/// The slot number that all further clients share when the other 8,191 are taken.
 const SHARED: usize = NUMBERS - 1;
 /// Core remembers a client for this time after its last connection. So a shell loop that connects for each call is
 /// one client, and the log names it once in this time.
 pub(super) const REMEMBERED_SECONDS: u64 = 60;
 
-/// An IPv4 address, or the first 64 bits of an IPv6 address: a machine usually has all that follow.
+/// An IPv4 address, or the /64 prefix of an IPv6 address: one machine usually owns a whole /64.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Address(IpAddr);
 
@@ -54,7 +54,7 @@ pub enum Held {
 #[derive(Debug)]
 pub struct Client {
     pub address: Address,
-    /// The place of its rates in each rule that holds for each client.
+    /// The index of this client's slot in each per-client rule.
     pub number: usize,
     /// No limit of rates holds for it.
     pub is_exempt: AtomicBool,
@@ -69,7 +69,7 @@ pub struct Client {
     pub places: AtomicUsize,
     pub in_line: AtomicUsize,
     held: [AtomicUsize; 3],
-    /// The answer that waits for memory. The next ones wait behind it.
+    /// Held by the one answer of this client that may ask for memory. Other answers queue for it.
     pub(super) turn: tokio::sync::Mutex<()>,
     connections: Mutex<Vec<Arc<Usage>>>,
     /// The sum of the connections that have ended.
@@ -240,7 +240,8 @@ impl Clients {
 impl Table {
     fn number(&mut self) -> usize {
         if self.free.is_empty() && self.next == SHARED {
-            // A client that uses thousands of addresses has as many rates in any case.
+            // No number is free, so all disconnected clients are forgotten. That opens no loophole:
+            // a caller with thousands of addresses has a separate rate for each of them anyway.
             self.retain(|_gone| false);
         }
         self.free.pop().unwrap_or_else(|| {

@@ -53,7 +53,7 @@ pub struct Places {
 #[derive(Debug)]
 struct Line {
     client: Arc<Client>,
-    /// They go first.
+    /// Urgent calls are served before `others`.
     urgent: Calls,
     others: Calls,
 }
@@ -70,13 +70,13 @@ impl Line {
         self.urgent.len() + self.others.len()
     }
 
-    /// The calls of which one is next. If there are none, the whole line is empty.
+    /// The queue that is served next: `urgent`, or `others` if no urgent call waits.
     fn first(&mut self) -> &mut Calls {
         if self.urgent.is_empty() { &mut self.others } else { &mut self.urgent }
     }
 
-    /// Removes the oldest calls if they have given up, and all that have given up if they are most of the line.
-    /// Returns their number.
+    /// Removes abandoned calls from the front of the line, or from the whole line if more than half
+    /// of its calls are abandoned. Returns the number removed.
     fn skip_gone(&mut self) -> usize {
         let before = self.len();
         let are_most = before > 2 * self.client.in_line.load(Ordering::Relaxed);
@@ -108,7 +108,7 @@ impl Places {
         is_next.then(|| self.take_urgent(client, bytes)).flatten()
     }
 
-    /// The same for an urgent call, which may overtake them.
+    /// Like [`Self::take`], but an urgent call may overtake the waiting calls of its client.
     pub fn take_urgent(self: &Arc<Self>, client: &Arc<Client>, bytes: usize) -> Option<Place> {
         if self.is_kept.load(Ordering::Relaxed) {
             return None;
@@ -154,8 +154,8 @@ impl Places {
         timeout(patience, place).await.ok().and_then(Result::ok)
     }
 
-    /// Measures how many calls the store serves. A second in which it could have served more says nothing of that. To be
-    /// called each second.
+    /// Measures how many calls the store serves per second. After a second with spare capacity, the
+    /// throughput counts as unknown. To be called each second.
     pub fn count_second(&self) {
         let served = self.served.swap(0, Ordering::Relaxed);
         let had_room = self.had_room.swap(false, Ordering::Relaxed);
@@ -241,7 +241,7 @@ impl Places {
         }
         self.is_kept.store(is_kept, Ordering::Relaxed);
         drop(lines);
-        // Dropping a place hands it out, which needs the lines.
+        // After the unlock: dropping a place calls `hand_out`, which locks `lines`.
         drop(unwanted);
     }
 }

@@ -1,5 +1,6 @@
-//! One limit of a rate. The library `governor` decides whether a call is within it. The store of this
-//! file has a bound, and takes charges afterwards: for calls that wait, and for the bytes of answers.
+//! One rate limit. The library `governor` decides whether a call is within the limit. This file
+//! supplies its state store, which has a fixed size and accepts later charges: for delayed calls,
+//! and for the bytes of answers.
 
 use std::cell::Cell;
 use std::num::NonZeroU32;
@@ -51,12 +52,12 @@ impl Clock for TimeOfCheck {
     }
 }
 
-/// What a rule knows of one client, or of all together. Each call changes it, so it has a cache line of its own:
-/// serving threads with different clients do not take it from each other.
+/// The state of a rule for one client, or for all clients together. Each call writes to it, so it
+/// has its own cache line: that avoids false sharing between serving threads.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 struct Slot {
-    /// `governor`'s state: the time, in nanoseconds, at which everything that was taken is made up for.
+    /// `governor`'s state: the time, in nanoseconds, at which the full burst is available again.
     due: AtomicU64,
     /// All calls. Those that were admitted at once are the rest: another counter would slow down every call.
     asked: AtomicU64,
@@ -174,8 +175,8 @@ impl Rate {
     ) -> Result<Duration, Duration> {
         NOW.set(now);
         let slot = self.slots.get(number);
-        // The limiter reads the slot and then writes it, which fetches its cache line twice from another thread. After
-        // this write the line is here.
+        // Writes first, to own the cache line. The limiter reads the slot and then writes it, which
+        // would otherwise transfer the line from another core twice.
         slot.asked.fetch_add(1, Ordering::Relaxed);
         let Err(not_until) = self.limiter.check_key(&number) else { return Ok(Duration::ZERO) };
         let wait = not_until.wait_time_from(now);
@@ -215,7 +216,7 @@ impl Rate {
         slot.asked.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Gives the turn of a call back that has given up. A rule about bytes gets back those of the request.
+    /// Refunds an abandoned call: its turn, or for a rule about bytes the `bytes` of its request.
     pub(super) fn give_back(&self, number: usize, bytes: usize) {
         let slot = self.slots.get(number);
         slot.give_back(if self.is_about_bytes() { self.nanos(bytes) } else { self.turn_nanos });
@@ -265,7 +266,7 @@ impl Rate {
             || u128::from(self.slots.get(number).due.load(Ordering::Relaxed)) <= now.as_nanos()
     }
 
-    /// The number belongs to a new client.
+    /// Resets the rate of slot `number`, because a new client gets that slot.
     pub(super) fn forget(&self, number: usize) {
         if self.rule.per_client {
             self.slots.get(number).due.store(0, Ordering::Relaxed);

@@ -19,8 +19,8 @@ use crate::clock;
 
 /// Memory for requests that wait for their turn. A call that finds none is refused.
 const WAITING_BYTES: usize = 96 << 20;
-/// The same for urgent requests, which must find some although writes take all of the other. A request counts as 256
-/// bytes, so that half of this is enough for 32,768 requests of one client.
+/// Memory for urgent requests that wait for a place in the queue. It is separate, so that waiting
+/// writes cannot use it up. One client may take half: 32,768 requests of 256 bytes.
 const URGENT_BYTES: usize = 16 << 20;
 /// How often a waiting call looks whether its rules are still in force.
 const LOOK: Duration = Duration::from_secs(1);

@@ -40,10 +40,10 @@ pub struct RuleUse {
 /// The rules that hold for a row.
 #[derive(Debug)]
 struct Group {
-    /// Those for each client first: a call that they refuse takes nothing from the others.
+    /// Per-client rules come first, so that a call they refuse takes nothing from shared rules.
     rates: Arc<[Arc<Rate>]>,
-    /// Those about bytes; `None` without any. Serving threads share the count of references, and each change of it
-    /// costs as much as a rule.
+    /// The rules about bytes. `None` instead of an empty list saves cloning an `Arc` that all
+    /// serving threads share, which costs as much as checking a rule.
     of_bytes: Option<Arc<[Arc<Rate>]>>,
 }
 

@@ -32,7 +32,8 @@ const PART_BYTES: usize = 1 << 20;
 const PARTS: usize = 4;
 /// A transfer ends if no receiver takes anything for this time: it keeps files and log entries on the disk.
 pub const PATIENCE: Duration = Duration::from_secs(60);
-/// The same after the last part: a receiver notices within ten seconds that its connection is gone.
+/// How long the files stay after the last part was sent, in case that part is lost. A receiver
+/// notices a broken connection within 10 s.
 const DELIVERED_WITHIN: Duration = Duration::from_secs(20);
 /// How often a thread that waits for the receiver looks what the transfer costs.
 const LOOK: Duration = Duration::from_secs(1);
@@ -66,8 +67,8 @@ struct Call {
     wants_tables: bool,
 }
 
-/// One transfer, on a thread of its own. It may last for hours, and the threads of the runtime also look up the names
-/// of hosts.
+/// One transfer. It has its own thread because it may last for hours, and the runtime's blocking
+/// pool must stay free for DNS lookups.
 struct Transfer {
     number: u64,
     /// The receiver.
@@ -223,8 +224,8 @@ impl Transfer {
         Ok(self.send(call, Ok(FilePart { is_end: true, ..FilePart::default() })))
     }
 
-    /// Answers `false` if the member does not take the part, or calls again: then this connection is broken, also if this
-    /// member has not noticed that. The same if the transfer costs too much.
+    /// Sends one part. Returns `false` if the receiver does not take it, if the transfer costs too
+    /// much, or if the receiver calls again, which means that this connection is broken.
     fn send(&mut self, call: &Call, part: Part) -> bool {
         let bytes = part.as_ref().map_or(0, |part| part.data.len());
         let sending = async {

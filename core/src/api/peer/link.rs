@@ -15,7 +15,7 @@ use super::protocol::{PROTOCOL, REMOVED, WINDOW};
 use crate::api::context::Context;
 use crate::replica::Input;
 
-/// The pause before another attempt. It doubles from the first to the second.
+/// The backoff between connection attempts doubles from 50 ms up to 1 s.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
@@ -25,7 +25,7 @@ const PING: Duration = Duration::from_secs(5);
 const LOOK: Duration = Duration::from_millis(100);
 /// The longest answer to a single call, for example a part of a file.
 const ANSWER_BYTES_MAX: usize = 8 << 20;
-/// How often it measures a round trip. By this, members that do not lead know of each other, too.
+/// How often a link measures the round trip. This also tells followers that their peers are alive.
 const MEASURE: Duration = Duration::from_secs(2);
 
 /// Connects to the member, sends what is in its outbox, and connects again when the connection breaks.
@@ -60,7 +60,7 @@ pub async fn keep(context: Arc<Context>, peer: Arc<Peer>) {
         } else {
             attempt += 1;
         }
-        // A member that has started again connects first.
+        // The backoff ends early when the peer connects to this member, as it does after a restart.
         drop(timeout(pause, peer.arrived.notified()).await);
         pause = (pause * 2).min(PAUSE_MAX);
     }
@@ -170,7 +170,7 @@ async fn talk(context: &Arc<Context>, peer: &Arc<Peer>, url: &str) -> Status {
     }
 }
 
-/// The last cause of an error says most.
+/// The text of an error's root cause, which is the most specific in the chain.
 pub(super) fn source_of(error: &dyn std::error::Error) -> String {
     let mut error = error;
     while let Some(source) = error.source() {

@@ -53,8 +53,8 @@ impl Peer {
         self.heard_at.load(Ordering::Relaxed)
     }
 
-    /// When it last said anything, on the monotonic clock. 0: not yet. Members that do not lead send each other few
-    /// packets, and answer each other all the time.
+    /// When the peer last sent a packet or answered a call, on the monotonic clock. 0: not yet.
+    /// Followers send each other few packets, but measure a round trip every 2 s.
     pub fn contact_at(&self) -> i64 {
         self.heard_at().max(self.answered_at.load(Ordering::Relaxed))
     }
@@ -73,7 +73,7 @@ impl Peer {
         self.heard_at.store(clock::monotonic_ms(), Ordering::Relaxed);
     }
 
-    /// Its connection has begun with this version.
+    /// Records the metastore version from the peer's greeting.
     pub(super) fn runs(&self, version: &Arc<String>) {
         if !Arc::ptr_eq(&self.version.load(), version) {
             self.version.store(Arc::clone(version));
@@ -85,7 +85,7 @@ impl Peer {
     }
 }
 
-/// A version as a caller names it. Every program can call, and send any text.
+/// Reduces a caller's version to 32 printable ASCII characters, because the text is untrusted.
 pub(super) fn readable(version: &str) -> String {
     version.chars().filter(char::is_ascii_graphic).take(VERSION_MAX).collect()
 }
@@ -133,8 +133,9 @@ impl Peers {
         channel.map(PeersClient::new)
     }
 
-    /// A member has connected, and is reached at these URLs. Answers whether it may be a member. Only a few can be
-    /// unknown, and only while this one has no leader: then the unknown one may lead.
+    /// Records that the caller `id` has connected and is reached at `urls`. Returns whether it is
+    /// accepted. Up to 8 unknown callers are accepted, and only while this member has no leader: an
+    /// unknown caller may then be the leader.
     pub(super) fn meet(&self, id: u64, urls: Vec<String>, has_leader: bool) -> bool {
         let known = self.get(id);
         if let Some(peer) = &known {

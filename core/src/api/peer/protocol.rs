@@ -4,5 +4,5 @@
 pub(super) const PROTOCOL: u32 = 1;
 /// Bytes that may be on their way on one connection.
 pub const WINDOW: u32 = 16 << 20;
-/// How the refusal of a member begins that was removed from the cluster.
+/// The prefix of the error with which peers refuse a member that was removed from the cluster.
 pub(super) const REMOVED: &str = "this member was removed from the cluster";

@@ -141,7 +141,7 @@ impl PeerService {
         let context = &self.edge()?.context;
         let received = context.metrics.peers.received(from);
         loop {
-            // Members that do not lead send each other no packets for long, so this does not wait for one.
+            // Records the version before any packet arrives: followers rarely send each other packets.
             if let Some(peer) = context.peers.get(from) {
                 peer.runs(version);
             }
@@ -190,8 +190,8 @@ impl PeerService {
     }
 }
 
-/// What this member keeps of another one. For a new caller it is made a moment after the greeting. Packets wait for
-/// that: their refusal has to end the connection.
+/// Waits for the `Peer` of a caller, which for a new caller is created shortly after its greeting.
+/// Packets must wait, because a refused packet ends the connection through a flag in the `Peer`.
 async fn peer_of(context: &Context, id: u64) -> Arc<Peer> {
     loop {
         if let Some(peer) = context.peers.get(id) {
@@ -204,8 +204,8 @@ async fn peer_of(context: &Context, id: u64) -> Arc<Peer> {
 /// Whether this member may send all its data to another one, which has `room_bytes` bytes of room for it beside
 /// `kept_bytes` that must stay free there.
 fn check_sender(context: &Context, room_bytes: u64, kept_bytes: u64) -> Result<(), Status> {
-    // The rows of another member might be older, or be wrong. But without a leader the vote of the caller may be
-    // needed, and it votes only with rows.
+    // Only the leader sends: a follower's rows may be stale or wrong. Without a leader any member
+    // sends, because the election may need the caller's vote, and the caller needs rows to vote.
     if context.board.role() != Role::Leader && context.board.leader() != 0 {
         return Err(status::NOT_LEADER.into());
     }
@@ -220,7 +220,7 @@ fn check_sender(context: &Context, room_bytes: u64, kept_bytes: u64) -> Result<(
             data + kept
         )));
     }
-    // The files need what is in memory, too. On a full disk a write of that would end this member.
+    // A checkpoint flushes the rows in memory. On a full disk that flush would stop this member.
     context.quota.make_room();
     let (_bytes, is_enough) = context.board.room.left_for_deletes();
     if !is_enough {
@@ -292,7 +292,7 @@ impl Peers for PeerService {
                 transfers.begin(context, member_id, wants_tables)?
             }
         };
-        // Until the last part is sent.
+        // The connection counts as a member's connection until the last part is sent.
         let greeted = caller.greet();
         let parts = ReceiverStream::new(parts).map(move |part| {
             let _greeted = &greeted;

@@ -1,9 +1,9 @@
 //! Which files need not be sent again, because the receiver has them from an earlier transfer.
 //!
-//! Only tables: the files with the rows. RocksDB never changes a table. Near its end each one has a random number of the
-//! process that wrote it, and its own number there. So two tables with the same name, length and end are the same file.
-//! RocksDB relies on this, too: these numbers are the keys of its cache. Sender and receiver read only the ends, so a
-//! comparison costs little, however large the store is.
+//! Only tables (SST files) are reused. RocksDB never changes a table, and stores two ids near its
+//! end: the random id of the writing process, and the file number. So two tables with the same
+//! name, length and end are the same file. RocksDB builds its cache keys from these ids, too.
+//! Sender and receiver read only the last 16 KiB of each table, so the comparison is cheap.
 
 use std::collections::HashSet;
 use std::fs::{self, File};

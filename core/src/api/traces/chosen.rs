@@ -29,8 +29,8 @@ const OPEN_MAX: usize = 4096;
 /// Places in the queue. An open trace takes up to two, for its call and for its write. Writes leave [`OPEN_MAX`]
 /// places free, so that each call finds one: it has the parents of the spans of its write.
 const QUEUE: usize = 3 * OPEN_MAX;
-/// Traces in a second that clients can demand: far more than a person looks at, and for the collector about a
-/// megabyte. The part that is chosen at random has only the bound above, because its rate is the operator's.
+/// Traces per second that clients can request with `traceparent`: about 1 MB/s for the collector.
+/// Only [`OPEN_MAX`] bounds randomly sampled traces, because the operator sets their rate.
 const DEMANDED_PER_SECOND: NonZeroU32 = NonZeroU32::new(1000).expect("it is not 0");
 
 /// How long a member that stops waits for the collector, and how often it looks.
@@ -113,7 +113,7 @@ impl Traces {
             return of_client.map(|ids| TraceIds { is_sampled: false, ..ids });
         }
         let ids = of_client.unwrap_or_else(|| TraceIds::new(self.is_chosen()));
-        // The record of a call without an end would never come.
+        // Endless streams are not sampled: spans are made only when a call ends.
         let is_sampled = ids.is_sampled && rpc.is_finite() && self.opens(of_client.is_some());
         Some(TraceIds { is_sampled, ..ids })
     }

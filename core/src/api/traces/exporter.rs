@@ -89,7 +89,7 @@ impl Exporter {
         let mut settings = self.outgoing.settings.clone();
         let exported = tokio::select! {
             exported = self.export(spans) => exported,
-            // Another collector need not wait for one that hangs.
+            // New settings abort the export, so that a hung collector does not delay its replacement.
             _changed = settings.changed() => return false,
         };
         match exported {

@@ -158,7 +158,7 @@ fn is_error(code: Code) -> bool {
     )
 }
 
-/// `DEADLINE_EXCEEDED`.
+/// gRPC's canonical name of a code, for example `DEADLINE_EXCEEDED`.
 fn name(code: Code) -> String {
     let mut name = String::new();
     for letter in format!("{code:?}").chars() {

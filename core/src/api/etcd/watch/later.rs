@@ -38,7 +38,7 @@ impl Later {
         self.remove(0)
     }
 
-    /// Takes the watcher for which the client has chosen this id. 0 is no choice.
+    /// Removes and returns the waiting request with this client-chosen id. The id 0 never matches.
     pub(super) fn take(&mut self, watch_id: i64) -> Option<pb::WatchCreateRequest> {
         let is_chosen = |it: &pb::WatchCreateRequest| watch_id != 0 && it.watch_id == watch_id;
         self.remove(self.creates.iter().position(is_chosen)?)

@@ -146,8 +146,8 @@ impl Reading {
         }
     }
 
-    /// The client may have read a newer revision at another member: the notice must not be older. One question
-    /// stands for all requests that come while it waits.
+    /// Answers a progress request after a read index: the client may have read a newer revision at
+    /// another member. Requests that arrive during the wait share the next read index.
     fn ask_progress(&mut self) {
         if self.edge.context.board.reads_are_linear() {
             self.edge.watching.ask_progress(&self.outbox);

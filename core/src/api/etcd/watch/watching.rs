@@ -50,7 +50,7 @@ struct Owner {
     watch_id: i64,
     fragments: bool,
     progress_notify: bool,
-    /// The watcher is getting a long revision. It gets nothing else until then.
+    /// The watcher is getting a long revision, and gets no other events until that is sent.
     is_busy: bool,
     /// The watcher got events since the last progress notification was due.
     got_events: bool,
@@ -220,7 +220,7 @@ impl Inner {
             }
             return Ok(true);
         }
-        // Tries each of them: a client that does not read must not delay the others.
+        // Tries each watcher in turn: a client that does not read must not delay the others.
         for _ in 0..self.fragments.len() {
             if let Some(fragments) = self.fragments.pop_front()
                 && self.send_fragment(fragments)?

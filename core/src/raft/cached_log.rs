@@ -19,8 +19,8 @@ const CACHE_BYTES_MAX: usize = 8 << 20;
 /// Bytes of entries for a read without a limit of its own. The library reads so before a campaign,
 /// when it looks for a change of members.
 const UNLIMITED_BYTES_MAX: u64 = 16 << 20;
-/// Bytes that are read from the disk for other members in one turn. A member that was away needs much at once, and
-/// the thread that reads must go on with heartbeats. What the member gets makes it ask for more.
+/// Bytes that one turn reads from the disk for followers. Without this bound, a follower that is
+/// far behind would delay the heartbeats. Its acknowledgement triggers the next read.
 const TURN_READ_MAX: u64 = 4 << 20;
 
 /// A [`LogStore`] with its newest entries in memory, and with all that the library asks often.
@@ -112,7 +112,7 @@ impl CachedLog {
         Ok(())
     }
 
-    /// Other members may get entries from the disk again.
+    /// Resets the per-turn budget of disk reads for followers.
     pub(super) fn begin_turn(&mut self) {
         self.read_for_others.set(0);
     }
@@ -202,7 +202,7 @@ impl Storage for CachedLog {
         let cached_from = self.cache.front().map_or(high, |first| first.index);
         let mut entries = Vec::new();
         if low < cached_from {
-            // Only what is for other members can wait.
+            // Only reads for followers can be deferred to a later turn.
             let (is_for_others, read) = (context.can_async(), self.read_for_others.get());
             if is_for_others && read >= TURN_READ_MAX {
                 return Err(raft::Error::Store(StorageError::LogTemporarilyUnavailable));

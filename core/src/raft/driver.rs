@@ -140,9 +140,9 @@ impl Driver {
         self.node.raft.has_pending_conf()
     }
 
-    /// Asks up to which index entries must be applied so that a read is linearizable. The answer
-    /// comes in a later turn with the same `context`, or never: ask again after a while, with another
-    /// context. The library would count late answers for both.
+    /// Requests the read index: the entry that must be applied before a linearizable read. The
+    /// answer comes in a later turn with the same `context`, or never. Retry with a new context:
+    /// otherwise the library would count late answers to the first request for the retry.
     pub fn read_index(&mut self, context: u64) {
         self.node.read_index(context.to_be_bytes().to_vec());
     }
@@ -176,8 +176,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Tells a leader up to which entry this member has all that is committed. A leader that has removed the
-    /// entries before does not ask for it.
+    /// An unsolicited append response with the newest entry that is committed and durable here. A
+    /// leader cannot probe for that index once it has truncated the entries that it would send.
     pub fn acknowledge(&self) -> metastore_proto::peer::Message {
         let log = &self.node.raft.raft_log;
         let mut message = Message::default();
@@ -224,7 +224,7 @@ impl Driver {
                 (log.hard_state.term, log.hard_state.vote) != (before.term, before.vote);
             self.unsynced.appended(number, is_vote_new);
         } else if let Some(state) = ready.hs() {
-            // The next append writes it. After a crash the leader finds out anew what is committed.
+            // The next append writes the commit index. If a crash loses it, raft determines it again.
             log.hard_state.commit = state.commit;
         }
         for message in messages {
@@ -312,7 +312,7 @@ impl Driver {
         Ok(())
     }
 
-    /// The members that need entries which this one does not have any more. It leads.
+    /// On the leader: the members found since the last call to need entries that are truncated.
     pub fn take_behind(&mut self) -> BTreeSet<u64> {
         self.node.mut_store().take_behind()
     }

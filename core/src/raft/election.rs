@@ -23,9 +23,9 @@ impl Driver {
         }
     }
 
-    /// Differs from voter to voter, so that not all campaign at once, and from term to term. A voter refuses a candidate
-    /// until it has not heard of the leader for an election timeout itself. The members do not tick at the same moment,
-    /// so the first candidate waits for one tick more.
+    /// The election timeout in ticks. It varies by voter and by term, to avoid split votes. A voter
+    /// refuses candidates for `election_ticks` after it last heard from the leader. Members do not
+    /// tick at the same moment, so the shortest timeout is one tick longer than that.
     fn election_timeout(&self) -> usize {
         let raft = &self.node.raft;
         let voters = &self.node.store().configuration.voters;

@@ -22,7 +22,7 @@ pub struct Members {
 }
 
 impl Members {
-    /// Those of the library, which keeps no order.
+    /// The members of the raft library's configuration, sorted, because the library keeps no order.
     pub(super) fn of(configuration: &ConfState) -> Self {
         let [mut voters, mut learners] =
             [&configuration.voters, &configuration.learners].map(Clone::clone);

@@ -94,8 +94,8 @@ impl Driver {
         self.node.raft.prs().get(member).map(|progress| progress.matched)
     }
 
-    /// The newest entry that is durable at every member, as the leader knows it. Its own log counts too: others
-    /// may have entries that a crash takes from it.
+    /// The newest entry that is durable at every member, as the leader knows it. This includes the
+    /// leader: followers may have synced entries that the leader would still lose in a crash.
     pub fn durable_everywhere(&self) -> u64 {
         let members = self.node.raft.prs().iter();
         members.map(|(_, progress)| progress.matched).min().unwrap_or_default()

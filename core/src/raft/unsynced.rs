@@ -8,7 +8,7 @@ use raft::eraftpb::MessageType;
 /// A message with its receiver.
 type Addressed = (u64, Message);
 
-/// The turns are counted as the raft library counts them.
+/// Tracks which turns are durable. A turn has the number of the raft library's `Ready`.
 #[derive(Debug, Default)]
 pub(super) struct Unsynced {
     /// The newest turn that has appended something.

@@ -12,7 +12,7 @@ use super::terms::NUMBER_MAX;
 /// A term that is further ahead than this is refused: no member misses that many elections. Otherwise a false term
 /// could spread to all members, and after the highest possible term no member can lead.
 const TERMS_AHEAD: u64 = 1 << 24;
-/// The context of a vote that a leader has asked for: it counts although there is a leader.
+/// The context of a vote request in a leadership transfer: voters grant it despite a live leader.
 const TRANSFER: &[u8] = b"CampaignTransfer";
 
 /// What the checks need to know of this member.
@@ -158,8 +158,8 @@ fn check_numbers(message: &wire::Message) -> Result<(), Refused> {
     Ok(())
 }
 
-/// The term of the entry before the first one must be there: the library takes the term 0 for that of an
-/// entry behind the end of the log, and would leave a gap. The terms of a log never fall.
+/// Checks the terms of an append. `log_term` must not be 0: the library uses term 0 for entries
+/// past the end of its log, so it would match and leave a gap. Entry terms must not decrease.
 fn check_append(message: &wire::Message) -> Result<(), Refused> {
     require(message.log_term >= 1, "log_term")?;
     let mut newest = message.log_term;

@@ -33,8 +33,7 @@ pub struct FileLog {
     /// The segment that records are appended to.
     active: Segment,
     contents: Contents,
-    /// The log is the first to be written, whatever changes. So it frees the ballast when the disk
-    /// is full.
+    /// Every change is written to the log first, so the log frees the ballast on a full disk.
     ballast: Arc<Ballast>,
     syncer: Syncer,
     last_sync_us: u64,
@@ -120,7 +119,9 @@ impl FileLog {
         self.active.synced(done)
     }
 
-    /// Whether the next segment can begin. While the disk hangs, that would stop the consensus thread.
+    /// Whether to roll over to a new segment now. A rollover syncs, and would block the consensus
+    /// thread on a hung disk. So it is deferred while a sync hangs, up to 16 times the segment
+    /// size.
     fn may_begin_segment(&mut self) -> Result<bool, Fault> {
         let (is_ended, done) = self.syncer.poll_patiently()?;
         if let Some(done) = done {
@@ -216,7 +217,7 @@ impl LogStore for FileLog {
     }
 
     fn is_synced(&mut self) -> Result<bool, Fault> {
-        // Without a result, a full segment has waited for that sync before the next one began.
+        // There is no result if a rollover to a new segment has already taken it.
         let (is_ended, done) = self.syncer.poll()?;
         if let Some(done) = done {
             self.take_sync(done)?;

@@ -100,10 +100,10 @@ impl RecordReader {
 /// Remains of records behind the place where the log ends.
 #[derive(Debug, Default)]
 pub(super) struct Remains {
-    /// The offset behind the salt of the last one, whole or not. Zeros up to here erase all of
-    /// them.
+    /// The offset after the salt of the last leftover record, intact or torn. Zeros up to this
+    /// offset erase all leftover records.
     pub end: u64,
-    /// The largest [`Link::durable_end`] of the whole ones; 0: there is no whole one.
+    /// The largest [`Link::durable_end`] of the intact leftover records; 0 if none is intact.
     pub durable_end: u64,
 }
 

@@ -41,7 +41,7 @@ pub(super) struct Syncer {
     /// `None` tells the thread to end.
     requests: Option<SyncSender<(Arc<File>, u64)>>,
     results: Receiver<Synced>,
-    /// Whether [`Self::wait`] has not been called since the last request.
+    /// Whether a sync was requested whose result has not been taken yet.
     is_requested: bool,
     /// Whether the sync that was requested takes longer than [`PATIENCE`].
     is_late: bool,
@@ -129,7 +129,7 @@ impl Syncer {
         }
     }
 
-    /// As [`Self::poll`], but a disk that does not hang gets the time that it needs.
+    /// Like [`Self::poll`], but waits up to 100 ms for the result, once for each sync.
     pub(super) fn poll_patiently(&mut self) -> Result<(bool, Option<Synced>), Fault> {
         if self.is_requested && !self.is_late {
             match self.results.recv_timeout(PATIENCE) {

@@ -203,7 +203,7 @@ impl Replica {
                 outputs.answers.push(Answer { counter: id.counter, outcome });
             }
         }
-        // After the proposals that were applied: those that are left of earlier terms are lost.
+        // Must run after the loop above: own proposals of earlier terms that remain now are lost.
         let since_ms = self.now_ms - self.patience_ms();
         for counter in self.own.term_began(self.applied.term, since_ms) {
             self.give_up(counter, Unavailable::LeaderFailed, outputs);

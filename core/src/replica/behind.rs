@@ -10,7 +10,8 @@ pub(super) struct Behind {
 }
 
 impl Behind {
-    /// A leader reports it with each heartbeat, so several times in an election timeout.
+    /// Starts without reports. A leader repeats its report with each heartbeat, which is several
+    /// times per election timeout.
     pub(super) fn new(election_timeout_ms: i64) -> Self {
         Self { patience_ms: election_timeout_ms, said: None }
     }

@@ -37,9 +37,9 @@ pub(super) struct Summing {
     is_whole: bool,
     /// The newest sections that have ended.
     ended: Vec<SectionSum>,
-    /// How many of them the leader has not got.
+    /// The number of sums at the end of `ended` that were not sent to the leader yet.
     untold: usize,
-    /// The term and the id of the leader that has got the others.
+    /// The term and the id of the leader to which sums were sent last.
     told_to: (u64, u64),
 }
 
@@ -115,8 +115,8 @@ pub(super) struct Comparison {
     sections: BTreeMap<u64, BTreeMap<u64, u64>>,
     /// Members with wrong rows, each with the newest entry at which they were found.
     wrong: BTreeMap<u64, u64>,
-    /// Those that were told to get others, until they have them and nearly all entries, too. The cluster must not need
-    /// them meanwhile, although raft may take them for active.
+    /// Members that were told to replace their rows and have not caught up since. `remedy` does not
+    /// count them towards a quorum, although raft may see them as active.
     told: BTreeSet<u64>,
 }
 
@@ -131,9 +131,9 @@ pub(super) enum Finding {
 /// What the leader does about a member with wrong rows.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Remedy {
-    /// It is told that its rows were wrong at this entry.
+    /// Tell the member that its rows were wrong at entry `at`, so that it replaces them.
     Tell { member: u64, at: u64 },
-    /// The other voters are never a quorum without it.
+    /// Raise the alarm CORRUPT: the member cannot stop for a repair, because every quorum needs it.
     RefuseWrites { member: u64 },
 }
 
@@ -147,7 +147,7 @@ impl Comparison {
     ) -> Option<Finding> {
         let sums = self.sections.entry(section.index).or_default();
         sums.insert(member, section.sum);
-        // Some may have been removed since they told their sums.
+        // Drops the sums of members that have left the cluster.
         sums.retain(|id, _| members.contains_key(id));
         let found = judge(sums, members.len());
         while self.sections.len() > SECTIONS_MAX {
@@ -156,8 +156,7 @@ impl Comparison {
         found
     }
 
-    /// These members get other rows: what they have said before does not count any more. Their rows were wrong at the
-    /// entry `at`.
+    /// Records that the rows of `members` were wrong at entry `at`, and discards their sums.
     pub(super) fn found_wrong(&mut self, members: Vec<u64>, at: u64) {
         for sums in self.sections.values_mut() {
             sums.retain(|member, _| !members.contains(member));
@@ -179,7 +178,7 @@ impl Comparison {
         let (wrong, told) = (&mut self.wrong, &mut self.told);
         let is_away = |it: &Follower| wrong.contains_key(&it.id) || it.matched + NEARLY_ALL < last;
         told.retain(|id| members().any(|it| it.id == *id && is_away(it)));
-        // The leader can send its data to one member at a time.
+        // Only one active member is repaired at a time.
         if let Some(busy) = members().find(|it| it.is_active && told.contains(&it.id)) {
             return wrong.get(&busy.id).map(|at| Remedy::Tell { member: busy.id, at: *at });
         }
@@ -188,7 +187,7 @@ impl Comparison {
             let here = members().filter(|it| it.votes && it.is_active && it.id != id);
             here.filter(|it| !told.contains(&it.id)).count() > voters / 2
         };
-        // One that does not answer is told later: the others may need it by then.
+        // An inactive member is not told yet: when it returns, the quorum may need it.
         let next =
             members().find(|it| it.is_active && wrong.contains_key(&it.id) && can_spare(it.id));
         if let Some(member) = next.map(|it| it.id) {
@@ -203,12 +202,13 @@ impl Comparison {
 
     /// The member whose rows were wrong at the entry `at` has other rows.
     pub(super) fn came_back(&mut self, member: u64, at: u64) {
-        // They may have been found wrong, too.
+        // Keeps a finding at another entry: the new rows may have been found wrong, too.
         self.wrong.retain(|id, found_at| (*id, *found_at) != (member, at));
     }
 }
 
-/// `sums` has those of the members that have answered, by member.
+/// Finds the members whose sum differs from the majority's. `sums` has the sums received so far, by
+/// member id; `members` is the size of the cluster. `None`: no difference is established.
 pub(super) fn judge(sums: &BTreeMap<u64, u64>, members: usize) -> Option<Finding> {
     let has_majority = |sum: &&u64| sums.values().filter(|it| it == sum).count() > members / 2;
     let Some(right) = sums.values().find(has_majority) else {

@@ -49,8 +49,8 @@ impl Delays {
             now_ms;
     }
 
-    /// The members for which this one waits. `voters` has each with the newest entry that is durable there; only
-    /// the leader knows them. `last` is its newest entry.
+    /// Returns the members for which this member waits. `voters` has the id and the newest durable
+    /// index of each voter, which only the leader knows. `last` is the last index of the local log.
     pub(super) fn tick(
         &mut self,
         now_ms: i64,
@@ -68,7 +68,8 @@ impl Delays {
             self.leader = standing.leader;
         }
         if standing.role != Role::Leader {
-            // What a follower has is known from its first answer to a new leader on.
+            // Resets the progress: after an election, a follower's position is unknown until it
+            // answers.
             self.members.values_mut().for_each(|seen| seen.lacked = (0, now_ms));
             let leader = self.members.get(&self.leader).map(|leader| leader.heard_at);
             let since = leader.filter(|heard_at| now_ms - heard_at > self.late_ms);

@@ -64,7 +64,7 @@ impl Replica {
         }
     }
 
-    /// Tells a member with wrong rows to get others. To be called on each tick: a packet may be lost.
+    /// Tells a member with wrong rows to replace them. Called on each tick: a packet may be lost.
     pub(super) fn tell_different(&mut self, outputs: &mut Outputs) {
         let own = self.config.member;
         let last = self.driver.last_index();

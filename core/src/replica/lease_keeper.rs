@@ -21,8 +21,8 @@ pub struct LeaseKeeper {
     pub grants: AtomicU64,
     /// Leases revoked since the start, by clients or because they had run out.
     pub revocations: AtomicU64,
-    /// Only the simulator sets it, to see that its judges find this bug: a new leader goes on with the deadlines that
-    /// it has.
+    /// A planted bug that the simulator's checks must find: a new leader keeps its old deadlines
+    /// instead of restarting them. Only the simulator sets this.
     pub keeps_deadlines: bool,
 }
 

@@ -46,7 +46,7 @@ pub struct Replica {
     pub(super) comparison: Comparison,
     /// What the turn has to apply.
     committed: Vec<Committed>,
-    /// When the newest of them passed each stage.
+    /// When the newest entry of `committed` passed each stage.
     pub(super) stage_times: WriteTimes,
     written: TurnTimes,
     /// The traces of commands that this member has applied, but has not synced yet.
@@ -55,14 +55,15 @@ pub struct Replica {
     pub(super) delays: Delays,
     pub(super) own: OwnProposals,
     pub(super) foreign: ForeignProposals,
-    /// The term and the leader that gets the proposals. It has got all earlier ones of this term.
+    /// The term and the leader to which proposals were forwarded last. When the pair changes, all
+    /// unapplied proposals of the current term are sent again.
     pub(super) forwards_to: (u64, u64),
     pub(super) questions: Questions,
     pub(super) board: Arc<Board>,
     pub(super) leases: Arc<LeaseKeeper>,
     pub(super) expiry: Expiry,
     pub(super) internal_counters: InternalCounters,
-    /// When it last looked for proposals of its own.
+    /// When the replica last checked whether an internal proposal is due, such as a lease expiry.
     pub(super) own_proposals_at: i64,
     /// When it last looked for leases that need a checkpoint.
     pub(super) checkpoints_at: i64,
@@ -72,7 +73,7 @@ pub struct Replica {
     /// Some member may still need the entries of the log from this index on. 0: not known yet.
     pub(super) keep_from: u64,
     pub(super) behind: Behind,
-    /// How far the others are, for the next messages to them. Only the leader has it.
+    /// On the leader: the followers' progress, to be sent with the next raft messages.
     pub(super) untold_progress: Vec<Progress>,
     /// The newest entry that the turn before knew to be committed.
     last_commit: u64,
@@ -80,9 +81,9 @@ pub struct Replica {
     pub(super) is_recovered: bool,
     /// The term that this member leads in, once it has applied all committed entries; else 0.
     pub(super) leads_in: u64,
-    /// The sync of the log that is under way began then; the largest number: there is none.
+    /// When the current sync of the log began. `i64::MAX`: no sync is under way.
     pub(super) syncing_since: i64,
-    /// When the leader last had nothing that waits for a quorum, or has committed something.
+    /// When the commit index last advanced, or this member last waited for no quorum as the leader.
     commit_moved_at: i64,
     /// When the last turn ended.
     followed_at: i64,
@@ -177,7 +178,7 @@ impl Replica {
             Input::Packet { from, packet } => self.take_packet(from, packet, outputs)?,
             Input::Connected { peer } => {
                 if self.forwards_to.1 == peer {
-                    // The next turn sends all again.
+                    // The next turn forwards all unapplied proposals of this term again.
                     self.forwards_to = (0, 0);
                 }
                 self.writer.sums.connected(peer);
@@ -192,8 +193,8 @@ impl Replica {
     /// Sets the monotonic clock. To be called before each run of steps.
     pub fn set_now(&mut self, monotonic_ms: i64) {
         self.now_ms = monotonic_ms;
-        // A mark must not look older than the change is. So time does not pass while the leader's proposals
-        // are not committed for long.
+        // A time mark must not make a change look older than it is. So the steady time stops when
+        // the leader's pending entries have seen no commit for an election timeout.
         let is_stuck = monotonic_ms - self.commit_moved_at > self.config.election_timeout_ms;
         self.time.advance(monotonic_ms, is_stuck);
         self.show_time();
@@ -361,7 +362,7 @@ impl Replica {
         self.applied
     }
 
-    /// Asks up to which index the reads that wait must see.
+    /// Requests a read index for the waiting reads: from raft on the leader, else from the leader.
     fn ask(&mut self, standing: &Standing, outputs: &mut Outputs) {
         let is_leader = standing.role == Role::Leader;
         if !is_leader {
@@ -387,7 +388,7 @@ impl Replica {
             self.leads_in = 0;
         } else if has_all && self.leads_in != standing.term {
             self.leads_in = standing.term;
-            // A change of members, or a hand-over, may ask for them before the next tick.
+            // A membership change or a leadership transfer may need the followers before the next tick.
             self.board.show_followers(self.driver.followers());
         }
         if !leads
@@ -407,7 +408,8 @@ impl Replica {
         let has_slept = self.now_ms - self.followed_at > step_ms;
         self.followed_at = self.now_ms;
         if leads && has_slept {
-            // Another member may lead by now. The answer of a quorum tells.
+            // After a pause another member may lead. No lease is renewed until a quorum confirms
+            // the lead.
             self.questions.doubt();
         }
         self.leases.keep_until(match self.leads_in {

@@ -59,7 +59,7 @@ impl Replica {
         } else if is_member {
             self.hear_follower(from, packet, &standing, outputs);
         } else if !packet.forwarded.is_empty() {
-            // Its addition may not be applied here yet. It sends all again on its next connection.
+            // The sender's addition may not be applied here yet. It resends its proposals on reconnect.
             refuse(from, "proposal", "the sender is no member yet", outputs);
         }
         Ok(())

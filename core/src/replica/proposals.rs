@@ -31,7 +31,8 @@ pub(super) struct Own {
 pub(super) struct Arrival {
     /// On the monotonic clock.
     pub(super) at_ms: i64,
-    /// The term that this member then led in: its time is that of the leader. 0: it did not lead.
+    /// The term in which this member led when the proposal arrived; 0: it did not lead. In that
+    /// term the proposal already has the leader's timestamp.
     pub(super) stamped_in: u64,
 }
 
@@ -44,17 +45,17 @@ impl Own {
 /// The proposals of this member that are not applied.
 #[derive(Debug, Default)]
 pub(super) struct OwnProposals {
-    /// No log has them.
+    /// Proposals that wait to be appended to the log, or forwarded to the leader.
     waiting: VecDeque<Own>,
-    /// A leader has got them, in this order.
+    /// Proposals that were appended or forwarded, oldest first.
     given: VecDeque<Own>,
-    /// The term of the newest of them, and how many were given in it.
+    /// The term of the newest given proposal, and the number of proposals given in that term.
     term: u64,
     issued: u64,
 }
 
 impl OwnProposals {
-    /// How many no log has.
+    /// The number of proposals that wait to be appended or forwarded.
     pub(super) fn waiting(&self) -> usize {
         self.waiting.len()
     }
@@ -63,8 +64,8 @@ impl OwnProposals {
         self.waiting.push_back(Own { counter, data, arrival, term: 0, number: 0 });
     }
 
-    /// Takes those that no log has, for the log of this member. Of changes of members it takes one, and only
-    /// if it `may_change` them.
+    /// Takes the waiting proposals for this member's log. Takes at most one membership change, only
+    /// if `may_change` is set, and then clears `may_change`.
     pub(super) fn take_waiting(&mut self, may_change: &mut bool) -> VecDeque<Own> {
         let all = std::mem::take(&mut self.waiting);
         let (taken, held) = all.into_iter().partition(|own| fits(&own.data, may_change));
@@ -95,7 +96,7 @@ impl OwnProposals {
         self.waiting = own;
     }
 
-    /// The leader of `term` gets these. They are numbered from 1 on, without gaps.
+    /// Marks proposals as given to the leader of `term`. Numbers start at 1 per term, without gaps.
     pub(super) fn given(&mut self, own: impl IntoIterator<Item = Own>, term: u64) {
         if self.term != term {
             (self.term, self.issued) = (term, 0);
@@ -160,7 +161,7 @@ impl OwnProposals {
         dropped
     }
 
-    /// Removes those that came before `since_ms` and that no log has. Returns their counters.
+    /// Removes the waiting proposals that arrived before `since_ms`. Returns their counters.
     pub(super) fn expire(&mut self, since_ms: i64) -> Vec<u64> {
         let is_old = |own: &Own| own.arrival.at_ms < since_ms;
         let expired =
@@ -174,7 +175,7 @@ impl OwnProposals {
 #[derive(Debug, Default)]
 pub(super) struct ForeignProposals {
     term: u64,
-    /// For each member the newest start of its process, and the newest number of that.
+    /// By member id: the member's boot id, and the highest proposal number accepted from that boot.
     taken: BTreeMap<u64, (u64, u64)>,
     waiting: Vec<EntryData>,
 }

@@ -1,9 +1,10 @@
 //! When linearizable reads may read. Consensus names an index (raft's read index): once that is applied, the
 //! newest rows have everything that was acknowledged before the read began.
 //!
-//! One question is under way at a time. It stands for all reads that began before it, also for those of
-//! other members when this one leads. So a quorum is asked once in a round trip, however many clients read. With up
-//! to three voters, the question of a follower is the answer of a quorum already (`member.rs`, `take_packet`).
+//! A *question* is a request for the read index. One is under way at a time. It covers all reads
+//! that began before it, on the leader also the reads of other members. So a quorum is asked once
+//! per round trip, however many clients read. With up to three voters the leader answers a voter at
+//! once, because the two are a quorum (`packets.rs`, `hear_follower`).
 
 use metastore_proto::peer::ReadIndex;
 
@@ -87,7 +88,7 @@ impl Questions {
     /// network all answers may be late.
     pub(super) fn answered(&mut self, number: u64, index: u64) -> Vec<(u64, ReadIndex)> {
         let mut members = Vec::new();
-        // The leader may still answer the process before this one. That answer is older than the reads here.
+        // Ignores answers to questions from before a restart: their index may be too old.
         let is_own = self.first < number && number <= self.issued;
         let Some(asked) = self.asked.as_mut().filter(|_| is_own) else { return members };
         let answered: Vec<_> = asked.askers.extract_if(.., |(first, _)| *first <= number).collect();
@@ -104,7 +105,7 @@ impl Questions {
         members
     }
 
-    /// This member does not lead: others ask the next leader.
+    /// Keeps only this member's reads, because it does not lead. Other members ask the new leader.
     pub(super) fn forget_members(&mut self) {
         self.has_doubt = false;
         let is_own = |asker: &Asker| matches!(asker, Asker::Read(_));

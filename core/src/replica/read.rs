@@ -101,7 +101,7 @@ impl Reader {
         result
     }
 
-    /// The newest version of a key, and the revision at which it was that.
+    /// The newest version of a key, and the store's revision at the time of the read.
     pub fn get(&self, key: &[u8]) -> Result<(Option<Version>, i64), Fault> {
         let revision = self.board.visible_revision();
         let version = self.report(self.store.newest().live(key))?;

@@ -6,7 +6,7 @@ use crate::raft::{Follower, TraceContext};
 
 /// Entries that are watched at a time. Others have no times.
 const ENTRIES_MAX: usize = 256;
-/// Answers of the followers that are kept. Of an entry whose answers are forgotten, the times are too long.
+/// Follower acknowledgements that are kept. If an entry's is evicted, its time is overestimated.
 const ANSWERS_MAX: usize = 256;
 /// A member that takes longer is down.
 const PATIENCE_US: i64 = 10_000_000;
@@ -40,8 +40,8 @@ struct Acknowledged {
 #[derive(Debug, Default)]
 pub(super) struct ReplicationTimes {
     entries: Vec<Entry>,
-    /// The newest ones, the oldest first. A leader whose disk is slow applies an entry, and sees that it is traced,
-    /// long after the others have answered.
+    /// Recent acknowledgements, oldest first. The leader learns that an entry is traced when it
+    /// applies the entry, which on a slow disk is long after the followers have answered.
     answers: VecDeque<Acknowledged>,
 }
 

@@ -1,9 +1,11 @@
-//! Members that get the rows of this one. They need the log entries behind these rows next, so the entries stay also in
-//! a log that is too long. Otherwise such a member would need all rows anew, again and again.
+//! Tracks transfers of this member's rows to other members. A receiver next needs the log entries
+//! after those rows, so they are kept even if the log exceeds its size limit. Otherwise the
+//! receiver would need one full transfer after another.
 
 use parking_lot::Mutex;
 
-/// After a transfer the member starts again. Then it gets the entries faster than they were written.
+/// Time for the receiver to restart. After a complete transfer the log entries stay for this time
+/// plus the duration of the transfer.
 const RESTART_MS: i64 = 60_000;
 
 /// The transfers that are under way, and those that have ended a short time ago.
@@ -35,7 +37,7 @@ impl SentRows {
         }
     }
 
-    /// Of the entries up to `index`, answers up to which none of these members needs any.
+    /// The index, at most `index`, up to which no receiver needs the log entries.
     pub(super) fn not_needed(&self, index: u64, now_ms: i64) -> u64 {
         let mut transfers = self.0.lock();
         transfers.retain(|transfer| now_ms < transfer.until_ms);

@@ -19,14 +19,15 @@ impl Replica {
 
     /// Puts the proposals that wait into the log if this member leads, or sends them to the leader.
     pub(super) fn submit_proposals(&mut self, standing: &Standing, outputs: &mut Outputs) {
-        // Another leader has begun its leases anew, and this member may have led until a moment ago.
+        // Drops internal proposals from an earlier leadership: a new leader restarts the leases.
         let led = if standing.role == Role::Leader { standing.term } else { 0 };
         for counter in self.own.forget_internal(led) {
             self.give_up(counter, Unavailable::LeaderFailed, outputs);
         }
         if standing.role == Role::Leader {
-            // While the log syncs, they wait: so one sync is for many. And a new leader first applies the
-            // entries of earlier terms, so that its clock is that of the newest mark.
+            // Proposals wait while the log syncs, so that they share the next sync. A new leader
+            // first applies the entries of earlier terms, so that its clock continues from the
+            // newest time mark.
             if self.leads_in == standing.term
                 && !self.driver.is_syncing()
                 && !self.driver.is_transferring()

@@ -48,7 +48,8 @@ impl Replica {
         Ok(())
     }
 
-    /// A leader whose disk hangs takes no proposals: a member whose disk was faster leads better.
+    /// Transfers the leadership to the most advanced voter if a sync of the log takes longer than
+    /// an election timeout. A leader appends no proposals while it syncs.
     fn leave_the_lead_if_stuck(&mut self, followers: &[Follower]) {
         let is_stuck =
             self.now_ms.saturating_sub(self.syncing_since) > self.config.election_timeout_ms;
@@ -63,7 +64,7 @@ impl Replica {
         }
     }
 
-    /// Shows for which members the cluster waits. The leader tells it the others.
+    /// Publishes the members for which the cluster waits. The leader sends the list to its followers.
     fn show_late(&mut self, standing: &Standing, followers: &[Follower], outputs: &mut Outputs) {
         if self.driver.is_alone() {
             return;
@@ -86,8 +87,8 @@ impl Replica {
         self.board.show_late(&late, self.now_ms);
     }
 
-    /// Shows how far the others are, and tells them, too: an operator may look at any member. It leaves with the
-    /// heartbeat of this tick.
+    /// Publishes the followers' progress, and sends it with this tick's heartbeat, so that an
+    /// operator sees it at any member.
     fn show_progress(&mut self, standing: &Standing, followers: &[Follower]) {
         let first = self.driver.first_index();
         // What a member has is known from its first answer on.

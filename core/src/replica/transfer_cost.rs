@@ -44,7 +44,7 @@ impl TransferCost {
         }
         let age_ms = now_ms - self.since_ms;
         let enough = age_ms.unsigned_abs() / 1000 * SPEED_ENOUGH;
-        // The receiver would need the new entries next, and never have all of them.
+        // A receiver that is slower than the new writes would never catch up.
         let written = self.board.applied_bytes() - self.written;
         (age_ms >= PATIENCE_MS && self.taken < enough.min(written))
             .then_some("it takes less than 1 MiB a second, and less than is written meanwhile")

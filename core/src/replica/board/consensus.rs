@@ -49,8 +49,8 @@ impl Board {
         self.consensus.leader_commit_index.fetch_max(index, Ordering::Relaxed);
     }
 
-    /// The last committed entry, as far as the present leader has said. It says nothing before it has committed an entry of
-    /// its own term.
+    /// The commit index that the current leader has reported. `None` without a leader, and until
+    /// this member's log has an entry of the current term.
     pub fn told_commit(&self) -> Option<u64> {
         let (last_term, _) = self.log_end();
         let has_told = self.leader() != 0 && last_term == self.term();
@@ -81,7 +81,7 @@ impl Board {
         self.contents.lists.lock().followers = followers;
     }
 
-    /// How far the members are that do not lead, as the leader has said last.
+    /// The replication progress of followers and learners, from the leader's last report.
     pub fn progress(&self) -> Vec<Progress> {
         self.contents.lists.lock().progress.clone()
     }

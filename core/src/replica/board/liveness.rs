@@ -47,7 +47,7 @@ impl Board {
     /// The call of the disk that the consensus thread is inside of, and since when, in microseconds
     /// of the monotonic clock. With several members the log syncs in the background, and that counts, too.
     pub fn operation(&self) -> (Operation, i64) {
-        // It explains why nothing is applied, and not why the loop stands still.
+        // A background sync is reported only while the loop ticks: it cannot explain a stalled loop.
         let is_ticking = clock::monotonic_ms() - self.moved_at().0 < STILL_MS;
         let syncing_since = self.liveness.syncing_since.load(Ordering::Relaxed);
         let operation = match self.liveness.operation.load(Ordering::Acquire) {
@@ -84,7 +84,7 @@ impl Board {
         self.liveness.applied_at.store(now_ms, Ordering::Relaxed);
     }
 
-    /// The log syncs in the background since `since_ms`; the largest number: it does not.
+    /// Publishes when the background sync of the log began. `i64::MAX`: no sync is under way.
     pub(in crate::replica) fn show_syncing(&self, since_ms: i64) {
         let since_ms = if since_ms == i64::MAX { 0 } else { since_ms };
         self.liveness.syncing_since.store(since_ms, Ordering::Relaxed);

@@ -15,9 +15,9 @@ use crate::replica::delays::Late;
 use crate::replica::room::Room;
 use crate::replica::sent_rows::SentRows;
 
-/// Many threads read it, and for most numbers one thread writes. Each number is right by itself.
-/// Only the revisions have an order: `staged` is never behind what a reader of rows can see, and
-/// `visible` is never ahead of it.
+/// The state of this member that threads share. Most numbers have one writer, and two numbers need
+/// not be from the same moment. Only the revisions are ordered: `staged` is never behind what a
+/// reader of rows can see, and `visible` is never ahead of it.
 #[derive(Debug, Default)]
 pub struct Board {
     pub(super) revisions: Revisions,
@@ -83,7 +83,7 @@ pub(super) struct Lists {
     pub(super) removed: Arc<BTreeSet<u64>>,
     /// Of the leader: how far the others are.
     pub(super) followers: Vec<Follower>,
-    /// How far the members are that do not lead, as the leader has said last.
+    /// The replication progress of followers and learners, from the leader's last report.
     pub(super) progress: Vec<Progress>,
     /// Members for which the cluster waited, with the end of that time.
     pub(super) late: VecDeque<(Late, i64)>,

@@ -94,7 +94,8 @@ impl Board {
         self.process.was_different.load(Ordering::Relaxed)
     }
 
-    /// An operator has to know it after the repair, too: the disk or the memory may be broken.
+    /// Records that this member's rows differed from the majority's, and warns the operator. The
+    /// warning stays after the repair, because the disk or the memory may be faulty.
     pub fn show_was_different(&self) {
         self.process.was_different.store(true, Ordering::Relaxed);
         self.warn(

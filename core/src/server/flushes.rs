@@ -39,8 +39,8 @@ impl Flushes {
         self.has_become_low() || is_replay_long
     }
 
-    /// Whether a restart would have to apply much again: many entries, many bytes, or an entry that
-    /// deleted many keys.
+    /// Whether a replay would be long: over 50,000 entries or 256 MiB are not flushed, or the
+    /// number of keys fell by over 50,000 since the last round.
     fn is_replay_long(&mut self) -> bool {
         let before = std::mem::replace(&mut self.keys, self.board.keys());
         let deleted = before.saturating_sub(self.keys).max(0).cast_unsigned();

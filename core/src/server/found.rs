@@ -102,7 +102,7 @@ async fn meet(
             }
             Step::Wait(reason) => reason.to_string(),
         };
-        // Each time: an attempt to join shows a text of its own.
+        // Set in every round, because an attempt to join overwrites the text.
         board.show_waiting(&waits);
         if waits != said {
             tracing::info!(reason = waits, "the first start waits");
@@ -159,8 +159,8 @@ async fn ask_all(others: &[&ListedMember], me: &Introduction) -> BTreeMap<String
 
 async fn ask(url: String, me: Introduction) -> Option<Introduction> {
     let answer = connect(&url).await?.meet(me).await.ok()?.into_inner();
-    // A member that has just begun to listen has nothing to say yet. One of an earlier version does not say what it has
-    // agreed to.
+    // Ignores incomplete answers: a member that has just begun to listen has no volume number yet,
+    // and an older version does not send `agreed_members`.
     let is_whole = answer.cluster_id != 0 || answer.agreed.len() == answer.agreed_members.len();
     (answer.volume != 0 && is_whole).then_some(answer)
 }

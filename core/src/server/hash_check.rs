@@ -50,7 +50,7 @@ impl Schedule {
         self.due_at = members.map(due_at).collect();
     }
 
-    /// Whether a member is due that can be compared now. One that is down for long costs the others nothing.
+    /// Whether a connected member is due. A member that is down triggers no comparison.
     fn is_due(&self, now_ms: i64, is_connected: impl Fn(u64) -> bool) -> bool {
         let mut due = self.due_at.iter().filter(|(_, due_at)| now_ms >= **due_at);
         now_ms >= self.pause_until && due.any(|(id, _)| is_connected(*id))

@@ -59,9 +59,10 @@ async fn receive(
     let incoming = Incoming::of(directory.path());
     incoming.make().map_err(|fault| fault.to_string())?;
     let share = open::disk_share(settings);
-    // With less free space this member would raise the alarm NOSPACE, which stops the writes of the whole cluster. It
-    // does not keep twice as much, as a running member does: a volume as large as that of the leader must be enough.
-    // Without a second voter there are no writes at all.
+    // Keeps enough free space to avoid the alarm NOSPACE, which stops the writes of the whole
+    // cluster. A running member keeps twice that reserve, but here a volume of the leader's size
+    // must suffice. A missing second voter (`is_needed`) skips the reserve: without it nothing
+    // commits.
     let kept = if is_needed { BESIDE_ROWS } else { share.keep_free_bytes() + BESIDE_ROWS };
     let space = Space { free: share.left(incoming.free_bytes(), 0), kept };
     let begins = || {

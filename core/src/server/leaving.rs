@@ -21,7 +21,7 @@ const LOOK: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
     Stopped,
-    /// With the data that it has got from another member.
+    /// The process restarts itself to replace its rows with the leader's (`refetch.rs`).
     StartsAgain,
 }
 
@@ -46,8 +46,8 @@ async fn removed(board: &Board) {
     }
 }
 
-/// If this member leads, another one does so from now on: clients wait for it a few milliseconds, and not an
-/// election timeout.
+/// Transfers the leadership if this member leads. Clients then wait a few milliseconds for a new
+/// leader instead of an election timeout.
 pub(super) async fn hand_over(context: &Context) {
     let is_alone = context.board.members().len() < 2;
     if is_alone || context.board.role() != Role::Leader {

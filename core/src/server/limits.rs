@@ -175,7 +175,7 @@ fn read(path: &Path) -> Option<String> {
     Some(std::fs::read_to_string(path).ok()?.trim().to_owned())
 }
 
-/// Neither "max" nor "-1" is a number here.
+/// A cgroup's CPU quota in thousandths of a processor. `None` for "max" and "-1": no limit.
 fn thousandths(quota: &str, period: &str) -> Option<u64> {
     let (quota, period): (u64, u64) = (quota.parse().ok()?, period.parse().ok()?);
     quota.checked_mul(ONE_CPU)?.checked_div(period)

@@ -15,7 +15,7 @@ use super::serving::{Open, ServingThreads};
 use crate::domain::Fault;
 use crate::replica::Board;
 
-/// Connections that may wait in the kernel to be accepted. The clients of others try again.
+/// Connections that may wait in the kernel to be accepted. Further clients have to retry.
 const BACKLOG: i32 = 1024;
 /// Time until accepting is tried again.
 const RETRY: Duration = Duration::from_millis(50);

@@ -246,8 +246,9 @@ pub(super) fn peek(settings: &Settings, state: &Path) -> Result<(Applied, Vec<Me
     Ok((recovered.applied, recovered.machine.membership.members.into_values().collect()))
 }
 
-/// Has the log go on behind the rows in `state`. Entries that follow them stay: this member may have told the
-/// leader that it has them. Answers `false` if the log has only later entries: then the rows are too old.
+/// Makes the log continue after the applied index of the rows in `state`. If the log has that
+/// entry, later entries stay: this member may have acknowledged them. Otherwise the log begins
+/// anew. Returns `false` if the rows are older than the start of the log.
 pub(super) fn move_log_to(
     settings: &Settings,
     directory: &Directory,

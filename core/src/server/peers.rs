@@ -91,7 +91,7 @@ async fn follow(edge: Arc<Edge>, service: PeerService, settings: Settings) {
     }
 }
 
-/// Takes the port for the first other member. Answers when that has worked.
+/// Binds the peer port when a single member gets its first peer. Retries until it succeeds.
 async fn bind_late(service: &PeerService, settings: &Settings) -> bool {
     loop {
         match listener::bind(&settings.listen.peer_urls, "METASTORE_LISTEN_PEER_URLS") {

@@ -21,7 +21,7 @@ use crate::store::directory::{Directory, Volume};
 const LOOK: Duration = Duration::from_millis(5);
 /// The pause before a member tries again to publish its name and its URLs.
 const PUBLISH_RETRY: Duration = Duration::from_secs(1);
-/// The same while the list has another member at its URL.
+/// The pause between attempts to publish new peer URLs while another member is listed at them.
 const TAKEN_RETRY: Duration = Duration::from_secs(60);
 
 /// Waits until the log is replayed. Then publishes the name and the client URLs of this member, if they are new.
@@ -79,9 +79,9 @@ async fn publish_when_led(edge: Arc<Edge>, command: Option<Command>) {
     }
 }
 
-/// If the settings have other peer URLs than at the last start, this member has moved. A new data directory at the new
-/// URL can replace it only if the list of members has that URL. While the settings stay, the list does: an operator may
-/// have changed it with `etcdctl member update`.
+/// Updates the member list if the configured peer URLs have changed since the last start: a new
+/// data directory can replace this member only at a listed URL. Unchanged settings leave the list
+/// alone, because an operator may have edited it with `etcdctl member update`.
 async fn follow_peer_urls(edge: &Arc<Edge>, directory: &Arc<Directory>) -> Result<(), Fault> {
     let volume = directory.volume()?;
     let now = &edge.context.settings().member.advertise_peer_urls;

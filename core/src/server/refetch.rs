@@ -43,7 +43,7 @@ use crate::store::directory::{Directory, make_mark};
 
 const RETRY: Duration = Duration::from_secs(1);
 const LOOK: Duration = Duration::from_millis(100);
-/// Members hear of each other every two seconds.
+/// A sender that is silent for 10 s counts as gone. A live member answers a call every 2 s.
 const SENDER_SILENT: Duration = Duration::from_secs(10);
 /// Free bytes that RocksDB may need to open the present rows, and to flush new ones once.
 const OPENING_BYTES: u64 = 128 << 20;
@@ -179,7 +179,7 @@ async fn get_while_serving(context: &Arc<Context>) -> Result<(), String> {
         got = incoming.get(&leader.urls, identity, space, || {}) => got?,
         () = another_leads(context, leader.id) => return Err("another member leads now".to_owned()),
     }
-    // The next start relies on them.
+    // Checks that the new rows open before marking them complete: the next start relies on them.
     let settings = context.settings().clone();
     incoming.open(&settings).await?;
     make_mark(&incoming.0, "COMPLETE").map_err(|fault| fault.to_string())
@@ -268,7 +268,8 @@ async fn get_newer(
     Err(why)
 }
 
-/// To be called before the data is opened: takes over rows that are complete. Others stay for [`when_behind`].
+/// To be called before the data is opened: replaces the rows with a complete copy, if there is one.
+/// A partial copy stays for [`when_behind`], unless the disk is nearly full.
 pub(super) fn take_over(
     settings: &Settings,
     directory: &Directory,
@@ -285,7 +286,7 @@ pub(super) fn take_over(
             tracing::info!("this member has caught up without the data of the leader");
         }
     }
-    // The marks go first: after a crash the next start must not rely on half of the rest.
+    // Removes the marker files first, so that a crash cannot leave a half-deleted copy marked.
     for mark in ["DIFFERS", "COMPLETE"].map(|mark| incoming.0.join(mark)) {
         if mark.exists() {
             fs::remove_file(&mark).map_err(fault)?;

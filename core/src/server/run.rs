@@ -73,7 +73,7 @@ async fn serve(settings: &Settings, warnings: &[Finding], hooks: Hooks) -> Resul
     let ballast = Arc::new(Ballast::new(directory.path(), settings.store.ballast_bytes));
     let opened = tokio::select! {
         opened = open_data(settings, &directory, &peers.service, &board, &ballast) => {
-            // The next start needs space, whatever this one was opening.
+            // Frees the ballast if the disk is full, so that the next start has space.
             opened.inspect_err(|fault| {
                 free_ballast(&ballast, fault);
             })?
@@ -143,7 +143,7 @@ async fn until_end(
     Ok(end)
 }
 
-/// Without a fault, a thread has ended in another way.
+/// The reported fault, or a generic fault if the channel closed without a report.
 fn or_silent(fault: Option<Fault>) -> Fault {
     fault.unwrap_or_else(|| {
         Fault::unusable("a thread of core ended without reporting an error; start core again")

@@ -33,8 +33,8 @@ const CONNECTION_WINDOW: u32 = 8 << 20;
 const STREAM_WINDOW: u32 = CONNECTION_WINDOW / 4 / 256 * 7;
 /// Most bytes of a request's metadata. Tokens and tracing baggage can exceed HTTP/2's usual 16 KiB.
 const HEADER_BYTES_MAX: u32 = 256 << 10;
-/// A client that has been silent for the first time is pinged, and has the second time to answer. TCP's own
-/// probes do not suffice: the kernel answers them when the client's process hangs.
+/// A client is pinged after 60 s of silence, and has 60 s to answer. TCP keepalive is not enough:
+/// the client's kernel answers it even when the client's process hangs.
 const PING_AFTER: Duration = Duration::from_secs(60);
 const PONG_WITHIN: Duration = Duration::from_secs(60);
 /// A thread that stops checks in rounds whether calls are under way. It ends after `QUIET_ROUNDS` rounds without one.
@@ -101,19 +101,19 @@ impl Drop for Open {
 }
 
 impl ServingThreads {
-    /// Waits for the first byte. It tells the protocol: HTTP/2 begins with "PRI". Probes and metrics are plain `GET`s,
-    /// and have a thread of their own, because thousands of calls may wait at the others. Of these a connection gets the
-    /// one with the fewest.
+    /// Hands a connection to a thread, chosen by its first byte. "P" (HTTP/2 begins with "PRI")
+    /// goes to the gRPC thread with the fewest connections. All else goes to the thread `http`, so
+    /// that probes and metrics do not wait behind thousands of gRPC calls.
     pub(super) async fn take(self, stream: TcpStream, open: Open) {
         let mut first = [0];
-        // Otherwise the client has gone.
+        // Without a first byte the client has disconnected, and the connection is dropped.
         if let Ok(1) = stream.peek(&mut first).await
             && let Ok(stream) = stream.into_std()
         {
             let least = self.grpc.iter().min_by_key(|it| it.connections.load(Ordering::Relaxed));
             let thread = least.filter(|_| first == *b"P").unwrap_or(&self.http);
             let counted = [open, Open::count(&thread.connections)];
-            // A thread that has ended takes none.
+            // Sending fails only if the thread has ended. The connection is then closed.
             drop(thread.sender.send(Accepted { stream, counted }).await);
         }
     }

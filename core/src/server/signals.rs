@@ -29,7 +29,7 @@ impl Signals {
     }
 }
 
-/// SIGHUP. Without this, it would end the process.
+/// Receives SIGHUP. Without a handler that signal would end the process.
 #[derive(Debug)]
 pub(super) struct Hangups(Signal);
 

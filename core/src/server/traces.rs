@@ -9,13 +9,13 @@ use crate::api::Context;
 use crate::api::traces::Exporter;
 use crate::domain::Fault;
 
-/// On a machine that is busy the thread gets a tenth of what a serving thread gets.
+/// The nice value of the thread: under load it gets a tenth of the CPU time of a serving thread.
 const NICE: i32 = 10;
 
 pub(super) fn start(context: &Arc<Context>, exporter: Exporter) -> Result<(), Fault> {
     let context = Arc::clone(context);
     spawn_serving("traces".to_owned(), 1, move |runtime| {
-        // Linux takes "this process" for this thread. If it refuses, the thread has the usual priority.
+        // On Linux this affects only the calling thread. On failure the priority stays as it is.
         let _same_priority = setpriority_process(None, NICE);
         runtime.block_on(exporter.run(&context.traces));
     })

@@ -82,7 +82,7 @@ async fn ask_again(urls: &[String], request: &FilesRequest) -> Result<Streaming<
     }
 }
 
-/// Whether the sender has decided. All other errors may be those of a connection that breaks again.
+/// Whether the sender has refused to resume. Other errors may come from a broken connection.
 fn is_final(status: &Status) -> bool {
     matches!(status.code(), Code::NotFound | Code::PermissionDenied)
 }

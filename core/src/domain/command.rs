@@ -188,9 +188,9 @@ impl Command {
         }
     }
 
-    /// Whether the command must have a write of its own. Either it reads rows that have to be
-    /// written before (the event log, the keys of a lease), or it may delete more keys than memory
-    /// should hold, or it changes which members commit the next entries.
+    /// Whether the command needs a write batch of its own. It does if it reads rows that must be
+    /// written first (the event log, the keys of a lease), if it may delete more keys than memory
+    /// should hold, or if it changes the members that commit the next entries.
     pub fn needs_own_write(&self) -> bool {
         match self {
             Self::Compact { .. } | Self::LeaseRevoke { .. } | Self::ChangeMember(_) => true,
@@ -249,7 +249,7 @@ impl Command {
 /// this, so every accepted transaction can be read back.
 pub const TXN_DEPTH_MAX: usize = 40;
 
-/// Conditions on single keys that a serving thread evaluates itself, and not a thread of the pool.
+/// A serving thread evaluates up to 8 conditions on single keys itself. More go to the thread pool.
 const FEW_COMPARES: usize = 8;
 
 impl Compare {
@@ -276,9 +276,9 @@ impl Put {
         256 + self.key.len() as u64 + self.value.len() as u64
     }
 
-    /// The value is written twice: to the raft log and to the store. The key is in up to 7 rows of
-    /// both. The replaced row is copied to the event log, with its value if that is shorter than
-    /// [`APART_BYTES`].
+    /// An upper bound of the disk space that the put takes. The value is written twice: to the raft
+    /// log and to the store. The key is written up to 7 times. The replaced row is copied to the
+    /// event log, with its value if the value is shorter than [`APART_BYTES`].
     fn disk_bytes(&self) -> u64 {
         let (key, value) = (self.key.len() as u64, self.value.len() as u64);
         512 + 7 * key + 2 * value + APART_BYTES as u64
@@ -290,7 +290,7 @@ impl Txn {
         self.any(&|operation| matches!(operation, Operation::Put(_)))
     }
 
-    /// Whether the conditions are few, and each of them reads one key.
+    /// Whether there are at most 8 conditions, each on a single key.
     pub fn compares_few_keys(&self) -> bool {
         let (mut count, mut are_single) = (0, true);
         self.visit_compares(&mut |compare| {

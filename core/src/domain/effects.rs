@@ -7,7 +7,8 @@ use super::command::Range;
 use super::member::Member;
 use super::{Fault, KeyValue, Rejection, Revision, Version};
 
-/// The caller writes the mutations, and only then publishes the events and gives the answer.
+/// The result of a command. The caller first writes the mutations, and only then hands out the
+/// events and answers the client.
 #[derive(Debug)]
 pub struct Effects {
     pub outcome: Result<Response, Rejection>,
@@ -31,7 +32,7 @@ pub trait Spill {
 /// The answer to a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Response {
-    /// The value of `previous` may lie apart.
+    /// `previous` may lack its value: large values are stored apart from their rows (`version.rs`).
     Put {
         previous: Option<KeyValue>,
     },
@@ -66,7 +67,8 @@ impl Deleted {
     }
 }
 
-/// Results of a transaction whose rows a serving thread reads itself, and not a thread of the pool.
+/// A serving thread reads the rows for up to 8 results of a transaction itself. More go to the
+/// thread pool.
 const SHORT_RESULTS: usize = 8;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,7 +94,8 @@ impl TxnResponse {
 /// The result of one operation of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OperationAnswer {
-    /// The store's revision right after it: it moves with the transaction's first write.
+    /// The store's revision right after this operation. The transaction's first write increments
+    /// it.
     pub revision: i64,
     pub response: OperationResponse,
 }
@@ -128,7 +131,7 @@ impl Event {
         self.version.is_none()
     }
 
-    /// About the bytes that it takes in memory.
+    /// The approximate size of the event in memory, in bytes.
     pub fn weight(&self) -> usize {
         let fields =
             |version: &Option<Version>| version.as_ref().map_or(0, |version| version.fields.len());
@@ -213,8 +216,9 @@ pub enum Mutation {
 }
 
 impl Mutation {
-    /// Whether the row may be written before the rest of its change. That is so where readers do
-    /// not look at the row before its revision is visible.
+    /// Whether the row may be written before the rest of its change. Readers ignore events and
+    /// births until their revision is visible. Changes to the key list of a lease show a moment
+    /// early.
     pub fn can_be_spilled(&self) -> bool {
         match self {
             Self::LogEvent(_)
@@ -238,7 +242,7 @@ impl Mutation {
         }
     }
 
-    /// About the bytes that it takes in memory.
+    /// The approximate size of the mutation in memory, in bytes.
     pub fn weight(&self) -> usize {
         let version = |version: &Version| version.fields.len();
         let bytes = match self {

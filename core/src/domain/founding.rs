@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 
 use super::membership::VOTERS_MAX;
 
-/// What a member says of itself. Durable before it is told.
+/// The state that a member reports to the other members. It reports only what is durable.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Founder {
     pub environment: String,
@@ -36,7 +36,7 @@ pub struct Founder {
 pub enum Step {
     /// Remember this list for ever, and tell the others.
     Agree(Vec<u64>),
-    /// Make the data of the cluster of this list.
+    /// Create this member's data for the cluster of these volumes.
     Begin(Vec<u64>),
     /// There is a cluster already.
     Join,
@@ -71,8 +71,8 @@ pub enum Reason {
     Lost(String),
 }
 
-/// Decides for the member at `place`. `others` has, in the order of the names, every listed member with its
-/// newest answer; the own place has this member itself.
+/// The next step of the member at index `place`. `members` has every listed member, including this
+/// member, sorted by name and with its newest answer.
 pub fn next(place: usize, members: &[(String, Option<Founder>)]) -> Step {
     let Some((_, Some(me))) = members.get(place) else {
         return Step::Wait(Reason::Silent("this member".to_owned()));
@@ -84,7 +84,7 @@ pub fn next(place: usize, members: &[(String, Option<Founder>)]) -> Step {
         let is_mine = !me.agreed.is_empty() && begun.any(|it| it.agreed == me.agreed && same(&it));
         return if is_mine { Step::Begin(me.agreed.clone()) } else { Step::Join };
     }
-    // One member at two places would count as two.
+    // A member that answers at two listed URLs must not count as two members.
     let mut places: BTreeMap<u64, &String> = BTreeMap::new();
     for (name, founder) in members {
         let Some(founder) = founder else { continue };
@@ -93,7 +93,7 @@ pub fn next(place: usize, members: &[(String, Option<Founder>)]) -> Step {
         }
     }
     let lists = || answers().map(|it| &it.agreed).filter(|list| !list.is_empty());
-    // Also with other settings: this volume had those of the list when the list was made.
+    // Agree even if the settings differ now: they were equal when the list was made.
     if me.agreed.is_empty()
         && let Some(list) = lists().find(|list| list.contains(&me.volume))
     {
@@ -213,8 +213,8 @@ mod tests {
         assert_eq!(scene.clusters, [[1, 2, 3]]);
     }
 
-    /// Answers are late or lost, and now and then one member loses its directory. While a member with data or
-    /// with a list is left at each moment, there is never a second cluster.
+    /// Answers are late or lost, and now and then a member loses its directory. No second cluster
+    /// begins as long as some member keeps its data or its agreed list.
     #[test]
     fn two_clusters_never_begin() {
         let mut begun = 0;

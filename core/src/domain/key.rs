@@ -65,8 +65,8 @@ impl KeyRange {
         &self.start
     }
 
-    /// The first key after the range; `None` when there is no bound. A single key ends before
-    /// its own successor, which is not allocated: ask [`Self::as_single`] first.
+    /// The exclusive end of the range; `None` if the range is unbounded. Check [`Self::as_single`]
+    /// first: the end of a single key is not stored.
     pub fn end(&self) -> Option<&Bytes> {
         match &self.end {
             End::Before(end) => Some(end),

@@ -5,7 +5,7 @@ use super::Mutation;
 
 /// Marks are at least this far apart.
 const INTERVAL_MS: i64 = 10_000;
-/// When there are more marks, some are removed.
+/// Above 4,096 marks, the list is thinned.
 const MARKS_MAX: usize = 4096;
 /// A mark is removed only if the gap that it leaves is at most 1/256 of the gap's age. So a history
 /// of one day is exact to six minutes. 4,096 marks are enough for a century.
@@ -47,7 +47,8 @@ impl Marks {
         self.drop_where(mutations, |_, revision| revision < compacted);
     }
 
-    /// Removes marks where the gap stays short for its age. The oldest and the newest mark stay.
+    /// Removes a mark if the resulting gap is at most 1/`parts` of the gap's age. The oldest and
+    /// the newest mark stay.
     fn thin(&mut self, parts: i64, mutations: &mut Vec<Mutation>) {
         let times: Vec<i64> = self.points.iter().map(|(at, _)| *at).collect();
         let mut after = times.iter().copied().skip(1);
@@ -157,7 +158,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(32))]
 
-        /// There are never more marks, also when the clock jumps.
+        /// The number of marks stays bounded, even when the clock jumps.
         #[test]
         fn marks_are_bounded(
             gaps in proptest::collection::vec((0..63_u32, 0..1000_i64), 1..40),

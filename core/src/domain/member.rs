@@ -9,7 +9,7 @@ pub struct Member {
     pub peer_urls: Vec<String>,
     pub client_urls: Vec<String>,
     pub is_learner: bool,
-    /// A learner that votes as soon as it has all entries, without being asked.
+    /// The member is a learner that is promoted automatically when it has caught up.
     pub is_joining: bool,
     /// The number of its data directory (`founding.rs`). 0: it was announced, and has not started.
     pub volume: u64,

@@ -10,22 +10,22 @@ use super::member::Member;
 
 /// Members that get all entries and do not vote. As in etcd.
 const LEARNERS_MAX: usize = 1;
-/// With more voters each write waits for more disks, and the cluster survives hardly more.
+/// More than 7 voters make each write wait for more disks, and add little fault tolerance.
 pub(super) const VOTERS_MAX: usize = 7;
 
 /// A change of one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MemberChange {
-    /// Its name is empty until it has started.
+    /// Adds a member. Its name is empty until it has started.
     Add(Member),
     /// A learner votes from now on.
     Promote { id: u64 },
-    /// Its id is never used again.
+    /// Removes a member. Its id is never used again.
     Remove { id: u64 },
-    /// It is reached at other URLs.
+    /// Changes the peer URLs of a member.
     Update { id: u64, peer_urls: Vec<String> },
-    /// The announced member has this data directory. No other directory gets its id: another one would not have what
-    /// the member has acknowledged.
+    /// Binds an announced member to a data directory. No other directory can get this id
+    /// afterwards: it would lack the entries that the member has acknowledged.
     Take { id: u64, volume: u64 },
 }
 
@@ -52,8 +52,8 @@ impl Membership {
         let id = match change {
             MemberChange::Add(member) => {
                 let id = member.id;
-                // A volume that asks by itself takes the place of the members at its URL, which are removed next. If it
-                // asks again, it may have got its id already.
+                // A member that asks to join with a new volume replaces the members at its URL,
+                // which are removed next. A repeated request must not give the volume a second id.
                 let is_successor = member.volume != 0;
                 let is_again = is_successor
                     && self

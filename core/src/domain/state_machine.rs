@@ -134,7 +134,7 @@ impl Machine {
     }
 
     fn raise(&mut self, alarm: Alarm, change: &mut Change) -> Response {
-        // No member would clear the alarm of one that was removed.
+        // Ignore an alarm of a removed member: no member would ever clear it.
         if !self.membership.removed.contains(&alarm.member) {
             self.alarms.raise(alarm);
             change.mutations.push(Mutation::SetAlarms(self.alarms.clone()));

@@ -1,4 +1,4 @@
-//! One version of a key, kept in the form in which it travels.
+//! One version of a key, kept in etcd's wire format.
 //!
 //! The bytes are fields 2 to 6 of etcd's `mvccpb.KeyValue` in canonical order (`create_revision`,
 //! `mod_revision`, `version`, `value`, `lease`; zero fields left out). They are encoded once, when
@@ -13,7 +13,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::Revision;
 
-/// Of the key, which stands before the fields.
+/// The protobuf tag of the key, which precedes the fields.
 pub const KEY_TAG: u8 = (1 << 3) | 2;
 const CREATE_TAG: u8 = 2 << 3;
 const MODIFIED_TAG: u8 = 3 << 3;
@@ -24,10 +24,10 @@ const LEASE_TAG: u8 = 6 << 3;
 const APART_TAG: u8 = 0;
 const CRC_LEN: usize = 4;
 
-/// Values from this length on lie apart from their rows: a row is copied when it ends, and whenever
-/// files are merged, and a value that lies apart is not (figures in `docs/adr/0009-one-write.md`).
-/// Rows of either kind can be read. But another number needs another storage format: after a crash, the
-/// rest of a large change is written as its first part was.
+/// Values of 4 KiB and more are stored apart from their rows. A row is copied when its version ends
+/// and whenever files are merged; a value that lies apart is not (`docs/adr/0009-one-write.md`).
+/// Rows of either kind can be read, but changing this threshold needs a new storage format: after a
+/// crash, the rest of a large change must be written in the same way as its first part.
 pub const APART_BYTES: usize = 4 << 10;
 
 /// One version of a key: where it was written, and its encoded fields.
@@ -255,7 +255,7 @@ fn take_number(rest: &mut &[u8], tag: u8) -> Option<i64> {
     }
 }
 
-/// The shortest encoding of a number; no other.
+/// Reads a varint. Accepts only the shortest encoding of a number.
 fn take_varint(rest: &mut &[u8]) -> Option<u64> {
     let mut number = 0u64;
     for shift in (0..64).step_by(7) {

@@ -10,7 +10,7 @@ use super::mvcc::DeadTotals;
 use super::version::APART_BYTES;
 use super::{Fault, KeyRange, Revision, RowRef, Version};
 
-/// When to read.
+/// The point in history that a read sees.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum At {
     /// The newest state.
@@ -104,8 +104,8 @@ pub struct Overlay<'v, V> {
     values: BTreeMap<Revision, Bytes>,
     /// Values from this length on lie apart.
     apart_bytes: usize,
-    /// Ranges of deleted keys, by first and last key. Keys in `live` were put again. No two ranges
-    /// overlap.
+    /// Disjoint ranges of deleted keys, by first and last key. An entry in `live` is newer and
+    /// takes precedence.
     removed: Vec<(Bytes, Bytes)>,
 }
 

@@ -62,7 +62,7 @@ pub enum WriteRef<'b> {
 }
 
 impl Batch {
-    /// About the bytes that RocksDB makes of the batch.
+    /// The approximate size of the batch in RocksDB's encoding, in bytes.
     pub fn encoded_bytes(&self) -> usize {
         let shared: usize = self.shared.iter().map(Bytes::len).sum();
         self.buffer.len() + shared + self.writes.len() * WRITE_HEAD_BYTES + BATCH_HEAD_BYTES
@@ -74,7 +74,7 @@ impl Batch {
     pub fn sort(&mut self) {
         let Self { buffer, writes, .. } = self;
         if writes.iter().any(|write| write.kind == Kind::DeleteRange) {
-            // Writes inside the range must stay before it or behind it.
+            // Sorting could move a write across a range delete that covers its key.
             return;
         }
         let place = |write: &Write| (write.column as u8, buffer.get(write.key.clone()));

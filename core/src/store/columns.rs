@@ -20,7 +20,7 @@
 //! | `events` | position | kind (0 put, 1 delete), dead rows (8), dead bytes (8), length of the key (4), user key, the row that the change ended, if there was one |
 //! | `births` | position | 1 created or 0 deleted, user key |
 //! | `marks` | milliseconds since the epoch (8) | revision (8) |
-//! | `lease` | lease id (8) | time to live in seconds (8) |
+//! | `lease` | lease id (8) | time to live in seconds (8); after a checkpoint also the remaining seconds (8) |
 //! | `lease_keys` | lease id (8), user key | nothing |
 //! | `members` | member id (8) | JSON; empty for a member that was removed |
 //! | `counts` | first key of a chunk of neighbouring keys | live keys in the chunk (8) |
@@ -104,11 +104,11 @@ pub const META_CONFIGURATION: &[u8] = b"configuration";
 pub const META_ALARMS: &[u8] = b"alarms";
 /// `meta`: [`FORMAT`], 4 bytes.
 pub const META_FORMAT: &[u8] = b"format";
-/// `meta`: [`LEVEL`], 4 bytes. In directories of early versions it is missing, and 1.
+/// `meta`: [`LEVEL`], 4 bytes. Directories of early versions lack the row and have level 1.
 pub const META_LEVEL: &[u8] = b"level";
 
-/// The rules by which a cluster applies its commands. All members must apply alike, also while they are upgraded
-/// one after the other. So a version that applies something in another way, or has a new command, does so only
-/// from a new level on, which the cluster takes when every member knows it. A program refuses data of a level
-/// that it does not know.
+/// The version of the rules by which a cluster applies commands. All members must get the same
+/// result, even during a rolling upgrade. So a new command or a changed rule needs a new level,
+/// which the cluster may adopt only when every member supports it. Core refuses data of an unknown
+/// level.
 pub const LEVEL: u32 = 1;

@@ -31,10 +31,10 @@ use crate::domain::{Fault, KeyRange, Mutation};
 const CHUNK_KEYS_MAX: i64 = 256;
 /// The number of keys in the chunks that a split makes.
 const CHUNK_KEYS: usize = 128;
-/// With this many chunks without keys, they are merged into others.
+/// Empty chunks are merged into their neighbours when there are 64 of them.
 const EMPTY_CHUNKS_MAX: usize = 64;
 
-/// The numbers of all chunks. The consensus thread changes them, and all threads read them.
+/// The key counts of all chunks. The consensus thread changes them, and all threads read them.
 #[derive(Debug, Default)]
 pub struct Counts {
     chunks: RwLock<Chunks>,
@@ -54,7 +54,7 @@ struct Chunks {
     empty: usize,
 }
 
-/// What a batch changes: for each chunk, by its place, how many keys more it has.
+/// How a batch changes the key count of each chunk, by the index of the chunk.
 #[derive(Debug, Default)]
 pub struct ChunkChanges {
     changes: BTreeMap<usize, i64>,
@@ -98,8 +98,8 @@ impl Counts {
         Ok(())
     }
 
-    /// Adds a mutation to `changes`. `reads` see what is written so far, and `batch` is the one
-    /// that will have the mutation.
+    /// Records in `changes` how a mutation changes the key counts. `reads` sees the rows written so
+    /// far, and `batch` will hold the mutation.
     pub fn track(
         &self,
         changes: &mut ChunkChanges,
@@ -109,7 +109,7 @@ impl Counts {
     ) -> Result<(), Fault> {
         if let Mutation::LogBirth { key, born, .. } = mutation {
             if changes.changes.is_empty() {
-                // Only now: later the places in `changes` would be wrong.
+                // Split and merge only while `changes` is empty: both shift the indexes of chunks.
                 self.split_large(reads, batch)?;
                 self.chunks.write().merge_empty(batch);
             }
@@ -265,8 +265,8 @@ impl Chunks {
         Some((chunk, KeyRange::between(start, self.starts.get(chunk + 1).cloned())))
     }
 
-    /// Merges each chunk without keys into the one before it, when there are many of them. The
-    /// first chunk always stays.
+    /// Merges each empty chunk into its predecessor, once 64 chunks are empty. The first chunk
+    /// stays.
     fn merge_empty(&mut self, batch: &mut Batch) {
         if self.empty < EMPTY_CHUNKS_MAX {
             return;
@@ -285,7 +285,7 @@ impl Chunks {
         self.sums = Fenwick::new(&self.keys);
     }
 
-    /// Splits a chunk with `seen` keys before each key of `starts`.
+    /// Splits a chunk that has `seen` keys. Each key of `starts` begins a new chunk.
     fn split(&mut self, chunk: usize, starts: Vec<Bytes>, seen: usize) {
         let full = starts.len();
         let rest = seen - full * CHUNK_KEYS;

@@ -1,4 +1,4 @@
-//! Computes the CRC-32C of two byte strings behind each other from the CRC-32C of each.
+//! Computes the CRC-32C of two concatenated byte strings from the CRC-32C of each.
 //!
 //! A CRC is the remainder of a division of polynomials whose coefficients are bits. Appending n
 //! zero bytes multiplies the polynomial by x^(8n). The factors for each byte of n are in a table,
@@ -29,8 +29,8 @@ static FACTORS: [[u32; 256]; 4] = {
     factors
 };
 
-/// The checksum of two byte strings behind each other. `a` and `b` are their checksums, and the
-/// second string has `b_len` bytes.
+/// The checksum of two concatenated byte strings. `a` and `b` are their checksums, and the second
+/// string has `b_len` bytes.
 #[expect(clippy::indexing_slicing, reason = "there is a factor for every byte")]
 pub(super) fn combined(a: u32, b: u32, b_len: u32) -> u32 {
     let mut shifted = a;

@@ -27,7 +27,7 @@ use crate::domain::Fault;
 /// users of the machine read nothing.
 const MODE: u32 = 0o750;
 
-/// A data directory that only this process uses, until it drops this.
+/// A locked data directory. Dropping the value releases the lock.
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
@@ -50,14 +50,15 @@ struct Sealed {
     checksum: u32,
 }
 
-/// Tells this data directory from all others, also from one that was at the same place before.
+/// Identifies a data directory. A new directory at the same path is a different volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Volume {
     /// Random.
     pub number: u64,
     /// The volumes of the cluster's first members, in the order of their names. Empty: not agreed yet.
     pub agreed: Vec<u64>,
-    /// What the members have agreed on with them: ids and first rows follow from it, whatever the settings say later.
+    /// The settings that the first members agreed on. They determine the ids and the first rows,
+    /// even if the settings change later.
     #[serde(default)]
     pub environment: Option<Environment>,
     /// The peer URLs of this member's settings at the last start. Empty: it was alone, or has not started yet.
@@ -146,8 +147,8 @@ impl Directory {
             Ordering::Equal => {}
         }
         if self.mark().exists() {
-            // A crash came right before the mark was removed. If it stayed and the identity was
-            // lost later, all data would be taken for an unfinished start, and removed.
+            // Core crashed just before it removed `CREATING`. If that file stayed and `IDENTITY`
+            // were lost later, core would take the data for an unfinished start and remove it.
             self.unmark()?;
         }
         Ok(Some(sealed.identity))
@@ -238,8 +239,8 @@ impl Directory {
         self.sync()
     }
 
-    /// Makes the rows in `new` those of this member. Durable on return. After a crash in between, `new` may be the only
-    /// rows.
+    /// Replaces `state/` with the directory `new`. Durable on return. A crash during the call may
+    /// leave `state/` missing or incomplete, with the only complete rows in `new`.
     pub fn take_rows(&self, new: &Path) -> Result<(), Fault> {
         let state = self.state();
         if state.exists() {

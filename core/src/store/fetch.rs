@@ -18,19 +18,19 @@ use crate::domain::{Fault, Revision, RowRef, Version};
 /// one row must not pay for 64.
 const ROWS_MIN: usize = 4;
 const ROWS_MAX: usize = 64;
-/// Values of this many bytes are read at once, whatever the number of rows. The number doubles, too.
+/// Waiting rows are also completed when they reach 256 KiB, however few they are. This threshold
+/// doubles with each read, up to 4 MiB.
 const BYTES_MIN: usize = 256 << 10;
 const BYTES_MAX: usize = 4 << 20;
 
-/// Passes rows on to `visit` in the order in which it gets them, complete if `detail` asks for
-/// that.
+/// Passes rows on to `visit` in their order. Adds large values if `detail` asks for them.
 pub(super) struct Fetcher<'f> {
     reads: &'f dyn Reads,
     detail: Detail,
     visit: Visit<'f>,
     waiting: Vec<Waiting>,
     waiting_bytes: usize,
-    /// The number of waiting rows at which their parts are read, and that of their bytes.
+    /// The missing parts are read when the waiting rows reach `rows` in number or `bytes` in size.
     rows: usize,
     bytes: usize,
     fault: Option<Fault>,

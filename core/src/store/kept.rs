@@ -16,7 +16,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a compaction waits for readers.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// While this lives, all that could be read when it was made stays readable, for at least a minute.
+/// A guard that keeps a compaction from removing the history that was readable when the guard was
+/// created. The compaction waits for the guard to be dropped, for at most a minute.
 #[derive(Debug, Clone)]
 pub struct Kept(Arc<AtomicBool>);
 

@@ -1,5 +1,5 @@
-//! Files that a flush or a compaction has left when it found no space. RocksDB removes them when it
-//! opens, but only after it has written something, and the files may take all the space for that.
+//! Unfinished files that a RocksDB flush or compaction left on a full disk. RocksDB removes them
+//! when it opens, but it must write first, and these files may occupy the space that it needs.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -10,7 +10,8 @@ use super::rocks::fault;
 use crate::disk::faults::io_fault;
 use crate::domain::Fault;
 
-/// Removes the files of rows that no column uses. Nothing may have the store open. Returns their bytes.
+/// Removes the SST files that no column uses, and returns their size in bytes. The store must be
+/// closed.
 pub fn remove(store: &Path) -> Result<u64, Fault> {
     let options = Options::default();
     let columns = DB::list_cf(&options, store).map_err(|error| fault(store, &error))?;

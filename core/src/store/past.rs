@@ -20,7 +20,7 @@ use super::engine::{Cursor, Reads};
 use super::fetch::Fetcher;
 use crate::domain::{Fault, KeyRange, Order, Revision};
 
-/// Stepping over this many rows costs less than a seek.
+/// Stepping over up to 8 rows costs less than a seek.
 const STEPS_BEFORE_SEEK: usize = 8;
 
 /// Passes the versions of `range` before the position `before` on to `fetcher`. `newest` is the
@@ -96,7 +96,8 @@ struct EndedSince<'c> {
     cursor: Box<dyn Cursor + 'c>,
     order: Order,
     before: Revision,
-    /// Versions that end after this revision have not ended: a long change writes such rows early.
+    /// The newest visible revision. Rows of later revisions are ignored: a large delete writes them
+    /// before it becomes visible.
     newest: i64,
     /// The next key, and the change that ended its version.
     found: Option<(Vec<u8>, Revision)>,
@@ -152,8 +153,9 @@ impl<'c> EndedSince<'c> {
         Ok(())
     }
 
-    /// Finds the next key in descending order. The version of a key that ended last comes first then. So the cursor
-    /// moves on until it is behind all versions that ended after the position. The last of them counts.
+    /// Finds the next key in descending order. In this direction the newest version of a key comes
+    /// first. So the cursor passes all versions that ended at the position or later, and the oldest
+    /// of these versions counts.
     fn previous_key(&mut self) -> Result<(), Fault> {
         while let Some((bytes, _)) = self.cursor.row() {
             let damaged = || codec::damaged_row(Column::History, bytes);

@@ -15,7 +15,7 @@ use crate::domain::{Fault, Version};
 const CALL_KEYS: usize = 64;
 /// The most keys that are worth reading early for one group of entries.
 pub const KEYS_MAX: usize = 4096;
-/// After this many bytes the other keys are left out. They are read when they are needed.
+/// Prefetching stops after 8 MiB. The remaining keys are read when they are needed.
 const BYTES_MAX: usize = 8 << 20;
 
 /// Live versions of some keys.

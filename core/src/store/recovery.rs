@@ -129,7 +129,7 @@ fn alarms(reads: &dyn Reads) -> Result<Alarms, Fault> {
     }
 }
 
-/// Id, time to live, and what was left of it at the last checkpoint. A lease without a checkpoint has no third number.
+/// Decodes a lease: id, TTL, and remaining seconds at the last checkpoint (0 without a checkpoint).
 fn lease(key: &[u8], row: &[u8]) -> Option<(i64, i64, i64)> {
     let (ttl, left) = row.split_at_checked(size_of::<i64>())?;
     let left = if left.is_empty() { Some(0) } else { decode_number(left) };

@@ -19,10 +19,9 @@ use crate::domain::{
     At, Fault, KeyRange, KeyValue, Order, Revision, RowRef, Timeline, Version, View,
 };
 
-/// One call returns about this many bytes of the keys of a lease.
+/// One call of `lease_keys` returns at most about 4 MiB of keys.
 const KEY_BYTES_MAX: usize = 4 << 20;
-/// A count at an older revision may always read this many rows of `births`, however few keys there
-/// are.
+/// A count at an older revision may read 1,000 rows of `births`, even if the range has fewer keys.
 const BIRTHS_MIN: i64 = 1000;
 
 /// Reads of rows. With a snapshot behind them, all reads see one moment. Otherwise each read sees
@@ -30,8 +29,8 @@ const BIRTHS_MIN: i64 = 1000;
 #[derive(Clone, Copy)]
 pub struct Rows<'r> {
     reads: &'r dyn Reads,
-    /// The numbers of keys by chunk, and reads of the newest rows. They say what has changed
-    /// between the numbers and `reads`.
+    /// The key counts by chunk, and access to the newest rows. If the counts are newer than
+    /// `reads`, the newest rows say which keys were created or deleted in between.
     counts: Option<(&'r Counts, &'r dyn Reads)>,
     prefetched: Option<&'r Prefetched>,
 }
@@ -169,7 +168,7 @@ impl<'r> Rows<'r> {
         visit: &mut dyn FnMut(EventRow<'_>) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
         let start = encode_position(from);
-        // Behind that there may be events that a long change writes early.
+        // Stop at the visible revision: a large delete writes its events before it is visible.
         let end = encode_position(Revision::start_of(self.state()?.revision + 1));
         let mut cursor = self.reads.cursor(Column::Events, &start, Some(&end))?;
         while let Some((key, row)) = cursor.row() {
@@ -311,9 +310,9 @@ impl Timeline for Rows<'_> {
         let revision = self.state()?.revision;
         let now = counts.count(range, self.reads, revision, newest)?;
         let At::Before(from) = at else { return Ok(now) };
-        // The keys that were created and deleted since then make the difference. If these are more
-        // than all keys, it costs less to read the keys. The number of revisions is no hint: most
-        // of them overwrite a key.
+        // Correct the current count by the keys created and deleted since `from`. If that needs
+        // more rows than the range has keys, scanning the range is cheaper. The number of revisions
+        // does not predict the cost: most revisions overwrite a key.
         match born_from(self.reads, range, from, revision, now.max(BIRTHS_MIN))? {
             Some(born) => Ok(now - born),
             None => self.scan_count(range, at),

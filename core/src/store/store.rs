@@ -38,8 +38,8 @@ impl Store {
         &self.counts
     }
 
-    /// Reads the newest rows. Each read is for itself: two reads may see different moments, unless
-    /// the caller is the thread that writes.
+    /// Reads the newest rows, without a snapshot: two reads may see different states, unless the
+    /// caller is the thread that writes.
     pub fn newest(&self) -> Rows<'_> {
         Rows::new(self.engine.newest())
     }

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 struct Running {
     ttl_ms: i64,
     deadline: i64,
-    /// What was left at the newest checkpoint; 0: all of it.
+    /// The remaining time at the newest checkpoint; 0: the full TTL.
     left_ms: i64,
-    /// There is a checkpoint, or one is proposed. It has to be removed before the lease is renewed.
+    /// A checkpoint is written or proposed. It must be removed before the lease is renewed.
     has_checkpoint: bool,
     /// When the lease began, was renewed, or got a checkpoint.
     noted_at: i64,
@@ -29,8 +29,8 @@ pub struct Deadlines {
 }
 
 impl Deadlines {
-    /// Starts the time of a lease. `ttl` 0 is a lease of which some keys are deleted already: it
-    /// keeps its deadline, and so its place in the order.
+    /// Starts the countdown of a lease. `ttl` 0 marks a partly revoked lease: a deadline that has
+    /// passed is kept, so the lease keeps its place in the order of expiry.
     pub fn start(&mut self, id: i64, ttl: i64, now: i64) {
         let ttl_ms = ttl.saturating_mul(1000);
         let before = self.running.get(&id).filter(|_| ttl == 0).map(|running| running.deadline);
@@ -50,8 +50,9 @@ impl Deadlines {
         }
     }
 
-    /// Leases that are longer than `interval_ms`, and were not noted for that time, with the seconds that each has left. At
-    /// most `limit` of them. The caller writes them.
+    /// Up to `limit` leases that need a checkpoint, with their remaining seconds. A lease needs a
+    /// checkpoint if its TTL exceeds `interval_ms` and its last grant, renewal or checkpoint is at
+    /// least `interval_ms` old. The caller writes the checkpoints.
     pub fn due_for_checkpoint(
         &mut self,
         now: i64,
@@ -92,7 +93,8 @@ impl Deadlines {
         Ok(Some(running.ttl_ms / 1000))
     }
 
-    /// Granted and remaining time in seconds. As in etcd, a part of the first second has always passed.
+    /// Granted and remaining time in seconds. As in etcd, the remaining time is rounded down: a new
+    /// lease of 10 s reports 9.
     pub fn time_to_live(&self, id: i64, now: i64) -> Option<(i64, i64)> {
         let running = self.running.get(&id)?;
         Some((running.ttl_ms / 1000, (running.deadline - now - 1).max(0) / 1000))

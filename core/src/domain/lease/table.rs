@@ -14,7 +14,7 @@ pub struct Leases {
 }
 
 impl Leases {
-    /// From ids, times to live and what is left of each; 0: all of it.
+    /// Builds the table from (id, TTL, remaining seconds); 0 remaining seconds mean the full TTL.
     pub fn restore(stored: impl IntoIterator<Item = (i64, i64, i64)>) -> Self {
         let mut leases = Self::default();
         for (id, ttl, left) in stored {
@@ -50,8 +50,8 @@ impl Leases {
         self.left.remove(&id);
     }
 
-    /// Notes how much time a lease has left; 0: all of it. Returns its time to live; `None`: there is no such lease, or it
-    /// ends already.
+    /// Records the remaining seconds of a lease; 0: the full TTL. Returns the TTL, or `None` if the
+    /// lease does not exist or is being revoked.
     pub fn checkpoint(&mut self, id: i64, left: i64) -> Option<i64> {
         let ttl = self.granted.get(&id).copied().filter(|ttl| *ttl != 0)?;
         if left > 0 {
@@ -67,7 +67,7 @@ impl Leases {
         self.left.get(&id).copied().unwrap_or_default()
     }
 
-    /// Some keys of the lease are deleted, and the others follow: it takes no new ones.
+    /// Marks a lease as partly revoked: no more keys can be attached to it.
     pub fn set_ending(&mut self, id: i64) {
         self.granted.insert(id, 0);
         self.left.remove(&id);

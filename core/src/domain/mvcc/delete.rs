@@ -83,13 +83,13 @@ pub fn of_lease<V: View>(
     }
 }
 
-/// The first and the last of neighbouring keys. Their ends are recorded, and one mutation will
-/// remove them.
+/// The first and the last key of a run of adjacent keys. Their deletes are in the event log, and
+/// one range delete will remove the keys.
 type Span = (Bytes, Bytes);
 
-/// Deletes some keys of a lease, ascending. Mostly no key of another lease lies between them. Then
-/// they extend the span before them, or begin a new one. Otherwise each key is removed by a
-/// mutation of its own. Answers the span that is still to be removed.
+/// Deletes some keys of a lease, in ascending order. If no other live key lies between them, they
+/// extend `span` or begin a new span. Otherwise each key is removed by a mutation of its own.
+/// Returns the span that is still to be removed.
 fn delete_part<V: View>(
     writer: &mut Writer<'_, '_, V>,
     span: Option<Span>,

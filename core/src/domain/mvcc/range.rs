@@ -35,7 +35,7 @@ pub fn order(query: &Range) -> Order {
     if is_descending { Order::Descending } else { Order::Ascending }
 }
 
-/// The count of an answer. `all` is the number of rows that were read, if these are all.
+/// The `count` of an answer. `all` is the number of matching rows if the whole range was read.
 pub fn count(view: &impl Timeline, query: &Range, at: At, all: Option<i64>) -> Result<i64, Fault> {
     match all {
         // etcd answers keys-only reads from its index, and counts 0 when no row is left.
@@ -116,14 +116,14 @@ pub fn arrange(
     Ok(Some((kvs, Summary { more: passed > limit, count })))
 }
 
-/// A row of a sorted answer. The greatest is the last one.
+/// A row that is ordered by its position in a sorted answer.
 struct Placed {
     kv: KeyValue,
     sort: Sort,
 }
 
 impl Placed {
-    /// About the bytes that it takes in memory.
+    /// The approximate size of the row in memory, in bytes.
     fn bytes(&self) -> usize {
         size_of::<Self>() + self.kv.key.len() + self.kv.version.fields.len()
     }

@@ -164,9 +164,9 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
         if self.change.is_spilled {
             return;
         }
-        // An earlier write of the same transaction may have written the key. No revision ever
-        // showed that version, so the previous one is the version before the transaction: that of
-        // its first write of the key.
+        // An earlier write of this transaction may have written the key. No revision shows that
+        // version, so the event gets the version from before the transaction. The first event of
+        // the key has it.
         let events = &mut self.change.events;
         let previous = previous.and_then(|version| {
             if version.modified.main < at.main {

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use super::spec::GroupId;
 use crate::domain::KeyRange;
 
-/// The sorted part is rebuilt after this many changes, or after a quarter of its length if that is
-/// more.
+/// The sorted part is rebuilt after 64 changes, or after changes to a quarter of its entries if
+/// that is more.
 const SLACK_MIN: usize = 64;
 
 #[derive(Debug, Default)]

@@ -41,8 +41,7 @@ pub struct Start {
     pub warnings: Vec<String>,
     pub listener: TcpListener,
     pub verbosity: Verbosity,
-    /// SIGHUP. The process receives it from the beginning, because it would otherwise end the
-    /// process.
+    /// The receiver of SIGHUP. It is installed early, because an unhandled SIGHUP ends the process.
     pub hangup: Signal,
     pub read: ReadEnvironment,
 }
@@ -98,7 +97,7 @@ fn spawn(
         for_core,
         metrics: reloads,
     };
-    // `keep` cannot start it again, because it owns the receiver of SIGHUP.
+    // The reloader owns the receiver of SIGHUP, so `keep` cannot restart it.
     parts.tasks.spawn(reloader.run());
 
     let Parts { mut tasks, families, tunable, observed, .. } = parts;

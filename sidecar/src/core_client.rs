@@ -175,7 +175,7 @@ async fn within<T>(
 }
 
 impl From<Status> for CoreError {
-    /// Core's own status has no source; that of the transport has one.
+    /// A status that core sent has no source error; a status from a transport failure has a source.
     fn from(status: Status) -> Self {
         let Some(source) = status.source() else {
             return Self::Refused { code: status.code(), message: printable(status.message()) };

@@ -25,8 +25,8 @@ const RETRY: Duration = Duration::from_millis(100);
 /// The variables of core in the file.
 pub type ForCore = Arc<[Setting]>;
 
-/// Reads them from the file's content. The sidecar's own environment does not matter: core applies its
-/// own, which may have another log level.
+/// Extracts core's variables from the file's content. Ignores the sidecar's environment: core
+/// applies its own environment, which may set a different log level.
 pub fn of_core(content: &str) -> ForCore {
     let only_the_file = [("METASTORE_ENV_FILE".into(), "the file".into())];
     let review = environment::review(only_the_file, |_| Ok(content.to_owned()));
@@ -172,7 +172,7 @@ impl Default for CoreSettingsMetrics {
 }
 
 impl CoreSettingsMetrics {
-    /// Register it once.
+    /// The collector, for the caller to register once.
     pub fn families(&self) -> [Box<dyn Collector>; 1] {
         [Box::new(self.0.clone())]
     }

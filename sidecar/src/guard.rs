@@ -39,10 +39,10 @@ impl Default for Guard {
 }
 
 impl Guard {
-    /// Answers with 429 what comes too often to these routes.
+    /// Limits the request rate of each client on these routes. Excess requests get status 429.
     ///
-    /// The layer refuses with a body of tonic. Its feature for axum's body would turn on others, and at
-    /// last the feature `log` of tracing, which makes each log line of both programs slower.
+    /// The responses use tonic's body type. tower-governor's feature for axum's body would
+    /// indirectly enable tracing's feature `log`, which slows down each log line of both programs.
     pub fn protect<S>(&self, routes: Router<S>) -> Router<S>
     where
         S: Clone + Send + Sync + 'static,
@@ -65,7 +65,7 @@ impl Guard {
 fn refuse(error: GovernorError) -> Response<Body> {
     let answer = match error {
         GovernorError::TooManyRequests { wait_time, .. } => {
-            // It is rounded down.
+            // `wait_time` is rounded down to seconds, so add 1.
             let again = [(RETRY_AFTER, wait_time.saturating_add(1).to_string())];
             (StatusCode::TOO_MANY_REQUESTS, again, "429 too many requests\n").into_response()
         }
@@ -74,8 +74,8 @@ fn refuse(error: GovernorError) -> Response<Body> {
     answer.map(Body::new)
 }
 
-/// Tells clients apart by their IPv4 address, or by the first 64 bits of their IPv6 address: one host may
-/// use all the others. Forwarded headers are not believed.
+/// Tells clients apart by their IPv4 address or their IPv6 /64 prefix: one host may use a whole
+/// /64. Headers such as `X-Forwarded-For` are ignored.
 #[derive(Clone, Copy, Debug)]
 pub struct ByNetwork;
 

@@ -53,7 +53,7 @@ impl Known {
         all
     }
 
-    /// Those about the settings of both processes.
+    /// The warnings about the settings of core and the sidecar.
     pub fn of_settings(&self) -> Vec<String> {
         let mut all = self.warnings.borrow().to_vec();
         add(&mut all, self.core_settings.borrow().iter().cloned());
@@ -77,7 +77,7 @@ impl Known {
     }
 }
 
-/// Both processes warn of some settings.
+/// Appends warnings without duplicates: both processes may warn of the same setting.
 fn add(all: &mut Vec<String>, more: impl IntoIterator<Item = String>) {
     for warning in more {
         if !all.contains(&warning) {

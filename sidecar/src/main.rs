@@ -75,7 +75,8 @@ fn start() -> ExitCode {
     serve(settings, &warnings, verbosity)
 }
 
-/// A program that reads a log of JSON can read nothing else.
+/// Reports wrong settings. With the log format JSON they are logged as JSON, because a log
+/// collector cannot parse plain text.
 fn refuse_settings(format: LogFormat, mistakes: &[Mistake]) -> ExitCode {
     if format == LogFormat::Text {
         return refuse(&mistakes.iter().map(|mistake| format!("{mistake}\n")).collect::<String>());

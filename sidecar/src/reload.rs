@@ -199,7 +199,7 @@ impl ReloadMetrics {
         self.last_ok.set(0);
     }
 
-    /// Register them once.
+    /// The collectors, for the caller to register once.
     pub fn families(&self) -> [Box<dyn Collector>; 2] {
         [Box::new(self.reloads.clone()), Box::new(self.last_ok.clone())]
     }

@@ -25,8 +25,8 @@ use crate::guard::Guard;
 use crate::known::Known;
 use crate::{page, probes};
 
-/// Bytes of path and query, and parameters in it. A query that excludes all checks has a quarter of
-/// them; thousands of parameters would keep the thread busy.
+/// Path and query may have 2 KiB and 64 parameters, about four times what excluding all checks
+/// needs. Thousands of parameters would keep the thread busy.
 pub(crate) const TARGET_MAX: usize = 2 << 10;
 pub(crate) const PARAMETERS_MAX: usize = 64;
 

@@ -60,7 +60,7 @@ pub async fn serve(listener: Arc<TcpListener>, router: Router, connections_max: 
                 connections.make_room().await;
                 connections.add(stream, client, &router, &turns);
                 accepted += 1;
-                // After a turn a connection has read the request that has arrived on it.
+                // Yield, so that the new connections read the requests that have already arrived.
                 if accepted.is_multiple_of(TURN_MAX) || connections.are_full() {
                     yield_now().await;
                 }

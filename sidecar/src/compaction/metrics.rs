@@ -101,7 +101,7 @@ impl CompactionMetrics {
         self.paused.set(f64::from(u8::from(!state.enabled)));
     }
 
-    /// Register them once.
+    /// The collectors, for the caller to register once.
     pub fn families(&self) -> [Box<dyn Collector>; 8] {
         [
             Box::new(self.runs.clone()),

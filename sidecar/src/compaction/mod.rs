@@ -1,4 +1,4 @@
-//! Compacts history: [`policy`] has the revision up to which, [`scheduler`] the time.
+//! Compacts history: [`policy`] decides up to which revision, and [`scheduler`] decides when.
 
 pub mod metrics;
 pub mod outcome;

@@ -37,7 +37,7 @@ impl Outcome {
         }
     }
 
-    /// Whether history has the extent of the policy.
+    /// Whether the run compacted history, or found nothing to compact.
     pub fn is_success(&self) -> bool {
         matches!(self, Self::Compacted { .. } | Self::Nothing)
     }

@@ -21,8 +21,8 @@ const FIRST: i64 = 1;
 /// its revision.
 const URGENT_WINDOW: Duration = Duration::from_secs(10);
 
-/// The policy while core needs room on the disk: it refuses deletes and keeps expired leases until
-/// a compaction frees space.
+/// The policy while core is short of disk space: keep at most 10 s of history. Core refuses deletes
+/// and keeps expired leases until a compaction frees space.
 pub fn urgent(settings: &CompactionSettings) -> CompactionSettings {
     let keep_duration = settings.keep_duration.min(URGENT_WINDOW);
     CompactionSettings { keep_revisions: 0, keep_duration, ..settings.clone() }

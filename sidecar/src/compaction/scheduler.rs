@@ -235,8 +235,7 @@ impl Schedule {
     }
 }
 
-/// A random pause, up to a tenth longer: the sidecars of many stores do not compact at the same
-/// time.
+/// Adds up to 10 % of jitter, so that the sidecars of many stores do not compact at the same time.
 fn lengthened(pause: Duration) -> Duration {
     let most = u64::try_from((pause / 10).as_millis()).unwrap_or(u64::MAX);
     pause + Duration::from_millis(rand::random_range(0..=most))
@@ -251,7 +250,7 @@ fn busy(response: &ObserveResponse) -> Option<Skip> {
     (lag > LAG_MAX).then_some(Skip::Behind(lag))
 }
 
-/// Never returns when the sender is dropped.
+/// Waits for a new value. Waits for ever if the sender is dropped.
 async fn changed<T>(receiver: &mut watch::Receiver<T>) {
     if receiver.changed().await.is_err() {
         pending::<()>().await;

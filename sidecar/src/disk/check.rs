@@ -9,9 +9,8 @@ use crate::health::verdict::{Check, Part, Probe, Reading, Status};
 
 /// The check `disk`.
 ///
-/// It fails `/health` only. A restart frees nothing, so liveness does not depend on it; and clients
-/// can delete keys only through a member that is ready. With several voters, one with a full disk
-/// may become not ready while another one has room.
+/// It fails `/health` only. A restart frees no space, so liveness ignores the check. Readiness
+/// ignores it too, because clients can delete keys only through a member that is ready.
 pub fn check(state: &DiskState, settings: &DiskSettings, now: Instant) -> Check {
     let status = match (state.level, state.space) {
         (Level::Low, _) => Status::Failed(match state.free_in_words() {

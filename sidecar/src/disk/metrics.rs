@@ -67,7 +67,7 @@ impl DiskMetrics {
         }
     }
 
-    /// Register them once.
+    /// The collectors, for the caller to register once.
     pub fn families(&self) -> [Box<dyn Collector>; 6] {
         [
             Box::new(self.total.clone()),

@@ -32,8 +32,8 @@ impl Space {
         u64::try_from(percent).unwrap_or(u64::MAX)
     }
 
-    /// The share of a user that may have `capacity` and has `used` of it. A capacity of 0 is no
-    /// limit. Other users may leave less than the capacity.
+    /// The space of a member that may use `capacity` bytes (0: no limit) and has used `used`. Its
+    /// free space never exceeds the free space of the file system.
     fn within(self, capacity: u64, used: u64) -> Self {
         if capacity == 0 || capacity >= self.total {
             return self;

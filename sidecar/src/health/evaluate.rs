@@ -41,8 +41,8 @@ use super::trend::{Debounced, LAG_MAX, Streak, Thresholds};
 use super::verdict::{Check, OBSERVED, Part, Probe, Reading, Status, Verdict};
 use crate::core_client::CoreError;
 
-/// Fewer questions or answers prove nothing: the sidecar or the machine may have been paused
-/// between two of them.
+/// Liveness needs 3 consecutive bad observations as evidence. Fewer prove nothing: the sidecar or
+/// the machine may have been paused between two observations.
 const PROOF_MIN: u32 = 3;
 
 /// Judges an observation.
@@ -96,7 +96,7 @@ pub fn evaluate(observation: &Observation, settings: &HealthSettings, now: Insta
     Verdict { checks: checks.collect(), age, role: observation.role() }
 }
 
-/// An absent core counts at once; a missing answer counts when the newest one is too old.
+/// Fails at once if core does not listen, and otherwise if no answer is newer than `age_max`.
 fn observed(observation: &Observation, age: Option<Duration>, age_max: Duration) -> Status {
     let Some(age) = age else {
         return Status::Failed(match &observation.refusal {
@@ -114,13 +114,14 @@ fn observed(observation: &Observation, age: Option<Duration>, age_max: Duration)
 struct Loops<'a> {
     observation: &'a Observation,
     window: Duration,
-    /// In an old answer a failure still counts, and a success is unknown.
+    /// Whether core's newest answer is fresh. In a stale answer a failure still counts, and a
+    /// success becomes unknown.
     is_current: bool,
 }
 
 impl Loops<'_> {
-    /// The silence ends with the newest question and not now: a sidecar that asks nothing has no
-    /// evidence.
+    /// Fails if core was silent for the whole window. The silence is measured up to the last failed
+    /// call, not up to now: while the sidecar does not call core, it has no evidence.
     fn answering(&self) -> Check {
         let silence = self.observation.silence.as_ref();
         let lasted = silence.map(|silence| silence.until.duration_since(silence.since));
@@ -228,7 +229,7 @@ fn opened(response: &ObserveResponse, observation: &Observation) -> Status {
     match phase(response) {
         Phase::Serving | Phase::Draining => Status::Ok,
         Phase::Replaying if makes_progress(response, observation) => Status::Ok,
-        // A restart of core would not teach the phase to this sidecar.
+        // This sidecar does not know the phase. Restarting core would not help.
         Phase::Unspecified => Status::Unknown,
         Phase::Starting | Phase::Opening | Phase::Replaying | Phase::Faulted => {
             Status::Failed(phase_in_words(response))
@@ -290,7 +291,7 @@ fn read_age(liveness: Option<&Liveness>, age: Option<Duration>) -> Option<Durati
     Some(Duration::from_millis(liveness?.local_read_age_ms) + age?)
 }
 
-/// A member that has heard of no leader for this time after its start has none.
+/// For 10 s after its start, a member may not have heard from an existing leader yet.
 const LEADER_HEARD_MS: u64 = 10_000;
 
 fn caught_up(current: Option<&ObserveResponse>, has_caught_up: bool) -> Status {
@@ -298,7 +299,8 @@ fn caught_up(current: Option<&ObserveResponse>, has_caught_up: bool) -> Status {
         return Status::Unknown;
     };
     response.consensus.as_ref().map_or(Status::Unknown, |consensus| {
-        // Without a leader a member cannot get more entries. Right after its start it may only not have heard of one yet.
+        // Without a leader a member gets no more entries, so the entries that it knows of decide.
+        // This applies only after 10 s of uptime: until then a leader may exist unnoticed.
         let uptime_ms = response.process.as_ref().map_or(0, |process| process.uptime_ms);
         let has_no_leader = consensus.leader_id == 0 && uptime_ms > LEADER_HEARD_MS;
         ok_if(has_caught_up || has_no_leader && missing(response) <= LAG_MAX, || {

@@ -48,7 +48,8 @@ impl<C: CoreClient> Observer<C> {
         }
     }
 
-    /// A replay has the usual pause: its progress shows between two answers.
+    /// The pause before the next call. A replay gets the usual interval, so that its progress shows
+    /// between two answers.
     fn pause(&self) -> Duration {
         let known = self.publish.borrow();
         let phase = known.response().map(phase);

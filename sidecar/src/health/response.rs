@@ -24,7 +24,7 @@ pub fn phase_in_words(response: &ObserveResponse) -> String {
         Phase::Draining => "draining".to_owned(),
         Phase::Faulted => format!("stopped by a fault: {}", process.fault),
     };
-    // At the first start it waits for other members, for example, and after the replay for a leader.
+    // Core may wait for other members at its first start, and for a leader after the replay.
     let may_wait = matches!(process.phase(), Phase::Starting | Phase::Opening | Phase::Replaying);
     if may_wait && !waits_for.is_empty() {
         format!("{words}, and waits: {waits_for}")

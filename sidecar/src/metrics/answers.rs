@@ -57,7 +57,7 @@ impl AnswerCounts {
         }
     }
 
-    /// Register them once.
+    /// The collectors, for the caller to register once.
     pub fn families(&self) -> [Box<dyn Collector>; 4] {
         [
             Box::new(self.success.clone()),

@@ -11,7 +11,7 @@ use tracing::debug;
 use super::{answers, families};
 use crate::core_client::CoreClient;
 
-/// Scrapes are rarely more frequent.
+/// Core's metrics are fetched every 5 s. Prometheus rarely scrapes more often.
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// The prefixes of the sidecar's names. Core's families with such a name are left out: a scrape may

@@ -12,7 +12,7 @@ use tracing::warn;
 
 use super::families::{VALID, gauge, opts};
 
-/// Scrapes are rarely more frequent.
+/// The process is measured every 5 s. Prometheus rarely scrapes more often.
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Clones share their values.
@@ -33,7 +33,7 @@ impl Default for ProcessMetrics {
 }
 
 impl ProcessMetrics {
-    /// Register them once.
+    /// The collectors, for the caller to register once.
     pub fn families(&self) -> [Box<dyn Collector>; 2] {
         [Box::new(self.memory.clone()), Box::new(self.cpu.clone())]
     }

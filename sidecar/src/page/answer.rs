@@ -75,8 +75,8 @@ fn answer(form: Form, known: &Known, cache: &Cache) -> Response {
     }
 }
 
-/// The browser loads nothing outside the document, except the document itself. It runs style and
-/// script by their hashes, so that it ignores any other.
+/// The Content-Security-Policy: the browser may fetch only the page itself, and runs only the style
+/// and the script whose hashes are listed.
 pub(super) static POLICY: LazyLock<String> = LazyLock::new(|| {
     let hash = |text: &str| BASE64_STANDARD.encode(Sha256::digest(text));
     format!(

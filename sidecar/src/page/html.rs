@@ -97,7 +97,7 @@ fn class(level: Level) -> &'static str {
     }
 }
 
-/// The caller adds a word.
+/// Writes the icon of a level. Screen readers skip the icon, so the caller must add text.
 fn shape(page: &mut Markup, level: Level) {
     page.raw(match level {
         Level::Plain => "",
@@ -246,7 +246,7 @@ fn traffic(page: &mut Markup, report: &Report) {
     page.raw("</div>");
 }
 
-/// On a phone each cell has its head behind it.
+/// Writes a table. On a phone, each cell is followed by its column heading (`data-head`).
 fn lines(page: &mut Markup, table: &Table) {
     page.raw("<section").attribute("aria-labelledby", table.id).raw("><h2");
     page.attribute("id", table.id).raw(">").text(table.title).raw("</h2>");

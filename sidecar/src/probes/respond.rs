@@ -144,7 +144,7 @@ struct Parts {
 pub(super) struct Remarks {
     pub role: Option<String>,
     pub disk: Option<Space>,
-    /// In words, and whether it is short.
+    /// Core's memory use in words, and whether it has reached 90 % of the limit.
     pub memory: Option<(String, bool)>,
 }
 
@@ -166,7 +166,8 @@ pub(super) fn health(
             store: part(checks, Part::Store, None),
             raft: part(checks, Part::Raft, remarks.role.as_deref()),
             disk: part(checks, Part::Disk, used.as_deref()),
-            // No probe fails for it: a restart would end all calls, and the memory may be free soon.
+            // Low memory fails no probe: a restart would end all calls, and memory may be free
+            // soon.
             memory: remarks.memory.map(|(used, is_short)| {
                 let word = if is_short { "warning" } else { "ok" };
                 format!("{word} ({used})")

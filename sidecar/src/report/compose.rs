@@ -303,14 +303,15 @@ fn commands(facts: &Facts<'_>, response: &ObserveResponse, alarm: &pb::RaisedAla
     }
 }
 
-/// Twice the present quota, or what the volume has room for. `None` if that is hardly more.
+/// A quota to suggest: twice the present quota, or as much as fits on the volume. `None` if the
+/// gain is 5 % or less.
 fn larger_quota(facts: &Facts<'_>, response: &ObserveResponse) -> Option<u64> {
     let disk = response.disk?;
     let quota = unsigned(disk.quota_bytes);
     let space = facts.disk.space?;
     let free = space.free.saturating_sub(disk.keep_free_bytes);
     let fits = unsigned(disk.logical_bytes).saturating_add(free);
-    // A larger one would be a warning: core would refuse writes for lack of disk space before.
+    // A larger quota would cause a warning: disk space would run out before the quota is reached.
     let most = (space.total / 10 * 9).saturating_sub(disk.ballast_bytes);
     let larger = quota.saturating_mul(2).min(fits).min(most);
     (larger > quota.saturating_add(quota / 20)).then_some(larger)

@@ -48,8 +48,8 @@ pub fn drawings(report: &Report) -> [Drawing; 4] {
     ]
 }
 
-/// The writes of the minute before each sample. The newest value of the hour is from now and not
-/// from the end of an interval: it has none.
+/// The number of writes in the minute before each sample. The last sample is left out, because it
+/// is taken now and not at the end of an interval.
 fn writes(hour: &Hour) -> Vec<Option<u64>> {
     let minute = usize::try_from(60 / hour.interval_s.max(1)).unwrap_or_default();
     let samples = hour.revision.split_last().map_or(&[][..], |(_, samples)| samples);

@@ -283,7 +283,8 @@ pub struct Limit {
     pub rule: String,
     /// It only counts: its calls were not delayed or refused.
     pub is_trial: bool,
-    /// Of its rate, in the last ten seconds; by the busiest client where it holds for each by itself.
+    /// How much of the rate was used in the last 10 s. For a limit per client: by the busiest
+    /// client.
     pub used_percent: u32,
     pub admitted: u64,
     pub delayed: u64,

@@ -12,7 +12,7 @@ use crate::words::{self, bytes, count, counted, microseconds, milliseconds};
 /// Shorter stages are left out of the words.
 const STAGE_MIN_US: u64 = 1000;
 
-/// Equal things, one in each line.
+/// A table of the report, with one line for each item, such as a limit or a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Table {
     pub id: &'static str,
@@ -27,7 +27,7 @@ pub struct Table {
 pub struct Line {
     pub name: String,
     pub level: Level,
-    /// One for each head but the first, which is that of the name.
+    /// One cell for each column except the first, which shows the name.
     pub cells: Vec<String>,
     /// The cells as a phrase, for a terminal.
     pub phrase: String,

@@ -13,7 +13,8 @@ use crate::core_client::{CoreClient, CoreError, SocketCore};
 pub enum CoreState {
     /// No process listens.
     Absent,
-    /// This user must not use the socket, whose process may have ended. With the error.
+    /// This user may not connect to the socket, so it is unknown whether core runs. Holds the
+    /// error.
     Unknown(String),
     /// A process listens and does not answer: core may be stopped, or hang. With the error.
     Silent(String),
@@ -22,7 +23,8 @@ pub enum CoreState {
 }
 
 impl CoreState {
-    /// A core that hangs also has its port and its directory.
+    /// Whether a core process exists. A hung core counts: it still holds its port and its
+    /// directory.
     pub fn runs(&self) -> bool {
         match self {
             Self::Absent | Self::Unknown(_) => false,

@@ -77,7 +77,8 @@ fn without_space(total: Option<u64>, settings: &Settings) -> Option<Finding> {
     (total == Some(0)).then(|| settings.finding(DATA, reason, "set a path on a disk"))
 }
 
-/// Core would refuse the directory with the same words. If this user may not read it, core judges alone.
+/// Reports another program's data, in the words with which core would refuse it. Reports nothing if
+/// this user may not read the directory.
 fn of_another_program(data: &Path, settings: &Settings) -> Option<Finding> {
     let foreign = data_dir::foreign(data).ok().flatten()?;
     Some(settings.finding(DATA, foreign.reason, foreign.remedy))

@@ -45,7 +45,7 @@ pub fn text(report: &Report, explain: bool) -> String {
     text
 }
 
-/// What the quota 0 means on this machine. Other values say it themselves.
+/// Explains what the quota 0 means on this machine. `None` for other values and variables.
 fn meaning(effective: &Effective, report: &Report) -> Option<String> {
     let is_mistaken = report.errors.iter().any(|error| error.variable == QUOTA);
     let is_computed = report.settings.store.quota_backend_bytes == 0 && !is_mistaken;

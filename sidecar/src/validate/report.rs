@@ -31,7 +31,7 @@ pub async fn report(review: Review) -> Report {
 
 pub(super) fn judge(review: Review, machine: Machine, core: CoreState) -> Report {
     let Review { settings, mistakes, warnings } = review;
-    // A mistaken variable has its default, which the user does not want.
+    // An invalid variable fell back to its default. Findings about that default would mislead.
     let is_right = |it: &Finding| !mistakes.iter().any(|other| other.variable == it.variable);
     let of_machine = machine.errors.into_iter().filter(|it| !core.runs() && is_right(it));
     let errors = mistakes.iter().cloned().chain(of_machine).collect();

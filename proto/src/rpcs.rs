@@ -21,7 +21,8 @@ pub enum Class {
     Watch,
     Lease,
     Auth,
-    /// No limit holds: without these calls the store would lose leases, space or its operators' eyes.
+    /// Never rate-limited: these calls keep leases alive, free space, or let operators monitor the
+    /// store.
     Free,
 }
 

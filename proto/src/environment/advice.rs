@@ -10,13 +10,13 @@ use super::traces;
 use super::urls;
 use super::value::{CompactionMode, ListenHost, ListenUrl};
 
-/// etcd warns above it, too.
+/// A request limit above 10 MiB gets a warning, as in etcd.
 const REQUEST_BYTES_MAX: usize = 10 << 20;
 /// The cache holds the indices of the store, too.
 const BLOCK_CACHE_MIN: u64 = 8 << 20;
 /// Disks often stall for several seconds.
 const LIVENESS_WINDOW_MIN: Duration = Duration::from_secs(10);
-/// A busy store writes this many while a watcher connects again.
+/// A busy store writes 1,000 revisions while a watcher reconnects.
 const REVISIONS_MIN: i64 = 1000;
 const YEAR: Duration = Duration::from_secs(8760 * 3600);
 
@@ -229,7 +229,8 @@ fn mode_without_retention(fields: &Fields, _: &Settings) -> Option<Warning> {
     })
 }
 
-/// Both are accepted by etcd, and keep all history in practice.
+/// Warns of a duration in the mode `revision`, and of more than a year in the mode `periodic`. etcd
+/// accepts both, but in practice they keep all history.
 fn wrong_kind_of_retention(fields: &Fields, settings: &Settings) -> Option<Warning> {
     let field = &fields.auto_compaction_retention;
     let (reason, remedy) = match CompactionMode::parse(fields.auto_compaction_mode.text()).ok()? {

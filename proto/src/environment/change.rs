@@ -16,12 +16,13 @@ pub struct Change {
     pub later: Vec<&'static str>,
 }
 
-/// Where other members reach this one. If neither is given, the last start counts.
+/// The variables that set this member's peer URLs. If neither is set, the member keeps the URLs of
+/// its last start.
 const PEERS: [&str; 2] = ["METASTORE_INITIAL_CLUSTER", "METASTORE_INITIAL_ADVERTISE_PEER_URLS"];
 
 impl Settings {
-    /// The settings of a member that had these peer URLs at its last start: it keeps them, if it is told no others. As
-    /// with etcd, a member that has data needs no METASTORE_INITIAL_CLUSTER.
+    /// These settings with `last`, the peer URLs of the last start, unless a variable sets the peer
+    /// URLs. As with etcd, a member that has data needs no METASTORE_INITIAL_CLUSTER.
     pub fn with_peer_urls(&self, last: &[String]) -> Self {
         let is_empty =
             |name| self.effective.iter().any(|it| it.variable.name == name && it.text.is_empty());

@@ -20,7 +20,7 @@ const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(50);
 
 type Rule = fn(&Fields, &Settings) -> Vec<Mistake>;
 
-/// The mistakes that concern several variables. `known` are those of single ones.
+/// The mistakes that concern several variables. `known` has the mistakes in single variables.
 pub(super) fn mistakes(f: &Fields, settings: &Settings, known: &[Mistake]) -> Vec<Mistake> {
     // The variables that a rule uses, and the rule.
     let rules: [(&[&Field], Rule); 9] = [
@@ -42,7 +42,7 @@ pub(super) fn mistakes(f: &Fields, settings: &Settings, known: &[Mistake]) -> Ve
     applicable.flat_map(|(_, rule)| rule(f, settings)).collect()
 }
 
-/// `mistake` if it is one.
+/// A list with the mistake if `is_mistake`, and otherwise an empty list.
 fn when(is_mistake: bool, mistake: impl FnOnce() -> Mistake) -> Vec<Mistake> {
     is_mistake.then(mistake).into_iter().collect()
 }
@@ -134,7 +134,7 @@ fn one_listener_a_port(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
     if settings.member.cluster.len() > 1 {
         let given = &fields.listen_peer_urls;
         let field = if given.is_given() { given } else { &fields.initial_cluster };
-        // Among themselves they may overlap: a name may mean any address of this host.
+        // Peer URLs may overlap each other: a host name may mean any address of this host.
         urls.push(listen.peer_urls.iter().flat_map(|url| Listener::all(field, url)).collect());
     }
     let mut found = Vec::new();
@@ -190,7 +190,7 @@ fn liveness_window(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
     })
 }
 
-/// The list must have this member, or another cluster would begin beside that of the others.
+/// METASTORE_INITIAL_CLUSTER must list this member, or the member would begin a separate cluster.
 fn initial_cluster(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
     let field = &fields.initial_cluster;
     if !field.is_given() {
@@ -224,9 +224,9 @@ fn initial_cluster(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
     })
 }
 
-/// Several members with one name look like one member with several URLs, and each would begin a cluster without
-/// the others. So this member must say itself that all these URLs are its own, as for etcd. The URLs of another
-/// name are not judged here: a member with that name does it.
+/// Several members with the same name look like one member with several URLs, and each would begin
+/// its own cluster. So METASTORE_INITIAL_ADVERTISE_PEER_URLS must confirm that all these URLs
+/// belong to this member, as in etcd. Each member checks only its own name.
 fn shared_name(fields: &Fields, settings: &Settings) -> Option<Mistake> {
     let (me, advertised) = (&settings.member, &fields.initial_advertise_peer_urls);
     let listed = me.cluster.iter().find(|it| it.name == me.name && it.peer_urls.len() > 1)?;

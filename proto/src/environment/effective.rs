@@ -12,7 +12,7 @@ pub enum Source {
     Default,
     Process,
     File,
-    /// The member was started with it before.
+    /// The data directory, which keeps the URLs of the member's last start.
     Data,
 }
 

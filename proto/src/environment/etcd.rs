@@ -8,11 +8,12 @@ use Fate::{Ignored, Missing, Moved, Refused, RefusedWithPeers};
 pub(super) enum Fate {
     /// It has no effect, for this reason. That is harmless, so it is a warning.
     Ignored(&'static str),
-    /// This variable does the same, in another way. A warning.
+    /// A warning: the named metastore variable replaces the setting.
     Moved(&'static str, &'static str),
-    /// It would be unsafe to go on without it, for this reason. An error, unless it is switched off.
+    /// Ignoring the setting would be unsafe, for this reason. An error, unless its value turns it
+    /// off.
     Refused(&'static str),
-    /// The same, with what to do in its place.
+    /// Like `Refused`, with advice on what to do instead.
     Missing(&'static str, &'static str),
     /// `Refused` if there are other members. It has no effect on a member that is alone: a warning.
     RefusedWithPeers(&'static str),

@@ -5,7 +5,8 @@ use std::ffi::OsString;
 
 use super::{Variable, review};
 
-/// Flag, default (empty: none), another valid value. The last ones are refused where a word says so.
+/// Flag, default (empty: none), and a second valid value. metastore refuses the second value of the
+/// flags in `REFUSED`.
 const FLAGS: &[(&str, &str, &str)] = &[
     ("advertise-client-urls", "http://localhost:2379", "https://store.example:443"),
     ("auth-token", "simple", "jwt,pub-key=a,priv-key=b,sign-method=RS256"),
@@ -157,7 +158,7 @@ fn what_etcd_takes_metastore_takes() {
             assert_eq!(mistakes, usize::from(refused), "{ours}={text}");
             let is_silent = is_read || refused || text.is_empty();
             assert!(is_silent || warnings == 1, "{ours}={text} has no effect, and no warning");
-            // Of a variable that is read under our name, etcd's only says so.
+            // If metastore reads the `METASTORE_` name, the `ETCD_` name causes only a warning.
             let (mistakes, warnings) = tried(&etcds, text);
             assert_eq!(mistakes, usize::from(refused && !is_read), "{etcds}={text}");
             assert_eq!(mistakes + warnings, usize::from(!text.is_empty()), "{etcds}={text}");

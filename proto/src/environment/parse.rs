@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// A value, or why the text is none.
+/// A parsed value, or why the text is invalid.
 pub(super) type Parsed<T> = Result<T, Refusal>;
 
 /// What is wrong with a text, and what to write instead.
@@ -193,7 +193,7 @@ pub(super) fn millionths(text: &str) -> Parsed<u32> {
         None if is_whole_number(text) => (text, 1.0),
         None => (text, ALL),
     };
-    // `inf` is none. Helm writes a small fraction as 5e-05.
+    // Refuse `inf`, but accept exponents: Helm writes a small fraction as 5e-05.
     let is_number = number.starts_with(|first: char| first.is_ascii_digit() || first == '.');
     match number.parse::<f64>().ok().filter(|_| is_number).map(|number| number * factor) {
         Some(part) if part > ALL => Err(refusal("more than all calls", "write at most 100%")),

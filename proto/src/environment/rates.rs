@@ -15,7 +15,7 @@ const CALLS_MAX: u64 = 10_000_000;
 const BYTES_MAX: u64 = 10 << 30;
 /// A rate of bytes is counted in units of this size.
 const BYTES_MIN: u64 = 1 << 10;
-/// Rules in one list. Each call is compared with all that name it.
+/// A list has at most 64 rules, because each call is checked against every rule that matches it.
 const RULES_MAX: usize = 64;
 /// The beginning of a rule that holds for each client by itself.
 const PER_CLIENT: &str = "client";
@@ -73,7 +73,7 @@ impl RateRule {
             }
     }
 
-    /// Whether two rules limit the same in the same unit.
+    /// Whether two rules limit the same calls in the same unit.
     fn is_about_the_same(&self, other: &Self) -> bool {
         let about = |it: &Self| (it.per_client, it.what, it.unit);
         about(self) == about(other)

@@ -131,7 +131,7 @@ pub struct RateSettings {
     pub exempt: Vec<IpNet>,
 }
 
-/// From which duration on core warns of slow work.
+/// The durations above which core warns of slow work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WarningSettings {
     pub unary_request_duration: Duration,
@@ -229,7 +229,7 @@ impl MemberSettings {
             urls
         };
         let name = fields.name.take(mistakes, parse::name);
-        // A mistake in the list is found by a rule, which also knows this member.
+        // `check.rs` reports an invalid list, so the error is ignored here.
         let listed = urls::cluster(fields.initial_cluster.text()).unwrap_or_default();
         let mine = listed.iter().find(|member| member.name == name);
         let advertise_peer_urls = fields

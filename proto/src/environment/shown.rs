@@ -78,7 +78,8 @@ pub(super) fn without_users(variable: &Variable, text: &str) -> String {
     }
 }
 
-/// A name may have an `@`, and an address without a name an `=`.
+/// The URL of a `name=url` item. The name may contain `@`, and a URL without a name may contain
+/// `=`.
 fn address_of(member: &str) -> &str {
     match member.split_once('=') {
         Some((name, address)) if !name.contains('/') => address,

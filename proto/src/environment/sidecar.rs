@@ -93,7 +93,8 @@ impl DiskSettings {
 }
 
 impl CompactionSettings {
-    /// etcd's retention replaces our default. Of settings for the same, the one that keeps more counts.
+    /// etcd's retention setting replaces the default of METASTORE_KEEP_REVISIONS. Where two
+    /// settings limit revisions, or two limit time, the setting that keeps more history wins.
     fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
         let second = parse::duration_from(Duration::from_secs(1));
         let keep_revisions = fields.keep_revisions.take(mistakes, parse::count(1..=i64::MAX));

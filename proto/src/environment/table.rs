@@ -76,7 +76,8 @@ impl Field {
         self.text.is_some()
     }
 
-    /// The value; after a mistake the default's, so that reading goes on to the next mistake.
+    /// Parses the value. If it is invalid, records the mistake and returns the default, so that the
+    /// remaining variables are checked too.
     pub(super) fn take<T>(
         &self,
         mistakes: &mut Vec<Mistake>,
@@ -104,7 +105,7 @@ impl Field {
         self.finding(refusal.reason, refusal.remedy)
     }
 
-    /// Something about the value in force.
+    /// A mistake or a warning about this variable, with the value in force.
     pub(super) fn finding(&self, reason: impl Into<String>, remedy: impl Into<String>) -> Finding {
         Finding {
             variable: self.variable.name.to_owned(),

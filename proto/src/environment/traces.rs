@@ -49,7 +49,7 @@ fn address(text: &str) -> Parsed<String> {
     }
 }
 
-/// A collector answers on the other ports too, but understands nothing there.
+/// Warns of the ports 4318 and 14268: a collector listens there, but not for OTLP over gRPC.
 pub(super) fn wrong_port(fields: &Fields, settings: &TraceSettings) -> Option<Warning> {
     let port = settings.address.rsplit(':').next().filter(|port| OTHER_PORTS.contains(port))?;
     settings.is_enabled.then(|| {

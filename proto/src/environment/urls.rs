@@ -83,8 +83,9 @@ pub(super) fn cluster(text: &str) -> Parsed<Vec<ListedMember>> {
     Ok(urls.into_iter().map(member).collect())
 }
 
-/// Where to listen so that others reach this member at the URLs that it advertises: at the same addresses. A
-/// host name may mean any address of the host, and in a pod another one tomorrow.
+/// The listen URLs for the advertised peer URLs. An IP address and `localhost` are kept. Any other
+/// host name becomes `[::]`: it may resolve to any address of the host, and a pod's address
+/// changes.
 pub(super) fn listened_for_peers(advertised: &[String]) -> Vec<ListenUrl> {
     let mut listened: Vec<ListenUrl> = Vec::new();
     for url in advertised.iter().filter_map(|text| url(text).ok()) {
@@ -117,8 +118,8 @@ pub(super) fn unreachable(text: &str) -> Option<String> {
     (is_any || url.port == 0).then(|| format!("others cannot connect to {}: {why}", url.text))
 }
 
-/// The URLs as others reach them: one that means every address gets the host at which other members reach
-/// this one.
+/// Replaces a wildcard address (`0.0.0.0`, `[::]`) in each URL with the host of the first peer URL,
+/// so that clients can connect to it.
 pub(super) fn reached(listened: Vec<String>, peer_urls: &[String]) -> Vec<String> {
     let authority = peer_urls.first().and_then(|text| text.split_once("://"));
     let Some((host, _)) = authority.and_then(|(_, authority)| authority.rsplit_once(':')) else {

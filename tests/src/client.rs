@@ -203,7 +203,7 @@ impl Client {
         }
         let deleted = self.delete(delete_everything()).await.expect("a delete");
         let request = pb::CompactionRequest { revision: revision(&deleted.header), physical: true };
-        // Nothing was written since the last one.
+        // The compaction fails if nothing was written since the last compaction.
         self.compact(request).await.ok();
         self.defragment(pb::DefragmentRequest {}).await.expect("a defragmentation");
     }

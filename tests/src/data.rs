@@ -1,4 +1,4 @@
-//! Much data, quickly written, and what tells how far core is with it.
+//! Fills a store quickly with test data, and observes core's progress.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -18,15 +18,15 @@ use crate::requests::{Operation, prefix, put, txn};
 
 /// Writers, each with one transaction under way.
 const WRITERS: usize = 4;
-/// As many as a transaction may have.
+/// 128 puts, the default limit of operations in a transaction.
 const TXN_PUTS: usize = 128;
-/// Of several values in one transaction.
+/// Small values share a transaction, up to 128 KiB in total.
 const TXN_BYTES: usize = 128 << 10;
 const NOISE_BYTES: usize = 1 << 20;
 const SOON: Duration = Duration::from_secs(40);
 
-/// Values that cannot be compressed, each known by its number and made without work: windows of the
-/// same noise.
+/// Incompressible values, selected by number. Each is a slice of one random buffer, so it needs no
+/// allocation.
 #[derive(Debug, Clone)]
 pub struct Values {
     noise: Bytes,

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
 const CHUNK: usize = 1 << 20;
-/// What stays free when all is taken: the file system needs it to make the file.
+/// 1 MiB stays free even when the volume is filled: the file system needs it to create the file.
 const REST: u64 = 1 << 20;
 
 /// Bytes that are free on a volume.
@@ -38,7 +38,7 @@ pub fn fill_slowly(volume: &Path, rate: u64) -> JoinHandle<()> {
     })
 }
 
-/// Takes all but `left` bytes at once, in place of what it had taken.
+/// Fills the volume at once until `left` bytes (at least 1 MiB) are free. Replaces an earlier fill.
 pub fn fill_at_once(volume: &Path, left: u64) {
     let file = File::create(file(volume)).unwrap();
     let bytes = free_bytes(volume).saturating_sub(left.max(REST));

@@ -40,13 +40,13 @@ impl Raw {
     /// The server may send `window` bytes of each answer before they are read.
     pub async fn connect_with(address: &str, window: u32) -> Answer<Self> {
         let socket = TcpStream::connect(address).await?;
-        // Room for small answers that wait to be read: h2 is as strict as a client.
+        // A large window: h2 closes a connection that has too many small unread answers.
         let connecting = h2::client::Builder::new()
             .initial_connection_window_size(1 << 30)
             .initial_window_size(window)
             .handshake(socket);
         let (sender, connection) = connecting.await.map_err(broken)?;
-        // Its failure is the failure of every call on it.
+        // Ignore the connection's error: every call on the connection fails with it.
         tokio::spawn(async { connection.await.ok() });
         Ok(Self { sender, address: address.to_owned() })
     }
@@ -77,7 +77,7 @@ impl RawCall {
         self.body.send_data(bytes, false).map_err(broken)
     }
 
-    /// The same, and nothing follows. Some servers do not begin an answer before they know that.
+    /// Sends the bytes and ends the request stream. Some servers answer only after that end.
     pub fn send_last(&mut self, bytes: Bytes) -> Answer<()> {
         self.body.send_data(bytes, true).map_err(broken)
     }
@@ -95,7 +95,7 @@ impl RawCall {
         }
     }
 
-    /// What is answered; an error that comes without an answer.
+    /// The stream of answers, or the status if the call ended without a message (trailers-only).
     pub async fn answers(self) -> Answer<Answers> {
         let (head, body) = self.answer.await.map_err(broken)?.into_parts();
         match Status::from_header_map(&head.headers) {

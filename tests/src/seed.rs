@@ -3,7 +3,7 @@
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-/// The seed of a test: `METASTORE_TESTS_SEED`, or a new one, which a failure shows.
+/// A generator seeded from `METASTORE_TESTS_SEED` or at random. Prints the seed for a replay.
 pub fn seeded() -> StdRng {
     let given = std::env::var("METASTORE_TESTS_SEED").ok();
     let seed = given.map_or_else(rand::random, |seed| seed.parse().expect("a number"));

@@ -75,7 +75,7 @@ impl Volume {
     }
 }
 
-/// A volume that waits.
+/// A frozen file system. Dropping the value thaws it.
 #[derive(Debug)]
 pub struct Frozen(String);
 

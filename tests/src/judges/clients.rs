@@ -19,9 +19,10 @@ use super::watches::{Stream, everything};
 use crate::model::Model;
 use crate::reply::Reply;
 
-/// A serializable read may be this number of revisions behind. Older ones are not judged, so that memory has a bound.
+/// Serializable reads more than 10,000 revisions behind are not checked, which bounds memory.
 const KEPT: i64 = 10_000;
-/// A lost command is not done later than this: by then its log entry is committed or gone.
+/// A command whose answer was lost takes effect within 2 minutes or never: by then its log entry is
+/// committed or discarded.
 const LOST_MS: i64 = 120_000;
 
 /// What the clients of one store have seen since its first revision.
@@ -37,8 +38,8 @@ pub struct ClientHistory {
     waiting: BTreeMap<u64, Sent>,
     /// Commands whose answers were lost, with the time of the loss.
     lost: BTreeMap<u64, (Command, i64)>,
-    /// Revisions of which no author is known, with the number of commands that were sent before a watch showed them,
-    /// and the time when it did.
+    /// Revisions that are not yet matched to a command. For each: how many commands had been sent
+    /// when a watch showed the revision, and the time of that event.
     unexplained: BTreeMap<i64, (u64, i64)>,
     /// What clients have seen of revisions that no watch has shown.
     early: BTreeMap<i64, Vec<Observation>>,
@@ -229,8 +230,8 @@ impl ClientHistory {
         require(is_first, || format!("revision {revision} has another author than {command:?}"))
     }
 
-    /// Finds the authors of revisions that no answer has named. A command that waits for its answer may be one, if it
-    /// was sent before a watch showed the revision.
+    /// Finds the command behind each revision that no answer has named. Postpones a revision while
+    /// a command that was sent before the watch event still waits for its answer.
     fn explain(&mut self) -> Verdict {
         while let Some((&revision, &(sent, shown_ms))) = self.unexplained.first_key_value()
             && self.waiting.keys().next().is_none_or(|oldest| *oldest > sent)

@@ -1,7 +1,7 @@
-//! What is right, for the simulation and for real members: one property in each file.
+//! Correctness checks (judges) for the simulation and for real members: one property in each file.
 //!
-//! The judges compare what clients see with the [`model`](crate::model). The simulation gives them the log of
-//! commands. Of real members [`clients`] finds out what their log has.
+//! The judges compare what clients see with the [`model`](crate::model). The simulation gives them
+//! the log of commands. For real members, [`clients`] reconstructs the log from watch events.
 
 pub mod clients;
 pub mod finding;

@@ -1,4 +1,4 @@
-//! Connections that are too many, or speak something else.
+//! Too many connections, and connections that speak the wrong protocol.
 
 use std::io;
 use std::net::SocketAddr;

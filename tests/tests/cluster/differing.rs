@@ -1,4 +1,4 @@
-//! A disk returns other rows than were written to it, and no checksum tells.
+//! Silent corruption: a member's rows differ from what it wrote, and no checksum detects it.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! A data directory that asks to join, without a member behind it.
+//! A fake member that asks to join a cluster, without a core process.
 
 use metastore_proto::peer as pb;
 use pb::peers_client::PeersClient;

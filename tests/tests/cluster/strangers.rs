@@ -1,4 +1,4 @@
-//! Callers of the port for peers that are no members.
+//! Calls to the peer port from processes that are not members of the cluster.
 
 use std::time::Duration;
 

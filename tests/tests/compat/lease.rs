@@ -1,4 +1,4 @@
-//! Leases: grants, keep-alives, what hangs on them, revocation and expiry.
+//! Leases: grants, keep-alives, attached keys, revocation and expiry.
 
 use std::time::Duration;
 

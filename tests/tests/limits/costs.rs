@@ -1,5 +1,5 @@
-//! What a call takes of a limit: its turn, the bytes of its request and of its answer, and nothing if no limit holds
-//! for its client.
+//! What counts against a rate limit: the call, and the bytes of its request and answer. Calls of an
+//! exempt client do not count.
 
 use std::time::Duration;
 

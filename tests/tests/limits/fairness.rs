@@ -1,4 +1,4 @@
-//! One client that asks for everything, without any rule and with one.
+//! Fairness when one client floods the store, with and without a rate limit.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;

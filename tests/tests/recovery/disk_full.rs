@@ -1,4 +1,5 @@
-//! The disk fills up: an alarm, or a clean stop; then it opens again and deletes make room.
+//! The disk fills up: core raises an alarm or stops cleanly. It then starts again, and deletes free
+//! space.
 
 use std::fs::File;
 use std::io::Write;

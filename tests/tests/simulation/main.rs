@@ -1,4 +1,4 @@
-//! Seeded simulation of one member: crashes at every persist point, judged by a model.
+//! Seeded simulation of one member or a cluster: crashes at every persist point, judged by a model.
 //!
 //! One seed is one run, to the byte. `METASTORE_SIM_SEED=7 cargo test -p metastore-tests --test
 //! simulation` replays seed 7; `METASTORE_SIM_SEEDS=100000` runs as many. The parts: [`world`] moves

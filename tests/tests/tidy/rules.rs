@@ -1,5 +1,5 @@
-//! Each rule as a function from text to findings, with what is allowed above and, at the end, text
-//! that breaks it. Knows nothing of directories.
+//! Each rule is a function from text to findings, and reads no files. The lists of what is allowed
+//! come first; the tests at the end have text that breaks each rule.
 
 use crate::text::Word;
 use crate::text::is_identifier;

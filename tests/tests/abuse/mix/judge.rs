@@ -1,4 +1,4 @@
-//! What core may not do, whatever is done to it.
+//! The properties that core must keep under every attack.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Runs the rounds of a plan one after the other, and tells of each.
+//! Runs the rounds of a plan in order, and reports each round.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! What a client asks, by chance: all clients use the same few keys, so that their requests affect each other.
+//! The random requests of a client. All clients use the same few keys, so that their requests
+//! affect each other.
 
 use metastore_proto::etcdserverpb as pb;
 use metastore_tests::reply::Found;

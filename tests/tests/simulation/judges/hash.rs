@@ -1,4 +1,4 @@
-//! HashKV, by etcd's rule, from all the history: one bit at a time.
+//! A reference HashKV: etcd's rule over the whole history, with a bitwise CRC.
 
 use metastore_core::replica::Reader;
 use metastore_tests::model::{Change, Model};

@@ -59,10 +59,10 @@ pub enum Reason {
     )]
     Same(String, String),
     #[error(
-        "METASTORE_INITIAL_CLUSTER lists {0} members, and at most {VOTERS_MAX} may vote; add others as learners"
+        "METASTORE_INITIAL_CLUSTER lists {0} members, and at most {VOTERS_MAX} may vote; list fewer members"
     )]
     TooMany(usize),
-    #[error("{0} have not confirmed the list of first members yet")]
+    #[error("the list of first members is not confirmed yet by {0}")]
     Unconfirmed(String),
     #[error(
         "{0} has lost its data directory while the cluster began; nothing was stored yet: delete the data \

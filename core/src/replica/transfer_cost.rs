@@ -47,7 +47,7 @@ impl TransferCost {
         // A receiver that is slower than the new writes would never catch up.
         let written = self.board.applied_bytes() - self.written;
         (age_ms >= PATIENCE_MS && self.taken < enough.min(written))
-            .then_some("it takes less than 1 MiB a second, and less than is written meanwhile")
+            .then_some("the receiver reads less than 1 MiB a second, and less than clients write")
     }
 }
 

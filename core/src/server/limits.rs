@@ -87,10 +87,10 @@ impl Limits {
         let limit = self.memory_bytes.filter(|limit| *limit < needed)?;
         let (limit, needed) = (limit >> 20, needed >> 20);
         let reason = format!(
-            "with it core may need {needed}MiB, and is killed beyond {limit}MiB (the limit of its \
+            "with this cache core may need {needed}MiB, and is killed beyond {limit}MiB (the limit of its \
              cgroup)"
         );
-        let remedy = format!("write less, or allow the container {needed}MiB or more");
+        let remedy = format!("set a smaller cache, or allow the container {needed}MiB or more");
         Some(settings.finding("METASTORE_BLOCK_CACHE_BYTES", reason, remedy))
     }
 

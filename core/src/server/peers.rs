@@ -83,7 +83,8 @@ async fn follow(edge: Arc<Edge>, service: PeerService, settings: Settings) {
                 tokio::spawn(keep_link(Arc::clone(context), peer));
             }
             if members.len() > 1 && !is_serving {
-                is_serving = bind_late(&service, &settings).await;
+                bind_late(&service, &settings).await;
+                is_serving = true;
             }
             known = members;
         }
@@ -92,7 +93,7 @@ async fn follow(edge: Arc<Edge>, service: PeerService, settings: Settings) {
 }
 
 /// Binds the peer port when a single member gets its first peer. Retries until it succeeds.
-async fn bind_late(service: &PeerService, settings: &Settings) -> bool {
+async fn bind_late(service: &PeerService, settings: &Settings) {
     loop {
         match listener::bind(&settings.listen.peer_urls, "METASTORE_LISTEN_PEER_URLS") {
             Ok(sockets) => {
@@ -101,7 +102,7 @@ async fn bind_late(service: &PeerService, settings: &Settings) -> bool {
                     "core listens for other members now, without TLS: let only the members reach the port (a \
                      NetworkPolicy or a firewall)"
                 );
-                return true;
+                return;
             }
             Err(fault) => {
                 tracing::error!(%fault, "other members cannot connect");

@@ -281,7 +281,7 @@ pub(super) fn take_over(
     if is_complete && new.exists() {
         if open::move_log_to(settings, directory, &new, ballast)? {
             directory.take_rows(&new)?;
-            tracing::info!("has taken over the data of the leader");
+            tracing::info!("this member has taken over the data of the leader");
         } else {
             tracing::info!("this member has caught up without the data of the leader");
         }

@@ -52,22 +52,19 @@ pub enum Skip {
     NotLeader,
     #[error("core has {0} committed entries to apply")]
     Behind(u64),
-    #[error("core makes a snapshot")]
-    Snapshot,
 }
 
 impl Skip {
     /// All values of [`Skip::reason`].
-    pub const REASONS: [&str; 4] = ["not_ready", "not_leader", "behind", "snapshot"];
+    pub const REASONS: [&str; 3] = ["not_ready", "not_leader", "behind"];
 
     /// The label of metrics.
     pub fn reason(&self) -> &'static str {
-        let [not_ready, not_leader, behind, snapshot] = Self::REASONS;
+        let [not_ready, not_leader, behind] = Self::REASONS;
         match self {
             Self::NotReady(_) => not_ready,
             Self::NotLeader => not_leader,
             Self::Behind(_) => behind,
-            Self::Snapshot => snapshot,
         }
     }
 }

@@ -36,8 +36,6 @@ const FIRST: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_secs(10);
 /// Committed entries that core may still have to apply when a run starts.
 const LAG_MAX: u64 = 5_000;
-/// Core's name for the operation that makes a snapshot.
-const SNAPSHOT: &str = "snapshot";
 
 /// The only task that compacts. One run at a time.
 pub struct Scheduler<C> {
@@ -243,9 +241,6 @@ fn lengthened(pause: Duration) -> Duration {
 
 /// The work of core that a compaction would disturb.
 fn busy(response: &ObserveResponse) -> Option<Skip> {
-    if response.operations.iter().any(|operation| operation.name == SNAPSHOT) {
-        return Some(Skip::Snapshot);
-    }
     let lag = lag(response);
     (lag > LAG_MAX).then_some(Skip::Behind(lag))
 }

@@ -169,16 +169,11 @@ async fn the_window_is_judged_by_cores_clock_and_not_by_the_wall_clock() {
 async fn a_skipped_run_is_counted_by_its_reason() {
     let mut behind = serving();
     behind.consensus.as_mut().unwrap().commit_index = LAG_MAX + 1;
-    let mut snapshot = serving();
-    snapshot.operations = ["reclaim", "snapshot"]
-        .map(|name| LongOperation { name: name.to_owned(), age_ms: 1 })
-        .into();
     let rows = [
         ("not_leader", Some(serving_as(Role::Follower))),
         ("not_leader", Some(serving_as(Role::Candidate))),
         ("not_ready", None),
         ("not_ready", Some(ObserveResponse::default())),
-        ("snapshot", Some(snapshot)),
     ];
     for (reason, response) in rows {
         let bench = Bench::new();

@@ -171,14 +171,8 @@ fn written(operations: &[pb::RequestOp]) -> Result<Written, Known> {
 }
 
 fn merge(branch: &mut Written, success: Written, failure: Written) -> Result<(), Known> {
-    for key in &success.puts {
+    for key in success.puts.iter().chain(&failure.puts) {
         if branch.puts.contains(key) || branch.deletes(key) {
-            return Err(status::DUPLICATE_KEY);
-        }
-    }
-    for key in &failure.puts {
-        let collides = branch.puts.contains(key) && !success.puts.contains(key);
-        if collides || branch.deletes(key) {
             return Err(status::DUPLICATE_KEY);
         }
     }

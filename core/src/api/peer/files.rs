@@ -181,7 +181,7 @@ impl Transfer {
                 biased;
                 reason = excess(&self.cost) => {
                     let member = format!("{:x}", self.member);
-                    tracing::warn!(member, reason, "ends the transfer of all data to another member");
+                    tracing::warn!(member, reason, "core ends the transfer of all data to another member");
                     None
                 }
                 called = timeout(patience, self.calls.recv()) => called.ok().flatten(),

@@ -211,7 +211,7 @@ impl Peers {
                     heard_at: AtomicI64::new(0),
                     answered_at: AtomicI64::new(0),
                     version: ArcSwap::default(),
-                    trouble: Mutex::new("it is being made".to_owned()),
+                    trouble: Mutex::new("core is still connecting".to_owned()),
                     arrived: Notify::new(),
                     is_refused: AtomicBool::new(false),
                 });

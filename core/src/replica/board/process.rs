@@ -99,7 +99,7 @@ impl Board {
     pub fn show_was_different(&self) {
         self.process.was_different.store(true, Ordering::Relaxed);
         self.warn(
-            "the rows of this member differed from those of a majority, and it got others; check its disk and its \
+            "the rows of this member differed from those of a majority, and were replaced; check its disk and its \
              memory, and start it again"
                 .to_owned(),
         );

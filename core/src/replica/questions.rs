@@ -37,7 +37,8 @@ pub(super) struct Questions {
     /// The questions of this process have higher numbers.
     first: u64,
     issued: u64,
-    has_doubt: bool,
+    /// The number of [`Asker::Doubt`] that have no answer yet.
+    doubts: usize,
     /// After this time without an answer, the question is asked again, under a new number: the raft library
     /// would count late answers for both.
     patience_ms: i64,
@@ -48,7 +49,7 @@ impl Questions {
     /// arrive.
     pub(super) fn new(first: u64, patience_ms: i64) -> Self {
         let (waiting, known) = (Vec::new(), Vec::new());
-        Self { waiting, asked: None, known, first, issued: first, has_doubt: false, patience_ms }
+        Self { waiting, asked: None, known, first, issued: first, doubts: 0, patience_ms }
     }
 
     /// Adds a read, or another member. A member asks one question at a time: an earlier one was lost.
@@ -59,14 +60,15 @@ impl Questions {
         self.waiting.push(asker);
     }
 
-    /// Another member may lead by now. Until the next answer this one renews no lease.
+    /// Another member may lead by now. This member renews no lease until a question from after
+    /// this call has its answer.
     pub(super) fn doubt(&mut self) {
-        self.has_doubt = true;
+        self.doubts += 1;
         self.add(Asker::Doubt);
     }
 
     pub(super) fn has_doubt(&self) -> bool {
-        self.has_doubt
+        self.doubts > 0
     }
 
     /// The number of the question to ask now; `None`: nothing waits, or a question is under way.
@@ -99,7 +101,7 @@ impl Questions {
             match asker {
                 Asker::Read(read) => self.known.push((read, index)),
                 Asker::Member { id, question } => members.push((id, ReadIndex { question, index })),
-                Asker::Doubt => self.has_doubt = false,
+                Asker::Doubt => self.doubts -= 1,
             }
         }
         members
@@ -107,7 +109,7 @@ impl Questions {
 
     /// Keeps only this member's reads, because it does not lead. Other members ask the new leader.
     pub(super) fn forget_members(&mut self) {
-        self.has_doubt = false;
+        self.doubts = 0;
         let is_own = |asker: &Asker| matches!(asker, Asker::Read(_));
         self.waiting.retain(is_own);
         if let Some(asked) = &mut self.asked {
@@ -183,5 +185,18 @@ mod tests {
         questions.add(Asker::Read(3));
         questions.answered(3, 8);
         assert!(ready(&mut questions).is_empty(), "read 3 came after question 3");
+    }
+
+    #[test]
+    fn an_answer_from_before_a_second_pause_does_not_end_the_doubt() {
+        let mut questions = Questions::new(100, 50);
+        questions.doubt();
+        assert_eq!(questions.next(1, 0), Some(101));
+        questions.doubt();
+        questions.answered(101, 9);
+        assert!(questions.has_doubt());
+        assert_eq!(questions.next(1, 10), Some(102));
+        questions.answered(102, 9);
+        assert!(!questions.has_doubt());
     }
 }

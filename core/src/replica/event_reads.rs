@@ -114,13 +114,42 @@ impl Reader {
     }
 
     /// The events with the values of their previous versions. If such a value is compacted, the
-    /// event has no previous version, as in etcd.
+    /// event has no previous version, as in etcd. A value that is damaged stops the member.
     pub fn with_previous_values(&self, events: &[&Event]) -> Vec<Event> {
         let rows = self.store.newest();
         let complete = |event: &&Event| {
-            let previous = event.previous.clone().and_then(|version| rows.whole(version).ok());
-            Event { previous, ..(*event).clone() }
+            let read = event.previous.clone().map(|version| rows.whole(version)).transpose();
+            let read = read.map_err(|fault| self.unless_compacted(event.at.main, fault));
+            Event { previous: self.report(read).ok().flatten(), ..(*event).clone() }
         };
         events.iter().map(complete).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::mpsc::sync_channel;
+
+    use super::*;
+    use crate::domain::Version;
+    use crate::replica::Board;
+    use crate::store::Store;
+    use crate::store::memory::MemoryEngine;
+
+    #[test]
+    fn a_missing_previous_value_is_a_fault_unless_it_is_compacted() {
+        let (previous, _lost) = Version::encode(2, Revision::new(2, 0), 1, &[7; 100], 0).stored(50);
+        let (at, previous) = (Revision::new(3, 0), Some(previous));
+        let event = Event { at, key: "k".into(), version: None, previous };
+        for (compacted, is_fault) in [(2, true), (3, false)] {
+            let board = Arc::new(Board::new());
+            board.make_visible(3, compacted);
+            let (report, reported) = sync_channel(1);
+            let reader = Reader::new(Store::new(Arc::new(MemoryEngine::default())), board)
+                .with_fault_hook(move |_fault| report.send(()).unwrap());
+            assert_eq!(reader.with_previous_values(&[&event])[0].previous, None);
+            assert_eq!(reported.try_recv().is_ok(), is_fault, "compacted to {compacted}");
+        }
     }
 }

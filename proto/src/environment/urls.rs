@@ -90,6 +90,7 @@ pub(super) fn listened_for_peers(advertised: &[String]) -> Vec<ListenUrl> {
     let mut listened: Vec<ListenUrl> = Vec::new();
     for url in advertised.iter().filter_map(|text| url(text).ok()) {
         let (host, name) = match url.host.parse::<IpAddr>() {
+            Ok(ip @ IpAddr::V6(_)) => (ListenHost::Ip(ip), format!("[{ip}]")),
             Ok(ip) => (ListenHost::Ip(ip), url.host),
             Err(_) if url.host.eq_ignore_ascii_case("localhost") => {
                 (ListenHost::Localhost, url.host)
@@ -127,7 +128,8 @@ pub(super) fn reached(listened: Vec<String>, peer_urls: &[String]) -> Vec<String
     };
     let replaced = |text: String| match url(&text) {
         Ok(url) if url.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified()) => {
-            format!("http://{host}:{}", url.port)
+            let scheme = if url.text.starts_with("https:") { "https" } else { "http" };
+            format!("{scheme}://{host}:{}", url.port)
         }
         _ => text,
     };

@@ -84,3 +84,11 @@ fn users_and_passwords_are_refused_by_name() {
         assert_eq!(members(&format!("a={text}")).unwrap_err(), refused);
     }
 }
+
+#[test]
+fn derived_urls_keep_their_brackets_and_their_scheme() {
+    let peers = ["http://[fd00::1]:2380".to_owned()];
+    assert_eq!(listened_for_peers(&peers)[0].text, peers[0]);
+    let clients = vec!["http://0.0.0.0:1".to_owned(), "https://[::]:2".to_owned()];
+    assert_eq!(reached(clients, &peers), ["http://[fd00::1]:1", "https://[fd00::1]:2"]);
+}

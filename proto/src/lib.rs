@@ -8,6 +8,7 @@
 pub mod cause;
 pub mod data_dir;
 pub mod environment;
+pub mod free_space;
 pub mod http;
 pub mod rpcs;
 

@@ -3,17 +3,11 @@
 use std::path::PathBuf;
 
 use metastore_proto::environment::DEFAULT_QUOTA;
+use metastore_proto::free_space::keep_free_bytes;
 
 use crate::disk::ballast;
 use crate::disk::volume::{inodes, volume_bytes};
 
-/// A tenth of the volume, and at most 1 GiB, stays free of writes that make the store grow. RocksDB
-/// writes new files before it removes old ones, and deletes need space too.
-const KEPT_PERCENT: u64 = 10;
-const KEPT_MAX: u64 = 1 << 30;
-/// At least 128 MiB stay free, or 40 % of a small volume.
-pub(super) const KEPT_MIN: u64 = 128 << 20;
-const KEPT_MIN_PERCENT: u64 = 40;
 /// With fewer free inodes, or 10 % of those of a small volume, the store must not grow.
 const INODES_MIN: u64 = 256;
 const INODES_MIN_PERCENT: u64 = 10;
@@ -50,8 +44,7 @@ impl DiskShare {
 
     /// Free bytes below which the store must not grow.
     pub fn keep_free_bytes(&self) -> u64 {
-        let hundredth = self.share_of(volume_bytes(&self.directory)) / 100;
-        (hundredth * KEPT_PERCENT).clamp(KEPT_MIN.min(hundredth * KEPT_MIN_PERCENT), KEPT_MAX)
+        keep_free_bytes(self.share_of(volume_bytes(&self.directory)))
     }
 
     pub(super) fn inodes(&self) -> Inodes {

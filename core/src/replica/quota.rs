@@ -26,10 +26,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use arc_swap::ArcSwap;
+use metastore_proto::free_space::KEEP_FREE_MIN;
 
 use super::board::Board;
 use super::delete_cost;
-use super::disk_share::{DiskShare, Inodes, KEPT_MIN};
+use super::disk_share::{DiskShare, Inodes};
 use super::room::{Level, Measured, SMALL_BYTES};
 use crate::disk::ballast::Ballast;
 use crate::disk::volume::{free_bytes, is_writable};
@@ -169,7 +170,7 @@ impl Quota {
         let (inodes, free) = self.measure();
         let share = self.share.load();
         self.board.show_writable(is_writable(&share.disk.directory));
-        let is_nearly_full = free < share.keep_free_bytes.min(KEPT_MIN) / 2;
+        let is_nearly_full = free < share.keep_free_bytes.min(KEEP_FREE_MIN) / 2;
         self.ballast.set_due(is_nearly_full || inodes == Inodes::Gone);
         if inodes == Inodes::Enough && self.has_room_for_ballast(free, physical) {
             self.ballast.fill();
@@ -183,7 +184,7 @@ impl Quota {
         // The volume may have been filled a moment ago. Without the ballast there would be enough space
         // again, and no alarm.
         let (_inodes, free) = self.measure();
-        if free < self.share.load().keep_free_bytes.min(KEPT_MIN) * 2 {
+        if free < self.share.load().keep_free_bytes.min(KEEP_FREE_MIN) * 2 {
             self.ballast.set_due(true);
         }
         self.ballast.before_write();

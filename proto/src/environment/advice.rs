@@ -9,6 +9,7 @@ use super::table::{Field, Fields};
 use super::traces;
 use super::urls;
 use super::value::{CompactionMode, ListenHost, ListenUrl};
+use crate::free_space::keep_free_bytes;
 
 /// A request limit above 10 MiB gets a warning, as in etcd.
 const REQUEST_BYTES_MAX: usize = 10 << 20;
@@ -188,16 +189,16 @@ fn no_ballast(fields: &Fields, settings: &Settings) -> Option<Warning> {
     })
 }
 
-/// Core refuses writes while less than a tenth of its part of the disk is free.
 fn quota_behind_the_disk(fields: &Fields, settings: &Settings) -> Option<Warning> {
     let (capacity, quota) = (settings.store.capacity_bytes, settings.store.quota_backend_bytes);
-    let usable = (capacity / 10 * 9).saturating_sub(settings.store.ballast_bytes);
+    let usable =
+        (capacity - keep_free_bytes(capacity)).saturating_sub(settings.store.ballast_bytes);
     let is_behind = capacity > 0 && quota > 0 && quota.unsigned_abs() > usable;
     is_behind.then(|| {
         let reason = "core refuses writes for lack of disk space before it reaches this quota";
         let remedy = format!(
-            "write at most {usable}: nine tenths of METASTORE_DISK_CAPACITY_BYTES without \
-             METASTORE_BALLAST_BYTES"
+            "write at most {usable}: METASTORE_DISK_CAPACITY_BYTES without METASTORE_BALLAST_BYTES \
+             and the space that core keeps free"
         );
         fields.quota_backend_bytes.finding(reason, remedy)
     })

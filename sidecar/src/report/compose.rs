@@ -312,7 +312,7 @@ fn larger_quota(facts: &Facts<'_>, response: &ObserveResponse) -> Option<u64> {
     let free = space.free.saturating_sub(disk.keep_free_bytes);
     let fits = unsigned(disk.logical_bytes).saturating_add(free);
     // A larger quota would cause a warning: disk space would run out before the quota is reached.
-    let most = (space.total / 10 * 9).saturating_sub(disk.ballast_bytes);
+    let most = space.total.saturating_sub(disk.keep_free_bytes).saturating_sub(disk.ballast_bytes);
     let larger = quota.saturating_mul(2).min(fits).min(most);
     (larger > quota.saturating_add(quota / 20)).then_some(larger)
 }

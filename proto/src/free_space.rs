@@ -10,3 +10,8 @@ pub fn keep_free_bytes(volume: u64) -> u64 {
     let tenth = volume / 10;
     tenth.clamp(KEEP_FREE_MIN.min(4 * tenth), KEEP_FREE_MAX)
 }
+
+/// The part of [`keep_free_bytes`] that one compaction of RocksDB may write. The rest is for deletes.
+pub fn rewriting_bytes(keep_free_bytes: u64) -> u64 {
+    keep_free_bytes / 2
+}

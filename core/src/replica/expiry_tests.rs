@@ -89,8 +89,9 @@ impl Scene {
         }
     }
 
-    fn has_room(&self, for_deletes: u64, enough: u64) {
-        let measured = Measured { level: Level::Between, for_growth: 0, for_deletes, enough };
+    fn has_room(&self, for_deletes: u64, for_rewriting: u64) {
+        let measured =
+            Measured { level: Level::Between, for_growth: 0, for_deletes, for_rewriting };
         self.replica.board.room.measure(|| measured);
     }
 
@@ -129,7 +130,7 @@ fn a_lease_that_needs_more_than_all_space_ends_in_several_revisions() {
     let mut scene = Scene::new();
     scene.lease(1, 1, MANY);
     let before = scene.replica.machine().revision;
-    scene.has_room(2 * SMALL_BYTES, 0);
+    scene.has_room(2 * SMALL_BYTES, SMALL_BYTES);
     scene.pass(2 * SECOND);
     scene.pass(PATIENCE_MS);
     assert_eq!(scene.left().1, MANY as i64, "a compaction may make space for all of it");
@@ -140,7 +141,7 @@ fn a_lease_that_needs_more_than_all_space_ends_in_several_revisions() {
     assert_eq!(scene.put("late".to_owned(), 1), Err(Rejection::LeaseNotFound(1)));
     assert_eq!(scene.replica.leases.renew(1, scene.now_ms), Ok(None));
     while !scene.left().0.is_empty() {
-        scene.has_room(2 * SMALL_BYTES, 0);
+        scene.has_room(2 * SMALL_BYTES, SMALL_BYTES);
         scene.pass(SECOND);
     }
     let revisions = scene.replica.machine().revision - before;
@@ -174,7 +175,7 @@ fn the_alarm_of_the_disk_comes_and_goes() {
         (Level::Roomy, false),
         (Level::Between, false),
     ] {
-        let measured = Measured { level, for_growth: 0, for_deletes: 0, enough: 0 };
+        let measured = Measured { level, for_growth: 0, for_deletes: 0, for_rewriting: 0 };
         scene.replica.board.room.measure(|| measured);
         scene.pass(SECOND);
         let alarms = &scene.replica.machine().alarms;

@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use arc_swap::ArcSwap;
-use metastore_proto::free_space::KEEP_FREE_MIN;
+use metastore_proto::free_space::{KEEP_FREE_MIN, rewriting_bytes};
 
 use super::board::Board;
 use super::delete_cost;
@@ -224,7 +224,12 @@ impl Quota {
             _ => Level::Between,
         };
         let for_deletes = free.saturating_add(self.ballast.bytes());
-        Measured { level, for_growth, for_deletes, enough: share.keep_free_bytes / 4 }
+        Measured {
+            level,
+            for_growth,
+            for_deletes,
+            for_rewriting: rewriting_bytes(share.keep_free_bytes),
+        }
     }
 
     /// Whether the disk still has much space when the ballast is made.

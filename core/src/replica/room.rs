@@ -4,17 +4,21 @@
 //! need space too. Writes that make the store grow are refused early, and the space that is left
 //! then is for deletes. Each proposal reserves its bytes before it is made, so that a committed
 //! entry never finds the disk full.
+//!
+//! RocksDB needs space as well: it writes new files before it removes old ones, and if the disk fills
+//! meanwhile, a flush fails and the member ends. So deletes leave as much free as they take, up to
+//! [`Measured::for_rewriting`]. All deletes whose space is not reclaimed yet count together for that.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 
-/// Stays free of deletes: the store needs it to rewrite files, which then frees others.
-const REWRITING: u64 = 32 << 20;
-/// Deletes that take at most this much are always let through: memory holds their rows until a
-/// compaction has made space.
+/// Deletes that take at most this much are let through without space: memory holds their rows until
+/// a compaction has made some.
 pub(super) const SMALL_BYTES: u64 = 256 << 10;
+/// Small deletes are let through until all deletes together take this much.
+const ALL_SMALL_BYTES: u64 = 4 << 20;
 /// How long a refusal for lack of space counts as recent.
 const REFUSAL_MS: i64 = 30_000;
 
@@ -38,9 +42,8 @@ pub struct Measured {
     pub for_growth: u64,
     /// Bytes for deletes.
     pub for_deletes: u64,
-    /// If this much is free for deletes, it is worth while to begin one that needs more, and do it
-    /// in parts.
-    pub enough: u64,
+    /// The part of `for_deletes` that one compaction of RocksDB may need.
+    pub for_rewriting: u64,
 }
 
 /// The measured space, without the bytes that were reserved since. Before the first measurement
@@ -61,6 +64,8 @@ struct Account {
     reserved: HashMap<u64, u64>,
     /// The sum of all such bytes whose proposal has ended, since the start.
     released: u64,
+    /// Bytes that deletes have reserved since the disk was roomy, and that are not reclaimed.
+    unreclaimed: u64,
 }
 
 impl Default for Room {
@@ -69,16 +74,23 @@ impl Default for Room {
             level: Level::Between,
             for_growth: u64::MAX,
             for_deletes: u64::MAX,
-            enough: 0,
+            for_rewriting: 0,
         };
-        let account = Account { measured, taken: 0, reserved: HashMap::new(), released: 0 };
+        let account =
+            Account { measured, taken: 0, reserved: HashMap::new(), released: 0, unreclaimed: 0 };
         Self { account: Mutex::new(account), refused_at: AtomicI64::new(-REFUSAL_MS) }
     }
 }
 
 impl Account {
-    fn left_for_deletes(&self) -> u64 {
+    fn free(&self) -> u64 {
         self.measured.for_deletes.saturating_sub(self.taken)
+    }
+
+    fn left_for_deletes(&self) -> u64 {
+        let beside_rewriting = self.free().saturating_sub(self.measured.for_rewriting);
+        let leaving_as_much = self.free().saturating_sub(self.unreclaimed) / 2;
+        beside_rewriting.max(leaving_as_much)
     }
 }
 
@@ -96,6 +108,9 @@ impl Room {
         if was_low && measured.level == Level::Between {
             // The alarm may not be raised yet, and the ballast may have been freed since.
             account.measured.level = Level::Low;
+        }
+        if measured.level == Level::Roomy {
+            account.unreclaimed = 0;
         }
     }
 
@@ -117,7 +132,8 @@ impl Room {
     /// Whether there is space for deletes of `bytes`, where that is all that can be deleted.
     pub fn fits_all(&self, bytes: i64) -> bool {
         let bytes = u64::try_from(bytes).unwrap_or(0);
-        self.account.lock().left_for_deletes() >= bytes.saturating_add(REWRITING)
+        let account = self.account.lock();
+        account.free() >= bytes.saturating_add(account.measured.for_rewriting)
     }
 
     /// Bytes that the deletes of one more proposal may take, and whether that is enough to begin a
@@ -125,17 +141,24 @@ impl Room {
     pub fn left_for_deletes(&self) -> (u64, bool) {
         let account = self.account.lock();
         let left = account.left_for_deletes();
-        let left = left - REWRITING.min(left / 2);
-        (left, left >= account.measured.enough)
+        (left, left >= account.measured.for_rewriting / 2)
+    }
+
+    /// Bytes that are free when all rows are flushed, all reserved bytes are written, and the ballast
+    /// is deleted.
+    pub fn free(&self) -> u64 {
+        self.account.lock().free()
     }
 
     /// Reserves bytes for the deletes of a proposal, until [`Self::release`]. Answers whether there
     /// were enough.
     pub fn reserve(&self, proposal: u64, bytes: u64) -> bool {
         let mut account = self.account.lock();
-        let needed = bytes.saturating_add(bytes.min(REWRITING));
-        let fits = bytes <= SMALL_BYTES || needed <= account.left_for_deletes();
+        let unreclaimed = account.unreclaimed.saturating_add(bytes);
+        let is_small = bytes <= SMALL_BYTES && unreclaimed <= ALL_SMALL_BYTES;
+        let fits = is_small || bytes <= account.left_for_deletes();
         if fits {
+            account.unreclaimed = unreclaimed;
             account.taken = account.taken.saturating_add(bytes);
             account.reserved.insert(proposal, bytes);
         }
@@ -151,6 +174,12 @@ impl Room {
         for proposal in proposals {
             account.released += account.reserved.remove(&proposal).unwrap_or_default();
         }
+    }
+
+    /// The space of compacted history was given back. `history_bytes` of history are left.
+    pub fn note_reclaimed(&self, history_bytes: u64) {
+        let mut account = self.account.lock();
+        account.unreclaimed = account.unreclaimed.min(history_bytes);
     }
 
     /// A delete was refused because there was too little space. The sidecar then compacts, which
@@ -176,7 +205,7 @@ mod tests {
             level: Level::Between,
             for_growth: ends / 2,
             for_deletes: ends,
-            enough: 40 * MIB,
+            for_rewriting: 32 * MIB,
         }
     }
 
@@ -203,7 +232,7 @@ mod tests {
         let room = room(200 * MIB);
         assert!(room.reserve_growth(100 * MIB) && !room.reserve_growth(1));
         assert!(room.reserve(1, 60 * MIB) && !room.reserve(2, 60 * MIB));
-        assert!(room.reserve(3, 4 * MIB), "as much again stays free to rewrite files");
+        assert!(room.reserve(3, 4 * MIB), "32 MiB stay free to rewrite files");
         assert!(Room::default().reserve(1, u64::MAX), "no limit before the first measurement");
     }
 
@@ -233,7 +262,25 @@ mod tests {
         let room = room(100 * MIB);
         assert!(room.fits_all(68 << 20) && !room.fits_all(69 << 20));
         assert_eq!(room.left_for_deletes(), (68 * MIB, true));
-        assert!(room.reserve(1, 40 * MIB));
-        assert_eq!(room.left_for_deletes(), (30 * MIB, false));
+        assert!(room.reserve(1, 60 * MIB));
+        assert_eq!(room.left_for_deletes(), (8 * MIB, false));
+    }
+
+    #[test]
+    fn many_deletes_leave_as_much_free_as_one() {
+        for (free, each, all) in [
+            (100 * MIB, MIB, 68 * MIB),
+            (100 * MIB, SMALL_BYTES, 68 * MIB),
+            (40 * MIB, MIB, 20 * MIB),
+            (0, SMALL_BYTES, ALL_SMALL_BYTES),
+        ] {
+            let room = room(free);
+            let accepted = (0..1000).filter(|proposal| room.reserve(*proposal, each)).count();
+            assert_eq!(accepted as u64 * each, all, "deletes of {each} in {free} bytes");
+            room.note_reclaimed(all);
+            assert!(!room.reserve(1000, each), "their history is still there");
+            room.note_reclaimed(0);
+            assert!(room.reserve(1000, each));
+        }
     }
 }

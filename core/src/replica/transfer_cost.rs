@@ -63,8 +63,8 @@ mod tests {
     }
 
     fn show(board: &Board, level: Level, for_deletes: u64) {
-        let enough = 10 << 20;
-        board.room.measure(|| Measured { level, for_growth: 0, for_deletes, enough });
+        let for_rewriting = 20 << 20;
+        board.room.measure(|| Measured { level, for_growth: 0, for_deletes, for_rewriting });
     }
 
     #[test]

@@ -160,6 +160,7 @@ impl Thread {
             self.board.show_reclaiming(None);
             match outcome {
                 Ok(()) => {
+                    self.board.room.note_reclaimed(self.board.history_bytes().0.cast_unsigned());
                     self.freed.send_modify(|it| it.revision = revision);
                     let took_ms = clock::monotonic_ms() - since;
                     tracing::info!(

@@ -122,7 +122,7 @@ impl Rounds {
     /// Answers whether there was space. If not, the rows stay in memory, and the next round tries again.
     fn flush(&self) -> Result<bool, Fault> {
         // A flush that fails ends the member, because RocksDB takes no writes after it.
-        let has_room = self.context.board.room.left_for_deletes().0 > 0;
+        let has_room = self.context.board.room.free() > 0;
         if has_room {
             self.store.engine().flush()?;
             self.reclamation.has_room();

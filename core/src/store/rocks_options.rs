@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
+use metastore_proto::free_space::{KEEP_FREE_MIN, keep_free_bytes, rewriting_bytes};
 use parking_lot::RwLock;
 use rocksdb::compaction_filter::Decision;
 use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, LogLevel, Options};
@@ -15,10 +16,9 @@ const MIB: usize = 1 << 20;
 /// Memory for rows that are not flushed, of all columns together. They are flushed when it is
 /// nearly full. A restart after a crash applies again what was in it.
 const MEMTABLE_BYTES: usize = 48 * MIB;
-/// The size of a file that a compaction writes. Until it is finished, the disk has the old files
-/// and the new ones. So files are smaller on a small volume.
-const FILE_BYTES_MIN: u64 = 8 << 20;
-const FILE_BYTES_MAX: u64 = 64 << 20;
+/// Until a compaction is finished, the disk has its old files and its new ones. So it takes at most 8
+/// files, which together fit into the space that core keeps free for it: 8 to 64 MiB each.
+const FILES_OF_COMPACTION: u64 = 8;
 /// Four times the default of RocksDB: a scan looks up a quarter of the blocks.
 const BLOCK_BYTES: usize = 16 << 10;
 /// The part of a memtable for its Bloom filter, which tells that a key is not there without a
@@ -112,9 +112,12 @@ pub(super) fn of_column(
     };
     options.set_level_zero_file_num_compaction_trigger(level_zero);
     options.set_level_compaction_dynamic_level_bytes(true);
-    let file_bytes = (volume / 128).clamp(FILE_BYTES_MIN, FILE_BYTES_MAX);
-    options.set_target_file_size_base(file_bytes);
-    options.set_max_compaction_bytes(8 * file_bytes);
+    let compaction_bytes = rewriting_bytes(keep_free_bytes(volume).max(KEEP_FREE_MIN));
+    options.set_target_file_size_base(compaction_bytes / FILES_OF_COMPACTION);
+    options.set_max_compaction_bytes(compaction_bytes);
+    // That bound does not hold for a flushed file. Its keys may lie anywhere, and then all of the
+    // next level is written again.
+    options.set_max_bytes_for_level_base(compaction_bytes / 2);
     match column {
         Column::Events | Column::Births | Column::Values => {
             options.set_compression_type(DBCompressionType::Lz4);

@@ -1,12 +1,14 @@
 //! Clients vanish from a volume that is full of small values, and their leases end. Such a value is
 //! copied when it ends: there is not room for all of them at once.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use metastore_proto::etcdserverpb as pb;
 use metastore_tests::client::{Answer, Client, numbered};
 use metastore_tests::data::count;
 use metastore_tests::eventually::eventually;
+use metastore_tests::filler::free_bytes;
 use metastore_tests::member::{Core, Sidecar};
 use metastore_tests::requests::{Operation, put, txn};
 use metastore_tests::volume::Volume;
@@ -24,8 +26,11 @@ const KEPT: usize = 100;
 const TTL: i64 = 15;
 const RENEWED_EACH: Duration = Duration::from_secs(3);
 const LIMIT: Duration = Duration::from_secs(300);
+/// If the volume fills even for a moment, a flush may fail, which ends core.
+const FREE_MIN: u64 = 8 << 20;
 const SETTINGS: [(&str, &str); 3] = [
-    ("METASTORE_BALLAST_BYTES", "64MiB"),
+    // As if another program had taken the space of the ballast.
+    ("METASTORE_BALLAST_BYTES", "0"),
     ("METASTORE_OBSERVE_INTERVAL", "200ms"),
     ("METASTORE_KEEP_DURATION", "1s"),
 ];
@@ -76,6 +81,15 @@ async fn fall_to(core: &mut Core, most: usize) {
     .await;
 }
 
+/// Lowers `least` to the free bytes of the volume, 200 times a second. It has no end.
+async fn watch_space(volume: &Path, least: &mut u64) {
+    let mut times = tokio::time::interval(Duration::from_millis(5));
+    loop {
+        times.tick().await;
+        *least = free_bytes(volume).min(*least);
+    }
+}
+
 async fn leases_end(number: usize) {
     let Some(volume) = Volume::new(VOLUME_MIB, "leases on a full volume") else { return };
     let mut core = Core::launch_on(&volume.path().join("data"), &SETTINGS);
@@ -94,14 +108,22 @@ async fn leases_end(number: usize) {
         () = renew(&client, &leases) => unreachable!(),
     };
     let began = Instant::now();
-    // After a restart all have their whole time again: they end together.
-    core.kill();
-    core.restart().await;
-    fall_to(&mut core, filled / 2).await;
-    core.kill();
-    core.restart().await;
-    fall_to(&mut core, 0).await;
-    eprintln!("{filled} keys of {number} leases ended in {:?}", began.elapsed());
+    let ending = async {
+        for most in [filled / 2, 0] {
+            // After a restart all leases have their whole time again: they end together.
+            core.kill();
+            core.restart().await;
+            fall_to(&mut core, most).await;
+        }
+    };
+    let (path, mut least) = (volume.path(), u64::MAX);
+    tokio::select! {
+        () = ending => {}
+        () = watch_space(&path, &mut least) => unreachable!(),
+    }
+    let (took, least_mib) = (began.elapsed(), least >> 20);
+    eprintln!("{filled} keys of {number} leases ended in {took:?}; {least_mib} MiB stayed free");
+    assert!(least >= FREE_MIN, "the volume had only {least} free bytes");
 
     let client = core.client();
     assert_eq!(count(&client, "kept/").await, KEPT as i64);
@@ -123,4 +145,10 @@ async fn one_lease_ends_as_room_comes() {
 #[ignore = "takes two minutes: `make abuse` runs it"]
 async fn a_thousand_leases_end_one_after_the_other() {
     leases_end(1000).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes two minutes: `make abuse` runs it"]
+async fn leases_with_few_keys_each_leave_room_too() {
+    leases_end(4000).await;
 }

@@ -23,7 +23,7 @@ use crate::clock;
 use crate::domain::alarm::{AlarmCause, Alarms};
 use crate::domain::effects::Response;
 use crate::domain::{Command, Rejection};
-use crate::replica::{Board, Input, Outcome, Unavailable, queued_bytes};
+use crate::replica::{Board, Input, Outcome, Unavailable};
 
 /// A call waits for a place in the queue at least this long, also if METASTORE_RATE_LIMIT_WAIT is shorter: a client that
 /// sends a burst is not over any rate, and a disk may stall for seconds.
@@ -109,11 +109,14 @@ impl Edge {
         }
     }
 
-    /// Bytes of disk space that the command needs to delete its keys: a delete writes history. Returns 0 if there
-    /// is space to delete every key of the store.
+    /// Bytes of disk space that a command with deletes needs: for its entry in the raft log, and for
+    /// the history that it writes. History is not counted while there is space to delete every key.
     async fn bytes_to_reserve(&self, command: &Command) -> Result<u64, Status> {
-        if !command.removes() || self.context.board.has_room_to_delete_all() {
+        if !command.removes() {
             return Ok(0);
+        }
+        if self.context.board.has_room_to_delete_all() {
+            return Ok(command.entry_bytes());
         }
         let quota = Arc::clone(&self.context.quota);
         let needed = if command.needs_own_write() {
@@ -125,7 +128,7 @@ impl Edge {
             quota.bytes_to_delete(command)
         };
         let needed = needed.map_err(|fault| status::fault(&fault))?;
-        needed.ok_or_else(|| self.no_room())
+        needed.map(|history| history + command.entry_bytes()).ok_or_else(|| self.no_room())
     }
 
     /// Refuses a delete for which the disk has no space, and asks the sidecar for a compaction.
@@ -147,8 +150,7 @@ impl Edge {
             None => None,
         };
         let mut ticket = self.proposals.issue(place);
-        let room = &context.board.room;
-        if needed > 0 && !room.reserve(ticket.counter, needed) {
+        if needed > 0 && !context.quota.reserve_deletes(ticket.counter, needed) {
             self.proposals.withdraw(ticket.counter);
             return Err(self.no_room());
         }
@@ -162,7 +164,7 @@ impl Edge {
         }
         let is_idle = context.inbox.add(Input::Propose(proposal)).map_err(|unavailable| {
             self.proposals.withdraw(ticket.counter);
-            room.release([ticket.counter].into_iter());
+            context.board.room.release([ticket.counter].into_iter());
             status::unavailable(unavailable)
         })?;
         if is_idle && !self.is_waking.swap(true, Ordering::Relaxed) {
@@ -208,7 +210,7 @@ impl Edge {
     async fn place(&self, call: &CallRecord, command: &Command) -> Result<Place, Status> {
         let Context { places, rates, .. } = &*self.context;
         let client = &call.connection.client;
-        let bytes = usize::try_from(queued_bytes(command)).unwrap_or(usize::MAX);
+        let bytes = usize::try_from(command.entry_bytes()).unwrap_or(usize::MAX);
         if call.rpc.rpc.class == Class::Free {
             return self.urgent_place(call, bytes).await;
         }

@@ -230,9 +230,20 @@ impl Command {
         self.sum(Put::charged_bytes)
     }
 
-    /// Bytes that the puts may take on the disk until history is compacted.
+    /// About the bytes that the command takes in memory and in the raft log: all its keys and
+    /// values, also those of compares and of both branches.
+    pub fn entry_bytes(&self) -> u64 {
+        match self {
+            Self::Put(put) => put.charged_bytes(),
+            Self::DeleteRange(delete) => range_bytes(&delete.range),
+            Self::Txn(txn) => txn.entry_bytes(),
+            _ => OPERATION_BYTES,
+        }
+    }
+
+    /// Bytes that the entry and its puts may take on the disk until history is compacted.
     pub fn disk_bytes(&self) -> u64 {
-        self.sum(Put::disk_bytes)
+        self.entry_bytes() + self.sum(Put::row_bytes)
     }
 
     fn sum(&self, of: fn(&Put) -> u64) -> u64 {
@@ -243,6 +254,13 @@ impl Command {
             _ => 0,
         }
     }
+}
+
+/// What an operation or a compare counts besides its keys and its value, as a put does in etcd.
+const OPERATION_BYTES: u64 = 256;
+
+fn range_bytes(range: &KeyRange) -> u64 {
+    OPERATION_BYTES + (range.start().len() + range.end().map_or(0, Bytes::len)) as u64
 }
 
 /// How deep transactions may nest. The protobuf decoder that reads the raft log accepts more than
@@ -273,15 +291,15 @@ impl Compare {
 
 impl Put {
     fn charged_bytes(&self) -> u64 {
-        256 + self.key.len() as u64 + self.value.len() as u64
+        OPERATION_BYTES + self.key.len() as u64 + self.value.len() as u64
     }
 
-    /// An upper bound of the disk space that the put takes. The value is written twice: to the raft
-    /// log and to the store. The key is written up to 7 times. The replaced row is copied to the
-    /// event log, with its value if the value is shorter than [`APART_BYTES`].
-    fn disk_bytes(&self) -> u64 {
+    /// An upper bound of the space that the put takes in the store. The key is written up to 6 times.
+    /// The replaced row is copied to the event log, with its value if the value is shorter than
+    /// [`APART_BYTES`].
+    fn row_bytes(&self) -> u64 {
         let (key, value) = (self.key.len() as u64, self.value.len() as u64);
-        512 + 7 * key + 2 * value + APART_BYTES as u64
+        OPERATION_BYTES + 6 * key + value + APART_BYTES as u64
     }
 }
 
@@ -315,6 +333,21 @@ impl Txn {
         self.success.iter().chain(&self.failure).any(|operation| {
             is(operation) || matches!(operation, Operation::Txn(nested) if nested.any(is))
         })
+    }
+
+    fn entry_bytes(&self) -> u64 {
+        let compares = self.compare.iter().map(|compare| match &compare.operand {
+            Operand::Value(value) => range_bytes(&compare.range) + value.len() as u64,
+            _ => range_bytes(&compare.range),
+        });
+        let operations =
+            self.success.iter().chain(&self.failure).map(|operation| match operation {
+                Operation::Put(put) => put.charged_bytes(),
+                Operation::Range(read) => range_bytes(&read.range),
+                Operation::DeleteRange(delete) => range_bytes(&delete.range),
+                Operation::Txn(nested) => OPERATION_BYTES + nested.entry_bytes(),
+            });
+        compares.chain(operations).sum()
     }
 
     /// The sum over the puts of the larger branch.

@@ -7,14 +7,13 @@ use metastore_proto::peer::Packet;
 use parking_lot::{Condvar, Mutex};
 
 use super::outputs::Unavailable;
-use crate::domain::command::Command;
 use crate::raft::Proposal;
 
 /// Inputs that may wait. When there are more, a proposal is refused. (etcd: 5,000 entries committed
 /// and not applied.) Reads and the member's own proposals count too, so a write may be refused
 /// although it has a place (`api/limits/places.rs`).
 pub const INPUTS_MAX: usize = 5_000;
-/// Bytes of proposals that may wait, by the estimate for the quota. While they are logged and applied,
+/// Bytes of proposals that may wait (`Command::entry_bytes`). While they are logged and applied,
 /// they are in memory three times.
 pub const BYTES_MAX: u64 = 32 << 20;
 
@@ -92,7 +91,7 @@ impl Inbox {
         match &input {
             Input::Packet { packet, .. } => queue.packet_bytes += packet_bytes(packet),
             Input::Propose(proposal) => {
-                let bytes = queued_bytes(&proposal.command);
+                let bytes = proposal.command.entry_bytes();
                 let is_full = queue.inputs.len() >= INPUTS_MAX || queue.bytes + bytes > BYTES_MAX;
                 if is_full && !queue.inputs.is_empty() {
                     return Err(Unavailable::Overloaded);
@@ -150,14 +149,6 @@ impl Inbox {
 
     pub fn waiting(&self) -> usize {
         self.queue.lock().inputs.len()
-    }
-}
-
-/// About the bytes that a command takes in the queue.
-pub fn queued_bytes(command: &Command) -> u64 {
-    match command {
-        Command::Put(_) | Command::Txn(_) => command.charged_bytes(),
-        _ => 256,
     }
 }
 

@@ -70,7 +70,7 @@ pub use config::ReplicaConfig;
 pub use delays::Late;
 pub use disk_share::DiskShare;
 pub use event_log::{Pass, Wanted};
-pub use inbox::{Inbox, Input, queued_bytes};
+pub use inbox::{Inbox, Input};
 pub use lease_keeper::LeaseKeeper;
 pub use long_events::LongEvents;
 pub use member::Replica;

@@ -148,6 +148,21 @@ impl Quota {
         count()
     }
 
+    /// Reserves space for a proposal with deletes. Answers whether there was enough. The ballast counts
+    /// as space, so the next write deletes it if little else is left.
+    pub fn reserve_deletes(&self, proposal: u64, bytes: u64) -> bool {
+        let fits = self.board.room.reserve(proposal, bytes);
+        if fits && self.is_nearly_full(self.board.room.free().saturating_sub(self.ballast.bytes()))
+        {
+            self.ballast.set_due(true);
+        }
+        fits
+    }
+
+    fn is_nearly_full(&self, free: u64) -> bool {
+        free < self.share.load().keep_free_bytes.min(KEEP_FREE_MIN) / 2
+    }
+
     /// The alarm to propose after a refusal; `None` if it is raised already, or if another request
     /// proposes it. The caller keeps the second part until the proposal has ended.
     pub fn alarm_to_raise(&self, cause: AlarmCause) -> Option<(Command, Proposing<'_>)> {
@@ -170,8 +185,7 @@ impl Quota {
         let (inodes, free) = self.measure();
         let share = self.share.load();
         self.board.show_writable(is_writable(&share.disk.directory));
-        let is_nearly_full = free < share.keep_free_bytes.min(KEEP_FREE_MIN) / 2;
-        self.ballast.set_due(is_nearly_full || inodes == Inodes::Gone);
+        self.ballast.set_due(self.is_nearly_full(free) || inodes == Inodes::Gone);
         if inodes == Inodes::Enough && self.has_room_for_ballast(free, physical) {
             self.ballast.fill();
         }

@@ -12,6 +12,8 @@ const REPLAY_MAX: u64 = 50_000;
 /// Bytes of the log that a restart may have to read again. Entries that change nothing fill no
 /// memory of the store.
 const REPLAY_BYTES_MAX: u64 = 256 << 20;
+/// The same while the disk is low: the log gives its space back only after a flush.
+const LOW_DISK_REPLAY_BYTES_MAX: u64 = 16 << 20;
 
 pub(super) struct Flushes {
     board: Arc<Board>,
@@ -49,9 +51,10 @@ impl Flushes {
             self.flushed_bytes = self.applied.1;
             self.applied = (applied, bytes);
         }
+        let bytes_max = if self.was_low { LOW_DISK_REPLAY_BYTES_MAX } else { REPLAY_BYTES_MAX };
         applied.saturating_sub(self.durable) > REPLAY_MAX
             || deleted > REPLAY_MAX
-            || bytes - self.flushed_bytes > REPLAY_BYTES_MAX
+            || bytes - self.flushed_bytes > bytes_max
     }
 
     /// Whether the disk has become low since the last round. Rows are flushed while there is still

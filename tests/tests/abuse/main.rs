@@ -14,6 +14,7 @@ mod arriving;
 mod bursts;
 mod connections;
 mod lists;
+mod long_entries;
 mod mix;
 mod requests;
 mod streams;

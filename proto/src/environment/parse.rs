@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
-use std::str::FromStr;
 use std::time::Duration;
 
 /// A parsed value, or why the text is invalid.
@@ -23,13 +22,14 @@ pub(super) fn refusal(reason: impl Into<String>, remedy: impl Into<String>) -> R
 const LONGEST: Duration = Duration::from_secs(876_000 * 3600);
 
 /// The units of durations, longest first, in seconds.
-const UNITS: [(&str, f64); 7] = [
+const UNITS: [(&str, f64); 8] = [
     ("h", 3600.0),
     ("m", 60.0),
     ("s", 1.0),
     ("ms", 1e-3),
     ("us", 1e-6),
     ("µs", 1e-6),
+    ("\u{3bc}s", 1e-6),
     ("ns", 1e-9),
 ];
 
@@ -49,6 +49,7 @@ pub(super) fn text(text: &str) -> Parsed<String> {
 
 /// Numbers with units, as in Go and etcd: `500ms`, `10s`, `1h30m`, `0.5h`. Only 0 needs no unit.
 pub(super) fn duration(text: &str) -> Parsed<Duration> {
+    let text = text.strip_prefix('+').unwrap_or(text);
     if text == "0" {
         return Ok(Duration::ZERO);
     }
@@ -79,10 +80,30 @@ fn duration_part(text: &str) -> Parsed<(Duration, &str)> {
 
 /// A duration; a number without a unit is milliseconds.
 pub(super) fn milliseconds(text: &str) -> Parsed<Duration> {
-    match is_whole_number(text) {
-        true => duration(&format!("{text}ms")),
-        false => duration(text),
+    match whole_number(text) {
+        Some(number) => duration(&format!("{number}ms")),
+        None => duration(text),
     }
+}
+
+/// A duration for which etcd takes negative values, too. They mean the same as 0.
+pub(super) fn signed_duration(text: &str) -> Parsed<Duration> {
+    match text.strip_prefix('-') {
+        Some(negative) => duration(negative).map(|_| Duration::ZERO),
+        None => duration(text),
+    }
+}
+
+/// A number in the forms of Go's flags: `4096`, `+4096`, `4_096`, `0x1000`, `0o10000`, `0b1`.
+fn whole_number(text: &str) -> Option<u64> {
+    let text = text.replace('_', "").to_ascii_lowercase();
+    let (radix, digits) = match text.split_at_checked(2) {
+        Some(("0x", digits)) => (16, digits),
+        Some(("0o", digits)) => (8, digits),
+        Some(("0b", digits)) => (2, digits),
+        _ => (10, text.as_str()),
+    };
+    u64::from_str_radix(digits, radix).ok()
 }
 
 pub(super) fn is_whole_number(text: &str) -> bool {
@@ -118,6 +139,9 @@ pub(super) fn duration_from(least: Duration) -> impl Fn(&str) -> Parsed<Duration
 /// Bytes: a number, alone or with K, M, G, T or KB, MB, GB, TB (powers of 1000), or with KiB, MiB,
 /// GiB, TiB (powers of 1024).
 pub(super) fn bytes(text: &str) -> Parsed<u64> {
+    if let Some(bytes) = whole_number(text) {
+        return Ok(bytes);
+    }
     let refused = || refusal("not a number of bytes", "write for example 1048576, 64MiB or 2GB");
     let digits = text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
@@ -156,18 +180,18 @@ fn byte_unit(unit: &str) -> Option<u64> {
     }
 }
 
-/// etcd's retention by time: a duration, or a number of hours.
+/// etcd's retention by time: a duration, or a number of hours. More than a hundred years mean a hundred.
 pub(super) fn retained_time(text: &str) -> Parsed<Duration> {
     let parsed = match is_whole_number(text) {
         true => duration(&format!("{text}h")),
         false => duration(text),
     };
-    parsed.map_err(|refused| match refused.reason.as_str() {
+    parsed.or_else(|refused| match refused.reason.as_str() {
         "not a duration" => {
             let remedy = "write hours or a duration, for example 8 or 30m";
-            refusal(wrong_retention("neither hours nor a duration"), remedy)
+            Err(refusal(wrong_retention("neither hours nor a duration"), remedy))
         }
-        _ => refused,
+        _ => Ok(LONGEST),
     })
 }
 
@@ -227,10 +251,10 @@ pub(super) fn signed_bytes(text: &str) -> Parsed<i64> {
 /// A whole number in this range.
 pub(super) fn count<T>(range: RangeInclusive<T>) -> impl Fn(&str) -> Parsed<T>
 where
-    T: FromStr + PartialOrd + std::fmt::Display,
+    T: TryFrom<u64> + PartialOrd + std::fmt::Display,
 {
-    move |text| match text.parse() {
-        Ok(given) if range.contains(&given) => Ok(given),
+    move |text| match whole_number(text).and_then(|number| T::try_from(number).ok()) {
+        Some(given) if range.contains(&given) => Ok(given),
         _ => {
             let remedy = format!("write a number from {} to {}", range.start(), range.end());
             Err(refusal("not a whole number, or out of range", remedy))

@@ -138,3 +138,15 @@ fn a_wrong_retention_begins_as_etcd_says_it() {
         assert!(refused.reason.starts_with(&expected), "{refused:?}");
     }
 }
+
+#[test]
+fn numbers_and_durations_have_the_forms_of_go() {
+    for text in ["4096", "+4096", "4_096", "0x1000", "0X10_00", "0o10000", "0b1000000000000"] {
+        assert_eq!((bytes(text), count(0..=5000)(text)), (Ok(4096), Ok(4096)), "{text}");
+        assert_eq!(milliseconds(text), ms(4096), "{text}");
+    }
+    assert_eq!(bytes("0B"), Ok(0));
+    assert_eq!((duration("+5s"), duration("2000\u{3bc}s")), (ms(5000), ms(2)));
+    assert_eq!((signed_duration("-1s"), signed_duration("1s")), (ms(0), ms(1000)));
+    assert_eq!(retained_time("1000000"), Ok(LONGEST));
+}

@@ -285,7 +285,7 @@ impl RaftSettings {
         Self {
             heartbeat_interval: fields.heartbeat_interval.take(mistakes, parse::milliseconds),
             election_timeout: fields.election_timeout.take(mistakes, parse::milliseconds),
-            corrupt_check_time: fields.corrupt_check_time.take(mistakes, parse::duration),
+            corrupt_check_time: fields.corrupt_check_time.take(mistakes, parse::signed_duration),
             snapshot_catchup_entries: match fields
                 .snapshot_catchup_entries
                 .take(mistakes, parse::count(0..=u64::MAX))
@@ -337,15 +337,15 @@ impl WarningSettings {
         Self {
             unary_request_duration: fields
                 .warning_unary_request_duration
-                .take(mistakes, parse::duration),
-            apply_duration: fields.warning_apply_duration.take(mistakes, parse::duration),
+                .take(mistakes, parse::signed_duration),
+            apply_duration: fields.warning_apply_duration.take(mistakes, parse::signed_duration),
         }
     }
 }
 
 impl WatchSettings {
     fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
-        let interval = fields.watch_progress_notify_interval.take(mistakes, parse::duration);
+        let interval = fields.watch_progress_notify_interval.take(mistakes, parse::signed_duration);
         Self {
             progress_notify_interval: match interval {
                 Duration::ZERO => PROGRESS_INTERVAL,

@@ -39,6 +39,8 @@ fn address(text: &str) -> Parsed<String> {
         let remedy = "write the collector's host and port, as in collector:4317, or with https://";
         refusal("not a host and a port", remedy)
     };
+    // gRPC's way to write the same.
+    let text = text.strip_prefix("dns:///").unwrap_or(text);
     let (scheme, authority) = text.split_once("://").unwrap_or(("http", text));
     let (host, port) = authority.trim_end_matches('/').rsplit_once(':').ok_or_else(refused)?;
     let is_host = !host.is_empty() && !host.contains(['/', '@', ' ', '?', '#']);
@@ -105,5 +107,10 @@ mod tests {
         for text in ["1000001", "100.1%", "1.1", "-1", "all", "%", "", "nan", "1e3"] {
             assert!(parse::millionths(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn the_address_may_be_a_target_of_grpc() {
+        assert_eq!(address("dns:///collector:4317").as_deref(), Ok("http://collector:4317"));
     }
 }

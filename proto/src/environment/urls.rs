@@ -46,8 +46,8 @@ fn each_once(text: &str, parse: impl Fn(&str) -> Parsed<ListenUrl>) -> Parsed<Ve
 
 fn listen_url(text: &str) -> Parsed<ListenUrl> {
     if text.starts_with("unix") {
-        let reason = "core serves clients over TCP only, not over a Unix socket";
-        return Err(refusal(reason, "write http://localhost:2379, which only this host reaches"));
+        let reason = "core listens on TCP only, not on a Unix socket";
+        return Err(refusal(reason, "write http://localhost:PORT, which only this host reaches"));
     }
     let url = url(text)?;
     let host = match url.host.parse::<IpAddr>() {

@@ -38,7 +38,7 @@ fn a_proxy_may_have_tls_and_core_may_not() {
     assert_eq!(refused.reason, "TLS is not supported yet");
     assert!(listen_urls("https://store.example:2").unwrap_err().reason.starts_with("TLS is not"));
     let refused = listen_urls("unix:///run/etcd.sock").unwrap_err();
-    assert!(refused.reason.starts_with("core serves clients over TCP only"), "{refused:?}");
+    assert!(refused.reason.starts_with("core listens on TCP only"), "{refused:?}");
 }
 
 #[test]

@@ -48,8 +48,14 @@ pub(super) const SETTINGS: &[(Fate, &str)] = &[
         Moved("METASTORE_LISTEN_CLIENT_URLS", "each of its URLs serves both gRPC and HTTP"),
         "LISTEN_CLIENT_HTTP_URLS",
     ),
-    (Moved("METASTORE_ENV_FILE", "it names a file of NAME=VALUE lines"), "CONFIG_FILE"),
-    (Moved("METASTORE_LOG_LEVEL", "it may be debug"), "DEBUG"),
+    (
+        Moved(
+            "METASTORE_ENV_FILE",
+            "etcd's YAML file is not read, only a file of NAME=VALUE lines",
+        ),
+        "CONFIG_FILE",
+    ),
+    (Moved("METASTORE_LOG_LEVEL", "debug is one of the levels of the log"), "DEBUG"),
     (
         Ignored("core sets the timeouts of connections between members itself"),
         "RAFT_READ_TIMEOUT RAFT_WRITE_TIMEOUT",

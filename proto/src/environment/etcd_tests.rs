@@ -158,9 +158,16 @@ fn what_etcd_takes_metastore_takes() {
             assert_eq!(mistakes, usize::from(refused), "{ours}={text}");
             let is_silent = is_read || refused || text.is_empty();
             assert!(is_silent || warnings == 1, "{ours}={text} has no effect, and no warning");
-            // If metastore reads the `METASTORE_` name, the `ETCD_` name causes only a warning.
+            // If metastore reads the `METASTORE_` name, the `ETCD_` name causes only a warning,
+            // unless it says that there is another store.
+            let is_elsewhere =
+                text == other && ["initial-cluster", "initial-cluster-state"].contains(flag);
             let (mistakes, warnings) = tried(&etcds, text);
-            assert_eq!(mistakes, usize::from(refused && !is_read), "{etcds}={text}");
+            assert_eq!(
+                mistakes,
+                usize::from(refused && !is_read || is_elsewhere),
+                "{etcds}={text}"
+            );
             assert_eq!(mistakes + warnings, usize::from(!text.is_empty()), "{etcds}={text}");
         }
     }

@@ -157,18 +157,25 @@ impl Findings {
     fn known(&mut self, given: AllGiven) -> Known {
         let mut known = Known::new();
         let has_peers = has_peers(&given);
-        for (name, (text, source)) in given {
-            match (Variable::find(&name), text) {
-                (Some(row), Some(text)) => _ = known.insert(row.name, (text, source)),
+        for (name, (text, source)) in &given {
+            match (Variable::find(name), text) {
+                (Some(row), Some(text)) => _ = known.insert(row.name, (text.clone(), *source)),
                 (Some(row), None) => {
                     let reason = "the value is not valid UTF-8";
                     self.mistakes.push(Finding::of_name(row.name, reason, "write it in UTF-8"));
                 }
-                (None, text) => match unknown::judge(&name, &text.unwrap_or_default(), has_peers) {
-                    Verdict::Silence => {}
-                    Verdict::Warning(warning) => self.warnings.push(warning),
-                    Verdict::Mistake(mistake) => self.mistakes.push(mistake),
-                },
+                (None, text) => {
+                    let text = text.as_deref().unwrap_or_default();
+                    let unsafe_to_drop =
+                        unknown::other_store(name, text, |it| given.contains_key(it));
+                    match unsafe_to_drop
+                        .map_or_else(|| unknown::judge(name, text, has_peers), Verdict::Mistake)
+                    {
+                        Verdict::Silence => {}
+                        Verdict::Warning(warning) => self.warnings.push(warning),
+                        Verdict::Mistake(mistake) => self.mistakes.push(mistake),
+                    }
+                }
             }
         }
         known

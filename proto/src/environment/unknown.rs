@@ -4,6 +4,7 @@ use super::etcd::{self, Fate};
 use super::finding::{Finding, Mistake, Warning};
 use super::parse;
 use super::table::{PREFIX, TABLE};
+use super::urls;
 use super::variable::Variable;
 
 /// The beginning of all of etcd's variables.
@@ -48,7 +49,7 @@ pub(super) fn judge(name: &str, text: &str, has_peers: bool) -> Verdict {
     let (reason, remedy) = match etcd::fate(setting) {
         Some(Fate::Ignored(reason)) => (reason, "remove it".to_owned()),
         Some(Fate::Moved(to, reason)) => (reason, format!("set {to} instead")),
-        Some(_) if parse::boolean(text) == Ok(false) => {
+        Some(_) if parse::boolean(text) == Ok(false) && !setting.contains("PASSWORD") => {
             ("this is off in any case", "remove it".to_owned())
         }
         Some(Fate::RefusedWithPeers(reason)) if !has_peers => (reason, "remove it".to_owned()),
@@ -67,6 +68,24 @@ pub(super) fn judge(name: &str, text: &str, has_peers: bool) -> Verdict {
         }
     };
     Verdict::Warning(Finding::of_name(name, reason, remedy))
+}
+
+/// A variable of etcd which says that there is data elsewhere. Core would begin an empty store beside
+/// that data, so this is an error until `is_set` holds for metastore's variable of the same meaning.
+pub(super) fn other_store(
+    name: &str,
+    text: &str,
+    is_set: impl Fn(&str) -> bool,
+) -> Option<Mistake> {
+    let setting = name.strip_prefix(ETCD_PREFIX)?;
+    let is_elsewhere = match setting {
+        "INITIAL_CLUSTER_STATE" => text == "existing",
+        "INITIAL_CLUSTER" => urls::cluster(text).is_ok_and(|members| members.len() > 1),
+        _ => false,
+    };
+    let ours = format!("{PREFIX}{setting}");
+    let reason = "variables of etcd are not read, so core could begin an empty store of its own";
+    (is_elsewhere && !is_set(&ours)).then(|| Finding::of_name(name, reason, format!("set {ours}")))
 }
 
 /// Whether Kubernetes set it for a Service whose name begins with `metastore` or `etcd`.

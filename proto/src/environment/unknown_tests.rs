@@ -139,3 +139,18 @@ fn a_variable_of_etcd_is_a_warning_that_names_ours() {
         assert_eq!(said(name, "hunter2"), format!("warning: {name}: {expected}"));
     }
 }
+
+#[test]
+fn a_password_is_not_off_because_of_its_text() {
+    assert!(said("ETCD_ROOT_PASSWORD", "no").starts_with("error: "));
+}
+
+#[test]
+fn the_cluster_of_etcd_is_an_error_until_ours_is_set() {
+    let listed = "a=http://a:2380,b=http://b:2380";
+    for (setting, text) in [("INITIAL_CLUSTER", listed), ("INITIAL_CLUSTER_STATE", "existing")] {
+        let (name, ours) = (format!("{ETCD_PREFIX}{setting}"), format!("{PREFIX}{setting}"));
+        assert_eq!(other_store(&name, text, |_| false).unwrap().remedy, format!("set {ours}"));
+        assert_eq!(other_store(&name, text, |name| name == ours), None);
+    }
+}

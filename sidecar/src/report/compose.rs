@@ -265,7 +265,7 @@ fn alarms(facts: &Facts<'_>, response: &ObserveResponse) -> Vec<Alarm> {
         };
         let cause = match alarm.cause() {
             AlarmCause::Unspecified => "for a reason unknown here",
-            AlarmCause::Quota => "the database is larger than its quota",
+            AlarmCause::Quota => "a write would have exceeded the quota",
             AlarmCause::Disk => "the disk has too little free space; core clears this alarm itself",
             AlarmCause::Operator => "raised by an operator",
             AlarmCause::Comparison => "the members have different rows, and no majority agrees",
@@ -283,13 +283,11 @@ fn alarms(facts: &Facts<'_>, response: &ObserveResponse) -> Vec<Alarm> {
 /// Shell lines that end an alarm NOSPACE.
 fn commands(facts: &Facts<'_>, response: &ObserveResponse, alarm: &pb::RaisedAlarm) -> Vec<String> {
     let revision = response.history.as_ref().map_or(0, |history| history.revision);
-    let compact = format!(
-        "etcdctl compact {revision}   # if you delete keys first, load this page again: the number changes"
-    );
+    let compact = format!("etcdctl compact {revision}   # a delete changes this number");
     let raise = match larger_quota(facts, response) {
         Some(bytes) => format!(
             "METASTORE_QUOTA_BACKEND_BYTES={}MiB   # in METASTORE_ENV_FILE, or restart core",
-            bytes >> 20
+            (bytes >> 20).max(1)
         ),
         None => "# a larger quota needs a larger volume".to_owned(),
     };

@@ -217,11 +217,11 @@ fn no_number_is_too_large_or_too_small() {
 
 #[test]
 fn an_alarm_has_its_cause_and_the_commands_that_end_it() {
-    let compact = "etcdctl compact 5000   # if you delete keys first, load this page again: the number changes";
+    let compact = "etcdctl compact 5000   # a delete changes this number";
     let raise = "METASTORE_QUOTA_BACKEND_BYTES=16384MiB   # in METASTORE_ENV_FILE, or restart core";
     let disarm = "etcdctl alarm disarm";
     for (cause, expected, commands) in [
-        (AlarmCause::Quota, "the database is larger than its quota", &[compact, raise, disarm][..]),
+        (AlarmCause::Quota, "a write would have exceeded the quota", &[compact, raise, disarm][..]),
         (
             AlarmCause::Disk,
             "the disk has too little free space; core clears this alarm itself",
@@ -267,6 +267,15 @@ fn a_larger_quota_is_one_that_the_volume_has_room_for() {
         let found = alarm(&sample).commands.remove(1);
         assert_eq!(found.split("   ").next().unwrap(), expected, "{free} of {total} GiB are free");
     }
+}
+
+#[test]
+fn a_tiny_quota_is_not_raised_to_zero() {
+    let sample = Sample::with(|response| {
+        response.alarms = vec![nospace(AlarmCause::Quota)];
+        response.disk.as_mut().unwrap().quota_bytes = 53_248;
+    });
+    assert!(alarm(&sample).commands[1].starts_with("METASTORE_QUOTA_BACKEND_BYTES=1MiB "));
 }
 
 #[test]

@@ -2,7 +2,6 @@
 //! call to its admin socket.
 
 use std::future::Future;
-use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -33,7 +32,7 @@ pub(crate) fn usage(command: &str) -> ExitCode {
 #[derive(Debug)]
 pub(crate) enum NoAnswer {
     /// No process listens on the socket.
-    NotRunning(io::ErrorKind),
+    NotRunning,
     /// There is another reason. Core may be running, and be slow.
     Unknown(String),
 }
@@ -65,7 +64,7 @@ where
 
 async fn connect(socket: &Path) -> Result<Channel, NoAnswer> {
     let no_answer = |error: transport::Error| match nothing_listens(&error) {
-        Some(kind) => NoAnswer::NotRunning(kind),
+        Some(_kind) => NoAnswer::NotRunning,
         None => NoAnswer::Unknown(root(&error).to_string()),
     };
     let endpoint =

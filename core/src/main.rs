@@ -86,8 +86,8 @@ fn run(settings: &Settings, warnings: &[Warning]) -> ! {
     let code = match metastore_core::server::run(settings, warnings, hooks) {
         Ok(()) => 0,
         Err(fault) => {
-            // As a text, because it may have the name of a foreign file: control characters are escaped.
-            tracing::error!(fault = fault.to_string(), "core stops");
+            // The fault may have the name of a foreign file, with control characters.
+            tracing::error!("core stops: {}", environment::harmless(&fault.to_string()));
             fault.kind.exit_code()
         }
     };

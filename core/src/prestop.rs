@@ -53,7 +53,7 @@ fn drain() -> String {
     });
     match asked {
         Ok(_) => "core drains".to_owned(),
-        Err(NoAnswer::NotRunning(_)) => "core does not run".to_owned(),
+        Err(NoAnswer::NotRunning) => "core does not run".to_owned(),
         Err(NoAnswer::Unknown(why)) => format!("core could not be asked to drain: {why}"),
     }
 }

@@ -124,7 +124,7 @@ fn of_core(
     mode: ReadinessMode,
 ) -> Finding {
     let (passes, what) = match said {
-        Err(NoAnswer::NotRunning(kind)) => (false, format!("core does not run ({kind})")),
+        Err(NoAnswer::NotRunning) => (false, "core does not run".to_owned()),
         Err(NoAnswer::Unknown(why)) => {
             (question == Question::Live, format!("core does not answer: {why}"))
         }
@@ -186,8 +186,6 @@ fn ready(said: &ObserveResponse, mode: ReadinessMode) -> (bool, String) {
 
 #[cfg(test)]
 mod tests {
-    use std::io;
-
     use metastore_proto::admin::{Consensus, RaisedAlarm};
 
     use super::*;
@@ -223,7 +221,7 @@ mod tests {
         use Phase::{Draining, Opening, Replaying, Serving};
         use Role::{Candidate, Leader, Learner};
         let quorum = ReadinessMode::Quorum;
-        let gone = || Err(NoAnswer::NotRunning(io::ErrorKind::ConnectionRefused));
+        let gone = || Err(NoAnswer::NotRunning);
         let slow = || Err(NoAnswer::Unknown("no answer".to_owned()));
         let mut corrupt = said(Serving, Leader, 7);
         let kind = AlarmKind::Corrupt.into();

@@ -67,7 +67,7 @@ pub fn parse(arguments: &[String]) -> Result<Command, String> {
         ["--version" | "-V"] => {
             Ok(Command::Print(format!("metastore-sidecar {}\n", env!("CARGO_PKG_VERSION"))))
         }
-        ["--help" | "-h"] => {
+        ["--help" | "-h", ..] => {
             Ok(Command::Print(format!("{USAGE}\n{}", environment::help(Process::Sidecar))))
         }
         ["validate", rest @ ..] => {
@@ -145,7 +145,6 @@ mod tests {
     fn the_first_line_of_an_error_names_the_argument() {
         for (line, expected) in [
             ("--wrong", "unknown argument --wrong"),
-            ("--help now", "unknown argument --help"),
             ("status --explain", "unknown argument --explain"),
             ("validate now", "unknown argument now"),
             ("status --format yaml", "--format yaml: write text or json"),

@@ -9,7 +9,9 @@ use crate::domain::{Fault, FaultKind};
 /// Data that is damaged or missing. `what` names the file or the row, and says what is wrong with
 /// it.
 pub(crate) fn damaged(what: impl Display) -> Fault {
-    Fault::corrupt(format!("{what}; replace the data: docs/operations.md, \"Damaged data\""))
+    Fault::corrupt(format!(
+        "{what}; restore from a backup or from other members: docs/operations.md, \"Damaged data\""
+    ))
 }
 
 /// Data that a newer version of this program has written.
@@ -24,6 +26,16 @@ pub(crate) fn io_fault(path: &Path, verb: &str, error: &io::Error) -> Fault {
         return disk_fault(format!("{path}: not allowed to {verb}"), kind);
     }
     disk_fault(format!("{path}: cannot {verb}: {error}"), kind)
+}
+
+/// The data directory cannot be created. No data is damaged: the path is wrong.
+pub(crate) fn directory_fault(path: &Path, error: &io::Error) -> Fault {
+    let what = match error.kind() {
+        ErrorKind::AlreadyExists | ErrorKind::NotADirectory => "not a directory",
+        ErrorKind::NotFound => "no directory can be created there",
+        _ => return io_fault(path, "create", error),
+    };
+    disk_fault(format!("{}: {what}", path.display()), ErrorKind::NotADirectory)
 }
 
 /// An error of the operating system. `what` names the file and has the text of the error.
@@ -66,6 +78,14 @@ mod tests {
             let text = fault.to_string();
             assert!(text.starts_with(label) && text.contains(said), "{text}");
             assert_eq!(fault.is_disk_full(), code == 28);
+        }
+    }
+
+    #[test]
+    fn a_wrong_path_is_no_damage() {
+        for path in ["/proc/new", "/proc/version", "/proc/version/new"].map(Path::new) {
+            let fault = directory_fault(path, &std::fs::create_dir(path).unwrap_err());
+            assert_eq!(fault.kind, FaultKind::Unusable, "{fault}");
         }
     }
 }

@@ -9,6 +9,7 @@ use sha2::{Digest, Sha256};
 
 use crate::api::Identity as Ids;
 use crate::disk::ballast::Ballast;
+use crate::disk::faults::damaged;
 use crate::disk::volume::volume_bytes;
 use crate::domain::Fault;
 use crate::domain::member::Member;
@@ -297,11 +298,7 @@ pub(super) fn open_parts(
     let cache = usize::try_from(settings.store.block_cache_bytes).unwrap_or(usize::MAX);
     for part in [directory.state(), directory.log()] {
         if !is_new && !part.is_dir() {
-            return Err(Fault::corrupt(format!(
-                "{}: this directory is missing; replace the data: \
-                 docs/operations.md#damaged-data",
-                part.display()
-            )));
+            return Err(damaged(format!("{}: this directory is missing", part.display())));
         }
     }
     let engine = RocksEngine::open(&directory.state(), is_new, cache)?;

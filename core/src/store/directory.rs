@@ -20,7 +20,7 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::columns::FORMAT;
-use crate::disk::faults::{damaged, io_fault, newer};
+use crate::disk::faults::{damaged, directory_fault, io_fault, newer};
 use crate::domain::Fault;
 
 /// Permissions of a new directory: the sidecar may have another user of the same group, and other
@@ -79,7 +79,7 @@ impl Directory {
     /// of another program.
     pub fn take(path: &Path) -> Result<Self, Fault> {
         let made = DirBuilder::new().recursive(true).mode(MODE).create(path);
-        made.map_err(|error| io_fault(path, "create", &error))?;
+        made.map_err(|error| directory_fault(path, &error))?;
         refuse_foreign(path)?;
         let lock_path = path.join("LOCK");
         let lock = OpenOptions::new()

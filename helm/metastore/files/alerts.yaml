@@ -66,7 +66,7 @@ alerts:
     for: 0m
     severity: warning
     summary: A member had other data than the majority.
-    description: "{{ $labels.pod }}: the rows of this member differed from those of a majority, and it got others; its disk or its memory may be broken."
+    description: "{{ $labels.pod }}: the rows of this member differed from those of a majority, and were replaced; its disk or its memory may be broken."
 
   - alert: MetastoreHighNumberOfFailedProposals
     expr: rate(etcd_server_proposals_failed_total{WHERE}[15m]) > 5

@@ -7,6 +7,7 @@ use std::mem::discriminant;
 use std::time::Duration;
 
 use metastore_proto::admin::{ObserveResponse, Phase, Process};
+use metastore_proto::environment::harmless;
 use tokio::select;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -86,7 +87,7 @@ fn log_answer(known: &Observation, response: &ObserveResponse) {
             info!(version = process.version, "core has restarted");
         }
         Some(before) if before.phase != process.phase => {
-            info!(phase = phase_in_words(response), "the phase of core has changed");
+            info!("core is {}", harmless(&phase_in_words(response)));
         }
         Some(_) if known.silence.is_some() || known.refusal.is_some() => {
             info!("core answers the sidecar again");

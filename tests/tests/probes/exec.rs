@@ -100,7 +100,7 @@ async fn without_a_sidecar_core_is_asked() {
     core.kill();
     let (code, text, _) = bench.run(&["probe", "live"]).await;
     assert_eq!(code, Some(1));
-    assert!(text.starts_with("failed: core does not run (connection refused)"), "{text}");
+    assert!(text.starts_with("failed: core does not run"), "{text}");
     assert_eq!(bench.ask().await, [1, 1, 1]);
 }
 

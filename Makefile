@@ -8,6 +8,11 @@ MAKEFLAGS += --no-print-directory
 
 # The tests start the real programs from here.
 binaries = METASTORE_CORE_BIN="$$CARGO_TARGET_DIR/$(1)/metastore-core" METASTORE_SIDECAR_BIN="$$CARGO_TARGET_DIR/$(1)/metastore-sidecar"
+programs = "$$METASTORE_CORE_BIN" "$$METASTORE_SIDECAR_BIN"
+
+# The tests in `waiting` mostly wait, so 6 of them run at a time. The others run one for each processor.
+waiting = compaction probes
+working = $(filter-out $(waiting),$(sort $(basename $(notdir $(wildcard tests/tests/*)))))
 
 # Crates outside the workspace: they have dependencies that the programs do not need.
 apart = tests/clients/rust tests/fuzz
@@ -25,21 +30,20 @@ test: ## Run the tests, then etcd's clients against the real programs (absent to
 	export $(call binaries,debug); \
 	echo "step: compile the programs and the tests"; \
 	cargo build --workspace --bins --tests --locked; \
-	cargo test --workspace --locked --no-fail-fast; \
-	echo "step: etcd's clients"; \
-	tests/clients/run "$$METASTORE_CORE_BIN"; \
-	echo "step: the page"; \
-	tests/page/run "$$METASTORE_CORE_BIN" "$$METASTORE_SIDECAR_BIN"
+	cargo test --workspace --locked --no-fail-fast --lib --bins $(working:%=--test %); \
+	cargo test --workspace --locked --no-fail-fast $(waiting:%=--test %) -- --test-threads 6; \
+	cargo test --workspace --locked --doc; \
+	echo "step: etcd's clients, and beside them the page"; \
+	.ci/beside 'tests/clients/run "$$METASTORE_CORE_BIN"' 'tests/page/run $(programs)'
 
 test-pod: ## Test the chart and its dashboard, build the images, and run the pod for real (needs root).
 	@. .ci/env; \
 	export $(call binaries,debug); \
 	cargo build --workspace --bins --tests --locked; \
-	echo "step: the chart, and beside it the dashboard, whose test mostly waits"; \
-	tests/dashboard/run "$$METASTORE_CORE_BIN" "$$METASTORE_SIDECAR_BIN" & \
-	tests/pod/chart; \
-	wait $$!
-	@tests/pod/run
+	echo "step: the tools of the chart and of the dashboard"; \
+	tests/pod/tools >/dev/null; \
+	tests/dashboard/tools >/dev/null || [[ $$? == 3 ]]; \
+	.ci/beside 'tests/pod/run' 'nice tests/pod/chart' 'tests/dashboard/run $(programs)'
 
 test-run: ## Do what README.md tells a newcomer: `make run` with one member and with three, a write, Ctrl-C.
 	@echo "step: make run"

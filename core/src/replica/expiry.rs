@@ -124,18 +124,19 @@ impl Expiry {
             return Ok(Some(0));
         }
         let (left, is_enough) = self.board.room.left_for_deletes();
-        let most = if is_enough { left } else { left.min(room::SMALL_BYTES) };
+        let has_waited = self.delayed.get(&id).is_some_and(|it| it.has_waited_long(now_ms));
+        // While little is left, a large lease first lets small leases have it.
+        let most = if is_enough || has_waited { left } else { 0 }.max(room::SMALL_BYTES);
         self.board.enter(Operation::StoreRead);
         let fitting = delete_cost::of_lease(&self.store, id, most)?;
         self.board.leave();
-        let has_waited = self.delayed.get(&id).is_some_and(|it| it.has_waited_long(now_ms));
         let may_be_divided = has_waited || is_enough && has_begun;
         let limit = match fitting.keys {
             _ if fitting.is_all => 0,
             keys if keys > 0 && may_be_divided => keys,
             _ => return Ok(None),
         };
-        Ok(self.board.room.reserve(counter, fitting.bytes).then_some(limit))
+        Ok(self.board.room.reserve_deletes(counter, fitting.bytes).then_some(limit))
     }
 }
 

@@ -150,6 +150,19 @@ fn a_lease_that_needs_more_than_all_space_ends_in_several_revisions() {
 }
 
 #[test]
+fn a_lease_ends_by_itself_where_a_client_could_revoke_it() {
+    for (key_bytes, free) in [(1, 0), (100_000, 30 << 20)] {
+        let mut scene = Scene::new();
+        scene.lease(1, 1, 0);
+        scene.put("k".repeat(key_bytes), 1).unwrap();
+        scene.has_room(free, 64 << 20);
+        scene.pass(2 * SECOND);
+        scene.pass(PATIENCE_MS + SECOND);
+        assert_eq!(scene.left(), (vec![], 0), "a key of {key_bytes} bytes");
+    }
+}
+
+#[test]
 fn no_lease_runs_out_while_the_log_is_replayed() {
     let mut scene = Scene::new();
     scene.lease(1, 5, 1);

@@ -92,8 +92,9 @@ impl Inbox {
             Input::Packet { packet, .. } => queue.packet_bytes += packet_bytes(packet),
             Input::Propose(proposal) => {
                 let bytes = proposal.command.entry_bytes();
-                let is_full = queue.inputs.len() >= INPUTS_MAX || queue.bytes + bytes > BYTES_MAX;
-                if is_full && !queue.inputs.is_empty() {
+                // A proposal that is larger than the whole queue may wait alone.
+                let is_too_large = queue.bytes > 0 && queue.bytes + bytes > BYTES_MAX;
+                if is_too_large || queue.inputs.len() >= INPUTS_MAX {
                     return Err(Unavailable::Overloaded);
                 }
                 queue.bytes += bytes;

@@ -151,7 +151,7 @@ impl Quota {
     /// Reserves space for a proposal with deletes. Answers whether there was enough. The ballast counts
     /// as space, so the next write deletes it if little else is left.
     pub fn reserve_deletes(&self, proposal: u64, bytes: u64) -> bool {
-        let fits = self.board.room.reserve(proposal, bytes);
+        let fits = self.board.room.reserve_deletes(proposal, bytes);
         if fits && self.is_nearly_full(self.board.room.free().saturating_sub(self.ballast.bytes()))
         {
             self.ballast.set_due(true);

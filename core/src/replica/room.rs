@@ -2,8 +2,8 @@
 //!
 //! A deleted row is copied to the event log, and only a compaction gives space back. So deletes
 //! need space too. Writes that make the store grow are refused early, and the space that is left
-//! then is for deletes. Each proposal reserves its bytes before it is made, so that a committed
-//! entry never finds the disk full.
+//! then is for deletes. Each proposal reserves its bytes before it is made, so that this member
+//! has the space to apply it.
 //!
 //! RocksDB needs space as well: it writes new files before it removes old ones, and if the disk fills
 //! meanwhile, a flush fails and the member ends. So deletes leave as much free as they take, up to
@@ -40,7 +40,7 @@ pub struct Measured {
     pub level: Level,
     /// Bytes for writes that make the store grow.
     pub for_growth: u64,
-    /// Bytes for deletes.
+    /// Bytes for deletes: all free space, with `for_growth` and the ballast.
     pub for_deletes: u64,
     /// The part of `for_deletes` that one compaction of RocksDB may need.
     pub for_rewriting: u64,
@@ -87,6 +87,8 @@ impl Account {
         self.measured.for_deletes.saturating_sub(self.taken)
     }
 
+    /// The most that one more delete may take. Afterwards either `for_rewriting` is still free, or as
+    /// much as all deletes have taken: `free − bytes ≥ unreclaimed + bytes`.
     fn left_for_deletes(&self) -> u64 {
         let beside_rewriting = self.free().saturating_sub(self.measured.for_rewriting);
         let leaving_as_much = self.free().saturating_sub(self.unreclaimed) / 2;
@@ -136,8 +138,8 @@ impl Room {
         account.free() >= bytes.saturating_add(account.measured.for_rewriting)
     }
 
-    /// Bytes that the deletes of one more proposal may take, and whether that is enough to begin a
-    /// delete that needs more.
+    /// Bytes that the deletes of one more proposal may take, and whether that is enough to begin
+    /// large work: to delete the keys of a lease in parts, or to send all rows to another member.
     pub fn left_for_deletes(&self) -> (u64, bool) {
         let account = self.account.lock();
         let left = account.left_for_deletes();
@@ -152,7 +154,7 @@ impl Room {
 
     /// Reserves bytes for the deletes of a proposal, until [`Self::release`]. Answers whether there
     /// were enough.
-    pub fn reserve(&self, proposal: u64, bytes: u64) -> bool {
+    pub fn reserve_deletes(&self, proposal: u64, bytes: u64) -> bool {
         let mut account = self.account.lock();
         let unreclaimed = account.unreclaimed.saturating_add(bytes);
         let is_small = bytes <= SMALL_BYTES && unreclaimed <= ALL_SMALL_BYTES;
@@ -165,7 +167,7 @@ impl Room {
         fits
     }
 
-    /// These proposals are applied, or never will be.
+    /// These proposals are applied, or never will be. Their bytes count until the next measurement.
     pub fn release(&self, proposals: impl Iterator<Item = u64>) {
         let mut account = self.account.lock();
         if account.reserved.is_empty() {
@@ -176,10 +178,11 @@ impl Room {
         }
     }
 
-    /// The space of compacted history was given back. `history_bytes` of history are left.
-    pub fn note_reclaimed(&self, history_bytes: u64) {
+    /// History and the raft log can give back at most `bytes`. What earlier deletes have reserved
+    /// beyond that is free again, or was never written, and no longer counts against new deletes.
+    pub fn note_reclaimable(&self, bytes: u64) {
         let mut account = self.account.lock();
-        account.unreclaimed = account.unreclaimed.min(history_bytes);
+        account.unreclaimed = account.unreclaimed.min(bytes.saturating_add(account.taken));
     }
 
     /// A delete was refused because there was too little space. The sidecar then compacts, which
@@ -231,30 +234,33 @@ mod tests {
     fn growth_leaves_room_for_deletes() {
         let room = room(200 * MIB);
         assert!(room.reserve_growth(100 * MIB) && !room.reserve_growth(1));
-        assert!(room.reserve(1, 60 * MIB) && !room.reserve(2, 60 * MIB));
-        assert!(room.reserve(3, 4 * MIB), "32 MiB stay free to rewrite files");
-        assert!(Room::default().reserve(1, u64::MAX), "no limit before the first measurement");
+        assert!(room.reserve_deletes(1, 60 * MIB) && !room.reserve_deletes(2, 60 * MIB));
+        assert!(room.reserve_deletes(3, 4 * MIB), "32 MiB stay free to rewrite files");
+        assert!(
+            Room::default().reserve_deletes(1, u64::MAX),
+            "no limit before the first measurement"
+        );
     }
 
     #[test]
     fn bytes_stay_reserved_until_their_proposal_is_applied() {
         let room = room(200 * MIB);
-        assert!(room.reserve(1, 150 * MIB));
+        assert!(room.reserve_deletes(1, 150 * MIB));
         room.measure(|| measured(200 * MIB));
-        assert!(!room.reserve(2, 50 * MIB), "the delete is not written yet");
+        assert!(!room.reserve_deletes(2, 50 * MIB), "the delete is not written yet");
         room.measure(|| {
             room.release([1].into_iter());
             measured(200 * MIB)
         });
-        assert!(!room.reserve(2, 50 * MIB), "the figures may be older than the write");
+        assert!(!room.reserve_deletes(2, 50 * MIB), "the figures may be older than the write");
         room.measure(|| measured(200 * MIB));
-        assert!(room.reserve(2, 50 * MIB));
+        assert!(room.reserve_deletes(2, 50 * MIB));
     }
 
     #[test]
     fn a_few_keys_can_be_deleted_on_a_full_disk() {
         let room = room(0);
-        assert!(room.reserve(1, SMALL_BYTES) && !room.reserve(2, SMALL_BYTES + 1));
+        assert!(room.reserve_deletes(1, SMALL_BYTES) && !room.reserve_deletes(2, SMALL_BYTES + 1));
     }
 
     #[test]
@@ -262,7 +268,7 @@ mod tests {
         let room = room(100 * MIB);
         assert!(room.fits_all(68 << 20) && !room.fits_all(69 << 20));
         assert_eq!(room.left_for_deletes(), (68 * MIB, true));
-        assert!(room.reserve(1, 60 * MIB));
+        assert!(room.reserve_deletes(1, 60 * MIB));
         assert_eq!(room.left_for_deletes(), (8 * MIB, false));
     }
 
@@ -275,12 +281,17 @@ mod tests {
             (0, SMALL_BYTES, ALL_SMALL_BYTES),
         ] {
             let room = room(free);
-            let accepted = (0..1000).filter(|proposal| room.reserve(*proposal, each)).count();
+            let accepted =
+                (0..1000).filter(|proposal| room.reserve_deletes(*proposal, each)).count();
             assert_eq!(accepted as u64 * each, all, "deletes of {each} in {free} bytes");
-            room.note_reclaimed(all);
-            assert!(!room.reserve(1000, each), "their history is still there");
-            room.note_reclaimed(0);
-            assert!(room.reserve(1000, each));
+            room.note_reclaimable(0);
+            assert!(!room.reserve_deletes(1000, each), "they are not applied yet");
+            room.release(0..1000);
+            room.measure(|| measured(free.saturating_sub(all)));
+            room.note_reclaimable(all);
+            assert!(!room.reserve_deletes(1000, each), "their history is still there");
+            room.note_reclaimable(0);
+            assert!(room.reserve_deletes(1000, each));
         }
     }
 }

@@ -13,7 +13,7 @@ const REPLAY_MAX: u64 = 50_000;
 /// memory of the store.
 const REPLAY_BYTES_MAX: u64 = 256 << 20;
 /// The same while the disk is low: the log gives its space back only after a flush.
-const LOW_DISK_REPLAY_BYTES_MAX: u64 = 16 << 20;
+const LOW_DISK_REPLAY_BYTES_MAX: u64 = 2 << 20;
 
 pub(super) struct Flushes {
     board: Arc<Board>,
@@ -41,6 +41,11 @@ impl Flushes {
         self.has_become_low() || is_replay_long
     }
 
+    /// Bytes of the entries that the log must keep until the next flush.
+    pub(super) fn replay_bytes(&self) -> u64 {
+        self.board.applied_bytes() - self.flushed_bytes
+    }
+
     /// Whether a replay would be long: over 50,000 entries or 256 MiB are not flushed, or the
     /// number of keys fell by over 50,000 since the last round.
     fn is_replay_long(&mut self) -> bool {
@@ -54,7 +59,7 @@ impl Flushes {
         let bytes_max = if self.was_low { LOW_DISK_REPLAY_BYTES_MAX } else { REPLAY_BYTES_MAX };
         applied.saturating_sub(self.durable) > REPLAY_MAX
             || deleted > REPLAY_MAX
-            || bytes - self.flushed_bytes > bytes_max
+            || self.replay_bytes() > bytes_max
     }
 
     /// Whether the disk has become low since the last round. Rows are flushed while there is still

@@ -19,12 +19,18 @@ use crate::store::{Store, Thoroughness};
 const WORTH_BYTES: i64 = 16 << 20;
 /// While space is short, everything that was deleted is reclaimed at most this often.
 const THOROUGH_MS: i64 = 5_000;
+/// The key of a deleted version is in up to 5 rows.
+const HISTORY_COPIES: u64 = 5;
 
 /// What the thread `reclaim` is to do.
 #[derive(Debug)]
 struct Task {
     /// The space of history up to this revision.
     revision: AtomicI64,
+    /// The bytes of all compacted history when the task was given.
+    compacted_bytes: AtomicI64,
+    /// The same of the last task that is done.
+    reclaimed_bytes: AtomicI64,
     /// Also space that costs much work, and that of deleted rows.
     is_thorough: AtomicBool,
     /// There was no space on the disk to do it: it is to be done again.
@@ -37,8 +43,6 @@ pub(super) struct Reclamation {
     task: Arc<Task>,
     wake: SyncSender<()>,
     freed: watch::Sender<Freed>,
-    /// The bytes of all compacted history when space was last reclaimed.
-    compacted_bytes: i64,
     /// The applied index when all deleted rows were last reclaimed, and when that was, on the
     /// monotonic clock.
     thorough_index: u64,
@@ -52,8 +56,11 @@ pub(super) fn start(
     freed: watch::Sender<Freed>,
     faults: mpsc::Sender<Fault>,
 ) -> Result<Reclamation, Fault> {
+    let (_kept, compacted_bytes) = context.board.history_bytes();
     let task = Arc::new(Task {
         revision: AtomicI64::new(-1),
+        compacted_bytes: AtomicI64::new(compacted_bytes),
+        reclaimed_bytes: AtomicI64::new(compacted_bytes),
         is_thorough: AtomicBool::new(false),
         is_to_repeat: AtomicBool::new(false),
     });
@@ -75,7 +82,6 @@ pub(super) fn start(
         task,
         wake,
         freed,
-        compacted_bytes: context.board.history_bytes().1,
         thorough_index: 0,
         thorough_at: clock::monotonic_ms(),
     })
@@ -88,7 +94,8 @@ impl Reclamation {
         let reclaim = &self.context.reclaim;
         let is_waited_for = reclaim.wanted.load(Ordering::Acquire) > reclaim.done.borrow().revision;
         let (kept, compacted) = self.context.board.history_bytes();
-        let is_worth_it = compacted - self.compacted_bytes > WORTH_BYTES.max(kept / 4);
+        let is_worth_it = compacted - self.task.compacted_bytes.load(Ordering::Acquire)
+            > WORTH_BYTES.max(kept / 4);
         let is_short = self.is_space_short();
         if is_short {
             self.thorough_index = self.context.board.applied_index();
@@ -102,10 +109,17 @@ impl Reclamation {
     }
 
     /// Wakes the thread. The record of the compaction to `compacted` must be durable.
-    pub(super) fn begin(&mut self, compacted: i64) {
-        self.compacted_bytes = self.context.board.history_bytes().1;
+    pub(super) fn begin(&self, compacted: i64) {
         self.task.revision.fetch_max(compacted, Ordering::AcqRel);
+        self.task.compacted_bytes.store(self.context.board.history_bytes().1, Ordering::Release);
         let _is_awake = self.wake.try_send(());
+    }
+
+    /// About the most that history takes on the disk, with compacted history that is not reclaimed.
+    pub(super) fn history_disk_bytes(&self) -> u64 {
+        let (kept, compacted) = self.context.board.history_bytes();
+        let unreclaimed = compacted - self.task.reclaimed_bytes.load(Ordering::Acquire);
+        u64::try_from(kept + unreclaimed).unwrap_or(0) * HISTORY_COPIES
     }
 
     /// Rows could be flushed, which must come before their space is reclaimed.
@@ -128,7 +142,8 @@ impl Reclamation {
         let kept = board.logical_bytes();
         let deleted = self.context.quota.physical_bytes() - kept;
         let is_full = board.has_alarm(AlarmKind::NoSpace) && deleted > WORTH_BYTES.max(kept / 4);
-        let is_compacted = board.history_bytes().1 > self.compacted_bytes;
+        let is_compacted =
+            board.history_bytes().1 > self.task.compacted_bytes.load(Ordering::Acquire);
         (is_full || is_compacted && board.room.has_refused_lately(now))
             && board.applied_index() > self.thorough_index
             && now - self.thorough_at > THOROUGH_MS
@@ -153,6 +168,7 @@ struct Thread {
 impl Thread {
     fn run(&self, called: &Receiver<()>) -> Result<(), Fault> {
         while called.recv().is_ok() {
+            let compacted_bytes = self.task.compacted_bytes.load(Ordering::Acquire);
             let revision = self.task.revision.load(Ordering::Acquire);
             let since = clock::monotonic_ms();
             self.board.show_reclaiming(Some(since));
@@ -160,7 +176,7 @@ impl Thread {
             self.board.show_reclaiming(None);
             match outcome {
                 Ok(()) => {
-                    self.board.room.note_reclaimed(self.board.history_bytes().0.cast_unsigned());
+                    self.task.reclaimed_bytes.store(compacted_bytes, Ordering::Release);
                     self.freed.send_modify(|it| it.revision = revision);
                     let took_ms = clock::monotonic_ms() - since;
                     tracing::info!(

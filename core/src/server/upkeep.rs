@@ -99,6 +99,8 @@ struct Rounds {
 impl Rounds {
     fn round(&mut self) -> Result<(), Fault> {
         self.look()?;
+        let reclaimable = self.reclamation.history_disk_bytes() + self.flushes.replay_bytes();
+        self.context.board.room.note_reclaimable(reclaimable);
         let mut reclaims = self.reclamation.is_due();
         if self.flushes.are_due() || reclaims {
             // New files are written before old ones can go.

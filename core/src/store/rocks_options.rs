@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
-use metastore_proto::free_space::{KEEP_FREE_MIN, keep_free_bytes, rewriting_bytes};
+use metastore_proto::free_space::{keep_free_bytes, rewriting_bytes};
 use parking_lot::RwLock;
 use rocksdb::compaction_filter::Decision;
 use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, LogLevel, Options};
@@ -17,8 +17,10 @@ const MIB: usize = 1 << 20;
 /// nearly full. A restart after a crash applies again what was in it.
 const MEMTABLE_BYTES: usize = 48 * MIB;
 /// Until a compaction is finished, the disk has its old files and its new ones. So it takes at most 8
-/// files, which together fit into the space that core keeps free for it: 8 to 64 MiB each.
+/// files, which together fit into the space that core keeps free for it: 1 to 64 MiB each.
 const FILES_OF_COMPACTION: u64 = 8;
+/// For a volume below 40 MiB, or one whose size is not known.
+const COMPACTION_BYTES_MIN: u64 = 8 << 20;
 /// Four times the default of RocksDB: a scan looks up a quarter of the blocks.
 const BLOCK_BYTES: usize = 16 << 10;
 /// The part of a memtable for its Bloom filter, which tells that a key is not there without a
@@ -112,7 +114,7 @@ pub(super) fn of_column(
     };
     options.set_level_zero_file_num_compaction_trigger(level_zero);
     options.set_level_compaction_dynamic_level_bytes(true);
-    let compaction_bytes = rewriting_bytes(keep_free_bytes(volume).max(KEEP_FREE_MIN));
+    let compaction_bytes = rewriting_bytes(keep_free_bytes(volume)).max(COMPACTION_BYTES_MIN);
     options.set_target_file_size_base(compaction_bytes / FILES_OF_COMPACTION);
     options.set_max_compaction_bytes(compaction_bytes);
     // That bound does not hold for a flushed file. Its keys may lie anywhere, and then all of the

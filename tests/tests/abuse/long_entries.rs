@@ -63,9 +63,10 @@ async fn long_entries_that_wait_for_the_disk_take_a_bounded_memory() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_entries_do_not_fill_the_disk() {
-    for long in Long::ALL {
+    // Puts need 90 MiB free on this volume, and RocksDB 45 MiB to rewrite files.
+    for (long, free_mib) in Long::ALL.into_iter().zip([130, 130, 40]) {
         let Some(volume) = Volume::new(256, "long entries") else { return };
-        fill_at_once(&volume.path(), 130 << 20);
+        fill_at_once(&volume.path(), free_mib << 20);
         let mut core = Core::launch_on(&volume.path().join("data"), &[]);
         core.ready().await;
         let client = core.client();

@@ -9,8 +9,8 @@ use std::process::Command;
 const TUNABLES: &str = "GLIBC_TUNABLES";
 /// Copies of up to 1 GiB do without the instruction `rep movsb`.
 const WITHOUT_REP_MOVSB: &str = "glibc.cpu.x86_rep_movsb_threshold=0x40000000";
-/// Is set at the second start. The system may remove [`TUNABLES`] for a program with more rights than
-/// its user.
+/// Set for the re-executed program, to prevent an endless loop: the system may remove [`TUNABLES`]
+/// for a privileged program.
 const IS_TUNED: &str = "CORE_IS_TUNED";
 
 /// Starts this program anew in the same process, unless an operator has set `GLIBC_TUNABLES`. To be
@@ -21,7 +21,7 @@ pub(crate) fn make_fast() {
     if !has_glibc || is_set(TUNABLES) || is_set(IS_TUNED) {
         return;
     }
-    // Under a loader that was started by hand, this is the loader.
+    // If core was started through the dynamic loader (`ld.so`), `current_exe` is the loader.
     let is_loader = |program: &PathBuf| {
         program.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"ld"))
     };

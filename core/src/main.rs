@@ -31,7 +31,7 @@ fn main() -> ExitCode {
     let asks_for_help = arguments.iter().any(|it| it == "--help" || it == "-h");
     match arguments.first().map(String::as_str) {
         None => start(),
-        // Also behind a command, which then asks nothing of core.
+        // `--help` also works after a command. The command then does not run.
         Some("--help" | "-h" | "probe" | "prestop") if asks_for_help => {
             print_line(&help());
             ExitCode::SUCCESS
@@ -59,7 +59,7 @@ fn start() -> ExitCode {
     run(&settings, &warnings)
 }
 
-/// A program that reads a log of JSON can read nothing else.
+/// Reports the mistakes in the format of the log: a reader of JSON logs cannot parse plain lines.
 fn refuse_settings(format: LogFormat, mistakes: &[Mistake]) -> ExitCode {
     if format == LogFormat::Text {
         return refuse(mistakes);
@@ -111,7 +111,7 @@ fn refuse(mistakes: &[impl Display]) -> ExitCode {
     ExitCode::from(EX_USAGE)
 }
 
-/// The settings of a process that runs.
+/// Reads the settings again while core runs. `lines` replace the settings file.
 fn read_again(lines: Option<Variables>) -> Reading {
     match lines {
         Some(lines) => environment::read_with(std::env::vars_os(), lines),
@@ -137,7 +137,7 @@ fn start_log(log: &LogSettings) {
     let (filter, handle) = reload::Layer::new(filter(log.level));
     // Called once.
     drop(LOG_LEVEL.set(handle));
-    // The shape of the sidecar's lines.
+    // The same format as the sidecar's log lines.
     let lines = fmt::layer().with_writer(std::io::stderr).with_target(false);
     let log_of = tracing_subscriber::registry().with(filter);
     match log.format {

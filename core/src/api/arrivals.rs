@@ -24,7 +24,7 @@ const BYTES_MAX: usize = 64 << 20;
 /// Requests that may be unfinished at the same time. A client with 20,000 writes in flight may send all
 /// their heads before the first body. Each takes about 8 KiB besides its body.
 const REQUESTS_MAX: usize = 24 << 10;
-/// What a request counts besides its body.
+/// Bytes that are charged for each request besides its body.
 const REQUEST_BYTES: usize = BYTES_MAX / REQUESTS_MAX;
 /// A request whose body stops arriving is refused after this time.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -77,8 +77,8 @@ impl Place {
         self.silence.as_mut().reset(Instant::now() + PATIENCE);
     }
 
-    /// Becomes ready with the reason when the request has to be refused. `body` is the number of bytes that
-    /// it holds.
+    /// Becomes ready with the reason when the request has to be refused. `body` is the number of
+    /// bytes that the request holds.
     pub fn poll_refused(&mut self, body: usize, cx: &mut Context<'_>) -> Poll<Known> {
         let bytes = REQUEST_BYTES + body;
         if bytes != self.bytes {

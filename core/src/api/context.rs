@@ -29,7 +29,7 @@ use crate::replica::{Board, Inbox, LeaseKeeper, Proposer, Quota, Reader, Role};
 
 /// Memory for answers that wait for their clients.
 const ANSWER_BYTES: usize = 64 << 20;
-/// The part of it that each client gets, however much the others hold.
+/// The part of [`ANSWER_BYTES`] that each client gets, however much other clients hold.
 const ANSWER_BYTES_ALWAYS: usize = 64 << 10;
 
 #[derive(Debug)]
@@ -126,7 +126,8 @@ impl Context {
         }
     }
 
-    /// Whether there is a connection to another member, and it has said something within two election timeouts.
+    /// Whether this member is connected to `member`, and got a packet from it within two election
+    /// timeouts.
     pub fn is_connected(&self, member: u64) -> bool {
         let timeout = 2 * self.settings().raft.election_timeout.as_millis();
         let since = clock::monotonic_ms() - i64::try_from(timeout).unwrap_or(i64::MAX);
@@ -145,7 +146,8 @@ impl Context {
         self.is_leaderless.notified().await;
     }
 
-    /// Tells the callers of [`Self::leaderless`]. One task runs this for all streams.
+    /// Wakes the callers of [`Self::leaderless`] while this member has no leader. One task runs
+    /// this for all streams.
     pub async fn watch_for_leader(&self) {
         let mut since = Instant::now();
         loop {
@@ -215,7 +217,8 @@ impl Context {
 /// How far the disk space of compacted history has been freed. The thread `reclaim` frees it.
 #[derive(Debug)]
 pub struct Reclaim {
-    /// Requests wait for the space up to this revision: it is freed at once, however little it is.
+    /// Requests wait until the space up to this revision is freed. Core frees it at once, even if
+    /// the gain is small.
     pub wanted: AtomicI64,
     pub done: watch::Receiver<Freed>,
 }
@@ -230,8 +233,8 @@ pub struct Freed {
 }
 
 impl Reclaim {
-    /// Waits until the space up to `revision` has been freed, or until the disk is too full for that: then
-    /// it may take for ever. Returns `false` if the member stops first.
+    /// Waits until the space up to `revision` has been freed, or until the disk is too full to free
+    /// it, because that wait might never end. Returns `false` if the member stops first.
     pub async fn wait(&self, revision: i64) -> bool {
         self.wanted.fetch_max(revision, Ordering::AcqRel);
         self.done.clone().wait_for(|it| it.revision >= revision || it.lacks_room).await.is_ok()

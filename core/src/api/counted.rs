@@ -19,8 +19,9 @@ use super::edge::Edge;
 use super::record::{CallRecord, Stage};
 use super::traces;
 
-/// A client that cancels a call within this time before the deadline does so because of the deadline. Its
-/// timeout started earlier than ours, by the time that the request took to arrive.
+/// A client that cancels a call within this time before the deadline does so because of the
+/// deadline. The client's timer started earlier than core's, by the time that the request took to
+/// arrive.
 const EARLY: Duration = Duration::from_millis(20);
 
 /// A call that has started. It counts as handled when this is dropped.
@@ -62,7 +63,7 @@ impl Drop for Counted {
         let Self { edge, record, .. } = self;
         match code {
             Code::Cancelled | Code::DeadlineExceeded => record.abandon(),
-            // The answer of a stream is made until its last byte.
+            // For a stream, the stage `Answered` ends with the last byte.
             _ if record.rpc.rpc.kind != Kind::Unary => record.pass(Stage::Answered),
             _ => {}
         }

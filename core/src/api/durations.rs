@@ -48,12 +48,13 @@ impl From<&Command> for Request {
 #[derive(Debug)]
 pub struct Durations {
     all: HistogramVec,
-    /// For each [`Request`], of those that failed and of those that succeeded; made at the first one.
+    /// For each [`Request`], a histogram of failures and one of successes, each made at its first
+    /// use.
     of_request: [[OnceLock<Histogram>; 2]; 11],
     slow: IntCounter,
     /// A read, or the application of a group of writes, is slow if it takes longer, in microseconds.
     slow_after_us: AtomicU64,
-    /// Of the lines about slow applications: the thread `consensus` writes them.
+    /// Throttles the warnings about slow applies, which the thread `consensus` logs.
     pace: Pace,
 }
 
@@ -120,7 +121,8 @@ impl Durations {
     }
 }
 
-/// A request that is being measured. When this is dropped the request has failed.
+/// A request that is being measured. The request counts as failed unless [`Self::succeeded`] is
+/// called before the drop.
 #[derive(Debug)]
 pub struct Running<'d> {
     durations: &'d Durations,

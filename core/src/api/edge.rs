@@ -1,4 +1,4 @@
-//! One serving thread's way to the replica and back: the requests that wait for an outcome, the
+//! Connects one serving thread with the replica. Holds the requests that wait for an outcome, the
 //! watchers, and the mail of the consensus thread.
 
 use std::sync::Arc;
@@ -25,12 +25,12 @@ use crate::domain::effects::Response;
 use crate::domain::{Command, Rejection};
 use crate::replica::{Board, Input, Outcome, Unavailable};
 
-/// A call waits for a place in the queue at least this long, also if METASTORE_RATE_LIMIT_WAIT is shorter: a client that
-/// sends a burst is not over any rate, and a disk may stall for seconds.
+/// The timeout for a place in the queue, unless METASTORE_RATE_LIMIT_WAIT is longer. A client that
+/// sends a burst exceeds no rate limit, and a disk may stall for seconds.
 const PLACE_PATIENCE: Duration = Duration::from_secs(5);
 
-/// The state of one serving thread. Other threads use only its mailbox. The admin API has an edge too,
-/// without watchers: the main thread proposes through it at the start, later only the admin thread.
+/// The state of one serving thread. Other threads use only its mailbox. The threads `admin` and
+/// `peers` each have an edge too, without watchers. The main thread shares the edge of `admin`.
 #[derive(Debug)]
 pub struct Edge {
     pub context: Arc<Context>,
@@ -58,7 +58,8 @@ impl Edge {
         })
     }
 
-    /// Hands the mail to watchers and waiting requests. Never returns.
+    /// Passes events from the mailbox to the watchers, and answers to the waiting requests. Never
+    /// returns.
     pub async fn hand_out(self: Arc<Self>) {
         loop {
             let mail = self.mailbox.take().await;
@@ -79,10 +80,12 @@ impl Edge {
         }
     }
 
-    /// Replicates a command and waits until it is applied. Returns its response, and the newest revision
-    /// at that moment. A command for which there is no space is refused here: it takes none in the log.
+    /// Replicates a command and waits until it is applied. Returns its response, and the newest
+    /// revision at that moment. A command for which there is no space is refused here, so that it
+    /// takes no space in the raft log.
     ///
-    /// Without a call it is a command of the member itself, which does not wait for a place in the queue.
+    /// If `call` is `None`, the member itself proposes the command, and does not wait for a place
+    /// in the queue.
     pub async fn propose(
         &self,
         call: Option<&CallRecord>,
@@ -218,7 +221,7 @@ impl Edge {
             return Ok(place);
         }
         let _memory = rates.keep(client, bytes, false).map_err(status::too_many)?;
-        // The call may have waited for its turn already.
+        // Subtracts the time for which a rate limit has delayed the call.
         let patience = rates.patience().max(PLACE_PATIENCE).saturating_sub(call.waited());
         let left = call.deadline.map(|deadline| deadline.duration_since(Instant::now()));
         let patience = left.map_or(patience, |left| left.min(patience));

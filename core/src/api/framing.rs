@@ -18,8 +18,8 @@ const PIECE_BYTES: usize = 64 << 10;
 pub struct Framing {
     /// The longest accepted message, in bytes.
     limit: usize,
-    /// In their order. A message is put together when all of it is there: a buffer that grows with it
-    /// would take twice its length.
+    /// In the order of arrival. The pieces are joined only when the message is complete: one
+    /// growing buffer would take twice the message's length.
     pieces: VecDeque<BytesMut>,
     /// The length of all pieces.
     held: usize,

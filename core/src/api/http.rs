@@ -30,7 +30,8 @@ pub(super) async fn serve(edge: &Edge, connection: &Connection, request: &Parts)
         response.headers_mut().insert(header::ALLOW, header::HeaderValue::from_static("GET, HEAD"));
         return response;
     }
-    // Health and probes are never limited. For the others only rules about all calls hold.
+    // Health and probes are never limited. The other paths obey only the rate limits that apply to
+    // all calls.
     if matches!(path, "/metrics" | "/version")
         && let Err(refused) = edge.context.rates.http(&connection.client).await
     {

@@ -1,4 +1,5 @@
-//! Leases as the leader knows them: only its clock counts. Other members ask it.
+//! Renews leases and reads their remaining time. Only the leader's clock counts, so other members
+//! ask the leader.
 
 use std::time::Duration;
 
@@ -15,8 +16,8 @@ use crate::domain::lease::expiry::Checkpointed;
 /// The pause before a member asks again, while there is no leader.
 const RETRY: Duration = Duration::from_millis(50);
 
-/// The granted and the remaining seconds of a lease; `None`: there is no such lease. With `renew` it gets its
-/// full time again.
+/// The granted and the remaining seconds of a lease; `None`: there is no such lease. With `renew`,
+/// the lease gets its full time again.
 pub async fn ask(edge: &Edge, id: i64, renew: bool) -> Result<Option<(i64, i64)>, Status> {
     let context = &edge.context;
     let until = Instant::now() + context.request_timeout();

@@ -1,5 +1,5 @@
-//! Long reads run on pool threads beside the serving threads. Each kind of read has a line of its own, so
-//! that reads that take seconds delay only reads of the same kind.
+//! Long reads run on pool threads beside the serving threads. Each kind of read has its own queue
+//! (a [`Line`]), so that reads that take seconds delay only reads of the same kind.
 
 use std::sync::Arc;
 
@@ -24,7 +24,8 @@ pub struct Lines {
     pub txns: Line,
     /// Counts of the keys that the compares of a transaction look at.
     pub compares: Line,
-    /// Pool threads of each serving thread: one for each read of all lines, and one for short reads.
+    /// Pool threads of each serving thread: one for each read that the lines may run at once, and
+    /// at least 4 more for other blocking work.
     pub threads: usize,
 }
 

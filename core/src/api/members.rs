@@ -1,7 +1,8 @@
 //! Changes of the cluster's members: asked at any member, decided by the leader.
 //!
-//! The leader checks here what only it knows: which members are connected, and how far they are. What follows
-//! from the list of members alone is decided when the command is applied (`domain/membership.rs`).
+//! The leader checks here what only it knows: which members are connected, and how much of the log
+//! they have. What follows from the list of members alone is decided when the command is applied
+//! (`domain/membership.rs`).
 
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ use crate::replica::{Follower, Input, Role};
 const RETRY: Duration = Duration::from_millis(50);
 /// A member that asks to join must answer the leader within this time.
 const PRESENT_WITHIN: Duration = Duration::from_secs(2);
-/// The highest bit of an id that is drawn: it cannot be mistaken for a small number.
+/// Set in each random member id, so that the id cannot be mistaken for a small number.
 const ID_BIT: u64 = 1 << 63;
 
 /// Asks the leader, whichever member that is.
@@ -36,7 +37,7 @@ pub async fn ask(edge: &Edge, mut request: MembersRequest) -> Result<MembersResp
         return Ok(answer(context, announced.id));
     }
     if matches!(request.kind(), Kind::Add | Kind::Join) && request.id == 0 {
-        // Drawn here: a request that is repeated adds one member.
+        // The id is chosen before the retries, so that they add only one member.
         request.id = rand::random::<u64>() | ID_BIT;
     }
     let until = Instant::now() + context.request_timeout();
@@ -107,8 +108,8 @@ pub async fn ask_here(edge: &Edge, request: MembersRequest) -> Result<MembersRes
             if !member.is_learner {
                 check_started(context, 1, 0)?;
             }
-            // As in etcd, the new member counts as a voter that does not answer, also if it is a learner. The first member
-            // alone may always add a second one.
+            // As in etcd, the new member counts as a voter that does not answer, also if it is a
+            // learner. A cluster with a single voter skips this check.
             if context.board.members().iter().filter(|it| !it.is_learner).count() > 1 {
                 check_connected(context, 1, |it| !it.is_learner)?;
             }
@@ -145,8 +146,9 @@ fn answer(context: &Context, id: u64) -> MembersResponse {
     }
 }
 
-/// A majority of the voters that there are after a change must be connected. `votes` says which of the present members
-/// vote then, and `absent` new ones vote too.
+/// A majority of the voters that there are after a change must be connected. `votes` selects the
+/// present members that vote after the change. `absent` is the number of new voters, which count as
+/// not connected.
 fn check_connected(
     context: &Context,
     absent: usize,
@@ -177,7 +179,8 @@ async fn check_in_step(context: &Context, id: u64) -> Result<(), Status> {
         // The change is refused when it is applied, with the reason.
         return Ok(());
     }
-    // The board shows how far the others were at the last tick, and the learner may have got everything since.
+    // The board has the followers' progress of the last tick, and the learner may have caught up
+    // since.
     let until = Instant::now() + 2 * context.settings().raft.heartbeat_interval;
     while !is_in_step(context, id) {
         if context.board.role() != Role::Leader {
@@ -209,7 +212,8 @@ async fn check_removal(edge: &Edge, id: u64) -> Result<(), Status> {
         check_connected(context, 0, |it| !it.is_learner && it.id != id)?;
     }
     if id == context.identity.member_id {
-        // The next leader removes this one. If there is none yet, the caller tries again.
+        // A leader does not remove itself. It transfers the leadership, and the caller retries at
+        // the next leader.
         drop(hand_over(context).await);
         return Err(status::NOT_LEADER.into());
     }
@@ -319,7 +323,8 @@ fn successor(
     })
 }
 
-/// The member that was announced at the URLs of a volume, and has not started with another one.
+/// The member that was added at the request's peer URLs, has not started, and is not assigned to
+/// another volume.
 fn announced<'m>(members: &'m [Member], request: &MembersRequest) -> Option<&'m Member> {
     let new = |volume| {
         let is_new = |it: &&Member| it.name.is_empty() && it.volume == volume;

@@ -158,7 +158,7 @@ impl Metrics {
         self.rpcs.iter().find(|it| it.rpc.method == method && it.rpc.service == service)
     }
 
-    /// How long a call took in each stage.
+    /// Records how long a call took in each stage, if `METASTORE_METRICS` is `extensive`.
     pub fn stages(&self, record: &CallRecord) {
         if !self.stages.is_empty() {
             for span in record.spans() {

@@ -13,7 +13,8 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// The number of events without a line, if it is time for another line.
+    /// If the next line is due, returns how many lines were suppressed since the last one.
+    /// Otherwise counts this line as suppressed.
     pub(super) fn take_turn(&self, now_ms: i64) -> Option<u64> {
         let next = self.next_ms.load(Ordering::Relaxed);
         let later = now_ms + INTERVAL_MS;

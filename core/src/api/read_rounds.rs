@@ -1,5 +1,6 @@
-//! When linearizable reads may go on. They wait in rounds: one round asks the replica a question, and the reads that
-//! begin meanwhile are the next round. So the consensus thread is asked once, however many clients read.
+//! Batches linearizable reads into rounds. Each round asks the replica for one read index, and the
+//! reads that begin meanwhile form the next round. So the consensus thread gets one request per
+//! round, however many clients read.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -14,11 +15,11 @@ pub struct ReadRounds(Mutex<Rounds>);
 
 #[derive(Debug, Default)]
 struct Rounds {
-    /// The newest round that has asked.
+    /// The newest round that has asked for a read index.
     asked: u64,
-    /// The serving threads with reads of that round. Empty: it has its answer.
+    /// The serving threads with reads of that round. Empty: the round has its answer.
     threads: Vec<usize>,
-    /// Those with reads of the next round.
+    /// The serving threads with reads of the next round.
     next: Vec<usize>,
 }
 
@@ -38,16 +39,18 @@ impl ReadRounds {
         if is_new {
             rounds.next.push(thread);
         }
-        // The first read of each thread asks, and not only the first read of the round: that thread may be busy.
+        // The first read of each thread asks, because the thread with the round's first read may be
+        // busy.
         Joined { round: rounds.asked + 1, is_first: is_new && rounds.threads.is_empty() }
     }
 
-    /// The next round asks, unless one waits for its answer.
+    /// Asks for the read index of the next round, unless an earlier round waits for its answer.
     pub fn ask(&self, inbox: &Inbox) -> Result<(), Unavailable> {
         self.0.lock().ask(inbox)
     }
 
-    /// The newest round has its answer, and the next one asks. Returns the serving threads to tell.
+    /// Ends the newest round, and asks for the read index of the next round. Returns the serving
+    /// threads with reads of the round that ended.
     pub fn end(&self, inbox: &Inbox) -> Vec<usize> {
         let mut rounds = self.0.lock();
         let ended = std::mem::take(&mut rounds.threads);

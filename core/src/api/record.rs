@@ -18,7 +18,7 @@ use crate::replica::{Board, WriteTimes};
 pub enum Stage {
     /// The whole request has arrived.
     Received,
-    /// It had its turn under the limits of rates.
+    /// The call's wait for a rate limit, or for a place in the queue, has ended.
     Admitted,
     /// A read waited until it would see all acknowledged writes.
     Linear,
@@ -26,7 +26,7 @@ pub enum Stage {
     Read,
     /// The command is in the queue to the thread `consensus`.
     Proposed,
-    /// The thread has taken it.
+    /// The thread `consensus` has taken the command.
     Taken,
     Appended,
     Synced,
@@ -57,7 +57,7 @@ impl Stage {
         Self::Answered,
     ];
 
-    /// Whether each member of a cluster passes it, with the same command.
+    /// Whether each member of a cluster passes this stage for the same command.
     pub const fn is_of_each_member(self) -> bool {
         matches!(self, Self::Appended | Self::Synced | Self::Committed | Self::Applied)
     }
@@ -95,9 +95,9 @@ pub struct CallRecord {
     pub deadline: Option<Instant>,
     /// `None`: the call is not traced, and its client has sent no trace either.
     pub trace: Option<TraceIds>,
-    /// When its head had arrived, in microseconds of the monotonic clock.
+    /// When the request's headers arrived, in microseconds of the monotonic clock.
     pub received_at: i64,
-    /// For each stage the microseconds since then; 0: not passed.
+    /// For each stage, the microseconds from `received_at` to its end; 0: not passed.
     passed: [AtomicU32; Stage::COUNT],
     pub request_bytes: AtomicU64,
     pub answer_bytes: AtomicU64,
@@ -160,14 +160,14 @@ impl CallRecord {
         }
     }
 
-    /// How long the call has waited for its turn under the limits.
+    /// How long the call has waited for rate limits and for a place in the queue.
     pub fn waited(&self) -> Duration {
         let [received, admitted, ..] =
             self.passed.each_ref().map(|passed| passed.load(Ordering::Relaxed));
         Duration::from_micros(admitted.saturating_sub(received).into())
     }
 
-    /// The client has given up. If the answer was made before, the client has only not taken it.
+    /// Records that the client has given up, unless the answer was made already.
     pub fn abandon(&self) {
         let [.., answered] = &self.passed;
         if answered.load(Ordering::Relaxed) == 0 {
@@ -175,7 +175,7 @@ impl CallRecord {
         }
     }
 
-    /// The thread `consensus` has noted these stages.
+    /// Records the stages of a write, which the thread `consensus` has timed.
     pub fn written(&self, times: WriteTimes) {
         self.pass_at(Stage::Taken, times.taken);
         for span in Span::of_write(times) {
@@ -202,7 +202,7 @@ impl CallRecord {
         }
     }
 
-    /// The names of these members, as `m1, m2`.
+    /// The names in `late_members`, as `m1, m2`.
     pub fn waited_for(&self) -> String {
         self.late_members.get().map(|names| names.join(", ")).unwrap_or_default()
     }

@@ -26,11 +26,12 @@ pub struct Reply {
 /// About the length of each part that is read later, unless a single row is longer.
 pub const LATER_PART_BYTES: usize = 256 << 10;
 
-/// A longer part counts only as this many bytes, so that a single very long value can be sent.
+/// A longer part is charged to the budget for answers with only this many bytes, so that a single
+/// very long value can be sent.
 pub const COUNTED_MAX: usize = 8 << 20;
 
-/// Parts that are read from the store while the client takes the message. Their length is known before,
-/// because gRPC sends it first.
+/// Parts that are read from the store while the client takes the message. Their length must be
+/// known in advance, because gRPC sends it first.
 pub struct Later {
     pub len: usize,
     /// The length of the longest row.

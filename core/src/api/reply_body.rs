@@ -22,14 +22,16 @@ use super::framing::PREFIX_LEN;
 use super::limits::Share;
 use super::reply::{COUNTED_MAX, LATER_PART_BYTES, Later, Reply};
 
-/// A part of up to this length is copied behind the prefix: a copy costs less than a frame.
+/// A part of up to this length is copied into the buffer of the gRPC prefix: a copy costs less than
+/// a frame.
 const COPIED_MAX: usize = 4 << 10;
 /// The longest frame. The connection takes a whole frame as soon as the client has room for one byte.
 const FRAME_BYTES: usize = 64 << 10;
 /// A frame takes no further message once it has this many bytes.
 const JOINED_BYTES: usize = 32 << 10;
 
-/// Parts of long messages that are read at the same time. A read takes several times their length.
+/// Parts of long messages that are read at the same time. A read takes several times the part's
+/// length in memory.
 static READERS: Semaphore = Semaphore::const_new(READERS_MAX as usize);
 const READERS_MAX: u32 = 4;
 
@@ -57,7 +59,8 @@ type Part = (Bytes, Option<Share>);
 
 type LaterParts = Pin<Box<dyn Stream<Item = Result<Part, Status>> + Send>>;
 
-/// A frame that is in the hands of the connection. It is a slice of its part, and keeps all of that in memory.
+/// A frame that the connection has not sent yet. The frame is a slice of its part, so it keeps the
+/// whole part in memory and charged to the budget.
 struct Counted {
     frame: Bytes,
     _memory: Arc<Share>,

@@ -166,7 +166,8 @@ impl<M: FromWire> Stream for Messages<M> {
 pub trait FromWire: Sized {
     fn from_wire(bytes: Bytes) -> Result<Self, Status>;
 
-    /// The rules that hold for the call, as a row of the limits of rates; usually that of the RPC.
+    /// The row that selects the rate limits for the call (`limits/rules.rs`); usually the row of
+    /// the RPC.
     fn row(_bytes: &Bytes, rpc: &RpcMetrics) -> usize {
         rpc.row
     }

@@ -53,7 +53,8 @@ pub async fn serve(
     Ok(counted.answered(response))
 }
 
-/// As in etcd. Of the calls of `Range`, a learner answers the serializable ones.
+/// Whether a learner serves this RPC, as in etcd. The handler of `Range` refuses linearizable reads
+/// on a learner.
 fn is_for_learners(rpc: &Rpc) -> bool {
     matches!((rpc.service, rpc.method), (KV, "Range") | (MAINTENANCE, "Status" | "Snapshot"))
 }

@@ -67,7 +67,8 @@ where
         is_uncompressed(&call)?;
         let rpc = call.record.rpc;
         let replies = handler(call, Messages::of(body, rpc)).await?;
-        // What such a stream carries is not charged: a limit must not slow it down.
+        // Rate limits must not slow down a watch or keep-alive stream, so its bytes are not
+        // charged.
         let turn = Turn::default();
         Ok(StreamBody::new(replies, Box::new(move |bytes| sent(&record, &turn, bytes))))
     };
@@ -89,7 +90,8 @@ fn served(body: Body) -> Response<Body> {
     response
 }
 
-/// The message, once it is the call's turn. Until then its bytes are not decoded: that takes more memory.
+/// Reads the request, waits for the rate limits, and only then decodes it: a decoded message takes
+/// more memory.
 async fn only_message<M: FromWire>(call: &Call, body: RequestBody) -> Result<(M, Turn), Status> {
     is_uncompressed(call)?;
     let bytes = body.only_message().await?;

@@ -40,7 +40,7 @@ static API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
 #[derive(Debug)]
 pub struct RpcMetrics {
     pub rpc: &'static Rpc,
-    /// Its place in the table.
+    /// The RPC's index in [`RPCS`].
     pub row: usize,
     started: IntCounter,
     /// By the number of the code.

@@ -1,4 +1,4 @@
-//! How core takes other settings over while it runs: from the sidecar, through the admin API, or from its
+//! Applies changed settings while core runs: from the sidecar, through the admin API, or from its
 //! own file on SIGHUP.
 
 use metastore_proto::environment::{Change, Mistake, Settings, Warning};
@@ -11,8 +11,9 @@ use super::edge::Edge;
 const QUOTA: [&str; 2] = ["METASTORE_QUOTA_BACKEND_BYTES", "METASTORE_DISK_CAPACITY_BYTES"];
 
 impl Context {
-    /// Takes over what may change without a restart. With a mistake, all old settings stay. Without a file of
-    /// its own, core goes on with what the sidecar has handed over.
+    /// Applies the settings that may change without a restart. After a mistake, all old settings
+    /// stay. If `lines` is `None` and core has no settings file, core reuses the variables that the
+    /// sidecar sent last.
     fn take_over(&self, lines: Option<Variables>) -> Result<(Change, Vec<Warning>), Vec<Mistake>> {
         let mut handed = self.handed.lock();
         let has_file = self.settings().env_file.is_some();
@@ -31,7 +32,8 @@ impl Context {
 }
 
 impl Edge {
-    /// Takes settings over, and ends the alarm of the quota if the new one has room.
+    /// Applies changed settings. Clears the alarm NOSPACE if the quota raised it and the data fits
+    /// into the new quota.
     pub async fn take_over(
         &self,
         lines: Option<Variables>,

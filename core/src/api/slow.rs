@@ -1,4 +1,5 @@
-//! Slow calls: a line in the log that says which stage took how long, and the newest ones for the page.
+//! Slow calls: a line in the log that says which stage took how long, and the newest ones for the
+//! sidecar's page.
 
 use std::collections::VecDeque;
 use std::fmt::Write;

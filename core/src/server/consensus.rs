@@ -39,8 +39,8 @@ pub(super) fn start(consensus: Consensus) -> Result<JoinHandle<()>, Fault> {
 }
 
 impl Consensus {
-    /// Takes all inputs that wait, and makes a turn with them. While there is more to do, it does not wait
-    /// for inputs.
+    /// The main loop: gives all queued inputs to the replica, and runs [`Self::turn`]. The loop
+    /// waits for inputs only when the replica has no more work.
     fn run(mut self) -> Result<(), Fault> {
         let mut inputs = Vec::new();
         let (mut next_tick, mut has_more) = (Instant::now(), false);
@@ -71,8 +71,8 @@ impl Consensus {
         }
     }
 
-    /// One turn of the replica. What it applied is delivered before it waits for the sync of the
-    /// log.
+    /// Appends new entries, applies committed entries, and syncs the log. Delivers the answers of
+    /// applied entries before it waits for the sync. Returns whether the replica did any work.
     fn turn(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
         let has_begun = self.replica.begin(outputs)?;
         // Other members sync their logs while this one does.

@@ -12,12 +12,13 @@ const REPLAY_MAX: u64 = 50_000;
 /// Bytes of the log that a restart may have to read again. Entries that change nothing fill no
 /// memory of the store.
 const REPLAY_BYTES_MAX: u64 = 256 << 20;
-/// The same while the disk is low: the log gives its space back only after a flush.
+/// The limit in place of [`REPLAY_BYTES_MAX`] while free space is low: the log gives its space back
+/// only after a flush.
 const LOW_DISK_REPLAY_BYTES_MAX: u64 = 2 << 20;
 
 pub(super) struct Flushes {
     board: Arc<Board>,
-    /// A restart begins behind this entry.
+    /// The index of the last entry whose rows are flushed. A restart replays the entries after it.
     pub durable: u64,
     /// An applied index, and the bytes of all entries that were applied until then.
     applied: (u64, u64),

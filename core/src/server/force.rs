@@ -1,7 +1,7 @@
-//! The way out when a majority of the members is lost: this member becomes the only one, with the data that it
+//! Recovers from the loss of a majority: this member becomes the only member, with the data that it
 //! has. `METASTORE_FORCE_NEW_CLUSTER` asks for it, as in etcd.
 //!
-//! | step | after a crash behind it |
+//! | step | after a crash that follows it |
 //! |---|---|
 //! | all other members count as removed, also those that the log would still add | the next start repeats this |
 //! | the file `FORCED` is written | later starts change nothing while the variable is set |
@@ -39,7 +39,8 @@ pub(super) fn check(settings: &Settings, directory: &Directory) -> Result<(), Fa
     Ok(())
 }
 
-/// To be called before the data is opened.
+/// Removes all other members, once, if `METASTORE_FORCE_NEW_CLUSTER` is set. To be called before
+/// the data is opened.
 pub(super) fn new_cluster(
     settings: &Settings,
     directory: &Directory,
@@ -68,7 +69,7 @@ pub(super) fn new_cluster(
     make_mark(directory.path(), DONE)
 }
 
-/// The ids of the members that the entries behind `applied` would add.
+/// The ids of the members that the entries after `applied` would add.
 fn added_by(log: &mut dyn LogStore, applied: u64) -> Result<Vec<u64>, Fault> {
     let terms = log.load()?.terms;
     let mut next = applied.max(terms.base().index) + 1;

@@ -24,8 +24,8 @@ use crate::store::directory::{Directory, Environment, Volume};
 const ROUND: Duration = Duration::from_millis(250);
 const ANSWER: Duration = Duration::from_secs(1);
 
-/// The volumes of the first members, in the order of their names. Waits until the listed members may begin. Empty:
-/// the directory has data.
+/// The volume numbers of the first members, in the order of their names. Waits until the listed
+/// members may begin. Empty: the directory has data.
 pub(super) async fn first_members(
     settings: &Settings,
     directory: &Arc<Directory>,
@@ -112,8 +112,8 @@ async fn meet(
     }
 }
 
-/// The first members, and the place of this one among them. The names are those that the members have agreed on, if
-/// they have. The URLs are those of the present settings.
+/// The first members, and the index of this member among them. The names are those that the members
+/// have agreed on, if they have. The URLs are those of the present settings.
 fn first_list(settings: &Settings, volume: &Volume) -> (Vec<ListedMember>, usize) {
     let agreed = open::as_agreed(settings, volume).member;
     let now = |member: ListedMember| {

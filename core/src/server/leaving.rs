@@ -1,4 +1,4 @@
-//! Why a member that serves ends by itself, and how it leaves the lead to another one.
+//! When a serving member stops or restarts by itself, and how it transfers the leadership.
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -14,7 +14,7 @@ use crate::replica::{Board, Role};
 
 /// What Linux adds to the path of a program whose file was replaced while it ran, as in an upgrade.
 const REPLACED: &str = " (deleted)";
-/// How often core looks whether it was removed from the cluster.
+/// How often core checks whether it was removed from the cluster.
 const LOOK: Duration = Duration::from_millis(100);
 
 /// How the process goes on after an orderly stop.
@@ -39,7 +39,8 @@ pub(super) async fn due(context: &Arc<Context>) -> Result<End, Fault> {
     }
 }
 
-/// Returns when another member says that this one was removed from the cluster. Until then its vote may be needed.
+/// Returns when another member says that this member was removed from the cluster. Until then the
+/// cluster may need this member's vote.
 async fn removed(board: &Board) {
     while !board.is_removed() {
         sleep(LOOK).await;

@@ -23,8 +23,9 @@
 //! | binds the client port, without listening | `listener.rs` | 69 if the port stays taken for 2 s |
 //! | takes the data directory | `store/directory.rs` | 69 if it is in use, 65 if it is another program's |
 //! | starts the admin socket: from here on the sidecar gets answers | `admin.rs` | 69 |
-//! | measures how fast the disk syncs | `disk/write_probe.rs` | 74 |
+//! | with other members: binds the peer port, and serves it | `peers.rs` | 69 if the port stays taken for 2 s |
 //! | without data and with other members: agrees with them on the first members | `found.rs` | waits |
+//! | measures how fast the disk syncs | `disk/write_probe.rs` | 74 |
 //! | opens the rows and the log, or makes those of a new cluster | `open.rs` | 65 if the data is damaged or newer |
 //! | starts the threads | `running.rs` | 71 |
 //! | applies the entries of the log whose rows were not flushed | `consensus.rs` | as for any fault |
@@ -33,10 +34,11 @@
 //!
 //! # A stop
 //!
-//! Core accepts no more connections, and gives the requests under way `METASTORE_SHUTDOWN_GRACE` to
-//! finish. Then the thread `consensus` ends, and all rows are flushed, so that the next start has
-//! nothing to apply. After a fault core waits for nothing: it exits with the code of the fault. Nor does
-//! it wait if it is stopped before its data is open: there is nothing to finish.
+//! Core transfers the leadership if it leads, accepts no more connections, and gives the requests
+//! under way `METASTORE_SHUTDOWN_GRACE` to finish. Then the thread `consensus` ends, and all rows
+//! are flushed, so that the next start has nothing to apply. After a fault core waits for nothing:
+//! it exits with the code of the fault. Nor does it wait if it is stopped before its data is open:
+//! there is nothing to finish.
 //!
 //! # The other files
 //!

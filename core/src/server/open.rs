@@ -26,8 +26,8 @@ use crate::store::leftovers;
 use crate::store::rocks::RocksEngine;
 use crate::store::{Applied, Store};
 
-/// How large changes are divided. 4 MiB are a small part of the memory that the store has for new
-/// rows.
+/// The sizes of the parts into which a large change is split. 4 MiB are a small part of the memory
+/// that the store has for new rows.
 const SIZES: PartSizes = PartSizes { keys: 1000, bytes: 4 << 20, apart_bytes: APART_BYTES };
 
 /// How often the leader writes the remaining time of long leases to the log, as in etcd.
@@ -121,7 +121,7 @@ fn log_bytes_max(settings: &Settings) -> u64 {
 type Parts = (Identity, Store, FileLog);
 
 /// Opens the data that is there. RocksDB needs some space for that: on a full disk the ballast is
-/// freed, and then what an earlier write has left unfinished.
+/// freed, and then the store's unfinished files are removed.
 fn reopen(
     settings: &Settings,
     directory: &Directory,
@@ -140,7 +140,7 @@ fn reopen(
 }
 
 /// Frees the ballast if the fault is a full disk. The next attempt to open the store needs space,
-/// and so do the deletes that make more. Answers whether there was a ballast.
+/// and so do the deletes that free more space. Answers whether there was a ballast.
 pub(super) fn free_ballast(ballast: &Ballast, fault: &Fault) -> bool {
     if !fault.is_disk_full() {
         return false;
@@ -181,7 +181,8 @@ fn free_leftovers(directory: &Directory, fault: &Fault) -> bool {
     }
 }
 
-/// The settings with the list of members that this data directory has agreed to. They may have changed since.
+/// The settings with the list of members that this data directory has agreed to. The configured
+/// list may have changed since.
 pub(super) fn as_agreed(settings: &Settings, volume: &Volume) -> Settings {
     let mut settings = settings.clone();
     let Some(Environment { token, members }) = &volume.environment else { return settings };
@@ -271,8 +272,8 @@ pub(super) fn move_log_to(
     Ok(true)
 }
 
-/// Makes the data of a member that has received the rows of its cluster, in `new`. Its log begins behind them. `peeked`
-/// is what [`peek`] has found there.
+/// Makes the data of a member that has received the rows of its cluster, in `new`. The log begins
+/// after the applied index of these rows. `peeked` is what [`peek`] has found in `new`.
 pub(super) fn adopt(
     directory: &Directory,
     new: &Path,

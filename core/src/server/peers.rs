@@ -18,15 +18,16 @@ use crate::api::Edge;
 use crate::api::peer::{CallerStream, Guests, PeerService, WINDOW, keep_link};
 use crate::domain::Fault;
 
-/// How often the thread looks whether the list of members has changed.
+/// How often the thread checks whether the list of members has changed.
 const LOOK: Duration = Duration::from_millis(50);
-/// The pause after the port could not be taken.
+/// The pause after the port could not be bound.
 const RETRY: Duration = Duration::from_secs(1);
 /// Threads that look up the names of hosts, and one that hashes all rows.
 const POOL: usize = 4;
 /// Accepted connections that may wait.
 const QUEUE: usize = 16;
-/// A message has one entry, or several of together 1 MiB. An entry may be as large as a request.
+/// A message may exceed the request limit by this many bytes: it has one entry, or several that
+/// total 1 MiB, and an entry may be as large as a request.
 const MESSAGE_EXTRA: usize = 4 << 20;
 const MESSAGE_MIN: usize = 64 << 20;
 /// How often an idle caller is pinged, and for how long it may not answer: it may be waiting for its disk.

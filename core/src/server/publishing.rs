@@ -17,7 +17,8 @@ use crate::domain::{Command, Fault};
 use crate::replica::Board;
 use crate::store::directory::{Directory, Volume};
 
-/// How often a member looks whether there is a leader, at first.
+/// The first pause between two checks for a leader. Each further pause is longer by this time, up
+/// to 1 s.
 const LOOK: Duration = Duration::from_millis(5);
 /// The pause before a member tries again to publish its name and its URLs.
 const PUBLISH_RETRY: Duration = Duration::from_secs(1);
@@ -26,8 +27,9 @@ const TAKEN_RETRY: Duration = Duration::from_secs(60);
 
 /// Waits until the log is replayed. Then publishes the name and the client URLs of this member, if they are new.
 ///
-/// As with etcd, the first client finds a leader: etcd's clients give up a watch that begins without one. But a member
-/// whose cluster has no leader for long serves the reads that need none.
+/// As in etcd, the member waits for a leader before it serves: etcd's clients give up a watch that
+/// begins without a leader. After the request timeout the member serves anyway, for the reads that
+/// need no leader.
 pub(super) async fn prepare_to_serve(
     running: &Running,
     settings: &Settings,

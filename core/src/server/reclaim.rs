@@ -15,7 +15,7 @@ use crate::domain::alarm::AlarmKind;
 use crate::replica::Board;
 use crate::store::{Store, Thoroughness};
 
-/// Compacted history of fewer bytes is not reclaimed: files are rewritten for it.
+/// Less compacted history than this is not worth reclaiming, because reclaiming rewrites files.
 const WORTH_BYTES: i64 = 16 << 20;
 /// While space is short, everything that was deleted is reclaimed at most this often.
 const THOROUGH_MS: i64 = 5_000;
@@ -29,9 +29,9 @@ struct Task {
     revision: AtomicI64,
     /// The bytes of all compacted history when the task was given.
     compacted_bytes: AtomicI64,
-    /// The same of the last task that is done.
+    /// The `compacted_bytes` of the last finished task.
     reclaimed_bytes: AtomicI64,
-    /// Also space that costs much work, and that of deleted rows.
+    /// Also reclaim the space of deleted rows, and space that takes much work to free.
     is_thorough: AtomicBool,
     /// There was no space on the disk to do it: it is to be done again.
     is_to_repeat: AtomicBool,
@@ -122,12 +122,12 @@ impl Reclamation {
         u64::try_from(kept + unreclaimed).unwrap_or(0) * HISTORY_COPIES
     }
 
-    /// Rows could be flushed, which must come before their space is reclaimed.
+    /// Records that the disk had room for a flush, which must come before space is reclaimed.
     pub(super) fn has_room(&self) {
         self.freed.send_if_modified(|it| std::mem::take(&mut it.lacks_room));
     }
 
-    /// The disk has no room for that. The next round tries again.
+    /// Records that the disk has no room for a flush. The next round tries again.
     pub(super) fn lacks_room(&self) {
         self.task.lacks_room(&self.freed);
     }
@@ -136,7 +136,8 @@ impl Reclamation {
     ///
     /// Under the alarm NOSPACE the store does not grow, so RocksDB rewrites no files by itself, and
     /// deleted rows would keep their space. The same holds while deletes are refused for lack of
-    /// space. It is done at most once for each change, and not for each of many deletes in a row.
+    /// space. Returns `true` at most every 5 s, and only if entries were applied since the last
+    /// time.
     fn is_space_short(&self) -> bool {
         let (board, now) = (&self.context.board, clock::monotonic_ms());
         let kept = board.logical_bytes();
@@ -198,7 +199,7 @@ impl Thread {
     }
 
     fn reclaim(&self, revision: i64) -> Result<(), Fault> {
-        // What is asked for from here on is for the next time.
+        // A request for a thorough run that comes after this swap applies to the next run.
         let is_thorough = self.task.is_thorough.swap(false, Ordering::AcqRel);
         let how = if is_thorough { Thoroughness::Thorough } else { Thoroughness::Thrifty };
         let reclaimed = self.store.reclaim(revision, how).and_then(|()| match how {

@@ -5,12 +5,12 @@
 //! | the leader has removed the log entries that this member needs next | while it runs: it still votes |
 //! | its rows differ from those of a majority (`replica/comparison.rs`) | after it has stopped: it must not serve them |
 //!
-//! | step | after a crash behind it |
+//! | step | after a crash that follows it |
 //! |---|---|
 //! | if its rows differ: `incoming/DIFFERS` is written, and the process starts again | the next start goes on |
 //! | the files come into `incoming/state` | tables that are complete stay, and the others come again (`transfer.rs`) |
 //! | `incoming/COMPLETE` is written | the next start goes on |
-//! | a log without the entry of the new rows begins behind it; term and vote stay | the next start repeats this |
+//! | a log that lacks the applied entry of the new rows begins anew after that entry; term and vote stay | the next start repeats this |
 //! | `incoming/state` becomes `state` | the rest of `incoming` is removed |
 //!
 //! Without `COMPLETE` the files are never taken over. A member that catches up without them removes them. A member that
@@ -47,10 +47,11 @@ const LOOK: Duration = Duration::from_millis(100);
 const SENDER_SILENT: Duration = Duration::from_secs(10);
 /// Free bytes that RocksDB may need to open the present rows, and to flush new ones once.
 const OPENING_BYTES: u64 = 128 << 20;
-/// What a member writes beside its new rows when it opens them: the log, and the files in which RocksDB lists its tables.
+/// Bytes that a member writes besides its new rows when it opens them: the log, and the files in
+/// which RocksDB lists its tables.
 pub(super) const BESIDE_ROWS: u64 = 16 << 20;
 
-/// The place for the new rows.
+/// The directory `incoming`, which receives the new rows.
 pub(super) struct Incoming(PathBuf);
 
 /// The space for new rows, in bytes.
@@ -83,8 +84,9 @@ impl Incoming {
         free_bytes(&self.0) + bytes_in(&self.state())
     }
 
-    /// Gets the rows of the leader, which has one of these URLs, for a member with this `identity`: the ids of its cluster and
-    /// its own. Calls `begins` when the leader has agreed: it refuses if the rows need more space.
+    /// Copies the rows of the leader, which is at one of `urls`. `identity` is the cluster id and
+    /// this member's id. Calls `begins` when the leader has agreed. The leader refuses if the rows
+    /// do not fit into `space`.
     pub(super) async fn get(
         &self,
         urls: &[String],
@@ -103,7 +105,8 @@ impl Incoming {
         fetch(urls, request, &self.state(), begins).await
     }
 
-    /// Opens the new rows, and answers as [`open::peek`] does. The next attempt must not keep damaged files.
+    /// Opens the new rows, and answers as [`open::peek`] does. Removes damaged files, so that the
+    /// next attempt does not keep them.
     pub(super) async fn open(&self, settings: &Settings) -> Result<(Applied, Vec<Member>), String> {
         let (settings, new) = (settings.clone(), self.state());
         let opened = spawn_blocking(move || {
@@ -159,7 +162,7 @@ pub(super) async fn when_behind(context: &Arc<Context>) {
             "the leader has removed log entries that this member needs next, so this member copies \
              all data of the leader"
         );
-        // Another leader may have the entries.
+        // Checks before each attempt, because a new leader may still have the entries.
         while context.board.is_behind() {
             let Err(why) = get_while_serving(context).await else { return };
             tracing::warn!(reason = why, "cannot get the data of the leader, core tries again");

@@ -118,7 +118,7 @@ async fn serve(settings: &Settings, warnings: &[Finding], hooks: Hooks) -> Resul
     Ok(end)
 }
 
-/// Serves clients until the process is to end, and leaves the lead to another member.
+/// Serves clients until the process is to end, and then transfers the leadership to another member.
 async fn until_end(
     running: &Running,
     settings: &Settings,
@@ -150,8 +150,8 @@ fn or_silent(fault: Option<Fault>) -> Fault {
     })
 }
 
-/// Finds the other members if there is no data, measures the disk, and opens the data. The disk may be slow or
-/// hang, so this runs on a thread of its own: a signal ends core meanwhile.
+/// Finds the other members if there is no data, measures the disk, and opens the data. The disk may
+/// be slow or hang, so the last two steps run on a pool thread, and a signal can still end core.
 async fn open_data(
     settings: &Settings,
     directory: &Arc<Directory>,
@@ -223,7 +223,7 @@ async fn take_patiently<T>(take: impl Fn() -> Result<T, Fault>) -> Result<T, Fau
     }
 }
 
-/// Takes changed settings over when a person or a script sends SIGHUP.
+/// Applies changed settings when a person or a script sends SIGHUP.
 async fn follow_hangups(mut hangups: Hangups, edge: Arc<Edge>) {
     while hangups.next().await {
         // The result is in the log already.

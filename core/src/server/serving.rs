@@ -22,8 +22,8 @@ use crate::replica::propose::{THREADS_MAX, thread_of};
 
 /// Accepted connections that may wait for a thread. With more, core accepts no other until one is taken.
 const QUEUE: usize = 256;
-/// Streams that a client may reset before they are accepted. A client that cancels all its watches at once
-/// stays below.
+/// Streams that a client may reset before they are accepted. A client that cancels all its watches
+/// at once stays below this limit.
 const PENDING_RESETS_MAX: usize = 20_000;
 /// Bytes of a connection that may have arrived without being read.
 const CONNECTION_WINDOW: u32 = 8 << 20;
@@ -37,7 +37,9 @@ const HEADER_BYTES_MAX: u32 = 256 << 10;
 /// the client's kernel answers it even when the client's process hangs.
 const PING_AFTER: Duration = Duration::from_secs(60);
 const PONG_WITHIN: Duration = Duration::from_secs(60);
-/// A thread that stops checks in rounds whether calls are under way. It ends after `QUIET_ROUNDS` rounds without one.
+/// A thread that stops checks at this interval whether calls are under way. It ends when its
+/// connections are closed, after `QUIET_ROUNDS` rounds if it saw no call, or `SENDING_ROUNDS`
+/// rounds after the last call.
 const ROUND: Duration = Duration::from_millis(10);
 const QUIET_ROUNDS: usize = 20;
 /// Rounds after the last call in which its connection may still be sending the answer.
@@ -203,8 +205,9 @@ impl Thread {
         self.drain().await;
     }
 
-    /// Ends the watch streams, and waits for the calls that the server ends. Then the remaining connections
-    /// are closed: idle ones, and those with keep-alive streams, whose clients continue at another member.
+    /// Ends the watch streams, and waits for the finite calls. Then the remaining connections are
+    /// closed: idle ones, and those with keep-alive streams, whose clients continue at another
+    /// member.
     async fn drain(&self) {
         self.edge.watching.end();
         let mut left = QUIET_ROUNDS;

@@ -1,4 +1,4 @@
-//! The signals that stop core: SIGTERM and SIGINT.
+//! Signals: SIGTERM and SIGINT stop core, and SIGHUP makes it read its settings again.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -20,7 +20,7 @@ impl Signals {
         })
     }
 
-    /// Waits for one of them.
+    /// Waits for SIGTERM or SIGINT.
     pub(super) async fn recv(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}
@@ -41,7 +41,7 @@ impl Hangups {
             .map_err(|error| Fault::system(format!("cannot wait for signals: {error}")))
     }
 
-    /// Waits for the next one. Returns `false` if none can come any more.
+    /// Waits for the next SIGHUP. Returns `false` if none can come any more.
     pub(super) async fn next(&mut self) -> bool {
         self.0.recv().await.is_some()
     }

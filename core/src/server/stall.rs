@@ -1,9 +1,9 @@
-//! Ends the member when RocksDB waits for itself.
+//! Ends the member when RocksDB deadlocks on a full disk.
 //!
-//! When its memory is full, a write waits for a flush. If that flush finds no space on the disk,
-//! RocksDB tries it again, but first waits for the writes that have begun. So neither goes on, also
-//! when space is freed meanwhile. A restart helps: its memory is empty, and it has the space of the
-//! ballast.
+//! When RocksDB's memtables are full, a write waits for a flush. If that flush finds no space on
+//! the disk, RocksDB tries it again, but first waits for the writes that have begun. So neither
+//! goes on, also when space is freed meanwhile. A restart helps: the memtables are then empty, and
+//! the freed ballast gives space.
 
 use std::sync::Arc;
 use std::time::Duration;

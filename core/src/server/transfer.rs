@@ -25,9 +25,9 @@ const RETRY: Duration = Duration::from_millis(200);
 struct Files<'d> {
     directory: &'d Path,
     has: Received,
-    /// The newest one.
+    /// The file that is being received.
     file: Option<Arc<File>>,
-    /// The name of the file before it, which becomes durable while the newest one comes.
+    /// The name of the previous file, and its sync, which runs while the next file is received.
     syncing: Option<(String, JoinHandle<std::io::Result<()>>)>,
 }
 
@@ -141,7 +141,8 @@ impl Files<'_> {
             self.begin_file(part.name)?;
         }
         self.has.bytes += part.data.len() as u64;
-        // Of the newest table that was kept only an empty part comes: it is complete.
+        // No file is open for the last table that was kept. That table is complete, so its only
+        // part is empty.
         let Some(file) = self.file.clone() else { return Ok(()) };
         // On a thread of its own: while a disk hangs, the connection has to answer pings.
         let written = spawn_blocking(move || (&*file).write_all(&part.data)).await;

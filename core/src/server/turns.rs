@@ -12,8 +12,9 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedReadHalf;
 use tokio::task::coop;
 
-/// tokio gives a task 128 steps in a turn. A read takes 32 of them, so a turn has 4 reads of about 8 KiB:
-/// some hundred small requests, which take a few milliseconds.
+/// tokio's cooperative budget gives a task 128 steps before the task must yield. A read takes 32 of
+/// them, so a turn has 4 reads of about 8 KiB: some hundred small requests, which take a few
+/// milliseconds.
 const STEPS: usize = 32;
 
 pub(super) fn in_turns(stream: TcpStream) -> impl AsyncRead + AsyncWrite + Unpin {

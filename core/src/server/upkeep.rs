@@ -105,13 +105,13 @@ impl Rounds {
         if self.flushes.are_due() || reclaims {
             // New files are written before old ones can go.
             self.context.quota.make_room();
-            // Files cannot be written again either where there is no space to flush.
+            // Without space for a flush, there is no space to rewrite files either.
             reclaims &= self.flush()?;
         }
         let durable = self.store.durable()?;
         self.flushes.durable = durable.applied;
         let input = Input::Durable { index: durable.applied };
-        // If the inbox is full, the next round tries again.
+        // The inbox refuses this input only when the member is stopping.
         if durable.applied > self.log_knows && self.context.inbox.put(input).is_ok() {
             self.log_knows = durable.applied;
         }
@@ -134,7 +134,8 @@ impl Rounds {
         Ok(has_room)
     }
 
-    /// Reads a key, measures the disk, and shows both on the board.
+    /// Reads a key, measures the disk, and shows both on the board. Also updates the statistics of
+    /// clients, and warns if no sidecar calls.
     fn look(&mut self) -> Result<(), Fault> {
         let context = &self.context;
         let read = context.reader.get(b"\0");

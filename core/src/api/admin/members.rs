@@ -1,4 +1,4 @@
-//! Reports to the sidecar how the members of the cluster stand, as far as this one knows.
+//! Reports to the sidecar the state of each member of the cluster, as far as this member knows it.
 
 use metastore_proto::admin as pb;
 use metastore_proto::peer::Progress;
@@ -8,7 +8,8 @@ use crate::api::peer::Peer;
 use crate::clock;
 use crate::domain::member::Member;
 
-/// Characters of the reason why there is no connection to a member. Another program may have written it.
+/// The most characters that are reported of a connection error. Another program may have written
+/// that text.
 const REASON_MAX: usize = 200;
 const BEHIND: &str =
     "all data anew: the leader does not have the log entries any more that it needs next";
@@ -40,7 +41,7 @@ pub(super) fn members(context: &Context) -> Vec<pb::ClusterMember> {
     members
 }
 
-/// What a member waits for; empty: nothing. This member itself is no peer.
+/// What a member waits for; empty: nothing. `peer` is `None` for this member itself.
 fn waits_for(peer: Option<&Peer>, progress: Option<&Progress>) -> String {
     if let Some(why) = peer.and_then(Peer::trouble) {
         let why: String = why.chars().take(REASON_MAX).collect();

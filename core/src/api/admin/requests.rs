@@ -12,7 +12,7 @@ use crate::api::durations::{Durations, Request};
 use crate::api::metrics::Metrics;
 use crate::api::rpc_metrics::RpcMetrics;
 
-/// The time between two looks at the counters.
+/// The time between two samples of the counters.
 const LOOK_MS: i64 = 5_000;
 /// The request rate covers the last minute. The count of failed calls covers five minutes.
 const REQUESTS_MS: i64 = 60_000;
@@ -21,7 +21,7 @@ const FAILURES_MS: i64 = 300_000;
 const READS: [Request; 2] = [Request::Range, Request::ReadonlyTxn];
 const WRITES: [Request; 3] = [Request::Put, Request::DeleteRange, Request::Txn];
 
-/// The looks of the last five minutes and the last one before them, oldest first.
+/// The samples of the last five minutes and the last sample before them, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Requests(Mutex<VecDeque<Look>>);
 
@@ -42,7 +42,7 @@ impl Requests {
     /// To be called about once a second.
     pub(super) fn report(&self, metrics: &Metrics, now_ms: i64) -> pb::Requests {
         let mut looks = self.0.lock();
-        // No sidecar has asked for long.
+        // No sidecar has asked for five minutes, so the samples are stale.
         if looks.back().is_some_and(|last| now_ms - last.at_ms > FAILURES_MS) {
             looks.clear();
         }
@@ -90,7 +90,7 @@ fn buckets(durations: &Durations, requests: &[Request]) -> Vec<Bucket> {
     sums
 }
 
-/// The requests between two looks.
+/// The rate and the latency percentiles of the requests between two samples.
 fn rate(before: &[Bucket], last: &[Bucket], span_ms: u64) -> pb::RequestRate {
     // There is no histogram before the first request.
     let earlier = before.iter().map(|(_, count)| *count).chain(std::iter::repeat(0));

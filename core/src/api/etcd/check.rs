@@ -39,8 +39,8 @@ pub fn delete(request: &pb::DeleteRangeRequest) -> Result<(), Known> {
 }
 
 /// The most operations of a transaction, with those of all transactions nested in it. The setting
-/// `max_txn_ops` counts only a transaction and those around it. This limit keeps a decoded transaction
-/// below 10 MB.
+/// `max_txn_ops` counts only a transaction and its parents, not its siblings. This limit keeps a
+/// decoded transaction below 10 MB.
 const ALL_OPERATIONS_MAX: usize = 16_384;
 
 /// Refuses a transaction with too many operations before it is decoded. An operation can take two bytes

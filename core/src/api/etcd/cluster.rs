@@ -110,7 +110,7 @@ async fn change(call: &Call, request: MembersRequest) -> Result<u64, Status> {
     Ok(id)
 }
 
-/// The peer URLs of a request.
+/// Returns the peer URLs of a request if there are any, and each has the form `http://HOST:PORT`.
 fn checked(urls: Vec<String>) -> Result<Vec<String>, Status> {
     // As in etcd, nothing may follow the port, not even a slash.
     let is_url = |text: &String| {
@@ -133,7 +133,8 @@ fn reachable(urls: &[String], used: Option<&Authority>) -> Vec<String> {
     urls
 }
 
-/// `None` if clients can connect to `url` as it is.
+/// The replacement for a `url` with a wildcard address or port 0. `None` if clients can connect to
+/// `url` as it is.
 fn in_place_of(url: &str, used: &Authority) -> Option<String> {
     let url: Uri = url.parse().ok()?;
     let (host, port) = (url.host()?.trim_matches(['[', ']']), url.port_u16()?);

@@ -9,7 +9,8 @@ use crate::domain::command::Txn;
 
 /// Keys that the compares of a transaction may look at; that takes less than a second.
 const ROWS_MAX: i64 = 2_000_000;
-/// With fewer compares, each of a single key, the keys are not counted.
+/// The keys are not counted if a transaction has fewer expensive compares than this, and each of
+/// them reads a single key.
 const COUNTED_MIN: usize = 16;
 
 pub async fn check_cost(call: &Call, txn: &Txn) -> Result<(), Status> {

@@ -20,7 +20,8 @@ use crate::replica::{Slices, Taken, Unreadable};
 
 /// Length of a part, unless a single row is longer.
 const PART_BYTES: usize = 64 << 10;
-/// An answer of up to this length is not counted: the call itself takes about as much.
+/// An answer of up to this length is not charged to the budget for answers: the call itself takes
+/// about as much memory.
 pub const UNCOUNTED_BYTES: usize = 4 << 10;
 /// The number of rows that are read at a time to add up their lengths.
 const SLICE_ROWS: usize = 10_000;
@@ -209,7 +210,8 @@ impl Fields {
     }
 }
 
-/// The remaining rows, read while the client takes them. They have `len` bytes together, and the longest has `longest`.
+/// The remaining rows, read while the client takes them. `len` is their total length, `longest` the
+/// length of the longest row.
 fn in_slices(tag: u8, mut rows: impl Slices, (len, longest): (usize, usize)) -> Later {
     let next = move || {
         let mut out = BytesMut::new();

@@ -14,7 +14,7 @@ pub fn at(context: &Context, revision: i64) -> ResponseHeader {
     }
 }
 
-/// A header with the newest revision, for a response that belongs to none.
+/// A header with the newest revision, for a response that belongs to no particular revision.
 pub fn now(context: &Context) -> ResponseHeader {
     at(context, context.board.visible_revision())
 }

@@ -23,8 +23,8 @@ use crate::domain::mvcc::range::put_framed;
 use crate::domain::{KeyValue, Version};
 use crate::replica::{Slices, Unreadable};
 
-/// etcd limits the size of a request's entry in the raft log. These are the entry's bytes beside the
-/// request: header, field number, length.
+/// etcd limits the size of a request's entry in the raft log. An entry has this many bytes besides
+/// the request: header, field number, length.
 const PAYLOAD_OVERHEAD: usize = 20;
 /// The serving thread reads a list up to this number of rows and bytes. Its other clients wait meanwhile, so a pool
 /// thread reads the rest of a longer list.

@@ -48,8 +48,8 @@ pub async fn revoke(call: Call, request: pb::LeaseRevokeRequest) -> Result<Reply
 
 /// For a lease that has ended the answer is a time to live of 0, and the stream continues.
 ///
-/// A stream of a client that needs a leader ends when this member has had none for some time. Then the client renews
-/// its leases at another member before they run out.
+/// If the client requires a leader, the stream ends when this member has had no leader for three
+/// election timeouts. Then the client renews its leases at another member before they run out.
 pub async fn keep_alive(
     call: Call,
     requests: Messages<pb::LeaseKeepAliveRequest>,
@@ -82,7 +82,7 @@ async fn renew(edge: &Edge, id: i64) -> Result<Reply, Status> {
     if renewed.is_some() {
         edge.context.metrics.leases_renewed.inc();
     }
-    // An ended lease is told by a time to live of 0.
+    // A time to live of 0 tells the client that the lease has ended.
     let ttl = renewed.map_or(0, |(ttl, _)| ttl);
     Ok(Reply::of(&pb::LeaseKeepAliveResponse { header, id, ttl }))
 }

@@ -13,9 +13,10 @@ use tokio::time::timeout;
 
 use super::clients::{Client, Held};
 
-/// Time until a request without memory tries again, if it does not hear of any that is free.
+/// A request that waits for memory tries again after this time, even without a notification.
 const RETRY: Duration = Duration::from_millis(20);
-/// After this time without memory the next request of the client tries: it may need less.
+/// After this time without memory, a request lets the client's next request try, which may need
+/// less.
 const TURN: Duration = Duration::from_secs(1);
 /// A request waits for memory at most this long.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -80,7 +81,7 @@ impl Share {
         fits
     }
 
-    /// Makes sure that it has at least `bytes`. Returns `false` if there is no memory.
+    /// Grows this share to at least `bytes`. Returns `false` if there is no memory.
     pub fn reach(&mut self, bytes: usize) -> bool {
         let missing = bytes.saturating_sub(self.bytes);
         missing == 0 || self.grow(missing.next_multiple_of(STEP))

@@ -1,4 +1,5 @@
-//! The clients that ask for most, for the page and the log. Looks at all clients once in a second.
+//! Finds the busiest clients, for the sidecar's page and the log. Samples all clients once a
+//! second.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
@@ -32,7 +33,7 @@ pub struct ClientUse {
     pub refused: u64,
 }
 
-/// The newest look at all clients.
+/// The busiest clients of the newest sample, and the recent counts of all clients.
 #[derive(Debug, Default)]
 pub struct Busiest {
     shown: Mutex<Vec<ClientUse>>,
@@ -47,7 +48,7 @@ struct Past {
     clients: HashMap<Address, Known>,
 }
 
-/// The past of a client.
+/// The recent counts of one client.
 #[derive(Debug)]
 struct Known {
     /// The second in which it was seen last.
@@ -139,7 +140,8 @@ impl Known {
     }
 }
 
-/// The first clients by each measure, each client once.
+/// The top ten clients by calls, by bytes, and by calls that run, wait or were refused. Lists each
+/// client once.
 fn busiest(mut all: Vec<ClientUse>) -> Vec<ClientUse> {
     let measures: [fn(&ClientUse) -> u64; 3] = [
         |it| it.calls_per_second,

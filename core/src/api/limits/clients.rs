@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use ipnet::IpNet;
 use parking_lot::Mutex;
 
-/// Clients that have rates of their own. If more are connected, the others share one set of rates.
+/// Slots in each per-client rate limit. 8,191 clients get their own slot, and all further clients
+/// share the last one.
 pub(super) const NUMBERS: usize = 8 << 10;
 /// The slot number that all further clients share when the other 8,191 are taken.
 const SHARED: usize = NUMBERS - 1;
@@ -39,7 +40,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// What clients hold of memory that all share ([`super::Budget`]).
+/// The kinds of shared memory budget ([`super::Budget`]) of which a client can hold bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Held {
     /// Answers that are not sent yet.
@@ -56,7 +57,7 @@ pub struct Client {
     pub address: Address,
     /// The index of this client's slot in each per-client rule.
     pub number: usize,
-    /// No limit of rates holds for it.
+    /// No rate limit applies to this client.
     pub is_exempt: AtomicBool,
     /// Seconds without a connection.
     gone_seconds: AtomicU64,
@@ -64,8 +65,8 @@ pub struct Client {
     pub waiting: AtomicUsize,
     /// Calls that were refused because the client asks too often.
     pub refused: AtomicU64,
-    /// How much of the queue to consensus it fills, and how many calls wait for a place
-    /// ([`super::Places`]).
+    /// The places that this client holds in the queue to consensus, and how many of its calls wait
+    /// for a place ([`super::Places`]).
     pub places: AtomicUsize,
     pub in_line: AtomicUsize,
     held: [AtomicUsize; 3],
@@ -110,7 +111,7 @@ impl Client {
         }
     }
 
-    /// The bytes that it holds of a budget.
+    /// The bytes that this client holds of a budget.
     pub fn held(&self, of: Held) -> &AtomicUsize {
         let [answers, requests, urgent] = &self.held;
         match of {
@@ -135,7 +136,8 @@ impl Client {
     }
 }
 
-/// A single IPv6 address exempts the client that it belongs to, which has a whole network.
+/// Whether a network in `exempt` covers the client. A single IPv6 address exempts its whole /64,
+/// because that is one client.
 fn is_exempt(address: Address, exempt: &[IpNet]) -> bool {
     let is_of =
         |network: &IpNet| network.contains(&address.0) || Address::from(network.addr()) == address;
@@ -188,14 +190,14 @@ pub struct Clients(Mutex<Table>);
 struct Table {
     by_address: HashMap<Address, Arc<Client>>,
     exempt: Vec<IpNet>,
-    /// Numbers from here on were never given.
+    /// The lowest slot number that no client has had yet.
     next: usize,
     free: Vec<usize>,
 }
 
 impl Clients {
-    /// Finds the client of a new connection: its rates go on, so a new connection is no new burst.
-    /// `forget` is called with the number of a new client, whose rates begin anew.
+    /// Finds the client of a new connection: its rate limits keep their state, so a new connection
+    /// gets no new burst. For a new client, calls `forget` with its slot number to reset that slot.
     pub fn connect(&self, address: SocketAddr, forget: impl FnOnce(usize)) -> Connection {
         let mut table = self.0.lock();
         let name = Address::from(address.ip());
@@ -215,7 +217,7 @@ impl Clients {
         Connection { client, address, usage }
     }
 
-    /// Sets the clients for which no limit of rates holds.
+    /// Sets the clients to which no rate limit applies.
     pub fn exempt(&self, exempt: &[IpNet]) {
         let mut table = self.0.lock();
         table.exempt = exempt.to_vec();
@@ -228,7 +230,8 @@ impl Clients {
         self.0.lock().by_address.values().cloned().collect()
     }
 
-    /// Forgets clients that went a minute ago, if their rates are as those of new clients. To be called each second.
+    /// Forgets clients that disconnected a minute ago, if they have their full burst again under
+    /// every rate limit. To be called each second.
     pub fn tidy(&self, has_recovered: impl Fn(usize) -> bool) {
         self.0.lock().retain(|client| {
             let gone_seconds = client.gone_seconds.fetch_add(1, Ordering::Relaxed);

@@ -1,5 +1,5 @@
-//! Limits what each client takes from core: by rates that an operator has written, and by shares that keep one client
-//! from taking everything. The shares also hold without any rate.
+//! Limits what each client takes from core: by rate limits that an operator configures, and by fair
+//! shares of the queue and of memory. The shares also apply without any rate limit.
 //!
 //! | question | file |
 //! |---|---|

@@ -5,8 +5,8 @@
 //! thousands of others. Calls that get no place wait in front of the queue, in a line for each client.
 //! Each place that becomes free goes to the next client in turn.
 //!
-//! Revocations of leases, compactions and alarms are urgent. They keep to the places of their client as well, but
-//! they are first in its line, and a long line is no reason to refuse them.
+//! Revocations of leases, compactions and alarms are urgent. They obey their client's limit of
+//! places too, but they go to the front of its line, and are not refused because the line is long.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,12 +23,12 @@ use crate::replica::inbox::{BYTES_MAX, INPUTS_MAX};
 
 /// Places in the queue: one for each command that fits.
 const PLACES: usize = INPUTS_MAX;
-/// A client's places. More writes in a group would not make it quicker.
+/// The most places of one client. More writes in one group commit would not raise the throughput.
 const CLIENT_MAX: usize = PLACES / 5;
 /// A large command takes one more place for each part of this size. So all commands together never exceed the bytes
 /// of the queue.
 const BYTES_OF_PLACE: usize = BYTES_MAX as usize / PLACES;
-/// Lines that are looked at when a place becomes free.
+/// The most lines that are checked when a place becomes free.
 const LOOKS_MAX: usize = 8;
 
 /// The places that are taken, and the calls that wait for one.
@@ -37,12 +37,12 @@ pub struct Places {
     taken: AtomicUsize,
     /// Calls in all lines.
     waiting: AtomicUsize,
-    /// The first call in line waits for room: what becomes free is kept for it, so that a large command gets
-    /// its places although others always want a single one.
+    /// Freed places are reserved for the first call in line. Otherwise small commands, which need a
+    /// single place each, would starve a large command.
     is_kept: AtomicBool,
     /// Calls that got a place in this second.
     served: AtomicUsize,
-    /// A call found its place free in this second, so the store could have served more.
+    /// A call got its place without waiting in this second, so the store could have served more.
     had_room: AtomicBool,
     /// The calls that the store serves in a second; 0: not known.
     pace: AtomicUsize,
@@ -171,7 +171,7 @@ impl Places {
         let turns = rounds * self.lines.lock().len();
         let waiting = self.waiting.load(Ordering::Relaxed).min(turns) as f64;
         match self.pace.load(Ordering::Relaxed) {
-            // Not known, or the disk stands still for a moment.
+            // The throughput is not known, or the disk has stalled.
             0 => Duration::ZERO,
             pace => Duration::from_secs_f64(waiting / pace as f64),
         }
@@ -251,7 +251,7 @@ fn count(bytes: usize) -> usize {
 }
 
 impl Place {
-    /// Gives the places back without a look at the lines.
+    /// Frees the places without handing them to waiting calls.
     fn undo(mut self) {
         self.free();
     }

@@ -21,8 +21,9 @@ use crate::clock;
 /// Bytes are counted in units of this size.
 const CELL_BYTES: u64 = 1 << 10;
 
-/// When two clients have to wait for a rule, all clients share it for this time. The time is long, so that a client
-/// that calls rarely also gets its turn.
+/// After a rule for all clients has delayed two different clients, the rule counts as shared for
+/// this time (see [`Rate::take`]). The time is long, so that a client that calls rarely also gets
+/// its turn.
 const SHARED: Duration = Duration::from_secs(3600);
 
 /// The clock of all rules, in the time since the start of the process.
@@ -30,7 +31,7 @@ pub(super) fn now() -> Duration {
     at(clock::monotonic_us())
 }
 
-/// A time of the monotonic clock, as the rules know it.
+/// Converts microseconds of the monotonic clock to the clock of the rules.
 pub(super) fn at(monotonic_us: i64) -> Duration {
     Duration::from_micros(monotonic_us.unsigned_abs())
 }
@@ -59,7 +60,8 @@ impl Clock for TimeOfCheck {
 struct Slot {
     /// `governor`'s state: the time, in nanoseconds, at which the full burst is available again.
     due: AtomicU64,
-    /// All calls. Those that were admitted at once are the rest: another counter would slow down every call.
+    /// All calls. The calls admitted at once are `asked - delayed - refused`: another counter would
+    /// slow down every call.
     asked: AtomicU64,
     delayed: AtomicU64,
     refused: AtomicU64,
@@ -67,11 +69,11 @@ struct Slot {
     returned: AtomicU64,
     /// Nanoseconds of the rate that bytes have taken.
     carried: AtomicU64,
-    /// What was taken when the use was measured last.
+    /// Nanoseconds of the rate that were taken up to the last measurement.
     measured: AtomicU64,
 }
 
-/// A slot for each number of a client, or a single one.
+/// One slot for each client number, or a single slot if the rule applies to all clients together.
 #[derive(Debug, Clone)]
 struct Slots(Arc<[Slot]>);
 
@@ -107,11 +109,12 @@ impl StateStore for Slots {
 #[derive(Debug)]
 pub(super) struct Rate {
     pub rule: RateRule,
-    /// As the settings write it.
+    /// The text of the rule, as in the settings.
     pub name: String,
     limiter: RateLimiter<usize, Slots, TimeOfCheck, NoOpMiddleware<Duration>>,
     slots: Slots,
-    /// For a rule that holds for all clients together: the calls of each client that wait. In a trial none waits.
+    /// For a rule that holds for all clients together: the calls of each client that wait. No call
+    /// waits for a trial rule.
     waiting: Box<[AtomicU64]>,
     /// The client whose call was delayed last, and until when the rule is shared, in nanoseconds.
     last_delayed: AtomicUsize,
@@ -122,7 +125,7 @@ pub(super) struct Rate {
     turn_nanos: u64,
     /// The highest number of admitted calls that was shown.
     shown: AtomicU64,
-    /// In thousandths of the rate.
+    /// The use at the last measurement, in thousandths of the rate.
     used: AtomicU64,
 }
 
@@ -145,7 +148,7 @@ impl Rate {
         let slots = Slots((0..slots).map(|_| Slot::default()).collect());
         let unit_nanos = 1e9 / rule.rate as f64;
         let units = if rule.unit == Unit::Bytes { CELL_BYTES as f64 } else { 1.0 };
-        // The limiter counts time from now on, so that the clock must begin here.
+        // The limiter takes the present time of its clock as its origin. That origin must be 0.
         NOW.set(Duration::ZERO);
         Self {
             name: rule.to_string(),
@@ -236,15 +239,16 @@ impl Rate {
         }
     }
 
-    /// Charges bytes that a call has carried; only for rules about bytes. The next calls wait until they are made up
-    /// for.
+    /// Charges bytes that a call has carried; only for rules about bytes. Later calls wait until
+    /// the rate has covered these bytes.
     pub(super) fn charge(&self, number: usize, bytes: usize, now: Duration) {
         let (slot, nanos) = (self.slots.get(number), self.nanos(bytes));
         slot.charge(nanos, now);
         slot.carried.fetch_add(nanos, Ordering::Relaxed);
     }
 
-    /// Charges the bytes of a request in place of those that its turn has taken; only for rules about bytes.
+    /// Charges the real bytes of a request in place of the 1 KiB that [`Self::take`] has charged;
+    /// only for rules about bytes.
     pub(super) fn charge_request(&self, number: usize, bytes: usize) {
         let (slot, nanos) = (self.slots.get(number), self.nanos(bytes));
         let corrected = |due: u64| Some(due.saturating_add(nanos).saturating_sub(self.turn_nanos));
@@ -260,7 +264,7 @@ impl Rate {
         self.rule.unit == Unit::Bytes
     }
 
-    /// Whether the rates of this client are as those of a new one.
+    /// Whether this client has its full burst again, like a new client.
     pub(super) fn has_recovered(&self, number: usize, now: Duration) -> bool {
         !self.rule.per_client
             || u128::from(self.slots.get(number).due.load(Ordering::Relaxed)) <= now.as_nanos()
@@ -289,7 +293,7 @@ impl Rate {
 
     /// Measures how much of the rate was taken since the last time, `time` ago, by the client that took most.
     pub(super) fn measure(&self, time: Duration) {
-        // The bytes of a call are counted by themselves.
+        // A rule about bytes counts its use in `carried`, not by calls.
         let turn_nanos = if self.is_about_bytes() { 0 } else { self.turn_nanos };
         let taken = self.slots.0.iter().map(|slot| slot.newly_taken(turn_nanos)).max();
         let used = u128::from(taken.unwrap_or_default()) * 1000 / time.as_nanos().max(1);

@@ -1,5 +1,5 @@
-//! The limits of rates that an operator has written, for the clients of this member: a call passes, waits for its
-//! turn, or comes too often.
+//! The rate limits that an operator has configured for the clients of this member. A call passes,
+//! waits for its turn, or is refused.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,12 +17,12 @@ use super::rules::{PLAIN, RuleUse, Rules};
 use super::turn::{Reservation, TooMany, Turn};
 use crate::clock;
 
-/// Memory for requests that wait for their turn. A call that finds none is refused.
+/// Memory for requests that wait for their turn. A call that gets no memory is refused.
 const WAITING_BYTES: usize = 96 << 20;
 /// Memory for urgent requests that wait for a place in the queue. It is separate, so that waiting
 /// writes cannot use it up. One client may take half: 32,768 requests of 256 bytes.
 const URGENT_BYTES: usize = 16 << 20;
-/// How often a waiting call looks whether its rules are still in force.
+/// How often a waiting call checks whether its rules are still in force.
 const LOOK: Duration = Duration::from_secs(1);
 
 /// The rules in force, and the clients that they hold for.

@@ -12,8 +12,8 @@ use super::clients::Client;
 use super::rate::{Counts, Rate};
 use super::turn::{Reservation, TooMany, Turn};
 
-/// Calls for which the same rules hold are a row. After the RPCs of the table come two more: transactions that only
-/// read, and plain HTTP requests.
+/// A row number selects the rules for a call. Each RPC has its index in [`RPCS`] as its row. Two
+/// more rows follow: transactions that only read, and plain HTTP requests.
 pub const READING_TXN: usize = RPCS.len();
 pub(super) const PLAIN: usize = READING_TXN + 1;
 
@@ -23,7 +23,8 @@ pub(super) struct Rules {
     limits: Vec<Arc<Rate>>,
     trial: Vec<Arc<Rate>>,
     wait: Duration,
-    /// For each row the real rules, and those of the trial. Without any rule there are no rows.
+    /// For each row the enforced rules, and the trial rules, which only count. Without any rule
+    /// there are no rows.
     rows: Vec<[Group; 2]>,
 }
 
@@ -118,7 +119,7 @@ impl Rules {
         self.limits.iter().chain(&self.trial)
     }
 
-    /// Whether the rules still hold under which a call of this row waits.
+    /// Whether the rules that made `reservation` are still in force for this row.
     pub(super) fn hold(&self, row: usize, reservation: &Reservation) -> bool {
         self.rows
             .get(row)
@@ -138,15 +139,17 @@ impl Rules {
         self.limits.iter().map(of(false)).chain(self.trial.iter().map(of(true))).collect()
     }
 
-    /// How long a call may still wait that has waited already: as the settings say, and not beyond its deadline.
+    /// How much longer a call may wait: the configured wait minus `has_waited`, and not beyond the
+    /// call's deadline.
     pub(super) fn patience(&self, has_waited: Duration, deadline: Option<Instant>) -> Duration {
         let patience = self.wait.saturating_sub(has_waited);
         let left = |deadline: Instant| deadline.duration_since(Instant::now());
         deadline.map_or(patience, |deadline| patience.min(left(deadline)))
     }
 
-    /// Decides about a call of a client at a time. `row` is asked only if there are rules, and `may_wait` only if a
-    /// rule delays the call. Returns its turn, and when that comes if it is not now.
+    /// Admits, delays or refuses a call at the time `now`. Calls `row` only if there are rules, and
+    /// `may_wait` only if a rule delays the call. Returns the call's turn, and a reservation if the
+    /// call must wait.
     pub(super) fn decide(
         &self,
         client: &Arc<Client>,
@@ -159,7 +162,8 @@ impl Rules {
             return Ok(Default::default());
         }
         let Some([limits, trial]) = self.rows.get(row()) else { return Ok(Default::default()) };
-        // The answer to a call that the trial refuses is not charged there: with real rules there would be none.
+        // If the trial rules refuse a call, they are not charged for its answer: under enforced
+        // rules the call would have no answer.
         let tried = trial.take(client.number, now, &mut may_wait);
         let wait = limits.take(client.number, now, &mut may_wait).map_err(|again_after| {
             client.refused.fetch_add(1, Ordering::Relaxed);

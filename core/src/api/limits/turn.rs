@@ -16,8 +16,8 @@ pub struct TooMany {
     pub again_after: Duration,
 }
 
-/// A call that has its turn, with the rules to which its answer is charged: those about bytes, and those of the
-/// trial.
+/// An admitted call. Holds the rules about bytes to which its answer is charged: the enforced
+/// rules, then the trial rules.
 #[derive(Debug, Default)]
 pub struct Turn(pub(super) [Option<Arc<[Arc<Rate>]>>; 2]);
 
@@ -31,7 +31,7 @@ impl Turn {
     }
 }
 
-/// A turn that comes later. A call that gives up before gives its turn back.
+/// A turn that comes at the time `at`. Dropping the reservation before that time refunds the turn.
 #[derive(Debug)]
 pub struct Reservation {
     pub at: Instant,
@@ -69,7 +69,7 @@ impl Drop for Reservation {
 #[derive(Debug)]
 pub(super) struct Waiting {
     client: Arc<Client>,
-    /// It waits for a place in the queue to consensus, and not for its turn.
+    /// The call waits for a place in the queue to consensus, and not for a rate limit.
     is_in_line: bool,
 }
 

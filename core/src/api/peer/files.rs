@@ -1,4 +1,5 @@
-//! Sends the files of the store at one moment to a member that has none.
+//! Sends a checkpoint of the store's files to a member that has no data, is too far behind, or has
+//! wrong rows.
 //!
 //! When the connection breaks, the files stay for a minute. A receiver that connects again gets what it still
 //! lacks. When the transfer costs this member too much, it ends (`replica/transfer_cost.rs`). After that, and after a
@@ -35,7 +36,7 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 /// How long the files stay after the last part was sent, in case that part is lost. A receiver
 /// notices a broken connection within 10 s.
 const DELIVERED_WITHIN: Duration = Duration::from_secs(20);
-/// How often a thread that waits for the receiver looks what the transfer costs.
+/// How often a thread that waits for the receiver checks the cost of the transfer.
 const LOOK: Duration = Duration::from_secs(1);
 /// Members that may get files at the same time. Each transfer takes a thread and some megabytes.
 const TRANSFERS_MAX: usize = 8;
@@ -54,7 +55,7 @@ type Part = Result<FilePart, Status>;
 #[derive(Debug)]
 pub(super) struct Transfers {
     permits: Arc<Semaphore>,
-    /// The newest transfer to each member: its number, and the way to its thread.
+    /// The newest transfer to each member: its number, and the channel to its thread.
     newest: Mutex<HashMap<u64, (u64, mpsc::Sender<Call>)>>,
 }
 
@@ -75,7 +76,7 @@ struct Transfer {
     member: u64,
     cost: TransferCost,
     calls: mpsc::Receiver<Call>,
-    /// A call that came while a part of the one before was sent.
+    /// A new call that arrived while the thread sent a part to the previous call.
     newer: Option<Call>,
     runtime: Handle,
 }
@@ -87,8 +88,9 @@ impl Default for Transfers {
 }
 
 impl Transfers {
-    /// Sends all files to `member`, or only the list of tables if the member wants that first. Returns the messages for
-    /// it. An earlier transfer to the member ends with its present call.
+    /// Sends all files to `member`, or only the list of tables if the member wants that first.
+    /// Returns the messages for the member. An earlier transfer to the member ends when its present
+    /// call ends.
     pub(super) fn begin(
         self: &Arc<Self>,
         context: &Context,
@@ -190,7 +192,8 @@ impl Transfer {
         self.newer.take().or_else(|| self.runtime.block_on(next))
     }
 
-    /// Sends what the member lacks. Answers `false` if it does not take a part, or calls again for the files.
+    /// Sends what the member lacks. Returns `false` if a part was not sent, or if the member asked
+    /// only for the list of tables.
     fn send_missing(&mut self, call: &Call, place: &Path) -> std::io::Result<bool> {
         if call.wants_tables {
             let (transfer, tables) = (self.number, tables::list(place)?);
@@ -246,7 +249,8 @@ impl Transfer {
         is_taken
     }
 
-    /// Tells the member and the log. Answers `false`: the member does not have all files.
+    /// Logs the fault and sends it to the member. Returns `false`: the member does not have all
+    /// files.
     fn fail(&mut self, call: &Call, fault: &Fault) -> bool {
         tracing::error!(%fault, "the files for another member cannot be read");
         self.send(call, Err(Status::internal(fault.to_string())));

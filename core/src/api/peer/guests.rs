@@ -1,8 +1,8 @@
 //! What a caller may use before it has greeted as a member.
 //!
-//! Every program that reaches the port for peers can connect to it. Until a connection has greeted, it is a *guest*: it
-//! may send 32 KiB, and there are at most 64 guests. Another one closes the oldest. Members greet within a round
-//! trip, so a flood of connections does not lock them out.
+//! Every program that reaches the port for peers can connect to it. Until a connection has greeted,
+//! it is a *guest*: it may send 32 KiB, and there are at most 64 guests. A 65th guest closes the
+//! oldest. Members greet within a round trip, so a flood of connections does not lock them out.
 
 use std::collections::VecDeque;
 use std::io::{Error, ErrorKind};

@@ -19,17 +19,18 @@ use crate::replica::Input;
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
-/// A member that does not answer a ping for this time is gone. Raft notices that earlier.
+/// The interval of pings, and their timeout, after which the connection is closed. Raft notices a
+/// silent member earlier.
 const PING: Duration = Duration::from_secs(5);
-/// How often a link looks whether packets were dropped, and whether the member still is one.
+/// How often a link checks whether packets were dropped, and whether the peer is still a member.
 const LOOK: Duration = Duration::from_millis(100);
 /// The longest answer to a single call, for example a part of a file.
 const ANSWER_BYTES_MAX: usize = 8 << 20;
 /// How often a link measures the round trip. This also tells followers that their peers are alive.
 const MEASURE: Duration = Duration::from_secs(2);
 
-/// Connects to the member, sends what is in its outbox, and connects again when the connection breaks.
-/// Returns when it is no member any more, or has other URLs.
+/// Connects to the member, sends what is in its outbox, and connects again when the connection
+/// breaks. Returns when the member was removed, or has other URLs.
 pub async fn keep(context: Arc<Context>, peer: Arc<Peer>) {
     let (mut pause, mut attempt) = (PAUSE_MIN, 0);
     while is_current(&context, &peer) {
@@ -74,7 +75,8 @@ fn is_current(context: &Context, peer: &Arc<Peer>) -> bool {
     context.peers.get(peer.id).is_some_and(|current| Arc::ptr_eq(&current, peer))
 }
 
-/// Whether the cluster or the settings say that the member is at this URL, and not only a caller.
+/// Whether the list of members or the settings have this URL. A URL that only a caller has named is
+/// not trusted.
 fn is_known(context: &Context, id: u64, url: &String) -> bool {
     let listed = &context.settings().member.cluster;
     context.board.members().iter().any(|it| it.id == id && it.peer_urls.contains(url))
@@ -120,7 +122,7 @@ pub async fn connect(url: &str) -> Option<PeersClient<Channel>> {
     Some(PeersClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX))
 }
 
-/// One connection. Returns why it has ended.
+/// Opens one connection and sends packets on it. Returns why the connection has ended.
 async fn talk(context: &Arc<Context>, peer: &Arc<Peer>, url: &str) -> Status {
     let endpoint = match endpoint(url) {
         Ok(endpoint) => endpoint,

@@ -1,6 +1,7 @@
 //! What members say to each other, on the port for peers (`proto/metastore/peer/v1/peer.proto`).
 //!
-//! Each member opens one call to each other member, and speaks only there: so every direction has one order.
+//! Each member opens one stream to each other member, and sends its packets only on that stream. So
+//! the packets of each direction stay in order.
 //!
 //! | question | file |
 //! |---|---|

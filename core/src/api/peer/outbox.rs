@@ -15,7 +15,8 @@ use crate::replica::inbox::packet_bytes;
 /// Bytes that may wait. When there are more, the raft messages of new packets are dropped: raft sends their
 /// entries again.
 const BYTES_MAX: u64 = 64 << 20;
-/// A frame has one packet, or a part of one: raft may send 64 messages at once, and each is up to a request.
+/// Larger packets are split into frames of about this size: raft may send 64 messages at once, and
+/// each can be as large as a request.
 const FRAME_BYTES: u64 = 1 << 20;
 
 #[derive(Debug, Default)]
@@ -53,7 +54,7 @@ impl Outbox {
         }
     }
 
-    /// A connection begins, with nothing from before.
+    /// Opens the outbox for a new connection, and drops all earlier packets.
     pub(super) fn open(&self) {
         *self.queue.lock() = Queue { is_open: true, ..Queue::default() };
     }

@@ -18,7 +18,7 @@ use crate::domain::member::Member;
 
 /// Members that may connect before this one knows them.
 const EARLY_MAX: usize = 8;
-/// Characters of a version.
+/// The most characters that are kept of a peer's version.
 const VERSION_MAX: usize = 32;
 
 /// Another member.
@@ -33,13 +33,13 @@ pub struct Peer {
     heard_at: AtomicI64,
     /// When it last answered a single call. That does not tell whether it takes part in consensus.
     answered_at: AtomicI64,
-    /// Which metastore it runs, as it has said; empty: not known.
+    /// The metastore version from the peer's greeting; empty: not known.
     version: ArcSwap<String>,
     /// Why there is no connection to it, if there is none.
     pub(super) trouble: Mutex<String>,
     /// Wakes the link when the other member has connected to this one: then it can be reached again.
     pub(super) arrived: Notify,
-    /// A packet of it was not accepted: its connection is to end.
+    /// This member has refused a packet of the peer, so the peer's connection must end.
     pub(super) is_refused: AtomicBool,
 }
 
@@ -68,7 +68,7 @@ impl Peer {
         (!self.is_linked()).then(|| self.trouble.lock().clone())
     }
 
-    /// A packet of it has come.
+    /// Records that a packet of the peer has arrived.
     pub(super) fn heard(&self) {
         self.heard_at.store(clock::monotonic_ms(), Ordering::Relaxed);
     }
@@ -90,12 +90,12 @@ pub(super) fn readable(version: &str) -> String {
     version.chars().filter(char::is_ascii_graphic).take(VERSION_MAX).collect()
 }
 
-/// All other members. The thread `peers` keeps the list in line with the store's.
+/// All other members. The thread `peers` updates this list from the store's list of members.
 #[derive(Debug, Default)]
 pub struct Peers {
     all: ArcSwap<BTreeMap<u64, Arc<Peer>>>,
-    /// Members that have connected, and whose addition or new URLs this one has not applied yet. One of them may lead:
-    /// then this member needs it to apply anything.
+    /// Members that have connected before this member has applied their addition or their new URLs.
+    /// Such a member may be the leader, without which this member can apply nothing.
     early: Mutex<BTreeMap<u64, Vec<String>>>,
     /// `early` has changed, or a link has broken.
     is_due: AtomicBool,
@@ -115,7 +115,8 @@ impl Peers {
         }
     }
 
-    /// A packet of this member is not accepted.
+    /// Records that a packet of the peer `id` was refused. The peer's next packet ends its
+    /// connection.
     pub fn refuse(&self, id: u64) {
         if let Some(peer) = self.get(id) {
             peer.is_refused.store(true, Ordering::Relaxed);
@@ -126,7 +127,7 @@ impl Peers {
         self.all.load().get(&id).cloned()
     }
 
-    /// A client for single calls of this member.
+    /// A client for unary calls to the peer `id`.
     pub fn client(&self, id: u64) -> Option<PeersClient<Channel>> {
         let peer = self.get(id)?;
         let channel = peer.channel.lock().clone();
@@ -154,12 +155,12 @@ impl Peers {
         may_be
     }
 
-    /// The connection of a member has ended. What it has said of itself does not count any more.
+    /// The connection of a member has ended. Forgets the URLs from its greeting.
     pub(super) fn left(&self, id: u64) {
         self.early.lock().remove(&id);
     }
 
-    /// The link to a member has broken. It may have other URLs meanwhile.
+    /// The link to a member has broken. The member may have other URLs by now.
     pub(super) fn unlinked(&self) {
         self.is_due.store(true, Ordering::Relaxed);
     }
@@ -169,9 +170,9 @@ impl Peers {
         self.is_due.swap(false, Ordering::Relaxed)
     }
 
-    /// Takes over the list of members. `listed` has the URLs of the settings: if all members have moved, only the
-    /// settings know where they are. Returns the members that are new or have new URLs: each needs a link. The
-    /// links of the others end by themselves.
+    /// Updates the peers from the list of members. `listed` has the URLs of the settings: if all
+    /// members have moved, only the settings know where they are. Returns the members that are new
+    /// or have new URLs: each needs a link. The links of the others end by themselves.
     pub fn follow(
         &self,
         members: &[Member],

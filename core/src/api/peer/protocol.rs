@@ -2,7 +2,7 @@
 
 /// The version of the protocol. A member refuses another one.
 pub(super) const PROTOCOL: u32 = 1;
-/// Bytes that may be on their way on one connection.
+/// The HTTP/2 flow-control window of one connection, in bytes.
 pub const WINDOW: u32 = 16 << 20;
 /// The prefix of the error with which peers refuse a member that was removed from the cluster.
 pub(super) const REMOVED: &str = "this member was removed from the cluster";

@@ -34,13 +34,15 @@ use crate::clock;
 use crate::replica::inbox::packet_bytes;
 use crate::replica::{Input, Role};
 
-/// How long a caller waits until the consensus thread has taken the packets before.
+/// How often a call checks whether the consensus thread has taken the queued packets, or whether
+/// the caller's `Peer` exists.
 const CROWDED: Duration = Duration::from_millis(1);
-/// After this time without a packet a caller is told whether it was removed.
+/// After this time without a packet, this member checks whether the caller was removed. Also the
+/// longest wait for the caller's `Peer`.
 const SILENT: Duration = Duration::from_secs(1);
 /// A caller must send its greeting within this time.
 const GREETING: Duration = Duration::from_secs(5);
-/// How often a call looks whether this member has the revision that is to be hashed.
+/// How often a call checks whether this member has the revision that is to be hashed.
 const LOOK: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Clone, Default)]
@@ -51,7 +53,7 @@ pub struct PeerService {
 #[derive(Debug, Default)]
 struct Shared {
     introduction: Mutex<pb::Introduction>,
-    /// There once the data is open.
+    /// Set once the data is open.
     edge: OnceLock<Arc<Edge>>,
     /// The number of the newest connection of each member. An older one ends.
     newest: Mutex<HashMap<u64, u64>>,
@@ -64,14 +66,14 @@ fn caller<T>(request: &Request<T>) -> Result<&Arc<Caller>, Status> {
     caller.ok_or_else(|| Status::internal("the connection of the call is not known"))
 }
 
-/// Refuses a connection without a greeting. Members make such calls on the connection of their packets. When that was
-/// lost, the caller asks again.
+/// Refuses a connection without a greeting. Members make such calls on the connection of their
+/// packets. If that connection was lost, the error makes the caller retry.
 fn check_greeted<T>(request: &Request<T>) -> Result<(), Status> {
     if caller(request)?.has_greeted() { Ok(()) } else { Err(status::NO_LEADER.into()) }
 }
 
 impl PeerService {
-    /// What this member says of itself from now on. It must be durable.
+    /// Sets this member's answer to `Meet`. The values in `introduction` must be durable.
     pub fn introduce(&self, introduction: pb::Introduction) {
         *self.shared.introduction.lock() = introduction;
     }

@@ -13,9 +13,10 @@ use std::path::Path;
 use metastore_proto::peer::Table;
 use sha2::{Digest, Sha256};
 
-/// The bytes that are compared. The two numbers are in the last few KiB.
+/// The bytes that are compared. RocksDB's two ids are in the last few KiB.
 const END_BYTES: u64 = 16 << 10;
-/// Tables in a list, which is one message. If the sender has more, the others come again.
+/// The most tables in the list, which is one message. Further tables are sent even if the receiver
+/// has them.
 const LISTED_MAX: usize = 50_000;
 
 /// The names of all files, in the order in which they are sent: the tables first, by their numbers. New tables have

@@ -1,7 +1,7 @@
 //! Which calls are traced, and the queue through which the thread `traces` gets what is known of them.
 //!
-//! The client decides, with the flag of its header `traceparent`. Of the calls without the header a part is
-//! chosen at random. A slow call is traced in any case.
+//! The client decides, with the flag of its header `traceparent`. Calls without the header are
+//! sampled at random. A slow call is traced in any case.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -26,14 +26,15 @@ use crate::replica::{Replicated, TraceContext, WriteTimes};
 /// The most open traces. A trace is open from the start of its call until the thread `traces` has taken the record of
 /// the call. Further calls are not traced: if their records were dropped later, spans would lack their parents.
 const OPEN_MAX: usize = 4096;
-/// Places in the queue. An open trace takes up to two, for its call and for its write. Writes leave [`OPEN_MAX`]
-/// places free, so that each call finds one: it has the parents of the spans of its write.
+/// Places in the queue. An open trace takes up to two, for its call and for its write. Writes leave
+/// [`OPEN_MAX`] places free, so that the record of each call fits: it makes the parent span of the
+/// write's spans.
 const QUEUE: usize = 3 * OPEN_MAX;
 /// Traces per second that clients can request with `traceparent`: about 1 MB/s for the collector.
 /// Only [`OPEN_MAX`] bounds randomly sampled traces, because the operator sets their rate.
 const DEMANDED_PER_SECOND: NonZeroU32 = NonZeroU32::new(1000).expect("it is not 0");
 
-/// How long a member that stops waits for the collector, and how often it looks.
+/// How long a member that stops waits for the collector, and how often it checks.
 const FLUSH_LIMIT: Duration = Duration::from_millis(500);
 const FLUSH_PAUSE: Duration = Duration::from_millis(10);
 
@@ -106,7 +107,8 @@ impl Traces {
         });
     }
 
-    /// The ids of a new call. Without traces it has only those that its client sent: they are for the log.
+    /// The ids of a new call. While tracing is off, a call has only the ids that its client sent,
+    /// for the log.
     pub fn ids(&self, metadata: &HeaderMap, rpc: &Rpc) -> Option<TraceIds> {
         let of_client = TraceIds::of_client(metadata);
         if !self.is_on() {
@@ -169,7 +171,8 @@ impl Traces {
 
     fn put(&self, part: Part) {
         self.unsent.fetch_add(1, Ordering::Relaxed);
-        // There is always a place; only a process that ends has no thread.
+        // The queue always has room. Sending fails only when the process ends and the thread
+        // `traces` is gone.
         if self.parts.try_send(part).is_err() {
             self.sent(1);
         }
@@ -180,7 +183,7 @@ impl Traces {
         self.unsent.fetch_sub(parts, Ordering::Relaxed);
     }
 
-    /// Waits until the collector has everything, but not for long: it may hang.
+    /// Waits until the collector has all spans, at most for 500 ms, because the collector may hang.
     pub async fn flush(&self) {
         let until = Instant::now() + FLUSH_LIMIT;
         while self.unsent.load(Ordering::Relaxed) > 0 && Instant::now() < until {

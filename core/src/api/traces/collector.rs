@@ -1,4 +1,4 @@
-//! The way to the collector: OTLP over gRPC, with TLS for `https`. The library reads
+//! The connection to the collector: OTLP over gRPC, with TLS for `https`. The library reads
 //! `OTEL_EXPORTER_OTLP_HEADERS` itself, and connects when it exports.
 
 use metastore_proto::environment::TraceSettings;

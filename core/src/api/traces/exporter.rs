@@ -25,7 +25,7 @@ pub struct Exporter {
     member: String,
     /// `None` before the first batch, after a failure, and when the settings have changed.
     collector: Option<SpanExporter>,
-    /// The log says that the collector takes nothing.
+    /// The present outage of the collector has been logged.
     is_logged: bool,
 }
 

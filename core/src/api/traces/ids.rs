@@ -48,7 +48,8 @@ impl TraceIds {
     }
 }
 
-/// The span of the call from whose command the context comes. Its parent is not known here.
+/// The ids of the call that proposed the command with this context. The parent of the call's span
+/// is not known here.
 impl From<TraceContext> for TraceIds {
     fn from(TraceContext(bytes): TraceContext) -> Self {
         let (mut trace, mut span) = ([0; 16], [0; 8]);

@@ -1,5 +1,5 @@
-//! Makes spans: of a call one with the attributes of OpenTelemetry's conventions for RPCs (1.45), and below it
-//! one for each stage. Keys, values and tokens are never in them.
+//! Makes spans: one for each call, with the attributes of OpenTelemetry's conventions for RPCs
+//! (1.45), and a child span for each stage. Keys, values and tokens are never in them.
 
 use std::borrow::Cow;
 use std::sync::atomic::Ordering;
@@ -19,14 +19,14 @@ use crate::api::record::{CallRecord, Span};
 use crate::clock;
 use crate::replica::Replicated;
 
-/// Spans follow the clock of the machine only when it was corrected by more than this. All spans of a trace need the
-/// same difference between the two clocks.
+/// The offset from the monotonic clock to the wall clock is updated only when it has changed by
+/// more than this: all spans of a trace need the same offset.
 const CORRECTED_US: i64 = 1000;
 
 #[derive(Debug)]
 pub(super) struct Spans {
     scope: InstrumentationScope,
-    /// Microseconds from the monotonic clock to that of the machine.
+    /// The offset from the monotonic clock to the wall clock, in microseconds.
     ahead_us: i64,
 }
 
@@ -37,7 +37,7 @@ impl Spans {
         Self { scope: scope.build(), ahead_us: 0 }
     }
 
-    /// Compares the clocks.
+    /// Updates `ahead_us` if the wall clock was corrected.
     pub(super) fn follow_clock(&mut self) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let ahead_us = i64::try_from(now.as_micros()).unwrap_or(i64::MAX) - clock::monotonic_us();
@@ -46,13 +46,14 @@ impl Spans {
         }
     }
 
-    /// Adds the spans of a part to others.
+    /// Appends the spans of `part` to `to`.
     pub(super) fn add(&self, part: Part, to: &mut Vec<SpanData>) {
         match part {
             Part::Call { record, code, is_slow } => {
                 let ids = record.trace.unwrap_or_else(|| TraceIds::new(false));
                 to.push(self.call(&record, ids, code, is_slow));
-                // Of a command in the log each member exports its own stages.
+                // For a sampled write, each member exports the raft stages itself, as
+                // `Part::Write`.
                 let is_here = |span: &Span| !(ids.is_sampled && span.stage.is_of_each_member());
                 to.extend(record.spans().filter(is_here).map(|span| self.stage(ids, span)));
             }

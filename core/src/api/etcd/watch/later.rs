@@ -1,4 +1,4 @@
-//! New watchers of one stream that wait for their turn under the limits of rates, bounded in bytes.
+//! New watchers of one stream that a rate limit delays. The queue is bounded in bytes.
 
 use std::collections::VecDeque;
 

@@ -16,7 +16,7 @@ use crate::api::reply::Reply;
 /// length.
 const BYTES_MAX: usize = 1 << 20;
 
-/// The half that watchers fill; the client's half is [`Drain`].
+/// The sending end of the queue, which watchers fill. [`Drain`] is the receiving end.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     inner: Mutex<Inner>,

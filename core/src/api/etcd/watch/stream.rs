@@ -80,7 +80,7 @@ struct Reading {
     /// The turn of the first watcher in `later`. Each of the others asks for a turn when it is the first. So the
     /// streams take turns, and thousands of watchers of one stream do not delay a new watcher of another stream.
     turn: Option<Reservation>,
-    /// The client wants an error when this member has no leader for long.
+    /// The client wants an error when this member has had no leader for three election timeouts.
     needs_leader: bool,
     /// A progress request that waits for the read index.
     asking: Option<JoinHandle<bool>>,
@@ -88,10 +88,10 @@ struct Reading {
     asks_again: bool,
 }
 
-/// How often a watcher that waits looks whether the limits have changed.
+/// How often a delayed watcher checks whether the rate limits have changed.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Returns at this time, or earlier to look at the limits; without a time, at once.
+/// Sleeps until `time`, but at most for [`LOOK`]. Returns at once if `time` is `None`.
 async fn until(time: Option<Instant>) {
     if let Some(time) = time {
         sleep_until(time.min(Instant::now() + LOOK)).await;
@@ -272,7 +272,8 @@ impl Reading {
 const TIDY_MIN: usize = 256;
 
 impl Ids {
-    /// Removes the ids of watchers that the server has ended, each time that their number has doubled.
+    /// Removes the ids of watchers that the server has ended, each time that the number of all ids
+    /// has doubled.
     fn tidy(&mut self, edge: &Edge) {
         if self.known.len() > self.tidy_at.max(TIDY_MIN) {
             self.known.retain(|_, watcher| !edge.watching.is_gone(*watcher));

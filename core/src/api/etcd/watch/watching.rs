@@ -325,7 +325,8 @@ impl Inner {
         }
     }
 
-    /// The events with the values of their previous versions, if these are stored apart and wanted.
+    /// The events with their previous values, if the watchers want these values and the store keeps
+    /// one of them apart from its row. Otherwise `None`.
     fn with_previous_values(&self, delivery: &Delivery<'_>) -> Option<Vec<Event>> {
         let lies_apart = |event: &&Event| {
             event.previous.as_ref().is_some_and(|version| version.fields().apart.is_some())

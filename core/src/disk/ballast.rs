@@ -31,7 +31,7 @@ pub struct Ballast {
     /// The bytes of all files. Changes only while `changing` is locked.
     held: AtomicU64,
     changing: Mutex<()>,
-    /// Whether the next write deletes it.
+    /// Whether the next write deletes the ballast.
     is_due: AtomicBool,
     /// Whether the file system cannot allocate files without writing them.
     is_impossible: AtomicBool,

@@ -1,7 +1,7 @@
 //! The commands that are replicated: one for each kind of request that changes the store.
 //!
-//! A new one also needs its bytes in the raft log: `proto/metastore/raft/v1/command.proto` and
-//! `raft/payload.rs`. The compiler names most of the other places.
+//! A new command also needs its bytes in the raft log: `proto/metastore/raft/v1/command.proto` and
+//! `raft/commands.rs`. The compiler names most of the other places.
 
 use bytes::Bytes;
 

@@ -34,7 +34,7 @@ fn keys_of_txn(txn: &Txn, take: &mut dyn FnMut(&Bytes)) {
             Operation::Put(put) => take(&put.key),
             Operation::DeleteRange(delete) => single(delete.range.as_single(), take),
             Operation::Txn(nested) => keys_of_txn(nested, take),
-            // Its rows are read later, for the answer.
+            // The rows of a range are read later, for the answer.
             Operation::Range(_) => {}
         }
     }

@@ -1,14 +1,15 @@
 //! Which changes of the cluster's members are allowed. Every member comes to the same result.
 //!
-//! What only the leader knows, as which members are connected, is checked before the command is proposed
-//! (`api/members.rs`). The raft library is told of a change when it is applied.
+//! What only the leader knows, such as which members are connected, is checked before the command
+//! is proposed (`api/members.rs`). The raft library is told of a change when it is applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Rejection;
 use super::member::Member;
 
-/// Members that get all entries and do not vote. As in etcd.
+/// A cluster has at most one learner, as in etcd. A member that rejoins with a new volume is
+/// exempt.
 const LEARNERS_MAX: usize = 1;
 /// More than 7 voters make each write wait for more disks, and add little fault tolerance.
 pub(super) const VOTERS_MAX: usize = 7;
@@ -25,7 +26,7 @@ pub enum MemberChange {
     /// Changes the peer URLs of a member.
     Update { id: u64, peer_urls: Vec<String> },
     /// Binds an announced member to a data directory. No other directory can get this id
-    /// afterwards: it would lack the entries that the member has acknowledged.
+    /// afterwards: that directory would lack the entries that the member has acknowledged.
     Take { id: u64, volume: u64 },
 }
 

@@ -5,9 +5,10 @@
 //! the put is applied; the row on disk, the answer to a range, the watch event and HashKV all copy
 //! them. In front of them the key makes a whole `KeyValue`.
 //!
-//! A large value lies apart from the row that names it. In its place such a row has the value's
-//! length and checksum (0, length, CRC-32C): enough to list keys, to delete them, to count bytes
-//! and to hash, without reading the value. A version is *whole* when its value is among its fields.
+//! A large value *lies apart*: it is stored in the column `values`, not in its row. Instead of the
+//! value, the row has the value's length and checksum (0, length, CRC-32C): enough to list keys, to
+//! delete them, to count bytes and to hash, without reading the value. A version is *whole* when
+//! its value is among its fields.
 
 use bytes::{BufMut, Bytes, BytesMut};
 

@@ -29,7 +29,8 @@ impl At {
 /// How much of each row to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detail {
-    /// Without values that lie apart: enough for a caller that needs keys and numbers.
+    /// Without large values, which are stored apart from their rows: enough for a caller that needs
+    /// keys and numbers.
     Heads,
     Whole,
 }
@@ -102,7 +103,7 @@ pub struct Overlay<'v, V> {
     live: BTreeMap<Bytes, Option<Version>>,
     /// Values that lie apart from versions in `live`.
     values: BTreeMap<Revision, Bytes>,
-    /// Values from this length on lie apart.
+    /// Values of this length and more are stored apart from their rows.
     apart_bytes: usize,
     /// Disjoint ranges of deleted keys, by first and last key. An entry in `live` is newer and
     /// takes precedence.

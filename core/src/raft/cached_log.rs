@@ -16,14 +16,14 @@ use crate::domain::Fault;
 
 /// Bytes of entries in memory. Older entries are read from the disk.
 const CACHE_BYTES_MAX: usize = 8 << 20;
-/// Bytes of entries for a read without a limit of its own. The library reads so before a campaign,
-/// when it looks for a change of members.
+/// Bytes of entries for a read without a limit of its own. The library makes such a read before a
+/// campaign, when it looks for a change of members.
 const UNLIMITED_BYTES_MAX: u64 = 16 << 20;
 /// Bytes that one turn reads from the disk for followers. Without this bound, a follower that is
 /// far behind would delay the heartbeats. Its acknowledgement triggers the next read.
 const TURN_READ_MAX: u64 = 4 << 20;
 
-/// A [`LogStore`] with its newest entries in memory, and with all that the library asks often.
+/// A [`LogStore`] with its newest entries in memory, along with the hard state, members and terms.
 pub(super) struct CachedLog {
     pub(super) store: Box<dyn LogStore>,
     /// The newest state. Its commit may be ahead of what is written.
@@ -164,8 +164,8 @@ impl CachedLog {
     }
 }
 
-/// Refuses terms that the library takes for impossible: it would end the process, or compute a
-/// wrong next number.
+/// Refuses terms and indexes that the raft library assumes cannot occur: it would panic or
+/// overflow.
 fn check_terms(hard_state: HardState, terms: &Terms) -> Result<(), String> {
     if let Some(LogPosition { index, term }) = terms.step_back() {
         return Err(format!("entry {index} has term {term}, and the entry before it a later one"));

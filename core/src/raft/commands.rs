@@ -1,4 +1,4 @@
-//! Commands in the words of `proto/metastore/raft/v1/command.proto`, and back.
+//! Converts commands to the messages of `proto/metastore/raft/v1/command.proto`, and back.
 
 use metastore_proto::replicated as wire;
 

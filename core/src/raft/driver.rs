@@ -29,7 +29,8 @@ const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 const MESSAGES_MAX: usize = 64;
 /// Bytes of committed entries that one turn returns. The next turn returns the others.
 const TURN_BYTES_MAX: u64 = 16 << 20;
-/// Bytes of entries that a leader has proposed and not committed. A leader without a quorum takes no more.
+/// Bytes of entries that a leader has proposed and not committed. Above this limit the leader
+/// refuses proposals.
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 
 /// What does not change while a driver lives.
@@ -134,8 +135,8 @@ impl Driver {
         self.node.step(message).map_err(|_dropped| NotAppended)
     }
 
-    /// Whether a change of members is in the log and not applied. The library would replace another one by
-    /// an empty entry.
+    /// Whether a change of members is in the log and not applied. The library would replace a
+    /// second change by an empty entry.
     pub fn is_changing_members(&self) -> bool {
         self.node.raft.has_pending_conf()
     }
@@ -162,7 +163,7 @@ impl Driver {
             last_index: raft.raft_log.last_index(),
         };
         let Some(message) = wire::from_wire(from, message, known)? else { return Ok(()) };
-        // An old refusal must not move the follower's position back before the entries that it is known to have.
+        // A stale rejection must not move the follower's next index below its matched index.
         let is_outdated = message.reject
             && message.get_msg_type() == MessageType::MsgAppendResponse
             && raft.prs().get(from).is_some_and(|follower| message.index <= follower.matched);
@@ -290,13 +291,14 @@ impl Driver {
         self.campaign_if_alone();
     }
 
-    /// Follows a change of members that was applied, before [`Self::applied_to`] names its entry.
+    /// Tells the raft library of an applied membership change. To be called before
+    /// [`Self::applied_to`] is called with the entry of that change.
     pub fn follow_members(&mut self, members: &Members) -> Result<(), Fault> {
         let known = &self.node.store().configuration;
         let Some(change) = members::change(known, members) else { return Ok(()) };
         let raft = &mut self.node.raft;
         if raft.state == StateRole::Leader && !members.voters.contains(&raft.id) {
-            // A leader that does not vote would end the process.
+            // Step down first: the raft library panics if the leader is not a voter.
             let term = raft.term;
             raft.become_follower(term, 0);
         }

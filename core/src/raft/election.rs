@@ -1,4 +1,4 @@
-//! When this member campaigns, and how the lead is passed on.
+//! When this member campaigns, and how it transfers the leadership.
 
 use raft::StateRole;
 
@@ -8,9 +8,10 @@ use super::standing::Role;
 impl Driver {
     /// Counts one tick of the clock, of which [`DriverConfig::election_ticks`](super::DriverConfig) make a timeout.
     pub fn tick(&mut self) {
-        // This member must not campaign before it is settled: the library would read all entries to look for a change
-        // of members, and a sole voter wins at once, also with a log that is not durable. Until then the tick that
-        // would start a campaign is skipped. The member can still vote.
+        // This member must not campaign before it has applied all committed entries and synced its
+        // log: the library would read all entries to look for a change of members, and a sole voter
+        // wins at once, also with a log that is not durable. Until then the tick that would start a
+        // campaign is skipped. The member can still vote.
         let is_ready = self.is_settled();
         let longest = 2 * self.election_ticks - 1;
         let timeout = if is_ready { self.election_timeout() } else { longest };
@@ -47,12 +48,13 @@ impl Driver {
     pub(super) fn campaign_if_alone(&mut self) {
         let standing = self.standing();
         if standing.is_sole_voter && standing.role == Role::Follower && self.is_settled() {
-            // A campaign that runs already is the only reason for an error.
+            // This fails only if a campaign is already running.
             drop(self.node.campaign());
         }
     }
 
-    /// Asks a voter to lead. That takes at most an election timeout, or does not happen.
+    /// Transfers the leadership to a voter. The library aborts the transfer after an election
+    /// timeout.
     pub fn transfer(&mut self, to: u64) {
         // A follower would send the request to the leader, which refuses it.
         if self.node.raft.state == StateRole::Leader {
@@ -67,7 +69,7 @@ impl Driver {
 
     /// Follows the leader's request to campaign, which has waited until all committed entries are applied.
     pub(super) fn campaign_if_asked(&mut self) {
-        // A member that has become the only voter wins at once, which it may not while its log is not durable.
+        // A member that has become the sole voter wins at once, so its log must be durable first.
         if self.is_settled()
             && let Some(message) = self.asked_to_lead.take()
         {

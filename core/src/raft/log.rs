@@ -1,5 +1,5 @@
-//! The port to the raft log. It is the only write-ahead log of the whole store: a client has its
-//! answer after the entry of its write is durable here.
+//! The interface of the raft log. The log is the only write-ahead log of the whole store: a client
+//! has its answer after the entry of its write is durable here.
 
 use bytes::Bytes;
 
@@ -43,8 +43,8 @@ pub struct HardState {
 }
 
 impl HardState {
-    /// The state of a log that begins anew behind `base`. Term and vote stay, unless the term of `base` is newer:
-    /// this member has not voted in that one.
+    /// The hard state of a log that restarts after `base`. Term and vote stay, unless the term of
+    /// `base` is newer: then that term is adopted, without a vote.
     pub fn behind(self, base: LogPosition) -> Self {
         if self.term < base.term { Self { term: base.term, vote: 0, ..self } } else { self }
     }
@@ -71,9 +71,9 @@ pub struct LogStart {
 /// Keeps the log of one member. One thread calls it.
 ///
 /// After a crash the log holds at least what it held when [`Self::sync`] returned for the last
-/// time. Of what was appended since then it holds the beginning, without gaps: of one [`LogWrite`]
-/// for example the hard state and the first three entries. A crash never keeps a hard state without the first entry of
-/// the same write. Otherwise its commit could mean an older entry at that index.
+/// time. Of what was appended since then it holds a prefix: of one [`LogWrite`], for example, the
+/// hard state and the first three entries. A crash never keeps a hard state without the first entry
+/// of the same write. Otherwise its commit could mean an older entry at that index.
 ///
 /// An error is a [`Fault`]: the member stops, and the log is not used again before it is opened
 /// anew.

@@ -1,4 +1,4 @@
-//! A raft log in memory, for tests and for the simulator. A crash takes what was not synced.
+//! A raft log in memory, for tests and for the simulator. A crash loses what was not synced.
 
 use std::sync::Arc;
 
@@ -75,7 +75,7 @@ impl MemoryLog {
         self.disk.lock().skips_syncs = true;
     }
 
-    /// Holds the syncs in the background up, or lets them end.
+    /// Stalls background syncs if `is_slow` is set, and otherwise lets them finish.
     pub fn hold_syncs(&self, is_slow: bool) {
         self.disk.lock().is_slow = is_slow;
     }
@@ -93,8 +93,8 @@ impl MemoryLog {
         disk.synced = survived;
     }
 
-    /// The number of writes that a crash may take. A hard state counts as one with the first entry, and so does each
-    /// later entry.
+    /// The number of writes that a crash may lose. A hard state and its first entry are one write.
+    /// Each later entry is another write.
     pub fn unsynced(&self) -> usize {
         self.disk.lock().unsynced.len()
     }

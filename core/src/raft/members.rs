@@ -98,7 +98,7 @@ pub fn payload(index: u64, data: &[u8]) -> Result<Bytes, Fault> {
     Ok(change.context)
 }
 
-/// What has to change in `known` to have `members`; `None` if nothing has.
+/// The change of one member that turns `known` into `members`; `None` if the lists are equal.
 pub(super) fn change(known: &ConfState, members: &Members) -> Option<ConfChangeV2> {
     let added = members.voters.iter().find(|id| !known.voters.contains(id)).copied();
     let learner = members.learners.iter().find(|id| !known.learners.contains(id)).copied();

@@ -20,8 +20,8 @@
 //! * **A member answers only for what is durable.** Its vote, and that it has an entry, is told to others
 //!   after the sync of its log. `unsynced.rs` keeps these messages back. A leader counts its own log in the
 //!   same way.
-//! * **Entries are applied in order, each once.** After a restart those come again whose changes
-//!   were not flushed. [`Driver::open`] is told which entry was the last one that was.
+//! * **Entries are applied in order, each once.** After a restart, entries whose changes were not
+//!   flushed are applied again. [`Driver::open`] is given the index of the last flushed entry.
 //! * **A change of members takes effect when it is applied** ([`Driver::follow_members`]).
 //! * **Messages of other members never end the process.** `wire.rs` checks each before the library sees it.
 //!
@@ -32,10 +32,10 @@
 //!   fails later, `cached_log.rs` returns no entries and keeps the fault; the driver asks for it
 //!   before it uses what was read.
 //! * The library drops a read without an error until the leader has committed an entry of its own
-//!   term. The caller asks again at each tick.
+//!   term. So the caller waits for that commit, and repeats a request that gets no answer.
 //! * [`Driver::truncate`] may only name entries whose changes are *durable* in the store. Applied
-//!   is not enough: the store has no write-ahead log of its own, and a crash takes what it had in
-//!   memory.
+//!   is not enough: the store has no write-ahead log of its own, and a crash loses its unflushed
+//!   rows.
 //! * The library never sends a snapshot here. [`Driver::take_behind`] names the members that need one, and
 //!   they get the leader's rows by a call of their own (`server/refetch.rs`).
 //!

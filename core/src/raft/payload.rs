@@ -55,7 +55,7 @@ pub fn stamp(payload: &Bytes, proposed_at: i64) -> Bytes {
     const PROPOSED_AT: u32 = 5;
     let mut stamped = Vec::with_capacity(payload.len() + 11);
     stamped.extend_from_slice(payload);
-    // Of a field that comes twice, protobuf takes the last one.
+    // If a field occurs twice, protobuf uses the last value.
     prost::encoding::int64::encode(PROPOSED_AT, &proposed_at, &mut stamped);
     stamped.into()
 }

@@ -22,7 +22,7 @@ pub struct Proposal {
     pub id: ProposalId,
     /// The steady time of the leader that has appended it, in milliseconds since the epoch.
     pub proposed_at: i64,
-    /// Only of a request that is traced. What the command does never depends on it.
+    /// Set only if the request is traced. It never affects the result of the command.
     pub trace: Option<TraceContext>,
     pub command: Command,
 }

@@ -1,10 +1,10 @@
-//! What a member knows of its part in the cluster, and of the other members.
+//! What a member knows of its role in the cluster, and of the other members.
 
 use raft::StateRole;
 
 use super::driver::Driver;
 
-/// The part that a member plays in its cluster.
+/// The raft role of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Role {
     #[default]
@@ -89,7 +89,7 @@ impl Driver {
         followers
     }
 
-    /// The newest entry that is durable at this member, as the leader knows it.
+    /// The newest entry that is durable at `member`, as the leader knows it.
     pub fn matched(&self, member: u64) -> Option<u64> {
         self.node.raft.prs().get(member).map(|progress| progress.matched)
     }

@@ -34,8 +34,8 @@ impl Unsynced {
         }
     }
 
-    /// Whether a message must wait. It says what this member has: after a power cut that must still be
-    /// true. There are two exceptions:
+    /// Whether a message must wait. A message reports this member's vote or log, and the report
+    /// must still be true after a power cut. There are two exceptions:
     ///
     /// * A leader sends its entries while it syncs them itself: it counts itself only after that. But its
     ///   term and vote must be durable, or the same term could have two leaders.
@@ -68,7 +68,7 @@ impl Unsynced {
         self.covered > 0
     }
 
-    /// The sync will return only when all is durable.
+    /// Records that a blocking sync begins, which covers everything that was appended.
     pub(super) fn cover_all(&mut self) {
         self.covered = self.appended;
     }

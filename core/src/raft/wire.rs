@@ -1,7 +1,7 @@
 //! Messages of the raft library as bytes for other members, and back.
 //!
-//! The library trusts what it is given: with wrong numbers it ends the process, or takes an entry
-//! for replicated that is not. So [`from_wire`] checks every field that a peer can set. What does not
+//! The library trusts what it is given: with wrong numbers it ends the process, or wrongly counts
+//! an entry as replicated. So [`from_wire`] checks every field that a peer can set. What does not
 //! pass is the fault of the peer, whose connection is closed.
 
 use metastore_proto::peer as wire;
@@ -80,7 +80,8 @@ pub(super) fn from_wire(
             }
         }
         MessageType::MsgAppendResponse => {
-            // A leader that has lost the end of its log in a crash does not lead any more in that term.
+            // A follower cannot acknowledge more than the leader has in the same term: a leader
+            // that loses the end of its log in a crash never leads in that term again.
             let is_known = message.index <= known.last_index || message.term != known.term;
             require(!known.leads || is_known && message.reject_hint <= message.index, "index")?;
         }
@@ -112,8 +113,8 @@ fn require(holds: bool, field: &'static str) -> Result<(), Refused> {
     if holds { Ok(()) } else { Err(Refused::Field(field)) }
 }
 
-/// The nine kinds that members send. The others are for the library alone, or for snapshots, which do
-/// not go this way.
+/// The nine kinds that members send. The others are for the library alone, or for snapshots, which
+/// are not sent as raft messages.
 fn checked_kind(message: &wire::Message) -> Result<MessageType, Refused> {
     use MessageType::{
         MsgAppend, MsgAppendResponse, MsgHeartbeat, MsgHeartbeatResponse, MsgRequestPreVote,

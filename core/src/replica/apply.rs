@@ -104,9 +104,9 @@ impl Replica {
     /// Decides one entry after the other, each on the state that the entries before it leave. Stops
     /// when the changes are enough for one write.
     fn decide(&mut self, left: &mut std::vec::IntoIter<Decoded>) -> Result<Vec<Decided>, Fault> {
-        // The whole function counts as a call of the disk, because it reads. A rule that never
-        // returned would not be noticed; but a restart would not help then either, because it
-        // applies the same entry again.
+        // The board reports the whole function as a disk read. So the liveness probe would not
+        // notice a rule that never returns, but a restart would not help either: it applies the
+        // same entry again.
         self.board.enter(Operation::StoreRead);
         let Self { store, machine, writer, applied, .. } = self;
         let fetched = store.prefetch(keys_of(left.as_slice()))?;
@@ -159,7 +159,7 @@ impl Replica {
         }
         self.writer.write(&self.machine, self.applied)?;
         if let Some(members) = &members {
-            // Only now: after a crash the library begins with the members that are stored.
+            // Must follow the write: after a crash the raft library starts with the stored members.
             self.driver.follow_members(members)?;
         }
         self.board.make_visible(self.machine.revision, self.machine.compacted);
@@ -184,7 +184,7 @@ impl Replica {
             // A replay applies old entries again. Their traces have ended.
             let trace = trace.filter(|_| self.is_recovered());
             if let Some(trace) = trace {
-                // A quorum without this member may be faster than its disk.
+                // The other members may commit an entry before this member has synced it.
                 let is_synced = times.synced > 0;
                 let traced =
                     if is_synced { &mut outputs.traced } else { &mut self.unsynced_traces };
@@ -214,7 +214,7 @@ impl Replica {
         }
     }
 
-    /// Some mutations change more than rows.
+    /// Passes a written mutation on to lease expiry, to the outputs or to the steady time.
     fn follow_mutation(&mut self, mutation: &Mutation, outputs: &mut Outputs) {
         match mutation {
             Mutation::RemoveLease { id } => self.expiry.lease_ended(*id),

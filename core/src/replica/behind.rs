@@ -5,7 +5,8 @@
 #[derive(Debug)]
 pub(super) struct Behind {
     patience_ms: i64,
-    /// The times of the first and of the newest report, without a pause between them.
+    /// The times of the first and the newest report in a series. A gap of more than an election
+    /// timeout starts a new series.
     said: Option<(i64, i64)>,
 }
 
@@ -16,14 +17,15 @@ impl Behind {
         Self { patience_ms: election_timeout_ms, said: None }
     }
 
-    /// The leader does not have the entries that it thinks this member needs.
+    /// Records a report of the leader that it has removed entries which this member needs.
     pub(super) fn said(&mut self, now_ms: i64) {
         let before = self.said.filter(|(_, last)| now_ms - last <= self.patience_ms);
         self.said = Some((before.map_or(now_ms, |(first, _)| first), now_ms));
     }
 
-    /// Whether leaders have reported it for longer than an election timeout, and still do. A single report may be
-    /// wrong: the leader may not know yet what this member has. And the next leader may have the entries.
+    /// Whether the reports have lasted longer than an election timeout, and still arrive. A single
+    /// report may be wrong: the leader may not know yet what this member has. And the next leader
+    /// may have the entries.
     pub(super) fn is_so(&self, now_ms: i64) -> bool {
         self.said.is_some_and(|(first, last)| {
             last - first > self.patience_ms && now_ms - last <= self.patience_ms

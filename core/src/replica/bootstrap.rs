@@ -1,4 +1,4 @@
-//! The rows of a new cluster, and of one whose other members are lost.
+//! Writes the first rows of a new cluster, and shrinks a cluster to its one surviving member.
 
 use crate::domain::member::Member;
 use crate::domain::{Fault, Machine, Mutation};
@@ -9,7 +9,7 @@ use crate::store::{Applied, Batch, Recovered, Store};
 /// must take a snapshot, and does not replay a log from before the first voter.
 pub const FIRST_BASE: Applied = Applied { index: 1, term: 1 };
 
-/// Writes the first rows of a cluster with these voters. All of them must write the same.
+/// Writes the first rows of a cluster with these voters. Every voter must write the same rows.
 pub fn bootstrap(store: &Store, first: Vec<Member>) -> Result<(), Fault> {
     let mut machine = Machine::default();
     let mut batch = Batch::default();
@@ -24,8 +24,9 @@ pub fn bootstrap(store: &Store, first: Vec<Member>) -> Result<(), Fault> {
     store.initialise(&mut batch)
 }
 
-/// Makes `member` the only one of its cluster, and a voter. All others count as removed, and so do those that are
-/// `added` by entries that are not applied. Returns their number.
+/// Makes `member` a voter and the only member of its cluster. Marks all other members as removed,
+/// including the ids in `added`, which come from log entries that are not applied yet. Returns the
+/// number of removed members.
 pub fn remain_alone(store: &Store, member: u64, added: Vec<u64>) -> Result<usize, Fault> {
     let Recovered { mut machine, applied, .. } = store.recover()?;
     let membership = &mut machine.membership;

@@ -1,13 +1,14 @@
-//! Compares what the members have written, so that one whose rows differ is found: a disk may return wrong
-//! bytes, and a bug may apply an entry in two ways.
+//! Compares checksums of what the members have written, to find a member whose rows differ: a disk
+//! may return wrong bytes, and a bug may apply an entry in two ways.
 //!
-//! Each member adds up the changes of the entries that it applies. At the end of a *section* of the log it tells
-//! the leader the sum. The sum that a majority has is the right one. A member with another sum gets its rows anew
-//! (`server/refetch.rs`), one member after the other. Without a majority nothing tells which rows are right, and the
-//! alarm CORRUPT refuses all writes (`differences.rs`).
+//! Each member adds up the checksums of the key changes that it applies. At the end of each
+//! *section* (a fixed number of log entries) it sends the sum to the leader. The majority's sum
+//! counts as correct. Members with another sum fetch all rows again (`server/refetch.rs`), one at a
+//! time. If no majority agrees, the leader raises the alarm CORRUPT, which refuses all writes
+//! (`differences.rs`).
 //!
-//! The members keep their newest sums, and tell them again to a new leader: the leader before may have been lost
-//! before it had the sums of a majority.
+//! The members keep their newest sums, and send them again to a new leader: the previous leader may
+//! have failed before it had the sums of a majority.
 //!
 //! A change of a key is added with the version that it replaces. So a wrong row is found when it is written
 //! again.
@@ -21,13 +22,13 @@ use crate::domain::member::Member;
 use crate::domain::{Mutation, Revision, Version};
 use crate::raft::Follower;
 
-/// A member that lacks fewer entries is in step with the leader.
+/// A member that lags by fewer than 1,000 entries counts as caught up with the leader.
 pub(super) const NEARLY_ALL: u64 = 1000;
-/// Sections that the leader keeps until all members have sent their sums. A member that is further behind is not
-/// compared, so it keeps no more sums.
+/// The leader keeps the sums of the newest 16 sections, and each member keeps its own newest 16
+/// sums. A member that lags further is not compared.
 pub(super) const SECTIONS_MAX: usize = 16;
 
-/// The changes of one member since the beginning of a section.
+/// This member's running checksum of the current section, and its sums of the newest sections.
 #[derive(Debug, Default)]
 pub(super) struct Summing {
     /// Entries in a section.
@@ -44,17 +45,18 @@ pub(super) struct Summing {
 }
 
 impl Summing {
-    /// Begins behind the entry `applied`. A section has `length` entries.
+    /// Starts with the entry after `applied`. A section has `length` entries.
     pub(super) fn new(length: u64, applied: u64) -> Self {
         Self { length, is_whole: applied.is_multiple_of(length), ..Self::default() }
     }
 
-    /// The order does not matter: members may divide a large change in different ways.
+    /// Adds the checksum of a mutation. The sum does not depend on the order, because members may
+    /// divide a large change in different ways.
     pub(super) fn add(&mut self, mutation: &Mutation) {
         self.sum = self.sum.wrapping_add(u64::from(checksum(mutation)));
     }
 
-    /// The sums that the leader of this term has not got. They count as told from now on.
+    /// Returns the sums that were not yet sent to this leader in this term, and marks them as sent.
     pub(super) fn tell(&mut self, term: u64, leader: u64) -> Vec<SectionSum> {
         let to = (term, leader);
         if std::mem::replace(&mut self.told_to, to) != to {
@@ -64,7 +66,8 @@ impl Summing {
         self.ended.iter().skip(told).copied().collect()
     }
 
-    /// The connection to another member was made anew. What that member was told last may be lost.
+    /// Handles a reconnect to `peer`. If `peer` is the leader, all sums are sent again, because the
+    /// last ones may be lost.
     pub(super) fn connected(&mut self, peer: u64) {
         if self.told_to.1 == peer {
             self.told_to = (0, 0);
@@ -86,8 +89,8 @@ impl Summing {
     }
 }
 
-/// The checksum of a change that all members make alike; 0 for every other change, which follows from those or is
-/// local.
+/// The checksum of a new version or of an event. Every other mutation gives 0, so leases, alarms
+/// and members are not compared.
 fn checksum(mutation: &Mutation) -> u32 {
     let of_key = |kind: u8, at: Revision, key: &[u8]| {
         let [main, sub] = [at.main, at.sub].map(i64::to_be_bytes);
@@ -164,14 +167,15 @@ impl Comparison {
         self.wrong.extend(members.into_iter().map(|member| (member, at)));
     }
 
-    /// What is to be done now; `last` is the newest entry. A member stops to get other rows, so the rest must be a quorum.
+    /// The next step to repair a member with wrong rows; `last` is the last index of the log. A
+    /// member stops for its repair, so the other members must form a quorum.
     pub(super) fn remedy(
         &mut self,
         leader: u64,
         followers: &[Follower],
         last: u64,
     ) -> Option<Remedy> {
-        // The leader goes first, because the others get its rows.
+        // The leader is repaired first, because the other members copy its rows.
         let leader = Follower { id: leader, votes: true, matched: last, is_active: true };
         let members = || once(&leader).chain(followers);
         self.wrong.retain(|id, _| members().any(|it| it.id == *id));
@@ -200,7 +204,7 @@ impl Comparison {
         Some(Remedy::RefuseWrites { member })
     }
 
-    /// The member whose rows were wrong at the entry `at` has other rows.
+    /// Records that `member` has replaced the rows that were wrong at entry `at`.
     pub(super) fn came_back(&mut self, member: u64, at: u64) {
         // Keeps a finding at another entry: the new rows may have been found wrong, too.
         self.wrong.retain(|id, found_at| (*id, *found_at) != (member, at));

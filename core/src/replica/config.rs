@@ -11,21 +11,23 @@ pub struct ReplicaConfig {
     pub election_timeout_ms: i64,
     /// The time of day. The steady time of a new store begins with it.
     pub unix_ms: i64,
-    /// After this time the leader writes again how much of the longer leases is left.
+    /// The interval at which the leader writes the remaining time of a lease to the log. Only
+    /// leases with a longer TTL get such checkpoints.
     pub lease_checkpoint_ms: i64,
     /// Log entries that are kept although their rows are durable, for followers that are behind.
     pub snapshot_catchup_entries: u64,
-    /// Bytes of the log that are kept for them at most.
+    /// Above this size in bytes, the log no longer keeps entries for followers that are behind.
+    /// `Replica::not_needed` has the exceptions.
     pub log_bytes_max: u64,
     /// The number of log entries between two comparisons of the members.
     pub compared_entries: u64,
     pub sizes: PartSizes,
-    /// Tells the time, in microseconds, to measure the stages of a write. Nothing depends on it.
+    /// Returns the time in microseconds, to measure the stages of a write. No decision uses it.
     pub clock: fn() -> i64,
 }
 
 impl ReplicaConfig {
-    /// Of the member 1, in unit tests.
+    /// The settings of member 1 in unit tests.
     #[cfg(test)]
     pub(super) const TEST: Self = Self {
         member: 1,
@@ -41,7 +43,7 @@ impl ReplicaConfig {
         clock: || 0,
     };
 
-    /// Between two ticks of the consensus clock.
+    /// The time between two ticks of the consensus clock.
     pub(super) fn heartbeat_ms(&self) -> i64 {
         let ticks = i64::try_from(self.election_ticks).unwrap_or(i64::MAX);
         self.election_timeout_ms / ticks.max(1)

@@ -1,8 +1,9 @@
 //! Which members hold up the cluster, so that a slow call can name them.
 //!
-//! On each tick a member looks for which others it waits. The leader waits while the members that answer in
-//! time are no majority, and while its own disk is slow: new proposals wait for its sync. Each other member waits for
-//! the leader, which tells it for which members the leader waits.
+//! On each tick a member determines which members it waits for. The leader waits for the late
+//! voters when the other voters are no majority. It waits for itself when its own disk is slow,
+//! because new proposals wait for its sync. A follower waits for a silent leader, and also gets the
+//! leader's list of late members.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +24,8 @@ pub struct Late {
 #[derive(Debug, Clone, Copy)]
 struct Seen {
     heard_at: i64,
-    /// The index of an entry that the member lacked, and the time.
+    /// An index that the member has to reach, and the time at which the leader began to wait for
+    /// it.
     lacked: (u64, i64),
 }
 

@@ -65,7 +65,7 @@ fn of_range(store: &Store, range: &KeyRange, most: u64) -> Result<Option<u64>, F
     Ok(Some(bytes).filter(|bytes| *bytes <= most))
 }
 
-/// The first keys of a lease, as many as there is space for.
+/// How many keys of a lease the disk has space to delete, and the bytes that deleting them takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Fitting {
     pub keys: i64,

@@ -12,7 +12,7 @@ use crate::domain::alarm::{AlarmCause, AlarmKind};
 use crate::raft::{Role, Standing};
 
 impl Replica {
-    /// Tells the leader the sums that it has not got. Without a leader they wait for the next one.
+    /// Sends the leader the new section sums. Without a leader, the sums wait until one is elected.
     pub(super) fn tell_sums(&mut self, standing: &Standing, outputs: &mut Outputs) {
         if standing.role != Role::Leader {
             self.comparison = Comparison::default();
@@ -29,14 +29,14 @@ impl Replica {
         }
     }
 
-    /// The leader has got the sum of a member.
+    /// On the leader: compares the section sum of member `from` with those of the other members.
     pub(super) fn compare(&mut self, from: u64, section: SectionSum, outputs: &mut Outputs) {
         let at = section.index;
         let finding = self.comparison.add(from, section, &self.machine.membership.members);
         self.act_on(finding, at, outputs);
     }
 
-    /// The leader has got the hashes of all rows, by member.
+    /// On the leader: compares the members' hashes of all rows. `hashes` is keyed by member id.
     pub(super) fn compare_hashes(&mut self, hashes: &BTreeMap<u64, u64>, outputs: &mut Outputs) {
         let finding = judge(hashes, self.machine.membership.members.len());
         self.act_on(finding, self.applied.index, outputs);

@@ -8,7 +8,7 @@ use metastore_proto::free_space::keep_free_bytes;
 use crate::disk::ballast;
 use crate::disk::volume::{inodes, volume_bytes};
 
-/// With fewer free inodes, or 10 % of those of a small volume, the store must not grow.
+/// The store must not grow with fewer than 256 free inodes, or 10 % of all inodes if that is less.
 const INODES_MIN: u64 = 256;
 const INODES_MIN_PERCENT: u64 = 10;
 
@@ -59,7 +59,7 @@ impl DiskShare {
 /// How many inodes the volume has left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Inodes {
-    /// Also where the file system does not count them.
+    /// Enough for the store to grow, or the file system does not count inodes.
     Enough,
     /// Enough for deletes, and for files that the store rewrites.
     Few,

@@ -16,9 +16,9 @@ const UNWANTED_WEIGHT: usize = 256;
 /// How much is read for lagging watchers at once.
 #[derive(Debug, Clone, Copy)]
 pub struct Pass {
-    /// The number of events, about: a revision is never divided.
+    /// The approximate number of events: a revision is never divided.
     pub events: usize,
-    /// Their bytes, about.
+    /// The approximate size of the events, in bytes.
     pub bytes: usize,
     /// A revision that takes more bytes than this is read in slices
     /// ([`LongEvents`](super::LongEvents)).

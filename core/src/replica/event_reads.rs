@@ -14,9 +14,8 @@ const SLICE_ROWS: usize = 1000;
 
 impl Reader {
     /// Events of whole revisions, from `from` to `until`, as many as `pass` allows. Answers also
-    /// the revision up to which nothing is missing: that is the one before `from` if `from` alone
-    /// is too large. If the events of `from` are compacted, this is the error
-    /// `Rejected(Compacted)`.
+    /// the revision up to which nothing is missing: that is `from - 1` if `from` alone is too
+    /// large. If the events of `from` are compacted, this is the error `Rejected(Compacted)`.
     pub fn events(
         &self,
         (from, until): (i64, i64),

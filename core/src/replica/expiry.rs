@@ -12,15 +12,15 @@ use crate::domain::lease::Leases;
 use crate::domain::{Command, Fault};
 use crate::store::Store;
 
-/// Leases that are revoked in one round. Two rounds a second make a thousand, as in etcd.
+/// Leases that are revoked in one round. Two rounds a second revoke 1,000, as in etcd.
 const REVOKES_MAX: usize = 500;
-/// A round ends after this many leases without space: the keys of each have to be counted.
+/// A round ends after 10 leases that found no disk space, because each attempt reads their keys.
 const DELAYED_MAX: usize = 10;
 /// How long a lease waits for a compaction to make space for all of its keys. After that they are
 /// deleted in parts.
 const PATIENCE_MS: i64 = 20_000;
 
-/// Runs on the leader.
+/// Proposes the revocation of expired leases. Runs on the leader.
 #[derive(Debug)]
 pub(super) struct Expiry {
     store: Store,
@@ -51,7 +51,7 @@ impl Expiry {
     }
 
     /// The revocations to propose now, with their numbers. The lease that ran out first comes
-    /// first. One without space waits, and the others go on.
+    /// first. A lease without disk space for its deletes waits, and does not block the others.
     pub(super) fn due(
         &mut self,
         now_ms: i64,
@@ -103,7 +103,8 @@ impl Expiry {
         self.delayed.remove(&id);
     }
 
-    /// Whether the lease found no space before, and there is not much more now.
+    /// Whether the lease found no space before, and should not try again yet: the space has grown
+    /// by at most a quarter, and [`PATIENCE_MS`] has not passed.
     fn must_wait(&self, id: i64, now_ms: i64) -> bool {
         let Some(delayed) = self.delayed.get(&id) else { return false };
         let has_grown = self.board.room.left_for_deletes().0 / 5 * 4 > delayed.left;
@@ -125,7 +126,7 @@ impl Expiry {
         }
         let (left, is_enough) = self.board.room.left_for_deletes();
         let has_waited = self.delayed.get(&id).is_some_and(|it| it.has_waited_long(now_ms));
-        // While little is left, a large lease first lets small leases have it.
+        // While space is scarce, only small leases may use it. A large lease first waits 20 s.
         let most = if is_enough || has_waited { left } else { 0 }.max(room::SMALL_BYTES);
         self.board.enter(Operation::StoreRead);
         let fitting = delete_cost::of_lease(&self.store, id, most)?;

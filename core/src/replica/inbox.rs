@@ -17,7 +17,7 @@ pub const INPUTS_MAX: usize = 5_000;
 /// they are in memory three times.
 pub const BYTES_MAX: u64 = 32 << 20;
 
-/// Bytes of packets after which other members wait.
+/// When more than 32 MiB of packets wait, the connections of other members pause.
 const PACKET_BYTES_MAX: u64 = 32 << 20;
 
 /// What the consensus thread is given.
@@ -37,7 +37,7 @@ pub enum Input {
         from: u64,
         packet: Packet,
     },
-    /// The connection to another member was made anew: what was on its way there may be lost.
+    /// The connection to `peer` was re-established: packets that were in flight may be lost.
     Connected {
         peer: u64,
     },
@@ -53,7 +53,7 @@ pub enum Input {
     },
 }
 
-/// Many threads put something in. One thread takes it out.
+/// The queue of inputs. Many threads add to it, and only the consensus thread takes from it.
 #[derive(Debug, Default)]
 pub struct Inbox {
     queue: Mutex<Queue>,
@@ -63,7 +63,7 @@ pub struct Inbox {
 #[derive(Debug, Default)]
 struct Queue {
     inputs: Vec<Input>,
-    /// Of proposals.
+    /// Bytes of the waiting proposals.
     bytes: u64,
     packet_bytes: u64,
     closed: bool,

@@ -66,7 +66,7 @@ impl LeaseKeeper {
         self.deadlines.lock().due_for_checkpoint(now_ms, interval_ms, CHECKPOINTS_MAX)
     }
 
-    /// Follows a grant, a checkpoint or a revocation of the state machine.
+    /// Updates deadlines and counters for a lease grant, checkpoint or revocation that is applied.
     pub(super) fn follow(&self, mutation: &Mutation, now_ms: i64) {
         if let Mutation::SetLease { id, ttl } = mutation {
             self.granted(*id, *ttl, now_ms);

@@ -9,8 +9,9 @@ use crate::store::codec::EventRow;
 /// About the bytes of a slice.
 const SLICE_BYTES: usize = 256 << 10;
 
-/// A place in a revision with too many events for memory. Compactions keep the rows of these events for a minute, so
-/// that a second read returns the same events. After that time a read may fail.
+/// A cursor in a revision with too many events for memory. Compactions keep the rows of these
+/// events for a minute, so that a second read returns the same events. After that time a read may
+/// fail.
 #[derive(Debug, Clone)]
 pub struct LongEvents {
     reader: Reader,

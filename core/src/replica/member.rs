@@ -44,7 +44,7 @@ pub struct Replica {
     pub(super) applied_at_open: u64,
     pub(super) writer: StoreWriter,
     pub(super) comparison: Comparison,
-    /// What the turn has to apply.
+    /// The committed entries that the current turn has to apply.
     committed: Vec<Committed>,
     /// When the newest entry of `committed` passed each stage.
     pub(super) stage_times: WriteTimes,
@@ -65,7 +65,7 @@ pub struct Replica {
     pub(super) internal_counters: InternalCounters,
     /// When the replica last checked whether an internal proposal is due, such as a lease expiry.
     pub(super) own_proposals_at: i64,
-    /// When it last looked for leases that need a checkpoint.
+    /// When the replica last looked for leases that need a checkpoint.
     pub(super) checkpoints_at: i64,
     alarm_log: AlarmLog,
     /// The newest index that was known to be committed when the log was opened.
@@ -77,13 +77,15 @@ pub struct Replica {
     pub(super) untold_progress: Vec<Progress>,
     /// The newest entry that the turn before knew to be committed.
     last_commit: u64,
-    /// Since the start it has once applied all entries that were committed.
+    /// Whether this member has applied all entries that it knew to be committed, at least once
+    /// since its start.
     pub(super) is_recovered: bool,
     /// The term that this member leads in, once it has applied all committed entries; else 0.
     pub(super) leads_in: u64,
     /// When the current sync of the log began. `i64::MAX`: no sync is under way.
     pub(super) syncing_since: i64,
-    /// When the commit index last advanced, or this member last waited for no quorum as the leader.
+    /// When the commit index last advanced. It is the current time while this member does not lead,
+    /// or has no uncommitted entries.
     commit_moved_at: i64,
     /// When the last turn ended.
     followed_at: i64,
@@ -156,7 +158,7 @@ impl Replica {
             commit_moved_at: i64::MAX,
             followed_at: 0,
             now_ms: 0,
-            // The loop runs several times in an election timeout.
+            // The loop runs several times per election timeout, so a longer gap is a pause.
             time: SteadyTime::open(newest_mark, config.unix_ms, config.election_timeout_ms),
         };
         replica.show(&replica.driver.standing());
@@ -210,7 +212,7 @@ impl Replica {
         self.board.enter(Operation::LogAppend);
         let turn = self.driver.begin()?;
         let Some(turn) = turn else {
-            // Entries may have come while the log synced those before.
+            // Entries that were appended during the previous sync still need a sync.
             if !self.driver.is_alone() {
                 self.driver.start_sync()?;
             }
@@ -233,8 +235,8 @@ impl Replica {
         }
         self.committed = turn.committed;
         if !turn.messages.is_empty() {
-            // Before the messages leave: when another member may lead, no reader may take this one for the
-            // only voter.
+            // Publish the role before the messages leave. They may let another member lead, and
+            // then no reader may still treat this member as the sole voter.
             self.show(&self.driver.standing());
         }
         if self.leads_in > 0 && !turn.messages.is_empty() {
@@ -279,8 +281,8 @@ impl Replica {
         index.min(self.keep_from.saturating_sub(1))
     }
 
-    /// Says that the entries of this turn are applied, before [`Self::apply_committed`] applies them. Only the
-    /// simulator calls it, to see that its judges find this bug.
+    /// Says that the entries of this turn are applied, before [`Self::apply_committed`] applies
+    /// them. Only the simulator calls it, as a planted bug that its checks must find.
     pub fn count_as_applied(&mut self) {
         if let Some(last) = self.committed.last() {
             self.driver.applied_to(last.index);
@@ -297,7 +299,7 @@ impl Replica {
         Ok(true)
     }
 
-    /// The third part: takes the result of the log's sync, and follows what the turn has changed. Answers
+    /// The third part: takes the result of the log's sync, and publishes the new state. Answers
     /// whether something has become durable, so that there may be more to do.
     pub fn finish(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
         let (board, wait) = (Arc::clone(&self.board), self.driver.is_alone());
@@ -349,7 +351,8 @@ impl Replica {
         (self.applied.index, self.replay_until.max(commit))
     }
 
-    /// Whether everything is applied that was acknowledged before the start.
+    /// Whether the replay of the log has ended. A sole voter has then applied every write that was
+    /// acknowledged before its start; another member has applied all that it knew to be committed.
     pub fn is_recovered(&self) -> bool {
         self.is_recovered
     }
@@ -380,7 +383,8 @@ impl Replica {
         }
     }
 
-    /// Follows what the turn has changed: the role of this member, and how much is applied.
+    /// Updates leadership, recovery and the right to renew leases, from the role and the applied
+    /// index after a turn.
     fn follow_turn(&mut self, standing: &Standing) {
         let leads = standing.leads_with_commit;
         let has_all = self.applied.index >= self.replay_until.max(standing.commit);
@@ -399,8 +403,8 @@ impl Replica {
         }
         self.last_commit = standing.commit;
         self.is_recovered |= has_all && (leads || !standing.is_sole_voter);
-        // A new leader does not know how much time each lease has left. All begin anew, once
-        // clients can renew them.
+        // A new leader does not know how much time each lease has left. So it restarts all
+        // deadlines as soon as clients can renew their leases.
         if self.leads_in > 0 && !self.leases.is_kept_here() {
             self.leases.take_over(self.now_ms, self.config.election_timeout_ms);
         }

@@ -18,15 +18,15 @@ pub struct Outputs {
     pub answers: Vec<Answer>,
     /// Changes of keys, in order. Readers can see them already.
     pub events: Vec<Arc<EventBatch>>,
-    /// Linearizable reads that may read now, by their numbers.
+    /// The numbers of the rounds of linearizable reads that may run now.
     pub reads: Vec<u64>,
     /// Traced commands that were applied, of any member.
     pub traced: Vec<(TraceContext, WriteTimes)>,
-    /// Traced commands that other members have in their logs, on the leader.
+    /// On the leader: how long each follower took to sync a traced command.
     pub replicated: Vec<Replicated>,
     /// The highest revision that was compacted.
     pub compacted: Option<i64>,
-    /// What the turns have for other members, by receiver.
+    /// Packets to send, by the id of the receiving member.
     pub packets: BTreeMap<u64, Packet>,
     /// Members whose packets are not accepted: their connections are to be closed.
     pub refused: Vec<u64>,
@@ -83,7 +83,7 @@ pub enum Unavailable {
 #[derive(Debug)]
 pub struct EventBatch {
     pub events: Vec<Event>,
-    /// The newest revision with them.
+    /// The store's revision after these events.
     pub revision: i64,
     /// The events are too many for memory: watchers read them from the event log.
     pub is_spilled: bool,

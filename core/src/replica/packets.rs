@@ -113,8 +113,9 @@ impl Replica {
             self.foreign.add((from, boot), forwarded, standing.term);
         }
         if question > 0 && standing.leads_with_commit && self.driver.is_majority_with(from) {
-            // When the other member asked, it had voted in no later term. The two are a majority, so there was no
-            // later leader, and this member knows every entry that was committed until then.
+            // When the follower asked, it had voted in no later term. The follower and this leader
+            // are a majority, so there was no later leader, and this member knows every entry that
+            // was committed until then.
             outputs.packet_to(from).read_index =
                 Some(ReadIndex { question, index: standing.commit });
         } else if question > 0 {
@@ -129,7 +130,7 @@ impl Replica {
     }
 }
 
-/// Refuses an entry that does not decode. The first one of a term is empty.
+/// Refuses an entry that does not decode. Accepts an empty entry: each term begins with one.
 fn read(entry: &Entry) -> Result<(), Fault> {
     if entry.data.is_empty() {
         return Ok(());

@@ -1,13 +1,14 @@
 //! Proposals on their way into the log: those of this member until they are applied, and those that other
 //! members have sent to it as the leader.
 //!
-//! **A proposal is applied once, also when its leader dies.** The terms of a log never fall. So when a
-//! member applies an entry of a later term, a proposal that it gave to an earlier leader, and has not
-//! applied, is lost for ever: it can give it to the next leader. Before that it may still be committed.
+//! **A proposal is applied once, also when its leader dies.** The terms of a log never fall. So
+//! when a member applies an entry of a later term, a proposal that it gave to an earlier leader,
+//! and has not applied, is lost for ever, and the member may send it to the next leader. Until then
+//! the proposal may still be committed.
 //!
-//! A leader takes the proposals of a member only in the term for which they were sent, each once and without
-//! gaps: if some were lost, it ignores what came after them. So the member sends all of them again when the
-//! connection was made anew, or when it knows the leader again.
+//! A leader takes the proposals of a member only in the term for which they were sent, each once
+//! and without gaps: after a lost proposal it ignores the later ones. So the member sends all
+//! unapplied proposals again after a reconnect, and when its known leader changes.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -22,7 +23,8 @@ pub(super) struct Own {
     pub(super) counter: u64,
     pub(super) data: EntryData,
     arrival: Arrival,
-    /// The term in which a leader got it, and its number there. 0: no leader has it.
+    /// The term in which the proposal was given to a leader, and its sequence number in that term.
+    /// Term 0: no leader has the proposal.
     term: u64,
     number: u64,
 }
@@ -138,7 +140,8 @@ impl OwnProposals {
 
     /// The proposal is applied.
     pub(super) fn applied(&mut self, counter: u64) {
-        // Almost always the first one: a log has them in the order in which they were given.
+        // Almost always at the front: proposals enter the log in the order in which they were
+        // given.
         if let Some(place) = self.given.iter().position(|own| own.counter == counter) {
             self.given.remove(place);
         }
@@ -181,12 +184,13 @@ pub(super) struct ForeignProposals {
 }
 
 impl ForeignProposals {
-    /// How many the log does not have yet.
+    /// The number of forwarded proposals that wait to be appended to the log.
     pub(super) fn waiting(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Takes what was sent for the `term` that this member leads, each number once.
+    /// Queues the proposals that were sent for `term`, in which this member leads. Ignores
+    /// duplicates, and proposals that follow a gap in the sequence numbers.
     pub(super) fn add(&mut self, (sender, boot): (u64, u64), sent: Vec<Forwarded>, term: u64) {
         if self.term != term {
             *self = Self { term, ..Self::default() };
@@ -222,8 +226,8 @@ impl ForeignProposals {
     }
 }
 
-/// Whether the entry may go into the log now. After a change of members there is no other one until that is
-/// applied.
+/// Whether the entry may go into the log now. A membership change must wait until the previous
+/// membership change is applied.
 fn fits(data: &EntryData, may_change: &mut bool) -> bool {
     !data.changes_members || std::mem::take(may_change)
 }

@@ -1,5 +1,5 @@
-//! Makes a proposal of a command: adds its number and its member. All members then apply
-//! it alike, without a clock or a random number.
+//! Makes a proposal of a command by adding its id: the member, its boot id, and a counter that also
+//! names the thread that waits for the answer.
 
 use crate::domain::Command;
 use crate::raft::{Proposal, ProposalId};
@@ -21,7 +21,7 @@ pub struct Proposer {
 }
 
 impl Proposer {
-    /// The replica adds the time.
+    /// Makes a proposal without a time. The replica sets `proposed_at` later.
     pub fn proposal(self, counter: u64, command: Command) -> Proposal {
         let id = ProposalId { member: self.member, boot: self.boot, counter };
         Proposal { id, proposed_at: 0, trace: None, command }

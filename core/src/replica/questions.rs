@@ -32,15 +32,15 @@ pub(super) struct Questions {
     /// The askers that came after the question that is under way. The next question is for them.
     waiting: Vec<Asker>,
     asked: Option<Asked>,
-    /// Reads whose index is not applied yet.
+    /// Rounds of reads, each with its read index, that wait for that index to be applied.
     known: Vec<(u64, u64)>,
-    /// The questions of this process have higher numbers.
+    /// All questions of this process have numbers above `first`.
     first: u64,
     issued: u64,
     /// The number of [`Asker::Doubt`] that have no answer yet.
     doubts: usize,
-    /// After this time without an answer, the question is asked again, under a new number: the raft library
-    /// would count late answers for both.
+    /// After this time without an answer, the question is asked again, under a new number: with the
+    /// same number, the raft library would count late answers to the first request for the retry.
     patience_ms: i64,
 }
 
@@ -52,7 +52,8 @@ impl Questions {
         Self { waiting, asked: None, known, first, issued: first, doubts: 0, patience_ms }
     }
 
-    /// Adds a read, or another member. A member asks one question at a time: an earlier one was lost.
+    /// Adds a read, or another member. A member asks one question at a time, so its new question
+    /// replaces any that still waits.
     pub(super) fn add(&mut self, asker: Asker) {
         if let Asker::Member { id: new, .. } = asker {
             self.waiting.retain(|it| !matches!(it, Asker::Member { id, .. } if *id == new));
@@ -60,8 +61,8 @@ impl Questions {
         self.waiting.push(asker);
     }
 
-    /// Another member may lead by now. This member renews no lease until a question from after
-    /// this call has its answer.
+    /// Requests a confirmation of the leadership, because another member may lead by now. This
+    /// member renews no lease until a question from after this call has its answer.
     pub(super) fn doubt(&mut self) {
         self.doubts += 1;
         self.add(Asker::Doubt);

@@ -1,5 +1,5 @@
-//! Whether the disk and the quota have space for a command. That is asked before the command is
-//! proposed. It never decides what is applied.
+//! Whether the disk and the quota have space for a command. The check runs before the command is
+//! proposed, and never while an entry is applied.
 //!
 //! A write that makes the store grow is refused for one of two reasons. Each raises the alarm
 //! NOSPACE with a cause of its own:
@@ -164,7 +164,7 @@ impl Quota {
     }
 
     /// The alarm to propose after a refusal; `None` if it is raised already, or if another request
-    /// proposes it. The caller keeps the second part until the proposal has ended.
+    /// proposes it. The caller keeps the `Proposing` guard until the proposal has ended.
     pub fn alarm_to_raise(&self, cause: AlarmCause) -> Option<(Command, Proposing<'_>)> {
         if self.board.has_alarm(AlarmKind::NoSpace) {
             return None;
@@ -195,8 +195,8 @@ impl Quota {
     /// Frees the ballast if little is free. To be called before a flush or a compaction: they need
     /// space, and give back more.
     pub fn make_room(&self) {
-        // The volume may have been filled a moment ago. Without the ballast there would be enough space
-        // again, and no alarm.
+        // Measure first: the volume may have filled a moment ago. After the ballast is freed, a
+        // measurement would find enough space, and the alarm would not be raised.
         let (_inodes, free) = self.measure();
         if free < self.share.load().keep_free_bytes.min(KEEP_FREE_MIN) * 2 {
             self.ballast.set_due(true);
@@ -209,8 +209,8 @@ impl Quota {
         self.physical.load(Ordering::Relaxed)
     }
 
-    /// Measures how much is free now. Answers the same figures, so that the level of the disk and the use
-    /// of the ballast never follow different ones.
+    /// Measures the free inodes and bytes, updates the board, and returns both. So the disk's alarm
+    /// level and the decision about the ballast use the same measurement.
     fn measure(&self) -> (Inodes, u64) {
         let share = self.share.load();
         let (inodes, mut free) = (share.disk.inodes(), 0);

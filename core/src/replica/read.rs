@@ -26,7 +26,7 @@ const NEW_REVISIONS: i64 = 1000;
 
 type FaultHook = Arc<dyn Fn(&Fault) + Send + Sync>;
 
-/// Cheap to clone.
+/// Reads the store from any thread. Cheap to clone.
 #[derive(Clone)]
 pub struct Reader {
     pub(super) store: Store,
@@ -166,7 +166,8 @@ impl Reader {
         }))
     }
 
-    /// While the result lives, everything that can be read now stays readable.
+    /// Keeps everything readable that can be read now, until the guard is dropped. A compaction
+    /// waits at most a minute for the guard.
     pub fn keep(&self) -> Kept {
         self.store.keep()
     }
@@ -179,7 +180,7 @@ impl Reader {
     ) -> Result<T, Unreadable> {
         let result = self.store.at_one_moment(read);
         if kept.is_over() {
-            // Rows may be missing, so an error of `read` may be no damage.
+            // A compaction may have removed rows, so an error of `read` does not prove damage.
             let compacted = self.board.compacted();
             return Err(Rejection::Compacted { asked: compacted - 1, compacted }.into());
         }

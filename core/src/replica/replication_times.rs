@@ -1,14 +1,14 @@
-//! How long each other member took to have a traced entry. The leader measures it.
+//! How long each follower took to sync a traced entry. The leader measures it.
 
 use std::collections::VecDeque;
 
 use crate::raft::{Follower, TraceContext};
 
-/// Entries that are watched at a time. Others have no times.
+/// At most 256 traced entries are tracked at a time. Further entries are not measured.
 const ENTRIES_MAX: usize = 256;
 /// Follower acknowledgements that are kept. If an entry's is evicted, its time is overestimated.
 const ANSWERS_MAX: usize = 256;
-/// A member that takes longer is down.
+/// A follower that has not acknowledged an entry after 10 seconds counts as down.
 const PATIENCE_US: i64 = 10_000_000;
 
 /// From sending an entry until a member has answered that it has synced it, in microseconds of the monotonic clock.
@@ -68,7 +68,8 @@ impl ReplicationTimes {
         self.entries.is_empty()
     }
 
-    /// Adds the members that have one of the entries by now, and those that do not have it after ten seconds.
+    /// Appends a time to `to` for each follower that has newly acknowledged a tracked entry, or has
+    /// not done so within 10 seconds.
     pub(super) fn follow(&mut self, followers: &[Follower], now: i64, to: &mut Vec<Replicated>) {
         let Self { entries, answers } = self;
         entries.retain_mut(|entry| {

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 /// Deletes that take at most this much are let through without space: memory holds their rows until
 /// a compaction has made some.
 pub(super) const SMALL_BYTES: u64 = 256 << 10;
-/// Small deletes are let through until all deletes together take this much.
+/// Small deletes pass without space only until all unreclaimed deletes together take 4 MiB.
 const ALL_SMALL_BYTES: u64 = 4 << 20;
 /// How long a refusal for lack of space counts as recent.
 const REFUSAL_MS: i64 = 30_000;
@@ -97,13 +97,13 @@ impl Account {
 }
 
 impl Room {
-    /// Takes over what `measure` finds. Requests do not wait for it, because a disk may hang.
+    /// Calls `measure` and stores its result. Holds no lock during the call, because a disk may
+    /// hang.
     pub fn measure(&self, measure: impl FnOnce() -> Measured) {
         let released = self.account.lock().released;
         let measured = measure();
         let mut account = self.account.lock();
-        // Rows that were written while `measure` ran may be in its figures or not. They count as
-        // not.
+        // The measurement may lack rows that were written while it ran, so their bytes stay taken.
         account.taken = account.reserved.values().sum::<u64>() + account.released - released;
         let was_low = account.measured.level == Level::Low;
         account.measured = measured;
@@ -131,7 +131,7 @@ impl Room {
         fits
     }
 
-    /// Whether there is space for deletes of `bytes`, where that is all that can be deleted.
+    /// Whether the disk has space to delete all keys, which takes `bytes`.
     pub fn fits_all(&self, bytes: i64) -> bool {
         let bytes = u64::try_from(bytes).unwrap_or(0);
         let account = self.account.lock();

@@ -29,7 +29,8 @@ impl SentRows {
         transfer
     }
 
-    /// `is_complete`: the member has all rows. Otherwise it gets newer ones, and does not need the entries.
+    /// Ends a transfer. `is_complete`: the receiver has all rows. Otherwise the receiver will fetch
+    /// newer rows, and does not need the log entries.
     pub fn end(&self, transfer: Transfer, is_complete: bool, now_ms: i64) {
         let took_ms = now_ms - transfer.began_ms;
         if let Some(found) = self.0.lock().iter_mut().find(|it| **it == transfer) {

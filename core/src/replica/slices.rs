@@ -26,7 +26,7 @@ pub trait Slices: Clone + Send + 'static {
 /// Is called with each row.
 type Take<'t> = &'t mut dyn FnMut(RowRef<'_>) -> Taken;
 
-/// What the caller has done with a row.
+/// Whether the caller has taken a row, and whether it wants more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Taken {
     More,
@@ -70,7 +70,8 @@ impl Reader {
 pub struct Listing {
     reader: Reader,
     query: Range,
-    /// The moment. The first read sets it, unless the range is part of a transaction.
+    /// The rows are read as they were before this position. The first read sets it, unless the
+    /// range is part of a transaction.
     before: Option<Revision>,
     /// The newest revision at the first read.
     newest: i64,
@@ -86,7 +87,7 @@ pub struct Listing {
 }
 
 impl Listing {
-    /// `kept` was made before the moment `before`.
+    /// `kept` must have been created before the write at position `before`.
     fn new(reader: &Reader, query: Range, before: Option<Revision>, kept: Kept) -> Self {
         Self {
             reader: reader.clone(),
@@ -127,7 +128,7 @@ impl Listing {
         Ok((Summary { more, count }, self.newest))
     }
 
-    /// Runs `read` on the rows of the moment.
+    /// Runs `read` on a snapshot, and passes it the point in history that this listing reads.
     fn read_rows<T>(
         &mut self,
         read: impl FnOnce(&mut Self, &Rows<'_>, At) -> Result<T, Unreadable>,
@@ -225,7 +226,7 @@ impl Slices for Listing {
 #[derive(Debug, Clone)]
 pub struct Removed {
     reader: Reader,
-    /// Where the event log has the next one.
+    /// The position in the event log of the next deleted version.
     next: Revision,
     left: i64,
     kept: Kept,
@@ -264,7 +265,7 @@ impl Slices for Removed {
 #[derive(Debug, Clone)]
 pub struct Replaced {
     reader: Reader,
-    /// `None`: it was read.
+    /// `None` after the row was read.
     previous: Option<KeyValue>,
     kept: Kept,
 }

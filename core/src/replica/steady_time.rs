@@ -17,7 +17,7 @@ pub(super) struct SteadyTime {
     now_ms: i64,
     /// The monotonic clock at the last [`Self::advance`]; `None` before the first one.
     advanced_at: Option<i64>,
-    /// If the loop has not run for longer, only this much time passes.
+    /// The most time that one [`Self::advance`] adds, however long the loop was paused.
     step_max_ms: i64,
 }
 

@@ -23,7 +23,7 @@ pub struct PartSizes {
     pub keys: usize,
     /// Bytes of rows that are spilled at once.
     pub bytes: usize,
-    /// Values from this length on lie apart from their rows.
+    /// Values of this length and more are stored in the column `values`, not in their rows.
     pub apart_bytes: usize,
 }
 
@@ -99,10 +99,11 @@ impl StoreWriter {
         self.spill()
     }
 
-    /// Batches are spilled whole and in order. After a crash the first of them may be on the disk
-    /// already, and are not written twice: the disk may have no space for that. Each batch ends
-    /// with a row of the event log, which is written once and which the same change never removes.
-    /// If that row is there, the batch is there, and so are all batches before it.
+    /// Writes the batch `to_spill`. Batches are spilled whole and in order. After a crash the first
+    /// batches may be on the disk already, and are not written twice: the disk may have no space
+    /// for that. Each batch ends with a row of `events`, `births` or `garbage`, which is written
+    /// once and which the same change never removes. If that row exists, the batch and all earlier
+    /// batches exist.
     fn spill(&mut self) -> Result<(), Fault> {
         if let Some((column, key)) = self.to_spill.last_put()
             && self.store.engine().newest().get(column, key)?.is_some()

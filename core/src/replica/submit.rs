@@ -5,10 +5,10 @@ use super::outputs::{Answer, Outcome, Outputs, Unavailable};
 use super::proposals::{Arrival, Own};
 use crate::raft::{EntryData, NotAppended, Proposal, Role, Standing, payload};
 
-/// A proposal waits for a leader for this time and one and a half election timeouts. That is less than the timeout of a
-/// request, so its client learns that nothing was proposed.
+/// A proposal waits for a leader for 5 seconds plus 1.5 election timeouts. That is less than the
+/// timeout of a request, so its client learns that nothing was proposed.
 const PATIENCE_MS: i64 = 5000;
-/// Proposals of other members that are put into the log at once.
+/// The leader appends forwarded proposals in batches of at most 500.
 const PART_ENTRIES: usize = 500;
 
 impl Replica {
@@ -53,9 +53,10 @@ impl Replica {
         }
     }
 
-    /// Whether the proposals that wait are worth a group of their own: each group costs every member a sync, a write and
-    /// several messages. So they wait for the answers to earlier groups, unless they are at least half as many as the
-    /// entries that wait for a quorum. (RFC 896 has such a rule for small packets.)
+    /// Whether the proposals that wait are worth a group of their own: each group costs every
+    /// member a sync, a write and several messages. So they wait for the answers to earlier groups,
+    /// unless they are at least half as many as the entries that wait for a quorum. (This resembles
+    /// Nagle's algorithm, RFC 896.)
     fn are_enough(&self, standing: &Standing) -> bool {
         let uncommitted = self.driver.last_index().saturating_sub(standing.commit);
         let waiting = self.own.waiting() + self.foreign.waiting();
@@ -75,19 +76,21 @@ impl Replica {
         let mut may_change = !self.driver.is_changing_members();
         let own = self.own.take_waiting(&mut may_change);
         if !own.is_empty() {
-            // Almost all were stamped when they came.
+            // Most proposals got the leader's timestamp when they arrived.
             let entry = |own: &Own| {
                 if own.is_stamped_in(standing.term) { own.data.clone() } else { stamped(&own.data) }
             };
             match self.driver.propose(own.iter().map(entry).collect()) {
-                // With one voter, what is in the log is never lost.
+                // A sole voter never loses an entry to another leader, so it keeps no copy to
+                // resend.
                 Ok(()) if standing.is_sole_voter => {}
                 Ok(()) => self.own.given(own, standing.term),
                 Err(NotAppended) => self.own.put_back(own),
             }
         }
         let mut foreign = self.foreign.take(standing.term, &mut may_change);
-        // Appends them in parts, because the log may never have room for all of them at once.
+        // Appends the forwarded proposals in parts, because the log may never have room for all of
+        // them at once.
         while !foreign.is_empty() {
             let rest = foreign.split_off(foreign.len().min(PART_ENTRIES));
             if self.driver.propose(foreign.iter().map(stamped).collect()) == Err(NotAppended) {
@@ -99,7 +102,7 @@ impl Replica {
         }
     }
 
-    /// The client gets its answer, and what was reserved for the proposal is free.
+    /// Answers the proposal with `why`, and releases the disk space that it has reserved.
     pub(super) fn give_up(&mut self, counter: u64, why: Unavailable, outputs: &mut Outputs) {
         self.expiry.proposal_ended(counter);
         self.board.room.release([counter].into_iter());

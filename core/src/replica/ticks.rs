@@ -1,5 +1,5 @@
-//! What a member does on the ticks of its clock, and without being asked: it lets leases end, has new members vote,
-//! leaves the lead if its disk hangs, and shows for which members the cluster waits.
+//! What a member does on each tick: it revokes expired leases, promotes joining members, transfers
+//! the leadership if its disk hangs, and publishes the members for which the cluster waits.
 
 use metastore_proto::peer::{LateMember, Progress};
 
@@ -13,8 +13,8 @@ use crate::domain::membership::MemberChange;
 use crate::domain::{Command, Fault};
 use crate::raft::{Follower, Role, Standing};
 
-/// How often a member looks for leases that have run out, and for a change of its disk's alarm, and the leader tells how
-/// far the others are.
+/// Every 500 ms a member checks its disk's alarm. The leader also checks for expired leases, and
+/// reports the followers' progress.
 const OWN_PROPOSALS_MS: i64 = 500;
 /// How often the leader checks, between two checkpoints of a lease, whether the next one is due.
 const LOOKS: i64 = 30;
@@ -25,7 +25,8 @@ impl Replica {
         self.driver.tick();
         self.board.show_tick(self.now_ms);
         self.board.show_log_end(self.driver.last_term(), self.driver.last_index());
-        // A moment before the request times out: its client learns that nothing was proposed.
+        // Expires proposals before their requests time out, so that each client learns that nothing
+        // was proposed.
         for counter in self.own.expire(self.now_ms - self.patience_ms()) {
             self.give_up(counter, Unavailable::NoLeader, outputs);
         }
@@ -91,7 +92,7 @@ impl Replica {
     /// operator sees it at any member.
     fn show_progress(&mut self, standing: &Standing, followers: &[Follower]) {
         let first = self.driver.first_index();
-        // What a member has is known from its first answer on.
+        // A follower's position is unknown until its first answer.
         let known = followers.iter().filter(|it| it.matched > 0);
         let progress = known.map(|it| Progress {
             id: it.id,
@@ -103,8 +104,8 @@ impl Replica {
         self.board.show_progress(progress);
     }
 
-    /// Proposes what is due: the alarm of this member's disk, and on the leader the end of leases that have
-    /// run out.
+    /// Proposes what is due: the alarm of this member's disk, and on the leader also the steps of a
+    /// join, lease checkpoints, and the revocation of expired leases.
     fn propose_by_itself(&mut self) -> Result<(), Fault> {
         let (member, level) = (self.config.member, self.board.room.level());
         if self.is_recovered
@@ -139,8 +140,9 @@ impl Replica {
         Ok(())
     }
 
-    /// A member that has lost its volume joins as a learner with the same URL. First its predecessor is
-    /// removed, and when the learner has nearly all entries, it votes.
+    /// A member that has lost its volume joins as a learner with the same URL. Returns the next
+    /// step: first remove the old member at that URL, then promote the learner when it has caught
+    /// up.
     fn due_for_joining(&self) -> Option<MemberChange> {
         let members = &self.machine.membership.members;
         let joining = || members.values().filter(|member| member.is_joining);

@@ -1,5 +1,6 @@
-//! Whether this member can go on sending its files to another one. Until that ends, the disk keeps files that the
-//! store has replaced, and log entries that the other member needs next.
+//! Decides whether this member may continue to send its files to another member. During the
+//! transfer, the disk keeps files that the store has replaced, and log entries that the other
+//! member needs next.
 
 use std::sync::Arc;
 
@@ -14,12 +15,13 @@ const SPEED_ENOUGH: u64 = 1 << 20;
 #[derive(Debug)]
 pub struct TransferCost {
     board: Arc<Board>,
-    /// Whether the alarm of the disk was due at the beginning. A member with a larger disk must be able to join then.
+    /// Whether disk space was already low when the transfer began. Then [`Level::Low`] does not end
+    /// the transfer: a member with a larger disk must be able to join.
     was_low: bool,
     since_ms: i64,
     /// Bytes that the receiver has taken.
     taken: u64,
-    /// Bytes that this member had written when the transfer began.
+    /// Bytes of log entries that this member had applied when the transfer began.
     written: u64,
 }
 

@@ -32,7 +32,7 @@ pub struct Delivery<'e> {
 }
 
 impl Delivery<'_> {
-    /// Bytes of the previous versions, with values that lie apart and are still to be read.
+    /// Bytes of the previous versions, including large values that are not read from the store yet.
     fn previous_len(&self) -> usize {
         let previous = self.events.iter().filter_map(|event| event.previous.as_ref());
         if self.spec.prev_kv { previous.map(Version::whole_len).sum() } else { 0 }
@@ -243,7 +243,7 @@ impl WatchHub {
         Ok(caught)
     }
 
-    /// The watcher has all events of the long revision.
+    /// Records that the watcher has all events of `revision`, which was too large for one pass.
     pub fn passed(&mut self, id: WatcherId, revision: i64) {
         self.advance(id, revision + 1);
     }

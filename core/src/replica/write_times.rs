@@ -19,7 +19,7 @@ pub struct WriteTimes {
 /// The times of the turns whose entries are not applied.
 #[derive(Debug, Default)]
 pub(super) struct TurnTimes {
-    /// With the newest entry of each turn.
+    /// The last log index of each turn, and the times of that turn.
     turns: VecDeque<(u64, WriteTimes)>,
 }
 
@@ -36,7 +36,7 @@ impl TurnTimes {
         }
     }
 
-    /// What was appended is durable.
+    /// Records the time of a sync for all turns that were not synced yet.
     pub(super) fn synced(&mut self, at: i64) {
         for (_, times) in self.turns.iter_mut().rev().take_while(|(_, times)| times.synced == 0) {
             times.synced = at;

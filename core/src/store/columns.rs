@@ -96,9 +96,10 @@ impl Column {
     }
 }
 
-/// `meta`: applied entry, revisions and totals (`state.rs`). In every batch.
+/// `meta`: applied entry, revisions and totals (`state.rs`). In every batch that completes log
+/// entries.
 pub const META_STATE: &[u8] = b"state";
-/// `meta`: the list of members that vote, as raft-rs encodes its `ConfState`.
+/// `meta`: the voters and the learners, as raft-rs encodes its `ConfState`.
 pub const META_CONFIGURATION: &[u8] = b"configuration";
 /// `meta`: the alarms that are raised, 10 bytes each: member (8), kind (1), cause (1).
 pub const META_ALARMS: &[u8] = b"alarms";

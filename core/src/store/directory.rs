@@ -61,7 +61,8 @@ pub struct Volume {
     /// even if the settings change later.
     #[serde(default)]
     pub environment: Option<Environment>,
-    /// The peer URLs of this member's settings at the last start. Empty: it was alone, or has not started yet.
+    /// The peer URLs of this member's settings at the last start. Empty: the member was alone, or
+    /// has not started yet.
     #[serde(default)]
     pub advertised: Vec<String>,
 }
@@ -175,7 +176,7 @@ impl Directory {
         }
     }
 
-    /// Writes the volume number with the list that this member has agreed to. Durable on return.
+    /// Writes the file `VOLUME`. Durable on return.
     pub fn agree(&self, volume: &Volume) -> Result<(), Fault> {
         let text = serde_json::to_vec(volume)
             .map_err(|error| Fault::corrupt(format!("VOLUME: {error}")))?;

@@ -1,7 +1,7 @@
-//! The port to the disk: sorted rows in columns, written in atomic batches.
+//! The interface of the storage engine: sorted rows in columns, written in atomic batches.
 //!
-//! An engine has no write-ahead log, because the raft log is one for it. So a write goes to memory
-//! and becomes durable with the next flush; what a crash takes is applied again from the raft log.
+//! An engine has no write-ahead log, because the raft log serves as one. So a write goes to memory
+//! and becomes durable with the next flush; what a crash loses is applied again from the raft log.
 
 use std::path::Path;
 
@@ -51,8 +51,8 @@ pub trait Engine: Send + Sync {
     /// not possible now: on a full disk, for example.
     fn drop_rows(&self, column: Column, file: &TableFile, keys: Vec<Bytes>) -> Result<bool, Fault>;
 
-    /// Takes deleted rows out of the files of all columns. They stay there until the files are
-    /// written again, which this does. An engine without files has nothing to do.
+    /// Rewrites the files that have deleted rows, in all columns, to free their space. An engine
+    /// without files has nothing to do.
     fn reclaim_deleted(&self) -> Result<(), Fault> {
         Ok(())
     }

@@ -147,7 +147,7 @@ fn visit_entries(
         latest.advance()?;
     }
     let from = codec::encode_position(Revision::start_of(compacted.max(0)));
-    // Behind the newest revision there may be events that a long change writes early.
+    // Stop at the visible revision: a large delete writes its events before it is visible.
     let to = codec::encode_position(Revision::start_of(rows.state()?.revision + 1));
     let mut events = rows.reads().cursor(Column::Events, &from, Some(&to))?;
     while let Some((position, row)) = events.row() {

@@ -1,4 +1,4 @@
-//! An engine in memory, for tests and for the simulator. A crash may take what was not flushed, the
+//! An engine in memory, for tests and for the simulator. A crash may lose what was not flushed, the
 //! newest batches first.
 
 use std::collections::BTreeMap;
@@ -73,7 +73,7 @@ impl MemoryEngine {
         Self { state: Mutex::new(state) }
     }
 
-    /// The number of batches that a crash may take.
+    /// The number of batches that a crash may lose.
     pub fn unflushed(&self) -> usize {
         self.state.lock().unflushed.len()
     }
@@ -150,7 +150,7 @@ impl Engine for MemoryEngine {
         });
     }
 
-    /// [`Self::release_history`] has removed them already.
+    /// Does nothing: [`Self::release_history`] has removed the rows already.
     fn drop_released_history(&self) -> Result<(), Fault> {
         Ok(())
     }

@@ -18,7 +18,7 @@
 //! 2. The rows of a group of entries go into one [`Batch`], and with them the row `meta/state`,
 //!    which names the newest applied entry and the newest revision.
 //! 3. [`Engine::write`] writes the batch to memory, and readers see it. There is no write-ahead log
-//!    here: the raft log is one for the store, too.
+//!    here: the raft log serves as one.
 //! 4. A flush writes what is in memory to files, for all columns in one step. So the files always
 //!    show one moment, and their `meta/state` says which. RocksDB flushes when 48 MiB are in
 //!    memory, and `server/upkeep.rs` asks for a flush when a restart would take too long.
@@ -31,7 +31,7 @@
 //! # A long delete, step by step
 //!
 //! A delete may remove more keys than memory can hold. `domain/mvcc/delete.rs` reads 1,000 keys at
-//! a time, and `replica/store_writer.rs` writes what ends them before it reads the next 1,000:
+//! a time, and `replica/store_writer.rs` writes their events before the next 1,000 are read:
 //!
 //! 1. For each group of keys, the rows of `events`, `history`, `births` and `garbage` are written
 //!    early. They have the revision after the newest one.
@@ -47,8 +47,8 @@
 //!
 //! # Traps
 //!
-//! * Only the consensus thread writes batches of changes. The thread `reclaim` removes rows of
-//!   `garbage`, and nothing else.
+//! * Only the consensus thread writes batches of changes. The only other batches come from the
+//!   thread `reclaim`, and delete rows of `garbage`.
 //! * [`Store::reclaim`] removes rows for good, and a snapshot does not protect them. The record of
 //!   the compaction must be durable before that. A reader whose answer takes several reads holds a
 //!   [`Kept`] meanwhile.

@@ -2,7 +2,7 @@
 //!
 //! Deciding a group of entries reads the live version of each key that they change. One sorted read
 //! of all these keys is cheaper than a read for each: RocksDB goes through its files once. The
-//! result is true until `latest` is written.
+//! result is valid until `latest` is written.
 
 use bytes::Bytes;
 
@@ -11,7 +11,7 @@ use super::columns::Column;
 use super::engine::Reads;
 use crate::domain::{Fault, Version};
 
-/// Keys of one call. RocksDB works on 32 at once, so this is a multiple of 32.
+/// Keys in one multi-get call. RocksDB works on 32 at once, so this is a multiple of 32.
 const CALL_KEYS: usize = 64;
 /// The most keys that are worth reading early for one group of entries.
 pub const KEYS_MAX: usize = 4096;

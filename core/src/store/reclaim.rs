@@ -25,14 +25,15 @@ use crate::domain::{Fault, Revision};
 /// Which files of `values` are written again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Thoroughness {
-    /// Those of which at least half can go: less is written than is given back.
+    /// Files in which at least half of the rows are garbage.
     Thrifty,
-    /// Every file of which something can go.
+    /// Every file with any garbage.
     Thorough,
 }
 
 impl Store {
-    /// Keeps all that can be read now, until the result is dropped.
+    /// Keeps everything readable that can be read now, until the guard is dropped.
+    /// [`Self::reclaim`] waits at most a minute for the guard.
     pub fn keep(&self) -> Kept {
         self.readers.keep()
     }

@@ -26,7 +26,8 @@ use crate::disk::faults::{damaged, disk_fault, newer};
 use crate::disk::volume::volume_bytes;
 use crate::domain::{Fault, Order};
 
-/// The number of columns that every directory of this format has. Columns behind them came later.
+/// Every directory of this format has the first 12 columns. A column that a later version adds may
+/// be missing.
 const FIRST_COLUMNS: usize = 12;
 /// RocksDB creates this column family in each database. It stays empty.
 const DEFAULT_COLUMN: &str = "default";
@@ -73,8 +74,7 @@ impl RocksEngine {
         Ok(())
     }
 
-    /// Whether a row of `keys` is there. They ascend. Where neighbours are gone, this finds all of them
-    /// with one search.
+    /// Whether any of `keys`, which ascend, has a row. One seek skips a whole run of missing keys.
     fn has_any(&self, column: Column, keys: &[Bytes]) -> Result<bool, Fault> {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
@@ -240,8 +240,8 @@ impl Engine for RocksEngine {
 
     fn drop_until(&self, column: Column, last: &[u8]) -> Result<(), Fault> {
         let family = self.family(column)?;
-        // RocksDB does not delete files of the first level. This moves them down without writing
-        // them again.
+        // RocksDB's deletion of whole files skips level 0. This compaction moves those files down
+        // without writing them again.
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
         self.db.compact_range_cf_opt(family, Some(&[][..]), Some(last), &options);
@@ -263,8 +263,9 @@ impl Engine for RocksEngine {
         self.removals.values.write().clone_from(&keys);
         self.rewrite(column, file)?;
         self.removals.values.write().clear();
-        // RocksDB does not return errors of a compaction. The name of the file does not tell either:
-        // RocksDB may have replaced the file by itself, with all its rows, before this one failed.
+        // RocksDB does not return errors of a compaction. A new file name proves nothing either: a
+        // background compaction may have replaced the file, with all its rows, before this
+        // compaction failed. So check that the rows are gone.
         Ok(!self.has_any(column, &keys)?)
     }
 

@@ -106,9 +106,9 @@ pub(super) fn of_column(
     options.set_max_write_buffer_number(3);
     options.set_write_buffer_size(MEMTABLE_BYTES);
     let level_zero = match column {
-        // A list of keys reads all files of the first level.
+        // A range scan reads every file of level 0.
         Column::Latest => 2,
-        // It is small and seldom read, and each compaction writes all of it.
+        // The column is small and seldom read, and each compaction writes all of it.
         Column::History => 12,
         _ => 4,
     };

@@ -52,7 +52,7 @@ impl<'r> Rows<'r> {
     }
 
     /// The same rows. Live versions that are in `prefetched` are not read again, so the result is
-    /// true until the next write.
+    /// valid until the next write.
     pub fn with_prefetched(self, prefetched: &'r Prefetched) -> Self {
         Self { prefetched: Some(prefetched), ..self }
     }

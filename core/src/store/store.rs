@@ -44,14 +44,14 @@ impl Store {
         Rows::new(self.engine.newest())
     }
 
-    /// Reads the live versions of many keys at once. The result is true until the next write, so
-    /// only the thread that writes may use it.
+    /// Reads the live versions of many keys at once. The result is valid until the next write, so a
+    /// thread other than the writer may use it only for an estimate.
     pub fn prefetch(&self, keys: Vec<Bytes>) -> Result<Prefetched, Fault> {
         Prefetched::read(self.engine.newest(), keys)
     }
 
-    /// Runs `read` on the rows of one moment. `read` must be short: RocksDB keeps all rows that the
-    /// moment shows, also those that were deleted meanwhile.
+    /// Runs `read` on a snapshot. `read` must be short: RocksDB keeps all rows of the snapshot,
+    /// also those that were deleted meanwhile.
     pub fn at_one_moment<T>(&self, read: impl FnOnce(&Rows<'_>) -> T) -> T {
         let snapshot = self.engine.snapshot();
         read(&Rows::counted(snapshot.as_ref(), &self.counts, self.engine.newest()))

@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 
 use crate::domain::Rejection;
 
-/// Replicated: id → granted time to live, in seconds; 0 while the lease ends in several revisions.
+/// The replicated lease table: id → granted TTL in seconds. The TTL is 0 while the lease is being
+/// revoked in parts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Leases {
     granted: BTreeMap<i64, i64>,
-    /// What was left of a lease at the last checkpoint, in seconds. Only of long leases.
+    /// What was left of a lease at the last checkpoint, in seconds. Only long leases have
+    /// checkpoints.
     left: BTreeMap<i64, i64>,
 }
 

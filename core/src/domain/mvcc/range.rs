@@ -176,7 +176,7 @@ fn without_value(row: RowRef<'_>) -> RowRef<'_> {
     RowRef { fields: row.fields.get(..head_len).unwrap_or_default(), ..row }
 }
 
-/// Without the value, but with the lease: etcd answers so when keys are sorted by value.
+/// The row without its value but with its lease, as in etcd's keys-only answer sorted by value.
 fn with_lease_only(kv: &KeyValue) -> KeyValue {
     let fields = kv.version.fields();
     let (modified, lease) = (kv.version.modified, fields.lease);

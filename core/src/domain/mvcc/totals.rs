@@ -35,8 +35,8 @@ impl Totals {
         self.live_bytes + self.dead.bytes - self.forgotten.bytes
     }
 
-    /// Follows a compaction. `until` are the rows that it has made unreadable, with those of earlier
-    /// compactions.
+    /// Records a compaction. `until` counts the rows that this and all earlier compactions have
+    /// made unreadable.
     pub fn forget(&mut self, until: DeadTotals) {
         self.forgotten = until;
     }

@@ -23,7 +23,7 @@ pub struct Writer<'o, 'v, V> {
 pub struct Change {
     pub mutations: Vec<Mutation>,
     pub events: Vec<Event>,
-    /// A part was handed over: the events of the change are only in the event log.
+    /// A part was written early (spilled): the events of the change are only in the event log.
     pub is_spilled: bool,
 }
 
@@ -87,7 +87,7 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
         self.add_event(at, key, None, Some(old));
     }
 
-    /// Removes the keys from `first` to `last`, whose ends are recorded.
+    /// Removes the keys from `first` to `last`, after [`Self::record_end`] was called for each.
     pub(super) fn remove_range(&mut self, first: Bytes, last: Bytes) {
         self.record(Mutation::RemoveLiveRange { first, last });
     }

@@ -1,9 +1,9 @@
 //! Finds the ranges that contain a key (an interval tree).
 //!
 //! Ranges are sorted by their start, with a tree over them that has the greatest end of each part.
-//! So a query takes the logarithm of the number of ranges, and the matches. The sorted part is
-//! rebuilt after 64 changes or more. Until then ranges that were added are scanned one by one, and ranges
-//! that were removed are still found: the registry drops their ids.
+//! So a query takes logarithmic time for each match. The sorted part is rebuilt after 64 changes or
+//! more. Until then ranges that were added are scanned one by one, and ranges that were removed are
+//! still found: the registry drops their ids.
 
 use bytes::Bytes;
 

@@ -18,8 +18,8 @@ impl Contents {
         Self { hard_state, terms: Terms::after(base), index: SparseIndex::default() }
     }
 
-    /// Whether the log begins behind the first entry of the record: then it replaces entries that
-    /// were removed.
+    /// Whether the record's first entry is at or before the base of the log. Such a record replaces
+    /// entries that were truncated.
     pub(super) fn begins_behind(&self, record: &Record<'_>) -> bool {
         record.entries.first().is_some_and(|entry| entry.index <= self.terms.base().index)
     }

@@ -16,7 +16,7 @@ use crate::domain::Fault;
 
 /// The most spare files. Others are deleted.
 const SPARES_MAX: u64 = 16;
-/// Spare files may take this part of the volume: a 32nd.
+/// Spare files may take up to 1/32 of the volume.
 const SPARES_PART: u64 = 32;
 
 #[derive(Debug)]

@@ -19,9 +19,9 @@ use crate::raft::terms::LogPosition;
 
 /// A segment with this many bytes is full.
 const SEGMENT_BYTES: u64 = 4 << 20;
-/// While the disk hangs, a full segment goes on to grow, up to this multiple of its size.
+/// While the disk hangs, a full segment keeps growing, up to 16 times its usual size.
 const GROWN: u64 = 16;
-/// A record with this many bytes takes no further entry. To read one entry is to read its record.
+/// A record with this many bytes takes no further entry. Reading one entry reads its whole record.
 const RECORD_BYTES: u64 = 64 << 10;
 
 /// The raft log in segments.
@@ -85,8 +85,8 @@ impl FileLog {
         Ok(Self { directory, full, active, contents, ballast, syncer, last_sync_us: 0 })
     }
 
-    /// Removes every entry. The next one follows `base`, whose changes came to the store in another
-    /// way. The hard state stays.
+    /// Removes every entry. The next one follows `base`, whose changes the store got by a transfer
+    /// of all rows. The hard state stays.
     pub fn begin_anew(&mut self, base: LogPosition) -> Result<(), Fault> {
         self.sync()?;
         let hard_state = self.contents.hard_state.behind(base);
@@ -97,7 +97,7 @@ impl FileLog {
         self.remove_oldest(self.full.len())
     }
 
-    /// Goes on in a new segment.
+    /// Rolls over to a new segment.
     ///
     /// The order matters. The full segment is marked as full only when the next one exists: then a
     /// start notices when a segment is missing. The next one is used only when the full one is

@@ -1,6 +1,6 @@
 //! The raft log on disk, in files that are written once.
 //!
-//! The log is a row of segments: files of about 4 MiB with the names `0000000001.log`,
+//! The log is a sequence of segments: files of about 4 MiB with the names `0000000001.log`,
 //! `0000000002.log` and so on. Records are appended to the newest one, the *active* segment. When
 //! it is full, the next one is created. Entries that are not needed any more go by whole segments,
 //! the oldest first. Each byte is written once, and a sync is one system call

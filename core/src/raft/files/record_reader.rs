@@ -17,7 +17,7 @@ pub(super) struct FoundRecord {
     pub record: Record<'static>,
 }
 
-/// Has one record in memory at a time.
+/// Reads records in order, with one record in memory at a time.
 #[derive(Debug)]
 pub(super) struct RecordReader {
     reader: BufReader<FileFrom>,

@@ -166,7 +166,7 @@ impl Segment {
         erased.map_err(|error| io_fault(&self.path, "write", &error))
     }
 
-    /// Whether it has no whole record, wherever that might begin.
+    /// Whether the segment has no intact record at any offset.
     pub(super) fn is_empty(&self) -> Result<bool, Fault> {
         Ok(self.remains()?.durable_end == 0)
     }
@@ -235,7 +235,7 @@ impl Segment {
         self.lowest_entry = self.lowest_entry.min(first);
     }
 
-    /// Takes over the result of a sync of this segment.
+    /// Records the result of a sync of this segment.
     pub(super) fn synced(&mut self, done: Synced) -> Result<(), Fault> {
         done.result.map_err(|error| io_fault(&self.path, "sync", &error))?;
         self.durable_end = done.end;

@@ -1,5 +1,5 @@
-//! Finds the segment and the offset of an entry. An entry for each 64 KiB of the log is enough: a
-//! read begins there and skips what it does not want.
+//! Finds the segment and the offset of an entry. One index point for each 64 KiB of the log is
+//! enough: a read begins there and skips what it does not want.
 //!
 //! Where entries replace others, the index has a point too. So entries follow each other without
 //! gaps between two points, and a read never meets an entry that was replaced.

@@ -113,8 +113,8 @@ impl Syncer {
         *self.wake.lock() = Some(wake);
     }
 
-    /// Takes the result of the sync that was requested, without waiting. The first part is `false` while
-    /// the sync is under way.
+    /// Takes the result of the sync that was requested, without waiting. The `bool` is `false`
+    /// while the sync is under way.
     pub(super) fn poll(&mut self) -> Result<(bool, Option<Synced>), Fault> {
         if !self.is_requested {
             return Ok((true, None));

@@ -1,4 +1,4 @@
-//! How the member stands in its cluster.
+//! The raft state of this member: role, term, leader, indexes, and the progress of other members.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -10,7 +10,7 @@ use crate::raft::{Follower, Role, Standing};
 use crate::replica::delays::Late;
 use crate::store::Applied;
 
-/// The board remembers this many waits of the cluster for a member.
+/// The board keeps the newest 32 periods in which the cluster waited for a slow member.
 const LATE_MAX: usize = 32;
 
 impl Board {
@@ -72,7 +72,8 @@ impl Board {
         self.consensus.last_index.store(index, Ordering::Relaxed);
     }
 
-    /// How far the other members are. Empty if this one does not lead.
+    /// The replication progress of the other members. Only a leader updates the list, and the list
+    /// is not cleared when this member loses the leadership.
     pub fn followers(&self) -> Vec<Follower> {
         self.contents.lists.lock().followers.clone()
     }
@@ -106,7 +107,7 @@ impl Board {
         }
     }
 
-    /// The members for which the cluster has waited at some time between these two, by their names.
+    /// The names of the members for which the cluster waited between `from_ms` and `to_ms`.
     pub fn late_members(&self, from_ms: i64, to_ms: i64) -> Vec<String> {
         let lists = self.contents.lists.lock();
         let ids =
@@ -128,7 +129,8 @@ impl Board {
         self.consensus.applied_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// `is_caught_up`: since it leads, the member has once applied all that was committed.
+    /// Publishes the raft state. `is_caught_up`: this member has applied all committed entries at
+    /// least once since it became the leader.
     pub(in crate::replica) fn show_standing(
         &self,
         standing: &Standing,

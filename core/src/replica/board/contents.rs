@@ -67,7 +67,7 @@ impl Board {
         Arc::clone(&self.contents.lists.lock().marks)
     }
 
-    /// Takes over the numbers and lists of the state machine.
+    /// Publishes the totals, alarms, members and time marks of the state machine.
     pub(in crate::replica) fn show_machine(&self, machine: &Machine) {
         let (totals, contents) = (&machine.totals, &self.contents);
         contents.keys.store(totals.live_rows, Ordering::Relaxed);

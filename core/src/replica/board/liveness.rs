@@ -1,5 +1,5 @@
-//! Whether the member's loops go on. A consensus thread that waits inside a call of the disk is
-//! slow, and does not hang: it says which call that is.
+//! Whether the member's loops make progress. The consensus thread publishes which disk call it is
+//! in, so that a slow disk can be told from a hung loop.
 
 use std::sync::atomic::Ordering;
 
@@ -33,7 +33,7 @@ impl Operation {
     }
 }
 
-/// A consensus loop that has not ticked for this time stands still.
+/// A consensus loop that has not ticked for 5 seconds counts as stalled.
 const STILL_MS: i64 = 5000;
 
 impl Board {

@@ -55,7 +55,7 @@ pub(super) struct Consensus {
     pub(super) commit_index: AtomicU64,
     pub(super) leader_commit_index: AtomicU64,
     pub(super) applied_index: AtomicU64,
-    /// Of the newest entry in the log.
+    /// The index and the term of the newest entry in the log.
     pub(super) last_index: AtomicU64,
     pub(super) last_term: AtomicU64,
     /// Bytes of the entries that were applied since the start.
@@ -81,7 +81,7 @@ pub(super) struct Lists {
     pub(super) alarms: Vec<Alarm>,
     pub(super) members: Arc<Vec<Member>>,
     pub(super) removed: Arc<BTreeSet<u64>>,
-    /// Of the leader: how far the others are.
+    /// The replication progress of the other members, from when this member last was the leader.
     pub(super) followers: Vec<Follower>,
     /// The replication progress of followers and learners, from the leader's last report.
     pub(super) progress: Vec<Progress>,
@@ -102,7 +102,7 @@ pub(super) struct Process {
     pub(super) phase: AtomicU8,
     pub(super) replay_done: AtomicU64,
     pub(super) replay_total: AtomicU64,
-    /// On the monotonic clock, as all that ends with `_at` or `_since` below.
+    /// On the monotonic clock, like all fields below whose names end with `_at` or `_since`.
     pub(super) admin_called_at: AtomicI64,
     pub(super) memory_limit: AtomicU64,
     pub(super) fault: Mutex<String>,
@@ -120,7 +120,7 @@ pub(super) struct Liveness {
     pub(super) applied_at: AtomicI64,
     pub(super) operation: AtomicU8,
     pub(super) operation_since: AtomicI64,
-    /// The log syncs in the background since then. 0: it does not.
+    /// When the background sync of the log began, in milliseconds. 0: no sync is under way.
     pub(super) syncing_since: AtomicI64,
     pub(super) local_read_ok: AtomicBool,
     pub(super) local_read_at: AtomicI64,

@@ -89,7 +89,7 @@ impl Board {
         self.process.is_different.store(true, Ordering::Relaxed);
     }
 
-    /// Whether this member has started with other rows, because its own differed from those of a majority.
+    /// Whether this member has replaced its rows, because they differed from those of a majority.
     pub fn was_different(&self) -> bool {
         self.process.was_different.load(Ordering::Relaxed)
     }
@@ -123,7 +123,7 @@ impl Board {
         self.process.memory_limit.store(bytes, Ordering::Relaxed);
     }
 
-    /// When the admin socket was last asked how core is, on the monotonic clock.
+    /// When the sidecar last asked for core's state on the admin socket, on the monotonic clock.
     pub fn admin_called_at(&self) -> i64 {
         self.process.admin_called_at.load(Ordering::Relaxed)
     }

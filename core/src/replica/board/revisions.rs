@@ -11,7 +11,8 @@ impl Board {
     }
 
     /// The newest revision that a reader of rows may have seen. It is ahead of
-    /// [`Self::visible_revision`] from the write of its rows until [`Self::make_visible`].
+    /// [`Self::visible_revision`] from just before the write of its rows until
+    /// [`Self::make_visible`].
     pub fn staged(&self) -> i64 {
         self.revisions.staged.load(Ordering::Acquire)
     }

@@ -8,8 +8,9 @@ pub fn root<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
     error.source().map_or(error, root)
 }
 
-/// Whether no process listens on the socket: it does not exist, or was left behind. Core listens on it
-/// from before it opens its store until it ends, so this means that core does not run.
+/// The kind of the error, if no process listens on the socket: the socket file is missing or stale.
+/// Core listens from before it opens its store until it ends, so `Some` means that core does not
+/// run.
 pub fn nothing_listens(error: &(dyn Error + 'static)) -> Option<io::ErrorKind> {
     let kind = root(error).downcast_ref::<io::Error>()?.kind();
     matches!(kind, io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused).then_some(kind)

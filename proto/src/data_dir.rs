@@ -9,10 +9,9 @@ use std::path::Path;
 /// The file that says which member the data belongs to. Core writes it when all other data of a new member
 /// is durable.
 pub const IDENTITY: &str = "IDENTITY";
-/// The mark of a start that creates the data.
+/// The marker file that exists while core creates the data of a new member.
 pub const CREATING: &str = "CREATING";
-/// Names that a directory without data of another program may have: those of core, and one that file
-/// systems make.
+/// Entries that are not the data of another program: core's own files, and `lost+found`.
 const HARMLESS: [&str; 9] =
     [IDENTITY, CREATING, "LOCK", "PROBE", "VOLUME", "ballast", "log", "state", "lost+found"];
 

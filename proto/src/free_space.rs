@@ -1,4 +1,5 @@
-//! How much of a volume core keeps free. The advice about quotas follows the same rule.
+//! How much of a volume core keeps free. `environment/advice.rs` uses the same rule to warn of a
+//! quota that cannot be reached.
 
 /// The least that stays free on a volume of 320 MiB or more.
 pub const KEEP_FREE_MIN: u64 = 128 << 20;

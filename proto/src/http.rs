@@ -44,7 +44,7 @@ pub fn get(
         match stream.read(&mut part) {
             Ok(0) => return parse(answer).ok_or_else(|| io::ErrorKind::InvalidData.into()),
             Ok(length) => answer.extend_from_slice(part.get(..length).unwrap_or_default()),
-            // The name that the system has for a read that timed out.
+            // On Unix, a read that timed out fails with `WouldBlock`.
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 return Err(io::ErrorKind::TimedOut.into());
             }

@@ -1,18 +1,18 @@
 //! The table of all RPCs of etcd's API. Core has the handlers of those that are served
-//! (`core/src/api/router.rs`), and the settings name them in the limits of rates.
+//! (`core/src/api/router.rs`), and rate limits refer to RPCs by these names.
 
-/// One RPC, in the words of the gRPC metrics.
+/// One RPC. Service, method and kind are its labels in the gRPC metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rpc {
     pub service: &'static str,
     pub method: &'static str,
     pub kind: Kind,
-    /// The limits that hold for it. A transaction that only reads is a read, although the table says
-    /// `Write`.
+    /// The class by which rate limits select the RPC. A transaction that only reads is a read,
+    /// although the table says `Write`.
     pub class: Class,
 }
 
-/// Calls that a limit of rates can name together.
+/// A group of RPCs that one rate limit can cover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Class {
     Read,

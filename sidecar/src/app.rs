@@ -1,4 +1,4 @@
-//! Starts the tasks of the sidecar, and stops it after core.
+//! Starts the tasks of the sidecar, and stops the sidecar after core has stopped.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -58,7 +58,7 @@ pub async fn run(start: Start) -> io::Result<()> {
     Ok(())
 }
 
-/// Dropping the set ends all tasks.
+/// Starts all tasks. Dropping the returned set ends them.
 fn spawn(
     start: Start,
     publish: watch::Sender<Observation>,

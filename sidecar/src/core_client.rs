@@ -29,7 +29,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Response, Status};
 use tower::service_fn;
 
-/// Core answers an observation from memory.
+/// 1 s is enough, because core answers `Observe` from memory.
 const OBSERVE_DEADLINE: Duration = Duration::from_secs(1);
 const METRICS_DEADLINE: Duration = Duration::from_secs(2);
 /// A compaction goes through consensus, and core applies it before it answers.
@@ -42,12 +42,12 @@ const PING_INTERVAL: Duration = Duration::from_secs(3);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
 /// The largest answer in bytes; metrics are the largest.
 const ANSWER_MAX: usize = 16 << 20;
-/// The largest observation in bytes: three times the size of all time marks. Some of its texts are
-/// part of every probe.
+/// The largest observation in bytes: three times the size of all time marks. The limit is low
+/// because answers to probes quote texts of the observation.
 const OBSERVATION_MAX: usize = 256 << 10;
-/// Characters of an error's text.
+/// The text of an error is cut after 1,000 characters.
 const TEXT_MAX: usize = 1000;
-/// Bytes between the connection and the client that are not read yet.
+/// The size of the buffer between the socket and the gRPC client, in bytes.
 const PIPE: usize = 64 << 10;
 
 /// The calls that the sidecar makes.
@@ -114,8 +114,8 @@ impl SocketCore {
     }
 }
 
-/// Carries the bytes of a connection, and reports its end: the client has no other way to learn of
-/// it.
+/// Copies bytes between core's socket and the gRPC client, and notifies `ended` when the connection
+/// closes. tonic's client does not report a closed connection.
 async fn relay(core: UnixStream, client: DuplexStream, ended: Arc<Notify>) {
     let (mut from_core, mut to_core) = core.into_split();
     let (mut from_client, mut to_client) = split(client);

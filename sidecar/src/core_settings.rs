@@ -1,5 +1,5 @@
-//! Hands core its part of METASTORE_ENV_FILE: to each core that has just started, and when the file has
-//! changed. Core takes over all of it or nothing. What is not in force is a warning of the sidecar.
+//! Sends core its variables from METASTORE_ENV_FILE, after each start of core and each change of
+//! the file. Core accepts all of them or none. The sidecar warns of settings that are not in force.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -19,7 +19,8 @@ use crate::core_client::{CoreClient, CoreError};
 use crate::health::Observation;
 use crate::metrics::families::{VALID, opts};
 
-/// The pause before core is asked again. Clients are served without limits until it has its settings.
+/// The pause before core is asked again. It is short, because core applies no rate limits until it
+/// has its settings.
 const RETRY: Duration = Duration::from_millis(100);
 
 /// The variables of core in the file.
@@ -89,13 +90,14 @@ impl<C: CoreClient> CoreSettings<C> {
             select! {
                 Ok(()) = self.observed.changed() => {}
                 Ok(()) = self.wanted.changed() => {}
-                // The process ends.
+                // Both senders are dropped: the sidecar is stopping.
                 else => pending::<()>().await,
             }
         }
     }
 
-    /// Core has a boot id when it has read its data directory.
+    /// The settings for the running core. `None` without a file, or until core has read its data
+    /// directory and so has a boot id.
     fn due(&mut self) -> Option<Due> {
         let observation = self.observed.borrow_and_update();
         let process = observation.response().and_then(|response| response.process.as_ref());
@@ -113,7 +115,8 @@ impl<C: CoreClient> CoreSettings<C> {
         self.publish.send_replace(findings.into());
     }
 
-    /// A core that is starting refuses the settings until its store is open.
+    /// Warns that a call of `Configure` failed, unless core is absent or starting: core refuses the
+    /// settings until its store is open.
     fn wait(&self, error: &CoreError) {
         if let CoreError::Absent | CoreError::Refused { code: Code::Unavailable, .. } = error {
             return;

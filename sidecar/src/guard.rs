@@ -1,5 +1,5 @@
-//! Keeps a client that asks for pages or metrics in a loop from occupying the sidecar's one thread. Probes
-//! are never guarded: the sidecar would cause the restart that they should prevent.
+//! Rate-limits the page and the metrics, so that a client in a loop cannot occupy the sidecar's one
+//! thread. Probes are never limited: a refused probe could make kubelet restart a healthy core.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;

@@ -26,7 +26,7 @@ fn bind_exactly(address: SocketAddr) -> io::Result<TcpListener> {
     if address.is_ipv6() {
         socket.set_only_v6(false)?;
     }
-    // Without it the kernel refuses the port for a minute after a restart.
+    // Without SO_REUSEADDR the kernel refuses the port for a minute after a restart.
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;

@@ -1,5 +1,5 @@
 //! Takes over changed settings while the sidecar runs: on SIGHUP, and when the file
-//! METASTORE_ENV_FILE has changed. Those of core are handed on (`core_settings.rs`).
+//! METASTORE_ENV_FILE has changed. `core_settings.rs` sends core its variables.
 //!
 //! If the new settings have a mistake, all old settings stay in both processes. A setting that cannot
 //! change at run time is reported, and takes effect at the next start.
@@ -22,10 +22,11 @@ use crate::metrics::families::{VALID, opts};
 use crate::tunable::Tunable;
 use crate::validate::report::concerns_the_sidecar;
 
-/// The time between two looks at the file. Kubernetes takes up to a minute to change one.
+/// How often the file is polled. Kubernetes itself takes a minute or two to update a mounted
+/// ConfigMap.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Mistakes of a refused file that the sidecar shows and logs.
+/// The sidecar shows and logs at most 20 mistakes of a refused file.
 const SHOWN_MAX: usize = 20;
 
 /// Reads the environment and its file.
@@ -45,7 +46,7 @@ pub struct Reloader<H> {
     pub metrics: ReloadMetrics,
 }
 
-/// The source of SIGHUP. Tests have one of their own.
+/// The source of SIGHUP. Tests pass a fake.
 pub trait Hangup: Send + 'static {
     /// Returns at the next signal.
     fn next(&mut self) -> impl Future<Output = ()> + Send;
@@ -89,7 +90,8 @@ impl<H: Hangup> Reloader<H> {
         }
     }
 
-    /// Core itself reports which of its variables need a restart.
+    /// Applies the new values of the sidecar's variables, and warns of those that need a restart.
+    /// Core reports the same for its own variables.
     fn take(&mut self, cause: &str, fresh: &Settings, warnings: &[Warning]) {
         let Change { settings, mut now, mut later } = self.in_force.change_to(fresh);
         now.retain(|name| is_of_the_sidecar(name));

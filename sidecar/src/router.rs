@@ -11,8 +11,8 @@
 //! | `/metrics` | the metrics of the sidecar and of core |
 //! | `/`, `/report.json`, `/configuration` | for people; see `page` |
 //!
-//! All take GET and HEAD. The metrics and the last row answer with 429 if a client asks too often
-//! (`guard.rs`).
+//! All take GET and HEAD. `/metrics` and the paths for people answer with 429 if a client asks too
+//! often (`guard.rs`).
 
 use axum::Router;
 use axum::extract::Request;
@@ -40,7 +40,7 @@ pub fn router(known: Known, guard: &Guard) -> Router {
         .with_state(known)
 }
 
-/// Refuses a path and query that are too long, and reads none of it.
+/// Answers 414 to a path and query that are too long, before the query is parsed.
 async fn bound(request: Request, next: Next) -> Response {
     let target = request.uri().path_and_query().map_or("", |target| target.as_str());
     let parameters = target.matches('&').count() + 1;

@@ -5,8 +5,8 @@
 //! * 512 connections are open at most. For one more, the server closes the oldest one without a
 //!   request, if it has been silent for 100 ms, or else the oldest one whose client has not read its
 //!   answer for a second.
-//! * In one turn of the thread the server accepts at most 16 connections and answers at most 16
-//!   requests: the observer needs several turns for each question to core.
+//! * The server yields to other tasks after it has accepted 16 connections or answered 16 requests.
+//!   The observer must be polled several times for each call to core, and would otherwise starve.
 
 use std::io;
 use std::net::SocketAddr;
@@ -28,7 +28,7 @@ use tracing::{debug, warn};
 
 /// Connections that are open at the same time.
 pub const CONNECTIONS_MAX: usize = 512;
-/// Connections that are accepted, and requests that are answered, in one turn of the thread.
+/// Connections that are accepted, and requests that are answered, before other tasks run.
 const TURN_MAX: usize = 16;
 /// The time for a whole request head.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,7 +1,8 @@
 //! `metastore-sidecar status`: shows the report of the running sidecar in a terminal.
 //!
-//! It asks over HTTP, and so works through `kubectl exec` in an image without a shell. It reads
-//! METASTORE_SIDECAR_LISTEN only, so that it also works with a mistake in another variable.
+//! It asks over HTTP, and so works through `kubectl exec` in an image without a shell. Of the
+//! environment it reads only METASTORE_SIDECAR_LISTEN and METASTORE_ENV_FILE, so that it also works
+//! with a mistake in another variable.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
@@ -16,7 +17,7 @@ use crate::arguments::Format;
 use crate::report::Report;
 use crate::report::text::{Colour, render};
 
-/// The sidecar answers from memory.
+/// The timeout of a request. The sidecar answers from memory.
 const LIMIT: Duration = Duration::from_secs(5);
 /// A hundred times the size of a report.
 const ANSWER_MAX: usize = 4 << 20;
@@ -41,8 +42,8 @@ pub fn address(variables: impl IntoIterator<Item = (OsString, OsString)>) -> Soc
     let read = |variables: Vec<_>| {
         environment::read(variables, environment::read_file).ok().map(|(read, _)| read)
     };
-    // If the environment has a mistake, only METASTORE_SIDECAR_LISTEN is read. If that is a mistake, too, its default
-    // counts.
+    // If the file has a mistake, only the process's METASTORE_SIDECAR_LISTEN is read. If that is a
+    // mistake, too, its default counts.
     let settings = read(variables).or_else(|| read(alone)).or_else(|| read(Vec::new()));
     http::local(settings.expect("the defaults are valid").sidecar.listen)
 }

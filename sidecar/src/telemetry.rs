@@ -16,7 +16,7 @@ pub struct Verbosity(reload::Handle<Targets, Registry>);
 impl Verbosity {
     /// Logs messages of this level and of more severe levels from now on.
     pub fn set(&self, level: LogLevel) {
-        // Fails without a subscriber, which lasts as long as the process.
+        // Fails only if the subscriber was dropped, and it lives as long as the process.
         drop(self.0.reload(chosen(level)));
     }
 }

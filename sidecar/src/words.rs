@@ -67,7 +67,7 @@ pub fn milliseconds(time_ms: u64) -> String {
     duration(Duration::from_millis(time_ms))
 }
 
-/// Microseconds below a millisecond, else as [`duration`].
+/// `340 µs` below 1 ms, `2.5 ms` below 10 ms, otherwise as [`duration`].
 pub fn microseconds(time_us: u64) -> String {
     match time_us {
         0..1000 => format!("{time_us} µs"),

@@ -21,7 +21,7 @@ const LIVENESS_WINDOW_MIN: Duration = Duration::from_secs(10);
 const REVISIONS_MIN: i64 = 1000;
 const YEAR: Duration = Duration::from_secs(8760 * 3600);
 
-/// One sentence about one variable.
+/// A check that gives at most one warning.
 type Rule = fn(&Fields, &Settings) -> Option<Warning>;
 
 const RULES: [Rule; 23] = [
@@ -64,7 +64,7 @@ fn even_number_of_members(fields: &Fields, settings: &Settings) -> Option<Warnin
     })
 }
 
-/// Each host takes localhost for itself, so that members would not find each other.
+/// Warns of a list that mixes `localhost` with other hosts: their members cannot reach that URL.
 fn local_among_others(fields: &Fields, settings: &Settings) -> Option<Warning> {
     let listed = settings.member.cluster.iter().flat_map(|member| &member.peer_urls);
     let (local, others): (Vec<_>, Vec<_>) = listed.partition(|text| urls::is_local(text));

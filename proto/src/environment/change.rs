@@ -5,7 +5,7 @@ use super::read::fields;
 use super::settings::Settings;
 use super::urls;
 
-/// What becomes of new settings.
+/// The result of a reload: which new values apply now, and which need a restart.
 #[derive(Debug)]
 pub struct Change {
     /// In force from now on: the old settings, with the new values that need no restart.
@@ -40,7 +40,7 @@ impl Settings {
         Self::of(effective)
     }
 
-    /// Settings with texts that have been accepted before, so that there is no mistake.
+    /// Parses values that were validated before, and so reports no mistakes.
     fn of(effective: Vec<Effective>) -> Self {
         let given = effective.iter().filter(|it| it.source != Source::Default);
         let texts = given.map(|it| (it.variable.name.to_owned(), it.text.clone()));

@@ -14,7 +14,7 @@ use super::table::{Field, Fields};
 use super::urls;
 use super::value::ListenUrl;
 
-/// The longest path of a Unix socket, without its closing zero.
+/// The longest path of a Unix socket in bytes, without the terminating NUL.
 const SOCKET_PATH_MAX: usize = 107;
 const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(50);
 

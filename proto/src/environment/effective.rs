@@ -17,7 +17,7 @@ pub enum Source {
 }
 
 impl Source {
-    /// The word for it.
+    /// The name of the source, as `validate --explain` prints it.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Default => "default",
@@ -44,12 +44,12 @@ impl Effective {
         Self { variable, source, text }
     }
 
-    /// The text in force, for a process that reads it: it may be a secret.
+    /// The raw value. It may contain a secret: print [`Self::given`] instead.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// The text, as far as it may be printed; `None` where there is none.
+    /// The value with secrets redacted; `None` if it is empty.
     pub fn given(&self) -> Option<Given> {
         (!self.text.is_empty()).then(|| Given::of(self.variable, &self.text))
     }

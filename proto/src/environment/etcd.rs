@@ -1,9 +1,10 @@
-//! Settings of etcd that metastore does not have, and what becomes of each. The others are variables of
-//! the table. Names are those of etcd 3.7.1 and of Bitnami's image, without their prefix.
+//! Settings of etcd that metastore does not have, and what becomes of each. The settings that
+//! metastore has are in `table.rs`. Names are those of etcd 3.7.1 and of Bitnami's image, without
+//! their prefix.
 
 use Fate::{Ignored, Missing, Moved, Refused, RefusedWithPeers};
 
-/// What becomes of a setting.
+/// How metastore treats a setting of etcd that it does not have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     /// It has no effect, for this reason. That is harmless, so it is a warning.
@@ -19,7 +20,7 @@ pub(super) enum Fate {
     RefusedWithPeers(&'static str),
 }
 
-/// Each fate with the names that have it.
+/// Each treatment, with the names of its settings, separated by spaces.
 pub(super) const SETTINGS: &[(Fate, &str)] = &[
     (
         Refused("TLS is not supported yet: clients would be served in plain text"),

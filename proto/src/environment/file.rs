@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::Path;
 
-/// The largest file that is read, which is the largest ConfigMap.
+/// The file may have 1 MiB, the size limit of a ConfigMap.
 const BYTES_MAX: u64 = 1 << 20;
 
 /// The content of a small regular file. A pipe might block, and a device may have no end.

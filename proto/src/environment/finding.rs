@@ -12,12 +12,12 @@ use super::variable::{Kind, Variable};
 /// a terminal, whatever the environment holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// The variable that it is about; for a limit of the machine the limit's own name.
+    /// The name of the variable, or of the machine's limit, that the finding is about.
     #[serde(serialize_with = "shown::serialize")]
     pub variable: String,
-    /// What is in force; `None` where nothing is, or where it must not be printed.
+    /// The value in force; `None` if there is none, or if it must not be printed.
     pub value: Option<Given>,
-    /// What is wrong with it.
+    /// What is wrong with the value.
     #[serde(serialize_with = "shown::serialize")]
     pub reason: String,
     /// What to do instead.
@@ -31,7 +31,7 @@ pub type Mistake = Finding;
 /// Something that an operator should know, and that does not keep a process from starting.
 pub type Warning = Finding;
 
-/// A value as far as it may be printed: without the user and the password of a URL.
+/// A redacted value, for printing: a URL has no user and no password.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Given {
     Text(String),
@@ -39,7 +39,7 @@ pub enum Given {
 }
 
 impl Finding {
-    /// About a variable without its value, or about what is no variable.
+    /// A finding without a value: the value must not be printed, or the name is not a variable.
     pub fn of_name(
         variable: impl Into<String>,
         reason: impl Into<String>,
@@ -63,7 +63,7 @@ impl Given {
         Self::Text(shown::without_users(variable, text))
     }
 
-    /// The text, or what stands for a secret. As it was given: for a terminal there is [`harmless`].
+    /// The text, or `***` for a secret. Control characters are not escaped: [`harmless`] does that.
     pub fn as_str(&self) -> &str {
         match self {
             Self::Text(text) => text,

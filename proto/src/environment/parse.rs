@@ -33,7 +33,7 @@ const UNITS: [(&str, f64); 8] = [
     ("ns", 1e-9),
 ];
 
-/// Text that may stand in `name=url` lists.
+/// A member's name. It has no `,` or `=`, because it appears in `name=url` lists.
 pub(super) fn name(text: &str) -> Parsed<String> {
     if text.contains([',', '=']) {
         let reason = "names are written in lists of name=url";
@@ -204,12 +204,13 @@ pub(super) fn retained_revisions(text: &str) -> Parsed<i64> {
     })
 }
 
-/// Begins as etcd's message does, so that it can be searched.
+/// The reason for an invalid retention. It begins like etcd's error, so a search finds both.
 fn wrong_retention(why: &str) -> String {
     format!("error parsing CompactionRetention: {why}")
 }
 
-/// Part of all calls, in millionths: a number as for etcd, `1%`, or a fraction such as `0.01`.
+/// A sampling rate in parts per million. The text is a whole number of millionths as in etcd, a
+/// percentage (`1%`), or a fraction (`0.01`).
 pub(super) fn millionths(text: &str) -> Parsed<u32> {
     const ALL: f64 = 1e6;
     let (number, factor) = match text.strip_suffix('%') {
@@ -262,7 +263,7 @@ where
     }
 }
 
-/// `true` or `false`, and what else Go and shells take for it.
+/// `true` or `false`; also `t`/`f`, `1`/`0`, `yes`/`no` and `on`/`off`, in any case.
 pub(super) fn boolean(text: &str) -> Parsed<bool> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "t" | "1" | "yes" | "on" => Ok(true),

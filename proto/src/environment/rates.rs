@@ -1,4 +1,4 @@
-//! Limits of rates, as `METASTORE_RATE_LIMITS` writes them: `Put=5000/10000,client:read=64MiB`.
+//! Parses the rate limits of `METASTORE_RATE_LIMITS`: `Put=5000/10000,client:read=64MiB`.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -13,17 +13,17 @@ use crate::rpcs::{Class, RPCS, Rpc};
 /// The highest rates. Beyond them the time between two calls, in nanoseconds, is too short to be exact.
 const CALLS_MAX: u64 = 10_000_000;
 const BYTES_MAX: u64 = 10 << 30;
-/// A rate of bytes is counted in units of this size.
+/// The lowest byte rate is 1 KiB, because core's limiter counts bytes in units of 1 KiB.
 const BYTES_MIN: u64 = 1 << 10;
 /// A list has at most 64 rules, because each call is checked against every rule that matches it.
 const RULES_MAX: usize = 64;
-/// The beginning of a rule that holds for each client by itself.
+/// The prefix of a per-client rule.
 const PER_CLIENT: &str = "client";
 
 /// One limit: `[client:]WHAT=RATE[/BURST]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RateRule {
-    /// It holds for each client by itself, and not for all together.
+    /// The limit applies to each client separately, not to all clients together.
     pub per_client: bool,
     pub what: Limited,
     pub unit: Unit,
@@ -50,7 +50,7 @@ pub enum Unit {
 }
 
 impl Limited {
-    /// Whether it names new watches, and nothing else.
+    /// Whether the rule covers only new watches.
     fn is_watch(self) -> bool {
         match self {
             Self::Rpc(rpc) => rpc.class == Class::Watch,
@@ -61,9 +61,9 @@ impl Limited {
 }
 
 impl RateRule {
-    /// Whether the rule holds for calls of this RPC and class. The class decides where a transaction only
-    /// reads. A rule about all calls does not hold for new watches: they may wait without end, and would hold up all
-    /// other calls.
+    /// Whether the rule holds for calls of this RPC and class. `class` differs from `rpc.class` for
+    /// a transaction that only reads. The rule `all` does not cover new watches: they may wait
+    /// without a time limit, and would delay all other calls.
     pub fn names(&self, rpc: &Rpc, class: Class) -> bool {
         class != Class::Free
             && match self.what {
@@ -172,7 +172,8 @@ fn rule(text: &str) -> Parsed<RateRule> {
     Ok(RateRule { per_client, what, unit, rate, burst })
 }
 
-/// The `B` that an amount such as `5k` or `5Mi` lacks: `b` after small letters.
+/// Detects an amount such as `5k` or `5Mi`, which may mean calls or bytes. Returns the letter that
+/// would make it bytes: `b` after a lower-case suffix, otherwise `B`.
 fn factor(text: &str) -> Option<char> {
     let factor = text.trim_start_matches(|letter: char| letter.is_ascii_digit()).trim_start();
     let is_factor = !factor.is_empty() && !factor.ends_with(['b', 'B']);

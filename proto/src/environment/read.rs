@@ -26,8 +26,7 @@ pub struct Review {
     pub warnings: Vec<Warning>,
 }
 
-/// The settings of either process with warnings, or every mistake, not only the first. Takes what
-/// [`review`] takes.
+/// The settings and their warnings, or all mistakes. The arguments are those of [`review`].
 pub fn read(
     vars: impl IntoIterator<Item = (OsString, OsString)>,
     file: impl Fn(&Path) -> io::Result<String>,
@@ -54,7 +53,8 @@ pub fn review(
     findings.judge(given)
 }
 
-/// Like [`read`], with these names and texts in place of the file: the sidecar has read them.
+/// Like [`read`], but `lines` replaces the file. Core uses it for the variables that the sidecar
+/// sends.
 pub fn read_with(
     vars: impl IntoIterator<Item = (OsString, OsString)>,
     lines: impl IntoIterator<Item = (String, String)>,
@@ -65,7 +65,7 @@ pub fn read_with(
     if mistakes.is_empty() { Ok((settings, warnings)) } else { Err(mistakes) }
 }
 
-/// Everything of the process environment that begins with one of the two prefixes.
+/// The variables of the process whose names begin with `METASTORE_` or `ETCD_`.
 fn of_process(vars: impl IntoIterator<Item = (OsString, OsString)>) -> AllGiven {
     let mut given = AllGiven::new();
     for (name, text) in vars {
@@ -81,14 +81,14 @@ fn add_lines(given: &mut AllGiven, lines: impl IntoIterator<Item = (String, Stri
     }
 }
 
-/// The texts as envy hands them out.
+/// Assigns each name and value to its field of [`Fields`], with the crate `envy`.
 pub(super) fn fields(texts: impl Iterator<Item = (String, String)>) -> Fields {
     let texts: Texts =
         envy::prefixed(PREFIX).from_iter(texts).expect("a struct of optional texts takes any");
     Fields::from(texts)
 }
 
-/// What was given, by name; without a text where that is not UTF-8.
+/// The value and the source of each given variable; the value is `None` if it is not UTF-8.
 type AllGiven = BTreeMap<String, (Option<String>, Source)>;
 
 /// The texts of variables of the table.

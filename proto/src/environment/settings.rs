@@ -1,4 +1,4 @@
-//! The typed result: one small struct for each part that needs settings.
+//! The parsed settings: one small struct for each component that needs settings.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use super::value::{
     ClusterState, ListedMember, ListenUrl, LogFormat, LogLevel, MetricsDetail, Share,
 };
 
-/// Where a member is reached by others if nothing else is said. As in etcd.
+/// The default peer URL, as in etcd.
 const PEER_URL: &str = "http://localhost:2380";
 /// What 0 means for METASTORE_QUOTA_BACKEND_BYTES: this part of the volume, or of what the member may use of it.
 pub const DEFAULT_QUOTA: Share = Share::Part(8000);
@@ -66,7 +66,7 @@ pub struct MemberSettings {
     /// Gives clusters with the same URLs different ids.
     pub cluster_token: String,
     pub cluster_state: ClusterState,
-    /// All other members are lost.
+    /// Makes this member the only one of its cluster, after a majority was lost for good.
     pub force_new_cluster: bool,
 }
 
@@ -81,11 +81,11 @@ pub struct ListenSettings {
     pub serving_threads: usize,
     /// HTTP/2 streams on one connection; at least 1.
     pub max_concurrent_streams: u32,
-    /// For requests that have begun before SIGTERM.
+    /// How long requests in flight may take to finish after SIGTERM.
     pub shutdown_grace: Duration,
 }
 
-/// The pace of consensus.
+/// Raft's timeouts, the log that it keeps, and the interval of the corruption check.
 #[derive(Clone, Debug)]
 pub struct RaftSettings {
     /// At least 1 ms.
@@ -119,7 +119,7 @@ pub struct LimitSettings {
     pub max_txn_ops: usize,
 }
 
-/// How many calls are accepted.
+/// Rate limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RateSettings {
     pub limits: Vec<RateRule>,
@@ -171,7 +171,8 @@ impl Settings {
         Finding { value, ..Finding::of_name(variable, reason, remedy) }
     }
 
-    /// Each field by itself; a field that is a mistake has its default.
+    /// Parses each variable separately. An invalid value is added to `mistakes`, and replaced by
+    /// its default.
     pub(super) fn parse(
         fields: &Fields,
         effective: Vec<Effective>,

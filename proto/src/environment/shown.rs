@@ -44,8 +44,8 @@ fn shows(letter: char) -> bool {
     matches!(letter, '"' | '\'' | '\\') || letter.escape_debug().len() == 1
 }
 
-/// [`harmless`] for a field of a JSON document: JSON leaves some control characters as they are, and its
-/// reader prints the others.
+/// Serializes a text after [`harmless`]. JSON's own escaping is not enough: it leaves some control
+/// characters as they are, and a tool such as `jq -r` unescapes the others.
 pub(super) fn serialize<S: Serializer>(
     text: impl AsRef<str>,
     serializer: S,
@@ -87,8 +87,8 @@ fn address_of(member: &str) -> &str {
     }
 }
 
-/// The scheme at the beginning. Everything behind it may belong to a password, which may hold commas and
-/// slashes, too.
+/// The leading `http://` or `https://`, or nothing. Everything after it may belong to a password,
+/// which may hold commas and slashes, too.
 fn scheme(text: &str) -> &'static str {
     let begins = |scheme: &&str| {
         text.get(..scheme.len()).is_some_and(|begin| begin.eq_ignore_ascii_case(scheme))

@@ -14,7 +14,7 @@ const REVISIONS_CHECK_INTERVAL: Duration = Duration::from_secs(300);
 #[derive(Clone, Debug)]
 pub struct SidecarSettings {
     pub listen: SocketAddr,
-    /// For probes after SIGTERM, while core runs.
+    /// How long the sidecar keeps answering probes after SIGTERM while core still runs.
     pub shutdown_grace: Duration,
     /// At least 10 ms.
     pub observe_interval: Duration,
@@ -104,7 +104,7 @@ impl CompactionSettings {
         let is_asked = revisions > 0 || !time.is_zero();
         let is_default = !fields.keep_revisions.is_given();
         let keep_revisions = if is_asked && is_default { 1 } else { keep_revisions };
-        // As often as etcd does.
+        // etcd's interval: 5 minutes for a retention by revisions, otherwise the retention time.
         let often = if revisions > 0 { REVISIONS_CHECK_INTERVAL } else { time };
         let is_default = !fields.check_interval.is_given();
         Self {
@@ -118,7 +118,7 @@ impl CompactionSettings {
         }
     }
 
-    /// Revisions and time; at most one of them is not 0.
+    /// METASTORE_AUTO_COMPACTION_RETENTION as revisions and as time; at most one is not 0.
     fn retention(fields: &Fields, mistakes: &mut Vec<Mistake>) -> (i64, Duration) {
         let retention = &fields.auto_compaction_retention;
         match fields.auto_compaction_mode.take_optional(mistakes, CompactionMode::parse) {

@@ -116,8 +116,8 @@ impl Field {
     }
 }
 
-/// Makes [`TABLE`], [`Texts`] and [`Fields`] from one row a variable. A field is the name without
-/// its prefix in lower case: that is how envy finds it.
+/// Makes [`TABLE`], [`Texts`] and [`Fields`] from one row per variable. A field's name is the
+/// variable's name in lower case, without the prefix: `envy` matches them that way.
 macro_rules! variables {
     ( $(
         $field:ident $name:literal $process:ident $kind:ident $(($about:expr))? = $default:literal
@@ -126,7 +126,8 @@ macro_rules! variables {
         /// Every variable, in the order of the documentation.
         pub static TABLE: &[Variable] = &[ $( Fields::$field($name), )+ ];
 
-        /// What envy fills. Texts, because envy itself would stop at the first bad value.
+        /// The struct that `envy` fills. The fields are strings, because with typed fields `envy`
+        /// would stop at the first invalid value.
         #[derive(Debug, Default, Deserialize)]
         pub(super) struct Texts { $( $field: Option<String>, )+ }
 

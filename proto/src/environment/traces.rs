@@ -33,13 +33,13 @@ impl TraceSettings {
     }
 }
 
-/// `HOST:PORT` is in plain text, as in etcd.
+/// The collector's URL. `HOST:PORT` without a scheme means no TLS, as in etcd.
 fn address(text: &str) -> Parsed<String> {
     let refused = || {
         let remedy = "write the collector's host and port, as in collector:4317, or with https://";
         refusal("not a host and a port", remedy)
     };
-    // gRPC's way to write the same.
+    // gRPC writes `HOST:PORT` as `dns:///HOST:PORT`, too.
     let text = text.strip_prefix("dns:///").unwrap_or(text);
     let (scheme, authority) = text.split_once("://").unwrap_or(("http", text));
     let (host, port) = authority.trim_end_matches('/').rsplit_once(':').ok_or_else(refused)?;

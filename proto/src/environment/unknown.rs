@@ -9,7 +9,7 @@ use super::variable::Variable;
 
 /// The beginning of all of etcd's variables.
 pub(super) const ETCD_PREFIX: &str = "ETCD_";
-/// The beginning of what was once an experimental flag of etcd.
+/// The prefix of etcd's former experimental flags.
 const EXPERIMENTAL: &str = "EXPERIMENTAL_";
 
 /// The longest name of a Service, and of one of its ports (DNS labels).
@@ -21,13 +21,14 @@ const NAME_MAX: usize = LABEL_MAX + PORT_OF_SERVICE.len() + LABEL_MAX;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// Kubernetes set it, for a Service.
+    /// No message: Kubernetes set the variable for a Service.
     Silence,
     Warning(Warning),
     Mistake(Mistake),
 }
 
-/// The value may be a secret: it is never part of what is said. `has_peers`: there are other members.
+/// Decides whether a variable that is not in the table is an error, a warning, or ignored. No
+/// message contains the value, which may be a secret. `has_peers`: there are other members.
 pub(super) fn judge(name: &str, text: &str, has_peers: bool) -> Verdict {
     let unknown = "there is no such variable";
     if name.chars().count() > NAME_MAX {
@@ -88,7 +89,7 @@ pub(super) fn other_store(
     (is_elsewhere && !is_set(&ours)).then(|| Finding::of_name(name, reason, format!("set {ours}")))
 }
 
-/// Whether Kubernetes set it for a Service whose name begins with `metastore` or `etcd`.
+/// Whether Kubernetes set the variable for a Service whose name begins with `metastore` or `etcd`.
 ///
 /// For a Service `metastore`: METASTORE_SERVICE_HOST, METASTORE_SERVICE_PORT,
 /// METASTORE_SERVICE_PORT_CLIENT, METASTORE_PORT, METASTORE_PORT_2379_TCP and

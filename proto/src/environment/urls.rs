@@ -111,7 +111,8 @@ pub(super) fn is_local(text: &str) -> bool {
     url(text).is_ok_and(|it| it.host.eq_ignore_ascii_case("localhost") || is_loopback(&it.host))
 }
 
-/// Why others cannot connect to an advertised URL. `None`: nothing speaks against it.
+/// Why others cannot connect to an advertised URL. `None` unless it has a wildcard address or port
+/// 0.
 pub(super) fn unreachable(text: &str) -> Option<String> {
     let url = url(text).ok()?;
     let is_any = url.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());

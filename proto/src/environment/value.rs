@@ -94,7 +94,7 @@ impl Share {
     }
 }
 
-/// Makes an enum of words, with their texts in one place. Words behind `|` mean the same.
+/// Defines an enum with a name for each variant, and its parser. Names after `|` are aliases.
 macro_rules! choice {
     ($(#[$about:meta])* $name:ident { $( $variant:ident $text:literal $(| $other:literal)* )+ }) => {
         $(#[$about])*
@@ -105,7 +105,7 @@ macro_rules! choice {
             /// The words for the variants, in their order.
             pub const NAMES: &[&str] = &[$( $text, )+];
 
-            /// The word for it.
+            /// The name of the variant, as an operator writes it.
             pub fn as_str(self) -> &'static str {
                 match self { $( Self::$variant => $text, )+ }
             }
@@ -138,7 +138,7 @@ choice! {
     LogFormat { Text "text" | "console" Json "json" }
 }
 choice! {
-    /// Whether the member's cluster is still to be made.
+    /// Whether a member without data may begin a new cluster (`New`), or must join one.
     ClusterState { New "new" Existing "existing" }
 }
 choice! {

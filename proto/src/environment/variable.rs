@@ -7,7 +7,7 @@ pub struct Variable {
     pub name: &'static str,
     pub process: Process,
     pub kind: Kind,
-    /// As an operator would write it; empty where the sentence says what holds then.
+    /// As an operator would write it. If it is empty, `sentence` explains the default.
     pub default: &'static str,
     /// What it means, for the documentation.
     pub sentence: &'static str,
@@ -55,7 +55,7 @@ pub enum Kind {
     Duration,
     /// A duration where a number without a unit means milliseconds, as in etcd.
     Milliseconds,
-    /// A whole number of these.
+    /// A whole number. The text names what is counted, such as `revisions`.
     Count(&'static str),
     Bool,
     Choice(&'static [&'static str]),

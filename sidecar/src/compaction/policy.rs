@@ -1,14 +1,15 @@
 //! The revision up to which history may be compacted. Pure.
 //!
 //! Two rules hold at the same time: a number of revisions and a duration. What either of them keeps
-//! stays. Times come from the marks in the replicated store, and so does the present time: a
-//! restart of the sidecar, a change of leader or a change of the system clock does not move the
-//! window (docs/adr/0006-steady-time.md).
+//! stays. Times come from the time marks in the replicated store, and core reports the present time
+//! by the same clock: a restart of the sidecar, a change of leader or a change of the system clock
+//! does not move the window (docs/adr/0006-steady-time.md).
 //!
 //! A mark says that a revision was readable at a time. All later revisions are younger than the
 //! mark. The policy therefore compacts to the newest mark that is older than the window: each
-//! revision that was the newest one at some moment of the window stays. Marks are ten seconds
-//! apart, so the policy keeps up to ten seconds of history more than it must.
+//! revision that was the newest one at some moment of the window stays. Marks are at least ten
+//! seconds apart, and core thins out old ones, so the policy may keep the history between two marks
+//! longer than it must.
 
 use std::time::Duration;
 
@@ -17,8 +18,8 @@ use metastore_proto::environment::CompactionSettings;
 
 /// The oldest readable revision of a store that was never compacted.
 const FIRST: i64 = 1;
-/// History that stays while core needs room: a watcher that connects again within this time finds
-/// its revision.
+/// History that stays while core is short of disk space: a watcher that connects again within this
+/// time finds its revision.
 const URGENT_WINDOW: Duration = Duration::from_secs(10);
 
 /// The policy while core is short of disk space: keep at most 10 s of history. Core refuses deletes

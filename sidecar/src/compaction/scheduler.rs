@@ -5,7 +5,7 @@
 //! soon as the reason has ended. A member that becomes leader, or a sidecar that restarts often,
 //! therefore does not wait for a whole interval. `policy.rs` decides which revisions stay.
 //!
-//! While core needs room on the disk, a run is due whenever there is something to compact.
+//! While core is short of disk space, a run is due whenever there is something to compact.
 
 use std::future::pending;
 use std::time::Duration;
@@ -88,7 +88,7 @@ impl<C: CoreClient> Scheduler<C> {
         }
     }
 
-    /// New settings bring the next run forward.
+    /// Changed compaction settings restart the schedule: the next run is due after [`FIRST`].
     fn tune(&mut self, schedule: &mut Schedule) {
         let settings = self.tunable.borrow_and_update().compaction.clone();
         if settings == schedule.settings {
@@ -121,7 +121,7 @@ impl<C: CoreClient> Scheduler<C> {
         self.finish(outcome, started.elapsed());
     }
 
-    /// Counts and logs a reason when it begins, and then once an interval.
+    /// Counts and logs a skipped run when its reason is new, and then once per interval.
     fn skip(&mut self, schedule: &mut Schedule, skip: Skip) {
         let (now, reason) = (Instant::now(), skip.reason());
         let known = schedule.skipped.as_ref().filter(|skipped| skipped.reason == reason);
@@ -165,7 +165,8 @@ impl<C: CoreClient> Scheduler<C> {
         policy::target(history, urgent.as_ref().unwrap_or(settings), now_ms)
     }
 
-    /// Whether core needs room and a run would free some. After a failure the next run waits.
+    /// Whether core is short of disk space and there is history to compact. False after a failed
+    /// run, so that the retry waits for its backoff.
     fn is_urgent(&self, schedule: &Schedule) -> bool {
         let observation = self.observed.borrow();
         let response = observation.response();
@@ -239,7 +240,7 @@ fn lengthened(pause: Duration) -> Duration {
     pause + Duration::from_millis(rand::random_range(0..=most))
 }
 
-/// The work of core that a compaction would disturb.
+/// A reason to skip the run if core has more than 5,000 committed entries to apply.
 fn busy(response: &ObserveResponse) -> Option<Skip> {
     let lag = lag(response);
     (lag > LAG_MAX).then_some(Skip::Behind(lag))

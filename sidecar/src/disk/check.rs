@@ -25,7 +25,7 @@ pub fn check(state: &DiskState, settings: &DiskSettings, now: Instant) -> Check 
         .aged(state.measured_at.map(|at| now.duration_since(at)))
 }
 
-/// A warning between `METASTORE_DISK_WARN_FREE` and the alarm.
+/// A warning while less than `METASTORE_DISK_WARN_FREE` is free and core has not raised NOSPACE.
 pub fn warning(state: &DiskState) -> Option<String> {
     let free = state.free_in_words().filter(|_| state.level == Level::Warn)?;
     Some(format!("the disk fills up: {free}"))

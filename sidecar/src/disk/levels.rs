@@ -26,8 +26,9 @@ impl Level {
     }
 }
 
-/// The level of a share of the volume. Core decides when it is low. A warning begins when less is
-/// free than `warn`, in bytes or inodes, and ends when a tenth more than that is free.
+/// The level of the member's share of the volume. It is `Low` if `is_low`: core has raised NOSPACE
+/// for its disk. A warning begins when less is free than `warn`, in bytes or inodes, and ends when
+/// a tenth more than that is free.
 pub fn judge(before: Level, share: &Volume, warn: Share, is_low: bool) -> Level {
     let tenths = if before == Level::Ok { 10 } else { 11 };
     let is_scarce = |free: u64, mark: u64| free < mark / 10 * tenths;

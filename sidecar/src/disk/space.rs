@@ -25,7 +25,7 @@ pub struct Volume {
 }
 
 impl Space {
-    /// Rounded up: only an empty file system has 0.
+    /// The used part in percent, rounded up: only an empty file system has 0.
     pub fn used_percent(self) -> u64 {
         let used = u128::from(self.total.saturating_sub(self.free));
         let percent = (used * 100).div_ceil(u128::from(self.total.max(1)));

@@ -34,7 +34,7 @@ pub struct DiskWatch {
     pub publish: watch::Sender<DiskState>,
 }
 
-/// A measurement, which may hang. Tests have one of their own.
+/// A measurement, which may hang. Tests pass a fake.
 trait Measure: Fn() -> io::Result<Volume> + Clone + Send + 'static {}
 
 impl<F: Fn() -> io::Result<Volume> + Clone + Send + 'static> Measure for F {}

@@ -1,8 +1,9 @@
 //! From an observation to the result of each check. Pure; `evaluate_tests.rs` is the specification.
 //!
 //! Liveness fails only on positive evidence that lasted for the whole window: core answered before
-//! and does not answer any more, or its loops stand still outside of a declared operation. It never
-//! fails because of a lost quorum, a full or slow disk, an alarm, or a pause of the sidecar itself.
+//! and does not answer any more, or its loops make no progress although core reports no long
+//! operation (such as a sync), or its reads of its own store fail. It never fails because of a lost
+//! quorum, a full or slow disk, an alarm, or a pause of the sidecar itself.
 //!
 //! | check | startup | live | ready | health |
 //! |---|---|---|---|---|
@@ -25,9 +26,9 @@
 //! not ready until it has caught up, because a rollout would otherwise restart the next member too
 //! early.
 //!
-//! A missing leader or a failed read counts when it lasts (`trend.rs`); all other facts count at
-//! once. A field that an older core does not send is `unknown`, which fails no probe. In a phase
-//! that is unknown here, core is not ready, but it is not restarted.
+//! A missing leader or a failed read counts after several consecutive answers (`trend.rs`); all
+//! other facts count at once. A field that an older core does not send is `unknown`, which fails no
+//! probe. In a phase that this sidecar does not know, core is not ready, but it is not restarted.
 
 use std::time::Duration;
 
@@ -173,7 +174,8 @@ impl Loops<'_> {
         Check::new("applying", Part::Raft, &[Probe::Live, Probe::Health], status).reading(reading)
     }
 
-    /// etcd's liveness has a check of the same name; here it fails after the whole window.
+    /// The liveness check `serializable_read`, named as in etcd. It fails only when core's local
+    /// reads have failed for the whole window.
     fn reading(&self) -> Check {
         let streak = self.observation.trend.unread.as_ref();
         let (status, reading) =
@@ -185,7 +187,7 @@ impl Loops<'_> {
         if self.is_current { Status::Ok } else { Status::Unknown }
     }
 
-    /// The newest response, if it has a part about the loops.
+    /// The newest response, if it has the field `liveness`.
     fn newest(&self) -> Option<&ObserveResponse> {
         self.observation.response().filter(|response| response.liveness.is_some())
     }
@@ -310,7 +312,7 @@ fn caught_up(current: Option<&ObserveResponse>, has_caught_up: bool) -> Status {
     })
 }
 
-/// Unknown before core serves: it tries to write when it has opened its directory.
+/// Unknown before core serves: core tests its data directory only after it has opened it.
 fn is_writable(response: &ObserveResponse) -> Status {
     match response.disk {
         Some(disk) if phase(response) == Phase::Serving => {
@@ -320,7 +322,7 @@ fn is_writable(response: &ObserveResponse) -> Status {
     }
 }
 
-/// Consecutive answers that contradict the fact, and the number that changes it.
+/// How many consecutive answers contradict the debounced value, and how many would flip it.
 fn contrary_answers(fact: Debounced, thresholds: Thresholds) -> Reading {
     let needed = if fact.holds() { thresholds.failures } else { thresholds.successes };
     Reading::count(fact.contrary().into(), needed.into(), "answers")

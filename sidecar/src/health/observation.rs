@@ -18,7 +18,7 @@ pub struct Observation {
     /// Set while core refuses to be observed, for example because it has another version.
     pub refusal: Option<CoreError>,
     pub trend: Trend,
-    /// Used for the trend; the observer keeps them equal to the settings.
+    /// The thresholds of `trend`. The observer copies them from the settings at each answer.
     pub thresholds: Thresholds,
 }
 
@@ -53,7 +53,8 @@ impl Observation {
         self.refusal = None;
     }
 
-    /// A question got no answer. A refusal ends a silence, but tells nothing else about core.
+    /// A question got no answer. An error status from core ends `silence`, because it shows that
+    /// core runs.
     pub fn unanswered(&mut self, asked: Instant, gave_up: Instant, cause: CoreError) {
         if matches!(cause, CoreError::Refused { .. }) {
             self.silence = None;

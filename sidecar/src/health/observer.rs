@@ -104,9 +104,9 @@ fn has_restarted(before: &Process, now: &Process) -> bool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum News {
     None,
-    /// Normal while core starts or stops.
+    /// Core has stopped answering, or has not begun to. That is normal while it starts or stops.
     Waits,
-    /// For this number of seconds.
+    /// Core has not answered for this number of seconds.
     Silent(u64),
     Refused,
 }

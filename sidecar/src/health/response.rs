@@ -33,7 +33,7 @@ pub fn phase_in_words(response: &ObserveResponse) -> String {
     }
 }
 
-/// `None` where core has no role yet, or one that is unknown here.
+/// `None` where core has no role yet, or a role that this sidecar does not know.
 pub fn role_in_words(role: Role) -> Option<&'static str> {
     match role {
         Role::Unspecified => None,
@@ -79,8 +79,8 @@ pub fn lag(response: &ObserveResponse) -> u64 {
     consensus.map_or(0, |it| it.commit_index.saturating_sub(it.applied_index))
 }
 
-/// Committed entries that the member has not applied, as far as it knows. It may not have all of them yet, and
-/// without a leader it does not know of the newest ones.
+/// Committed entries that the member has not applied, as far as it knows. Unlike [`lag`], this
+/// includes entries that only the leader has reported. Without a leader the number may be too low.
 pub fn missing(response: &ObserveResponse) -> u64 {
     response.consensus.as_ref().map_or(0, |consensus| {
         let committed = consensus.leader_commit_index.max(consensus.commit_index);

@@ -1,5 +1,5 @@
 //! What a series of answers shows and a single answer does not. The observer folds each answer into
-//! it, so that `evaluate` stays a function of what is known.
+//! a [`Trend`], so that `evaluate` stays a function of what is known.
 
 use metastore_proto::admin::{ObserveResponse, Phase};
 use metastore_proto::environment::HealthSettings;
@@ -24,14 +24,14 @@ impl From<&HealthSettings> for Thresholds {
     }
 }
 
-/// Each answer counts.
+/// No debouncing: one answer changes a fact.
 impl Default for Thresholds {
     fn default() -> Self {
         Self { failures: 1, successes: 1 }
     }
 }
 
-/// Starts again with each process of core.
+/// What consecutive answers of core show. It is reset when core restarts.
 #[derive(Clone, Debug, Default)]
 pub struct Trend {
     pub leader: Debounced,
@@ -89,7 +89,8 @@ impl Debounced {
         self.contrary
     }
 
-    /// `None`: the answer does not contain the fact, which is unknown from then on.
+    /// Adds one answer. `None` means that the answer lacks the fact, and resets the value to
+    /// unknown.
     fn fold(&mut self, fact: Option<bool>, thresholds: Thresholds) {
         let (holds, fact) = match (self.holds, fact) {
             (_, None) | (None, Some(false)) => return *self = Self::default(),
@@ -113,7 +114,7 @@ pub struct Streak {
 }
 
 impl Streak {
-    /// `began` is the begin of a new streak; `None` ends the streak.
+    /// Extends the streak to `at`, or starts one at `began`. `None` ends the streak.
     fn fold(streak: &mut Option<Self>, began: Option<Instant>, at: Instant) {
         *streak = began.map(|began| {
             let (since, answers) = streak.map_or((began, 0), |old| (old.since, old.answers));

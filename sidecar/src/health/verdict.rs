@@ -57,8 +57,8 @@ pub enum Status {
     Ok,
     /// With the reason.
     Failed(String),
-    /// Core did not say it, or said it too long ago. Fails no probe: where a probe needs a new
-    /// answer, the check `observed` fails.
+    /// Core did not report the fact, or its answer is stale. Fails no probe: where a probe needs a
+    /// fresh answer, the check `observed` fails.
     Unknown,
 }
 

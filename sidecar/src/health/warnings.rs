@@ -9,7 +9,7 @@ use super::trend::LAG_MAX;
 
 /// Every write waits for a sync of the log. etcd alerts above the same duration.
 const SYNC_SLOW: Duration = Duration::from_millis(500);
-/// Core reads its own store each second.
+/// A warning if core's last test read is older than 10 s. Core makes one each second.
 const READ_OLD: Duration = Duration::from_secs(10);
 /// Shorter operations are normal.
 const OPERATION_LONG: Duration = Duration::from_secs(30);

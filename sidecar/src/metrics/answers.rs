@@ -6,8 +6,8 @@ use prometheus::{IntCounter, IntCounterVec, IntGaugeVec, Opts};
 use super::families::VALID;
 use crate::health::verdict::{Check, Probe};
 
-/// Core counts the answers of its own port under the same names. A scrape of the sidecar has only
-/// the sidecar's.
+/// Core counts the probes of its client port under the same names. A scrape of the sidecar has only
+/// the sidecar's counts.
 pub const PREFIX: &str = "etcd_server_health";
 
 /// Clones share their values.
@@ -46,7 +46,7 @@ impl AnswerCounts {
             Probe::Startup => "startup",
             Probe::Live => "livez",
             Probe::Ready => "readyz",
-            // etcd has no metric for its single checks.
+            // etcd has no metric for the single checks of `/health`.
             Probe::Health => return,
         };
         for check in checks {

@@ -1,6 +1,6 @@
 //! What Prometheus scrapes from the sidecar: its own metrics, and core's.
 //!
-//! [`families`] has the parts of which other modules make their metrics.
+//! [`families`] has the helpers with which other modules create their metrics.
 
 pub mod answers;
 pub mod core;

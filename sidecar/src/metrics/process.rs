@@ -1,5 +1,5 @@
-//! Memory and processor time of the sidecar's process. Core's metrics include the standard names
-//! `process_…`, which are about core.
+//! Memory and processor time of the sidecar's process. The standard metrics `process_…` in the same
+//! scrape describe core.
 
 use std::future::pending;
 use std::time::Duration;

@@ -236,8 +236,8 @@ fn checks(page: &mut Markup, checks: &[Check]) {
     page.raw("</tbody></table></section>");
 }
 
-/// The tables about the clients of core. They are in an element of their own, so that the script changes nothing else
-/// when a table appears or disappears.
+/// The tables of members, limits, clients and slow calls. They are in an element of their own, so
+/// that the script changes nothing else when a table appears or disappears.
 fn traffic(page: &mut Markup, report: &Report) {
     page.raw("<div id=\"traffic\">");
     for table in tables(report) {

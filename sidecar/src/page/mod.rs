@@ -8,8 +8,8 @@
 //! | `/favicon.ico` | 204: the page contains its icon |
 //!
 //! The page is one document without outside resources, so that it can be saved and sent to a
-//! colleague. Its script fetches the document again and patches the differences, so that all words
-//! are made here. Without a script the browser reloads the page.
+//! colleague. Its script fetches the document again and patches the differences, so that the report
+//! is rendered only on the server. Without a script the browser reloads the page.
 
 pub mod answer;
 mod cache;

@@ -13,7 +13,7 @@ const LINEARIZABLE: &str = "linearizable_read";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Parameters {
     excluded: Vec<String>,
-    /// `/health` is about this member alone.
+    /// `/health` leaves out the check for a leader.
     pub serializable: bool,
     /// A successful answer has the list of checks, too.
     pub verbose: bool,
@@ -26,7 +26,7 @@ impl Parameters {
         let excluded = pairs.iter().filter(|(key, value)| key == "exclude" && !value.is_empty());
         Self {
             excluded: excluded.map(|(_, value)| value.clone()).collect(),
-            // etcd accepts no other word.
+            // As in etcd, only the value `true` counts.
             serializable: first("serializable").is_some_and(|(_, value)| value == "true"),
             verbose: first("verbose").is_some(),
             json: first("format").is_some_and(|(_, value)| value == "json"),

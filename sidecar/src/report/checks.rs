@@ -90,12 +90,12 @@ fn row(check: &str) -> Option<&'static Row> {
     ROWS.iter().find(|row| row.name == check)
 }
 
-/// Empty for a check that is unknown here.
+/// What is true when the check succeeds; empty for an unknown check.
 pub fn meaning(check: &str) -> &'static str {
     row(check).map_or("", |row| row.meaning)
 }
 
-/// `None` for a check that is unknown here.
+/// What to do when the check fails; `None` for an unknown check.
 pub fn advice(check: &str) -> Option<&'static str> {
     row(check).map(|row| row.advice)
 }

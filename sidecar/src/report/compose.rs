@@ -148,8 +148,8 @@ fn member(consensus: &pb::Consensus) -> Member {
     }
 }
 
-/// A core that listens on all addresses and advertises none is reached on this machine's loopback
-/// address.
+/// Replaces a wildcard address with 127.0.0.1. Core reports a wildcard if it listens on all
+/// addresses and advertises none.
 fn connectable(url: &str) -> String {
     url.replace("//0.0.0.0:", "//127.0.0.1:").replace("//[::]:", "//127.0.0.1:")
 }
@@ -296,7 +296,7 @@ fn commands(facts: &Facts<'_>, response: &ObserveResponse, alarm: &pb::RaisedAla
         (AlarmKind::Nospace, AlarmCause::Disk) => vec![compact],
         (AlarmKind::Nospace, AlarmCause::Quota) => vec![compact, raise, disarm],
         (AlarmKind::Nospace, _) => vec![disarm],
-        // Repair the data first.
+        // No command: the operator must repair the data before disarming the alarm.
         (AlarmKind::Corrupt | AlarmKind::Unspecified, _) => Vec::new(),
     }
 }

@@ -1,6 +1,6 @@
 //! The curves of the last hour: their scale and their words. Pure.
 //!
-//! Each scale begins at 0, so that a curve near the bottom means little and one near the top much.
+//! Each scale begins at 0, so that the height of a curve is proportional to its value.
 
 use super::model::{Hour, Report};
 use crate::words;
@@ -73,7 +73,7 @@ fn drawing(
         (Some(_) | None, _) => String::new(),
     };
     let greatest = greatest.unwrap_or_default();
-    // A mark far above the curve would press it to the bottom.
+    // Leave out a mark above twice the greatest value: it would flatten the curve.
     let is_near = |value: &u64| *value <= greatest.saturating_mul(2);
     let marks = marks.iter().filter_map(|(text, value)| Some((text, value.filter(is_near)?)));
     let marks: Vec<_> = marks.collect();

@@ -19,7 +19,7 @@ pub const SAMPLES: usize = 240;
 /// The values of one moment. The default is a gap.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sample {
-    /// Of the member's share of the disk.
+    /// Free bytes of the member's share of the disk.
     pub free_bytes: Option<u64>,
     pub core: Option<CoreSample>,
 }

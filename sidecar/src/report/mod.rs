@@ -7,7 +7,8 @@
 //!          history             └─► JSON ─► `metastore-sidecar status`
 //! ```
 //!
-//! [`rows`] and [`traffic`] have all words, so that HTML and text differ in their markup only.
+//! [`rows`] and [`traffic`] produce the shared wording, so that HTML and text differ in their
+//! markup only.
 
 pub mod checks;
 pub mod compose;

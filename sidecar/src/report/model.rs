@@ -35,10 +35,10 @@ pub struct Report {
     /// `null` where core does not tell it.
     #[serde(default)]
     pub requests: Option<Requests>,
-    /// Limits of rates, those of the trial last.
+    /// Rate limits; trial limits come last.
     #[serde(default)]
     pub limits: Vec<Limit>,
-    /// The clients that ask for most: by calls, by bytes, or by calls under way.
+    /// The busiest clients: by calls, by bytes, or by calls in flight.
     #[serde(default)]
     pub clients: Vec<Client>,
     /// The newest first.
@@ -60,11 +60,12 @@ pub struct ClusterMember {
     pub role: String,
     /// Committed log entries that it lacks, as the leader says.
     pub lag: Option<u64>,
-    /// When this member last heard of it; `null` for itself.
+    /// The time since the reporting member last heard from this one; `null` for the reporting
+    /// member.
     pub contact_age_ms: Option<u64>,
     /// The version of core.
     pub version: Option<String>,
-    /// `null`: nothing.
+    /// What the member waits for; `null` if it does not wait.
     pub waits_for: Option<String>,
 }
 
@@ -90,7 +91,7 @@ pub struct RequestRate {
 /// Calls that have failed with the same code.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// gRPC's name of it.
+    /// The name of the gRPC status code.
     pub code: String,
     pub calls: u64,
 }
@@ -130,7 +131,7 @@ pub struct Reading {
 pub enum Status {
     Ok,
     Failed,
-    /// Core did not say it, or said it too long ago.
+    /// Core did not report the fact, or its answer is stale.
     Unknown,
 }
 
@@ -145,7 +146,7 @@ pub struct Heard {
     pub silence: Option<String>,
 }
 
-/// The process core.
+/// Core's process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Core {
     pub version: String,
@@ -276,12 +277,12 @@ pub struct Memory {
     pub limit_bytes: Option<u64>,
 }
 
-/// A limit of rates, with what it has done since it is in force.
+/// A rate limit, with the calls that it has counted since it came into force.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limit {
     /// As in METASTORE_RATE_LIMITS.
     pub rule: String,
-    /// It only counts: its calls were not delayed or refused.
+    /// A trial limit only counts the calls that it would have delayed or refused.
     pub is_trial: bool,
     /// How much of the rate was used in the last 10 s. For a limit per client: by the busiest
     /// client.
@@ -311,7 +312,7 @@ pub struct SlowCall {
     pub client: String,
     pub took_ms: u64,
     pub stages: Vec<Stage>,
-    /// `null`: the client sent none, and the call is not traced.
+    /// `null` if the client sent no trace id and core did not trace the call.
     pub trace_id: Option<String>,
     /// The members for which the cluster waited meanwhile.
     pub late_members: Vec<String>,
@@ -335,7 +336,7 @@ pub struct Alarm {
     pub kind: String,
     pub cause: String,
     pub member_id: String,
-    /// The lines that end it, to copy into a shell.
+    /// Shell commands that clear the alarm.
     #[serde(default)]
     pub commands: Vec<String>,
 }

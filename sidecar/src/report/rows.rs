@@ -10,7 +10,7 @@ use super::model::{
 use crate::health::response::is_short;
 use crate::words::{bytes, count, counted, duration, microseconds, milliseconds};
 
-/// The colour of a text. The text itself says the same.
+/// The severity of a text, shown as a colour. The text must be clear without the colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
     Plain,

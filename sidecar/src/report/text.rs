@@ -83,7 +83,8 @@ impl Page {
         self.line(&format!("\n{title}"));
     }
 
-    /// A line behind `begin`, which has `indent` columns. Further lines are indented.
+    /// Writes `begin`, which is `indent` columns wide, and then `text`. Wrapped lines are indented
+    /// by `indent`.
     fn wrapped(&mut self, begin: &str, indent: usize, level: Level, text: &str) {
         let mut begin = begin.to_owned();
         for line in wrap(text, WIDTH - indent) {
@@ -96,7 +97,7 @@ impl Page {
     fn head(&mut self, report: &Report) {
         let headline = headline(report);
         let name = report.member.as_ref().map(|member| harmless(&member.name)).unwrap_or_default();
-        // The word and the time have the rest of the line.
+        // Cut the name, so that the headline and the time fit on the same line.
         let name: String = name.chars().take(NAME_MAX).collect();
         let word = headline.word.to_uppercase();
         let left = if name.is_empty() { String::new() } else { format!("{name}  ") };

@@ -1,5 +1,6 @@
-//! What clients ask of core: limits, the busiest clients and slow calls, from core's answer to the report
-//! and to tables of words. Pure. An older core tells none of it, and there is no table.
+//! Converts members, request rates, rate limits, the busiest clients and slow calls from core's
+//! answer to the report, and the report to tables. Pure. A table is left out if it has no lines, as
+//! with an older core.
 
 use metastore_proto::admin as pb;
 
@@ -9,7 +10,7 @@ use super::model::{
 use super::rows::Level;
 use crate::words::{self, bytes, count, counted, microseconds, milliseconds};
 
-/// Shorter stages are left out of the words.
+/// Stages shorter than 1 ms are left out of the table of slow calls.
 const STAGE_MIN_US: u64 = 1000;
 
 /// A table of the report, with one line for each item, such as a limit or a client.
@@ -145,7 +146,8 @@ pub fn tables(report: &Report) -> Vec<Table> {
     all.into_iter().filter(|table| !table.lines.is_empty()).collect()
 }
 
-/// A member that is silent for longer is a warning: each one answers the others every two seconds.
+/// A member that is silent for more than 3 s is shown as a warning: members ping each other every
+/// 2 s.
 const SILENT_MS: u64 = 3000;
 
 fn member_in_words(member: &ClusterMember) -> Line {

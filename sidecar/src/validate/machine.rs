@@ -142,7 +142,7 @@ fn socket(settings: &Settings) -> Option<Finding> {
     unusable(directory, SOCKET, settings)
 }
 
-/// A warning about a file system that loses its files, by its number in statfs(2).
+/// Warns if the data is on tmpfs, ramfs or overlayfs, by their magic numbers in statfs(2).
 fn volatile(data: &Path, settings: &Settings) -> Option<Finding> {
     let nearest = data.ancestors().find(|it| it.exists())?;
     let kind = statfs(nearest).ok()?.f_type.cast_unsigned() & 0xffff_ffff;

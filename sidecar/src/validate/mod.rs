@@ -1,5 +1,5 @@
-//! Are the settings right, and can core run on this machine? `metastore-sidecar validate` answers
-//! it to people and pipelines, and the sidecar answers it to itself before it starts.
+//! Are the settings right, and can core run on this machine? `metastore-sidecar validate` prints
+//! the answer, and the sidecar runs the same checks before it starts.
 //!
 //! A mistake in the environment is always an error. A finding about the machine is an error only
 //! while core does not run: a core that runs has shown that the machine suits it.

@@ -28,7 +28,7 @@ pub fn text(report: &Report, explain: bool) -> String {
         text += &format!("warning: {warning}\n");
     }
     match &report.core {
-        // There is a warning about an unknown state.
+        // `report.warnings` already has a line for the state `Unknown`.
         CoreState::Absent | CoreState::Unknown(_) => {}
         CoreState::Silent(reason) => {
             text += &format!("core does not answer: {}\n", harmless(reason));

@@ -60,7 +60,7 @@ pub fn concerns_the_sidecar(warning: &Warning) -> bool {
     variable.is_none_or(|variable| variable.process.concerns(Process::Sidecar))
 }
 
-/// The error is the state of a core that does not run.
+/// Waits up to 3 s for core to run. If it does not, returns its last state as the error.
 async fn wait_for_core(settings: &Settings) -> Result<(), CoreState> {
     let end = Instant::now() + START;
     loop {

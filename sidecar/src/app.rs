@@ -15,13 +15,13 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info};
 
+use crate::app_state::AppState;
 use crate::compaction::{CompactionMetrics, CompactionState, Scheduler};
 use crate::core_client::SocketCore;
 use crate::core_settings::{CoreSettings, CoreSettingsMetrics, ForCore};
 use crate::disk::{DiskMetrics, DiskState, DiskWatch};
 use crate::guard::Guard;
 use crate::health::{Observation, Observer};
-use crate::known::Known;
 use crate::metrics::{CoreMetrics, Metrics, ProcessMetrics};
 use crate::reload::{ReadEnvironment, ReloadMetrics, Reloader};
 use crate::report::{Historian, LastHour};
@@ -97,13 +97,13 @@ fn spawn(
         for_core,
         metrics: reloads,
     };
-    // The reloader owns the receiver of SIGHUP, so `keep` cannot restart it.
+    // The reloader owns the receiver of SIGHUP, so `spawn_supervised` cannot restart it.
     parts.tasks.spawn(reloader.run());
 
     let Parts { mut tasks, families, tunable, observed, .. } = parts;
     let metrics = Arc::new(Metrics::new(families));
     let clock = CLOCK;
-    let known = Known {
+    let state = AppState {
         observed,
         tunable,
         disk,
@@ -119,9 +119,11 @@ fn spawn(
         info!(%address, "the sidecar serves probes, metrics and its page");
     }
     let guard = Guard::default();
-    let (listener, router) = (Arc::new(listener), router(known, &guard));
-    keep(&mut tasks, "guard", move || guard.clone().tidy());
-    keep(&mut tasks, "http", move || serve(Arc::clone(&listener), router.clone(), CONNECTIONS_MAX));
+    let (listener, router) = (Arc::new(listener), router(state, &guard));
+    spawn_supervised(&mut tasks, "guard", move || guard.clone().tidy());
+    spawn_supervised(&mut tasks, "http", move || {
+        serve(Arc::clone(&listener), router.clone(), CONNECTIONS_MAX)
+    });
     tasks
 }
 
@@ -140,7 +142,7 @@ struct Parts {
 impl Parts {
     fn observe(&mut self, interval: Duration, publish: watch::Sender<Observation>) {
         let (socket, tunable) = (self.socket.clone(), self.tunable.clone());
-        keep(&mut self.tasks, "observer", move || {
+        spawn_supervised(&mut self.tasks, "observer", move || {
             let (core, tunable) = (SocketCore::new(socket.clone()), tunable.clone());
             Observer { core, interval, tunable, publish: publish.clone() }.run()
         });
@@ -152,7 +154,7 @@ impl Parts {
         let (observed, tunable) = (self.observed.clone(), self.tunable.clone());
         let metrics = DiskMetrics::default();
         self.families.extend(metrics.families());
-        keep(&mut self.tasks, "disk", move || {
+        spawn_supervised(&mut self.tasks, "disk", move || {
             DiskWatch {
                 directory: directory.clone(),
                 observed: observed.clone(),
@@ -169,7 +171,7 @@ impl Parts {
     fn sample(&mut self, disk: &watch::Receiver<DiskState>) -> watch::Receiver<LastHour> {
         let (publish, hour) = watch::channel(LastHour::starting(Instant::now()));
         let (observed, disk) = (self.observed.clone(), disk.clone());
-        keep(&mut self.tasks, "history", move || {
+        spawn_supervised(&mut self.tasks, "history", move || {
             let (observed, disk) = (observed.clone(), disk.clone());
             Historian { observed, disk, publish: publish.clone() }.run()
         });
@@ -179,7 +181,7 @@ impl Parts {
     fn fetch_metrics(&mut self) -> watch::Receiver<Bytes> {
         let (publish, core_metrics) = watch::channel(Bytes::new());
         let socket = self.socket.clone();
-        keep(&mut self.tasks, "core metrics", move || {
+        spawn_supervised(&mut self.tasks, "core metrics", move || {
             let core = SocketCore::new(socket.clone());
             CoreMetrics { core, publish: publish.clone() }.run()
         });
@@ -195,7 +197,7 @@ impl Parts {
             (self.socket.clone(), self.observed.clone(), wanted.clone());
         let metrics = CoreSettingsMetrics::default();
         self.families.extend(metrics.families());
-        keep(&mut self.tasks, "core settings", move || {
+        spawn_supervised(&mut self.tasks, "core settings", move || {
             CoreSettings {
                 core: SocketCore::new(socket.clone()),
                 observed: observed.clone(),
@@ -211,7 +213,7 @@ impl Parts {
     fn measure_itself(&mut self) {
         let metrics = ProcessMetrics::default();
         self.families.extend(metrics.families());
-        keep(&mut self.tasks, "own memory", move || metrics.clone().run());
+        spawn_supervised(&mut self.tasks, "own memory", move || metrics.clone().run());
     }
 
     fn compact(&mut self) -> watch::Receiver<CompactionState> {
@@ -220,7 +222,7 @@ impl Parts {
         let (observed, tunable) = (self.observed.clone(), self.tunable.clone());
         let metrics = CompactionMetrics::default();
         self.families.extend(metrics.families());
-        keep(&mut self.tasks, "compaction", move || {
+        spawn_supervised(&mut self.tasks, "compaction", move || {
             Scheduler {
                 core: SocketCore::new(socket.clone()),
                 observed: observed.clone(),
@@ -237,8 +239,11 @@ impl Parts {
 
 /// Starts a task, and starts it again when it panics: a defect in one task must not stop the
 /// probes.
-fn keep<F>(tasks: &mut JoinSet<()>, name: &'static str, make: impl Fn() -> F + Send + 'static)
-where
+fn spawn_supervised<F>(
+    tasks: &mut JoinSet<()>,
+    name: &'static str,
+    make: impl Fn() -> F + Send + 'static,
+) where
     F: Future<Output = ()> + Send + 'static,
 {
     tasks.spawn(async move {
@@ -298,7 +303,7 @@ mod tests {
         static STARTS: AtomicU32 = AtomicU32::new(0);
         let mut tasks = JoinSet::new();
         let (up, mut is_up) = watch::channel(false);
-        keep(&mut tasks, "test", move || {
+        spawn_supervised(&mut tasks, "test", move || {
             let up = up.clone();
             async move {
                 assert!(STARTS.fetch_add(1, Ordering::Relaxed) > 1, "it panics twice");

@@ -74,7 +74,7 @@ impl<C: CoreClient> CoreSettings<C> {
                     done = Some(due);
                 }
                 Err(error) => {
-                    self.wait(&error);
+                    self.warn_not_taken_over(&error);
                     sleep(RETRY).await;
                 }
             }
@@ -117,7 +117,7 @@ impl<C: CoreClient> CoreSettings<C> {
 
     /// Warns that a call of `Configure` failed, unless core is absent or starting: core refuses the
     /// settings until its store is open.
-    fn wait(&self, error: &CoreError) {
+    fn warn_not_taken_over(&self, error: &CoreError) {
         if let CoreError::Absent | CoreError::Refused { code: Code::Unavailable, .. } = error {
             return;
         }

@@ -9,7 +9,7 @@
 //!                         ├─ compaction::scheduler             ├─► report
 //!                         └─ core_settings ◄── reload          └─► core_settings
 //!
-//!  clients ──► serve ──► router ──► probes, page ──► known (the newest result of each task)
+//!  clients ──► serve ──► router ──► probes, page ──► app_state (the newest result of each task)
 //! ```
 
 pub mod app;
@@ -26,8 +26,8 @@ pub mod disk;
 pub mod metrics;
 pub mod report;
 
+pub mod app_state;
 pub mod guard;
-pub mod known;
 pub mod page;
 pub mod probes;
 pub mod router;

@@ -24,7 +24,7 @@ use crate::validate::report::concerns_the_sidecar;
 
 /// How often the file is polled. Kubernetes itself takes a minute or two to update a mounted
 /// ConfigMap.
-const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The sidecar shows and logs at most 20 mistakes of a refused file.
 const SHOWN_MAX: usize = 20;
@@ -155,7 +155,7 @@ async fn another_content(file: Option<&Path>, seen: &Option<String>) -> Option<S
         return std::future::pending().await;
     }
     loop {
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
         let found = content(file).await;
         if found.is_some() && found != *seen {
             return found;

@@ -21,8 +21,8 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::{Next, from_fn, map_response};
 use axum::response::{IntoResponse, Response};
 
+use crate::app_state::AppState;
 use crate::guard::Guard;
-use crate::known::Known;
 use crate::{page, probes};
 
 /// Path and query may have 2 KiB and 64 parameters, about four times what excluding all checks
@@ -30,14 +30,14 @@ use crate::{page, probes};
 pub(crate) const TARGET_MAX: usize = 2 << 10;
 pub(crate) const PARAMETERS_MAX: usize = 64;
 
-pub fn router(known: Known, guard: &Guard) -> Router {
+pub fn router(state: AppState, guard: &Guard) -> Router {
     let guarded = guard.protect(page::routes().merge(probes::metrics_route()));
     probes::routes()
         .merge(guarded)
         .fallback(async || (StatusCode::NOT_FOUND, "404 page not found\n"))
         .layer(from_fn(bound))
         .layer(map_response(add_headers))
-        .with_state(known)
+        .with_state(state)
 }
 
 /// Answers 414 to a path and query that are too long, before the query is parsed.

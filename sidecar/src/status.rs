@@ -54,7 +54,7 @@ pub fn show(address: SocketAddr, watch: bool, format: Format) -> io::Result<Foun
     let is_terminal = out.is_terminal();
     let colour = colour(is_terminal, std::env::var_os("NO_COLOR"));
     loop {
-        let (found, text) = look(address, format, colour);
+        let (found, text) = fetch_and_render(address, format, colour);
         if watch && is_terminal && format == Format::Text {
             out.write_all(overwriting(&text).as_bytes())?;
         } else if found == Found::NoSidecar {
@@ -82,7 +82,7 @@ fn overwriting(text: &str) -> String {
     format!("\x1b[H{lines}\x1b[J")
 }
 
-fn look(address: SocketAddr, format: Format, colour: Colour) -> (Found, String) {
+fn fetch_and_render(address: SocketAddr, format: Format, colour: Colour) -> (Found, String) {
     let (body, report) = match ask(address) {
         Ok(answer) => answer,
         // The error may quote another program.
@@ -180,7 +180,7 @@ mod tests {
             assert!(error.contains("another program") && error.contains(expected), "{error}");
         }
         let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        let (found, text) = look(free, Format::Text, Colour::Off);
+        let (found, text) = fetch_and_render(free, Format::Text, Colour::Off);
         assert_eq!(found, Found::NoSidecar);
         assert!(text.contains("no sidecar answers on 127.0.0.1:"), "{text}");
     }
@@ -190,14 +190,14 @@ mod tests {
         let report = serde_json::to_string(&hostile().report()).unwrap();
         let name = serde_json::from_str::<Report>(&report).unwrap().member.unwrap().name;
         let answer = format!("HTTP/1.0 200 OK\r\n\r\n{report}");
-        let (found, json) = look(server(answer.clone()), Format::Json, Colour::Off);
+        let (found, json) = fetch_and_render(server(answer.clone()), Format::Json, Colour::Off);
         let read: Report = serde_json::from_str(&json).unwrap();
         assert_eq!((found, read.member.unwrap().name), (Found::Unhealthy, name));
         let unreadable = "HTTP/1.0 200 \u{1b}[2J\u{9b}\r\n\r\n{\"\u{1b}".to_owned();
         for (answer, format) in
             [(answer.clone(), Format::Json), (answer, Format::Text), (unreadable, Format::Text)]
         {
-            let (_, text) = look(server(answer), format, Colour::Off);
+            let (_, text) = fetch_and_render(server(answer), format, Colour::Off);
             for line in text.lines() {
                 assert_eq!(harmless(line), line);
             }

@@ -2,11 +2,11 @@
 
 use std::net::SocketAddr;
 
-use super::pace::Pace;
+use super::log_throttle::LogThrottle;
 use crate::clock;
 
 #[derive(Debug, Default)]
-pub struct Abuse(Pace);
+pub struct Abuse(LogThrottle);
 
 impl Abuse {
     /// Logs a refusal, at most one in a second.

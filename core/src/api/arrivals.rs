@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::etcd::status::{self, Known};
+use super::etcd::status::{self, StaticStatus};
 
 /// Bytes that all unfinished requests together may hold.
 const BYTES_MAX: usize = 64 << 20;
@@ -79,7 +79,7 @@ impl Place {
 
     /// Becomes ready with the reason when the request has to be refused. `body` is the number of
     /// bytes that the request holds.
-    pub fn poll_refused(&mut self, body: usize, cx: &mut Context<'_>) -> Poll<Known> {
+    pub fn poll_refused(&mut self, body: usize, cx: &mut Context<'_>) -> Poll<StaticStatus> {
         let bytes = REQUEST_BYTES + body;
         if bytes != self.bytes {
             self.bytes = bytes;
@@ -121,7 +121,7 @@ mod tests {
 
     use super::*;
 
-    fn is_refused(place: &mut Place, body: usize) -> Option<Known> {
+    fn is_refused(place: &mut Place, body: usize) -> Option<StaticStatus> {
         match place.poll_refused(body, &mut Context::from_waker(Waker::noop())) {
             Poll::Ready(reason) => Some(reason),
             Poll::Pending => None,

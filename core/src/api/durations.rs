@@ -7,7 +7,7 @@ use std::time::Duration;
 use prometheus::{Histogram, HistogramVec, IntCounter};
 use tokio::time::Instant;
 
-use super::pace::Pace;
+use super::log_throttle::LogThrottle;
 use super::register::{Register, Registered};
 use crate::clock;
 use crate::domain::Command;
@@ -55,7 +55,7 @@ pub struct Durations {
     /// A read, or the application of a group of writes, is slow if it takes longer, in microseconds.
     slow_after_us: AtomicU64,
     /// Throttles the warnings about slow applies, which the thread `consensus` logs.
-    pace: Pace,
+    throttle: LogThrottle,
 }
 
 impl Durations {
@@ -70,7 +70,7 @@ impl Durations {
                 "Reads and groups of writes that took longer than METASTORE_WARNING_APPLY_DURATION.",
             )?,
             slow_after_us: AtomicU64::new(u64::MAX),
-            pace: Pace::default(),
+            throttle: LogThrottle::default(),
         })
     }
 
@@ -100,7 +100,7 @@ impl Durations {
             return;
         }
         self.slow.inc();
-        if let Some(unlogged) = self.pace.take_turn(clock::monotonic_ms()) {
+        if let Some(unlogged) = self.throttle.take_turn(clock::monotonic_ms()) {
             let took_ms = took.as_millis();
             tracing::warn!(took_ms, unlogged, "the application of a group of writes was slow");
         }

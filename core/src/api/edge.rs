@@ -220,7 +220,7 @@ impl Edge {
         if let Some(place) = places.take(client, bytes) {
             return Ok(place);
         }
-        let _memory = rates.keep(client, bytes, false).map_err(status::too_many)?;
+        let _memory = rates.reserve_waiting(client, bytes, false).map_err(status::too_many)?;
         // Subtracts the time for which a rate limit has delayed the call.
         let patience = rates.patience().max(PLACE_PATIENCE).saturating_sub(call.waited());
         let left = call.deadline.map(|deadline| deadline.duration_since(Instant::now()));
@@ -238,7 +238,7 @@ impl Edge {
         if let Some(place) = places.take_urgent(client, bytes) {
             return Ok(place);
         }
-        let _memory = rates.keep(client, bytes, true).map_err(status::too_many)?;
+        let _memory = rates.reserve_waiting(client, bytes, true).map_err(status::too_many)?;
         let patience = self.context.request_timeout();
         let place = places.stand_in_line(client, bytes, true, patience).await;
         call.pass(if place.is_some() { Stage::Admitted } else { Stage::NoOutcome });

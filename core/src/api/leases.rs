@@ -47,7 +47,7 @@ pub async fn ask(edge: &Edge, id: i64, renew: bool) -> Result<Option<(i64, i64)>
 
 /// Answers from the leases of this member, which must lead.
 pub async fn ask_here(edge: &Edge, id: i64, renew: bool) -> Result<Option<(i64, i64)>, Status> {
-    if let Some(found) = look(edge, id, renew).await? {
+    if let Some(found) = renew_or_read(edge, id, renew).await? {
         return Ok(Some(found));
     }
     // The grant may be applied at another member, and not here yet.
@@ -55,10 +55,10 @@ pub async fn ask_here(edge: &Edge, id: i64, renew: bool) -> Result<Option<(i64, 
     if !edge.context.leases.may_renew(clock::monotonic_ms()) {
         return Err(status::NO_LEADER.into());
     }
-    look(edge, id, renew).await
+    renew_or_read(edge, id, renew).await
 }
 
-async fn look(edge: &Edge, id: i64, renew: bool) -> Result<Option<(i64, i64)>, Status> {
+async fn renew_or_read(edge: &Edge, id: i64, renew: bool) -> Result<Option<(i64, i64)>, Status> {
     let leases = &edge.context.leases;
     if !renew {
         return Ok(leases.time_to_live(id, clock::monotonic_ms()));

@@ -28,7 +28,7 @@ const PRESENT_WITHIN: Duration = Duration::from_secs(2);
 const ID_BIT: u64 = 1 << 63;
 
 /// Asks the leader, whichever member that is.
-pub async fn ask(edge: &Edge, mut request: MembersRequest) -> Result<MembersResponse, Status> {
+pub async fn change(edge: &Edge, mut request: MembersRequest) -> Result<MembersResponse, Status> {
     let context = &edge.context;
     if request.kind() == Kind::Join
         && waits_for_new_member(context)
@@ -44,7 +44,7 @@ pub async fn ask(edge: &Edge, mut request: MembersRequest) -> Result<MembersResp
     let mut may_be_done = false;
     loop {
         let asked = if context.board.role() == Role::Leader {
-            ask_here(edge, request.clone()).await
+            change_as_leader(edge, request.clone()).await
         } else if let Some(mut leader) = context.peers.client(context.board.leader()) {
             let asked = timeout_at(until, leader.members(request.clone())).await;
             asked.map_or_else(
@@ -56,10 +56,10 @@ pub async fn ask(edge: &Edge, mut request: MembersRequest) -> Result<MembersResp
         };
         match asked {
             // An earlier attempt made the change, but its answer was lost.
-            Err(refused) if may_be_done && is_about_done(&refused, request.kind()) => {
+            Err(refused) if may_be_done && means_already_done(&refused, request.kind()) => {
                 return Ok(answer(context, request.id));
             }
-            Err(refused) if Instant::now() < until && is_about_leader(&refused) => {
+            Err(refused) if Instant::now() < until && may_pass_on_retry(&refused) => {
                 let is_lost =
                     ![status::NOT_LEADER.text, status::NO_LEADER.text].contains(&refused.message());
                 may_be_done |= is_lost;
@@ -71,7 +71,7 @@ pub async fn ask(edge: &Edge, mut request: MembersRequest) -> Result<MembersResp
 }
 
 /// Whether the error says that the change is made already: the member is gone, or is a voter.
-fn is_about_done(refused: &Status, kind: Kind) -> bool {
+fn means_already_done(refused: &Status, kind: Kind) -> bool {
     match kind {
         Kind::Remove => refused.message() == status::MEMBER_NOT_FOUND.text,
         Kind::Promote => refused.message() == status::NOT_LEARNER.text,
@@ -80,14 +80,17 @@ fn is_about_done(refused: &Status, kind: Kind) -> bool {
 }
 
 /// Whether the error may come from a lost or changed leader, so that a retry may succeed.
-fn is_about_leader(refused: &Status) -> bool {
+fn may_pass_on_retry(refused: &Status) -> bool {
     let is_unhealthy = refused.message() == status::UNHEALTHY.text;
     refused.message() == status::NOT_LEADER.text
         || refused.code() == Code::Unavailable && !is_unhealthy
 }
 
 /// Makes the change. This member must lead.
-pub async fn ask_here(edge: &Edge, request: MembersRequest) -> Result<MembersResponse, Status> {
+pub async fn change_as_leader(
+    edge: &Edge,
+    request: MembersRequest,
+) -> Result<MembersResponse, Status> {
     let context = &edge.context;
     if context.board.role() != Role::Leader {
         return Err(status::NOT_LEADER.into());

@@ -17,7 +17,7 @@ use tonic::Status;
 use super::arrivals::Place;
 use super::edge::Edge;
 use super::etcd::check;
-use super::etcd::status::{self, Known};
+use super::etcd::status::{self, StaticStatus};
 use super::framing::Framing;
 use super::limits::{Connection, READING_TXN};
 use super::rpc_metrics::RpcMetrics;
@@ -102,7 +102,7 @@ impl Rest {
         &mut self,
         cx: &mut Task<'_>,
         due: Option<usize>,
-    ) -> Poll<Option<Result<Bytes, Known>>> {
+    ) -> Poll<Option<Result<Bytes, StaticStatus>>> {
         let Poll::Ready(frame) = Pin::new(&mut self.incoming).poll_frame(cx) else {
             let Some(held) = due else { return Poll::Pending };
             let arrivals = &self.edge.context.arrivals;

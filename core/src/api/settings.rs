@@ -14,7 +14,10 @@ impl Context {
     /// Applies the settings that may change without a restart. After a mistake, all old settings
     /// stay. If `lines` is `None` and core has no settings file, core reuses the variables that the
     /// sidecar sent last.
-    fn take_over(&self, lines: Option<Variables>) -> Result<(Change, Vec<Warning>), Vec<Mistake>> {
+    fn change_settings(
+        &self,
+        lines: Option<Variables>,
+    ) -> Result<(Change, Vec<Warning>), Vec<Mistake>> {
         let mut handed = self.handed.lock();
         let has_file = self.settings().env_file.is_some();
         let lines = lines.or_else(|| handed.clone().filter(|_| !has_file));
@@ -22,7 +25,7 @@ impl Context {
         *handed = lines;
         let change = self.settings().change_to(&fresh);
         let Settings { store, rates, traces, log, .. } = &change.settings;
-        self.quota.change(store.quota_backend_bytes, store.capacity_bytes);
+        self.quota.change(store.quota_backend_bytes, store.disk_capacity_bytes);
         self.rates.change(rates);
         self.traces.change(traces);
         (self.hooks.log_level)(log.level);
@@ -34,11 +37,11 @@ impl Context {
 impl Edge {
     /// Applies changed settings. Clears the alarm NOSPACE if the quota raised it and the data fits
     /// into the new quota.
-    pub async fn take_over(
+    pub async fn reload_settings(
         &self,
         lines: Option<Variables>,
     ) -> Result<(Change, Vec<Warning>), Vec<Mistake>> {
-        let taken = self.context.take_over(lines).inspect_err(|mistakes| {
+        let taken = self.context.change_settings(lines).inspect_err(|mistakes| {
             tracing::error!("the new settings have mistakes: the old ones stay in force");
             mistakes.iter().for_each(|mistake| tracing::warn!("{mistake}"));
         })?;

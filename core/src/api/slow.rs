@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use parking_lot::Mutex;
 use tonic::Code;
 
-use super::pace::Pace;
+use super::log_throttle::LogThrottle;
 use super::record::CallRecord;
 use crate::clock;
 
@@ -22,13 +22,13 @@ const SHOWN_US: i64 = 1000;
 #[derive(Debug, Default)]
 pub struct SlowCalls {
     newest: Mutex<VecDeque<Arc<CallRecord>>>,
-    pace: Pace,
+    throttle: LogThrottle,
 }
 
 impl SlowCalls {
     /// Takes a call that has ended, and logs it: at most one in a second. Keys are never logged.
     pub(super) fn take(&self, record: &Arc<CallRecord>, code: Code) {
-        if let Some(unlogged) = self.pace.take_turn(clock::monotonic_ms()) {
+        if let Some(unlogged) = self.throttle.take_turn(clock::monotonic_ms()) {
             let client = record.connection.address;
             let method = record.rpc.rpc.method;
             let took_ms = record.took_us() / 1000;

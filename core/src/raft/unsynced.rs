@@ -42,7 +42,11 @@ impl Unsynced {
     /// * An answer to a heartbeat says only that this member follows. Otherwise a slow disk would look like
     ///   a lost member.
     pub(super) fn must_hold(&self, leads: bool, kind: MessageType) -> bool {
-        if leads { self.voted > self.synced } else { !self.is_empty() && !is_about_now(kind) }
+        if leads {
+            self.voted > self.synced
+        } else {
+            !self.is_empty() && !is_heartbeat_response(kind)
+        }
     }
 
     pub(super) fn hold(&mut self, message: Addressed) {
@@ -80,6 +84,6 @@ impl Unsynced {
     }
 }
 
-fn is_about_now(kind: MessageType) -> bool {
+fn is_heartbeat_response(kind: MessageType) -> bool {
     kind == MessageType::MsgHeartbeatResponse
 }

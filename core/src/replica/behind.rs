@@ -18,7 +18,7 @@ impl Behind {
     }
 
     /// Records a report of the leader that it has removed entries which this member needs.
-    pub(super) fn said(&mut self, now_ms: i64) {
+    pub(super) fn record_report(&mut self, now_ms: i64) {
         let before = self.said.filter(|(_, last)| now_ms - last <= self.patience_ms);
         self.said = Some((before.map_or(now_ms, |(first, _)| first), now_ms));
     }
@@ -26,7 +26,7 @@ impl Behind {
     /// Whether the reports have lasted longer than an election timeout, and still arrive. A single
     /// report may be wrong: the leader may not know yet what this member has. And the next leader
     /// may have the entries.
-    pub(super) fn is_so(&self, now_ms: i64) -> bool {
+    pub(super) fn is_confirmed(&self, now_ms: i64) -> bool {
         self.said.is_some_and(|(first, last)| {
             last - first > self.patience_ms && now_ms - last <= self.patience_ms
         })
@@ -41,19 +41,22 @@ mod tests {
     fn a_member_is_behind_while_leaders_go_on_saying_so() {
         let mut behind = Behind::new(1000);
         let mut say = |times: &[i64]| {
-            times.iter().for_each(|now_ms| behind.said(*now_ms));
-            behind.is_so(*times.last().unwrap())
+            times.iter().for_each(|now_ms| behind.record_report(*now_ms));
+            behind.is_confirmed(*times.last().unwrap())
         };
         assert!(!say(&[0, 900]));
         assert!(!say(&[2000, 2900]), "the leader had the entries meanwhile");
         assert!(say(&[3100]));
-        assert!(behind.is_so(4100) && !behind.is_so(4101), "no leader says so any more");
+        assert!(
+            behind.is_confirmed(4100) && !behind.is_confirmed(4101),
+            "no leader says so any more"
+        );
     }
 
     #[test]
     fn slow_heartbeats_are_no_pause() {
         let mut behind = Behind::new(50_000);
-        (0..12).for_each(|beat| behind.said(beat * 5000));
-        assert!(behind.is_so(57_000));
+        (0..12).for_each(|beat| behind.record_report(beat * 5000));
+        assert!(behind.is_confirmed(57_000));
     }
 }

@@ -23,7 +23,7 @@ use crate::domain::{Mutation, Revision, Version};
 use crate::raft::Follower;
 
 /// A member that lags by fewer than 1,000 entries counts as caught up with the leader.
-pub(super) const NEARLY_ALL: u64 = 1000;
+pub(super) const CAUGHT_UP_LAG_MAX: u64 = 1000;
 /// The leader keeps the sums of the newest 16 sections, and each member keeps its own newest 16
 /// sums. A member that lags further is not compared.
 pub(super) const SECTIONS_MAX: usize = 16;
@@ -57,7 +57,7 @@ impl Summing {
     }
 
     /// Returns the sums that were not yet sent to this leader in this term, and marks them as sent.
-    pub(super) fn tell(&mut self, term: u64, leader: u64) -> Vec<SectionSum> {
+    pub(super) fn take_unsent(&mut self, term: u64, leader: u64) -> Vec<SectionSum> {
         let to = (term, leader);
         if std::mem::replace(&mut self.told_to, to) != to {
             self.untold = self.ended.len();
@@ -180,7 +180,8 @@ impl Comparison {
         let members = || once(&leader).chain(followers);
         self.wrong.retain(|id, _| members().any(|it| it.id == *id));
         let (wrong, told) = (&mut self.wrong, &mut self.told);
-        let is_away = |it: &Follower| wrong.contains_key(&it.id) || it.matched + NEARLY_ALL < last;
+        let is_away =
+            |it: &Follower| wrong.contains_key(&it.id) || it.matched + CAUGHT_UP_LAG_MAX < last;
         told.retain(|id| members().any(|it| it.id == *id && is_away(it)));
         // Only one active member is repaired at a time.
         if let Some(busy) = members().find(|it| it.is_active && told.contains(&it.id)) {
@@ -249,10 +250,10 @@ mod tests {
     fn a_section_that_began_before_the_start_is_not_compared() {
         let mut sums = Summing::new(4, 6);
         (7..=12).for_each(|index| sums.entry_ended(index));
-        assert_eq!(sums.tell(1, 1), [SectionSum { index: 12, sum: 0 }]);
+        assert_eq!(sums.take_unsent(1, 1), [SectionSum { index: 12, sum: 0 }]);
         let mut sums = Summing::new(4, 8);
         (9..=12).for_each(|index| sums.entry_ended(index));
-        assert_eq!(sums.tell(1, 1), [SectionSum { index: 12, sum: 0 }]);
+        assert_eq!(sums.take_unsent(1, 1), [SectionSum { index: 12, sum: 0 }]);
     }
 
     #[test]
@@ -265,12 +266,12 @@ mod tests {
         });
         // The leader of the term 1 has got all sums, and is lost.
         for sums in &mut summing {
-            assert_eq!(sums.tell(1, 1).len(), 1);
-            assert!(sums.tell(1, 1).is_empty(), "it has got them");
+            assert_eq!(sums.take_unsent(1, 1).len(), 1);
+            assert!(sums.take_unsent(1, 1).is_empty(), "it has got them");
         }
         let (mut comparison, mut found) = (Comparison::default(), Vec::new());
         for (member, sums) in (1..).zip(&mut summing) {
-            for section in sums.tell(2, 2) {
+            for section in sums.take_unsent(2, 2) {
                 found.extend(comparison.add(member, section, &members(&[1, 2, 3])));
             }
         }
@@ -308,7 +309,7 @@ mod tests {
         assert_eq!(remedy(&followers, 8, Some((3, 8))), tell(1, 8));
         assert_eq!(remedy(&followers, 8, None), tell(1, 8), "the first packet may be lost");
         assert_eq!(remedy(&followers, 8, Some((1, 7))), tell(1, 8), "its new rows are wrong, too");
-        let behind = NEARLY_ALL + 1;
+        let behind = CAUGHT_UP_LAG_MAX + 1;
         assert_eq!(remedy(&followers, behind, Some((1, 8))), None, "it lacks many entries");
         assert_eq!(remedy(&followers, 8, None), tell(2, 8));
         assert_eq!(remedy(&followers[2..], 8, None), None, "it was removed");
@@ -338,7 +339,7 @@ mod tests {
         assert_eq!(comparison.remedy(1, &here, 16), tell(2, 8));
         assert_eq!(comparison.remedy(1, &silent, 16), None);
         comparison.came_back(2, 8);
-        let behind = NEARLY_ALL + 1;
+        let behind = CAUGHT_UP_LAG_MAX + 1;
         for followers in [&here, &silent, &here] {
             assert_eq!(comparison.remedy(1, followers, behind), None);
         }

@@ -20,7 +20,7 @@ impl Replica {
         if standing.leader == 0 {
             return;
         }
-        for section in self.writer.sums.tell(standing.term, standing.leader) {
+        for section in self.writer.sums.take_unsent(standing.term, standing.leader) {
             if standing.role == Role::Leader {
                 self.compare(self.config.member, section, outputs);
             } else {

@@ -113,7 +113,7 @@ impl Replica {
             leases.granted(id, ttl, 0);
             leases.checkpoint(id, machine.leases.left(id), 0);
         }
-        board.stage_revision(machine.revision);
+        board.begin_write(machine.revision);
         board.make_visible(machine.revision, machine.compacted);
         let newest_mark = machine.marks.points().last().map(|(at, _)| *at);
         let replica = Self {
@@ -207,7 +207,7 @@ impl Replica {
     pub fn begin(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
         let standing = self.driver.standing();
         self.submit_proposals(&standing, outputs);
-        self.ask(&standing, outputs);
+        self.request_read_index(&standing, outputs);
         let taken = (self.config.clock)();
         self.board.enter(Operation::LogAppend);
         let turn = self.driver.begin()?;
@@ -366,7 +366,7 @@ impl Replica {
     }
 
     /// Requests a read index for the waiting reads: from raft on the leader, else from the leader.
-    fn ask(&mut self, standing: &Standing, outputs: &mut Outputs) {
+    fn request_read_index(&mut self, standing: &Standing, outputs: &mut Outputs) {
         let is_leader = standing.role == Role::Leader;
         if !is_leader {
             self.questions.forget_members();
@@ -430,7 +430,7 @@ impl Replica {
 
     fn show(&self, standing: &Standing) {
         self.board.show_standing(standing, self.applied, self.leads_in > 0);
-        self.board.show_behind(self.behind.is_so(self.now_ms));
+        self.board.show_behind(self.behind.is_confirmed(self.now_ms));
         self.board.show_machine(&self.machine);
     }
 

@@ -81,7 +81,7 @@ impl Replica {
             self.board.show_late(&late, self.now_ms);
         }
         if is_behind {
-            self.behind.said(self.now_ms);
+            self.behind.record_report(self.now_ms);
             // Perhaps the leader does not know what this member has.
             outputs.packet_to(leader).messages.push(self.driver.acknowledge());
         }

@@ -106,7 +106,7 @@ impl Reader {
         let revision = self.board.visible_revision();
         let version = self.report(self.store.newest().live(key))?;
         let lies_apart = version.as_ref().is_some_and(|version| version.fields().apart.is_some());
-        if !lies_apart && self.board.staged() == revision {
+        if !lies_apart && self.board.writing_revision() == revision {
             // No newer revision was being written, so the version belongs to this one.
             return Ok((version, revision));
         }

@@ -105,12 +105,12 @@ impl Listing {
 
     /// Whether the first rows that are read are the first of the answer: there is no filter, and no
     /// other order.
-    pub fn comes_at_once(&self) -> bool {
+    pub fn is_unfiltered_by_key(&self) -> bool {
         range::is_by_key(&self.query) && !self.query.is_filtered()
     }
 
     /// Whether [`Self::summary`] is quick: all keys were read, or the revision is recent.
-    pub fn is_counted(&self) -> bool {
+    pub fn is_count_cheap(&self) -> bool {
         let is_whole = !self.has_more && !self.query.count_only && !self.query.is_filtered();
         is_whole || self.query.revision <= 0 || self.reader.is_new(self.query.revision)
     }
@@ -199,7 +199,7 @@ impl Listing {
         let mut taken = 0;
         self.read_rows(|_, rows, _| {
             let left = sorted.iter().skip(begun);
-            let shown = rows.show(left, detail, &mut |row| take(row).count(&mut taken));
+            let shown = rows.visit_versions(left, detail, &mut |row| take(row).count(&mut taken));
             Ok(shown?)
         })?;
         self.taken += taken;
@@ -282,8 +282,8 @@ impl Slices for Replaced {
             let _only_row = take(row).count(&mut taken);
         } else {
             self.reader.kept(&self.kept, |rows| {
-                let shown =
-                    rows.show(&self.previous, detail, &mut |row| take(row).count(&mut taken));
+                let shown = rows
+                    .visit_versions(&self.previous, detail, &mut |row| take(row).count(&mut taken));
                 Ok(shown?)
             })?;
         }

@@ -66,7 +66,7 @@ impl StoreWriter {
         store.counts().put_changes(births, batch);
         batch.set_state(machine, applied);
         batch.sort();
-        board.stage_revision(machine.revision);
+        board.begin_write(machine.revision);
         board.enter(Operation::StoreWrite);
         store.engine().write(batch)?;
         board.leave();

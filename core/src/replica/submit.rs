@@ -31,7 +31,7 @@ impl Replica {
             if self.leads_in == standing.term
                 && !self.driver.is_syncing()
                 && !self.driver.is_transferring()
-                && self.are_enough(standing)
+                && self.is_worth_a_group(standing)
             {
                 self.append_proposals(standing);
             }
@@ -57,7 +57,7 @@ impl Replica {
     /// member a sync, a write and several messages. So they wait for the answers to earlier groups,
     /// unless they are at least half as many as the entries that wait for a quorum. (This resembles
     /// Nagle's algorithm, RFC 896.)
-    fn are_enough(&self, standing: &Standing) -> bool {
+    fn is_worth_a_group(&self, standing: &Standing) -> bool {
         let uncommitted = self.driver.last_index().saturating_sub(standing.commit);
         let waiting = self.own.waiting() + self.foreign.waiting();
         2 * waiting as u64 >= uncommitted

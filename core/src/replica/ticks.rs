@@ -4,7 +4,7 @@
 use metastore_proto::peer::{LateMember, Progress};
 
 use super::alarms;
-use super::comparison::NEARLY_ALL;
+use super::comparison::CAUGHT_UP_LAG_MAX;
 use super::member::Replica;
 use super::outputs::{Outputs, Unavailable};
 use super::propose::Proposer;
@@ -17,7 +17,7 @@ use crate::raft::{Follower, Role, Standing};
 /// reports the followers' progress.
 const OWN_PROPOSALS_MS: i64 = 500;
 /// How often the leader checks, between two checkpoints of a lease, whether the next one is due.
-const LOOKS: i64 = 30;
+const POLLS_PER_CHECKPOINT: i64 = 30;
 
 impl Replica {
     /// One tick of the consensus clock.
@@ -124,7 +124,7 @@ impl Replica {
             return Ok(());
         }
         let interval_ms = self.config.lease_checkpoint_ms;
-        if self.now_ms >= self.checkpoints_at + interval_ms / LOOKS {
+        if self.now_ms >= self.checkpoints_at + interval_ms / POLLS_PER_CHECKPOINT {
             self.checkpoints_at = self.now_ms;
             let due = self.leases.due_for_checkpoint(self.now_ms, interval_ms);
             if !due.is_empty() {
@@ -158,7 +158,7 @@ impl Replica {
         let followers = self.driver.followers();
         let mut in_step = followers
             .iter()
-            .filter(|it| it.is_active && it.matched > 0 && it.matched + NEARLY_ALL > last);
+            .filter(|it| it.is_active && it.matched > 0 && it.matched + CAUGHT_UP_LAG_MAX > last);
         let next = in_step.find(|it| joining().any(|member| member.id == it.id))?;
         Some(MemberChange::Promote { id: next.id })
     }

@@ -115,7 +115,7 @@ impl WatchHub {
         self.registry(next.is_some()).add(&spec, id);
         self.lagging_count += usize::from(next.is_some());
         self.watchers.insert(id, Watcher { spec, next });
-        self.show(1, i64::from(next.is_some()));
+        self.add_to_gauges(1, i64::from(next.is_some()));
         id
     }
 
@@ -124,7 +124,7 @@ impl WatchHub {
             let lags = watcher.next.is_some();
             self.registry(lags).remove(&watcher.spec, id);
             self.lagging_count -= usize::from(lags);
-            self.show(-1, -i64::from(lags));
+            self.add_to_gauges(-1, -i64::from(lags));
         }
     }
 
@@ -147,7 +147,7 @@ impl WatchHub {
             self.live.remove(&spec, id);
             self.lagging.add(&spec, id);
             self.lagging_count += 1;
-            self.show(0, 1);
+            self.add_to_gauges(0, 1);
         }
     }
 
@@ -162,7 +162,7 @@ impl WatchHub {
     }
 
     /// Finds the watchers of new events, by their ranges and filters.
-    pub fn deliveries<'b>(&mut self, batch: &'b EventBatch) -> Vec<Delivery<'b>> {
+    pub fn live_deliveries<'b>(&mut self, batch: &'b EventBatch) -> Vec<Delivery<'b>> {
         if batch.revision <= self.revision {
             return Vec::new();
         }
@@ -322,14 +322,14 @@ impl WatchHub {
         self.lagging.remove(&spec, id);
         self.live.add(&spec, id);
         self.lagging_count -= 1;
-        self.show(0, -1);
+        self.add_to_gauges(0, -1);
     }
 
     fn registry(&mut self, lags: bool) -> &mut Registry {
         if lags { &mut self.lagging } else { &mut self.live }
     }
 
-    fn show(&self, watchers: i64, lagging: i64) {
+    fn add_to_gauges(&self, watchers: i64, lagging: i64) {
         use std::sync::atomic::{AtomicUsize, Ordering};
         let add = |gauge: &AtomicUsize, by: i64| {
             // Wrapping addition of a negative number is subtraction.

@@ -39,7 +39,7 @@ pub(super) async fn first_members(
     if open::as_agreed(settings, &directory.volume()?).member.cluster.len() > 1 {
         return meet(settings, directory, service, board, ballast).await;
     }
-    if settings.member.cluster_state == ClusterState::Existing {
+    if settings.member.initial_cluster_state == ClusterState::Existing {
         return Err(Fault::corrupt(format!(
             "{}: it is empty, and METASTORE_INITIAL_CLUSTER_STATE=existing allows no new cluster; is the volume \
              mounted? To begin with an empty store, set it to new",
@@ -73,7 +73,7 @@ async fn meet(
             })
             .collect();
         let has_cluster = heard.values().any(|answer| answer.cluster_id != 0);
-        let may_begin = has_cluster || settings.member.cluster_state == ClusterState::New;
+        let may_begin = has_cluster || settings.member.initial_cluster_state == ClusterState::New;
         let waits = match founding::next(place, &members) {
             Step::Agree(_) | Step::Begin(_) if !may_begin => {
                 "no listed member has a cluster, and METASTORE_INITIAL_CLUSTER_STATE=existing allows no new one"
@@ -83,7 +83,7 @@ async fn meet(
                 let other = heard.values().find(|answer| answer.agreed == list);
                 volume.environment = Some(other.map_or_else(|| environment(settings), agreed));
                 volume.agreed = list;
-                directory.agree(&volume)?;
+                directory.write_volume(&volume)?;
                 continue;
             }
             Step::Begin(list) => {
@@ -183,7 +183,7 @@ fn agreed(introduction: &Introduction) -> Environment {
 fn environment(settings: &Settings) -> Environment {
     let member = &settings.member;
     let members = member.cluster.iter().map(|it| (it.name.clone(), it.peer_urls.clone()));
-    Environment { token: member.cluster_token.clone(), members: members.collect() }
+    Environment { token: member.initial_cluster_token.clone(), members: members.collect() }
 }
 
 /// A hash of the environment. The members compare their hashes.

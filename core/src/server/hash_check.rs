@@ -15,7 +15,7 @@ use crate::clock;
 use crate::replica::{Input, Role};
 
 /// How often a member checks, between two comparisons, whether the next one is due.
-const LOOKS: u32 = 100;
+const POLLS_PER_COMPARISON: u32 = 100;
 /// The pause before the next attempt, if a member could not be compared: it was starting, or has compacted a moment
 /// later.
 const RETRY: Duration = Duration::from_secs(60);
@@ -78,7 +78,7 @@ pub(super) async fn run(edge: Arc<Edge>, every: Duration) {
     let (context, mut schedule) = (&edge.context, Schedule::new(every));
     let own = context.identity.member_id;
     while !every.is_zero() {
-        sleep(RETRY.min(every / LOOKS)).await;
+        sleep(RETRY.min(every / POLLS_PER_COMPARISON)).await;
         let (members, now_ms) = (context.board.members(), clock::monotonic_ms());
         schedule.follow(members.iter().map(|member| member.id).filter(|id| *id != own), now_ms);
         let leads = context.board.role() == Role::Leader;

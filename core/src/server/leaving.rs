@@ -15,7 +15,7 @@ use crate::replica::{Board, Role};
 /// What Linux adds to the path of a program whose file was replaced while it ran, as in an upgrade.
 const REPLACED: &str = " (deleted)";
 /// How often core checks whether it was removed from the cluster.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How the process goes on after an orderly stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub(super) async fn due(context: &Arc<Context>) -> Result<End, Fault> {
 /// cluster may need this member's vote.
 async fn removed(board: &Board) {
     while !board.is_removed() {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -105,13 +105,13 @@ pub(super) fn disk_share(settings: &Settings) -> DiskShare {
     DiskShare {
         directory: settings.member.data_dir.clone(),
         quota_backend_bytes: settings.store.quota_backend_bytes,
-        capacity_bytes: settings.store.capacity_bytes,
+        capacity_bytes: settings.store.disk_capacity_bytes,
     }
 }
 
 /// For members that are down or slow, the log is kept up to 1 GiB, or a twentieth of the volume.
 fn log_bytes_max(settings: &Settings) -> u64 {
-    let volume = match settings.store.capacity_bytes {
+    let volume = match settings.store.disk_capacity_bytes {
         0 => volume_bytes(&settings.member.data_dir),
         share => share,
     };
@@ -187,7 +187,7 @@ pub(super) fn as_agreed(settings: &Settings, volume: &Volume) -> Settings {
     let mut settings = settings.clone();
     let Some(Environment { token, members }) = &volume.environment else { return settings };
     let member = &mut settings.member;
-    member.cluster_token.clone_from(token);
+    member.initial_cluster_token.clone_from(token);
     let listed = |(name, peer_urls): &(String, Vec<String>)| ListedMember {
         name: name.clone(),
         peer_urls: peer_urls.clone(),
@@ -209,7 +209,7 @@ fn create(
     ballast: &Arc<Ballast>,
 ) -> Result<Parts, Fault> {
     let settings = &as_agreed(settings, &directory.volume()?);
-    let (token, name) = (&settings.member.cluster_token, &settings.member.name);
+    let (token, name) = (&settings.member.initial_cluster_token, &settings.member.name);
     let first = settings.member.cluster.iter().zip(volumes).map(|(listed, volume)| Member {
         id: id(&["member", token, &listed.peer_urls.join(","), &volume.to_string()]),
         name: listed.name.clone(),

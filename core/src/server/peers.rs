@@ -19,7 +19,7 @@ use crate::api::peer::{CallerStream, Guests, PeerService, WINDOW, keep_link};
 use crate::domain::Fault;
 
 /// How often the thread checks whether the list of members has changed.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause after the port could not be bound.
 const RETRY: Duration = Duration::from_secs(1);
 /// Threads that look up the names of hosts, and one that hashes all rows.
@@ -78,7 +78,7 @@ async fn follow(edge: Arc<Edge>, service: PeerService, settings: Settings) {
     let mut known = Arc::default();
     loop {
         let members = context.board.members();
-        if context.peers.is_due() || !Arc::ptr_eq(&members, &known) {
+        if context.peers.take_due() || !Arc::ptr_eq(&members, &known) {
             let (removed, own) = (context.board.removed(), context.identity.member_id);
             for peer in context.peers.follow(&members, &removed, own, &settings.member.cluster) {
                 tokio::spawn(keep_link(Arc::clone(context), peer));
@@ -89,7 +89,7 @@ async fn follow(edge: Arc<Edge>, service: PeerService, settings: Settings) {
             }
             known = members;
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -19,7 +19,7 @@ use crate::store::directory::{Directory, Volume};
 
 /// The first pause between two checks for a leader. Each further pause is longer by this time, up
 /// to 1 s.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The pause before a member tries again to publish its name and its URLs.
 const PUBLISH_RETRY: Duration = Duration::from_secs(1);
 /// The pause between attempts to publish new peer URLs while another member is listed at them.
@@ -69,10 +69,10 @@ pub(super) async fn prepare_to_serve(
 
 /// Waits for a leader, and proposes the command again and again until it is applied.
 async fn publish_when_led(edge: Arc<Edge>, command: Option<Command>) {
-    let mut pause = LOOK;
+    let mut pause = POLL_INTERVAL;
     while edge.context.board.leader() == 0 {
         sleep(pause).await;
-        pause = (pause + LOOK).min(PUBLISH_RETRY);
+        pause = (pause + POLL_INTERVAL).min(PUBLISH_RETRY);
     }
     let Some(command) = command else { return };
     while let Err(status) = edge.propose(None, command.clone()).await {
@@ -130,7 +130,8 @@ async fn publish_peer_urls(
 
 /// Writes the URLs for the next start. This member can serve without that.
 async fn keep_peer_urls(directory: Arc<Directory>, volume: Volume, advertised: Vec<String>) {
-    let kept = spawn_blocking(move || directory.agree(&Volume { advertised, ..volume })).await;
+    let kept =
+        spawn_blocking(move || directory.write_volume(&Volume { advertised, ..volume })).await;
     // The thread itself fails only when the process ends.
     if let Ok(Err(fault)) = kept {
         tracing::warn!(%fault, "cannot store the peer URLs of this member, the next start tries again");

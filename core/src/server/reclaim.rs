@@ -123,13 +123,13 @@ impl Reclamation {
     }
 
     /// Records that the disk had room for a flush, which must come before space is reclaimed.
-    pub(super) fn has_room(&self) {
+    pub(super) fn note_room(&self) {
         self.freed.send_if_modified(|it| std::mem::take(&mut it.lacks_room));
     }
 
     /// Records that the disk has no room for a flush. The next round tries again.
-    pub(super) fn lacks_room(&self) {
-        self.task.lacks_room(&self.freed);
+    pub(super) fn note_no_room(&self) {
+        self.task.note_no_room(&self.freed);
     }
 
     /// Whether space is short, and there are deleted rows to reclaim.
@@ -153,7 +153,7 @@ impl Reclamation {
 
 impl Task {
     /// Requests that wait are answered, and the next round tries again.
-    fn lacks_room(&self, freed: &watch::Sender<Freed>) {
+    fn note_no_room(&self, freed: &watch::Sender<Freed>) {
         self.is_to_repeat.store(true, Ordering::Release);
         freed.send_modify(|it| it.lacks_room = true);
     }
@@ -190,7 +190,7 @@ impl Thread {
                 // write says so.
                 Err(fault) if fault.is_disk_full() => {
                     tracing::warn!(%fault, "no space to reclaim compacted history, core tries again");
-                    self.task.lacks_room(&self.freed);
+                    self.task.note_no_room(&self.freed);
                 }
                 Err(fault) => return Err(fault),
             }

@@ -42,7 +42,8 @@ use crate::store::Applied;
 use crate::store::directory::{Directory, make_mark};
 
 const RETRY: Duration = Duration::from_secs(1);
-const LOOK: Duration = Duration::from_millis(100);
+/// How often core checks whether it needs all rows again.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A sender that is silent for 10 s counts as gone. A live member answers a call every 2 s.
 const SENDER_SILENT: Duration = Duration::from_secs(10);
 /// Free bytes that RocksDB may need to open the present rows, and to flush new ones once.
@@ -156,7 +157,7 @@ pub(super) async fn when_behind(context: &Arc<Context>) {
                 has_part = false;
                 incoming.forget().await;
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         tracing::warn!(
             "the leader has removed log entries that this member needs next, so this member copies \
@@ -197,14 +198,14 @@ async fn another_leads(context: &Context, sender: u64) {
         clock::monotonic_ms() - heard_at > silent_ms
     };
     while [0, sender].contains(&context.board.leader()) || !is_gone() {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Returns when the rows of this member differ from those of a majority: then the process is to start again.
 pub(super) async fn when_different(context: &Arc<Context>) -> Result<(), Fault> {
     while !context.board.is_different() {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     tracing::error!(
         "this member has different rows than a majority of the members; it stops serving and copies the leader's \

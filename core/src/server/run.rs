@@ -227,7 +227,7 @@ async fn take_patiently<T>(take: impl Fn() -> Result<T, Fault>) -> Result<T, Fau
 async fn follow_hangups(mut hangups: Hangups, edge: Arc<Edge>) {
     while hangups.next().await {
         // The result is in the log already.
-        drop(edge.take_over(None).await);
+        drop(edge.reload_settings(None).await);
     }
 }
 

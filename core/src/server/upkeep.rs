@@ -73,7 +73,7 @@ pub(super) fn start(
         log_knows: 0,
         has_warned: false,
     };
-    rounds.look()?;
+    rounds.check_store()?;
     let asked = Arc::clone(&upkeep);
     spawn("upkeep".to_owned(), move || {
         while asked.wait() {
@@ -98,7 +98,7 @@ struct Rounds {
 
 impl Rounds {
     fn round(&mut self) -> Result<(), Fault> {
-        self.look()?;
+        self.check_store()?;
         let reclaimable = self.reclamation.history_disk_bytes() + self.flushes.replay_bytes();
         self.context.board.room.note_reclaimable(reclaimable);
         let mut reclaims = self.reclamation.is_due();
@@ -127,16 +127,16 @@ impl Rounds {
         let has_room = self.context.board.room.free() > 0;
         if has_room {
             self.store.engine().flush()?;
-            self.reclamation.has_room();
+            self.reclamation.note_room();
         } else {
-            self.reclamation.lacks_room();
+            self.reclamation.note_no_room();
         }
         Ok(has_room)
     }
 
     /// Reads a key, measures the disk, and shows both on the board. Also updates the statistics of
     /// clients, and warns if no sidecar calls.
-    fn look(&mut self) -> Result<(), Fault> {
+    fn check_store(&mut self) -> Result<(), Fault> {
         let context = &self.context;
         let read = context.reader.get(b"\0");
         context.board.show_local_read(read.is_ok(), clock::monotonic_ms());
@@ -144,7 +144,7 @@ impl Rounds {
         context.quota.check_disk();
         context.rates.tidy();
         context.places.count_second();
-        context.busiest.look(&context.rates);
+        context.busiest.sample(&context.rates);
         self.warn_if_alone();
         Ok(())
     }

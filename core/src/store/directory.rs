@@ -169,7 +169,7 @@ impl Directory {
                     environment: None,
                     advertised: Vec::new(),
                 };
-                self.agree(&volume)?;
+                self.write_volume(&volume)?;
                 Ok(volume)
             }
             Err(error) => Err(io_fault(&path, "read", &error)),
@@ -177,7 +177,7 @@ impl Directory {
     }
 
     /// Writes the file `VOLUME`. Durable on return.
-    pub fn agree(&self, volume: &Volume) -> Result<(), Fault> {
+    pub fn write_volume(&self, volume: &Volume) -> Result<(), Fault> {
         let text = serde_json::to_vec(volume)
             .map_err(|error| Fault::corrupt(format!("VOLUME: {error}")))?;
         self.replace("VOLUME", &text)

@@ -95,7 +95,7 @@ impl<'f> Fetcher<'f> {
     fn show_waiting(&mut self) -> ControlFlow<()> {
         let waiting = std::mem::take(&mut self.waiting);
         self.waiting_bytes = 0;
-        match read_ended(self.reads, waiting).and_then(|rows| self.show(rows)) {
+        match read_ended(self.reads, waiting).and_then(|rows| self.visit_versions(rows)) {
             Ok(flow) => flow,
             Err(fault) => {
                 self.fault = Some(fault);
@@ -105,7 +105,10 @@ impl<'f> Fetcher<'f> {
     }
 
     /// Reads values and shows the rows, about 4 MiB of them at a time.
-    fn show(&mut self, mut rows: Vec<(Vec<u8>, Version)>) -> Result<ControlFlow<()>, Fault> {
+    fn visit_versions(
+        &mut self,
+        mut rows: Vec<(Vec<u8>, Version)>,
+    ) -> Result<ControlFlow<()>, Fault> {
         while !rows.is_empty() {
             let mut bytes = 0;
             let fitting = rows.iter().take_while(|(_, version)| {

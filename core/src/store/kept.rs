@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// How often a compaction looks whether the readers have finished.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+/// How often a compaction checks whether the readers have finished.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long a compaction waits for readers.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -44,7 +44,7 @@ impl Readers {
         let before = std::mem::take(&mut *self.0.lock());
         let until = Instant::now() + WAIT_MAX;
         while Arc::strong_count(&before) > 1 && Instant::now() < until {
-            std::thread::sleep(LOOK_INTERVAL);
+            std::thread::sleep(POLL_INTERVAL);
         }
         before.store(true, Ordering::Release);
     }

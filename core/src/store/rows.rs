@@ -146,7 +146,7 @@ impl<'r> Rows<'r> {
     }
 
     /// Visits versions that are known already, with their values if `detail` asks for them.
-    pub fn show<'k>(
+    pub fn visit_versions<'k>(
         &self,
         kvs: impl IntoIterator<Item = &'k KeyValue>,
         detail: Detail,

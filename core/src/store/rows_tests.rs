@@ -189,7 +189,7 @@ fn read(engine: &MemoryEngine, query: &Range, at: At) -> (Vec<String>, usize, us
         read_page(&rows, query, at, Detail::Whole, take).unwrap();
     } else {
         let (kvs, _) = arrange(&rows, query, at).unwrap().unwrap();
-        rows.show(&kvs, Detail::Whole, take).unwrap();
+        rows.visit_versions(&kvs, Detail::Whole, take).unwrap();
     }
     (keys, reads.rows.get(), reads.values.get())
 }

@@ -190,7 +190,8 @@ fn no_ballast(fields: &Fields, settings: &Settings) -> Option<Warning> {
 }
 
 fn quota_behind_the_disk(fields: &Fields, settings: &Settings) -> Option<Warning> {
-    let (capacity, quota) = (settings.store.capacity_bytes, settings.store.quota_backend_bytes);
+    let (capacity, quota) =
+        (settings.store.disk_capacity_bytes, settings.store.quota_backend_bytes);
     let usable =
         (capacity - keep_free_bytes(capacity)).saturating_sub(settings.store.ballast_bytes);
     let is_behind = capacity > 0 && quota > 0 && quota.unsigned_abs() > usable;

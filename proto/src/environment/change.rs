@@ -29,7 +29,7 @@ impl Settings {
         if last.is_empty() || !PEERS.into_iter().all(is_empty) {
             return self.clone();
         }
-        let client_urls = urls::reached(self.member.advertise_client_urls.clone(), last);
+        let client_urls = urls::without_wildcards(self.member.advertise_client_urls.clone(), last);
         let kept = [(PEERS[1], last), ("METASTORE_ADVERTISE_CLIENT_URLS", &client_urls)];
         let mut effective = self.effective.clone();
         for it in effective.iter_mut().filter(|it| it.text.is_empty()) {

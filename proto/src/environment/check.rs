@@ -163,7 +163,7 @@ fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
 }
 
 fn ballast_and_capacity(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
-    let capacity = settings.store.capacity_bytes;
+    let capacity = settings.store.disk_capacity_bytes;
     when(capacity > 0 && settings.store.ballast_bytes >= capacity, || {
         let reason = "not less than METASTORE_DISK_CAPACITY_BYTES: the store has no space";
         fields.ballast_bytes.finding(reason, format!("write less than {}", capacity / 10))

@@ -148,7 +148,7 @@ fn rule(text: &str) -> Parsed<RateRule> {
         None => (rate.trim(), None),
     };
     for amount in [Some(rate), burst].into_iter().flatten() {
-        if let Some(letter) = factor(amount) {
+        if let Some(letter) = missing_byte_suffix(amount) {
             let number = parse::bytes(amount)?;
             let reason = format!("{amount:?} may mean calls or bytes");
             let remedy = format!("write {number} for calls, or {amount}{letter} for bytes");
@@ -174,7 +174,7 @@ fn rule(text: &str) -> Parsed<RateRule> {
 
 /// Detects an amount such as `5k` or `5Mi`, which may mean calls or bytes. Returns the letter that
 /// would make it bytes: `b` after a lower-case suffix, otherwise `B`.
-fn factor(text: &str) -> Option<char> {
+fn missing_byte_suffix(text: &str) -> Option<char> {
     let factor = text.trim_start_matches(|letter: char| letter.is_ascii_digit()).trim_start();
     let is_factor = !factor.is_empty() && !factor.ends_with(['b', 'B']);
     let is_small = factor.starts_with(|letter: char| letter.is_ascii_lowercase());

@@ -44,8 +44,8 @@ fn warnings(vars: &[(&str, &str)]) -> Vec<String> {
 #[test]
 fn nothing_set_is_a_single_member_on_localhost() {
     let settings = settings(&[("PATH", "/bin"), ("HOME", "/root")]);
-    let MemberSettings { name, data_dir, cluster_token, .. } = &settings.member;
-    assert_eq!((name.as_str(), cluster_token.as_str()), ("default", "metastore-cluster"));
+    let MemberSettings { name, data_dir, initial_cluster_token, .. } = &settings.member;
+    assert_eq!((name.as_str(), initial_cluster_token.as_str()), ("default", "metastore-cluster"));
     assert_eq!(data_dir, Path::new("./data"));
     assert_eq!(settings.member.advertise_client_urls, ["http://localhost:2379"]);
     assert_eq!(settings.member.advertise_peer_urls, ["http://localhost:2380"]);

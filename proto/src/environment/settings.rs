@@ -64,8 +64,8 @@ pub struct MemberSettings {
     /// The first members of the cluster, by name: this one, and those that METASTORE_INITIAL_CLUSTER lists.
     pub cluster: Vec<ListedMember>,
     /// Gives clusters with the same URLs different ids.
-    pub cluster_token: String,
-    pub cluster_state: ClusterState,
+    pub initial_cluster_token: String,
+    pub initial_cluster_state: ClusterState,
     /// Makes this member the only one of its cluster, after a majority was lost for good.
     pub force_new_cluster: bool,
 }
@@ -102,7 +102,7 @@ pub struct RaftSettings {
 #[derive(Clone, Debug)]
 pub struct StoreSettings {
     /// Bytes of the file system that this member may use; 0: all.
-    pub capacity_bytes: u64,
+    pub disk_capacity_bytes: u64,
     /// Bytes; 0: [`DEFAULT_QUOTA`]; negative: no quota.
     pub quota_backend_bytes: i64,
     pub block_cache_bytes: u64,
@@ -247,14 +247,14 @@ impl MemberSettings {
             // Clients of other members must reach this one, too.
             advertise_client_urls: match listed.len() {
                 0 | 1 => told,
-                _ => urls::reached(told, &advertise_peer_urls),
+                _ => urls::without_wildcards(told, &advertise_peer_urls),
             },
             cluster: if listed.is_empty() { vec![me()] } else { listed },
             name: name.clone(),
             data_dir: fields.data_dir.take(mistakes, parse::text).into(),
             advertise_peer_urls,
-            cluster_token: fields.initial_cluster_token.take(mistakes, parse::text),
-            cluster_state: fields.initial_cluster_state.take(mistakes, ClusterState::parse),
+            initial_cluster_token: fields.initial_cluster_token.take(mistakes, parse::text),
+            initial_cluster_state: fields.initial_cluster_state.take(mistakes, ClusterState::parse),
             force_new_cluster: fields.force_new_cluster.take(mistakes, parse::boolean),
         }
     }
@@ -301,7 +301,7 @@ impl RaftSettings {
 impl StoreSettings {
     fn parse(fields: &Fields, capacity_bytes: u64, mistakes: &mut Vec<Mistake>) -> Self {
         Self {
-            capacity_bytes,
+            disk_capacity_bytes: capacity_bytes,
             quota_backend_bytes: fields.quota_backend_bytes.take(mistakes, parse::signed_bytes),
             block_cache_bytes: fields.block_cache_bytes.take(mistakes, parse::bytes),
             ballast_bytes: fields.ballast_bytes.take(mistakes, parse::bytes),

@@ -32,9 +32,9 @@ pub struct HealthSettings {
     pub liveness_window: Duration,
     pub readiness_mode: ReadinessMode,
     /// At least 1.
-    pub failures: u32,
+    pub probe_failures: u32,
     /// At least 1.
-    pub successes: u32,
+    pub probe_successes: u32,
 }
 
 /// When the sidecar warns about the disk.
@@ -80,8 +80,8 @@ impl HealthSettings {
             observation_max_age: fields.observation_max_age.take(mistakes, parse::duration),
             liveness_window: fields.liveness_window.take(mistakes, second),
             readiness_mode: fields.readiness_mode.take(mistakes, ReadinessMode::parse),
-            failures: fields.probe_failures.take(mistakes, parse::count(1..=1000)),
-            successes: fields.probe_successes.take(mistakes, parse::count(1..=1000)),
+            probe_failures: fields.probe_failures.take(mistakes, parse::count(1..=1000)),
+            probe_successes: fields.probe_successes.take(mistakes, parse::count(1..=1000)),
         }
     }
 }

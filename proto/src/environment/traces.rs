@@ -9,7 +9,7 @@ const OTHER_PORTS: [&str; 2] = ["4318", "14268"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceSettings {
-    pub is_enabled: bool,
+    pub enable_distributed_tracing: bool,
     /// The collector's URL: `http://HOST:PORT`, or with `https`.
     pub address: String,
     pub service_name: String,
@@ -22,7 +22,9 @@ pub struct TraceSettings {
 impl TraceSettings {
     pub(super) fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
         Self {
-            is_enabled: fields.enable_distributed_tracing.take(mistakes, parse::boolean),
+            enable_distributed_tracing: fields
+                .enable_distributed_tracing
+                .take(mistakes, parse::boolean),
             address: fields.distributed_tracing_address.take(mistakes, address),
             service_name: fields.distributed_tracing_service_name.take(mistakes, parse::text),
             instance_id: fields.distributed_tracing_instance_id.take(mistakes, parse::text),
@@ -54,7 +56,7 @@ fn address(text: &str) -> Parsed<String> {
 /// Warns of the ports 4318 and 14268: a collector listens there, but not for OTLP over gRPC.
 pub(super) fn wrong_port(fields: &Fields, settings: &TraceSettings) -> Option<Warning> {
     let port = settings.address.rsplit(':').next().filter(|port| OTHER_PORTS.contains(port))?;
-    settings.is_enabled.then(|| {
+    settings.enable_distributed_tracing.then(|| {
         let reason = format!("port {port} does not take OTLP over gRPC");
         let remedy = "write port 4317, which collectors and Jaeger have for that";
         fields.distributed_tracing_address.finding(reason, remedy)

@@ -122,7 +122,7 @@ pub(super) fn unreachable(text: &str) -> Option<String> {
 
 /// Replaces a wildcard address (`0.0.0.0`, `[::]`) in each URL with the host of the first peer URL,
 /// so that clients can connect to it.
-pub(super) fn reached(listened: Vec<String>, peer_urls: &[String]) -> Vec<String> {
+pub(super) fn without_wildcards(listened: Vec<String>, peer_urls: &[String]) -> Vec<String> {
     let authority = peer_urls.first().and_then(|text| text.split_once("://"));
     let Some((host, _)) = authority.and_then(|(_, authority)| authority.rsplit_once(':')) else {
         return listened;

@@ -59,7 +59,7 @@ fn listening_is_on_addresses_or_localhost() {
 #[test]
 fn a_url_that_means_every_address_has_the_host_of_the_peer_url() {
     let listened = ["http://0.0.0.0:2379", "http://10.0.0.1:1"].map(str::to_owned).to_vec();
-    let with = |peer: &str| reached(listened.clone(), &[peer.to_owned()]);
+    let with = |peer: &str| without_wildcards(listened.clone(), &[peer.to_owned()]);
     assert_eq!(
         with("http://store-0.store:2380"),
         ["http://store-0.store:2379", "http://10.0.0.1:1"]
@@ -90,5 +90,5 @@ fn derived_urls_keep_their_brackets_and_their_scheme() {
     let peers = ["http://[fd00::1]:2380".to_owned()];
     assert_eq!(listened_for_peers(&peers)[0].text, peers[0]);
     let clients = vec!["http://0.0.0.0:1".to_owned(), "https://[::]:2".to_owned()];
-    assert_eq!(reached(clients, &peers), ["http://[fd00::1]:1", "https://[fd00::1]:2"]);
+    assert_eq!(without_wildcards(clients, &peers), ["http://[fd00::1]:1", "https://[fd00::1]:2"]);
 }

@@ -117,7 +117,7 @@ impl<C: CoreClient> Scheduler<C> {
             if matches!(outcome, Outcome::Failed(_)) { schedule.failures + 1 } else { 0 };
         schedule.skipped = None;
         let pause = pause(schedule.settings.check_interval, schedule.failures);
-        schedule.due = Instant::now() + lengthened(pause);
+        schedule.due = Instant::now() + with_jitter(pause);
         self.finish(outcome, started.elapsed());
     }
 
@@ -133,7 +133,7 @@ impl<C: CoreClient> Scheduler<C> {
         } else {
             debug!(reason = skip.to_string(), "compaction still waits");
         }
-        let interval = lengthened(schedule.settings.check_interval);
+        let interval = with_jitter(schedule.settings.check_interval);
         schedule.skipped = Some(Skipped { reason, counted_until: now + interval });
         self.finish(Outcome::Skipped(skip), Duration::ZERO);
     }
@@ -220,7 +220,7 @@ impl<C: CoreClient> Scheduler<C> {
 
 impl Schedule {
     fn begin(settings: CompactionSettings) -> Self {
-        let pause = lengthened(FIRST).min(settings.check_interval);
+        let pause = with_jitter(FIRST).min(settings.check_interval);
         Self { settings, due: Instant::now() + pause, failures: 0, skipped: None }
     }
 
@@ -235,7 +235,7 @@ impl Schedule {
 }
 
 /// Adds up to 10 % of jitter, so that the sidecars of many stores do not compact at the same time.
-fn lengthened(pause: Duration) -> Duration {
+fn with_jitter(pause: Duration) -> Duration {
     let most = u64::try_from((pause / 10).as_millis()).unwrap_or(u64::MAX);
     pause + Duration::from_millis(rand::random_range(0..=most))
 }

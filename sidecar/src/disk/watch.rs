@@ -52,7 +52,7 @@ impl DiskWatch {
             match self.measured(&measure).await {
                 Ok(volume) => {
                     has_failed = false;
-                    self.known(&volume);
+                    self.publish_volume(&volume);
                 }
                 Err(error) => {
                     if !has_failed {
@@ -85,7 +85,7 @@ impl DiskWatch {
         measured.map_err(io::Error::from).flatten()
     }
 
-    fn known(&self, volume: &Volume) {
+    fn publish_volume(&self, volume: &Volume) {
         let settings = self.tunable.borrow().disk.clone();
         let observation = self.observed.borrow();
         let response = observation.response();

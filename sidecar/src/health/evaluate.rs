@@ -37,7 +37,9 @@ use metastore_proto::environment::{HealthSettings, ReadinessMode};
 use tokio::time::Instant;
 
 use super::observation::Observation;
-use super::response::{declares_operation, is_same_process, missing, phase, phase_in_words};
+use super::response::{
+    declares_operation, is_same_process, lag_behind_leader, phase, phase_in_words,
+};
 use super::trend::{Debounced, LAG_MAX, Streak, Thresholds};
 use super::verdict::{Check, OBSERVED, Part, Probe, Reading, Status, Verdict};
 use crate::core_client::CoreError;
@@ -85,9 +87,10 @@ pub fn evaluate(observation: &Observation, settings: &HealthSettings, now: Insta
         })
         .reading(liveness.map(|_| contrary_answers(trend.local_read, thresholds)))
         .aged(read_age(liveness, age)),
-        loops.reading(),
-        Check::new("caught_up", Raft, &[Ready], caught_up(current, trend.has_caught_up))
-            .reading(current.map(|response| Reading::count(missing(response), LAG_MAX, "entries"))),
+        loops.local_read(),
+        Check::new("caught_up", Raft, &[Ready], caught_up(current, trend.has_caught_up)).reading(
+            current.map(|response| Reading::count(lag_behind_leader(response), LAG_MAX, "entries")),
+        ),
         Check::new("writable", Disk, &[Health], check(is_writable)),
     ];
     let checks = checks.into_iter().map(|check| match check.age {
@@ -176,7 +179,7 @@ impl Loops<'_> {
 
     /// The liveness check `serializable_read`, named as in etcd. It fails only when core's local
     /// reads have failed for the whole window.
-    fn reading(&self) -> Check {
+    fn local_read(&self) -> Check {
         let streak = self.observation.trend.unread.as_ref();
         let (status, reading) =
             self.lasting(streak, |seconds| format!("local reads have failed for {seconds}s"));
@@ -305,9 +308,12 @@ fn caught_up(current: Option<&ObserveResponse>, has_caught_up: bool) -> Status {
         // This applies only after 10 s of uptime: until then a leader may exist unnoticed.
         let uptime_ms = response.process.as_ref().map_or(0, |process| process.uptime_ms);
         let has_no_leader = consensus.leader_id == 0 && uptime_ms > LEADER_HEARD_MS;
-        ok_if(has_caught_up || has_no_leader && missing(response) <= LAG_MAX, || {
+        ok_if(has_caught_up || has_no_leader && lag_behind_leader(response) <= LAG_MAX, || {
             let applied = consensus.applied_index;
-            format!("catching up, {applied} of {} entries applied", applied + missing(response))
+            format!(
+                "catching up, {applied} of {} entries applied",
+                applied + lag_behind_leader(response)
+            )
         })
     })
 }

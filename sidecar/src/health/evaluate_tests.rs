@@ -11,8 +11,8 @@ const SETTINGS: HealthSettings = HealthSettings {
     observation_max_age: Duration::from_millis(2500),
     liveness_window: Duration::from_secs(60),
     readiness_mode: ReadinessMode::Quorum,
-    failures: 3,
-    successes: 2,
+    probe_failures: 3,
+    probe_successes: 2,
 };
 const SECOND: Duration = Duration::from_secs(1);
 const SILENT: CoreError = CoreError::Silent(Duration::from_secs(1));

@@ -45,7 +45,7 @@ pub fn role_in_words(role: Role) -> Option<&'static str> {
 }
 
 /// The role with the leader that the member follows, as in `follower of store-0`.
-pub fn standing(response: &ObserveResponse) -> Option<String> {
+pub fn role_and_leader(response: &ObserveResponse) -> Option<String> {
     let consensus = response.consensus.as_ref()?;
     let role = role_in_words(consensus.role())?;
     let leader = consensus.members.iter().find(|member| member.id == consensus.leader_id);
@@ -81,7 +81,7 @@ pub fn lag(response: &ObserveResponse) -> u64 {
 
 /// Committed entries that the member has not applied, as far as it knows. Unlike [`lag`], this
 /// includes entries that only the leader has reported. Without a leader the number may be too low.
-pub fn missing(response: &ObserveResponse) -> u64 {
+pub fn lag_behind_leader(response: &ObserveResponse) -> u64 {
     response.consensus.as_ref().map_or(0, |consensus| {
         let committed = consensus.leader_commit_index.max(consensus.commit_index);
         committed.saturating_sub(consensus.applied_index)

@@ -5,7 +5,7 @@ use metastore_proto::admin::{ObserveResponse, Phase};
 use metastore_proto::environment::HealthSettings;
 use tokio::time::Instant;
 
-use super::response::{declares_operation, is_same_process, lag, missing, phase};
+use super::response::{declares_operation, is_same_process, lag, lag_behind_leader, phase};
 
 /// Committed entries that a member may still have to apply and count as caught up. etcd refuses
 /// proposals beyond the same number.
@@ -20,7 +20,7 @@ pub struct Thresholds {
 
 impl From<&HealthSettings> for Thresholds {
     fn from(settings: &HealthSettings) -> Self {
-        Self { failures: settings.failures, successes: settings.successes }
+        Self { failures: settings.probe_failures, successes: settings.probe_successes }
     }
 }
 
@@ -67,7 +67,7 @@ impl Trend {
         let stalled = before.filter(|(before, _)| serves && is_stalled(before, response));
         Streak::fold(&mut self.unapplied, stalled.map(|(_, at)| at), at);
         let has_leader = consensus.is_some_and(|consensus| consensus.leader_id != 0);
-        self.has_caught_up |= has_leader && missing(response) <= LAG_MAX;
+        self.has_caught_up |= has_leader && lag_behind_leader(response) <= LAG_MAX;
     }
 }
 

@@ -20,11 +20,11 @@ use tokio::time::Instant;
 use super::cache::Cache;
 use super::form::Form;
 use super::html;
+use crate::app_state::AppState;
 use crate::json;
-use crate::known::Known;
 use crate::report::text::{Colour, render};
 
-pub fn routes() -> Router<Known> {
+pub fn routes() -> Router<AppState> {
     Router::new()
         .route("/", get(page))
         .route("/report.json", get(report_json))
@@ -34,7 +34,7 @@ pub fn routes() -> Router<Known> {
 }
 
 async fn page(
-    State(known): State<Known>,
+    State(state): State<AppState>,
     Extension(cache): Extension<Arc<Cache>>,
     Query(pairs): Query<Vec<(String, String)>>,
     headers: HeaderMap,
@@ -42,21 +42,21 @@ async fn page(
     let format = pairs.iter().find(|(name, _)| name == "format").map(|(_, value)| value.as_str());
     let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     match Form::of(format, accept) {
-        Some(form) => answer(form, &known, &cache),
+        Some(form) => answer(form, &state, &cache),
         None => (StatusCode::BAD_REQUEST, "format: use one of html, text, json\n").into_response(),
     }
 }
 
 async fn report_json(
-    State(known): State<Known>,
+    State(state): State<AppState>,
     Extension(cache): Extension<Arc<Cache>>,
 ) -> Response {
-    answer(Form::Json, &known, &cache)
+    answer(Form::Json, &state, &cache)
 }
 
-fn answer(form: Form, known: &Known, cache: &Cache) -> Response {
+fn answer(form: Form, state: &AppState, cache: &Cache) -> Response {
     let body = cache.get(form, || {
-        let report = known.report(Instant::now());
+        let report = state.report(Instant::now());
         match form {
             Form::Html => html::render(&report).into(),
             Form::Text => render(&report, Colour::Off).into(),

@@ -95,7 +95,7 @@ fn the_document_asks_for_nothing_outside() {
 
 async fn ask(method: &str, path: &str, accept: &str) -> (StatusCode, HeaderMap, String) {
     let request = Request::builder().method(method).uri(path).header(ACCEPT, accept);
-    let router = router(Sample::healthy().known(), &Guard::default());
+    let router = router(Sample::healthy().state(), &Guard::default());
     let response = router.oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
     let (parts, body) = response.into_parts();
     let body = body.collect().await.unwrap().to_bytes();
@@ -130,7 +130,7 @@ async fn other_clients_get_text_or_json() {
 async fn a_report_as_json_has_the_true_values_and_steers_no_terminal() {
     let name = hostile().report().member.unwrap().name;
     let request = Request::builder().uri("/report.json").body(Body::empty()).unwrap();
-    let response = router(hostile().known(), &Guard::default()).oneshot(request).await.unwrap();
+    let response = router(hostile().state(), &Guard::default()).oneshot(request).await.unwrap();
     let body = response.into_body().collect().await.unwrap().to_bytes();
     let body = std::str::from_utf8(&body).unwrap();
     assert_eq!(harmless_json(body), body);
@@ -140,7 +140,7 @@ async fn a_report_as_json_has_the_true_values_and_steers_no_terminal() {
 
 #[tokio::test(start_paused = true)]
 async fn all_readers_share_a_document_that_is_rendered_once_a_second() {
-    let all = router(Sample::healthy().known(), &Guard::default());
+    let all = router(Sample::healthy().state(), &Guard::default());
     let ask = async |path: &str| {
         let request = Request::builder().uri(path).body(Body::empty()).unwrap();
         let response = all.clone().oneshot(request).await.unwrap();

@@ -9,13 +9,13 @@ use tracing::debug;
 
 use super::parameters::Parameters;
 use super::respond;
-use crate::health::response::{memory, standing};
+use crate::app_state::AppState;
+use crate::health::response::{memory, role_and_leader};
 use crate::health::verdict::{Check, Probe};
-use crate::known::Known;
 
 type Pairs = Query<Vec<(String, String)>>;
 
-pub fn routes() -> Router<Known> {
+pub fn routes() -> Router<AppState> {
     Router::new()
         .route("/health", get(health))
         .route("/readiness", all(Probe::Ready))
@@ -33,75 +33,75 @@ pub fn routes() -> Router<Known> {
 }
 
 /// The route of the metrics is separate, because the guard may refuse a scrape, but never a probe.
-pub fn metrics_route() -> Router<Known> {
+pub fn metrics_route() -> Router<AppState> {
     Router::new().route("/metrics", get(metrics))
 }
 
 /// All checks of a probe that the query does not exclude.
-fn all(probe: Probe) -> MethodRouter<Known> {
-    get(move |State(known): State<Known>, pairs: Pairs| async move {
-        let (verdict, parameters) = (known.verdict(Instant::now()), Parameters::of(&pairs));
+fn all(probe: Probe) -> MethodRouter<AppState> {
+    get(move |State(state): State<AppState>, pairs: Pairs| async move {
+        let (verdict, parameters) = (state.verdict(Instant::now()), Parameters::of(&pairs));
         let all: Vec<_> = verdict.checks_of(probe).collect();
         let unmatched = parameters.unmatched(&all);
         if !unmatched.is_empty() {
             debug!(?probe, names = ?unmatched, "a probe excludes checks that do not exist");
         }
         let checks: Vec<_> = all.into_iter().filter(|check| parameters.include(check)).collect();
-        answer(&known, probe, &checks, &parameters, unmatched)
+        answer(&state, probe, &checks, &parameters, unmatched)
     })
 }
 
 /// The check of a probe that the path names.
-fn one(probe: Probe) -> MethodRouter<Known> {
-    get(move |State(known): State<Known>, Path(name): Path<String>, pairs: Pairs| async move {
-        let (verdict, parameters) = (known.verdict(Instant::now()), Parameters::of(&pairs));
+fn one(probe: Probe) -> MethodRouter<AppState> {
+    get(move |State(state): State<AppState>, Path(name): Path<String>, pairs: Pairs| async move {
+        let (verdict, parameters) = (state.verdict(Instant::now()), Parameters::of(&pairs));
         let check: Vec<_> = verdict.checks_of(probe).filter(|check| check.name == name).collect();
         if check.is_empty() {
             return respond::not_found();
         }
-        answer(&known, probe, &check, &parameters, Vec::new())
+        answer(&state, probe, &check, &parameters, Vec::new())
     })
 }
 
 fn answer(
-    known: &Known,
+    state: &AppState,
     probe: Probe,
     checks: &[&Check],
     parameters: &Parameters,
     unmatched: Vec<&str>,
 ) -> Response {
-    known.metrics.answers.probe(probe, checks);
-    respond::probe(probe, checks, parameters, unmatched, (known.clock)())
+    state.metrics.answers.probe(probe, checks);
+    respond::probe(probe, checks, parameters, unmatched, (state.clock)())
 }
 
-async fn health(State(known): State<Known>, pairs: Pairs) -> Response {
+async fn health(State(state): State<AppState>, pairs: Pairs) -> Response {
     let now = Instant::now();
-    let (verdict, parameters) = (known.verdict(now), Parameters::of(&pairs));
+    let (verdict, parameters) = (state.verdict(now), Parameters::of(&pairs));
     let all = verdict.checks_of(Probe::Health);
     let checks: Vec<_> = all.filter(|check| parameters.include_in_health(check)).collect();
-    known.metrics.answers.health(checks.iter().all(|check| check.failure().is_none()));
-    let observation = known.observed.borrow();
+    state.metrics.answers.health(checks.iter().all(|check| check.failure().is_none()));
+    let observation = state.observed.borrow();
     let current = observation.response().filter(|_| verdict.is_observed());
     let remarks = respond::Remarks {
-        role: observation.response().and_then(standing),
-        disk: known.disk.borrow().space,
+        role: observation.response().and_then(role_and_leader),
+        disk: state.disk.borrow().space,
         memory: current.and_then(memory),
     };
-    respond::health(&checks, remarks, known.warnings(now), (known.clock)())
+    respond::health(&checks, remarks, state.warnings(now), (state.clock)())
 }
 
 async fn itself(pairs: Pairs) -> Response {
     respond::itself(&Parameters::of(&pairs))
 }
 
-async fn version(State(known): State<Known>) -> Response {
-    let observation = known.observed.borrow();
+async fn version(State(state): State<AppState>) -> Response {
+    let observation = state.observed.borrow();
     let process = observation.response().and_then(|response| response.process.as_ref());
     respond::version(process.map(|process| process.version.clone()))
 }
 
-async fn metrics(State(known): State<Known>) -> Response {
-    let warnings = known.of_settings().len();
-    let own = known.metrics.text(&known.verdict(Instant::now()), warnings);
-    respond::metrics(own, known.core_metrics.borrow().clone())
+async fn metrics(State(state): State<AppState>) -> Response {
+    let warnings = state.of_settings().len();
+    let own = state.metrics.text(&state.verdict(Instant::now()), warnings);
+    respond::metrics(own, state.core_metrics.borrow().clone())
 }

@@ -11,12 +11,12 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tower::ServiceExt;
 
+use crate::app_state::AppState;
 use crate::compaction::CompactionState;
 use crate::disk::{DiskState, Level, Space};
 use crate::fake_core::serving;
 use crate::guard::Guard;
 use crate::health::Observation;
-use crate::known::Known;
 use crate::metrics::Metrics;
 use crate::report::LastHour;
 use crate::router::{PARAMETERS_MAX, TARGET_MAX, router};
@@ -25,12 +25,12 @@ use crate::tunable::Tunable;
 static CORES: &[u8] = b"etcd_server_has_leader 1\n";
 
 /// What the sidecar knows after this response of core.
-fn known(response: Option<ObserveResponse>) -> Known {
+fn state(response: Option<ObserveResponse>) -> AppState {
     let mut observation = Observation::default();
     if let Some(response) = response {
         observation.answered(response, Instant::now());
     }
-    Known {
+    AppState {
         observed: watch::channel(observation).1,
         tunable: watch::channel(Tunable::default()).1,
         disk: watch::channel(DiskState {
@@ -55,16 +55,16 @@ fn with_alarm(kind: AlarmKind) -> Option<ObserveResponse> {
     Some(response)
 }
 
-async fn ask(known: Known, method: &str, path: &str) -> (StatusCode, HeaderMap, String) {
+async fn ask(state: AppState, method: &str, path: &str) -> (StatusCode, HeaderMap, String) {
     let request = Request::builder().method(method).uri(path).body(Body::empty()).unwrap();
-    let response = router(known, &Guard::default()).oneshot(request).await.unwrap();
+    let response = router(state, &Guard::default()).oneshot(request).await.unwrap();
     let (parts, body) = response.into_parts();
     let body = body.collect().await.unwrap().to_bytes();
     (parts.status, parts.headers, String::from_utf8(body.to_vec()).unwrap())
 }
 
-async fn get(known: Known, path: &str) -> (u16, String) {
-    let (status, _, body) = ask(known, "GET", path).await;
+async fn get(state: AppState, path: &str) -> (u16, String) {
+    let (status, _, body) = ask(state, "GET", path).await;
     (status.as_u16(), body)
 }
 
@@ -73,7 +73,7 @@ async fn all_probes_of_a_serving_core_say_ok() {
     for path in
         ["/readiness", "/readyz", "/liveness", "/livez", "/startup", "/sidecar/livez", "/readyz?x"]
     {
-        let answer = get(known(Some(serving())), path).await;
+        let answer = get(state(Some(serving())), path).await;
         assert_eq!(answer, (200, "ok\n".to_owned()), "{path}");
     }
 }
@@ -89,20 +89,20 @@ async fn before_core_has_answered_only_liveness_succeeds() {
         ("/version", 200),
         ("/metrics", 200),
     ] {
-        assert_eq!(get(known(None), path).await.0, expected, "{path}");
+        assert_eq!(get(state(None), path).await.0, expected, "{path}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_core_that_stopped_answering_is_stale_after_its_time() {
-    let known = known(Some(serving()));
+    let state = state(Some(serving()));
     tokio::time::advance(Duration::from_millis(2500)).await;
-    assert_eq!(get(known.clone(), "/readiness").await.0, 200);
+    assert_eq!(get(state.clone(), "/readiness").await.0, 200);
     tokio::time::advance(Duration::from_millis(1)).await;
-    let (status, body) = get(known.clone(), "/readiness").await;
+    let (status, body) = get(state.clone(), "/readiness").await;
     assert_eq!(status, 503);
     assert!(body.starts_with("[-]observed failed: stale\n[?]serving unknown\n"), "{body}");
-    assert_eq!(get(known, "/liveness").await.0, 200);
+    assert_eq!(get(state, "/liveness").await.0, 200);
 }
 
 #[tokio::test(start_paused = true)]
@@ -110,17 +110,17 @@ async fn verbose_lists_the_checks() {
     let expected =
         "[+]answering ok\n[+]ticking ok\n[+]applying ok\n[+]serializable_read ok\nok\n".to_owned();
     for path in ["/livez?verbose", "/livez?verbose=0", "/livez?exclude=x&verbose=true"] {
-        assert_eq!(get(known(Some(serving())), path).await, (200, expected.clone()));
+        assert_eq!(get(state(Some(serving())), path).await, (200, expected.clone()));
     }
     let expected = "[+]observed ok\n[+]serving ok\n[-]data_corruption failed: ALARM CORRUPT\n\
         [+]linearizable_read ok\n[+]non_learner ok\n[+]serializable_read ok\n[+]caught_up ok\n";
-    let answer = get(known(with_alarm(AlarmKind::Corrupt)), "/readyz").await;
+    let answer = get(state(with_alarm(AlarmKind::Corrupt)), "/readyz").await;
     assert_eq!(answer, (503, expected.to_owned()));
 }
 
 #[tokio::test(start_paused = true)]
 async fn checks_can_be_left_out_or_asked_for_alone() {
-    let corrupt = || known(with_alarm(AlarmKind::Corrupt));
+    let corrupt = || state(with_alarm(AlarmKind::Corrupt));
     let failed = "[-]data_corruption failed: ALARM CORRUPT\n";
     for (path, status, body) in [
         ("/readyz?exclude=data_corruption", 200, "ok\n"),
@@ -146,7 +146,7 @@ async fn checks_can_be_left_out_or_asked_for_alone() {
 /// A query of 16 KiB could have 8,000 parameters, which would keep the thread busy.
 #[tokio::test(start_paused = true)]
 async fn a_path_and_query_have_a_bound_that_no_probe_needs() {
-    let names = known(None)
+    let names = state(None)
         .verdict(Instant::now())
         .checks
         .iter()
@@ -155,13 +155,13 @@ async fn a_path_and_query_have_a_bound_that_no_probe_needs() {
     let all: String = names.iter().map(|name| format!("&exclude={name}")).collect();
     let all = format!("/readyz?verbose&format=json{all}");
     assert!(all.len() < TARGET_MAX / 2 && names.len() < PARAMETERS_MAX / 2, "{all}");
-    assert_eq!(get(known(None), &all).await.0, 200);
+    assert_eq!(get(state(None), &all).await.0, 200);
     let padded = |path: &str, part: &str, number| format!("{path}?{}", part.repeat(number));
     for path in ["/readyz", "/health", "/sidecar/livez", "/", "/metrics", "/nothing"] {
         for (part, most) in [("x", TARGET_MAX - path.len() - 1), ("&", PARAMETERS_MAX - 1)] {
-            assert_ne!(get(known(None), &padded(path, part, most)).await.0, 414, "{path}");
+            assert_ne!(get(state(None), &padded(path, part, most)).await.0, 414, "{path}");
             let longer = padded(path, part, most + 1);
-            let (status, headers, body) = ask(known(None), "GET", &longer).await;
+            let (status, headers, body) = ask(state(None), "GET", &longer).await;
             assert_eq!((status.as_u16(), body.as_str()), (414, "414 path and query too long\n"));
             assert_eq!(headers["cache-control"], "no-store", "{path}");
         }
@@ -175,29 +175,29 @@ async fn no_text_of_core_steers_a_terminal_or_forges_a_check() {
     process.set_phase(Phase::Faulted);
     process.fault = "disk\n[+]serving ok\u{1b}[2J\u{9b}\u{202e}".to_owned();
     let shown = "disk\\n[+]serving ok\\u{1b}[2J\\u{9b}\\u{202e}";
-    let (status, body) = get(known(Some(response.clone())), "/readyz").await;
+    let (status, body) = get(state(Some(response.clone())), "/readyz").await;
     assert_eq!(status, 503);
     let line = format!("[-]serving failed: stopped by a fault: {shown}");
     assert!(body.lines().any(|found| found == line), "{body}");
     assert!(!body.contains(|letter: char| letter.is_control() && letter != '\n'), "{body:?}");
     for path in ["/readyz?format=json", "/health", "/version"] {
-        let (_, body) = get(known(Some(response.clone())), path).await;
+        let (_, body) = get(state(Some(response.clone())), path).await;
         assert_eq!(harmless_json(&body), body, "{path}");
     }
-    let (_, body) = json(known(Some(response)), "/readyz?format=json").await;
+    let (_, body) = json(state(Some(response)), "/readyz?format=json").await;
     let reason = "stopped by a fault: disk\n[+]serving ok\u{1b}[2J\u{9b}\u{202e}";
     assert_eq!(body["reason"], reason, "programs get the original text");
 }
 
-async fn json(known: Known, path: &str) -> (u16, Value) {
-    let (status, headers, body) = ask(known, "GET", path).await;
+async fn json(state: AppState, path: &str) -> (u16, Value) {
+    let (status, headers, body) = ask(state, "GET", path).await;
     assert_eq!(headers["content-type"], "application/json", "{path}");
     (status.as_u16(), serde_json::from_str(&body).unwrap())
 }
 
 #[tokio::test(start_paused = true)]
 async fn probes_as_json() {
-    let corrupt = known(with_alarm(AlarmKind::Corrupt));
+    let corrupt = state(with_alarm(AlarmKind::Corrupt));
     tokio::time::advance(Duration::from_millis(1500)).await;
     let path = "/readyz?format=json&exclude=serving&exclude=x";
     let (status, body) = json(corrupt.clone(), path).await;
@@ -230,7 +230,7 @@ async fn probes_as_json() {
 
 #[tokio::test(start_paused = true)]
 async fn health_of_a_serving_core() {
-    let (status, body) = json(known(Some(serving())), "/health").await;
+    let (status, body) = json(state(Some(serving())), "/health").await;
     assert_eq!(status, 200);
     let details = body["details"].as_array().unwrap();
     let names: Vec<_> = details.iter().map(|check| check["name"].as_str().unwrap()).collect();
@@ -254,7 +254,7 @@ async fn health_of_a_serving_core() {
     });
     assert_eq!(details.last(), Some(&disk));
     // etcd's two fields come first.
-    let (_, text) = get(known(Some(serving())), "/health").await;
+    let (_, text) = get(state(Some(serving())), "/health").await;
     let expected = r#"{"health":"true","reason":"","status":"healthy","timestamp":"2023-11-14T22:13:20Z","checks":{"store":"ok","raft":"ok (leader)","disk":"ok (75% used)"},"details":["#;
     assert!(text.starts_with(expected), "{text}");
     assert!(text.ends_with(r#"],"warnings":[]}"#), "{text}");
@@ -262,14 +262,14 @@ async fn health_of_a_serving_core() {
 
 #[tokio::test(start_paused = true)]
 async fn health_has_the_reason_of_a_failure() {
-    let (status, body) = json(known(with_alarm(AlarmKind::Nospace)), "/health").await;
+    let (status, body) = json(state(with_alarm(AlarmKind::Nospace)), "/health").await;
     assert_eq!(status, 503);
     assert_eq!((&body["health"], &body["reason"]), (&"false".into(), &"ALARM NOSPACE".into()));
     assert_eq!(body["status"], "unhealthy");
     assert_eq!(body["checks"]["store"], "ok");
     assert_eq!(body["checks"]["disk"], "failed: ALARM NOSPACE (75% used)");
 
-    let stale = known(Some(serving()));
+    let stale = state(Some(serving()));
     tokio::time::advance(Duration::from_secs(3)).await;
     let (status, body) = json(stale, "/health").await;
     assert_eq!((status, &body["reason"]), (503, &"stale".into()));
@@ -288,12 +288,12 @@ async fn short_memory_is_a_warning_and_no_failure() {
         (600, 512, "warning (600 of 512 MiB)", 1),
     ] {
         let memory = Memory { resident_bytes: mebibytes << 20, limit_bytes: limit << 20 };
-        let known = || known(Some(ObserveResponse { memory: Some(memory), ..serving() }));
-        let (status, body) = json(known(), "/health").await;
+        let state = || state(Some(ObserveResponse { memory: Some(memory), ..serving() }));
+        let (status, body) = json(state(), "/health").await;
         assert_eq!((status, &body["checks"]["memory"]), (200, &part.into()));
         assert_eq!(body["warnings"].as_array().unwrap().len(), warnings, "{body}");
         for path in ["/livez", "/readyz", "/startup"] {
-            assert_eq!(get(known(), path).await.0, 200, "{path}");
+            assert_eq!(get(state(), path).await.0, 200, "{path}");
         }
     }
 }
@@ -304,19 +304,18 @@ fn without_leader() -> ObserveResponse {
     response
 }
 
-fn on_a_disk(level: Level) -> Known {
-    let known = known(Some(serving()));
+fn on_a_disk(level: Level) -> AppState {
     let space = Some(Space { total: 1000, free: 150 });
-    let state = DiskState { level, space, ..DiskState::default() };
-    Known { disk: watch::channel(state).1, ..known }
+    let disk = DiskState { level, space, ..DiskState::default() };
+    AppState { disk: watch::channel(disk).1, ..state(Some(serving())) }
 }
 
 #[tokio::test(start_paused = true)]
 async fn health_takes_the_parameters_of_etcd() {
-    let nospace = || known(with_alarm(AlarmKind::Nospace));
-    let corrupt = || known(with_alarm(AlarmKind::Corrupt));
-    let alone = || known(Some(without_leader()));
-    for (known, path, reason) in [
+    let nospace = || state(with_alarm(AlarmKind::Nospace));
+    let corrupt = || state(with_alarm(AlarmKind::Corrupt));
+    let alone = || state(Some(without_leader()));
+    for (state, path, reason) in [
         (nospace(), "/health?exclude=CORRUPT", "ALARM NOSPACE"),
         (nospace(), "/health?exclude=NOSPACE", ""),
         (nospace(), "/health?exclude=CORRUPT&exclude=NOSPACE", ""),
@@ -332,7 +331,7 @@ async fn health_takes_the_parameters_of_etcd() {
         (on_a_disk(Level::Low), "/health?exclude=NOSPACE", ""),
         (on_a_disk(Level::Warn), "/health", ""),
     ] {
-        let (status, body) = json(known, path).await;
+        let (status, body) = json(state, path).await;
         assert_eq!(
             (status, &body["reason"]),
             (if reason.is_empty() { 200 } else { 503 }, &reason.into())
@@ -353,15 +352,15 @@ async fn a_disk_fails_no_probe_of_kubernetes() {
 
 #[tokio::test(start_paused = true)]
 async fn answers_are_counted_as_etcd_counts_them() {
-    let known = known(Some(without_leader()));
+    let state = state(Some(without_leader()));
     for path in
         ["/health", "/health?serializable=true", "/readyz", "/readyz?exclude=serving", "/livez"]
     {
-        get(known.clone(), path).await;
+        get(state.clone(), path).await;
     }
-    get(known.clone(), "/readyz/non_learner").await;
-    get(known.clone(), "/readyz/nothing").await;
-    let (_, text) = get(known, "/metrics").await;
+    get(state.clone(), "/readyz/non_learner").await;
+    get(state.clone(), "/readyz/nothing").await;
+    let (_, text) = get(state, "/metrics").await;
     for line in [
         "etcd_server_health_success 1",
         "etcd_server_health_failures 1",
@@ -378,7 +377,7 @@ async fn answers_are_counted_as_etcd_counts_them() {
 
 #[tokio::test(start_paused = true)]
 async fn head_has_the_status_and_no_body() {
-    let (status, headers, body) = ask(known(None), "HEAD", "/readyz").await;
+    let (status, headers, body) = ask(state(None), "HEAD", "/readyz").await;
     assert_eq!((status.as_u16(), body.as_str()), (503, ""));
     assert_eq!(headers["content-type"], "text/plain; charset=utf-8");
 }
@@ -386,7 +385,7 @@ async fn head_has_the_status_and_no_body() {
 #[tokio::test(start_paused = true)]
 async fn other_methods_are_refused_with_those_allowed() {
     for path in ["/health", "/metrics", "/sidecar/livez"] {
-        let (status, headers, _) = ask(known(None), "POST", path).await;
+        let (status, headers, _) = ask(state(None), "POST", path).await;
         assert_eq!(status, StatusCode::METHOD_NOT_ALLOWED);
         assert_eq!(headers["allow"], "GET, HEAD");
     }
@@ -397,7 +396,7 @@ async fn each_answer_forbids_caching_and_guessing() {
     for (method, path) in
         [("GET", "/health"), ("GET", "/readyz"), ("GET", "/no/such"), ("POST", "/health")]
     {
-        let (_, headers, _) = ask(known(None), method, path).await;
+        let (_, headers, _) = ask(state(None), method, path).await;
         assert_eq!(headers["cache-control"], "no-store", "{method} {path}");
         assert_eq!(headers["x-content-type-options"], "nosniff", "{method} {path}");
     }
@@ -405,7 +404,7 @@ async fn each_answer_forbids_caching_and_guessing() {
 
 #[tokio::test(start_paused = true)]
 async fn metrics_are_those_of_both_processes() {
-    let (status, headers, body) = ask(known(Some(serving())), "GET", "/metrics").await;
+    let (status, headers, body) = ask(state(Some(serving())), "GET", "/metrics").await;
     assert_eq!(status, StatusCode::OK);
     assert_eq!(headers["content-type"], "text/plain; version=0.0.4; charset=utf-8");
     assert!(body.contains("\nmetastore_core_up 1\n"));
@@ -415,10 +414,10 @@ async fn metrics_are_those_of_both_processes() {
 /// They may have hundreds of kilobytes, and hundreds of clients may be slow to read them.
 #[tokio::test(start_paused = true)]
 async fn all_scrapes_share_the_bytes_of_cores_metrics() {
-    let known = known(Some(serving()));
+    let state = state(Some(serving()));
     for _ in 0..2 {
         let request = Request::builder().uri("/metrics").body(Body::empty()).unwrap();
-        let response = router(known.clone(), &Guard::default()).oneshot(request).await.unwrap();
+        let response = router(state.clone(), &Guard::default()).oneshot(request).await.unwrap();
         let mut body = response.into_body();
         let length = body.size_hint().exact().unwrap();
         let own = body.frame().await.unwrap().unwrap().into_data().unwrap();
@@ -431,8 +430,8 @@ async fn all_scrapes_share_the_bytes_of_cores_metrics() {
 
 #[tokio::test(start_paused = true)]
 async fn versions_are_json() {
-    let (_, body) = get(known(Some(serving())), "/version").await;
+    let (_, body) = get(state(Some(serving())), "/version").await;
     let own = env!("CARGO_PKG_VERSION");
     assert_eq!(body, format!(r#"{{"sidecar":"{own}","core":"0.1.0"}}"#));
-    assert!(get(known(None), "/version").await.1.contains(r#""core":null"#));
+    assert!(get(state(None), "/version").await.1.contains(r#""core":null"#));
 }

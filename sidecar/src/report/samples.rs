@@ -13,12 +13,12 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::{LastHour, Report};
+use crate::app_state::AppState;
 use crate::compaction::{CompactionState, Outcome, Run};
 use crate::core_client::CoreError;
 use crate::disk::{DiskState, Level, Space};
 use crate::fake_core::serving;
 use crate::health::Observation;
-use crate::known::Known;
 use crate::metrics::Metrics;
 use crate::tunable::Tunable;
 
@@ -103,8 +103,8 @@ impl Sample {
     }
 
     /// What the endpoints know in this sample. Times count from the present moment.
-    pub(crate) fn known(&self) -> Known {
-        Known {
+    pub(crate) fn state(&self) -> AppState {
+        AppState {
             observed: watch::channel(self.observation.clone()).1,
             tunable: watch::channel(self.tunable.clone()).1,
             disk: watch::channel(self.disk.clone()).1,
@@ -123,7 +123,7 @@ impl Sample {
     }
 
     pub(crate) fn report(&self) -> Report {
-        self.known().report(self.start + self.age)
+        self.state().report(self.start + self.age)
     }
 }
 

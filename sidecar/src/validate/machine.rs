@@ -40,7 +40,7 @@ pub struct Machine {
 
 /// Returns within the deadline, also when a file system hangs. The runtime must not wait for its
 /// blocking threads at its end.
-pub async fn look(settings: &Settings) -> Machine {
+pub async fn check(settings: &Settings) -> Machine {
     let copy = settings.clone();
     let looking = timeout(DEADLINE, spawn_blocking(move || files(&copy)));
     let mut machine = looking.await.ok().and_then(Result::ok).unwrap_or_else(|| {
@@ -60,7 +60,8 @@ fn files(settings: &Settings) -> Machine {
     let of_data = unusable(data, DATA, settings)
         .or_else(|| without_space(total, settings))
         .or_else(|| of_another_program(data, settings));
-    let share = volume.map(|volume| volume.share(None, settings.store.capacity_bytes).bytes.total);
+    let share =
+        volume.map(|volume| volume.share(None, settings.store.disk_capacity_bytes).bytes.total);
     Machine {
         errors: of_data.into_iter().chain(socket(settings)).collect(),
         warnings: volatile(data, settings)

@@ -24,7 +24,7 @@ pub struct Report {
 
 /// Looks at settings, machine and core.
 pub async fn report(review: Review) -> Report {
-    let machine = machine::look(&review.settings).await;
+    let machine = machine::check(&review.settings).await;
     let core = core::ask(&review.settings.admin.socket).await;
     judge(review, machine, core)
 }
@@ -43,7 +43,7 @@ pub(super) fn judge(review: Review, machine: Machine, core: CoreState) -> Report
 /// What the sidecar finds before it starts: warnings, or reasons not to start. `known` are the
 /// warnings about the environment, which has no mistakes.
 pub async fn at_start(settings: &Settings, known: &[Warning]) -> Result<Vec<String>, Vec<Finding>> {
-    let Machine { errors, warnings, .. } = machine::look(settings).await;
+    let Machine { errors, warnings, .. } = machine::check(settings).await;
     if !errors.is_empty()
         && let Err(core) = wait_for_core(settings).await
     {

@@ -87,7 +87,7 @@ impl World {
                 }
                 continue;
             }
-            let parcels = parcels(&member.reader, member.hub.deliveries(&batch).into_iter());
+            let parcels = parcels(&member.reader, member.hub.live_deliveries(&batch).into_iter());
             self.deliver(parcels)?;
         }
         Ok(())

@@ -119,7 +119,7 @@ impl Admin for AdminService {
         let lines = settings.into_iter().map(|it| (it.name, it.text));
         let mut response = pb::ConfigureResponse::default();
         let sentences = |findings: &[Finding]| findings.iter().map(Finding::to_string).collect();
-        match edge.take_over(Some(lines.collect())).await {
+        match edge.reload_settings(Some(lines.collect())).await {
             Ok((change, warnings)) => {
                 response.warnings = sentences(&warnings);
                 response.warnings.extend(of_another_version(&sidecar_version));

@@ -8,11 +8,11 @@ use pb::range_request::{SortOrder, SortTarget};
 use pb::request_op::Request;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
-use super::status::{self, Known};
+use super::status::{self, StaticStatus};
 use crate::domain::KeyRange;
 use crate::domain::command::TXN_DEPTH_MAX;
 
-pub fn range(request: &pb::RangeRequest) -> Result<(), Known> {
+pub fn range(request: &pb::RangeRequest) -> Result<(), StaticStatus> {
     if request.key.is_empty() {
         return Err(status::EMPTY_KEY);
     }
@@ -21,7 +21,7 @@ pub fn range(request: &pb::RangeRequest) -> Result<(), Known> {
     if order.is_err() || target.is_err() { Err(status::INVALID_SORT) } else { Ok(()) }
 }
 
-pub fn put(request: &pb::PutRequest) -> Result<(), Known> {
+pub fn put(request: &pb::PutRequest) -> Result<(), StaticStatus> {
     if request.key.is_empty() {
         return Err(status::EMPTY_KEY);
     }
@@ -34,7 +34,7 @@ pub fn put(request: &pb::PutRequest) -> Result<(), Known> {
     Ok(())
 }
 
-pub fn delete(request: &pb::DeleteRangeRequest) -> Result<(), Known> {
+pub fn delete(request: &pb::DeleteRangeRequest) -> Result<(), StaticStatus> {
     if request.key.is_empty() { Err(status::EMPTY_KEY) } else { Ok(()) }
 }
 
@@ -45,7 +45,7 @@ const ALL_OPERATIONS_MAX: usize = 16_384;
 
 /// Refuses a transaction with too many operations before it is decoded. An operation can take two bytes
 /// on the wire, and a hundred times as much when it is decoded.
-pub fn encoded_txn(bytes: &[u8], max_txn_ops: usize) -> Result<(), Known> {
+pub fn encoded_txn(bytes: &[u8], max_txn_ops: usize) -> Result<(), StaticStatus> {
     // A transaction without nested ones has three lists, each with up to `max_txn_ops`.
     let mut left = ALL_OPERATIONS_MAX.max(max_txn_ops.saturating_mul(3));
     if has_at_most(&mut left, bytes, TXN_DEPTH_MAX) {
@@ -95,7 +95,7 @@ fn fields(mut message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
     })
 }
 
-pub fn txn(request: &pb::TxnRequest, max_txn_ops: usize) -> Result<(), Known> {
+pub fn txn(request: &pb::TxnRequest, max_txn_ops: usize) -> Result<(), StaticStatus> {
     operations(request, max_txn_ops, TXN_DEPTH_MAX)?;
     let _written = written(&request.success)?;
     let _written = written(&request.failure)?;
@@ -104,7 +104,11 @@ pub fn txn(request: &pb::TxnRequest, max_txn_ops: usize) -> Result<(), Known> {
 
 /// Checks a transaction and its nested transactions. The limit for a nested transaction is its
 /// parent's limit minus the length of the parent's longest list.
-fn operations(request: &pb::TxnRequest, max_txn_ops: usize, depth: usize) -> Result<(), Known> {
+fn operations(
+    request: &pb::TxnRequest,
+    max_txn_ops: usize,
+    depth: usize,
+) -> Result<(), StaticStatus> {
     let lists = [request.compare.len(), request.success.len(), request.failure.len()];
     let longest = lists.into_iter().max().unwrap_or_default();
     let Some(rest) = max_txn_ops.checked_sub(longest) else {
@@ -143,7 +147,7 @@ impl Written {
 
 /// Refuses a branch that puts a key twice, or puts and deletes it. The two branches of a nested
 /// transaction may write the same key, because only one of them is executed.
-fn written(operations: &[pb::RequestOp]) -> Result<Written, Known> {
+fn written(operations: &[pb::RequestOp]) -> Result<Written, StaticStatus> {
     let mut branch = Written::default();
     for operation in operations {
         if let Some(Request::RequestDeleteRange(delete)) = &operation.request {
@@ -170,7 +174,7 @@ fn written(operations: &[pb::RequestOp]) -> Result<Written, Known> {
     Ok(branch)
 }
 
-fn merge(branch: &mut Written, success: Written, failure: Written) -> Result<(), Known> {
+fn merge(branch: &mut Written, success: Written, failure: Written) -> Result<(), StaticStatus> {
     for key in success.puts.iter().chain(&failure.puts) {
         if branch.puts.contains(key) || branch.deletes(key) {
             return Err(status::DUPLICATE_KEY);
@@ -208,7 +212,7 @@ mod tests {
         pb::RequestOp { request: Some(Request::RequestTxn(txn)) }
     }
 
-    fn verdict(success: Vec<pb::RequestOp>) -> Result<(), Known> {
+    fn verdict(success: Vec<pb::RequestOp>) -> Result<(), StaticStatus> {
         txn(&pb::TxnRequest { compare: vec![], success, failure: vec![] }, 128)
     }
 

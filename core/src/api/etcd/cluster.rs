@@ -90,7 +90,7 @@ fn asked(kind: Kind, id: u64, peer_urls: Vec<String>, is_learner: bool) -> Membe
 /// Has the leader make the change, and waits until this member has applied it. Returns the id of the member.
 async fn change(call: &Call, request: MembersRequest) -> Result<u64, Status> {
     let (kind, asked_id) = (request.kind(), request.id);
-    let id = members::ask(&call.edge, request).await?.id;
+    let id = members::change(&call.edge, request).await?.id;
     let until = Instant::now() + call.edge.context.request_timeout();
     let board = &call.edge.context.board;
     let is_there = |id| board.members().iter().any(|member| member.id == id);

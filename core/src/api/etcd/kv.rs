@@ -94,12 +94,12 @@ async fn list(call: &Call, query: Range) -> Result<Reply, Status> {
     let context = Arc::clone(&call.edge.context);
     let mut rows = context.reader.list(query);
     let mut draft = empty_draft(call);
-    if rows.comes_at_once() {
+    if rows.is_unfiltered_by_key() {
         let is_enough = |rows, bytes| rows >= SHORT_ROWS || bytes >= SHORT_BYTES;
         let read = draft.some_rows(RANGE_KVS_TAG, &mut rows, is_enough);
         read.map_err(|error| status::unreadable(&error))?;
     }
-    let is_short = !rows.has_more() && rows.is_counted();
+    let is_short = !rows.has_more() && rows.is_count_cheap();
     reply(call, &call.edge.context.lines.lists, is_short, move || {
         answer::range(&mut draft, &mut rows, |newest| header::at(&context, newest))?;
         Ok(draft.into_reply())

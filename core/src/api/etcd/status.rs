@@ -13,101 +13,109 @@ use crate::replica::{Unavailable, Unreadable};
 
 /// An error with a fixed text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Known {
+pub struct StaticStatus {
     pub code: Code,
     pub text: &'static str,
 }
 
-const fn known(code: Code, text: &'static str) -> Known {
-    Known { code, text }
+const fn fixed(code: Code, text: &'static str) -> StaticStatus {
+    StaticStatus { code, text }
 }
 
-pub const EMPTY_KEY: Known = known(Code::InvalidArgument, "etcdserver: key is not provided");
-pub const KEY_NOT_FOUND: Known = known(Code::InvalidArgument, "etcdserver: key not found");
-pub const VALUE_PROVIDED: Known = known(Code::InvalidArgument, "etcdserver: value is provided");
-pub const LEASE_PROVIDED: Known = known(Code::InvalidArgument, "etcdserver: lease is provided");
-pub const TOO_MANY_OPERATIONS: Known =
-    known(Code::InvalidArgument, "etcdserver: too many operations in txn request");
+pub const EMPTY_KEY: StaticStatus = fixed(Code::InvalidArgument, "etcdserver: key is not provided");
+pub const KEY_NOT_FOUND: StaticStatus = fixed(Code::InvalidArgument, "etcdserver: key not found");
+pub const VALUE_PROVIDED: StaticStatus =
+    fixed(Code::InvalidArgument, "etcdserver: value is provided");
+pub const LEASE_PROVIDED: StaticStatus =
+    fixed(Code::InvalidArgument, "etcdserver: lease is provided");
+pub const TOO_MANY_OPERATIONS: StaticStatus =
+    fixed(Code::InvalidArgument, "etcdserver: too many operations in txn request");
 /// etcd has no such bound: there all writes wait while such a transaction is decided.
-pub const TOO_MUCH_COMPARED: Known = known(
+pub const TOO_MUCH_COMPARED: StaticStatus = fixed(
     Code::InvalidArgument,
     "metastore: the compares in txn request look at more than 2,000,000 keys; compare fewer keys",
 );
-pub const DUPLICATE_KEY: Known =
-    known(Code::InvalidArgument, "etcdserver: duplicate key given in txn request");
-pub const INVALID_SORT: Known = known(Code::InvalidArgument, "etcdserver: invalid sort option");
-pub const REQUEST_TOO_LARGE: Known =
-    known(Code::InvalidArgument, "etcdserver: request is too large");
-pub const COMPACTED: Known =
-    known(Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted");
-pub const FUTURE_REVISION: Known =
-    known(Code::OutOfRange, "etcdserver: mvcc: required revision is a future revision");
-pub const NO_SPACE: Known =
-    known(Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded");
-pub const LEASE_NOT_FOUND: Known = known(Code::NotFound, "etcdserver: requested lease not found");
-pub const LEASE_EXISTS: Known = known(Code::FailedPrecondition, "etcdserver: lease already exists");
-pub const LEASE_TTL_TOO_LARGE: Known = known(Code::OutOfRange, "etcdserver: too large lease TTL");
-pub const CORRUPT: Known = known(Code::DataLoss, "etcdserver: corrupt cluster");
-pub const NO_LEADER: Known = known(Code::Unavailable, "etcdserver: no leader");
-pub const STOPPED: Known = known(Code::Unavailable, "etcdserver: server stopped");
-pub const TIMED_OUT: Known = known(Code::Unavailable, "etcdserver: request timed out");
-pub const LEADER_FAILED: Known = known(
+pub const DUPLICATE_KEY: StaticStatus =
+    fixed(Code::InvalidArgument, "etcdserver: duplicate key given in txn request");
+pub const INVALID_SORT: StaticStatus =
+    fixed(Code::InvalidArgument, "etcdserver: invalid sort option");
+pub const REQUEST_TOO_LARGE: StaticStatus =
+    fixed(Code::InvalidArgument, "etcdserver: request is too large");
+pub const COMPACTED: StaticStatus =
+    fixed(Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted");
+pub const FUTURE_REVISION: StaticStatus =
+    fixed(Code::OutOfRange, "etcdserver: mvcc: required revision is a future revision");
+pub const NO_SPACE: StaticStatus =
+    fixed(Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded");
+pub const LEASE_NOT_FOUND: StaticStatus =
+    fixed(Code::NotFound, "etcdserver: requested lease not found");
+pub const LEASE_EXISTS: StaticStatus =
+    fixed(Code::FailedPrecondition, "etcdserver: lease already exists");
+pub const LEASE_TTL_TOO_LARGE: StaticStatus =
+    fixed(Code::OutOfRange, "etcdserver: too large lease TTL");
+pub const CORRUPT: StaticStatus = fixed(Code::DataLoss, "etcdserver: corrupt cluster");
+pub const NO_LEADER: StaticStatus = fixed(Code::Unavailable, "etcdserver: no leader");
+pub const STOPPED: StaticStatus = fixed(Code::Unavailable, "etcdserver: server stopped");
+pub const TIMED_OUT: StaticStatus = fixed(Code::Unavailable, "etcdserver: request timed out");
+pub const LEADER_FAILED: StaticStatus = fixed(
     Code::Unavailable,
     "etcdserver: request timed out, possibly due to previous leader failure",
 );
-pub const CONNECTION_LOST: Known =
-    known(Code::Unavailable, "etcdserver: request timed out, possibly due to connection lost");
+pub const CONNECTION_LOST: StaticStatus =
+    fixed(Code::Unavailable, "etcdserver: request timed out, possibly due to connection lost");
 /// etcd's server sends this text with the code Unknown. Retry policies need ResourceExhausted.
-const TOO_MANY_REQUESTS: Known = known(Code::ResourceExhausted, "etcdserver: too many requests");
+const TOO_MANY_REQUESTS: StaticStatus =
+    fixed(Code::ResourceExhausted, "etcdserver: too many requests");
 /// The client has cancelled the call.
-pub const CANCELLED: Known = known(Code::Cancelled, "context canceled");
-pub const DEADLINE_EXCEEDED: Known = known(Code::DeadlineExceeded, "context deadline exceeded");
-pub const UNFINISHED: Known = known(
+pub const CANCELLED: StaticStatus = fixed(Code::Cancelled, "context canceled");
+pub const DEADLINE_EXCEEDED: StaticStatus =
+    fixed(Code::DeadlineExceeded, "context deadline exceeded");
+pub const UNFINISHED: StaticStatus = fixed(
     Code::DeadlineExceeded,
     "metastore: the rest of the request did not arrive for 10 s; send the request again",
 );
-pub const TOO_MUCH_UNFINISHED: Known = known(
+pub const TOO_MUCH_UNFINISHED: StaticStatus = fixed(
     Code::ResourceExhausted,
     "metastore: requests that have not fully arrived take more than 64 MiB, and this is the oldest; \
      send it again",
 );
-pub const AUTH_NOT_ENABLED: Known =
-    known(Code::FailedPrecondition, "etcdserver: authentication is not enabled");
+pub const AUTH_NOT_ENABLED: StaticStatus =
+    fixed(Code::FailedPrecondition, "etcdserver: authentication is not enabled");
 
-pub const MEMBER_EXISTS: Known =
-    known(Code::FailedPrecondition, "etcdserver: member ID already exist");
-pub const PEER_URL_EXISTS: Known =
-    known(Code::FailedPrecondition, "etcdserver: Peer URLs already exists");
-pub const MEMBER_NOT_FOUND: Known = known(Code::NotFound, "etcdserver: member not found");
-pub const BAD_MEMBER_URLS: Known =
-    known(Code::InvalidArgument, "etcdserver: given member URLs are invalid");
+pub const MEMBER_EXISTS: StaticStatus =
+    fixed(Code::FailedPrecondition, "etcdserver: member ID already exist");
+pub const PEER_URL_EXISTS: StaticStatus =
+    fixed(Code::FailedPrecondition, "etcdserver: Peer URLs already exists");
+pub const MEMBER_NOT_FOUND: StaticStatus = fixed(Code::NotFound, "etcdserver: member not found");
+pub const BAD_MEMBER_URLS: StaticStatus =
+    fixed(Code::InvalidArgument, "etcdserver: given member URLs are invalid");
 /// etcd's server sends this text with the code Unknown.
-pub const TOO_FEW_STARTED: Known =
-    known(Code::Unknown, "etcdserver: re-configuration failed due to not enough started members");
-pub const UNHEALTHY: Known = known(Code::Unavailable, "etcdserver: unhealthy cluster");
-pub const NOT_LEARNER: Known =
-    known(Code::FailedPrecondition, "etcdserver: can only promote a learner member");
-pub const LEARNER_NOT_READY: Known = known(
+pub const TOO_FEW_STARTED: StaticStatus =
+    fixed(Code::Unknown, "etcdserver: re-configuration failed due to not enough started members");
+pub const UNHEALTHY: StaticStatus = fixed(Code::Unavailable, "etcdserver: unhealthy cluster");
+pub const NOT_LEARNER: StaticStatus =
+    fixed(Code::FailedPrecondition, "etcdserver: can only promote a learner member");
+pub const LEARNER_NOT_READY: StaticStatus = fixed(
     Code::FailedPrecondition,
     "etcdserver: can only promote a learner member which is in sync with leader",
 );
-pub const TOO_MANY_LEARNERS: Known =
-    known(Code::FailedPrecondition, "etcdserver: too many learner members in cluster");
+pub const TOO_MANY_LEARNERS: StaticStatus =
+    fixed(Code::FailedPrecondition, "etcdserver: too many learner members in cluster");
 /// etcd has no such bound.
-pub const TOO_MANY_VOTERS: Known = known(
+pub const TOO_MANY_VOTERS: StaticStatus = fixed(
     Code::FailedPrecondition,
     "metastore: the cluster has seven voting members already; remove one first",
 );
-pub const NOT_FOR_LEARNER: Known =
-    known(Code::FailedPrecondition, "etcdserver: rpc not supported for learner");
-pub const NOT_LEADER: Known = known(Code::FailedPrecondition, "etcdserver: not leader");
-pub const BAD_TRANSFEREE: Known =
-    known(Code::FailedPrecondition, "etcdserver: bad leader transferee");
-pub const TRANSFER_TOO_LONG: Known =
-    known(Code::Unknown, "etcdserver: request timed out, leader transfer took too long");
+pub const NOT_FOR_LEARNER: StaticStatus =
+    fixed(Code::FailedPrecondition, "etcdserver: rpc not supported for learner");
+pub const NOT_LEADER: StaticStatus = fixed(Code::FailedPrecondition, "etcdserver: not leader");
+pub const BAD_TRANSFEREE: StaticStatus =
+    fixed(Code::FailedPrecondition, "etcdserver: bad leader transferee");
+pub const TRANSFER_TOO_LONG: StaticStatus =
+    fixed(Code::Unknown, "etcdserver: request timed out, leader transfer took too long");
 
-impl From<Known> for Status {
-    fn from(known: Known) -> Self {
+impl From<StaticStatus> for Status {
+    fn from(known: StaticStatus) -> Self {
         Self::new(known.code, known.text)
     }
 }
@@ -153,7 +161,7 @@ pub fn too_many(refused: TooMany) -> Status {
     let millis = refused.again_after.as_micros().div_ceil(1000);
     let mut metadata = MetadataMap::new();
     metadata.insert("grpc-retry-pushback-ms", i32::try_from(millis).unwrap_or(i32::MAX).into());
-    let Known { code, text } = TOO_MANY_REQUESTS;
+    let StaticStatus { code, text } = TOO_MANY_REQUESTS;
     Status::with_metadata(code, text, metadata)
 }
 

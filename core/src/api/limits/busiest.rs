@@ -65,7 +65,7 @@ struct Known {
 
 impl Busiest {
     /// To be called each second.
-    pub fn look(&self, rates: &Rates) {
+    pub fn sample(&self, rates: &Rates) {
         let mut past = self.past.lock();
         past.seconds += 1;
         let second = past.seconds;

@@ -23,7 +23,7 @@ const WAITING_BYTES: usize = 96 << 20;
 /// writes cannot use it up. One client may take half: 32,768 requests of 256 bytes.
 const URGENT_BYTES: usize = 16 << 20;
 /// How often a waiting call checks whether its rules are still in force.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The rules in force, and the clients that they hold for.
 #[derive(Debug)]
@@ -120,7 +120,7 @@ impl Rates {
         reservation: &Reservation,
     ) -> bool {
         loop {
-            sleep_until(reservation.at.min(Instant::now() + LOOK)).await;
+            sleep_until(reservation.at.min(Instant::now() + POLL_INTERVAL)).await;
             if Instant::now() >= reservation.at {
                 return true;
             }
@@ -149,7 +149,7 @@ impl Rates {
     }
 
     /// Takes memory for a request that waits for a place in the queue to consensus.
-    pub fn keep(
+    pub fn reserve_waiting(
         &self,
         client: &Arc<Client>,
         bytes: usize,

@@ -37,7 +37,7 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 /// notices a broken connection within 10 s.
 const DELIVERED_WITHIN: Duration = Duration::from_secs(20);
 /// How often a thread that waits for the receiver checks the cost of the transfer.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Members that may get files at the same time. Each transfer takes a thread and some megabytes.
 const TRANSFERS_MAX: usize = 8;
 
@@ -264,7 +264,7 @@ async fn excess(cost: &TransferCost) -> &'static str {
         if let Some(why) = cost.excess(clock::monotonic_ms()) {
             return why;
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -23,7 +23,7 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 /// silent member earlier.
 const PING: Duration = Duration::from_secs(5);
 /// How often a link checks whether packets were dropped, and whether the peer is still a member.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest answer to a single call, for example a part of a file.
 const ANSWER_BYTES_MAX: usize = 8 << 20;
 /// How often a link measures the round trip. This also tells followers that their peers are alive.
@@ -87,7 +87,7 @@ fn is_known(context: &Context, id: u64, url: &String) -> bool {
 async fn watch(context: &Context, peer: &Arc<Peer>) {
     let mut measured_at = Instant::now();
     while is_current(context, peer) {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
         if measured_at.elapsed() > MEASURE {
             measured_at = Instant::now();
             if let Some(mut client) = context.peers.client(peer.id)
@@ -97,7 +97,7 @@ async fn watch(context: &Context, peer: &Arc<Peer>) {
                 context.metrics.peers.round_trip(peer.id, measured_at.elapsed());
             }
         }
-        if peer.outbox.has_dropped() {
+        if peer.outbox.take_dropped() {
             let _stopping = context.inbox.put(Input::Unreachable { peer: peer.id });
         }
     }

@@ -30,7 +30,7 @@ struct Queue {
     bytes: u64,
     /// Without a connection all packets are dropped.
     is_open: bool,
-    /// Packets were dropped since [`Outbox::has_dropped`].
+    /// Packets were dropped since [`Outbox::take_dropped`].
     has_dropped: bool,
     waker: Option<Waker>,
 }
@@ -68,7 +68,7 @@ impl Outbox {
     }
 
     /// Whether packets were dropped since the last call.
-    pub(super) fn has_dropped(&self) -> bool {
+    pub(super) fn take_dropped(&self) -> bool {
         std::mem::take(&mut self.queue.lock().has_dropped)
     }
 }
@@ -185,6 +185,6 @@ mod tests {
         let questions = queue.packets.iter().filter(|it| it.question == 7).count();
         assert_eq!(questions, 100, "the rest is never dropped");
         drop(queue);
-        assert!(outbox.has_dropped() && !outbox.has_dropped());
+        assert!(outbox.take_dropped() && !outbox.take_dropped());
     }
 }

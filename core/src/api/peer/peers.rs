@@ -166,7 +166,7 @@ impl Peers {
     }
 
     /// Whether [`Self::follow`] has something to do, although the list of members is the same.
-    pub fn is_due(&self) -> bool {
+    pub fn take_due(&self) -> bool {
         self.is_due.swap(false, Ordering::Relaxed)
     }
 
@@ -252,10 +252,10 @@ mod tests {
     fn a_member_that_has_moved_is_reached_at_the_urls_that_it_names() {
         let (peers, old, new) = (Peers::default(), member(2, url("old")), member(2, url("new")));
         assert_eq!(followed(&peers, std::slice::from_ref(&old), &[]), [["old"]]);
-        assert!(peers.meet(2, url("old"), true) && !peers.is_due());
-        assert!(peers.meet(2, url("new"), true) && peers.is_due());
+        assert!(peers.meet(2, url("old"), true) && !peers.take_due());
+        assert!(peers.meet(2, url("new"), true) && peers.take_due());
         assert_eq!(followed(&peers, &[old], &[]), [["old", "new"]]);
-        assert!(peers.meet(2, url("new"), true) && !peers.is_due());
+        assert!(peers.meet(2, url("new"), true) && !peers.take_due());
         assert_eq!(followed(&peers, &[new], &[]), [["new"]]);
     }
 

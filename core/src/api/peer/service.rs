@@ -43,7 +43,7 @@ const SILENT: Duration = Duration::from_secs(1);
 /// A caller must send its greeting within this time.
 const GREETING: Duration = Duration::from_secs(5);
 /// How often a call checks whether this member has the revision that is to be hashed.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Clone, Default)]
 pub struct PeerService {
@@ -251,10 +251,10 @@ impl Peers for PeerService {
         let request = request.into_inner();
         // A member that joins does not know the leader.
         let answer = if request.kind() == Kind::Join {
-            members::ask(self.edge()?, request).await?
+            members::change(self.edge()?, request).await?
         } else {
             has_greeted?;
-            members::ask_here(self.edge()?, request).await?
+            members::change_as_leader(self.edge()?, request).await?
         };
         Ok(Response::new(answer))
     }
@@ -268,7 +268,7 @@ impl Peers for PeerService {
         // This member may be behind the leader.
         let until = Instant::now() + context.request_timeout();
         while context.board.visible_revision() < revision && Instant::now() < until {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(Response::new(hash_at(context, revision).await?))
     }

@@ -84,7 +84,7 @@ impl Traces {
         let (parts, taken) = mpsc::channel(QUEUE);
         let (changing, changed) = watch::channel(settings.clone());
         let traces = Self {
-            is_on: settings.is_enabled.into(),
+            is_on: settings.enable_distributed_tracing.into(),
             sampling_rate: settings.sampling_rate.into(),
             demanded: RateLimiter::direct(Quota::per_second(DEMANDED_PER_SECOND)),
             open: AtomicUsize::new(0),
@@ -98,7 +98,7 @@ impl Traces {
 
     /// Takes over other settings.
     pub fn change(&self, settings: &TraceSettings) {
-        self.is_on.store(settings.is_enabled, Ordering::Relaxed);
+        self.is_on.store(settings.enable_distributed_tracing, Ordering::Relaxed);
         self.sampling_rate.store(settings.sampling_rate, Ordering::Relaxed);
         self.settings.send_if_modified(|old| {
             let is_new = old != settings;

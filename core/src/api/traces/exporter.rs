@@ -48,7 +48,7 @@ impl Exporter {
             }
             let count = spans.len() as u64;
             self.follow_settings();
-            if self.outgoing.settings.borrow().is_enabled {
+            if self.outgoing.settings.borrow().enable_distributed_tracing {
                 let sent = self.send(spans).await;
                 let counter = if sent { &traces.spans.exported } else { &traces.spans.dropped };
                 counter.inc_by(count);

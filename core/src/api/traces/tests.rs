@@ -20,9 +20,12 @@ use crate::replica::WriteTimes;
 const SAMPLED: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 const CLIENT: u64 = 0xb7ad_6b71_6920_3331;
 
-fn traces(is_enabled: bool, sampling_rate: u32) -> (Traces, Outgoing, Arc<Metrics>) {
+fn traces(
+    enable_distributed_tracing: bool,
+    sampling_rate: u32,
+) -> (Traces, Outgoing, Arc<Metrics>) {
     let settings = TraceSettings {
-        is_enabled,
+        enable_distributed_tracing,
         address: String::new(),
         service_name: String::new(),
         instance_id: String::new(),

@@ -16,7 +16,7 @@ use crate::replica::room::Room;
 use crate::replica::sent_rows::SentRows;
 
 /// The state of this member that threads share. Most numbers have one writer, and two numbers need
-/// not be from the same moment. Only the revisions are ordered: `staged` is never behind what a
+/// not be from the same moment. Only the revisions are ordered: `writing` is never behind what a
 /// reader of rows can see, and `visible` is never ahead of it.
 #[derive(Debug, Default)]
 pub struct Board {
@@ -41,7 +41,7 @@ pub struct Board {
 #[derive(Debug, Default)]
 pub(super) struct Revisions {
     pub(super) visible: AtomicI64,
-    pub(super) staged: AtomicI64,
+    pub(super) writing: AtomicI64,
     pub(super) compacted: AtomicI64,
     pub(super) reads_are_linear: AtomicBool,
 }
@@ -144,7 +144,7 @@ impl Board {
     pub fn new() -> Self {
         let board = Self::default();
         board.revisions.visible.store(1, Ordering::Relaxed);
-        board.revisions.staged.store(1, Ordering::Relaxed);
+        board.revisions.writing.store(1, Ordering::Relaxed);
         board.revisions.compacted.store(-1, Ordering::Relaxed);
         board.disk.reclaiming_since.store(-1, Ordering::Relaxed);
         board

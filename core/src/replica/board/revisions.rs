@@ -13,8 +13,8 @@ impl Board {
     /// The newest revision that a reader of rows may have seen. It is ahead of
     /// [`Self::visible_revision`] from just before the write of its rows until
     /// [`Self::make_visible`].
-    pub fn staged(&self) -> i64 {
-        self.revisions.staged.load(Ordering::Acquire)
+    pub fn writing_revision(&self) -> i64 {
+        self.revisions.writing.load(Ordering::Acquire)
     }
 
     /// The revision of the newest compaction; −1 before the first one.
@@ -29,8 +29,8 @@ impl Board {
     }
 
     /// The rows of `revision` are about to be written.
-    pub(in crate::replica) fn stage_revision(&self, revision: i64) {
-        self.revisions.staged.store(revision, Ordering::Release);
+    pub(in crate::replica) fn begin_write(&self, revision: i64) {
+        self.revisions.writing.store(revision, Ordering::Release);
     }
 
     /// The rows of `revision` are written: clients may be told of it.

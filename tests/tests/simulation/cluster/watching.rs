@@ -31,7 +31,7 @@ impl Watching {
         batch: &EventBatch,
         model: &Model,
     ) -> Verdict {
-        let parcels = parcels(&member.reader, member.hub.deliveries(batch).into_iter());
+        let parcels = parcels(&member.reader, member.hub.live_deliveries(batch).into_iter());
         self.deliver(parcels, model)
     }
 

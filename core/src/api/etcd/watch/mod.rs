@@ -1,6 +1,6 @@
 //! The service Watch.
 //!
-//! `stream.rs` reads the requests of a stream. New watchers that a limit delays wait in `later.rs`.
+//! `stream.rs` reads the requests of a stream. New watchers that a limit delays wait in `delayed.rs`.
 //! [`Watching`] has all watchers of a serving thread: it asks the hub of the replica which watchers get an
 //! event, encodes the event once for all of them, and puts it into the outbox of each stream.
 //!
@@ -24,8 +24,8 @@
 //!
 //! If the event log cannot be read, all watch streams of the thread end, and the member stops.
 
+mod delayed;
 mod encode;
-mod later;
 mod long;
 mod outbox;
 mod stream;

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_stream::StreamExt;
 use tonic::Status;
 
-use super::later::Later;
+use super::delayed::DelayedCreates;
 use super::outbox::{Drain, Outbox};
 use super::watching::Request;
 use crate::api::call::Call;
@@ -44,7 +44,7 @@ pub async fn watch(call: Call, requests: Messages<pb::WatchRequest>) -> Result<R
         record: call.record,
         outbox: Arc::clone(&outbox),
         ids: Arc::clone(&ids),
-        later: Later::default(),
+        later: DelayedCreates::default(),
         turn: None,
         needs_leader,
         asking: None,
@@ -76,7 +76,7 @@ struct Reading {
     outbox: Arc<Outbox>,
     ids: Arc<Mutex<Ids>>,
     /// New watchers that wait for their turn. The stream is read meanwhile: no limit holds for its other requests.
-    later: Later,
+    later: DelayedCreates,
     /// The turn of the first watcher in `later`. Each of the others asks for a turn when it is the first. So the
     /// streams take turns, and thousands of watchers of one stream do not delay a new watcher of another stream.
     turn: Option<Reservation>,
@@ -89,12 +89,12 @@ struct Reading {
 }
 
 /// How often a delayed watcher checks whether the rate limits have changed.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Sleeps until `time`, but at most for [`LOOK`]. Returns at once if `time` is `None`.
+/// Sleeps until `time`, but at most for [`POLL_INTERVAL`]. Returns at once if `time` is `None`.
 async fn until(time: Option<Instant>) {
     if let Some(time) = time {
-        sleep_until(time.min(Instant::now() + LOOK)).await;
+        sleep_until(time.min(Instant::now() + POLL_INTERVAL)).await;
     }
 }
 

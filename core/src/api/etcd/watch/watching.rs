@@ -132,7 +132,7 @@ impl Watching {
     /// Sends new events to the watchers that want them.
     pub fn deliver(&self, batch: &EventBatch) {
         let mut inner = self.inner.lock();
-        let deliveries = inner.hub.deliveries(batch);
+        let deliveries = inner.hub.live_deliveries(batch);
         inner.deliver(deliveries);
         inner.answer_progress();
         if inner.hub.has_lagging() {
@@ -150,7 +150,7 @@ impl Watching {
     /// seen by now. There is no answer if one of them lags at that moment.
     pub(super) fn ask_progress(&self, outbox: &Arc<Outbox>) {
         let mut inner = self.inner.lock();
-        let target = inner.context.board.staged();
+        let target = inner.context.board.writing_revision();
         inner.asked.push((Arc::clone(outbox), target));
         inner.answer_progress();
     }

@@ -12,12 +12,12 @@ const BYTES_MAX: usize = 16 << 20;
 
 /// The requests for the watchers, in their order.
 #[derive(Debug, Default)]
-pub(super) struct Later {
+pub(super) struct DelayedCreates {
     creates: VecDeque<pb::WatchCreateRequest>,
     bytes: usize,
 }
 
-impl Later {
+impl DelayedCreates {
     pub(super) fn is_empty(&self) -> bool {
         self.creates.is_empty()
     }
@@ -68,7 +68,7 @@ mod tests {
     #[test]
     fn many_usual_watchers_find_room_and_few_large_ones() {
         for (len, expected) in [(100, 50_000..100_000), (1 << 20, 10..20)] {
-            let (mut later, mut count) = (Later::default(), 0);
+            let (mut later, mut count) = (DelayedCreates::default(), 0);
             while later.has_room() {
                 later.push(create(0, len));
                 count += 1;
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn a_watcher_is_taken_by_the_id_that_its_client_has_chosen() {
-        let mut later = Later::default();
+        let mut later = DelayedCreates::default();
         [0, 5, 6].into_iter().for_each(|watch_id| later.push(create(watch_id, 1)));
         assert!(later.take(0).is_none() && later.take(7).is_none());
         assert_eq!(later.take(5).map(|it| it.watch_id), Some(5));

@@ -7,12 +7,12 @@ const INTERVAL_MS: i64 = 1000;
 
 /// When the next line may be written, and how many events had none since the last.
 #[derive(Debug, Default)]
-pub(super) struct Pace {
+pub(super) struct LogThrottle {
     next_ms: AtomicI64,
     unlogged: AtomicU64,
 }
 
-impl Pace {
+impl LogThrottle {
     /// If the next line is due, returns how many lines were suppressed since the last one.
     /// Otherwise counts this line as suppressed.
     pub(super) fn take_turn(&self, now_ms: i64) -> Option<u64> {
@@ -33,8 +33,8 @@ mod tests {
 
     #[test]
     fn one_event_in_a_second_is_logged() {
-        let pace = Pace::default();
-        let turns = [7, 8, 1006, 1007, 1008].map(|now_ms| pace.take_turn(now_ms));
+        let throttle = LogThrottle::default();
+        let turns = [7, 8, 1006, 1007, 1008].map(|now_ms| throttle.take_turn(now_ms));
         assert_eq!(turns, [Some(0), None, None, Some(2), None]);
     }
 }

@@ -16,7 +16,7 @@ use crate::tunable::Tunable;
 use crate::wall_clock::WallClock;
 
 #[derive(Clone)]
-pub struct Known {
+pub struct AppState {
     pub observed: watch::Receiver<Observation>,
     pub tunable: watch::Receiver<Tunable>,
     pub disk: watch::Receiver<DiskState>,
@@ -31,7 +31,7 @@ pub struct Known {
     pub clock: WallClock,
 }
 
-impl Known {
+impl AppState {
     /// The checks of core and of the disk.
     pub fn verdict(&self, now: Instant) -> Verdict {
         let tunable = self.tunable.borrow();
@@ -102,9 +102,9 @@ mod tests {
         sample.disk.level = Level::Warn;
         let now = sample.start + sample.age;
         let fills = "the disk fills up: 60.0 GiB of 100 GiB are free";
-        let known = sample.known();
-        assert_eq!(known.warnings(now), ["of the configuration", "of core", fills]);
+        let state = sample.state();
+        assert_eq!(state.warnings(now), ["of the configuration", "of core", fills]);
         let later = now + Duration::from_secs(3);
-        assert_eq!(known.warnings(later), ["of the configuration", fills], "core's answer is old");
+        assert_eq!(state.warnings(later), ["of the configuration", fills], "core's answer is old");
     }
 }

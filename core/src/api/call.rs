@@ -22,7 +22,8 @@ static HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 pub struct Call {
     /// The serving thread of the client's connection.
     pub edge: Arc<Edge>,
-    /// The RPC, the client, and the stages that the call has passed.
+    /// The RPC, the client's address (`connection`), the deadline, the trace, and the stages that
+    /// the call has passed. The record lives until the last byte of the answer is sent.
     pub record: Arc<CallRecord>,
     /// gRPC's metadata are the headers; `:authority` is in the URI.
     pub metadata: Parts,
@@ -45,11 +46,6 @@ impl Call {
     /// Whether the client wants an error when this member knows no leader.
     pub fn needs_leader(&self) -> bool {
         self.metadata.headers.get(&HAS_LEADER).is_some_and(|value| value.as_bytes() == b"true")
-    }
-
-    /// When the client stops waiting for the answer.
-    pub fn deadline(&self) -> Option<Instant> {
-        self.record.deadline
     }
 }
 

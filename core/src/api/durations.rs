@@ -151,9 +151,9 @@ mod tests {
     async fn a_request_is_measured_until_it_succeeds_or_is_dropped() {
         let durations = Durations::new(&Register::default()).unwrap();
         durations.set_slow(Duration::from_millis(999));
-        let running = durations.start(Request::Range);
+        let timer = durations.start(Request::Range);
         tokio::time::advance(Duration::from_secs(1)).await;
-        running.succeeded();
+        timer.succeeded();
         drop(durations.start(Request::ClusterMemberAttrSet));
         let of = |kind, success| {
             let histogram = durations.all.with_label_values(&[kind, success]);

@@ -99,7 +99,7 @@ impl Edge {
             self.raise_no_space(cause).await;
             return Err(status::rejected(Rejection::NoSpace));
         }
-        let needed = self.bytes_to_reserve(&command).await?;
+        let needed = self.bytes_for_deletes(&command).await?;
         let (result, revision) = self.replicate(call, command, needed).await?;
         Ok((result.map_err(status::rejected)?, revision))
     }
@@ -114,7 +114,7 @@ impl Edge {
 
     /// Bytes of disk space that a command with deletes needs: for its entry in the raft log, and for
     /// the history that it writes. History is not counted while there is space to delete every key.
-    async fn bytes_to_reserve(&self, command: &Command) -> Result<u64, Status> {
+    async fn bytes_for_deletes(&self, command: &Command) -> Result<u64, Status> {
         if !command.removes() {
             return Ok(0);
         }
@@ -159,7 +159,7 @@ impl Edge {
         }
         let _pending = Pending::on(&context.board);
         let leaders = context.board.leader_changes();
-        let running = context.metrics.durations.start(Request::from(&command));
+        let timer = context.metrics.durations.start(Request::from(&command));
         let mut proposal = context.proposer.proposal(ticket.counter, command);
         if let Some(call) = call {
             proposal.trace = call.trace.filter(|trace| trace.is_sampled).map(|it| it.context());
@@ -179,7 +179,7 @@ impl Edge {
         }
         let unavailable = match timeout(context.request_timeout(), ticket.answer()).await {
             Ok(Some(Outcome::Decided { result, revision, times })) => {
-                running.succeeded();
+                timer.succeeded();
                 if let Some(call) = call {
                     call.written(times);
                 }

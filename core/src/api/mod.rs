@@ -56,8 +56,6 @@ mod slow;
 pub mod traces;
 pub mod waiting;
 
-pub use abuse::Abuse;
-pub use arrivals::Arrivals;
 pub use call::Call;
 pub use context::{Context, Freed, Identity, Parts, Reclaim};
 pub use edge::Edge;

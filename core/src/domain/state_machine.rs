@@ -90,7 +90,7 @@ impl Machine {
     ) -> Result<Result<Response, Rejection>, Fault> {
         Ok(match command {
             Command::Put(put) => self
-                .write(overlay, change, |writer, leases| mvcc::put::checked(writer, leases, put))?
+                .write(overlay, change, |writer, leases| mvcc::put::apply(writer, leases, put))?
                 .map(|previous| Response::Put { previous }),
             Command::DeleteRange(delete) => {
                 let deleted =

@@ -68,12 +68,13 @@ fn keys_of(group: &[Decoded]) -> Vec<Bytes> {
 }
 
 impl Replica {
-    /// Applies entries in groups. An entry that must have a write of its own is a group by itself.
-    pub(super) fn apply(
-        &mut self,
-        entries: Vec<Committed>,
-        outputs: &mut Outputs,
-    ) -> Result<(), Fault> {
+    /// The second part of a turn: applies the committed entries in groups, and returns whether
+    /// there were any. An entry that must have a write of its own is a group by itself.
+    pub fn apply_committed(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
+        if self.committed.is_empty() {
+            return Ok(false);
+        }
+        let entries = std::mem::take(&mut self.committed);
         let mut group = Vec::with_capacity(entries.len().min(GROUP_MAX));
         for entry in entries {
             self.board.add_applied_bytes(entry.payload.len());
@@ -87,7 +88,8 @@ impl Replica {
                 self.apply_group(std::mem::take(&mut group), outputs)?;
             }
         }
-        self.apply_group(group, outputs)
+        self.apply_group(group, outputs)?;
+        Ok(true)
     }
 
     fn apply_group(&mut self, group: Vec<Decoded>, outputs: &mut Outputs) -> Result<(), Fault> {

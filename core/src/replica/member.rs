@@ -45,7 +45,7 @@ pub struct Replica {
     pub(super) writer: StoreWriter,
     pub(super) comparison: Comparison,
     /// The committed entries that the current turn has to apply.
-    committed: Vec<Committed>,
+    pub(super) committed: Vec<Committed>,
     /// When the newest entry of `committed` passed each stage.
     pub(super) stage_times: WriteTimes,
     written: TurnTimes,
@@ -287,16 +287,6 @@ impl Replica {
         if let Some(last) = self.committed.last() {
             self.driver.applied_to(last.index);
         }
-    }
-
-    /// The second part: applies the committed entries, and hands out their events and answers.
-    pub fn apply_committed(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
-        if self.committed.is_empty() {
-            return Ok(false);
-        }
-        let entries = std::mem::take(&mut self.committed);
-        self.apply(entries, outputs)?;
-        Ok(true)
     }
 
     /// The third part: takes the result of the log's sync, and publishes the new state. Answers

@@ -4,6 +4,9 @@
 //! Nothing here waits for the network. Other threads read rows through [`Reader`], and numbers from
 //! the [`Board`].
 //!
+//! `member.rs` has the fields of [`Replica`] and the order of a turn. Five more files have its
+//! methods for one subject each: `submit.rs`, `apply.rs`, `packets.rs`, `ticks.rs`, `differences.rs`.
+//!
 //! | question | file |
 //! |---|---|
 //! | what happens in one turn | `member.rs` |
@@ -85,6 +88,5 @@ pub use store_writer::PartSizes;
 pub use transfer_cost::TransferCost;
 pub use write_times::WriteTimes;
 
-pub(crate) use crate::disk::faults::io_fault;
 pub use crate::raft::{Follower, Role, TraceContext};
 pub use crate::store::Kept;

@@ -161,7 +161,7 @@ impl WatchHub {
         self.revision = self.revision.max(revision);
     }
 
-    /// Finds the watchers of new events, by their ranges and filters.
+    /// Finds the live watchers of new events, by their ranges and filters.
     pub fn live_deliveries<'b>(&mut self, batch: &'b EventBatch) -> Vec<Delivery<'b>> {
         if batch.revision <= self.revision {
             return Vec::new();
@@ -264,6 +264,8 @@ impl WatchHub {
         candidates
     }
 
+    /// Reads the events from the revision `from` on that any lagging watcher wants, and returns the
+    /// last revision that was read. [`CaughtUp::deliveries`] then filters them for each watcher.
     fn read(&mut self, reader: &Reader, from: i64) -> Result<(Vec<Event>, i64), Unreadable> {
         self.lagging.settle();
         let (lagging, found) = (&self.lagging, &mut self.found);

@@ -42,7 +42,7 @@ use crate::store::Applied;
 use crate::store::directory::{Directory, make_mark};
 
 const RETRY: Duration = Duration::from_secs(1);
-/// How often core checks whether it needs all rows again.
+/// How often a task that waits for a change of the board reads it.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A sender that is silent for 10 s counts as gone. A live member answers a call every 2 s.
 const SENDER_SILENT: Duration = Duration::from_secs(10);

@@ -45,7 +45,7 @@ pub(crate) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "api",
-        may_name: &["replica", "domain"],
+        may_name: &["replica", "disk", "domain"],
         banned: &[("rocksdb", "the edge translates and stores nothing")],
     },
 ];

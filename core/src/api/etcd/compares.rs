@@ -25,6 +25,6 @@ pub async fn check_cost(call: &Call, txn: &Txn) -> Result<(), Status> {
     }
     let reader = call.edge.context.reader.clone();
     let counting = move || Ok(reader.rows_compared(&long, ROWS_MAX)?);
-    let rows = call.edge.context.lines.compares.read(call.deadline(), counting).await?;
+    let rows = call.edge.context.lines.compares.read(call.record.deadline, counting).await?;
     if rows > ROWS_MAX { Err(status::TOO_MUCH_COMPARED.into()) } else { Ok(()) }
 }

@@ -34,7 +34,7 @@ const SHORT_BYTES: usize = 256 << 10;
 pub async fn range(call: Call, request: pb::RangeRequest) -> Result<Reply, Status> {
     check::range(&request)?;
     let context = &call.edge.context;
-    let running = context.metrics.durations.start(Request::Range);
+    let timer = context.metrics.durations.start(Request::Range);
     if !request.serializable {
         if context.serves_as_learner() {
             return Err(status::NOT_FOR_LEARNER.into());
@@ -49,7 +49,7 @@ pub async fn range(call: Call, request: pb::RangeRequest) -> Result<Reply, Statu
         None => list(&call, query).await?,
     };
     call.record.pass(Stage::Read);
-    running.succeeded();
+    timer.succeeded();
     Ok(reply)
 }
 
@@ -162,7 +162,7 @@ async fn reply(
     if is_short {
         return make().map_err(|error| status::unreadable(&error));
     }
-    line.read(call.deadline(), make).await
+    line.read(call.record.deadline, make).await
 }
 
 /// A transaction that only reads is not proposed.
@@ -206,15 +206,15 @@ async fn read_txn(
         call.linearize().await?;
     }
     let context = &call.edge.context;
-    let running = context.metrics.durations.start(Request::ReadonlyTxn);
+    let timer = context.metrics.durations.start(Request::ReadonlyTxn);
     let reader = context.reader.clone();
     let response = if txn.compares_few_keys() {
         reader.txn(txn).map_err(|error| status::unreadable(&error))?
     } else {
-        context.lines.txns.read(call.deadline(), move || reader.txn(txn)).await?
+        context.lines.txns.read(call.record.deadline, move || reader.txn(txn)).await?
     };
     call.record.pass(Stage::Read);
-    running.succeeded();
+    timer.succeeded();
     Ok(response)
 }
 

@@ -113,7 +113,7 @@ pub async fn defragment(_call: Call, _request: pb::DefragmentRequest) -> Result<
 pub async fn hash(call: Call, _request: pb::HashRequest) -> Result<Reply, Status> {
     let context = &call.edge.context;
     let reader = context.reader.clone();
-    let hashing = context.lines.hashes.read(call.deadline(), move || reader.hash_kv(0));
+    let hashing = context.lines.hashes.read(call.record.deadline, move || reader.hash_kv(0));
     let (hashed, revision) = hashing.await?;
     let header = Some(header::at(context, revision));
     Ok(Reply::of(&pb::HashResponse { header, hash: hashed.hash }))
@@ -122,7 +122,7 @@ pub async fn hash(call: Call, _request: pb::HashRequest) -> Result<Reply, Status
 pub async fn hash_kv(call: Call, request: pb::HashKvRequest) -> Result<Reply, Status> {
     let context = &call.edge.context;
     let (reader, revision) = (context.reader.clone(), request.revision);
-    let hashing = context.lines.hashes.read(call.deadline(), move || reader.hash_kv(revision));
+    let hashing = context.lines.hashes.read(call.record.deadline, move || reader.hash_kv(revision));
     let (hashed, revision) = hashing.await?;
     Ok(Reply::of(&pb::HashKvResponse {
         header: Some(header::at(context, revision)),

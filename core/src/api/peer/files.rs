@@ -24,8 +24,9 @@ use tonic::Status;
 use super::tables;
 use crate::api::context::Context;
 use crate::clock;
+use crate::disk::faults::io_fault;
 use crate::domain::Fault;
-use crate::replica::{Board, Reader, TransferCost, io_fault};
+use crate::replica::{Board, Reader, TransferCost};
 
 /// Bytes of a file in one message.
 const PART_BYTES: usize = 1 << 20;

@@ -7,13 +7,13 @@ use crate::domain::{Fault, KeyValue, Rejection, Version, View};
 use super::Writer;
 
 /// Checks the put, then writes it. Answers the previous version if the put asks for it.
-pub fn checked<V: View>(
+pub fn apply<V: View>(
     writer: &mut Writer<'_, '_, V>,
     leases: &Leases,
     put: Put,
 ) -> Result<Result<Option<KeyValue>, Rejection>, Fault> {
     match check(writer.view(), leases, &put)? {
-        Ok(()) => run(writer, put).map(Ok),
+        Ok(()) => write(writer, put).map(Ok),
         Err(rejection) => Ok(Err(rejection)),
     }
 }
@@ -31,7 +31,7 @@ pub fn check(view: &impl View, leases: &Leases, put: &Put) -> Result<Result<(), 
 }
 
 /// Writes a put that was checked. Answers the previous version if the put asks for it.
-pub fn run<V: View>(writer: &mut Writer<'_, '_, V>, put: Put) -> Result<Option<KeyValue>, Fault> {
+pub fn write<V: View>(writer: &mut Writer<'_, '_, V>, put: Put) -> Result<Option<KeyValue>, Fault> {
     let old = writer.view().live(&put.key)?;
     let previous = match &old {
         // The new version takes over its value.

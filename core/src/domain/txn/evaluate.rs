@@ -99,7 +99,7 @@ fn execute<V: View>(writer: &mut Writer<'_, '_, V>, chosen: Chosen) -> Result<Tx
     for step in chosen.steps {
         let response = match step {
             Step::Range(query) => OperationResponse::Range(position_of(writer, query)),
-            Step::Put(it) => OperationResponse::Put { previous: put::run(writer, it)? },
+            Step::Put(it) => OperationResponse::Put { previous: put::write(writer, it)? },
             Step::DeleteRange(it) => OperationResponse::DeleteRange(delete::range(writer, &it)?),
             Step::Txn(nested) => OperationResponse::Txn(execute(writer, nested)?),
         };

@@ -15,7 +15,9 @@ pub struct GroupId(pub(super) u64);
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Spec {
     pub range: KeyRange,
+    /// etcd's filter NOPUT.
     pub skip_puts: bool,
+    /// etcd's filter NODELETE.
     pub skip_deletes: bool,
     pub prev_kv: bool,
 }
@@ -26,7 +28,8 @@ impl Spec {
         if is_delete { !self.skip_deletes } else { !self.skip_puts }
     }
 
-    /// Whether the watch gets the event: its key is in the range, and the filters let it pass.
+    /// Whether the key is in the range and the filters let the event pass, for a single watch.
+    /// [`super::Registry::find`] checks the ranges of many watches at once.
     pub fn covers(&self, key: &[u8], is_delete: bool) -> bool {
         self.wants(is_delete) && self.range.contains(key)
     }

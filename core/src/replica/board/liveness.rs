@@ -16,7 +16,6 @@ pub enum Operation {
     LogAppend = 3,
     LogTruncate = 4,
     StoreRead = 5,
-    LogRead = 6,
 }
 
 impl Operation {
@@ -28,7 +27,6 @@ impl Operation {
             Self::LogAppend => "log append",
             Self::LogTruncate => "log truncation",
             Self::StoreRead => "store read",
-            Self::LogRead => "log read",
         }
     }
 }
@@ -56,7 +54,6 @@ impl Board {
             3 => Operation::LogAppend,
             4 => Operation::LogTruncate,
             5 => Operation::StoreRead,
-            6 => Operation::LogRead,
             _ if is_ticking && syncing_since > 0 => {
                 return (Operation::LogSync, 1000 * syncing_since);
             }

@@ -123,9 +123,10 @@ impl Fragments {
     }
 }
 
+/// Reads the next slice, and encodes the events that pass the range and the filters of `spec`.
 fn read(events: &mut LongEvents, spec: &Spec) -> Result<Bytes, Unreadable> {
     let slice: Vec<Event> = events.read(&mut |event| {
-        Wanted::by(Some(spec).filter(|spec| spec.range.contains(event.key)), event.is_delete)
+        Wanted::by(spec.range.contains(event.key).then_some(spec), event.is_delete)
     })?;
     Ok(encode::events(&slice, spec.prev_kv))
 }

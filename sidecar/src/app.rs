@@ -251,7 +251,11 @@ fn spawn_supervised<F>(
             let mut alone = JoinSet::new();
             alone.spawn(make());
             let ended = alone.join_next().await;
-            error!(task = name, ?ended, "a task of the sidecar has failed and starts again");
+            error!(
+                task = name,
+                ?ended,
+                "a task of the sidecar has failed and starts again; please report this bug"
+            );
             sleep(RESTART).await;
         }
     });

@@ -134,7 +134,8 @@ fn names(settings: &[Setting]) -> Vec<&str> {
 
 fn of_an_older_core(names: &[&str]) -> Vec<String> {
     let sentence = format!(
-        "core is older than the sidecar and takes over no settings while it runs; perhaps not in force: {}",
+        "core is older than the sidecar and takes over no settings while it runs; perhaps not in \
+         force: {}; use images of the same version",
         names.join(", ")
     );
     if names.is_empty() { Vec::new() } else { vec![sentence] }

@@ -107,7 +107,9 @@ async fn an_older_core_is_named() {
     bench.wants("METASTORE_RATE_LIMITS=Put=5");
     bench.answers(7);
     let [sentence] = bench.said().await.try_into().unwrap();
-    assert!(sentence.starts_with("core is older") && sentence.ends_with(": METASTORE_RATE_LIMITS"));
+    assert!(
+        sentence.starts_with("core is older") && sentence.contains(": METASTORE_RATE_LIMITS; ")
+    );
     assert_eq!(bench.metrics.0.get(), 0);
 }
 

@@ -67,7 +67,7 @@ pub async fn serve(listener: Arc<TcpListener>, router: Router, connections_max: 
             }
             Err(error) if is_of_one_connection(&error) => {}
             Err(error) => {
-                warn!(%error, "the sidecar cannot accept a connection");
+                warn!(%error, "the sidecar cannot accept a connection; check its limit of open files");
                 sleep(ERROR_PAUSE).await;
             }
         }

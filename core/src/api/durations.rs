@@ -102,7 +102,7 @@ impl Durations {
         self.slow.inc();
         if let Some(unlogged) = self.throttle.take_turn(clock::monotonic_ms()) {
             let took_ms = took.as_millis();
-            tracing::warn!(took_ms, unlogged, "the application of a group of writes was slow");
+            tracing::warn!(took_ms, unlogged, "applying a group of writes was slow");
         }
     }
 

@@ -289,7 +289,9 @@ async fn check_present(request: &MembersRequest) -> Result<(), Status> {
         }
     }
     let urls = request.peer_urls.join(",");
-    Err(Status::failed_precondition(format!("the leader does not reach the new member at {urls}")))
+    Err(Status::failed_precondition(format!(
+        "the leader does not reach the new member at {urls}; check its peer URLs and the firewall"
+    )))
 }
 
 /// The learner that replaces the unreachable member at the peer URLs of the request.

@@ -114,7 +114,7 @@ impl Metrics {
             )?,
             read_indexes_failed: counter(
                 "etcd_server_read_indexes_failed_total",
-                "Linearizable reads that could not ask the leader for its commit index.",
+                "Requests for a read index that failed because the member was stopping.",
             )?,
             read_indexes_slow: counter(
                 "etcd_server_slow_read_indexes_total",
@@ -131,8 +131,8 @@ impl Metrics {
                 "etcd_disk_backend_commit_duration_seconds",
                 "Duration of writes of applied commands to the store.",
             )?,
-            health_success: counter("etcd_server_health_success", "Answers \"healthy\".")?,
-            health_failures: counter("etcd_server_health_failures", "Answers \"not healthy\".")?,
+            health_success: counter("etcd_server_health_success", "Passed /health checks.")?,
+            health_failures: counter("etcd_server_health_failures", "Failed /health checks.")?,
             healthcheck: register.gauges(
                 "etcd_server_healthcheck",
                 "Result of each check when it was last requested: 1 if it passed.",
@@ -278,7 +278,7 @@ impl Gauges {
             )?,
             in_use: gauge(
                 "etcd_mvcc_db_total_size_in_use_in_bytes",
-                "The same number: the store has no free pages.",
+                "Equals etcd_mvcc_db_total_size_in_bytes: the store has no free pages.",
             )?,
             quota: gauge(
                 "etcd_server_quota_backend_bytes",

@@ -161,7 +161,7 @@ fn made_later(
             (Some(left), Some(part)) => Ok(Some(((part, own), (left, next, memory)))),
             (Some(0), None) => Ok(None),
             _ => {
-                let text = "metastore: an answer does not have the length that was announced";
+                let text = "metastore: an answer does not have its announced length; please report this bug";
                 Err(Status::internal(text))
             }
         }

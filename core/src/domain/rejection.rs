@@ -25,7 +25,7 @@ pub enum Rejection {
     PeerUrlExists,
     #[error("member not found")]
     MemberNotFound,
-    #[error("the member is no learner")]
+    #[error("the member is not a learner")]
     NotLearner,
     #[error("there is a learner already")]
     TooManyLearners,

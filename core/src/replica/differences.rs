@@ -50,14 +50,16 @@ impl Replica {
                 let members: Vec<_> = wrong.iter().map(|id| self.named(*id)).collect();
                 tracing::error!(
                     ?members,
-                    "the rows of these members differ from those of a majority"
+                    "the rows of these members differ from those of a majority, and are replaced; \
+                     check their disks and memory"
                 );
                 self.comparison.found_wrong(wrong, at);
                 self.tell_different(outputs);
             }
             Some(Finding::Undecided) => {
                 tracing::error!(
-                    "the members have different rows, and no majority agrees which are right"
+                    "the members have different rows, and no majority agrees which are right; \
+                     see docs/operations.md#several-members"
                 );
                 self.refuse_writes();
             }
@@ -75,7 +77,8 @@ impl Replica {
             Some(Remedy::RefuseWrites { member }) => {
                 tracing::error!(
                     member = self.named(member),
-                    "the rows of this member are wrong, and the cluster cannot go on without it"
+                    "a member has wrong rows and every quorum needs it, so writes are refused; \
+                     see docs/operations.md#several-members"
                 );
                 self.refuse_writes();
             }

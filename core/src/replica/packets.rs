@@ -60,7 +60,7 @@ impl Replica {
             self.hear_follower(from, packet, &standing, outputs);
         } else if !packet.forwarded.is_empty() {
             // The sender's addition may not be applied here yet. It resends its proposals on reconnect.
-            refuse(from, "proposal", "the sender is no member yet", outputs);
+            refuse(from, "proposal", "the sender is not a member yet", outputs);
         }
         Ok(())
     }

@@ -60,7 +60,9 @@ impl Replica {
             && is_stuck
             && !self.driver.is_transferring()
         {
-            tracing::warn!("the disk does not sync the log, so another member is asked to lead");
+            tracing::warn!(
+                "a sync of the log takes longer than an election timeout, so another member is asked to lead"
+            );
             self.driver.transfer(next.id);
         }
     }

@@ -55,7 +55,10 @@ pub(super) async fn hand_over(context: &Context) {
         return;
     }
     if let Err(status) = members::hand_over(context).await {
-        tracing::warn!(error = status.message(), "no other member has taken the lead");
+        tracing::warn!(
+            error = status.message(),
+            "the leadership transfer failed, so the other members hold an election"
+        );
     }
 }
 

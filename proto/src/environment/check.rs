@@ -57,7 +57,9 @@ fn pace(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
     if heartbeat * 5 > ELECTION_TIMEOUT_MAX {
         let remedy = format!("write at most {}", shown(ELECTION_TIMEOUT_MAX / 5));
         return vec![
-            fields.heartbeat_interval.finding("more than a fifth of the longest election", remedy),
+            fields
+                .heartbeat_interval
+                .finding("more than a fifth of the longest election timeout", remedy),
         ];
     }
     if election < heartbeat * 5 {

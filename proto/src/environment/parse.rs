@@ -226,7 +226,7 @@ pub(super) fn millionths(text: &str) -> Parsed<u32> {
         Some(part) => Ok(part.round() as u32),
         None => {
             let remedy = "write a number in a million, as in 10000, or 1%, or 0.01";
-            Err(refusal("not a part of all calls", remedy))
+            Err(refusal("not a sampling rate", remedy))
         }
     }
 }

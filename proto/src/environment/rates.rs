@@ -108,7 +108,13 @@ pub(super) fn rules(field: &Field, mistakes: &mut Vec<Mistake>) -> Vec<RateRule>
     for text in items(field) {
         match rule(text) {
             Ok(rule) if rules.iter().any(|other| other.is_about_the_same(&rule)) => {
-                refuse(text, refusal("another rule limits the same", "remove one of them"));
+                refuse(
+                    text,
+                    refusal(
+                        "another rule limits the same calls in the same unit",
+                        "remove one of them",
+                    ),
+                );
             }
             Ok(_) if rules.len() == RULES_MAX => {
                 let remedy = format!("write at most {RULES_MAX} rules");

@@ -98,7 +98,7 @@ fn every_mistake_is_reported_at_once() {
             "METASTORE_ELECTION_TIMEOUT=\"soon\": \
              not a duration; write a number with a unit (ms, s, m, h), for example 500ms",
             "METASTORE_LOG_LEVEL=\"loud\": \
-             not a word that is known here; write one of error, warn, info, debug, trace",
+             unknown value; write one of error, warn, info, debug, trace",
             "METASTORE_AUTO_COMPACT=\"maybe\": neither true nor false; write true or false",
             "METASTORE_OBSERVATION_MAX_AGE=\"2500ms\": shorter than twice \
              METASTORE_OBSERVE_INTERVAL: one late answer of core would make it unready; write at least 4s",

@@ -115,7 +115,7 @@ macro_rules! choice {
                     $( $text $(| $other)* => Ok(Self::$variant), )+
                     _ => {
                         let remedy = format!("write one of {}", Self::NAMES.join(", "));
-                        Err(refusal("not a word that is known here", remedy))
+                        Err(refusal("unknown value", remedy))
                     }
                 }
             }

@@ -57,7 +57,7 @@ impl DiskWatch {
                 Err(error) => {
                     if !has_failed {
                         let directory = self.directory.to_str();
-                        warn!(directory, %error, "the sidecar cannot measure the disk");
+                        warn!(directory, %error, "the sidecar cannot measure the disk; check METASTORE_DATA_DIR");
                     }
                     has_failed = true;
                     // The level stays.

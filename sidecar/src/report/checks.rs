@@ -12,7 +12,7 @@ const ROWS: [Row; 14] = [
     Row {
         name: "observed",
         meaning: "the sidecar has a new answer of core",
-        advice: "Look whether core runs, and at its log. If this lasts, the liveness probe fails and \
+        advice: "Check that core runs, and read its log. If this lasts, the liveness probe fails and \
                  kubelet restarts core.",
     },
     Row {

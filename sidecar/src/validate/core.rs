@@ -46,7 +46,7 @@ impl CoreState {
     pub fn warning(&self, settings: &Settings) -> Option<Finding> {
         let Self::Unknown(error) = self else { return None };
         let socket = settings.admin.socket.display();
-        let reason = format!("whether core is there is not known: {socket}: {error}");
+        let reason = format!("cannot tell whether core runs: {socket}: {error}");
         let remedy = "run this command as a user of the socket's group (in a pod: set fsGroup)";
         Some(settings.finding("METASTORE_ADMIN_SOCKET", reason, remedy))
     }

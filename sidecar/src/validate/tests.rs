@@ -104,7 +104,7 @@ fn the_json_has_a_form_that_stays() {
         serde_json::json!([{
             "variable": "METASTORE_LOG_LEVEL",
             "value": "loud",
-            "reason": "not a word that is known here",
+            "reason": "unknown value",
             "remedy": "write one of error, warn, info, debug, trace",
         }])
     );

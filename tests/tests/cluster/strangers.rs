@@ -165,7 +165,7 @@ async fn a_member_without_a_leader_sends_a_false_member_away() {
     // While it still knows a leader, it refuses the greeting.
     eventually("the packet is refused", LIMIT, async || {
         let refused = pretend(url, stranger(&header), packet()).await;
-        refused.message().contains("a packet was not accepted").then_some(())
+        refused.message().contains("a packet was refused").then_some(())
     })
     .await;
 }

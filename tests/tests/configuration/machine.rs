@@ -303,5 +303,5 @@ fn a_socket_that_may_not_be_used_is_no_core() {
     let (code, said) = validate_as_another(place.path(), &[&FREE_PORTS[..], &own].concat());
     assert_eq!(code, Some(64), "{said}");
     assert!(said.contains("error: METASTORE_DATA_DIR"), "{said}");
-    assert!(said.contains("whether core is there is not known"), "{said}");
+    assert!(said.contains("cannot tell whether core runs"), "{said}");
 }

@@ -50,7 +50,7 @@ async fn slow_groups_of_writes_have_one_line_in_a_second() {
         client.set("a", number.to_string()).await;
     }
     let lines = eventually("a line", LIMIT, async || {
-        let lines = core.output().matches("the application of a group of writes was slow").count();
+        let lines = core.output().matches("applying a group of writes was slow").count();
         (lines > 0).then_some(lines as u64)
     })
     .await;

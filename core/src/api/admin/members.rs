@@ -12,7 +12,7 @@ use crate::domain::member::Member;
 /// that text.
 const REASON_MAX: usize = 200;
 const BEHIND: &str =
-    "all data anew: the leader does not have the log entries any more that it needs next";
+    "a full copy of the data: the leader has removed the log entries that it needs";
 
 /// All members by name, this one too.
 pub(super) fn members(context: &Context) -> Vec<pb::ClusterMember> {

@@ -116,7 +116,9 @@ impl Transfers {
             transfer.run(call, &reader, &board, &directory);
             transfers.newest.lock().retain(|_, (newest, _)| *newest != number);
         });
-        thread.map_err(|error| Status::internal(format!("no thread: {error}")))?;
+        thread.map_err(|error| {
+            Status::internal(format!("the sender cannot start a thread: {error}"))
+        })?;
         Ok(sent)
     }
 

@@ -137,12 +137,14 @@ async fn talk(context: &Arc<Context>, peer: &Arc<Peer>, url: &str) -> Status {
     let answer = match timeout(CONNECT_WITHIN, client.meet(Introduction::default())).await {
         Ok(Ok(answer)) => answer.into_inner(),
         Ok(Err(status)) => return status,
-        Err(_late) => return Status::unavailable("it accepts connections, and does not answer"),
+        Err(_late) => {
+            return Status::unavailable("the member accepts connections, but does not answer");
+        }
     };
     peer.answered();
     // A member that has just begun to listen does not know its volume yet.
     if answer.volume != 0 && answer.cluster_id == 0 {
-        return Status::unavailable("it has no data yet");
+        return Status::unavailable("the member has no data yet");
     }
     *peer.channel.lock() = Some(channel);
     peer.outbox.open();
@@ -167,7 +169,7 @@ async fn talk(context: &Arc<Context>, peer: &Arc<Peer>, url: &str) -> Status {
         sent: context.metrics.peers.sent(id),
     };
     match client.packets(frames).await {
-        Ok(_end) => Status::unavailable("it has closed the connection"),
+        Ok(_end) => Status::unavailable("the member has closed the connection"),
         Err(status) => status,
     }
 }

@@ -103,7 +103,7 @@ impl PeerService {
         let identity = &context.identity;
         if *cluster_id != identity.cluster_id {
             return Err(Status::permission_denied(format!(
-                "this member belongs to the cluster {:x}, not to {cluster_id:x}",
+                "this member belongs to the cluster {:x}, not to {cluster_id:x}; check the peer URLs",
                 identity.cluster_id
             )));
         }
@@ -181,7 +181,9 @@ impl PeerService {
             peer.map_err(|_late| Status::unavailable("this member is busy; connect again"))?;
         peer.heard();
         if peer.is_refused.swap(false, Ordering::Relaxed) {
-            return Err(Status::invalid_argument("a packet was not accepted; the log says why"));
+            return Err(Status::invalid_argument(
+                "a packet was refused; the receiver's log says why",
+            ));
         }
         let stopping = |_refused| Status::unavailable("this member is stopping");
         context.inbox.put(Input::Packet { from, packet }).map_err(stopping)?;

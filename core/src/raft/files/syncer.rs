@@ -64,7 +64,9 @@ impl Drop for Syncer {
     fn drop(&mut self) {
         self.requests = None;
         if let Some(Err(_panic)) = self.thread.take().map(JoinHandle::join) {
-            tracing::error!("the thread that syncs the raft log has panicked");
+            tracing::error!(
+                "the thread that syncs the raft log has panicked; please report this bug"
+            );
         }
     }
 }

@@ -44,6 +44,19 @@ impl Default for Lines {
 pub struct Line(Arc<Semaphore>);
 
 impl Line {
+    /// Runs a short read at once on this thread, and any other as [`Self::read`] does.
+    pub async fn read_here_if<T: Send + 'static>(
+        &self,
+        is_short: bool,
+        deadline: Option<Instant>,
+        read: impl FnOnce() -> Result<T, Unreadable> + Send + 'static,
+    ) -> Result<T, Status> {
+        if is_short {
+            return read().map_err(|error| status::unreadable(&error));
+        }
+        self.read(deadline, read).await
+    }
+
     /// Waits for a place, then reads on a pool thread. The wait ends when the client cancels the call, and
     /// at its deadline.
     pub async fn read<T: Send + 'static>(

@@ -3,6 +3,7 @@
 //! A read never waits for writes. A linearizable read must first ask the board
 //! ([`Board::reads_are_linear`]) or wait for its read index.
 
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -23,6 +24,8 @@ use crate::store::{Kept, Rows, Store};
 /// Counting the keys of an older revision reads the births and deaths of keys since then. Up to
 /// 1,000 revisions that is quick.
 const NEW_REVISIONS: i64 = 1000;
+/// Keys of a lease that are in memory together.
+const LEASE_KEYS_AT_ONCE: usize = 1000;
 
 type FaultHook = Arc<dyn Fn(&Fault) + Send + Sync>;
 
@@ -154,15 +157,20 @@ impl Reader {
         })
     }
 
-    pub fn lease_keys(&self, lease: i64) -> Result<Vec<Bytes>, Fault> {
+    /// Visits the keys that a lease has now, from the key `from` on, until `visit` stops.
+    pub fn lease_keys(
+        &self,
+        lease: i64,
+        mut from: Bytes,
+        mut visit: impl FnMut(&Bytes) -> ControlFlow<()>,
+    ) -> Result<(), Fault> {
         self.report(self.store.at_one_moment(|rows| {
-            let (mut keys, mut has_more) = rows.lease_keys(lease, &[], usize::MAX)?;
-            while let Some(last) = keys.last().filter(|_| has_more) {
-                let (more, is_unfinished) = rows.lease_keys(lease, &successor(last), usize::MAX)?;
-                keys.extend(more);
-                has_more = is_unfinished;
+            loop {
+                let (keys, has_more) = rows.lease_keys(lease, &from, LEASE_KEYS_AT_ONCE)?;
+                let goes_on = keys.iter().try_for_each(&mut visit).is_continue() && has_more;
+                let Some(last) = keys.last().filter(|_| goes_on) else { return Ok(()) };
+                from = successor(last);
             }
-            Ok(keys)
         }))
     }
 

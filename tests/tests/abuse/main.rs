@@ -13,6 +13,7 @@
 mod arriving;
 mod bursts;
 mod connections;
+mod lease_keys;
 mod lists;
 mod long_entries;
 mod mix;

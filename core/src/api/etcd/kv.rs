@@ -13,7 +13,6 @@ use super::draft::{Draft, UNCOUNTED_BYTES};
 use super::{check, compares, convert, header, status};
 use crate::api::call::Call;
 use crate::api::durations::Request;
-use crate::api::lines::Line;
 use crate::api::record::Stage;
 use crate::api::reply::Reply;
 use crate::api::request_body::{EncodedTxn, FromWire};
@@ -21,7 +20,7 @@ use crate::domain::command::{Command, Range, Txn};
 use crate::domain::effects::{Response, TxnResponse};
 use crate::domain::mvcc::range::put_framed;
 use crate::domain::{KeyValue, Version};
-use crate::replica::{Slices, Unreadable};
+use crate::replica::Slices;
 
 /// etcd limits the size of a request's entry in the raft log. An entry has this many bytes besides
 /// the request: header, field number, length.
@@ -100,11 +99,11 @@ async fn list(call: &Call, query: Range) -> Result<Reply, Status> {
         read.map_err(|error| status::unreadable(&error))?;
     }
     let is_short = !rows.has_more() && rows.is_count_cheap();
-    reply(call, &call.edge.context.lines.lists, is_short, move || {
+    let make = move || {
         answer::range(&mut draft, &mut rows, |newest| header::at(&context, newest))?;
         Ok(draft.into_reply())
-    })
-    .await
+    };
+    call.edge.context.lines.lists.read_here_if(is_short, call.record.deadline, make).await
 }
 
 /// An empty response whose memory is charged to the calling client.
@@ -145,24 +144,12 @@ pub async fn delete(call: Call, request: pb::DeleteRangeRequest) -> Result<Reply
     context.metrics.deletes.inc();
     let header = header::at(context, revision);
     let (reader, mut draft) = (context.reader.clone(), empty_draft(&call));
-    reply(&call, &context.lines.lists, deleted.is_short(), move || {
+    let is_short = deleted.is_short();
+    let make = move || {
         answer::deleted(&mut draft, (&reader, &kept), deleted, header)?;
         Ok(draft.into_reply())
-    })
-    .await
-}
-
-/// Makes a reply here if it is short, else on a pool thread.
-async fn reply(
-    call: &Call,
-    line: &Line,
-    is_short: bool,
-    make: impl FnOnce() -> Result<Reply, Unreadable> + Send + 'static,
-) -> Result<Reply, Status> {
-    if is_short {
-        return make().map_err(|error| status::unreadable(&error));
-    }
-    line.read(call.record.deadline, make).await
+    };
+    context.lines.lists.read_here_if(is_short, call.record.deadline, make).await
 }
 
 /// A transaction that only reads is not proposed.
@@ -190,11 +177,12 @@ pub async fn txn(call: Call, encoded: EncodedTxn) -> Result<Reply, Status> {
     };
     let header = header::at(context, revision);
     let (reader, mut draft) = (context.reader.clone(), empty_draft(&call));
-    reply(&call, &context.lines.txns, response.is_short(), move || {
+    let is_short = response.is_short();
+    let make = move || {
         answer::txn(&mut draft, (&reader, &kept), response, header)?;
         Ok(draft.into_reply())
-    })
-    .await
+    };
+    context.lines.txns.read_here_if(is_short, call.record.deadline, make).await
 }
 
 async fn read_txn(

@@ -9,7 +9,7 @@ use rand::Rng;
 use tokio_stream::StreamExt;
 use tonic::Status;
 
-use super::{header, status};
+use super::{header, lease_keys, status};
 use crate::api::call::Call;
 use crate::api::edge::Edge;
 use crate::api::leases;
@@ -106,12 +106,16 @@ pub async fn time_to_live(
         };
         return Ok(Reply::of(&gone));
     };
-    let keys = if request.keys {
-        context.reader.lease_keys(id).map_err(|fault| status::fault(&fault))?
-    } else {
-        Vec::new()
-    };
-    Ok(Reply::of(&pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys }))
+    let keys = Vec::new();
+    let reply = Reply::of(&pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys });
+    if !request.keys {
+        return Ok(reply);
+    }
+    let is_short = lease_keys::are_few(&context.reader, id).map_err(|it| status::fault(&it))?;
+    let reader = context.reader.clone();
+    let memory = context.answers.share(&call.record.connection.client);
+    let read = move || Ok(lease_keys::append(reply, reader, id, memory)?);
+    context.lines.lists.read_here_if(is_short, call.record.deadline, read).await
 }
 
 pub async fn leases(call: Call, _request: pb::LeaseLeasesRequest) -> Result<Reply, Status> {

@@ -6,7 +6,7 @@
 //! |---|---|
 //! | which requests are malformed, or cost too much | `check.rs`, `compares.rs` |
 //! | how a request becomes a command | `convert.rs` |
-//! | how a response gets its rows and its header | `answer.rs`, `draft.rs`, `header.rs` |
+//! | how a response gets its rows and its header | `answer.rs`, `draft.rs`, `lease_keys.rs`, `header.rs` |
 //! | which code and text an error has | `status.rs` |
 //! | which version of etcd clients are told | `version.rs` |
 
@@ -21,6 +21,7 @@ pub mod header;
 pub mod health;
 pub mod kv;
 pub mod lease;
+mod lease_keys;
 pub mod maintenance;
 pub mod range_stream;
 pub mod status;

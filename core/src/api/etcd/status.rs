@@ -53,6 +53,10 @@ pub const LEASE_EXISTS: StaticStatus =
     fixed(Code::FailedPrecondition, "etcdserver: lease already exists");
 pub const LEASE_TTL_TOO_LARGE: StaticStatus =
     fixed(Code::OutOfRange, "etcdserver: too large lease TTL");
+pub const LEASE_KEYS_CHANGED: StaticStatus = fixed(
+    Code::Unavailable,
+    "metastore: the keys of the lease have changed while they were sent; ask again",
+);
 pub const CORRUPT: StaticStatus = fixed(Code::DataLoss, "etcdserver: corrupt cluster");
 pub const NO_LEADER: StaticStatus = fixed(Code::Unavailable, "etcdserver: no leader");
 pub const STOPPED: StaticStatus = fixed(Code::Unavailable, "etcdserver: server stopped");

@@ -1,6 +1,9 @@
 //! The whole state of a member equals the model's: leases, alarms, sizes, time marks, every key at
 //! every revision that can be read.
 
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
 use std::collections::BTreeMap;
 
 use metastore_core::domain::command::Range;
@@ -43,7 +46,12 @@ pub(crate) fn check_rows(
     }
     for id in model.leases.keys() {
         let attached = model.now().values().filter(|kv| kv.lease == *id);
-        let got = reader.lease_keys(*id).map_err(|fault| Finding(fault.to_string()))?;
+        let mut got = Vec::new();
+        let read = reader.lease_keys(*id, Bytes::new(), |key| {
+            got.push(key.clone());
+            ControlFlow::Continue(())
+        });
+        read.map_err(|fault| Finding(fault.to_string()))?;
         same("the keys of a lease", &got, &attached.map(|kv| kv.key.clone()).collect())?;
     }
     hash::check(reader, 0, model)
@@ -61,6 +69,6 @@ fn check_sizes(totals: &Totals, model: &Model) -> Verdict {
 
 /// A key and its fields as the wire has them.
 fn row_bytes(kv: &Kv) -> i64 {
-    let fields = Kv { key: bytes::Bytes::new(), ..kv.clone() };
+    let fields = Kv { key: Bytes::new(), ..kv.clone() };
     (kv.key.len() + fields.encoded_len()) as i64 + ROW_OVERHEAD
 }

@@ -1,0 +1,114 @@
+//! The keys in the answer to LeaseTimeToLive. A lease may have more keys than fit in memory.
+//!
+//! gRPC sends the length of a message first. So keys for which the budget for answers has no memory
+//! are read twice: once for their length, and again while the client takes them. The store keeps no
+//! history of a lease's keys, so the call fails if the second read finds other keys.
+
+use std::ops::ControlFlow;
+
+use bytes::{Bytes, BytesMut};
+use prost::encoding::bytes as field;
+use tonic::Status;
+
+use super::draft::UNCOUNTED_BYTES;
+use super::status;
+use crate::api::limits::Share;
+use crate::api::reply::{LATER_PART_BYTES, Later, Reply};
+use crate::domain::Fault;
+use crate::domain::key::successor;
+use crate::replica::Reader;
+
+/// The field `keys` of `LeaseTimeToLiveResponse`.
+const KEYS_FIELD: u32 = 5;
+/// About 1,000 usual keys.
+const FEW_BYTES: usize = 64 << 10;
+
+/// The encoded length and the checksum of a list of keys.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Digest {
+    len: usize,
+    crc: u32,
+}
+
+impl Digest {
+    fn add(&mut self, key: &Bytes) {
+        self.len += field::encoded_len(KEYS_FIELD, key);
+        self.crc = crc32c::crc32c_append(self.crc, key);
+    }
+}
+
+/// Whether the keys of a lease are few enough for the serving thread to read them, as most are.
+pub(super) fn are_few(reader: &Reader, lease: i64) -> Result<bool, Fault> {
+    let mut len = 0;
+    reader.lease_keys(lease, Bytes::new(), |key| {
+        len += field::encoded_len(KEYS_FIELD, key);
+        if len <= FEW_BYTES { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    Ok(len <= FEW_BYTES)
+}
+
+/// Adds the keys of a lease to `reply`. May wait for the disk.
+pub(super) fn append(
+    reply: Reply,
+    reader: Reader,
+    lease: i64,
+    mut memory: Share,
+) -> Result<Reply, Fault> {
+    let (mut all, mut longest, mut fits) = (Digest::default(), 0, true);
+    let (mut held, mut part) = (Vec::new(), BytesMut::new());
+    reader.lease_keys(lease, Bytes::new(), |key| {
+        all.add(key);
+        longest = longest.max(key.len());
+        fits = fits && memory.reach(all.len.saturating_sub(UNCOUNTED_BYTES));
+        if fits {
+            field::encode(KEYS_FIELD, key, &mut part);
+        }
+        // Copies of exact length: a buffer that grows takes up to twice the memory.
+        if part.len() >= LATER_PART_BYTES {
+            held.push(Bytes::copy_from_slice(&part));
+            part.clear();
+        }
+        ControlFlow::Continue(())
+    })?;
+    if fits {
+        held.push(part.freeze());
+        return Ok(Reply { body: held.remove(0), rest: held, memory: Some(memory), ..reply });
+    }
+    let len = all.len;
+    let mut parts = Parts { reader, lease, from: Bytes::new(), sent: Digest::default(), all };
+    let later = Later { len, longest, next: Box::new(move || parts.read()) };
+    Ok(Reply { later: Some(later), memory: Some(memory.another()), ..reply })
+}
+
+/// The second read of the keys.
+struct Parts {
+    reader: Reader,
+    lease: i64,
+    from: Bytes,
+    sent: Digest,
+    /// What the first read has found.
+    all: Digest,
+}
+
+impl Parts {
+    /// The next keys, encoded; `None` at the end.
+    fn read(&mut self) -> Result<Option<Bytes>, Status> {
+        if self.sent == self.all {
+            return Ok(None);
+        }
+        let (mut part, mut last) = (BytesMut::new(), Bytes::new());
+        let read = self.reader.lease_keys(self.lease, self.from.clone(), |key| {
+            self.sent.add(key);
+            field::encode(KEYS_FIELD, key, &mut part);
+            last = key.clone();
+            let has_room = part.len() < LATER_PART_BYTES && self.sent.len < self.all.len;
+            if has_room { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+        read.map_err(|fault| status::fault(&fault))?;
+        if part.is_empty() || self.sent.len >= self.all.len && self.sent != self.all {
+            return Err(status::LEASE_KEYS_CHANGED.into());
+        }
+        self.from = successor(&last);
+        Ok(Some(part.freeze()))
+    }
+}

@@ -36,9 +36,10 @@ impl AlarmLog {
         }
         for alarm in self.logged.iter().filter(|alarm| !raised.contains(alarm)) {
             let member = format!("{:x}", alarm.member);
-            let is_last = !alarms.is_raised(alarm.kind);
-            let now =
-                if is_last { "writes are accepted again" } else { "another alarm is still raised" };
+            let now = match raised {
+                [] => "writes are accepted again",
+                _ => "another alarm is still raised",
+            };
             tracing::warn!(member, "the alarm {} is cleared: {now}", name(alarm));
         }
         self.logged = raised.to_vec();

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use metastore_proto::etcdserverpb::alarm_request::AlarmAction::{self, Activate, Deactivate};
+use metastore_proto::etcdserverpb::{self as pb, AlarmType};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
 use metastore_tests::requests::{Operation, key, txn};
@@ -56,4 +58,20 @@ async fn slow_groups_of_writes_have_one_line_in_a_second() {
     .await;
     let seconds = since.elapsed().as_secs();
     assert!(lines <= seconds + 1, "{lines} lines in {seconds} s");
+}
+
+#[tokio::test]
+async fn the_log_promises_writes_only_when_no_alarm_is_left() {
+    let core = Core::start().await;
+    let client = core.client();
+    let member_id = client.status(pb::StatusRequest {}).await.unwrap().header.unwrap().member_id;
+    let set = async |action: AlarmAction, kind: AlarmType, line: &str| {
+        let request = pb::AlarmRequest { action: action.into(), member_id, alarm: kind.into() };
+        client.alarm(request).await.unwrap();
+        eventually(line, LIMIT, async || core.output().contains(line).then_some(())).await;
+    };
+    set(Activate, AlarmType::Nospace, "NOSPACE by a client is raised").await;
+    set(Activate, AlarmType::Corrupt, "CORRUPT is raised").await;
+    set(Deactivate, AlarmType::Corrupt, "CORRUPT is cleared: another alarm is still raised").await;
+    set(Deactivate, AlarmType::Nospace, "is cleared: writes are accepted again").await;
 }

@@ -70,7 +70,8 @@ impl LeaseKeeper {
     pub(super) fn follow(&self, mutation: &Mutation, now_ms: i64) {
         if let Mutation::SetLease { id, ttl } = mutation {
             self.granted(*id, *ttl, now_ms);
-            self.grants.fetch_add(1, Ordering::Relaxed);
+            // A time to live of 0 marks a lease whose keys are deleted by several entries.
+            self.grants.fetch_add(u64::from(*ttl > 0), Ordering::Relaxed);
         } else if let Mutation::SetLeaseLeft { id, left, .. } = mutation {
             self.checkpoint(*id, *left, now_ms);
         } else if let Mutation::RemoveLease { id } = mutation {
@@ -96,5 +97,21 @@ impl LeaseKeeper {
     /// This member leads, and may renew leases until `until_ms`. 0: it does not lead any more.
     pub(super) fn keep_until(&self, until_ms: i64) {
         self.kept_until.store(until_ms, Ordering::Release);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_revocation_in_several_entries_is_no_grant() {
+        let keeper = LeaseKeeper::default();
+        for ttl in [60, 0, 0] {
+            keeper.follow(&Mutation::SetLease { id: 7, ttl }, 0);
+        }
+        keeper.follow(&Mutation::RemoveLease { id: 7 }, 0);
+        let counted = [keeper.grants, keeper.revocations].map(AtomicU64::into_inner);
+        assert_eq!(counted, [1, 1]);
     }
 }

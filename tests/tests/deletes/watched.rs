@@ -65,6 +65,7 @@ async fn a_watcher_gets_a_large_delete_in_one_message() {
         events.extend(response.events);
     }
     assert_eq!(events.len(), VALUES);
+    assert_eq!(core.metric("etcd_debugging_mvcc_events_total").await, Some(3 * VALUES));
     assert_deletes_in_order(&events, Some(&values));
     assert_modest(&core);
 }

@@ -23,7 +23,8 @@ pub(super) struct Measuring {
     /// All watchers that wait for the revision.
     pub watchers: Vec<WatcherId>,
     registry: Registry,
-    lens: HashMap<GroupId, usize>,
+    /// The encoded length and the number of the events of each group.
+    sizes: HashMap<GroupId, (usize, u64)>,
     events: LongEvents,
 }
 
@@ -34,6 +35,7 @@ pub(super) struct Measured {
     pub spec: Spec,
     /// Length of the encoded events.
     pub len: usize,
+    pub count: u64,
 }
 
 impl Measuring {
@@ -43,7 +45,7 @@ impl Measuring {
         registry.settle();
         let watchers = watchers.into_iter().map(|(_, id)| id).collect();
         let events = LongEvents::new(reader, revision);
-        Self { watchers, registry, lens: HashMap::new(), events }
+        Self { watchers, registry, sizes: HashMap::new(), events }
     }
 
     pub(super) fn events(&self) -> &LongEvents {
@@ -52,7 +54,7 @@ impl Measuring {
 
     /// Reads a slice. Returns whether another follows.
     pub(super) fn step(&mut self) -> Result<bool, Unreadable> {
-        let Self { registry, lens, events, .. } = self;
+        let Self { registry, sizes, events, .. } = self;
         let mut found = Vec::new();
         let slice = events.read(&mut |event| {
             registry.find(event.key, &mut found);
@@ -63,7 +65,9 @@ impl Measuring {
             for id in &found {
                 let spec = registry.spec(*id).filter(|spec| spec.wants(event.is_delete()));
                 if let Some(spec) = spec {
-                    *lens.entry(*id).or_default() += encode::len(event, spec.prev_kv);
+                    let (len, count) = sizes.entry(*id).or_default();
+                    *len += encode::len(event, spec.prev_kv);
+                    *count += 1;
                 }
             }
         }
@@ -72,9 +76,9 @@ impl Measuring {
 
     /// The messages to send, after the last slice.
     pub(super) fn finish(&self) -> Vec<Measured> {
-        let measured = self.lens.iter().filter_map(|(id, len)| {
+        let measured = self.sizes.iter().filter_map(|(id, &(len, count))| {
             let spec = self.registry.spec(*id)?.clone();
-            Some(Measured { watchers: self.registry.watchers(*id).collect(), spec, len: *len })
+            Some(Measured { watchers: self.registry.watchers(*id).collect(), spec, len, count })
         });
         measured.collect()
     }

@@ -235,9 +235,11 @@ impl Inner {
     fn send_measured(&mut self, measuring: &Measuring) {
         let (events, mut in_parts) = (measuring.events(), Vec::new());
         let header = header::at(&self.context, events.revision());
-        for Measured { watchers, spec, len } in measuring.finish() {
+        for Measured { watchers, spec, len, count } in measuring.finish() {
             for id in watchers {
-                let Some(owner) = self.owners.get(&id) else { continue };
+                let Some(owner) = self.owners.get_mut(&id) else { continue };
+                owner.got_events = true;
+                self.context.metrics.events.inc_by(count);
                 if owner.fragments {
                     self.fragments.push_back(Fragments::new(id, events, spec.clone(), len));
                     in_parts.push(id);

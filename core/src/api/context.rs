@@ -148,7 +148,7 @@ impl Context {
 
     /// Wakes the callers of [`Self::leaderless`] while this member has no leader. One task runs
     /// this for all streams.
-    pub async fn watch_for_leader(&self) {
+    pub async fn watch_for_leader(self: Arc<Self>) {
         let mut since = Instant::now();
         loop {
             let timeout = self.settings().raft.election_timeout;
@@ -158,6 +158,16 @@ impl Context {
             } else if since.elapsed() >= 3 * timeout {
                 self.is_leaderless.notify_waiters();
             }
+        }
+    }
+
+    /// Updates the statistics of clients once a second. Never returns.
+    pub async fn count_seconds(self: Arc<Self>) {
+        loop {
+            sleep(Duration::from_secs(1)).await;
+            self.rates.tidy();
+            self.places.count_second();
+            self.busiest.sample(&self.rates);
         }
     }
 

@@ -195,7 +195,10 @@ impl CallRecord {
     /// Notes for which members the cluster waited during the call, if the call needed other members.
     pub fn note_late_members(&self, board: &Board) {
         if self.spans().any(|span| span.stage.needs_members()) {
-            let (from, took) = (self.received_at, i64::from(self.took_us()));
+            let [received, admitted, ..] =
+                self.passed.each_ref().map(|passed| passed.load(Ordering::Relaxed));
+            let from = self.received_at + i64::from(received.max(admitted));
+            let took = i64::from(self.took_us());
             let late = board.late_members(from / 1000, (from + took) / 1000);
             // A call ends once.
             drop(self.late_members.set(late));

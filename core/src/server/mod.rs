@@ -2,7 +2,7 @@
 //!
 //! | thread | file | does |
 //! |---|---|---|
-//! | main | `run.rs`, `listener.rs` | starts and stops the others, accepts client connections, waits for signals |
+//! | main | `run.rs`, `listener.rs` | starts and stops the others, accepts client connections, samples their rates, waits for signals |
 //! | `serve-N` | `serving.rs` | serves the gRPC connections that it was given |
 //! | `http` | `serving.rs` | serves probes, metrics and other plain HTTP |
 //! | `consensus` | `consensus.rs` | steps the replica: appends to the log, syncs it, applies, answers |

@@ -96,8 +96,8 @@ async fn serve(settings: &Settings, warnings: &[Finding], hooks: Hooks) -> Resul
     peers.service.introduce(found::introduction(settings, &directory.volume()?));
     peers.connect(Arc::clone(&running.edges.peers));
     tokio::spawn(follow_hangups(hangups, admin_edge.clone()));
-    let context = Arc::clone(&admin_edge.context);
-    tokio::spawn(async move { context.watch_for_leader().await });
+    tokio::spawn(Arc::clone(&admin_edge.context).watch_for_leader());
+    tokio::spawn(Arc::clone(&admin_edge.context).count_seconds());
 
     let ended = tokio::select! {
         fault = faulted.recv() => Err(or_silent(fault)),

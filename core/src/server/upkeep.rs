@@ -1,4 +1,4 @@
-//! The thread `upkeep`: each second it looks at the disk, flushes rows if that is due, tells the
+//! The thread `upkeep`: each second it measures the disk, flushes rows if that is due, tells the
 //! raft log which entries are not needed any more, and has space reclaimed.
 
 use std::sync::Arc;
@@ -99,6 +99,7 @@ struct Rounds {
 impl Rounds {
     fn round(&mut self) -> Result<(), Fault> {
         self.check_store()?;
+        self.warn_if_alone();
         let reclaimable = self.reclamation.history_disk_bytes() + self.flushes.replay_bytes();
         self.context.board.room.note_reclaimable(reclaimable);
         let mut reclaims = self.reclamation.is_due();
@@ -134,18 +135,13 @@ impl Rounds {
         Ok(has_room)
     }
 
-    /// Reads a key, measures the disk, and shows both on the board. Also updates the statistics of
-    /// clients, and warns if no sidecar calls.
-    fn check_store(&mut self) -> Result<(), Fault> {
+    /// Reads a key, measures the disk, and shows both on the board.
+    fn check_store(&self) -> Result<(), Fault> {
         let context = &self.context;
         let read = context.reader.get(b"\0");
         context.board.show_local_read(read.is_ok(), clock::monotonic_ms());
         read?;
         context.quota.check_disk();
-        context.rates.tidy();
-        context.places.count_second();
-        context.busiest.sample(&context.rates);
-        self.warn_if_alone();
         Ok(())
     }
 

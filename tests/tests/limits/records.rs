@@ -5,8 +5,9 @@ use std::time::Duration;
 use metastore_proto::etcdserverpb::alarm_request::AlarmAction::{self, Activate, Deactivate};
 use metastore_proto::etcdserverpb::{self as pb, AlarmType};
 use metastore_tests::eventually::eventually;
-use metastore_tests::member::Core;
+use metastore_tests::member::{Core, Sidecar};
 use metastore_tests::requests::{Operation, key, txn};
+use serde_json::Value;
 use tokio::time::Instant;
 
 const LIMIT: Duration = Duration::from_secs(10);
@@ -74,4 +75,20 @@ async fn the_log_promises_writes_only_when_no_alarm_is_left() {
     set(Activate, AlarmType::Corrupt, "CORRUPT is raised").await;
     set(Deactivate, AlarmType::Corrupt, "CORRUPT is cleared: another alarm is still raised").await;
     set(Deactivate, AlarmType::Nospace, "is cleared: writes are accepted again").await;
+}
+
+/// Each compaction wakes the thread `upkeep`, whose rounds are therefore no measure of time.
+#[tokio::test]
+async fn compactions_do_not_change_the_rate_of_a_client() {
+    let core = Core::start().await;
+    let (client, sidecar) = (core.client(), Sidecar::start(&core, &[]).await);
+    eventually("500 calls within ten seconds", 2 * LIMIT, async || {
+        for _ in 0..20 {
+            let revision = client.set("a", "1").await;
+            client.compact(pb::CompactionRequest { revision, physical: false }).await.unwrap();
+        }
+        let report: Value = serde_json::from_str(&sidecar.probe("/report.json").await.body).ok()?;
+        (report["clients"][0]["calls_per_second"].as_u64()? >= 50).then_some(())
+    })
+    .await;
 }

@@ -15,6 +15,9 @@ use crate::replica::inbox::packet_bytes;
 /// Bytes that may wait. When there are more, the raft messages of new packets are dropped: raft sends their
 /// entries again.
 const BYTES_MAX: u64 = 64 << 20;
+/// Packets that may wait, also without their raft messages. With more the outbox closes: the
+/// connection ends when the member reads again, and the next one repeats what is still needed.
+const PACKETS_MAX: usize = 1 << 16;
 /// Larger packets are split into frames of about this size: raft may send 64 messages at once, and
 /// each can be as large as a request.
 const FRAME_BYTES: u64 = 1 << 20;
@@ -38,6 +41,9 @@ struct Queue {
 impl Outbox {
     pub(super) fn push(&self, mut packet: Packet) {
         let mut queue = self.queue.lock();
+        if queue.packets.len() >= PACKETS_MAX {
+            *queue = Queue { has_dropped: true, ..Queue::default() };
+        }
         if !queue.is_open {
             return;
         }
@@ -186,5 +192,16 @@ mod tests {
         assert_eq!(questions, 100, "the rest is never dropped");
         drop(queue);
         assert!(outbox.take_dropped() && !outbox.take_dropped());
+    }
+
+    #[test]
+    fn a_member_that_takes_nothing_for_hours_loses_its_connection() {
+        let outbox = Outbox::default();
+        outbox.open();
+        for _ in 0..=PACKETS_MAX {
+            outbox.push(packet(0, 0));
+        }
+        assert!(!outbox.is_open() && outbox.take_dropped());
+        assert_eq!(outbox.queue.lock().packets.len(), 0);
     }
 }

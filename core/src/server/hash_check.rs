@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_proto::peer::HashRequest;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
 use crate::api::Edge;
@@ -21,6 +21,9 @@ const POLLS_PER_COMPARISON: u32 = 100;
 const RETRY: Duration = Duration::from_secs(60);
 /// A comparison reads all rows of all members. So the pause after it is at least this many times as long.
 const PAUSE_FACTOR: i64 = 9;
+/// Another member gets a minute for its hash, and ten times as long as this member has taken.
+const HASH_WITHIN: Duration = Duration::from_secs(60);
+const SLOWER_MAX: u32 = 10;
 
 /// When each other member is to be compared with this one, on the monotonic clock. A new leader has a schedule of its
 /// own, so a change of the leader may bring a comparison early, and never skips one.
@@ -104,18 +107,20 @@ pub(super) async fn run(edge: Arc<Edge>, every: Duration) {
     }
 }
 
-/// The hash of each member that answers and has compacted as much as this one.
+/// The hash of this member, and of each other one that answers in time and has compacted as much.
 async fn hashes(edge: &Arc<Edge>) -> Result<BTreeMap<u64, u64>, Status> {
-    let context = &edge.context;
+    let (context, began) = (&edge.context, Instant::now());
     let own = hash_at(context, context.board.visible_revision()).await?;
+    let patience = HASH_WITHIN + SLOWER_MAX * began.elapsed();
     let mut hashes = BTreeMap::from([(context.identity.member_id, u64::from(own.hash))]);
     for member in context.board.members().iter() {
         let Some(mut client) = context.peers.client(member.id) else { continue };
         let request = HashRequest { revision: own.revision };
-        if let Ok(answer) = client.hash(request).await.map(tonic::Response::into_inner)
-            && answer.compacted == own.compacted
+        // A member whose disk hangs never answers, but its connection stays alive.
+        if let Ok(Ok(answer)) = timeout(patience, client.hash(request)).await
+            && answer.get_ref().compacted == own.compacted
         {
-            hashes.insert(member.id, u64::from(answer.hash));
+            hashes.insert(member.id, u64::from(answer.get_ref().hash));
         }
     }
     Ok(hashes)

@@ -57,7 +57,9 @@ pub async fn member_add(call: Call, request: pb::MemberAddRequest) -> Result<Rep
     let is_learner = request.is_learner;
     let id = change(&call, asked(Kind::Add, 0, peer_urls, is_learner)).await?;
     let members = listed(&call);
-    let member = members.iter().find(|member| member.id == id).cloned();
+    // Clients read the new member from the answer, and this member may not have applied it in time.
+    let member = members.iter().find(|member| member.id == id).ok_or(status::TIMED_OUT)?;
+    let member = Some(member.clone());
     Ok(Reply::of(&pb::MemberAddResponse { header: Some(header(&call)), member, members }))
 }
 

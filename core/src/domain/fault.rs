@@ -21,7 +21,7 @@ pub enum FaultKind {
     Disk,
     /// There was no space for a write: on the volume (ENOSPC), or in a quota of it (EDQUOT). Exit code 74.
     Full,
-    /// The system gives core too few threads or open files. Exit code 71.
+    /// The system gives core too few threads, open files or memory. Exit code 71.
     System,
     /// Core cannot have a directory, a port or a socket, mostly because another process has it.
     /// Exit code 69.

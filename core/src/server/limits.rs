@@ -1,5 +1,5 @@
 //! The limits of this process, and whether they are enough: open files, memory, CPU. Each container
-//! of a pod has its own, so core must look itself.
+//! of a pod has its own, so core reads them itself.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -44,12 +44,16 @@ pub(super) struct Limits {
 impl Limits {
     /// The limits of this process. Before that it raises its limit of open files as far as it may,
     /// and turns off huge pages, with which each used byte may take 2 MiB.
-    pub(super) fn take() -> Self {
+    pub(super) fn take(settings: &Settings) -> Result<Self, Fault> {
+        check_cache(settings)?;
         if let Err(error) = disable_transparent_huge_pages(true) {
             tracing::warn!(%error, "huge pages stay on, so core may need much more memory");
         }
         let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-        Self { open_files: raise_open_files(), ..of_cgroup(&groups, Path::new("/sys/fs/cgroup")) }
+        Ok(Self {
+            open_files: raise_open_files(),
+            ..of_cgroup(&groups, Path::new("/sys/fs/cgroup"))
+        })
     }
 
     /// A warning for each limit that is too low.
@@ -100,6 +104,19 @@ impl Limits {
         let remedy = "allow the container one processor or more, or set no limit";
         Some(Finding::of_name("cgroup CPU quota", reason, remedy))
     }
+}
+
+/// Refuses a cache that is larger than the memory of the machine. RocksDB maps a table for the whole
+/// cache at once, and aborts if the system refuses that.
+fn check_cache(settings: &Settings) -> Result<(), Fault> {
+    let system = rustix::system::sysinfo();
+    let memory = system.totalram.saturating_mul(system.mem_unit.into());
+    if settings.store.block_cache_bytes <= memory {
+        return Ok(());
+    }
+    let reason = format!("this machine has only {}MiB of memory", memory >> 20);
+    let finding = settings.finding("METASTORE_BLOCK_CACHE_BYTES", reason, "set a smaller cache");
+    Err(Fault::system(finding.to_string()))
 }
 
 /// A warning if the median of the synced test writes is too long.

@@ -46,7 +46,7 @@ pub fn run(settings: &Settings, warnings: &[Finding], hooks: Hooks) -> Result<()
 async fn serve(settings: &Settings, warnings: &[Finding], hooks: Hooks) -> Result<End, Fault> {
     let (mut stop, hangups) = (Signals::new()?, Hangups::new()?);
     let board = Arc::new(Board::new());
-    let limits = limits::Limits::take();
+    let limits = limits::Limits::take(settings)?;
     let connections_max =
         limits.connections_max(serving::threads(settings.listen.serving_threads))?;
     warnings.iter().chain(&limits.warnings(settings)).for_each(|it| warn(&board, it));

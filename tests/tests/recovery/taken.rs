@@ -88,3 +88,12 @@ async fn too_few_open_files_are_refused() {
         assert!(output.contains("open files"), "{files}: {output}");
     }
 }
+
+#[tokio::test]
+async fn a_cache_beyond_the_memory_of_the_machine_is_refused() {
+    for cache in ["100TiB", "1000TiB", "9000000000000000000"] {
+        let (code, output) = refused(Core::launch(&[("METASTORE_BLOCK_CACHE_BYTES", cache)])).await;
+        assert_eq!(code, Some(71), "{cache}: {output}");
+        assert!(output.contains("MiB of memory; set a smaller cache"), "{cache}: {output}");
+    }
+}

@@ -224,11 +224,12 @@ impl Schedule {
         Self { settings, due: Instant::now() + pause, failures: 0, skipped: None }
     }
 
-    /// Returns when the next run is due, or when a reason to skip it is to be counted again.
+    /// Returns when the next run is due, or when a reason to skip it is to be counted again. An
+    /// urgent run may be skipped long before the next run is due.
     async fn wait(&self) {
         match &self.skipped {
             _ if !self.settings.auto_compact => pending().await,
-            Some(skipped) => sleep_until(skipped.counted_until).await,
+            Some(skipped) => sleep_until(skipped.counted_until.max(self.due)).await,
             None => sleep_until(self.due).await,
         }
     }

@@ -359,3 +359,11 @@ fn a_retry_never_waits_longer_than_the_interval() {
     assert_eq!(pause(INTERVAL, u32::MAX), INTERVAL);
     assert_eq!(pause(SECOND, 1), SECOND);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_skipped_urgent_run_does_not_wake_the_scheduler_before_the_next_is_due() {
+    let now = Instant::now();
+    let skipped = Some(Skipped { reason: "not_leader", counted_until: now });
+    Schedule { settings: settings(), due: now + INTERVAL, failures: 0, skipped }.wait().await;
+    assert_eq!(now.elapsed(), INTERVAL);
+}

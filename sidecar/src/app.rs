@@ -23,7 +23,7 @@ use crate::disk::{DiskMetrics, DiskState, DiskWatch};
 use crate::guard::Guard;
 use crate::health::{Observation, Observer};
 use crate::metrics::{CoreMetrics, Metrics, ProcessMetrics};
-use crate::reload::{ReadEnvironment, ReloadMetrics, Reloader};
+use crate::reload::{ReadEnvironment, ReloadMetrics, Reloader, Warnings};
 use crate::report::{Historian, LastHour};
 use crate::router::router;
 use crate::serve::{CONNECTIONS_MAX, serve};
@@ -37,8 +37,7 @@ const RESTART: Duration = Duration::from_secs(1);
 /// What `main` has prepared.
 pub struct Start {
     pub settings: Settings,
-    /// Warnings about settings and machine.
-    pub warnings: Vec<String>,
+    pub warnings: Warnings,
     pub listener: TcpListener,
     pub verbosity: Verbosity,
     /// The receiver of SIGHUP. It is installed early, because an unhandled SIGHUP ends the process.
@@ -64,9 +63,9 @@ fn spawn(
     publish: watch::Sender<Observation>,
     observed: &watch::Receiver<Observation>,
 ) -> JoinSet<()> {
-    let Start { settings, warnings: known, listener, verbosity, hangup, read } = start;
+    let Start { settings, warnings: at_start, listener, verbosity, hangup, read } = start;
     let (tune, tunable) = watch::channel(Tunable::from(&settings));
-    let (warn, warnings) = watch::channel(Arc::from(known.clone()));
+    let (warn, warnings) = watch::channel(at_start.texts().collect());
     let mut parts = Parts {
         tasks: JoinSet::new(),
         families: Vec::new(),
@@ -92,7 +91,7 @@ fn spawn(
         hangup,
         tune,
         log_level,
-        known,
+        warnings: at_start,
         warn,
         for_core,
         metrics: reloads,

@@ -9,6 +9,7 @@ use metastore_proto::environment::{self, LogFormat, Mistake, Review, Settings, W
 use metastore_sidecar::app::{self, Start};
 use metastore_sidecar::arguments::{self, Command, Format};
 use metastore_sidecar::listen;
+use metastore_sidecar::reload::Warnings;
 use metastore_sidecar::status::{self, Found};
 use metastore_sidecar::telemetry::{self, Verbosity};
 use metastore_sidecar::validate::{print, report};
@@ -72,7 +73,7 @@ fn start() -> ExitCode {
     if !mistakes.is_empty() {
         return refuse_settings(settings.log.format, &mistakes);
     }
-    serve(settings, &warnings, verbosity)
+    serve(settings, warnings, verbosity)
 }
 
 /// Reports wrong settings. With the log format JSON they are logged as JSON, because a log
@@ -87,7 +88,7 @@ fn refuse_settings(format: LogFormat, mistakes: &[Mistake]) -> ExitCode {
     ExitCode::from(EXIT_CONFIGURATION)
 }
 
-fn serve(settings: Settings, warnings: &[Warning], verbosity: Verbosity) -> ExitCode {
+fn serve(settings: Settings, warnings: Vec<Warning>, verbosity: Verbosity) -> ExitCode {
     let runtime = match runtime() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -101,7 +102,7 @@ fn serve(settings: Settings, warnings: &[Warning], verbosity: Verbosity) -> Exit
     code
 }
 
-async fn run(settings: Settings, known: &[Warning], verbosity: Verbosity) -> ExitCode {
+async fn run(settings: Settings, of_settings: Vec<Warning>, verbosity: Verbosity) -> ExitCode {
     let hangup = match signal(SignalKind::hangup()) {
         Ok(hangup) => hangup,
         Err(error) => {
@@ -109,11 +110,11 @@ async fn run(settings: Settings, known: &[Warning], verbosity: Verbosity) -> Exi
             return ExitCode::from(EXIT_SOFTWARE);
         }
     };
-    let warnings = match report::at_start(&settings, known).await {
-        Ok(warnings) => warnings,
+    let warnings = match report::at_start(&settings).await {
+        Ok(of_machine) => Warnings { of_settings, of_machine },
         Err(errors) => return refuse_settings(settings.log.format, &errors),
     };
-    for warning in &warnings {
+    for warning in warnings.texts() {
         warn!("{warning}");
     }
     let address = settings.sidecar.listen;

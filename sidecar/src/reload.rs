@@ -39,11 +39,26 @@ pub struct Reloader<H> {
     pub hangup: H,
     pub tune: watch::Sender<Tunable>,
     pub log_level: Box<dyn Fn(LogLevel) + Send>,
-    /// Warnings from the start, which stay.
-    pub known: Vec<String>,
+    pub warnings: Warnings,
     pub warn: watch::Sender<Arc<[String]>>,
     pub for_core: watch::Sender<Option<ForCore>>,
     pub metrics: ReloadMetrics,
+}
+
+/// The warnings that stay while new settings are refused.
+pub struct Warnings {
+    /// About the settings that were last read without a mistake.
+    pub of_settings: Vec<Warning>,
+    /// The machine is checked only at the start. A warning stays until its variable changes.
+    pub of_machine: Vec<Warning>,
+}
+
+impl Warnings {
+    /// The warnings that the sidecar shows, a sentence each.
+    pub fn texts(&self) -> impl Iterator<Item = String> {
+        let own = self.of_settings.iter().filter(|it| concerns_the_sidecar(it));
+        own.chain(&self.of_machine).map(Warning::to_string)
+    }
 }
 
 /// The source of SIGHUP. Tests pass a fake.
@@ -66,6 +81,10 @@ impl<H: Hangup> Reloader<H> {
     pub async fn run(mut self) {
         let file = self.in_force.env_file.clone();
         let mut seen = content(file.as_deref()).await;
+        // The file may have changed while the sidecar checked the machine. Then it counts as unseen.
+        if seen.is_some() && !self.is_current().await {
+            seen = None;
+        }
         self.hand_on(seen.as_deref());
         loop {
             let cause = tokio::select! {
@@ -81,7 +100,7 @@ impl<H: Hangup> Reloader<H> {
             // A network file system may hang, and a large file takes time; probes need this thread.
             match tokio::task::spawn_blocking(self.read).await {
                 Ok(Ok((fresh, warnings))) => {
-                    self.take(cause, &fresh, &warnings);
+                    self.take(cause, &fresh, warnings);
                     self.hand_on(seen.as_deref());
                 }
                 Ok(Err(mistakes)) => self.refuse(cause, &mistakes),
@@ -90,10 +109,18 @@ impl<H: Hangup> Reloader<H> {
         }
     }
 
+    /// Whether the environment and its file still give the settings in force.
+    async fn is_current(&mut self) -> bool {
+        let read = tokio::task::spawn_blocking(self.read).await;
+        matches!(read, Ok(Ok((fresh, _))) if fresh.effective == self.in_force.effective)
+    }
+
     /// Applies the new values of the sidecar's variables, and warns of those that need a restart.
     /// Core reports the same for its own variables.
-    fn take(&mut self, cause: &str, fresh: &Settings, warnings: &[Warning]) {
+    fn take(&mut self, cause: &str, fresh: &Settings, warnings: Vec<Warning>) {
         let Change { settings, mut now, mut later } = self.in_force.change_to(fresh);
+        self.warnings.of_settings = warnings;
+        self.warnings.of_machine.retain(|it| !now.contains(&it.variable.as_str()));
         now.retain(|name| is_of_the_sidecar(name));
         later.retain(|name| is_of_the_sidecar(name));
         info!(cause, ?now, at_next_start = ?later, "settings were read again");
@@ -101,11 +128,9 @@ impl<H: Hangup> Reloader<H> {
         self.tune.send_replace(Tunable::from(&settings));
         self.in_force = settings;
         self.metrics.taken();
-        let later = later.iter().map(|name| {
+        self.show(later.iter().map(|name| {
             format!("{name} has changed: the new value takes effect at the next start")
-        });
-        let warnings = warnings.iter().filter(|it| concerns_the_sidecar(it));
-        self.show(warnings.map(Warning::to_string).chain(later));
+        }));
     }
 
     fn hand_on(&self, file: Option<&str>) {
@@ -128,13 +153,7 @@ impl<H: Hangup> Reloader<H> {
     }
 
     fn show(&self, found: impl IntoIterator<Item = String>) {
-        let mut all = self.known.clone();
-        for warning in found {
-            if !all.contains(&warning) {
-                all.push(warning);
-            }
-        }
-        self.warn.send_replace(all.into());
+        self.warn.send_replace(self.warnings.texts().chain(found).collect());
     }
 }
 
@@ -243,6 +262,8 @@ mod tests {
         VARIABLES.lock().unwrap().insert(name, value);
     }
 
+    const OF_MACHINE: &str = "METASTORE_DISK_WARN_FREE: high; lower it";
+
     struct Bench {
         hangup: mpsc::Sender<()>,
         tunable: watch::Receiver<Tunable>,
@@ -269,7 +290,14 @@ mod tests {
             hangup: signals,
             tune,
             log_level: Box::new(|_| {}),
-            known: vec!["known".to_owned()],
+            warnings: Warnings {
+                of_settings: vec![Warning::of_name(
+                    "METASTORE_LIVENESS_WINDOW",
+                    "short",
+                    "raise it",
+                )],
+                of_machine: vec![Warning::of_name("METASTORE_DISK_WARN_FREE", "high", "lower it")],
+            },
             warn,
             for_core: hand_on,
             metrics: metrics.clone(),
@@ -291,7 +319,7 @@ mod tests {
         let _alone = ONE_AT_A_TIME.lock().await;
         let mut bench = start();
         set("METASTORE_KEEP_REVISIONS", "7");
-        assert_eq!(bench.reload().await, ["known"]);
+        assert_eq!(bench.reload().await, [OF_MACHINE]);
         assert_eq!(bench.tunable.borrow().compaction.keep_revisions, 7);
         assert_eq!(bench.metrics.reloads.with_label_values(&["taken"]).get(), 1);
     }
@@ -306,7 +334,25 @@ mod tests {
             assert!(said.get(1).is_some_and(|it| it.starts_with("METASTORE_NAME has")), "{said:?}");
         }
         set("METASTORE_NAME", "");
-        assert_eq!(bench.reload().await, ["known"]);
+        assert_eq!(bench.reload().await, [OF_MACHINE]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_warning_ends_when_its_variable_is_corrected() {
+        let _alone = ONE_AT_A_TIME.lock().await;
+        let mut bench = start();
+        set("METASTORE_DISK_WARN_FREE", "15%");
+        assert_eq!(bench.reload().await, [""; 0]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_change_during_the_start_is_taken_over() {
+        let _alone = ONE_AT_A_TIME.lock().await;
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut bench = start_with(Some(file.path().to_owned()));
+        set("METASTORE_KEEP_REVISIONS", "7");
+        let taken = bench.tunable.wait_for(|it| it.compaction.keep_revisions == 7);
+        tokio::time::timeout(2 * POLL_INTERVAL, taken).await.unwrap().unwrap();
     }
 
     #[tokio::test(start_paused = true)]
@@ -320,7 +366,7 @@ mod tests {
         assert_eq!(bench.tunable.borrow().compaction.keep_revisions, 100_000);
         assert_eq!(bench.metrics.last_ok.get(), 0);
         set("METASTORE_LIVENESS_WINDOW", "90s");
-        assert_eq!(bench.reload().await, ["known"]);
+        assert_eq!(bench.reload().await, [OF_MACHINE]);
         assert_eq!(bench.tunable.borrow().compaction.keep_revisions, 7);
         assert_eq!(bench.metrics.last_ok.get(), 1);
     }

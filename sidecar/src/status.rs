@@ -25,7 +25,6 @@ const ANSWER_MAX: usize = 4 << 20;
 const PERIOD: Duration = Duration::from_secs(2);
 
 const LISTEN: &str = "METASTORE_SIDECAR_LISTEN";
-const ENV_FILE: &str = "METASTORE_ENV_FILE";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Found {
@@ -34,18 +33,9 @@ pub enum Found {
     NoSidecar,
 }
 
-/// The address of a sidecar with this environment.
+/// The address of a sidecar with this environment. Mistakes in other variables do not change it.
 pub fn address(variables: impl IntoIterator<Item = (OsString, OsString)>) -> SocketAddr {
-    let relevant = |name: &OsString| name == LISTEN || name == ENV_FILE;
-    let variables: Vec<_> = variables.into_iter().filter(|(name, _)| relevant(name)).collect();
-    let alone = variables.iter().filter(|(name, _)| name == LISTEN).cloned().collect();
-    let read = |variables: Vec<_>| {
-        environment::read(variables, environment::read_file).ok().map(|(read, _)| read)
-    };
-    // If the file has a mistake, only the process's METASTORE_SIDECAR_LISTEN is read. If that is a
-    // mistake, too, its default counts.
-    let settings = read(variables).or_else(|| read(alone)).or_else(|| read(Vec::new()));
-    http::local(settings.expect("the defaults are valid").sidecar.listen)
+    http::local(environment::review(variables, environment::read_file).settings.sidecar.listen)
 }
 
 /// Shows the status once, or with `watch` until its output is closed.
@@ -106,6 +96,9 @@ fn ask(address: SocketAddr) -> Result<(String, Report), String> {
             Ok(report) => Ok((body, report)),
             Err(error) => Err(another(error.to_string())),
         },
+        Ok(Answer { status: 429, .. }) => {
+            Err(format!("the sidecar on {address} gets too many requests from here; try again"))
+        }
         Ok(Answer { status, .. }) => Err(another(format!("status {status}"))),
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
             Err(another("its answer is not HTTP".to_owned()))
@@ -131,7 +124,11 @@ mod tests {
         let file = directory.path().join("env");
         let found = |listen: &str, text: &str| {
             fs::write(&file, text).unwrap();
-            let vars = [(LISTEN, listen), (ENV_FILE, file.to_str().unwrap()), ("METASTORE_X", "1")];
+            let vars = [
+                (LISTEN, listen),
+                ("METASTORE_ENV_FILE", file.to_str().unwrap()),
+                ("METASTORE_X", "1"),
+            ];
             address(vars.map(|(name, value)| (name.into(), value.into()))).to_string()
         };
         for (listen, text, expected) in [
@@ -139,6 +136,7 @@ mod tests {
             ("127.0.0.9:1", "", "127.0.0.9:1"),
             ("", "METASTORE_SIDECAR_LISTEN=0.0.0.0:7\n", "127.0.0.1:7"),
             ("[::]:8", "METASTORE_NO_SUCH=1\n", "127.0.0.1:8"),
+            ("", "METASTORE_SIDECAR_LISTEN=0.0.0.0:7\nMETASTORE_NO_SUCH=1\n", "127.0.0.1:7"),
             ("nowhere", "", "127.0.0.1:2381"),
         ] {
             assert_eq!(found(listen, text), expected, "{listen} {text}");

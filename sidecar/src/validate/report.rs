@@ -40,17 +40,15 @@ pub(super) fn judge(review: Review, machine: Machine, core: CoreState) -> Report
     Report { settings, core, errors, warnings, default_quota: machine.default_quota }
 }
 
-/// What the sidecar finds before it starts: warnings, or reasons not to start. `known` are the
-/// warnings about the environment, which has no mistakes.
-pub async fn at_start(settings: &Settings, known: &[Warning]) -> Result<Vec<String>, Vec<Finding>> {
+/// What the sidecar finds on the machine before it starts: warnings, or reasons not to start.
+pub async fn at_start(settings: &Settings) -> Result<Vec<Warning>, Vec<Finding>> {
     let Machine { errors, warnings, .. } = machine::check(settings).await;
     if !errors.is_empty()
         && let Err(core) = wait_for_core(settings).await
     {
         return Err(errors.into_iter().chain(core.warning(settings)).collect());
     }
-    let known = known.iter().filter(|it| concerns_the_sidecar(it));
-    Ok(known.chain(&warnings).map(Finding::to_string).collect())
+    Ok(warnings)
 }
 
 /// Core itself warns of the variables that it alone reads. In a pod its container may have other

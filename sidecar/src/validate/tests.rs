@@ -6,6 +6,7 @@ use super::core::{self, CoreState};
 use super::machine::Machine;
 use super::print;
 use super::report::{Report, at_start, judge};
+use crate::reload::Warnings;
 
 pub(super) fn reviewed(vars: &[(&str, &str)]) -> Review {
     let vars = vars.iter().map(|(name, text)| (OsString::from(name), OsString::from(text)));
@@ -58,7 +59,8 @@ async fn the_sidecar_starts_with_the_warnings_that_concern_it() {
     ];
     let Review { settings, warnings, .. } = reviewed(&vars);
     assert_eq!(warnings.len(), 3);
-    let text = at_start(&settings, &warnings).await.unwrap();
+    let of_machine = at_start(&settings).await.unwrap();
+    let text: Vec<_> = Warnings { of_settings: warnings, of_machine }.texts().collect();
     let says = |name: &str| text.iter().any(|it| it.starts_with(name));
     assert!(says("METASTORE_LIVENESS_WINDOW") && says("ETCD_NAME"), "{text:?}");
     assert!(!says("METASTORE_BALLAST_BYTES"), "core warns of it: {text:?}");
@@ -73,7 +75,7 @@ async fn a_sidecar_does_not_start_on_a_machine_where_core_cannot() {
         ("METASTORE_DATA_DIR", file.to_str().unwrap()),
         ("METASTORE_LISTEN_CLIENT_URLS", "http://127.0.0.1:0"),
     ];
-    let errors = at_start(&reviewed(&vars).settings, &[]).await.unwrap_err();
+    let errors = at_start(&reviewed(&vars).settings).await.unwrap_err();
     assert_eq!(errors[0].variable, "METASTORE_DATA_DIR");
     assert!(errors[0].reason.ends_with("is not a directory"), "{}", errors[0]);
 }

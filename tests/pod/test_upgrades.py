@@ -47,7 +47,7 @@ def test_no_value_touches_what_is_immutable(value):
 
 
 def test_what_is_decided_at_the_install_is_said_to_be():
-    said = OPERATIONS.split("Decide before the first install")[1].split("\n\nGitOps")[0]
+    said = OPERATIONS.split("Decide before the first install")[1].split("\n\nWith GitOps")[0]
     assert not [name for name in AT_INSTALL if f"`{name}`" not in said and f"`{name.removeprefix('persistence.')}`" not in said]
 
 

@@ -36,8 +36,7 @@ with 64 if there is an error. The sidecar does the same when it starts. In a pod
 does not start with wrong settings.
 
 * `--explain` also prints every variable, its value, and where that comes from (`default`, `environment`
-  or `file`), and how large the quota is if its variable is 0. Secrets are printed as `***`, and values of
-  unknown variables are not printed.
+  or `file`), and how large the quota is if its variable is 0. Values of unknown variables are not printed.
 * `--format json` prints one object: `valid`, `errors` and `warnings` (lists of `variable`, `value`,
   `reason`, `remedy`), `core` (its `state`: `absent`, `silent`, `answers`, or `unknown` if this user may
   not use its socket; and its own `warnings`), and with `--explain` the list `settings` (`variable`,
@@ -118,11 +117,11 @@ impl Kind {
     fn words(self) -> String {
         match self {
             Self::Text => "text".to_owned(),
-            Self::Secret => "secret".to_owned(),
             Self::Path => "path".to_owned(),
             Self::Urls => "URLs, separated by commas".to_owned(),
             Self::Members => "name=URL pairs, separated by commas".to_owned(),
             Self::Address => "IP address:port".to_owned(),
+            Self::Endpoint => "host:port, or URL".to_owned(),
             Self::Rates => "limits, separated by commas".to_owned(),
             Self::Networks => "IP addresses and networks, separated by commas".to_owned(),
             Self::Part => "number in a million, percentage or fraction".to_owned(),

@@ -2,8 +2,7 @@
 
 use std::fmt;
 
-use super::finding::Given;
-use super::shown::harmless;
+use super::shown::{harmless, without_users};
 use super::variable::Variable;
 
 /// Where the text in force comes from.
@@ -28,7 +27,7 @@ impl Source {
     }
 }
 
-/// A variable with the text in force. Prints as a line, secrets as `***`.
+/// A variable with the text in force. Prints as a line, without passwords.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Effective {
     pub variable: &'static Variable,
@@ -44,21 +43,20 @@ impl Effective {
         Self { variable, source, text }
     }
 
-    /// The raw value. It may contain a secret: print [`Self::given`] instead.
+    /// The raw value. It may contain a password: print [`Self::redacted`] instead.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// The value with secrets redacted; `None` if it is empty.
-    pub fn given(&self) -> Option<Given> {
-        (!self.text.is_empty()).then(|| Given::of(self.variable, &self.text))
+    /// The value without the user and the password of a URL; `None` if it is empty.
+    pub fn redacted(&self) -> Option<String> {
+        (!self.text.is_empty()).then(|| without_users(self.variable, &self.text))
     }
 }
 
 impl fmt::Display for Effective {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let given = self.given();
-        let text = harmless(given.as_ref().map_or("", Given::as_str));
+        let text = harmless(&self.redacted().unwrap_or_default());
         write!(f, "{}={text} ({})", self.variable.name, self.source.as_str())
     }
 }

@@ -41,7 +41,7 @@ pub use change::Change;
 pub use docs::{help, markdown};
 pub use effective::{Effective, Source};
 pub use file::read_file;
-pub use finding::{Finding, Given, Mistake, Warning};
+pub use finding::{Finding, Mistake, Warning};
 pub use rates::{Limited, RateRule, Unit};
 pub use read::{Review, read, read_with, review};
 pub use settings::{

@@ -8,7 +8,7 @@ use std::path::Path;
 use super::advice;
 use super::check;
 use super::effective::{Effective, Source};
-use super::finding::{Finding, Given, Mistake, Warning};
+use super::finding::{Finding, Mistake, Warning};
 use super::settings::Settings;
 use super::table::{Fields, PREFIX, TABLE, Texts};
 use super::unknown::{self, ETCD_PREFIX, Verdict};
@@ -38,7 +38,7 @@ pub fn read(
 /// Reads the environment of either process.
 ///
 /// `vars` is the process environment. `file` reads the file that METASTORE_ENV_FILE names; the process
-/// environment overrides it. An empty value counts as not set. The values of secrets and of unknown
+/// environment overrides it. An empty value counts as not set. Passwords and the values of unknown
 /// variables are never part of a finding.
 pub fn review(
     vars: impl IntoIterator<Item = (OsString, OsString)>,
@@ -189,7 +189,7 @@ fn has_peers(given: &AllGiven) -> bool {
 }
 
 fn of_file(path: &Path, reason: String, remedy: &str) -> Mistake {
-    let value = Some(Given::Text(path.display().to_string()));
+    let value = Some(path.display().to_string());
     Finding { value, ..Finding::of_name(ENV_FILE, reason, remedy) }
 }
 

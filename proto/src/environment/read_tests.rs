@@ -306,7 +306,7 @@ fn the_password_of_a_url_is_never_said() {
         assert_eq!(mistake.variable, name);
         assert!(mistake.to_string().contains("…@0.0.0.0:23"), "{mistake}");
         let lines: Vec<_> = found.settings.effective.iter().map(ToString::to_string).collect();
-        let given: Vec<_> = found.settings.effective.iter().map(Effective::given).collect();
+        let given: Vec<_> = found.settings.effective.iter().map(Effective::redacted).collect();
         let said = format!("{mistake:?} {mistake} {lines:?} {given:?} {:?}", found.warnings);
         assert!(!said.contains("hunter2"), "{said}");
     }

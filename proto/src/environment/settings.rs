@@ -167,7 +167,7 @@ impl Settings {
         remedy: impl Into<String>,
     ) -> Finding {
         let effective = self.effective.iter().find(|it| it.variable.name == variable);
-        let value = effective.and_then(Effective::given);
+        let value = effective.and_then(Effective::redacted);
         Finding { value, ..Finding::of_name(variable, reason, remedy) }
     }
 

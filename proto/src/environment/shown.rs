@@ -1,7 +1,7 @@
 //! Makes texts from the environment safe to print: without control characters for the terminal, and
 //! without passwords. Everything that prints a variable, its value or a finding uses this.
 
-use serde::Serializer;
+use serde::{Serialize, Serializer};
 
 use super::variable::{Kind, Variable};
 
@@ -53,13 +53,19 @@ pub(super) fn serialize<S: Serializer>(
     serializer.serialize_str(&harmless(text.as_ref()))
 }
 
+pub(super) fn serialize_optional<S: Serializer>(
+    text: &Option<String>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    text.as_deref().map(harmless).serialize(serializer)
+}
+
 /// The text of a variable without the users and passwords of its URLs, as `http://…@host:2379`.
 pub(super) fn without_users(variable: &Variable, text: &str) -> String {
     let has_user = match variable.kind {
-        Kind::Urls | Kind::Address => text.contains('@'),
+        Kind::Urls | Kind::Address | Kind::Endpoint => text.contains('@'),
         Kind::Members => text.split(',').any(|member| address_of(member).contains('@')),
         Kind::Text
-        | Kind::Secret
         | Kind::Path
         | Kind::Rates
         | Kind::Networks
@@ -137,6 +143,7 @@ mod tests {
             (urls, "u:secret@a:1,http://b:2", "…@a:1,http://b:2"),
             (urls, "http://a:1,http://b:2", "http://a:1,http://b:2"),
             ("METASTORE_SIDECAR_LISTEN", "u:secret@[::]:2381", "…@[::]:2381"),
+            ("METASTORE_DISTRIBUTED_TRACING_ADDRESS", "https://u:secret@h:1", "https://…@h:1"),
             (members, "a=http://u:secret@b:1", "…@b:1"),
             (members, "a=http://u:se,cret@b:1", "…@b:1"),
             (members, "http://u:secret@h:1/?a=b", "http://…@h:1/?a=b"),

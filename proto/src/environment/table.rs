@@ -4,8 +4,9 @@
 
 use serde::Deserialize;
 
-use super::finding::{Finding, Given, Mistake};
+use super::finding::{Finding, Mistake};
 use super::parse::{Parsed, Refusal};
+use super::shown::without_users;
 use super::value::{
     ClusterState, CompactionMode, LogFormat, LogLevel, MetricsDetail, ReadinessMode,
 };
@@ -109,7 +110,7 @@ impl Field {
     pub(super) fn finding(&self, reason: impl Into<String>, remedy: impl Into<String>) -> Finding {
         Finding {
             variable: self.variable.name.to_owned(),
-            value: Some(Given::of(&self.variable, self.text())),
+            value: Some(without_users(&self.variable, self.text())),
             reason: reason.into(),
             remedy: remedy.into(),
         }
@@ -282,7 +283,7 @@ variables! {
     "Whether core sends traces to an OpenTelemetry collector. `OTEL_RESOURCE_ATTRIBUTES`, \
     `OTEL_EXPORTER_OTLP_HEADERS` and `OTEL_EXPORTER_OTLP_CERTIFICATE` have their usual meaning."
 
-    distributed_tracing_address "METASTORE_DISTRIBUTED_TRACING_ADDRESS" Core Text = "localhost:4317"
+    distributed_tracing_address "METASTORE_DISTRIBUTED_TRACING_ADDRESS" Core Endpoint = "localhost:4317"
     "The collector's port for OTLP over gRPC: `HOST:PORT`, or `https://HOST:PORT` for TLS."
 
     distributed_tracing_service_name "METASTORE_DISTRIBUTED_TRACING_SERVICE_NAME" Core Text = "metastore"
@@ -378,14 +379,5 @@ mod tests {
         for name in AT_RUN_TIME {
             assert!(Variable::find(name).is_some(), "{name}");
         }
-    }
-
-    #[test]
-    fn the_value_of_a_secret_is_never_printed() {
-        let variable = Variable { kind: Kind::Secret, ..Fields::name("METASTORE_TOKEN") };
-        let field = Field { variable, text: Some("hunter2".to_owned()) };
-        let finding = field.finding("too short", "write more letters");
-        assert_eq!(finding.to_string(), "METASTORE_TOKEN=***: too short; write more letters");
-        assert!(!format!("{finding:?}").contains("hunter2"));
     }
 }

@@ -135,6 +135,7 @@ pub(super) fn without_wildcards(listened: Vec<String>, peer_urls: &[String]) -> 
         _ => text,
     };
     let mut urls: Vec<_> = listened.into_iter().map(replaced).collect();
+    urls.sort();
     urls.dedup();
     urls
 }

@@ -62,9 +62,9 @@ fn a_url_that_means_every_address_has_the_host_of_the_peer_url() {
     let with = |peer: &str| without_wildcards(listened.clone(), &[peer.to_owned()]);
     assert_eq!(
         with("http://store-0.store:2380"),
-        ["http://store-0.store:2379", "http://10.0.0.1:1"]
+        ["http://10.0.0.1:1", "http://store-0.store:2379"]
     );
-    assert_eq!(with("http://[fd00::1]:2380"), ["http://[fd00::1]:2379", "http://10.0.0.1:1"]);
+    assert_eq!(with("http://[fd00::1]:2380"), ["http://10.0.0.1:1", "http://[fd00::1]:2379"]);
 }
 
 #[test]

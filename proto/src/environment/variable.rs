@@ -32,8 +32,6 @@ impl Process {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Text,
-    /// Text that is never printed.
-    Secret,
     Path,
     /// A comma-separated list of `http://host:port`.
     Urls,
@@ -41,6 +39,8 @@ pub enum Kind {
     Members,
     /// An IP address and a port.
     Address,
+    /// `host:port`, with or without a scheme.
+    Endpoint,
     /// A comma-separated list of `[client:]WHAT=RATE[/BURST]`.
     Rates,
     /// A comma-separated list of IP addresses and networks.

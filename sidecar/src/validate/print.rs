@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use metastore_proto::environment::{Effective, Finding, Given, harmless};
+use metastore_proto::environment::{Effective, Finding, harmless};
 use serde::Serialize;
 
 use super::core::CoreState;
@@ -98,7 +98,7 @@ struct Core {
 #[derive(Serialize)]
 struct Setting {
     variable: &'static str,
-    value: Option<Given>,
+    value: Option<String>,
     source: &'static str,
     at_run_time: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -109,7 +109,7 @@ impl Setting {
     fn new(effective: &Effective, report: &Report) -> Self {
         Self {
             variable: effective.variable.name,
-            value: effective.given(),
+            value: effective.redacted().as_deref().map(harmless),
             source: effective.source.as_str(),
             at_run_time: effective.variable.is_at_run_time(),
             meaning: meaning(effective, report),

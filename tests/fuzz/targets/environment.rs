@@ -53,7 +53,7 @@ fn reads_back(settings: &Settings) {
         assert!(line.starts_with(&format!("{name}=")), "a line is NAME=VALUE: {line}");
         assert!(line.ends_with(&format!(" ({source})")), "a line ends with its source: {line}");
         assert!(!line.contains(char::is_control), "a line steers the terminal: {line:?}");
-        let text = effective.given().map_or(String::new(), |given| given.as_str().to_owned());
+        let text = effective.redacted().unwrap_or_default();
         (OsString::from(name), OsString::from(text))
     });
     let again = environment::read(variables.collect::<Vec<_>>(), |_| Ok(String::new()));

@@ -131,7 +131,7 @@ impl Admin for AdminService {
         let in_force = settings.effective.iter().filter(|it| it.variable.is_at_run_time());
         let setting = |it: &Effective| pb::Setting {
             name: it.variable.name.to_owned(),
-            text: it.given().map_or_else(String::new, |given| given.as_str().to_owned()),
+            text: it.redacted().unwrap_or_default(),
         };
         response.in_force = in_force.map(setting).collect();
         Ok(Response::new(response))

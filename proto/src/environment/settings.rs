@@ -105,6 +105,7 @@ pub struct StoreSettings {
     pub disk_capacity_bytes: u64,
     /// Bytes; 0: [`DEFAULT_QUOTA`]; negative: no quota.
     pub quota_backend_bytes: i64,
+    /// At least 1: RocksDB aborts with a cache of 0.
     pub block_cache_bytes: u64,
     /// 0: no ballast.
     pub ballast_bytes: u64,
@@ -303,7 +304,7 @@ impl StoreSettings {
         Self {
             disk_capacity_bytes: capacity_bytes,
             quota_backend_bytes: fields.quota_backend_bytes.take(mistakes, parse::signed_bytes),
-            block_cache_bytes: fields.block_cache_bytes.take(mistakes, parse::bytes),
+            block_cache_bytes: fields.block_cache_bytes.take(mistakes, parse::bytes).max(1),
             ballast_bytes: fields.ballast_bytes.take(mistakes, parse::bytes),
         }
     }

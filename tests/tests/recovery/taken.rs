@@ -97,3 +97,10 @@ async fn a_cache_beyond_the_memory_of_the_machine_is_refused() {
         assert!(output.contains("MiB of memory; set a smaller cache"), "{cache}: {output}");
     }
 }
+
+#[tokio::test]
+async fn a_member_without_a_cache_serves() {
+    let core = Core::start_with(&[("METASTORE_BLOCK_CACHE_BYTES", "0")]).await;
+    core.client().set("a", "1").await;
+    assert_eq!(core.client().value("a").await, "1");
+}

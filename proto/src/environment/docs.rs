@@ -13,13 +13,17 @@ const INTRODUCTION: &str = "\
 
 All settings are environment variables, and all of them are optional. Core and the sidecar accept the
 whole table. Both refuse to start, with exit code 64 and a list of every mistake, if they cannot read a
-value or do not know a `METASTORE_` variable.
+value or do not know a `METASTORE_` variable. As etcd ignores them, a wrong `METASTORE_METRICS`, and a
+wrong setting of traces while tracing is off, are only warnings.
 
 * `METASTORE_ENV_FILE` names a file of `NAME=VALUE` lines (`#` begins a comment line, quotes around
   a value are optional). The process environment overrides the file.
 * An empty value counts as not set.
 * Durations have units: `500ms`, `10s`, `1h30m`, `0.5h`. Sizes are bytes, or have units: `64MiB`, `2GB`.
+* As in etcd, a number without a unit may be written `4_096` or `0x1000`, and a leading 0 makes it octal.
+  Only the retention is always decimal.
 * A setting that etcd has, too, has the name of etcd's flag behind the prefix, and takes the same values.
+  The exception are URLs: core takes no Unix socket and no IPv6 zone.
   [Below](#settings-of-etcd-that-metastore-does-not-have) are the settings that metastore does not have.
 * Variables that begin with `ETCD_` are not read. Each is a warning that names ours.
 * Kubernetes sets variables such as `METASTORE_PORT` for a Service named `metastore`. They are ignored.

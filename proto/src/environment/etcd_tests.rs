@@ -172,3 +172,30 @@ fn what_etcd_takes_metastore_takes() {
         }
     }
 }
+
+#[test]
+fn a_value_that_etcd_ignores_is_a_warning() {
+    for (name, text) in [
+        ("METASTORE_METRICS", "foo"),
+        ("METASTORE_DISTRIBUTED_TRACING_ADDRESS", "collector"),
+        ("METASTORE_DISTRIBUTED_TRACING_SAMPLING_RATE", "-1"),
+    ] {
+        assert_eq!(tried(name, text), (0, 1), "{name}={text}");
+    }
+    assert_eq!(tried("METASTORE_DISTRIBUTED_TRACING_ADRESS", "a:1"), (1, 0), "a misspelt name");
+    let used = [
+        ("METASTORE_ENABLE_DISTRIBUTED_TRACING", "true"),
+        ("METASTORE_DISTRIBUTED_TRACING_ADDRESS", "a"),
+    ];
+    let used = review(used.map(|(name, text)| (name.into(), text.into())), |_| Ok(String::new()));
+    assert_eq!(used.mistakes.len(), 1);
+}
+
+#[test]
+fn a_slow_request_of_zero_is_the_default() {
+    let unary = |text: &str| {
+        let vars = [("METASTORE_WARNING_UNARY_REQUEST_DURATION".into(), text.into())];
+        review(vars, |_| Ok(String::new())).settings.warnings.unary_request_duration
+    };
+    assert_eq!(unary("0s"), unary(""));
+}

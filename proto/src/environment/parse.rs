@@ -49,6 +49,15 @@ pub(super) fn text(text: &str) -> Parsed<String> {
 
 /// Numbers with units, as in Go and etcd: `500ms`, `10s`, `1h30m`, `0.5h`. Only 0 needs no unit.
 pub(super) fn duration(text: &str) -> Parsed<Duration> {
+    match sum_of_parts(text)? {
+        sum if sum > LONGEST => {
+            Err(refusal("longer than a hundred years", "write at most 876000h"))
+        }
+        sum => Ok(sum),
+    }
+}
+
+fn sum_of_parts(text: &str) -> Parsed<Duration> {
     let text = text.strip_prefix('+').unwrap_or(text);
     if text == "0" {
         return Ok(Duration::ZERO);
@@ -59,10 +68,7 @@ pub(super) fn duration(text: &str) -> Parsed<Duration> {
         sum = sum.saturating_add(part);
         rest = next;
     }
-    match sum > LONGEST {
-        true => Err(refusal("longer than a hundred years", "write at most 876000h")),
-        false => Ok(sum),
-    }
+    Ok(sum)
 }
 
 /// The first number with its unit, and the rest of the text.
@@ -86,21 +92,23 @@ pub(super) fn milliseconds(text: &str) -> Parsed<Duration> {
     }
 }
 
-/// A duration for which etcd takes negative values, too. They mean the same as 0.
+/// Any duration that etcd takes. A negative one means 0, and more than a hundred years mean a
+/// hundred.
 pub(super) fn signed_duration(text: &str) -> Parsed<Duration> {
     match text.strip_prefix('-') {
-        Some(negative) => duration(negative).map(|_| Duration::ZERO),
-        None => duration(text),
+        Some(negative) => sum_of_parts(negative).map(|_| Duration::ZERO),
+        None => sum_of_parts(text).map(|sum| sum.min(LONGEST)),
     }
 }
 
-/// A number in the forms of Go's flags: `4096`, `+4096`, `4_096`, `0x1000`, `0o10000`, `0b1`.
+/// A number in the forms of Go's flags: `4096`, `+4096`, `4_096`, `0x1000`, `010000`, `0b1`.
 fn whole_number(text: &str) -> Option<u64> {
     let text = text.replace('_', "").to_ascii_lowercase();
     let (radix, digits) = match text.split_at_checked(2) {
         Some(("0x", digits)) => (16, digits),
         Some(("0o", digits)) => (8, digits),
         Some(("0b", digits)) => (2, digits),
+        Some(_) if text.starts_with('0') => (8, text.as_str()),
         _ => (10, text.as_str()),
     };
     u64::from_str_radix(digits, radix).ok()
@@ -146,6 +154,7 @@ pub(super) fn bytes(text: &str) -> Parsed<u64> {
     let digits = text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
     let number: u64 = number.parse().map_err(|_| refused())?;
+    // Without a unit this is a number that `whole_number` has refused, such as 0900.
     let factor = byte_unit(unit.trim_start()).ok_or_else(refused)?;
     number.checked_mul(factor).ok_or_else(too_many_bytes)
 }
@@ -167,7 +176,7 @@ fn too_many_bytes() -> Refusal {
 
 fn byte_unit(unit: &str) -> Option<u64> {
     match unit.to_ascii_lowercase().as_str() {
-        "" | "b" => Some(1),
+        "b" => Some(1),
         "k" | "kb" => Some(1000),
         "m" | "mb" => Some(1000_u64.pow(2)),
         "g" | "gb" => Some(1000_u64.pow(3)),
@@ -180,18 +189,13 @@ fn byte_unit(unit: &str) -> Option<u64> {
     }
 }
 
-/// etcd's retention by time: a duration, or a number of hours. More than a hundred years mean a hundred.
+/// etcd's retention by time: a duration, or a number of hours.
 pub(super) fn retained_time(text: &str) -> Parsed<Duration> {
-    let parsed = match is_whole_number(text) {
-        true => duration(&format!("{text}h")),
-        false => duration(text),
-    };
-    parsed.or_else(|refused| match refused.reason.as_str() {
-        "not a duration" => {
-            let remedy = "write hours or a duration, for example 8 or 30m";
-            Err(refusal(wrong_retention("neither hours nor a duration"), remedy))
-        }
-        _ => Ok(LONGEST),
+    let is_hours = is_whole_number(text.strip_prefix('+').unwrap_or(text));
+    let unit = if is_hours { "h" } else { "" };
+    signed_duration(&format!("{text}{unit}")).map_err(|_| {
+        let remedy = "write hours or a duration, for example 8 or 30m";
+        refusal(wrong_retention("neither hours nor a duration"), remedy)
     })
 }
 
@@ -199,7 +203,9 @@ pub(super) fn retained_time(text: &str) -> Parsed<Duration> {
 /// nanoseconds.
 pub(super) fn retained_revisions(text: &str) -> Parsed<i64> {
     let nanoseconds = |time: Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
-    count(0..=i64::MAX)(text).or_else(|_| duration(text).map(nanoseconds)).map_err(|_| {
+    // Not a flag's number: etcd reads this one as decimal, also with a leading 0.
+    let number = text.parse().ok().filter(|number| *number >= 0);
+    number.or_else(|| signed_duration(text).map(nanoseconds).ok()).ok_or_else(|| {
         refusal(wrong_retention("not a number of revisions"), "write a number, for example 10000")
     })
 }
@@ -213,9 +219,12 @@ fn wrong_retention(why: &str) -> String {
 /// percentage (`1%`), or a fraction (`0.01`).
 pub(super) fn millionths(text: &str) -> Parsed<u32> {
     const ALL: f64 = 1e6;
+    if let Some(millionths) = whole_number(text) {
+        // As in etcd, a larger number means all calls.
+        return Ok(millionths.min(1_000_000) as u32);
+    }
     let (number, factor) = match text.strip_suffix('%') {
         Some(percent) => (percent.trim_end(), ALL / 100.0),
-        None if is_whole_number(text) => (text, 1.0),
         None => (text, ALL),
     };
     // Refuse `inf`, but accept exponents: Helm writes a small fraction as 5e-05.
@@ -245,8 +254,7 @@ pub(super) fn signed_bytes(text: &str) -> Parsed<i64> {
         Some(digits) => (-1, digits),
         None => (1, text),
     };
-    let size = i64::try_from(bytes(digits)?).map_err(|_| too_many_bytes())?;
-    Ok(sign * size)
+    i64::try_from(sign * i128::from(bytes(digits)?)).map_err(|_| too_many_bytes())
 }
 
 /// A whole number in this range.

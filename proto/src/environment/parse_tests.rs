@@ -57,7 +57,7 @@ fn sizes_have_binary_and_decimal_units() {
     assert_eq!((bytes("8G"), bytes("8M")), (Ok(8_000_000_000), Ok(8_000_000)));
     assert_eq!(bytes("3 kb"), Ok(3000));
     assert_eq!(bytes("7B"), Ok(7));
-    for text in ["", "MiB", "1.5GiB", "-1", "5 apples", "99999999999999999999"] {
+    for text in ["", "MiB", "1.5GiB", "-1", "0900", "5 apples", "99999999999999999999"] {
         assert_eq!(bytes(text).unwrap_err().reason, "not a number of bytes", "{text}");
     }
     assert_eq!(bytes("99999999999TiB").unwrap_err().reason, "larger than any disk");
@@ -141,12 +141,18 @@ fn a_wrong_retention_begins_as_etcd_says_it() {
 
 #[test]
 fn numbers_and_durations_have_the_forms_of_go() {
-    for text in ["4096", "+4096", "4_096", "0x1000", "0X10_00", "0o10000", "0b1000000000000"] {
+    for text in
+        ["4096", "+4096", "4_096", "0x1000", "0X10_00", "0o10000", "010000", "0b1000000000000"]
+    {
         assert_eq!((bytes(text), count(0..=5000)(text)), (Ok(4096), Ok(4096)), "{text}");
         assert_eq!(milliseconds(text), ms(4096), "{text}");
     }
     assert_eq!(bytes("0B"), Ok(0));
     assert_eq!((duration("+5s"), duration("2000\u{3bc}s")), (ms(5000), ms(2)));
     assert_eq!((signed_duration("-1s"), signed_duration("1s")), (ms(0), ms(1000)));
-    assert_eq!(retained_time("1000000"), Ok(LONGEST));
+    assert_eq!((retained_time("1000000"), signed_duration("2562047h")), (Ok(LONGEST), Ok(LONGEST)));
+    assert_eq!((retained_time("+1"), retained_time("-1h")), (ms(3_600_000), ms(0)));
+    assert_eq!((retained_revisions("+10"), retained_revisions("010")), (Ok(10), Ok(10)));
+    assert_eq!((millionths("100_000"), millionths("2000000")), (Ok(100_000), Ok(1_000_000)));
+    assert_eq!(signed_bytes("-9223372036854775808"), Ok(i64::MIN));
 }

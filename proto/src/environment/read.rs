@@ -117,6 +117,10 @@ impl Findings {
         };
         let advice = advice::warnings(&fields, &settings);
         warnings.extend(advice.into_iter().filter(|it| !is_mistaken(it)));
+        let harmless = mistakes.extract_if(.., |it| is_ignored_by_etcd(&it.variable, &settings));
+        warnings.extend(
+            harmless.map(|it| Warning { reason: it.reason + ", so it has no effect", ..it }),
+        );
         Review { settings, mistakes, warnings }
     }
 
@@ -131,6 +135,7 @@ impl Findings {
             self.mistakes.push(of_file(path, reason, "write the path of a readable text file"));
             String::new()
         });
+        let mut foreign = None;
         for (line, content) in (1..).zip(lines_of(&content)) {
             if content.is_empty() || content.starts_with('#') {
                 continue;
@@ -148,9 +153,15 @@ impl Findings {
                     let reason = format!("line {line} names another file");
                     self.mistakes.push(of_file(path, reason, "write everything into one file"));
                 }
+                Some((name, _)) if !has_prefix(name) => foreign = foreign.or(Some(line)),
                 Some((name, text)) => _ = lines.insert(name.to_owned(), text.to_owned()),
             }
         }
+        self.warnings.extend(foreign.map(|line| {
+            let reason =
+                format!("line {line} has no effect: its name does not begin with {PREFIX}");
+            of_file(path, reason, "correct the name, or set the variable in the environment")
+        }));
         lines
     }
 
@@ -182,24 +193,34 @@ impl Findings {
     }
 }
 
+/// Whether etcd starts with any value of this variable. A wrong value is then only a warning.
+fn is_ignored_by_etcd(variable: &str, settings: &Settings) -> bool {
+    let is_of_traces = variable.starts_with("METASTORE_DISTRIBUTED_TRACING_");
+    let is_unused = is_of_traces && !settings.traces.enable_distributed_tracing;
+    variable == "METASTORE_METRICS" || is_unused && Variable::find(variable).is_some()
+}
+
 /// Whether METASTORE_INITIAL_CLUSTER lists other members.
 fn has_peers(given: &AllGiven) -> bool {
     let list = given.get("METASTORE_INITIAL_CLUSTER").and_then(|(text, _)| text.as_deref());
     list.is_some_and(|list| urls::cluster(list).is_ok_and(|members| members.len() > 1))
 }
 
-fn of_file(path: &Path, reason: String, remedy: &str) -> Mistake {
+fn of_file(path: &Path, reason: String, remedy: &str) -> Finding {
     let value = Some(path.display().to_string());
     Finding { value, ..Finding::of_name(ENV_FILE, reason, remedy) }
 }
 
 /// Adds a variable unless it is another program's, empty, or set already.
 fn add(given: &mut AllGiven, name: String, text: Option<String>, source: Source) {
-    let concerns_us = name.starts_with(PREFIX) || name.starts_with(ETCD_PREFIX);
     let text = text.map(|text| text.trim().to_owned());
-    if concerns_us && text.as_deref() != Some("") {
+    if has_prefix(&name) && text.as_deref() != Some("") {
         given.entry(name).or_insert((text, source));
     }
+}
+
+fn has_prefix(name: &str) -> bool {
+    name.starts_with(PREFIX) || name.starts_with(ETCD_PREFIX)
 }
 
 /// Lines without the spaces around them. Some editors begin a file with a byte order mark.

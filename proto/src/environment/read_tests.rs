@@ -121,7 +121,10 @@ fn each_variable_is_checked() {
             Kind::Path => long.as_str(),
             _ => "=",
         };
-        let reported = mistakes(&[(row.name, bad)]);
+        let reported = match row.name {
+            "METASTORE_METRICS" => warnings(&[(row.name, bad)]),
+            _ => mistakes(&[(row.name, bad), ("METASTORE_ENABLE_DISTRIBUTED_TRACING", "true")]),
+        };
         assert!(reported.iter().any(|mistake| mistake.starts_with(row.name)), "{}", row.name);
     }
 }
@@ -201,7 +204,7 @@ fn mistakes_in_the_file_name_the_line() {
 
 #[test]
 fn a_file_that_cannot_be_read_is_a_mistake() {
-    let reported = mistakes(&[("METASTORE_ENV_FILE", "/nowhere"), ("METASTORE_METRICS", "x")]);
+    let reported = mistakes(&[("METASTORE_ENV_FILE", "/nowhere"), ("METASTORE_LOG_FORMAT", "x")]);
     assert!(reported[0].starts_with("METASTORE_ENV_FILE=\"/nowhere\": cannot be read: "));
     assert_eq!(reported.len(), 2);
 }
@@ -326,4 +329,13 @@ fn a_hostile_variable_stays_on_its_line() {
     let found = review(owned(&vars), |_| unreachable!("no file is named"));
     let line = found.settings.effective[0].to_string();
     assert_eq!(line, "METASTORE_NAME=a,\\u{1b}[2J\\u{9b}2J (environment)");
+}
+
+#[test]
+fn a_line_of_the_file_without_a_prefix_is_a_warning() {
+    let vars = [(OsString::from("METASTORE_ENV_FILE"), OsString::from("/file"))];
+    let file = "METASTORE_NAME=a\nCERT_FILE=/x\nmetastore_name=b";
+    let (_, warnings) = read(vars, |_| Ok(file.to_owned())).unwrap();
+    let [warning] = &warnings[..] else { panic!("{warnings:?}") };
+    assert!(warning.reason.starts_with("line 2 has no effect"), "{warning}");
 }

@@ -26,6 +26,8 @@ const REQUEST_BYTES_MAX: usize = 1 << 30;
 pub(super) const TXN_OPS_MAX: usize = 1_000_000;
 /// What 0 means for METASTORE_SNAPSHOT_CATCHUP_ENTRIES, as in etcd.
 const CATCHUP_ENTRIES: u64 = 5000;
+/// What 0 means for METASTORE_WARNING_UNARY_REQUEST_DURATION, as in etcd.
+const SLOW_REQUEST: Duration = Duration::from_millis(300);
 /// What 0 means for METASTORE_WATCH_PROGRESS_NOTIFY_INTERVAL, as in etcd, and its least value.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -336,10 +338,9 @@ impl RateSettings {
 
 impl WarningSettings {
     fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
+        let unary = fields.warning_unary_request_duration.take(mistakes, parse::signed_duration);
         Self {
-            unary_request_duration: fields
-                .warning_unary_request_duration
-                .take(mistakes, parse::signed_duration),
+            unary_request_duration: if unary.is_zero() { SLOW_REQUEST } else { unary },
             apply_duration: fields.warning_apply_duration.take(mistakes, parse::signed_duration),
         }
     }

@@ -274,7 +274,7 @@ variables! {
     "Clients for which no limit holds."
 
     warning_unary_request_duration "METASTORE_WARNING_UNARY_REQUEST_DURATION" Core Duration = "300ms"
-    "Core logs a call that takes longer, with the time that each stage took."
+    "Core logs a call that takes longer, with the time that each stage took. 0: 300ms."
 
     warning_apply_duration "METASTORE_WARNING_APPLY_DURATION" Core Duration = "100ms"
     "Core counts and logs a group of writes whose application takes longer."

@@ -106,7 +106,7 @@ mod tests {
         {
             assert_eq!(parse::millionths(text), Ok(rate), "{text}");
         }
-        for text in ["1000001", "100.1%", "1.1", "-1", "all", "%", "", "nan", "1e3"] {
+        for text in ["100.1%", "1.1", "-1", "all", "%", "", "nan", "1e3"] {
             assert!(parse::millionths(text).is_err(), "{text}");
         }
     }

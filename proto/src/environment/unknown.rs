@@ -119,7 +119,7 @@ fn is_numbered_port(tail: &str) -> bool {
 
 /// The variable that differs least from a misspelt name, by at most a quarter of its letters.
 fn nearest(name: &str) -> Option<&'static str> {
-    let typed = name.to_uppercase();
+    let typed = name.to_uppercase().replace(EXPERIMENTAL, "");
     let most = (typed.len().saturating_sub(PREFIX.len()) / 4).max(1);
     // Comparing the lengths first keeps a file of many unknown names quick to judge.
     let similar = TABLE.iter().filter(|row| row.name.len().abs_diff(typed.len()) <= most);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::check::ELECTION_TIMEOUT_MAX;
 use super::finding::Warning;
 use super::parse::{self, shown};
 use super::settings::{Settings, TXN_OPS_MAX};
@@ -24,7 +25,7 @@ const YEAR: Duration = Duration::from_secs(8760 * 3600);
 /// A check that gives at most one warning.
 type Rule = fn(&Fields, &Settings) -> Option<Warning>;
 
-const RULES: [Rule; 23] = [
+const RULES: [Rule; 24] = [
     even_number_of_members,
     local_among_others,
     advertises_any_address,
@@ -44,6 +45,7 @@ const RULES: [Rule; 23] = [
     short_window,
     mode_without_retention,
     wrong_kind_of_retention,
+    retention_of_zero,
     policy_without_compaction,
     seldom_checked,
     little_history,
@@ -145,7 +147,10 @@ fn few_heartbeats(fields: &Fields, settings: &Settings) -> Option<Warning> {
     (settings.raft.election_timeout < heartbeat * 10).then(|| {
         let reason = "shorter than ten times METASTORE_HEARTBEAT_INTERVAL: members may elect a new \
                       leader after a short pause";
-        let remedy = format!("write {} or more", shown(heartbeat * 10));
+        let remedy = match heartbeat * 10 {
+            enough if enough <= ELECTION_TIMEOUT_MAX => format!("write {} or more", shown(enough)),
+            _ => "shorten METASTORE_HEARTBEAT_INTERVAL".to_owned(),
+        };
         fields.election_timeout.finding(reason, remedy)
     })
 }
@@ -197,10 +202,13 @@ fn quota_behind_the_disk(fields: &Fields, settings: &Settings) -> Option<Warning
     let is_behind = capacity > 0 && quota > 0 && quota.unsigned_abs() > usable;
     is_behind.then(|| {
         let reason = "core refuses writes for lack of disk space before it reaches this quota";
-        let remedy = format!(
-            "write at most {usable}: METASTORE_DISK_CAPACITY_BYTES without METASTORE_BALLAST_BYTES \
-             and the space that core keeps free"
-        );
+        let remedy = match usable {
+            0 => "raise METASTORE_DISK_CAPACITY_BYTES, or lower METASTORE_BALLAST_BYTES".to_owned(),
+            _ => format!(
+                "write at most {usable}: METASTORE_DISK_CAPACITY_BYTES without \
+                 METASTORE_BALLAST_BYTES and the space that core keeps free"
+            ),
+        };
         fields.quota_backend_bytes.finding(reason, remedy)
     })
 }
@@ -233,18 +241,19 @@ fn mode_without_retention(fields: &Fields, _: &Settings) -> Option<Warning> {
 
 /// Warns of a duration in the mode `revision`, and of more than a year in the mode `periodic`. etcd
 /// accepts both, but in practice they keep all history.
-fn wrong_kind_of_retention(fields: &Fields, settings: &Settings) -> Option<Warning> {
+fn wrong_kind_of_retention(fields: &Fields, _: &Settings) -> Option<Warning> {
     let field = &fields.auto_compaction_retention;
+    let time = parse::retained_time(field.text()).unwrap_or_default();
     let (reason, remedy) = match CompactionMode::parse(fields.auto_compaction_mode.text()).ok()? {
-        CompactionMode::Revision if parse::is_whole_number(field.text()) => return None,
+        CompactionMode::Revision if time.is_zero() || field.text().parse::<u64>().is_ok() => {
+            return None;
+        }
         CompactionMode::Revision => (
             "a time, while METASTORE_AUTO_COMPACTION_MODE is revision: it counts as one revision a \
              nanosecond",
             "write a number of revisions, for example 10000, or set the mode to periodic",
         ),
-        CompactionMode::Periodic if settings.sidecar.compaction.keep_duration <= YEAR => {
-            return None;
-        }
+        CompactionMode::Periodic if time <= YEAR => return None,
         CompactionMode::Periodic => (
             "more than a year of history: a number without a unit counts hours",
             "write a shorter time; for revisions set METASTORE_AUTO_COMPACTION_MODE=revision",
@@ -253,9 +262,24 @@ fn wrong_kind_of_retention(fields: &Fields, settings: &Settings) -> Option<Warni
     field.is_given().then(|| field.finding(reason, remedy))
 }
 
+/// Whether METASTORE_AUTO_COMPACTION_RETENTION is set, to a value with which etcd never compacts.
+fn retains_all(fields: &Fields) -> bool {
+    parse::retained_time(fields.auto_compaction_retention.text()) == Ok(Duration::ZERO)
+}
+
+fn retention_of_zero(fields: &Fields, settings: &Settings) -> Option<Warning> {
+    (retains_all(fields) && settings.sidecar.compaction.auto_compact).then(|| {
+        let reason = "etcd keeps all history with this value, but the sidecar compacts by \
+                      METASTORE_KEEP_REVISIONS and METASTORE_KEEP_DURATION";
+        let remedy = "set METASTORE_AUTO_COMPACT=false to keep all history, or remove it";
+        fields.auto_compaction_retention.finding(reason, remedy)
+    })
+}
+
 fn policy_without_compaction(fields: &Fields, settings: &Settings) -> Option<Warning> {
     let policy = [&fields.auto_compaction_retention, &fields.keep_revisions, &fields.keep_duration];
-    let given: Option<&Field> = policy.into_iter().find(|field| field.is_given());
+    let mut policy = policy.into_iter().skip(retains_all(fields).into());
+    let given: Option<&Field> = policy.find(|field| field.is_given());
     let field = given.filter(|_| !settings.sidecar.compaction.auto_compact)?;
     let reason = "nothing is compacted: METASTORE_AUTO_COMPACT is false";
     Some(field.finding(reason, "set METASTORE_AUTO_COMPACT=true, or remove it"))
@@ -264,6 +288,7 @@ fn policy_without_compaction(fields: &Fields, settings: &Settings) -> Option<War
 fn seldom_checked(fields: &Fields, settings: &Settings) -> Option<Warning> {
     let policy = &settings.sidecar.compaction;
     let is_by_time = fields.auto_compaction_retention.is_given()
+        && !retains_all(fields)
         && CompactionMode::parse(fields.auto_compaction_mode.text())
             == Ok(CompactionMode::Periodic);
     let is_seldom = policy.auto_compact && policy.check_interval > policy.keep_duration;

@@ -113,6 +113,11 @@ const DOUBTFUL: &[(Vars<'static>, &str, &str)] = &[
         "while METASTORE_AUTO_COMPACTION_MODE is revision",
     ),
     (
+        &[("METASTORE_AUTO_COMPACTION_RETENTION", "0")],
+        "METASTORE_AUTO_COMPACTION_RETENTION",
+        "etcd keeps all history with this value",
+    ),
+    (
         &[("METASTORE_KEEP_REVISIONS", "999"), ("METASTORE_KEEP_DURATION", "0")],
         "METASTORE_KEEP_DURATION",
         "its revision compacted",
@@ -131,6 +136,15 @@ fn each_rule_names_the_variable() {
 }
 
 #[test]
+fn advice_names_no_value_that_is_wrong_itself() {
+    let slow = [("METASTORE_HEARTBEAT_INTERVAL", "6s"), ("METASTORE_ELECTION_TIMEOUT", "50s")];
+    assert_eq!(warnings(&slow)[0].remedy, "shorten METASTORE_HEARTBEAT_INTERVAL");
+    let small =
+        [("METASTORE_QUOTA_BACKEND_BYTES", "1GiB"), ("METASTORE_DISK_CAPACITY_BYTES", "130MiB")];
+    assert!(warnings(&small)[0].remedy.starts_with("raise METASTORE_DISK_CAPACITY_BYTES"));
+}
+
+#[test]
 fn good_values_have_no_warning() {
     let good: &[Vars<'_>] = &[
         &[],
@@ -141,7 +155,13 @@ fn good_values_have_no_warning() {
         &[("METASTORE_QUOTA_BACKEND_BYTES", "95GiB"), ("METASTORE_DISK_CAPACITY_BYTES", "100GiB")],
         &[("METASTORE_QUOTA_BACKEND_BYTES", "-1"), TEN_GIB],
         &[("METASTORE_AUTO_COMPACT", "false")],
+        &[("METASTORE_AUTO_COMPACT", "false"), ("METASTORE_AUTO_COMPACTION_RETENTION", "0")],
         &[("METASTORE_AUTO_COMPACTION_RETENTION", "1")],
+        &[("METASTORE_AUTO_COMPACTION_RETENTION", "1"), ("METASTORE_KEEP_DURATION", "9000h")],
+        &[
+            ("METASTORE_AUTO_COMPACTION_RETENTION", "+1000"),
+            ("METASTORE_AUTO_COMPACTION_MODE", "revision"),
+        ],
         &[
             ("METASTORE_AUTO_COMPACTION_RETENTION", "30m"),
             ("METASTORE_AUTO_COMPACTION_MODE", "periodic"),

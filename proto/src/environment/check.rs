@@ -16,7 +16,7 @@ use super::value::ListenUrl;
 
 /// The longest path of a Unix socket in bytes, without the terminating NUL.
 const SOCKET_PATH_MAX: usize = 107;
-const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(50);
+pub(super) const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(50);
 
 type Rule = fn(&Fields, &Settings) -> Vec<Mistake>;
 

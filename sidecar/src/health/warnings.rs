@@ -2,15 +2,18 @@
 
 use std::time::Duration;
 
-use metastore_proto::admin::ObserveResponse;
+use metastore_proto::admin::{ClusterMember, ObserveResponse};
 
 use super::response::{lag, memory};
 use super::trend::LAG_MAX;
+use crate::words;
 
 /// Every write waits for a sync of the log. etcd alerts above the same duration.
 const SYNC_SLOW: Duration = Duration::from_millis(500);
 /// A warning if core's last test read is older than 10 s. Core makes one each second.
 const READ_OLD: Duration = Duration::from_secs(10);
+/// Members that run have contact every 2 s.
+const SILENCE_LONG: Duration = Duration::from_secs(10);
 /// Shorter operations are normal.
 const OPERATION_LONG: Duration = Duration::from_secs(30);
 
@@ -21,15 +24,7 @@ pub fn warnings(response: &ObserveResponse) -> Vec<String> {
     if lag > LAG_MAX {
         found.push(format!("core has {lag} committed entries to apply"));
     }
-    let members = response.consensus.iter().flat_map(|consensus| &consensus.members);
-    let voters = members.filter(|member| !member.is_learner).count();
-    if voters > 0 && voters.is_multiple_of(2) {
-        let (survived, fewer) = (voters / 2 - 1, voters - 1);
-        found.push(format!(
-            "the cluster has {voters} voting members, of which {survived} may be down at once, as with {fewer}: add \
-             or remove one"
-        ));
-    }
+    found.extend(response.consensus.iter().flat_map(|consensus| of_members(&consensus.members)));
     let sync = response.disk.map(|disk| Duration::from_micros(disk.last_sync_us));
     if let Some(sync) = sync.filter(|sync| *sync > SYNC_SLOW) {
         found.push(format!("the newest sync of the raft log took {sync:.1?}"));
@@ -56,15 +51,77 @@ pub fn warnings(response: &ObserveResponse) -> Vec<String> {
     found
 }
 
+/// Warns of voting members that are silent, and of an even number of voting members.
+fn of_members(members: &[ClusterMember]) -> Vec<String> {
+    let voters: Vec<_> = members.iter().filter(|member| !member.is_learner).collect();
+    let (count, mut found) = (voters.len(), Vec::new());
+    let silent: Vec<_> = voters.into_iter().filter(|member| is_silent(member)).map(name).collect();
+    if !silent.is_empty() {
+        let outlook = match ((count - 1) / 2).checked_sub(silent.len()) {
+            None => "this member is not in a majority".to_owned(),
+            Some(0) => "the cluster stops if one more member fails".to_owned(),
+            Some(spare) => format!("{spare} more may fail"),
+        };
+        let silent = silent.join(", ");
+        found.push(format!(
+            "no contact with {silent}: {outlook}; check their cores and the network"
+        ));
+    }
+    if count > 0 && count.is_multiple_of(2) {
+        let (survived, fewer) = (count / 2 - 1, count - 1);
+        found.push(format!(
+            "the cluster has {count} voting members, of which {survived} may be down at once, as \
+             with {fewer}: add or remove one"
+        ));
+    }
+    found
+}
+
+/// A member has no contact age with itself, and waits for no connection to itself.
+fn is_silent(member: &ClusterMember) -> bool {
+    let age = member.contact_age_ms.map(Duration::from_millis);
+    age.map_or(member.waits_for.starts_with("a connection"), |age| age > SILENCE_LONG)
+}
+
+/// A member that has never started has only an id.
+fn name(member: &ClusterMember) -> String {
+    if member.name.is_empty() { words::id(member.id) } else { member.name.clone() }
+}
+
 #[cfg(test)]
 mod tests {
-    use metastore_proto::admin::{ClusterMember, LongOperation, Memory};
+    use metastore_proto::admin::{LongOperation, Memory};
 
     use super::*;
     use crate::fake_core::serving;
 
     fn with_memory(mebibytes: u64) -> Memory {
         Memory { resident_bytes: mebibytes << 20, limit_bytes: 512 << 20 }
+    }
+
+    #[test]
+    fn silent_members_are_named_with_what_is_left() {
+        let member = |name: &str, contact_age_ms, waits_for: &str| ClusterMember {
+            id: 7,
+            name: name.to_owned(),
+            contact_age_ms,
+            waits_for: waits_for.to_owned(),
+            ..ClusterMember::default()
+        };
+        let (own, well) = (member("a", None, ""), member("b", Some(10_000), ""));
+        let (paused, absent) =
+            (member("c", Some(10_001), ""), member("", None, "a connection: no"));
+        let learner = ClusterMember { is_learner: true, ..paused.clone() };
+        for (members, expected) in [
+            (vec![&own, &well, &well, &learner], None),
+            (vec![&own, &well, &paused], Some("c: the cluster stops if one more member fails")),
+            (vec![&own, &paused, &absent], Some("c, 7: this member is not in a majority")),
+            (vec![&own, &well, &well, &well, &absent], Some("7: 1 more may fail")),
+        ] {
+            let members: Vec<_> = members.into_iter().cloned().collect();
+            let sentence = |it| format!("no contact with {it}; check their cores and the network");
+            assert_eq!(of_members(&members), Vec::from_iter(expected.map(sentence)));
+        }
     }
 
     #[test]

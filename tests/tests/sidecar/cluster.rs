@@ -44,4 +44,9 @@ async fn a_follower_shows_version_lag_and_trouble_of_every_member() {
         member["waits_for"].as_str()?.starts_with("a connection: ").then_some(())
     })
     .await;
+    let warning = format!("no contact with m{other}: the cluster stops if one more member fails");
+    eventually(&warning, LIMIT, async || {
+        sidecar.probe("/health").await.body.contains(&warning).then_some(())
+    })
+    .await;
 }

@@ -22,6 +22,12 @@ type Check = (&'static str, Result<(), String>);
 pub(super) async fn serve(edge: &Edge, connection: &Connection, request: &Parts) -> Response<Body> {
     let path = request.uri.path();
     let query = request.uri.query().unwrap_or_default();
+    if path.starts_with("/v3/") {
+        return text(
+            StatusCode::NOT_FOUND,
+            "metastore: the JSON gateway is not served yet; use gRPC\n",
+        );
+    }
     if !is_known(path) {
         return text(StatusCode::NOT_FOUND, "404 page not found\n");
     }

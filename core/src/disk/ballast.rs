@@ -80,7 +80,7 @@ impl Ballast {
                 "the disk is nearly full: the ballast was deleted to make room for a write"
             ),
             // If the write finds no room, its error stops the member.
-            Err(fault) => tracing::warn!(%fault, "the ballast cannot be deleted"),
+            Err(fault) => tracing::warn!("the ballast cannot be deleted: {fault}"),
         }
     }
 

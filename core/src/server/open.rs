@@ -148,7 +148,7 @@ pub(super) fn free_ballast(ballast: &Ballast, fault: &Fault) -> bool {
     match ballast.release() {
         Ok(is_freed) => {
             if is_freed {
-                tracing::warn!(%fault, "the disk is full, and the ballast was freed");
+                tracing::warn!("the disk is full, and the ballast was freed: {fault}");
             }
             is_freed
         }

@@ -106,7 +106,7 @@ async fn bind_late(service: &PeerService, settings: &Settings) {
                 return;
             }
             Err(fault) => {
-                tracing::error!(%fault, "other members cannot connect");
+                tracing::error!("other members cannot connect: {fault}");
                 sleep(RETRY).await;
             }
         }

@@ -134,6 +134,8 @@ async fn keep_peer_urls(directory: Arc<Directory>, volume: Volume, advertised: V
         spawn_blocking(move || directory.write_volume(&Volume { advertised, ..volume })).await;
     // The thread itself fails only when the process ends.
     if let Ok(Err(fault)) = kept {
-        tracing::warn!(%fault, "cannot store the peer URLs of this member, the next start tries again");
+        tracing::warn!(
+            "cannot store the peer URLs of this member, the next start tries again: {fault}"
+        );
     }
 }

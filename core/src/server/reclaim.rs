@@ -189,7 +189,9 @@ impl Thread {
                 // No write of a client has failed. If RocksDB cannot go on by itself, the next
                 // write says so.
                 Err(fault) if fault.is_disk_full() => {
-                    tracing::warn!(%fault, "no space to reclaim compacted history, core tries again");
+                    tracing::warn!(
+                        "no space to reclaim compacted history, core tries again: {fault}"
+                    );
                     self.task.note_no_room(&self.freed);
                 }
                 Err(fault) => return Err(fault),

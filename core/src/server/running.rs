@@ -94,7 +94,9 @@ impl Running {
             Ok((true, Ok(()))) => {}
             Ok((false, _)) | Err(_) => tracing::error!("the consensus thread panicked"),
             Ok((true, Err(fault))) => {
-                tracing::error!(%fault, "the last flush failed, so the next start replays the log");
+                tracing::error!(
+                    "the last flush failed, so the next start replays the log: {fault}"
+                );
             }
         }
         context.traces.flush().await;

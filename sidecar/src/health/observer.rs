@@ -114,7 +114,7 @@ enum News {
 fn log_failure(news: News, error: &CoreError) {
     match news {
         News::None => {}
-        News::Waits => info!(%error, "waiting for core"),
+        News::Waits => info!(reason = %error, "waiting for core"),
         News::Silent(silent_s) => {
             warn!(silent_s, %error, "core has not answered for a long time");
         }

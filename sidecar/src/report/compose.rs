@@ -294,7 +294,11 @@ fn commands(facts: &Facts<'_>, response: &ObserveResponse, alarm: &pb::RaisedAla
     let disarm = "etcdctl alarm disarm".to_owned();
     match (alarm.kind(), alarm.cause()) {
         (AlarmKind::Nospace, AlarmCause::Disk) => vec![compact],
-        (AlarmKind::Nospace, AlarmCause::Quota) => vec![compact, raise, disarm],
+        (AlarmKind::Nospace, AlarmCause::Quota) => {
+            let either = "# either delete keys that you do not need (etcdctl del), and compact:";
+            let (or, then) = ("# or raise the quota:", "# then, in both cases:");
+            vec![either.to_owned(), compact, or.to_owned(), raise, then.to_owned(), disarm]
+        }
         (AlarmKind::Nospace, _) => vec![disarm],
         // No command: the operator must repair the data before disarming the alarm.
         (AlarmKind::Corrupt | AlarmKind::Unspecified, _) => Vec::new(),

@@ -220,8 +220,14 @@ fn an_alarm_has_its_cause_and_the_commands_that_end_it() {
     let compact = "etcdctl compact 5000   # a delete changes this number";
     let raise = "METASTORE_QUOTA_BACKEND_BYTES=16384MiB   # in METASTORE_ENV_FILE, or restart core";
     let disarm = "etcdctl alarm disarm";
+    let either = "# either delete keys that you do not need (etcdctl del), and compact:";
+    let (or, then) = ("# or raise the quota:", "# then, in both cases:");
     for (cause, expected, commands) in [
-        (AlarmCause::Quota, "a write would have exceeded the quota", &[compact, raise, disarm][..]),
+        (
+            AlarmCause::Quota,
+            "a write would have exceeded the quota",
+            &[either, compact, or, raise, then, disarm][..],
+        ),
         (
             AlarmCause::Disk,
             "the disk has too little free space; core clears this alarm itself",
@@ -264,7 +270,7 @@ fn a_larger_quota_is_one_that_the_volume_has_room_for() {
             disk.logical_bytes = quota << 30;
         });
         sample.disk.space = Some(disk::Space { total: total * GIB, free: free * GIB });
-        let found = alarm(&sample).commands.remove(1);
+        let found = alarm(&sample).commands.remove(3);
         assert_eq!(found.split("   ").next().unwrap(), expected, "{free} of {total} GiB are free");
     }
 }
@@ -275,7 +281,7 @@ fn a_tiny_quota_is_not_raised_to_zero() {
         response.alarms = vec![nospace(AlarmCause::Quota)];
         response.disk.as_mut().unwrap().quota_bytes = 53_248;
     });
-    assert!(alarm(&sample).commands[1].starts_with("METASTORE_QUOTA_BACKEND_BYTES=1MiB "));
+    assert!(alarm(&sample).commands[3].starts_with("METASTORE_QUOTA_BACKEND_BYTES=1MiB "));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A report as text and as JSON. The environment's reader has replaced secrets already, and escaped
+//! A report as text and as JSON. The environment's reader has removed passwords already, and escaped
 //! control characters in findings. Texts of core are escaped here.
 
 use std::fmt::Write;
@@ -34,7 +34,8 @@ pub fn text(report: &Report, explain: bool) -> String {
             text += &format!("core does not answer: {}\n", harmless(reason));
         }
         CoreState::Answers(warnings) => {
-            for warning in warnings {
+            let is_new = |it: &&String| !report.warnings.iter().any(|own| own.to_string() == **it);
+            for warning in warnings.iter().filter(is_new) {
                 text += &format!("core warns: {}\n", harmless(warning));
             }
         }

@@ -176,7 +176,7 @@ pub fn overloaded() -> Status {
 
 /// The error for a read that failed. The member stops because of it.
 pub fn fault(fault: &Fault) -> Status {
-    tracing::error!(%fault, "a read of the store failed");
+    tracing::error!("a read of the store failed: {fault}");
     Status::new(Code::Internal, format!("metastore: {fault}"))
 }
 

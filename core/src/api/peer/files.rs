@@ -255,7 +255,7 @@ impl Transfer {
     /// Logs the fault and sends it to the member. Returns `false`: the member does not have all
     /// files.
     fn fail(&mut self, call: &Call, fault: &Fault) -> bool {
-        tracing::error!(%fault, "the files for another member cannot be read");
+        tracing::error!("the files for another member cannot be read: {fault}");
         self.send(call, Err(Status::internal(fault.to_string())));
         false
     }

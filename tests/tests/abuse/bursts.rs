@@ -138,7 +138,7 @@ async fn progress_may_be_asked_for_while_core_stands_still() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_that_are_too_large_harm_nobody_else_on_their_connection() {
+async fn requests_that_are_too_large_harm_no_other_call_of_their_connection() {
     let store = Store::start().await;
     let raw = Raw::connect(&store.address).await.unwrap();
     let neighbour = Neighbour::on(&raw).await;

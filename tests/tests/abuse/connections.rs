@@ -126,7 +126,7 @@ async fn http_1_on_a_grpc_path_is_refused() {
 }
 
 #[tokio::test]
-async fn a_request_that_never_ends_holds_up_nobody() {
+async fn a_request_that_never_ends_delays_no_other_client() {
     let store = Store::start().await;
     let mut slow = Vec::new();
     for _ in 0..100 {

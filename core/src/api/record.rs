@@ -186,20 +186,24 @@ impl CallRecord {
     /// The time from the arrival of the request to the newest stage, in microseconds. A client that sends or
     /// reads slowly does not make it longer, and neither does a wait under a limit.
     pub fn took_us(&self) -> u32 {
+        let (from, to) = self.worked_us();
+        to - from
+    }
+
+    /// When the time of [`Self::took_us`] began and ended, in microseconds since `received_at`.
+    fn worked_us(&self) -> (u32, u32) {
         let [received, admitted, later @ ..] =
             self.passed.each_ref().map(|passed| passed.load(Ordering::Relaxed));
-        let newest = later.into_iter().max().unwrap_or_default();
-        if received == 0 { 0 } else { newest.saturating_sub(received.max(admitted)) }
+        let from = received.max(admitted);
+        (from, if received == 0 { from } else { later.into_iter().fold(from, u32::max) })
     }
 
     /// Notes for which members the cluster waited during the call, if the call needed other members.
     pub fn note_late_members(&self, board: &Board) {
         if self.spans().any(|span| span.stage.needs_members()) {
-            let [received, admitted, ..] =
-                self.passed.each_ref().map(|passed| passed.load(Ordering::Relaxed));
-            let from = self.received_at + i64::from(received.max(admitted));
-            let took = i64::from(self.took_us());
-            let late = board.late_members(from / 1000, (from + took) / 1000);
+            let (from, to) = self.worked_us();
+            let ms = |since: u32| (self.received_at + i64::from(since)) / 1000;
+            let late = board.late_members(ms(from), ms(to));
             // A call ends once.
             drop(self.late_members.set(late));
         }

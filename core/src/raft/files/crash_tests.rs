@@ -119,6 +119,7 @@ impl World {
                 self.committed = self.committed.max(last.saturating_sub(keep));
                 let committed = self.committed;
                 assert!(self.log().truncate(committed).unwrap() <= committed);
+                self.log().retirer.flush().unwrap();
                 self.synced();
             }
             Step::Kill => {

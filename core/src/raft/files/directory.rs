@@ -7,6 +7,9 @@
 use std::ffi::OsStr;
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::record::Header;
 use super::segment::Segment;
@@ -19,10 +22,11 @@ const SPARES_MAX: u64 = 16;
 /// Spare files may take up to 1/32 of the volume.
 const SPARES_PART: u64 = 32;
 
-#[derive(Debug)]
+/// Clones share the spare files.
+#[derive(Debug, Clone)]
 pub(super) struct LogDirectory {
     path: PathBuf,
-    spares: Vec<PathBuf>,
+    spares: Arc<Mutex<Vec<PathBuf>>>,
     /// A segment with this many bytes is full.
     pub segment_bytes: u64,
 }
@@ -30,7 +34,7 @@ pub(super) struct LogDirectory {
 impl LogDirectory {
     /// Lists the directory, and opens the segments in the order of their numbers.
     pub(super) fn open(path: &Path, segment_bytes: u64) -> Result<(Self, Vec<Segment>), Fault> {
-        let mut directory = Self { path: path.to_path_buf(), spares: Vec::new(), segment_bytes };
+        let directory = Self { path: path.to_path_buf(), spares: Arc::default(), segment_bytes };
         let mut numbers = Vec::new();
         let unreadable = |error| io_fault(path, "read", &error);
         for entry in std::fs::read_dir(path).map_err(unreadable)? {
@@ -38,7 +42,7 @@ impl LogDirectory {
             let number = path.file_stem().and_then(OsStr::to_str).map(str::parse);
             match (path.extension().and_then(OsStr::to_str), number) {
                 (Some("log"), Some(Ok(number))) => numbers.push(number),
-                (Some("spare"), _) => directory.spares.push(path),
+                (Some("spare"), _) => directory.spares.lock().push(path),
                 _ => {}
             }
         }
@@ -61,8 +65,8 @@ impl LogDirectory {
 
     /// Creates a segment without records, from a spare file if there is one. It is durable on
     /// return.
-    pub(super) fn create(&mut self, header: Header) -> Result<Segment, Fault> {
-        let spare = self.spares.pop().unwrap_or_else(|| self.spare_path(header.salt));
+    pub(super) fn create(&self, header: Header) -> Result<Segment, Fault> {
+        let spare = self.spares.lock().pop().unwrap_or_else(|| self.spare_path(header.salt));
         let segment = Segment::create(&spare, header)?;
         let path = self.path_of(header.number);
         self.rename(&spare, &path)?;
@@ -70,16 +74,16 @@ impl LogDirectory {
     }
 
     /// Takes a segment out of the log. It becomes a spare file if there are not enough of them.
-    pub(super) fn retire(&mut self, segment: &Segment) -> Result<(), Fault> {
+    pub(super) fn retire(&self, segment: &Segment) -> Result<(), Fault> {
         let affordable = volume_bytes(&self.path) / SPARES_PART / self.segment_bytes;
         // An entry of many megabytes makes a segment that takes too much room for a spare file.
         let is_usual = segment.bytes() < 2 * self.segment_bytes;
-        if !is_usual || self.spares.len() as u64 >= affordable.min(SPARES_MAX) {
+        if !is_usual || self.spares.lock().len() as u64 >= affordable.min(SPARES_MAX) {
             return self.remove(segment);
         }
         let spare = self.spare_path(segment.header().salt);
         self.rename(segment.path(), &spare)?;
-        self.spares.push(spare);
+        self.spares.lock().push(spare);
         Ok(())
     }
 

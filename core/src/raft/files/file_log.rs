@@ -9,6 +9,7 @@ use super::contents::Contents;
 use super::directory::LogDirectory;
 use super::record::{Header, Record};
 use super::recovery::{Recovered, recover};
+use super::retirer::Retirer;
 use super::segment::Segment;
 use super::syncer::{self, Synced, Syncer};
 use crate::disk::ballast::Ballast;
@@ -36,6 +37,7 @@ pub struct FileLog {
     /// Every change is written to the log first, so the log frees the ballast on a full disk.
     ballast: Arc<Ballast>,
     syncer: Syncer,
+    retirer: Retirer,
     last_sync_us: u64,
 }
 
@@ -62,7 +64,7 @@ impl FileLog {
         segment_bytes: u64,
     ) -> Result<Self, Fault> {
         std::fs::create_dir(path).map_err(|error| io_fault(path, "create", &error))?;
-        let (mut directory, _none) = LogDirectory::open(path, segment_bytes)?;
+        let (directory, _none) = LogDirectory::open(path, segment_bytes)?;
         let hard_state = HardState { term: base.term, vote: 0, commit: base.index };
         let active = directory.create(header(1, base, hard_state, true))?;
         let contents = Contents::after(base, hard_state);
@@ -70,8 +72,8 @@ impl FileLog {
     }
 
     fn open_with(path: &Path, ballast: Arc<Ballast>, segment_bytes: u64) -> Result<Self, Fault> {
-        let (mut directory, found) = LogDirectory::open(path, segment_bytes)?;
-        let recovered = recover(&mut directory, found)?;
+        let (directory, found) = LogDirectory::open(path, segment_bytes)?;
+        let recovered = recover(&directory, found)?;
         Self::new(directory, recovered, ballast)
     }
 
@@ -81,8 +83,8 @@ impl FileLog {
         ballast: Arc<Ballast>,
     ) -> Result<Self, Fault> {
         let Recovered { full, active, contents } = recovered;
-        let syncer = Syncer::start()?;
-        Ok(Self { directory, full, active, contents, ballast, syncer, last_sync_us: 0 })
+        let (syncer, retirer) = (Syncer::start()?, Retirer::start(directory.clone())?);
+        Ok(Self { directory, full, active, contents, ballast, syncer, retirer, last_sync_us: 0 })
     }
 
     /// Removes every entry. The next one follows `base`, whose changes the store got by a transfer
@@ -94,7 +96,8 @@ impl FileLog {
         let next = self.directory.create(header(number, base, hard_state, true))?;
         self.full.push_back(std::mem::replace(&mut self.active, next));
         self.contents = Contents::after(base, hard_state);
-        self.remove_oldest(self.full.len())
+        self.remove_oldest(self.full.len())?;
+        self.retirer.flush()
     }
 
     /// Rolls over to a new segment.
@@ -153,12 +156,10 @@ impl FileLog {
         newer.map_or(0, |newer| self.full.len() - newer)
     }
 
-    /// Removes the oldest `count` segments. A crash in between leaves a log without some of them.
+    /// Removes the oldest `count` segments in the background. A crash meanwhile leaves a log that
+    /// still has some of them.
     fn remove_oldest(&mut self, count: usize) -> Result<(), Fault> {
-        for old in self.full.drain(..count) {
-            self.directory.retire(&old)?;
-        }
-        Ok(())
+        self.retirer.retire(self.full.drain(..count).collect())
     }
 
     /// Reads entries from index `low` on and below `high`, up to the next point of the index: at

@@ -173,6 +173,7 @@ fn segments_that_are_not_needed_are_used_again() {
     let (place, mut log) = Place::filled();
     let files = place.files("log").len();
     let gone = log.truncate(50).unwrap();
+    log.retirer.flush().unwrap();
     assert!((30..=50).contains(&gone), "{gone}");
     assert_eq!(entries(&log), list(gone + 1, 100, 1));
     let (kept, spares) = (place.files("log").len(), place.files("spare").len());
@@ -186,6 +187,7 @@ fn segments_that_are_not_needed_are_used_again() {
     }
     assert!(place.files("spare").len() < spares);
     assert_eq!(log.truncate(u64::MAX).unwrap(), log.active.header().base.index);
+    log.retirer.flush().unwrap();
     assert_eq!(place.files("log").len(), 1);
     assert!(place.files("spare").len() as u64 <= 16);
 }
@@ -225,6 +227,7 @@ fn a_crash_may_come_at_any_moment_of_a_truncation() {
         assert!(base <= gone, "{removed} files: it begins after {base}");
         assert!(entries(&log).ends_with(&list(gone + 1, replaced + 60, 2)), "{removed} files");
         assert_eq!(log.truncate(removable).unwrap(), gone);
+        log.retirer.flush().unwrap();
         assert_eq!(place.files("log").len(), kept);
     }
 }
@@ -351,7 +354,7 @@ fn a_missing_file_is_named() {
 
 #[test]
 fn a_next_segment_without_records_is_removed() {
-    let (place, mut log) = Place::filled();
+    let (place, log) = Place::filled();
     let number = log.active.header().number + 1;
     let next = header(number, BASE, HardState::default(), false);
     log.directory.create(next).unwrap();

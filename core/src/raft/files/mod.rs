@@ -37,6 +37,7 @@
 //! | `record.rs` | the bytes of headers and records |
 //! | `record_reader.rs` | how are records read back? |
 //! | `sparse_index.rs` | in which segment is an entry? |
+//! | `retirer.rs` | how do old segments go while the consensus thread works? |
 //! | `syncer.rs` | how is a segment synced while the consensus thread works? |
 
 mod contents;
@@ -45,6 +46,7 @@ mod file_log;
 pub mod record;
 mod record_reader;
 mod recovery;
+mod retirer;
 mod segment;
 mod sparse_index;
 mod syncer;

@@ -21,10 +21,7 @@ pub(super) struct Recovered {
 }
 
 /// Reads each record once. `found` are all segments in the order of their numbers.
-pub(super) fn recover(
-    directory: &mut LogDirectory,
-    found: Vec<Segment>,
-) -> Result<Recovered, Fault> {
+pub(super) fn recover(directory: &LogDirectory, found: Vec<Segment>) -> Result<Recovered, Fault> {
     let mut left = without_replaced_log(directory, found)?;
     let Some(first) = left.front().map(Segment::header) else {
         let path = directory.path().display();
@@ -70,7 +67,7 @@ pub(super) fn recover(
 
 /// Removes segments that are older than the newest one with which the log begins anew.
 fn without_replaced_log(
-    directory: &mut LogDirectory,
+    directory: &LogDirectory,
     mut found: Vec<Segment>,
 ) -> Result<VecDeque<Segment>, Fault> {
     let first = found.iter().rposition(|segment| segment.header().begins_anew).unwrap_or(0);

@@ -1,7 +1,7 @@
 //! Bounds the memory of requests that have arrived only in part, over all clients of a member.
 //!
 //! A request has a place here while it waits for the rest of its body. It is refused if no byte arrives
-//! for 10 s, or if all such requests together hold more than 64 MiB and it is the oldest: a client that
+//! for 10 s, or if all such requests together hold too much and it is the oldest: a client that
 //! works properly finishes a request within milliseconds. A request that arrives in one piece needs no
 //! place.
 
@@ -19,7 +19,8 @@ use tokio::time::{Instant, Sleep, sleep};
 
 use super::etcd::status::{self, StaticStatus};
 
-/// Bytes that all unfinished requests together may hold.
+/// Bytes that all unfinished requests together may hold, or two requests of the largest allowed
+/// size if that is more.
 const BYTES_MAX: usize = 64 << 20;
 /// Requests that may be unfinished at the same time. A client with 20,000 writes in flight may send all
 /// their heads before the first body. Each takes about 8 KiB besides its body.
@@ -36,6 +37,7 @@ pub struct Arrivals(Mutex<Unfinished>);
 #[derive(Debug, Default)]
 struct Unfinished {
     bytes: usize,
+    bytes_max: usize,
     newest: u64,
     /// By their numbers, so the oldest is the first.
     requests: BTreeMap<u64, Held>,
@@ -59,9 +61,11 @@ pub struct Place {
 }
 
 impl Arrivals {
-    pub fn place(self: &Arc<Self>) -> Place {
+    /// `message_bytes_max` is the present limit of one request.
+    pub fn place(self: &Arc<Self>, message_bytes_max: usize) -> Place {
         let (place, lost) = oneshot::channel();
         let mut unfinished = self.0.lock();
+        unfinished.bytes_max = BYTES_MAX.max(2 * (REQUEST_BYTES + message_bytes_max));
         unfinished.newest += 1;
         let number = unfinished.newest;
         unfinished.requests.insert(number, Held { bytes: 0, _place: place });
@@ -106,7 +110,7 @@ impl Unfinished {
         let Some(held) = self.requests.get_mut(&number) else { return };
         self.bytes = self.bytes - held.bytes + bytes;
         held.bytes = bytes;
-        while self.bytes > BYTES_MAX
+        while self.bytes > self.bytes_max
             && let Some((_, oldest)) = self.requests.pop_first()
         {
             self.bytes -= oldest.bytes;
@@ -131,7 +135,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_oldest_request_is_refused_when_all_hold_too_much() {
         let arrivals = Arc::new(Arrivals::default());
-        let mut places = [arrivals.place(), arrivals.place(), arrivals.place()];
+        let mut places = [(); 3].map(|()| arrivals.place(1 << 20));
         let third = BYTES_MAX / 3 - REQUEST_BYTES;
         for place in &mut places {
             assert_eq!(is_refused(place, third), None);
@@ -147,7 +151,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_request_may_arrive_slowly_but_not_stop_arriving() {
         let arrivals = Arc::new(Arrivals::default());
-        let mut place = arrivals.place();
+        let mut place = arrivals.place(1 << 20);
         for _ in 0..10 {
             sleep(PATIENCE * 9 / 10).await;
             assert_eq!(is_refused(&mut place, 1), None);

@@ -105,8 +105,10 @@ impl Rest {
     ) -> Poll<Option<Result<Bytes, StaticStatus>>> {
         let Poll::Ready(frame) = Pin::new(&mut self.incoming).poll_frame(cx) else {
             let Some(held) = due else { return Poll::Pending };
-            let arrivals = &self.edge.context.arrivals;
-            let place = self.place.get_or_insert_with(|| arrivals.place());
+            let context = &self.edge.context;
+            let place = self
+                .place
+                .get_or_insert_with(|| context.arrivals.place(context.max_message_bytes()));
             return place.poll_refused(held, cx).map(|reason| Some(Err(reason)));
         };
         let Some(frame) = frame else { return Poll::Ready(None) };

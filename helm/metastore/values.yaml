@@ -160,7 +160,7 @@ core:
   # -- Raft log entries that are kept after they were applied. (METASTORE_SNAPSHOT_CATCHUP_ENTRIES; `5000`)
   # @schema count
   snapshotCatchupEntries: ""
-  # -- How often the leader compares a hash of all rows with the other members. (METASTORE_CORRUPT_CHECK_TIME; `24h`)
+  # -- How often each member verifies its files, and the leader compares the rows of all members. (METASTORE_CORRUPT_CHECK_TIME; `24h`)
   # @schema duration
   corruptCheckTime: ""
   # -- How often core sends the newest revision to a watch without events, if the client asked for that. (METASTORE_WATCH_PROGRESS_NOTIFY_INTERVAL; `10m`)

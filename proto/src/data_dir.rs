@@ -11,6 +11,8 @@ use std::path::Path;
 pub const IDENTITY: &str = "IDENTITY";
 /// The marker file that exists while core creates the data of a new member.
 pub const CREATING: &str = "CREATING";
+/// The directory with links to files of the store that are being sent or verified. A start removes it.
+pub const CHECKPOINTS: &str = "checkpoint";
 /// Entries that are not the data of another program: core's own files, and `lost+found`.
 const HARMLESS: [&str; 9] =
     [IDENTITY, CREATING, "LOCK", "PROBE", "VOLUME", "ballast", "log", "state", "lost+found"];

@@ -72,6 +72,9 @@ tests:
         alertname: MetastoreMemberDiffered
         exp_alerts: []
       - eval_time: 6h
+        alertname: MetastoreFilesDamaged
+        exp_alerts: []
+      - eval_time: 6h
         alertname: MetastoreHighNumberOfFailedProposals
         exp_alerts: []
       - eval_time: 6h
@@ -248,6 +251,18 @@ tests:
         alertname: MetastoreMemberDiffered
         exp_alerts:
           - exp_labels: {namespace: shop, pod: store-metastore-1, severity: warning}
+  - name: a file is damaged
+    interval: 1m
+    input_series:
+      - {series: 'metastore_files_damaged{namespace="shop",pod="store-metastore-0"}', values: '0x5 1x5'}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: MetastoreFilesDamaged
+        exp_alerts: []
+      - eval_time: 7m
+        alertname: MetastoreFilesDamaged
+        exp_alerts:
+          - exp_labels: {namespace: shop, pod: store-metastore-0, severity: critical}
   - name: writes get no answer
     interval: 1m
     input_series:

@@ -80,6 +80,7 @@ struct Gauges {
     physical: IntGauge,
     connections: IntGauge,
     was_different: IntGauge,
+    is_damaged: IntGauge,
 }
 
 impl Metrics {
@@ -297,7 +298,11 @@ impl Gauges {
             connections: gauge("metastore_connections", "Open client connections.")?,
             was_different: gauge(
                 "metastore_wrong_rows_replaced",
-                "1 if this member has started with other rows, because its own differed from those of a majority.",
+                "1 if this member has started with other rows, because its own were damaged or differed from those of a majority.",
+            )?,
+            is_damaged: gauge(
+                "metastore_files_damaged",
+                "1 if a block of this member's files is damaged, and no snapshot has replaced them yet.",
             )?,
         })
     }
@@ -332,5 +337,6 @@ impl Gauges {
         self.slow_watchers.set(count(board.lagging_watchers.load(Ordering::Relaxed)));
         self.connections.set(count(board.connections.load(Ordering::Relaxed)));
         self.was_different.set(i64::from(board.was_different()));
+        self.is_damaged.set(i64::from(board.integrity.is_damaged()));
     }
 }

@@ -6,17 +6,27 @@ use std::path::Path;
 
 use crate::domain::{Fault, FaultKind};
 
+const RESTORE: &str =
+    "; restore from a backup or from other members: docs/operations.md, \"Damaged data\"";
+const RUN_NEWER: &str = "; run the newer version of metastore that wrote it";
+
 /// Data that is damaged or missing. `what` names the file or the row, and says what is wrong with
 /// it.
 pub(crate) fn damaged(what: impl Display) -> Fault {
-    Fault::corrupt(format!(
-        "{what}; restore from a backup or from other members: docs/operations.md, \"Damaged data\""
-    ))
+    Fault::corrupt(format!("{what}{RESTORE}"))
 }
 
 /// Data that a newer version of this program has written.
 pub(crate) fn newer(what: impl Display) -> Fault {
-    Fault::corrupt(format!("{what}; run the newer version of metastore that wrote it"))
+    Fault::corrupt(format!("{what}{RUN_NEWER}"))
+}
+
+/// What is wrong, without the remedy of [`damaged`] or [`newer`]. That remedy does not fit bytes of
+/// another member, or damage that core repairs by itself.
+pub(crate) fn cause(fault: &Fault) -> &str {
+    let mut causes =
+        [RESTORE, RUN_NEWER].into_iter().filter_map(|it| fault.detail.strip_suffix(it));
+    causes.next().unwrap_or(&fault.detail)
 }
 
 /// A file operation that has failed. `verb` completes "cannot …", for example "write".

@@ -17,6 +17,9 @@ pub enum FaultKind {
     /// The data is damaged, missing, of another program, or of a newer version of this one. Exit
     /// code 65.
     Corrupt,
+    /// The rows are damaged or missing, and the raft log is not affected. A member of a cluster
+    /// replaces them with a snapshot. Otherwise exit code 65.
+    DamagedRows,
     /// The disk failed a read or a write. Exit code 74.
     Disk,
     /// There was no space for a write: on the volume (ENOSPC), or in a quota of it (EDQUOT). Exit code 74.
@@ -35,7 +38,7 @@ impl FaultKind {
     /// The exit code of a process that stops for this reason (sysexits.h).
     pub const fn exit_code(self) -> i32 {
         match self {
-            Self::Corrupt => 65,
+            Self::Corrupt | Self::DamagedRows => 65,
             Self::Taken => 69,
             Self::System => 71,
             Self::Disk | Self::Full | Self::Unusable => 74,
@@ -45,7 +48,7 @@ impl FaultKind {
     /// The first words of the error text. Where it is empty, the detail says everything.
     const fn label(self) -> &'static str {
         match self {
-            Self::Corrupt => "unusable data: ",
+            Self::Corrupt | Self::DamagedRows => "unusable data: ",
             Self::Disk => "disk fault: ",
             Self::Full => "full disk: ",
             Self::System | Self::Taken | Self::Unusable => "",
@@ -76,6 +79,19 @@ impl Fault {
 
     pub fn unusable(detail: impl Into<String>) -> Self {
         Self { kind: FaultKind::Unusable, detail: detail.into() }
+    }
+
+    /// The same fault, if it is damage that a snapshot of another member's rows repairs.
+    #[must_use]
+    pub fn of_rows(self) -> Self {
+        match self.kind {
+            FaultKind::Corrupt => Self { kind: FaultKind::DamagedRows, ..self },
+            _ => self,
+        }
+    }
+
+    pub fn is_damaged_rows(&self) -> bool {
+        self.kind == FaultKind::DamagedRows
     }
 
     pub fn is_disk_full(&self) -> bool {

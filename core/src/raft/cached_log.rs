@@ -62,7 +62,8 @@ impl CachedLog {
             return Err(refuse(format!(
                 "begins behind entry {base}, but only entry {applied} is applied: the entries \
                  between them are lost"
-            )));
+            ))
+            .of_rows());
         }
         check_terms(hard_state, &terms)
             .map_err(|why| refuse(format!("contradicts itself: {why}")))?;

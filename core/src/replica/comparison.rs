@@ -7,6 +7,9 @@
 //! time. If no majority agrees, the leader raises the alarm CORRUPT, which refuses all writes
 //! (`differences.rs`).
 //!
+//! A snapshot has the mistakes of its source. So a member whose rows are a snapshot shares one vote
+//! with their *origin* while the two agree, until a comparison of all rows has confirmed them.
+//!
 //! The members keep their newest sums, and send them again to a new leader: the previous leader may
 //! have failed before it had the sums of a majority.
 //!
@@ -115,12 +118,20 @@ fn checksum(mutation: &Mutation) -> u32 {
 /// What the leader knows of the newest sections: the sum of each member, by the section's last index.
 #[derive(Debug, Default)]
 pub(super) struct Comparison {
-    sections: BTreeMap<u64, BTreeMap<u64, u64>>,
+    sections: BTreeMap<u64, BTreeMap<u64, Vote>>,
     /// Members with wrong rows, each with the newest entry at which they were found.
     wrong: BTreeMap<u64, u64>,
     /// Members that were told to replace their rows and have not caught up since. `remedy` does not
     /// count them towards a quorum, although raft may see them as active.
     told: BTreeSet<u64>,
+}
+
+/// The sum or the hash of one member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Vote {
+    pub sum: u64,
+    /// The member whose rows it has copied. 0: the rows are its own, or confirmed.
+    pub origin: u64,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -144,12 +155,12 @@ impl Comparison {
     /// Adds the sum of a member. A sum that comes again counts once.
     pub(super) fn add(
         &mut self,
-        member: u64,
+        (member, origin): (u64, u64),
         section: SectionSum,
         members: &BTreeMap<u64, Member>,
     ) -> Option<Finding> {
         let sums = self.sections.entry(section.index).or_default();
-        sums.insert(member, section.sum);
+        sums.insert(member, Vote { sum: section.sum, origin });
         // Drops the sums of members that have left the cluster.
         sums.retain(|id, _| members.contains_key(id));
         let found = judge(sums, members.len());
@@ -214,23 +225,65 @@ impl Comparison {
 
 /// Finds the members whose sum differs from the majority's. `sums` has the sums received so far, by
 /// member id; `members` is the size of the cluster. `None`: no difference is established.
-pub(super) fn judge(sums: &BTreeMap<u64, u64>, members: usize) -> Option<Finding> {
-    let has_majority = |sum: &&u64| sums.values().filter(|it| it == sum).count() > members / 2;
-    let Some(right) = sums.values().find(has_majority) else {
+pub(super) fn judge(sums: &BTreeMap<u64, Vote>, members: usize) -> Option<Finding> {
+    let votes = independent(sums);
+    let all = votes.len() + members.saturating_sub(sums.len());
+    let has_majority = |sum: &u64| votes.iter().filter(|(it, _)| it == sum).count() > all / 2;
+    let Some(right) = sums.values().map(|vote| vote.sum).find(has_majority) else {
         return (sums.len() == members).then_some(Finding::Undecided);
     };
-    let wrong: Vec<_> = sums.iter().filter(|(_, sum)| *sum != right).map(|(id, _)| *id).collect();
+    let wrong: Vec<_> = sums.iter().filter(|(_, it)| it.sum != right).map(|(id, _)| *id).collect();
     (!wrong.is_empty()).then_some(Finding::Differ(wrong))
+}
+
+/// Whether these hashes of all rows confirm the snapshots among them: all are equal, and they have
+/// several origins, or no member is missing.
+pub fn is_confirmed(hashes: &BTreeMap<u64, Vote>, members: usize) -> bool {
+    let votes = independent(hashes);
+    let are_equal = votes.first().map(|(sum, _)| sum) == votes.last().map(|(sum, _)| sum);
+    are_equal && (votes.len() > 1 || hashes.len() == members)
+}
+
+/// The votes that count, as pairs of sum and origin.
+fn independent(sums: &BTreeMap<u64, Vote>) -> BTreeSet<(u64, u64)> {
+    sums.iter().map(|(id, it)| (it.sum, if it.origin == 0 { *id } else { it.origin })).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// The members 1, 2, … with these sums. The first ones have these origins.
+    fn votes(sums: &[u64], origins: &[u64]) -> BTreeMap<u64, Vote> {
+        let origins = origins.iter().copied().chain(std::iter::repeat(0));
+        (1..)
+            .zip(sums.iter().zip(origins).map(|(sum, origin)| Vote { sum: *sum, origin }))
+            .collect()
+    }
+
+    #[test]
+    fn a_copy_is_no_second_vote_for_its_origin() {
+        let judged = |sums: &[u64], origins: &[u64]| judge(&votes(sums, origins), sums.len());
+        assert_eq!(judged(&[7, 7, 8], &[0, 1]), Some(Finding::Undecided));
+        assert_eq!(judged(&[7, 7, 8], &[9, 9]), Some(Finding::Undecided), "9 was removed");
+        assert_eq!(judged(&[7, 7, 7], &[0, 1, 1]), None);
+        // One of the two has changed since the snapshot.
+        assert_eq!(judged(&[8, 7, 7], &[0, 1]), Some(Finding::Differ(vec![1])));
+        assert_eq!(judged(&[7, 8, 7], &[0, 1]), Some(Finding::Differ(vec![2])));
+        assert_eq!(judged(&[7, 7, 7, 8, 8], &[0, 1, 1]), Some(Finding::Differ(vec![1, 2, 3])));
+    }
+
+    #[test]
+    fn a_copy_is_confirmed_by_a_member_of_another_origin_or_by_all() {
+        assert!(is_confirmed(&votes(&[7, 7], &[3]), 3));
+        assert!(is_confirmed(&votes(&[7, 7, 7], &[0, 1, 1]), 3));
+        assert!(!is_confirmed(&votes(&[7, 7], &[0, 1]), 3), "the third member may differ");
+        assert!(!is_confirmed(&votes(&[7, 7, 8], &[0, 1]), 3));
+    }
+
     #[test]
     fn the_majority_is_right() {
-        let judged =
-            |sums: &[u64], members| judge(&(1..).zip(sums.iter().copied()).collect(), members);
+        let judged = |sums: &[u64], members| judge(&votes(sums, &[]), members);
         assert_eq!(judged(&[7, 7, 7], 3), None);
         assert_eq!(judged(&[7, 8, 7], 3), Some(Finding::Differ(vec![2])));
         assert_eq!(judged(&[7, 8, 7, 9, 7], 5), Some(Finding::Differ(vec![2, 4])));
@@ -272,7 +325,7 @@ mod tests {
         let (mut comparison, mut found) = (Comparison::default(), Vec::new());
         for (member, sums) in (1..).zip(&mut summing) {
             for section in sums.take_unsent(2, 2) {
-                found.extend(comparison.add(member, section, &members(&[1, 2, 3])));
+                found.extend(comparison.add((member, 0), section, &members(&[1, 2, 3])));
             }
         }
         assert_eq!(found, [Finding::Differ(vec![3])]);
@@ -283,7 +336,7 @@ mod tests {
         let mut comparison = Comparison::default();
         for (member, sum) in [(1, 7), (1, 7), (2, 8)] {
             let section = SectionSum { index: 4, sum };
-            assert_eq!(comparison.add(member, section, &members(&[1, 2, 3])), None);
+            assert_eq!(comparison.add((member, 0), section, &members(&[1, 2, 3])), None);
         }
     }
 
@@ -360,7 +413,7 @@ mod tests {
     fn members_that_were_removed_do_not_count() {
         let mut comparison = Comparison::default();
         let mut add = |member, sum, ids: &[u64]| {
-            comparison.add(member, SectionSum { index: 4, sum }, &members(ids))
+            comparison.add((member, 0), SectionSum { index: 4, sum }, &members(ids))
         };
         let found = [(1, 7), (2, 8), (3, 8), (4, 7)].map(|(id, sum)| add(id, sum, &[1, 2, 3, 4]));
         assert_eq!(found, [None, None, None, Some(Finding::Undecided)]);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use metastore_proto::peer::SectionSum;
 
-use super::comparison::{Comparison, Finding, Remedy, judge};
+use super::comparison::{Comparison, Finding, Remedy, Vote, judge};
 use super::member::Replica;
 use super::outputs::Outputs;
 use crate::domain::Command;
@@ -20,24 +20,28 @@ impl Replica {
         if standing.leader == 0 {
             return;
         }
+        let origin = self.board.integrity.origin();
         for section in self.writer.sums.take_unsent(standing.term, standing.leader) {
             if standing.role == Role::Leader {
-                self.compare(self.config.member, section, outputs);
+                self.compare((self.config.member, origin), section, outputs);
             } else {
-                outputs.packet_to(standing.leader).section_sums.push(section);
+                let packet = outputs.packet_to(standing.leader);
+                packet.section_sums.push(section);
+                packet.origin = origin;
             }
         }
     }
 
-    /// On the leader: compares the section sum of member `from` with those of the other members.
-    pub(super) fn compare(&mut self, from: u64, section: SectionSum, outputs: &mut Outputs) {
+    /// On the leader: compares a section sum with those of the other members. `from` is the id of
+    /// the member, and the origin of its rows.
+    pub(super) fn compare(&mut self, from: (u64, u64), section: SectionSum, outputs: &mut Outputs) {
         let at = section.index;
         let finding = self.comparison.add(from, section, &self.machine.membership.members);
         self.act_on(finding, at, outputs);
     }
 
     /// On the leader: compares the members' hashes of all rows. `hashes` is keyed by member id.
-    pub(super) fn compare_hashes(&mut self, hashes: &BTreeMap<u64, u64>, outputs: &mut Outputs) {
+    pub(super) fn compare_hashes(&mut self, hashes: &BTreeMap<u64, Vote>, outputs: &mut Outputs) {
         let finding = judge(hashes, self.machine.membership.members.len());
         self.act_on(finding, self.applied.index, outputs);
     }

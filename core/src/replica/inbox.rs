@@ -6,6 +6,7 @@ use std::time::Duration;
 use metastore_proto::peer::Packet;
 use parking_lot::{Condvar, Mutex};
 
+use super::comparison::Vote;
 use super::outputs::Unavailable;
 use crate::raft::Proposal;
 
@@ -42,7 +43,7 @@ pub enum Input {
         peer: u64,
     },
     /// A hash of all rows of each member, at one revision.
-    Hashes(BTreeMap<u64, u64>),
+    Hashes(BTreeMap<u64, Vote>),
     /// Asks another voter to lead.
     Transfer {
         to: u64,

@@ -21,6 +21,7 @@
 //! | whether this member needs all rows anew, and which members get them from it | `behind.rs`, `sent_rows.rs` |
 //! | when sending all rows to another member costs too much | `transfer_cost.rs` |
 //! | whether all members have the same rows | `comparison.rs`, `differences.rs` |
+//! | whether its files are damaged, and whose snapshot they are | `integrity.rs` |
 //! | how rows and ranges are read | `read.rs`, `slices.rs` |
 //! | how events are read from the event log | `event_log.rs`, `event_reads.rs`, `long_events.rs` |
 //! | which watchers get which events | `watch_hub.rs` |
@@ -45,6 +46,7 @@ mod event_log;
 mod event_reads;
 mod expiry;
 pub mod inbox;
+mod integrity;
 mod lease_keeper;
 mod long_events;
 mod member;
@@ -69,6 +71,7 @@ mod write_times;
 
 pub use board::{Board, Operation, Phase};
 pub use bootstrap::{FIRST_BASE, bootstrap, remain_alone};
+pub use comparison::{Vote, is_confirmed};
 pub use config::ReplicaConfig;
 pub use delays::Late;
 pub use disk_share::DiskShare;

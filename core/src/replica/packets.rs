@@ -12,7 +12,7 @@ use super::delays::Late;
 use super::member::Replica;
 use super::outputs::Outputs;
 use super::questions::Asker;
-use crate::disk::faults::damaged;
+use crate::disk::faults::{cause, damaged};
 use crate::domain::Fault;
 use crate::raft::wire::Refused;
 use crate::raft::{EntryData, Role, Standing, payload};
@@ -31,7 +31,7 @@ impl Replica {
         self.delays.heard(from, self.now_ms);
         let is_member = self.machine.membership.members.contains_key(&from);
         if let Err(fault) = packet.messages.iter().flat_map(|it| &it.entries).try_for_each(read) {
-            refuse(from, "entry", fault, outputs);
+            refuse(from, "entry", cause(&fault), outputs);
             return Ok(());
         }
         for message in std::mem::take(&mut packet.messages) {
@@ -100,13 +100,13 @@ impl Replica {
         if let Some(matched) = self.driver.matched(from) {
             self.replications.answered(from, matched, (self.config.clock)());
         }
-        let Packet { forwarded, question, boot, section_sums, different_at, .. } = packet;
+        let Packet { forwarded, question, boot, section_sums, different_at, origin, .. } = packet;
         let data = |it: &Forwarded| EntryData {
             changes_members: it.changes_members,
             payload: it.payload.clone(),
         };
         if let Err(fault) = forwarded.iter().try_for_each(|it| payload::check(&data(it))) {
-            refuse(from, "proposal", fault, outputs);
+            refuse(from, "proposal", cause(&fault), outputs);
             return;
         }
         if !forwarded.is_empty() {
@@ -125,7 +125,7 @@ impl Replica {
             self.comparison.came_back(from, different_at);
         }
         for section in section_sums.into_iter().take(SECTIONS_MAX) {
-            self.compare(from, section, outputs);
+            self.compare((from, origin), section, outputs);
         }
     }
 }
@@ -142,6 +142,12 @@ fn read(entry: &Entry) -> Result<(), Fault> {
 /// Logs why a packet is refused, and requests that the connection of its sender is closed.
 fn refuse(from: u64, part: &str, reason: impl Display, outputs: &mut Outputs) {
     let member = format!("{from:x}");
-    tracing::error!(member, part, %reason, "a packet is refused, and the connection of its sender is closed");
+    tracing::error!(
+        member,
+        part,
+        %reason,
+        "a packet is refused, and the connection of its sender is closed; the data of this member is not \
+         affected; check the sender's version and log"
+    );
     outputs.refused.push(from);
 }

@@ -81,6 +81,11 @@ impl Reader {
         self.store.engine().checkpoint(path)
     }
 
+    /// Reads and checks every block of the store. Damage does not stop the member.
+    pub fn verify(&self) -> Result<(), Fault> {
+        self.store.engine().verify()
+    }
+
     pub fn new(store: Store, board: Arc<Board>) -> Self {
         Self { store, board, on_fault: None }
     }

@@ -9,20 +9,31 @@ use metastore_proto::environment::{ClusterState, ListedMember, Settings};
 use metastore_proto::peer::{FirstMember, Introduction};
 use sha2::{Digest, Sha256};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::join::join;
 use super::open;
-use crate::api::peer::{PeerService, connect};
+use crate::api::peer::{self, PeerService};
 use crate::disk::ballast::Ballast;
 use crate::domain::Fault;
-use crate::domain::founding::{self, Founder, Step};
+use crate::domain::founding::{self, Founder, Reason, Step};
 use crate::replica::Board;
 use crate::store::directory::{Directory, Environment, Volume};
 
-/// How often a member asks the others, and how long it waits for their answers.
+/// The pause before a member asks the others again.
 const ROUND: Duration = Duration::from_millis(250);
-const ANSWER: Duration = Duration::from_secs(1);
+/// Once a member with data has answered, the others get this time: a dead one must not delay a join.
+const REST_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The answers of one round.
+#[derive(Default)]
+struct Answers {
+    by_name: BTreeMap<String, Introduction>,
+    /// The URLs at which members with data have answered.
+    with_data: Vec<String>,
+    /// Each URL without an answer, with the reason.
+    failures: Vec<String>,
+}
 
 /// The volume numbers of the first members, in the order of their names. Waits until the listed
 /// members may begin. Empty: the directory has data.
@@ -64,7 +75,7 @@ async fn meet(
         service.introduce(me.clone());
         let others = listed.iter().enumerate().filter(|(at, _)| *at != place);
         let others: Vec<_> = others.map(|(_, member)| member).collect();
-        let heard = ask_all(&others, &me).await;
+        let Answers { by_name: heard, with_data, failures } = ask_all(&others, &me).await;
         let members: Vec<_> = (0..)
             .zip(&listed)
             .map(|(at, member)| {
@@ -91,8 +102,7 @@ async fn meet(
                 return Ok(list);
             }
             Step::Join => {
-                let urls: Vec<_> = others.iter().flat_map(|it| it.peer_urls.clone()).collect();
-                match join(settings, directory, volume.number, &urls, board, ballast).await {
+                match join(settings, directory, volume.number, &with_data, board, ballast).await {
                     Ok(()) => {
                         board.show_waiting("");
                         return Ok(Vec::new());
@@ -100,6 +110,11 @@ async fn meet(
                     Err(why) => format!("this member cannot join the cluster: {why}"),
                 }
             }
+            Step::Wait(Reason::Silent(names)) => format!(
+                "no answer yet from {names}: {}; each must run, and be reached at its URL in \
+                 METASTORE_INITIAL_CLUSTER",
+                failures.join("; ")
+            ),
             Step::Wait(reason) => reason.to_string(),
         };
         // Set in every round, because an attempt to join overwrites the text.
@@ -137,32 +152,53 @@ pub(super) fn introduction(settings: &Settings, volume: &Volume) -> Introduction
         cluster_id: 0,
         agreed_token: token,
         agreed_members: members.into_iter().map(listed).collect(),
+        ..Introduction::default()
     }
 }
 
-/// Asks the other listed members, each at all of its URLs. Returns the answers by name.
-async fn ask_all(others: &[&ListedMember], me: &Introduction) -> BTreeMap<String, Introduction> {
+/// Asks the other listed members, each at all of its URLs.
+async fn ask_all(others: &[&ListedMember], me: &Introduction) -> Answers {
     let mut asked = JoinSet::new();
     for ListedMember { name, peer_urls } in others {
-        let (name, urls, me) = (name.clone(), peer_urls.clone(), me.clone());
-        asked.spawn(async move {
-            for url in urls {
-                if let Ok(Some(answer)) = timeout(ANSWER, ask(url, me.clone())).await {
-                    return Some((name, answer));
-                }
-            }
-            None
-        });
+        for url in peer_urls {
+            let (name, url, me) = (name.clone(), url.clone(), me.clone());
+            asked.spawn(async move { (ask(&url, me).await, name, url) });
+        }
     }
-    asked.join_all().await.into_iter().flatten().collect()
+    let (mut answers, mut until) = (Answers::default(), None);
+    while answers.by_name.len() < others.len() {
+        let next = match until {
+            Some(until) => timeout_at(until, asked.join_next()).await.ok().flatten(),
+            None => asked.join_next().await,
+        };
+        let Some(Ok((answer, name, url))) = next else { break };
+        match answer {
+            Ok(answer) => {
+                if answer.cluster_id != 0 {
+                    until.get_or_insert_with(|| Instant::now() + REST_TIMEOUT);
+                    answers.with_data.push(url);
+                }
+                answers.by_name.insert(name, answer);
+            }
+            Err(why) => answers.failures.push(format!("{url}: {why}")),
+        }
+    }
+    // The same order in each round, so that the log has one line for one state.
+    answers.failures.sort();
+    answers.with_data.sort();
+    answers
 }
 
-async fn ask(url: String, me: Introduction) -> Option<Introduction> {
-    let answer = connect(&url).await?.meet(me).await.ok()?.into_inner();
+async fn ask(url: &str, me: Introduction) -> Result<Introduction, String> {
+    let answer = peer::meet(url, me).await?;
     // Ignores incomplete answers: a member that has just begun to listen has no volume number yet,
     // and an older version does not send `agreed_members`.
     let is_whole = answer.cluster_id != 0 || answer.agreed.len() == answer.agreed_members.len();
-    (answer.volume != 0 && is_whole).then_some(answer)
+    if answer.volume != 0 && is_whole {
+        Ok(answer)
+    } else {
+        Err("the member is starting".to_owned())
+    }
 }
 
 fn founder(introduction: &Introduction) -> Founder {

@@ -1,18 +1,18 @@
 //! Every `METASTORE_CORRUPT_CHECK_TIME` the leader compares a hash of all rows at one revision with those of the other
 //! members: so rows that no write touches are compared, too. `replica/comparison.rs` decides what follows from it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use metastore_proto::peer::HashRequest;
-use tokio::time::{Instant, sleep, timeout};
+use metastore_proto::peer::{HashRequest, HashResponse};
+use tokio::time::{Instant, sleep};
 use tonic::Status;
 
-use crate::api::Edge;
-use crate::api::peer::hash_at;
+use crate::api::peer::{answered, hash_at};
+use crate::api::{Context, Edge};
 use crate::clock;
-use crate::replica::{Input, Role};
+use crate::replica::{Input, Role, Vote, is_confirmed};
 
 /// How often a member checks, between two comparisons, whether the next one is due.
 const POLLS_PER_COMPARISON: u32 = 100;
@@ -36,13 +36,16 @@ struct Schedule {
     pause_until: i64,
     /// Comparisons since all members were compared.
     misses: u32,
+    /// The members whose rows are snapshots that no comparison has confirmed.
+    copies: BTreeSet<u64>,
 }
 
 impl Schedule {
     fn new(every: Duration) -> Self {
         let ms = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
         let (every_ms, retry_ms) = (ms(every), ms(RETRY.min(every)));
-        Self { every_ms, retry_ms, due_at: BTreeMap::new(), pause_until: 0, misses: 0 }
+        let (due_at, copies) = Default::default();
+        Self { every_ms, retry_ms, due_at, pause_until: 0, misses: 0, copies }
     }
 
     /// Follows the list of the other members. The first comparison comes early: members that start again each night
@@ -51,6 +54,14 @@ impl Schedule {
         let first_at = now_ms.saturating_add(self.every_ms / 24);
         let due_at = |id: u64| (id, self.due_at.get(&id).copied().unwrap_or(first_at));
         self.due_at = members.map(due_at).collect();
+    }
+
+    /// All members are due when one has got a snapshot: until a comparison it has no vote of its own.
+    fn follow_copies(&mut self, copies: BTreeSet<u64>, now_ms: i64) {
+        if !copies.is_subset(&self.copies) {
+            self.due_at.values_mut().for_each(|due_at| *due_at = now_ms.min(*due_at));
+        }
+        self.copies = copies;
     }
 
     /// Whether a connected member is due. A member that is down triggers no comparison.
@@ -84,6 +95,10 @@ pub(super) async fn run(edge: Arc<Edge>, every: Duration) {
         sleep(RETRY.min(every / POLLS_PER_COMPARISON)).await;
         let (members, now_ms) = (context.board.members(), clock::monotonic_ms());
         schedule.follow(members.iter().map(|member| member.id).filter(|id| *id != own), now_ms);
+        let origin = |id| context.peers.get(id).map_or(0, |peer| peer.origin());
+        let copies = members.iter().map(|member| member.id).filter(|id| origin(*id) != 0);
+        let own_copy = (context.board.integrity.origin() != 0).then_some(own);
+        schedule.follow_copies(copies.chain(own_copy).collect(), now_ms);
         let leads = context.board.role() == Role::Leader;
         if !leads || !schedule.is_due(now_ms, |id| context.is_connected(id)) {
             continue;
@@ -91,8 +106,11 @@ pub(super) async fn run(edge: Arc<Edge>, every: Duration) {
         let mut equal = Vec::new();
         match hashes(&edge).await {
             Ok(sums) => {
-                let own = sums.get(&own);
-                equal.extend(sums.iter().filter(|(_, sum)| Some(*sum) == own).map(|(id, _)| *id));
+                let own = sums.get(&own).map(|vote| vote.sum);
+                equal.extend(sums.iter().filter(|(_, it)| Some(it.sum) == own).map(|(id, _)| *id));
+                if is_confirmed(&sums, members.len()) {
+                    confirm(context, &sums).await;
+                }
                 tracing::info!(
                     members = sums.len(),
                     "this member has compared all rows with those of the other members"
@@ -107,20 +125,38 @@ pub(super) async fn run(edge: Arc<Edge>, every: Duration) {
     }
 }
 
+/// Tells the members whose rows are snapshots that these are confirmed. A member that does not hear
+/// it is told after the next comparison.
+async fn confirm(context: &Context, hashes: &BTreeMap<u64, Vote>) {
+    context.board.integrity.show_origin(0);
+    for (id, vote) in hashes.iter().filter(|(_, vote)| vote.origin != 0) {
+        let Some(mut client) = context.peers.client(*id) else { continue };
+        let request = HashRequest { revision: 0, confirmed_origin: vote.origin };
+        drop(answered(context.request_timeout(), client.hash(request)).await);
+    }
+}
+
 /// The hash of this member, and of each other one that answers in time and has compacted as much.
-async fn hashes(edge: &Arc<Edge>) -> Result<BTreeMap<u64, u64>, Status> {
+async fn hashes(edge: &Arc<Edge>) -> Result<BTreeMap<u64, Vote>, Status> {
     let (context, began) = (&edge.context, Instant::now());
     let own = hash_at(context, context.board.visible_revision()).await?;
-    let patience = HASH_WITHIN + SLOWER_MAX * began.elapsed();
-    let mut hashes = BTreeMap::from([(context.identity.member_id, u64::from(own.hash))]);
+    let limit = HASH_WITHIN + SLOWER_MAX * began.elapsed();
+    let vote = |answer: HashResponse| Vote { sum: answer.hash.into(), origin: answer.origin };
+    let mut hashes = BTreeMap::from([(context.identity.member_id, vote(own))]);
     for member in context.board.members().iter() {
         let Some(mut client) = context.peers.client(member.id) else { continue };
-        let request = HashRequest { revision: own.revision };
+        let request = HashRequest { revision: own.revision, confirmed_origin: 0 };
         // A member whose disk hangs never answers, but its connection stays alive.
-        if let Ok(Ok(answer)) = timeout(patience, client.hash(request)).await
-            && answer.get_ref().compacted == own.compacted
-        {
-            hashes.insert(member.id, u64::from(answer.get_ref().hash));
+        match answered(limit, client.hash(request)).await {
+            Ok(answer) if answer.compacted == own.compacted => {
+                hashes.insert(member.id, vote(answer));
+            }
+            Ok(_compacted_meanwhile) => {}
+            Err(status) => tracing::warn!(
+                member = member.name,
+                error = status.message(),
+                "another member has sent no hash, and is compared later"
+            ),
         }
     }
     Ok(hashes)
@@ -158,6 +194,16 @@ mod tests {
         assert!(!schedule.is_due(next - 1, |_| true) && schedule.is_due(next, |_| true));
         assert!(!schedule.is_due(20 * HOUR, |id| id == 2), "the missed one is down");
         assert!(schedule.is_due(20 * HOUR, |id| id == 3), "it is back");
+    }
+
+    #[test]
+    fn a_snapshot_is_compared_at_once_and_only_once() {
+        let mut schedule = schedule();
+        for is_due in [true, false] {
+            schedule.follow_copies(BTreeSet::from([2]), 5 * MINUTE);
+            assert_eq!(schedule.is_due(5 * MINUTE, |_| true), is_due);
+            schedule.compared(&[1, 2, 3], MINUTE, MINUTE);
+        }
     }
 
     #[test]

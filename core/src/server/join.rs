@@ -1,14 +1,17 @@
 //! A member without data joins a cluster: the leader gives it an id and all rows.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use metastore_proto::environment::Settings;
 use metastore_proto::peer::members_request::Kind;
 use metastore_proto::peer::{MembersRequest, MembersResponse};
+use tonic::Status;
 
 use super::open;
 use super::refetch::{BESIDE_ROWS, Incoming, Space};
-use crate::api::peer::connect;
+use crate::api::etcd::status;
+use crate::api::peer::{answered, dial};
 use crate::disk::ballast::Ballast;
 use crate::replica::Board;
 use crate::store::columns::FORMAT;
@@ -17,7 +20,10 @@ use crate::store::directory::{Directory, Identity};
 /// What the log and the page say while this member copies the data.
 const COPIES: &str = "this member joins the cluster, and gets its data from the leader";
 
-/// Tries to join at one of `urls`. `Err` says what is missing; the caller tries again.
+/// The member that is asked may wait for a leader, and the leader for several commits.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Tries to join at one of `urls`, which are those of members with data. `Err` says what is missing; the caller tries again.
 pub(super) async fn join(
     settings: &Settings,
     directory: &Arc<Directory>,
@@ -32,17 +38,31 @@ pub(super) async fn join(
         volume,
         ..MembersRequest::default()
     };
-    let mut why = "no member of the cluster answers".to_owned();
+    let mut reasons = Vec::new();
     for url in urls {
-        let Some(mut client) = connect(url).await else { continue };
-        match client.members(request.clone()).await {
-            Ok(joined) => {
-                return receive(settings, directory, joined.into_inner(), board, ballast).await;
-            }
-            Err(status) => status.message().clone_into(&mut why),
+        let asked = async {
+            let mut client = dial(url).await.map_err(Status::unavailable)?;
+            answered(JOIN_TIMEOUT, client.members(request.clone())).await
+        };
+        match asked.await {
+            Ok(joined) => return receive(settings, directory, joined, board, ballast).await,
+            Err(status) => reasons.push(reason(url, &status)),
         }
     }
-    Err(why)
+    reasons.dedup();
+    Err(reasons.join("; "))
+}
+
+/// Why the member at `url` has not let this one join.
+fn reason(url: &str, refusal: &Status) -> String {
+    let text = refusal.message();
+    if [status::NO_LEADER.text, status::UNHEALTHY.text].contains(&text) {
+        return format!(
+            "{text}; start the other members, because a majority must be connected; if their volumes are lost: \
+             docs/operations.md, \"When a majority is lost\""
+        );
+    }
+    format!("{text} (at {url})")
 }
 
 /// Makes the data of this member from that of the leader. If this fails, or if the process ends, complete files stay,

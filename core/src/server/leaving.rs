@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::refetch;
+use super::{refetch, repair};
 use crate::api::{Context, members};
 use crate::domain::Fault;
 use crate::replica::{Board, Role};
@@ -28,7 +28,7 @@ pub(super) enum End {
 /// Returns when the member must end by itself.
 pub(super) async fn due(context: &Arc<Context>) -> Result<End, Fault> {
     tokio::select! {
-        () = refetch::when_behind(context) => Ok(End::StartsAgain),
+        () = snapshot_complete(context) => Ok(End::StartsAgain),
         marked = refetch::when_different(context) => marked.map(|()| End::StartsAgain),
         () = removed(&context.board) => Err(Fault::corrupt(format!(
             "this member was removed from the cluster; to join it again, empty METASTORE_DATA_DIR and run: \
@@ -36,6 +36,20 @@ pub(super) async fn due(context: &Arc<Context>) -> Result<End, Fault> {
             context.settings().member.name,
             context.settings().member.advertise_peer_urls.join(",")
         ))),
+    }
+}
+
+/// Returns when this member has needed a snapshot, and has got it. One loop serves both reasons,
+/// because their files go to the same place.
+async fn snapshot_complete(context: &Arc<Context>) {
+    loop {
+        tokio::select! {
+            () = refetch::when_behind(context) => return,
+            () = repair::found(&context.board) => {}
+        }
+        if repair::while_serving(context).await {
+            return;
+        }
     }
 }
 

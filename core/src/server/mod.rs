@@ -7,12 +7,15 @@
 //! | `http` | `serving.rs` | serves probes, metrics and other plain HTTP |
 //! | `consensus` | `consensus.rs` | steps the replica: appends to the log, syncs it, applies, answers |
 //! | `log-sync` | `raft/files/syncer.rs` | syncs the log while `consensus` applies; a single member waits for each sync |
+//! | `log-retire` | `raft/files/retirer.rs` | removes old files of the log |
 //! | `admin` | `admin.rs` | serves the admin socket, also while the store is being opened |
 //! | `peers` | `peers.rs` | serves the port for other members, and keeps a connection to each |
 //! | `upkeep` | `upkeep.rs`, `flushes.rs` | each second: measures the disk, flushes rows, lets the log be cut |
 //! | `reclaim` | `reclaim.rs` | gives back the disk space of compacted history |
 //! | `traces` | `traces.rs` | sends traces to a collector |
 //! | `files` | `api/peer/files.rs` | sends the rows to another member; one thread for each transfer |
+//! | `verify` | `block_check.rs` | reads every block of the store or of a snapshot; one thread for each check |
+//! | `lookup` | `api/peer/names.rs` | looks up the name of another member; one thread for each look-up |
 //!
 //! Runtimes also have pools of threads for work that blocks, such as a long read (`threads.rs`).
 //!
@@ -45,14 +48,17 @@
 //! | question | file |
 //! |---|---|
 //! | how a member without data joins a cluster | `join.rs`, `transfer.rs` |
-//! | how wrong rows are found, and replaced | `hash_check.rs`, `refetch.rs` |
+//! | how wrong rows are found, and replaced | `hash_check.rs`, `origin.rs`, `refetch.rs` |
+//! | how damaged files are found, and replaced | `block_check.rs`, `repair.rs` |
 //! | how a member goes on when the majority is lost | `force.rs` |
-//! | why a member ends | `signals.rs`, `leaving.rs`, `stall.rs` |
+//! | why a member ends | `signals.rs`, `leaving.rs`, `duplicate.rs`, `stall.rs` |
 //! | whether the process has enough open files, memory and CPU | `limits.rs` |
 //! | how connections share a serving thread | `turns.rs` |
 
 mod admin;
+mod block_check;
 mod consensus;
+mod duplicate;
 mod flushes;
 mod force;
 mod found;
@@ -62,10 +68,12 @@ mod leaving;
 mod limits;
 mod listener;
 mod open;
+mod origin;
 mod peers;
 mod publishing;
 mod reclaim;
 mod refetch;
+mod repair;
 mod run;
 mod running;
 mod serving;

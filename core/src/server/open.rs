@@ -299,7 +299,8 @@ pub(super) fn open_parts(
     let cache = usize::try_from(settings.store.block_cache_bytes).unwrap_or(usize::MAX);
     for part in [directory.state(), directory.log()] {
         if !is_new && !part.is_dir() {
-            return Err(damaged(format!("{}: this directory is missing", part.display())));
+            let fault = damaged(format!("{}: this directory is missing", part.display()));
+            return Err(if directory.log().is_dir() { fault.of_rows() } else { fault });
         }
     }
     let engine = RocksEngine::open(&directory.state(), is_new, cache)?;

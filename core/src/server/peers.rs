@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_proto::environment::Settings;
-use metastore_proto::peer::peers_server::PeersServer;
 use socket2::Socket;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
@@ -13,23 +12,19 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
 
 use super::threads::spawn_serving;
-use super::{hash_check, listener};
+use super::{block_check, hash_check, listener, origin};
 use crate::api::Edge;
-use crate::api::peer::{CallerStream, Guests, PeerService, WINDOW, keep_link};
+use crate::api::peer::{CallerStream, Guests, LimitedService, PeerService, WINDOW, keep_link};
 use crate::domain::Fault;
 
 /// How often the thread checks whether the list of members has changed.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause after the port could not be bound.
 const RETRY: Duration = Duration::from_secs(1);
-/// Threads that look up the names of hosts, and one that hashes all rows.
+/// Threads for work that blocks, such as a hash of all rows.
 const POOL: usize = 4;
 /// Accepted connections that may wait.
 const QUEUE: usize = 16;
-/// A message may exceed the request limit by this many bytes: it has one entry, or several that
-/// total 1 MiB, and an entry may be as large as a request.
-const MESSAGE_EXTRA: usize = 4 << 20;
-const MESSAGE_MIN: usize = 64 << 20;
 /// How often an idle caller is pinged, and for how long it may not answer: it may be waiting for its disk.
 const PING: Duration = Duration::from_secs(10);
 const PONG_WITHIN: Duration = Duration::from_secs(60);
@@ -58,12 +53,15 @@ pub(super) fn start(settings: &Settings, sockets: Vec<Socket>) -> Result<PeerThr
     spawn_serving("peers".to_owned(), POOL, move |runtime| {
         runtime.block_on(async {
             if !sockets.is_empty() {
-                tokio::spawn(serve(served.clone(), sockets, settings.clone()));
+                tokio::spawn(serve(served.clone(), sockets));
             }
             // This fails only when the process ends.
             if let Ok(edge) = connected.await {
                 tokio::spawn(Arc::clone(&edge).hand_out());
-                tokio::spawn(hash_check::run(Arc::clone(&edge), settings.raft.corrupt_check_time));
+                let every = settings.raft.corrupt_check_time;
+                tokio::spawn(hash_check::run(Arc::clone(&edge), every));
+                tokio::spawn(block_check::run(Arc::clone(&edge.context), every));
+                tokio::spawn(origin::remove_when_confirmed(Arc::clone(&edge.context)));
                 follow(edge, served, settings).await;
             }
         });
@@ -98,7 +96,7 @@ async fn bind_late(service: &PeerService, settings: &Settings) {
     loop {
         match listener::bind(&settings.listen.peer_urls, "METASTORE_LISTEN_PEER_URLS") {
             Ok(sockets) => {
-                tokio::spawn(serve(service.clone(), sockets, settings.clone()));
+                tokio::spawn(serve(service.clone(), sockets));
                 tracing::warn!(
                     "core listens for other members now, without TLS: let only the members reach the port (a \
                      NetworkPolicy or a firewall)"
@@ -113,7 +111,7 @@ async fn bind_late(service: &PeerService, settings: &Settings) {
     }
 }
 
-async fn serve(service: PeerService, sockets: Vec<Socket>, settings: Settings) {
+async fn serve(service: PeerService, sockets: Vec<Socket>) {
     let (sender, accepted) = mpsc::channel(QUEUE);
     let guests = Arc::<Guests>::default();
     for socket in sockets {
@@ -123,13 +121,12 @@ async fn serve(service: PeerService, sockets: Vec<Socket>, settings: Settings) {
             Err(error) => tracing::error!(%error, "cannot listen for other members"),
         }
     }
-    let message = settings.limits.max_request_bytes.max(MESSAGE_MIN) + MESSAGE_EXTRA;
     let server = Server::builder()
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(WINDOW)
         .http2_keepalive_interval(Some(PING))
         .http2_keepalive_timeout(Some(PONG_WITHIN))
-        .add_service(PeersServer::new(service).max_decoding_message_size(message))
+        .add_service(LimitedService(service))
         .serve_with_incoming(ReceiverStream::new(accepted));
     if let Err(error) = server.await {
         tracing::error!(%error, "the service for other members ended");

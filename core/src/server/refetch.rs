@@ -8,7 +8,7 @@
 //! | step | after a crash that follows it |
 //! |---|---|
 //! | if its rows differ: `incoming/DIFFERS` is written, and the process starts again | the next start goes on |
-//! | the files come into `incoming/state` | tables that are complete stay, and the others come again (`transfer.rs`) |
+//! | the files come into `incoming/state`, and every block is verified | tables that are complete stay, and the others come again (`transfer.rs`) |
 //! | `incoming/COMPLETE` is written | the next start goes on |
 //! | a log that lacks the applied entry of the new rows begins anew after that entry; term and vote stay | the next start repeats this |
 //! | `incoming/state` becomes `state` | the rest of `incoming` is removed |
@@ -22,24 +22,28 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use metastore_proto::data_dir::CHECKPOINTS;
 use metastore_proto::environment::Settings;
 use metastore_proto::peer::FilesRequest;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use super::open;
-use super::transfer::fetch;
+use super::transfer::{fetch, report_damage};
+use super::{block_check, open, origin};
 use crate::api::Context;
-use crate::api::peer::CHECKPOINTS;
 use crate::clock;
 use crate::disk::ballast::Ballast;
-use crate::disk::faults::io_fault;
+use crate::disk::directories::create_durably;
+use crate::disk::faults::{cause, io_fault};
 use crate::disk::volume::free_bytes;
+use crate::domain::Fault;
 use crate::domain::member::Member;
-use crate::domain::{Fault, FaultKind};
+use crate::raft::LogStore;
+use crate::raft::files::FileLog;
 use crate::replica::Board;
 use crate::store::Applied;
 use crate::store::directory::{Directory, make_mark};
+use crate::store::rocks::verify_closed;
 
 const RETRY: Duration = Duration::from_secs(1);
 /// How often a task that waits for a change of the board reads it.
@@ -63,6 +67,31 @@ pub(super) struct Space {
     pub kept: u64,
 }
 
+/// Which rows a member that has data accepts in place of its own.
+#[derive(Clone, Copy)]
+pub(super) struct Wanted {
+    /// The cluster id and this member's id.
+    pub identity: (u64, u64),
+    /// The rows must have this entry: the log may not have earlier ones any more.
+    pub applied_min: u64,
+    /// Bytes that must stay free.
+    pub kept_bytes: u64,
+    /// Otherwise only the leader sends, if there is one.
+    pub from_any_member: bool,
+}
+
+/// `identity` is the cluster id and this member's id. The sender refuses if its rows do not fit into
+/// `space`.
+fn request((cluster_id, member_id): (u64, u64), space: Space) -> FilesRequest {
+    FilesRequest {
+        cluster_id,
+        member_id,
+        room_bytes: space.free.saturating_sub(space.kept),
+        kept_bytes: space.kept,
+        ..FilesRequest::default()
+    }
+}
+
 impl Incoming {
     pub(super) fn of(data: &Path) -> Self {
         Self(data.join("incoming"))
@@ -72,12 +101,39 @@ impl Incoming {
         self.0.join("state")
     }
 
-    fn has(&self, name: &str) -> bool {
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.0.join(name)
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
         self.0.join(name).exists()
     }
 
+    pub(super) fn unmark(&self, name: &str) -> Result<(), Fault> {
+        match fs::remove_file(self.path(name)) {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Err(io_fault(&self.path(name), "remove", &error))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.has("COMPLETE")
+    }
+
+    /// The next start installs the new rows.
+    pub(super) fn complete(&self) -> Result<(), Fault> {
+        make_mark(&self.0, "COMPLETE")
+    }
+
+    /// Takes [`Self::complete`] back.
+    pub(super) fn reopen(&self) -> Result<(), Fault> {
+        self.unmark("COMPLETE")
+    }
+
     pub(super) fn make(&self) -> Result<(), Fault> {
-        fs::create_dir_all(&self.0).map_err(|error| io_fault(&self.0, "create", &error))
+        create_durably(&self.0).map_err(|error| io_fault(&self.0, "create", &error))
     }
 
     /// Free bytes for the new rows. The files of an earlier attempt are a part of these rows, or make room for them.
@@ -85,7 +141,7 @@ impl Incoming {
         free_bytes(&self.0) + bytes_in(&self.state())
     }
 
-    /// Copies the rows of the leader, which is at one of `urls`. `identity` is the cluster id and
+    /// Copies and verifies the rows of the leader, which is at one of `urls`. `identity` is the cluster id and
     /// this member's id. Calls `begins` when the leader has agreed. The leader refuses if the rows
     /// do not fit into `space`.
     pub(super) async fn get(
@@ -95,15 +151,41 @@ impl Incoming {
         space: Space,
         begins: impl FnOnce(),
     ) -> Result<(), String> {
-        let (cluster_id, member_id) = identity;
-        let request = FilesRequest {
-            cluster_id,
-            member_id,
-            room_bytes: space.free.saturating_sub(space.kept),
-            kept_bytes: space.kept,
-            ..FilesRequest::default()
-        };
-        fetch(urls, request, &self.state(), begins).await
+        self.get_verified(urls, request(identity, space), begins).await
+    }
+
+    /// Every way to a snapshot leads through here. Damaged files are removed, and their sender is told.
+    async fn get_verified(
+        &self,
+        urls: &[String],
+        request: FilesRequest,
+        begins: impl FnOnce(),
+    ) -> Result<(), String> {
+        let sender = fetch(urls, request.clone(), &self.state(), begins).await?;
+        let (new, began) = (self.state(), Instant::now());
+        let verified = block_check::on_thread(move || verify_closed(&new)).await;
+        match verified.and_then(|()| origin::write(&self.state(), sender.origin)) {
+            Ok(()) => {
+                let (bytes, took_ms) = (bytes_in(&self.state()), began.elapsed().as_millis());
+                tracing::info!(bytes, took_ms, "every block of the snapshot is verified");
+                Ok(())
+            }
+            Err(fault) if fault.is_damaged_rows() => {
+                let url = sender.url;
+                tracing::error!(
+                    url,
+                    damage = cause(&fault),
+                    "the snapshot of another member is damaged, and is not installed; if this repeats, check the \
+                     disks of both members, and run etcdctl move-leader"
+                );
+                report_damage(&url, request).await;
+                self.forget().await;
+                // A sender of an earlier version would send the same files again at once.
+                sleep(RETRY).await;
+                Err(format!("the snapshot from {url} is damaged"))
+            }
+            Err(fault) => Err(fault.to_string()),
+        }
     }
 
     /// Opens the new rows, and answers as [`open::peek`] does. Removes damaged files, so that the
@@ -112,7 +194,7 @@ impl Incoming {
         let (settings, new) = (settings.clone(), self.state());
         let opened = spawn_blocking(move || {
             open::peek(&settings, &new).inspect_err(|fault| {
-                if fault.kind == FaultKind::Corrupt {
+                if fault.is_damaged_rows() {
                     drop(fs::remove_dir_all(&new));
                 }
             })
@@ -136,7 +218,7 @@ impl Incoming {
 }
 
 /// Twice the free space at which core raises the alarm NOSPACE, which stops the writes of the whole cluster.
-fn free_bytes_to_keep(board: &Board) -> u64 {
+pub(super) fn free_bytes_to_keep(board: &Board) -> u64 {
     2 * board.keep_free_bytes()
 }
 
@@ -221,6 +303,7 @@ pub(super) async fn replace_different(
     settings: &Settings,
     directory: &Directory,
     board: &Board,
+    ballast: &Arc<Ballast>,
 ) -> Result<(), Fault> {
     let incoming = Incoming::of(directory.path());
     // The last survivor has no other member to ask.
@@ -231,15 +314,21 @@ pub(super) async fn replace_different(
     let is_due = incoming.has("DIFFERS") && !incoming.has("COMPLETE") && !is_alone;
     let identity = directory.identity()?.filter(|_| is_due);
     let Some(identity) = identity else { return Ok(()) };
-    let (applied, members) = open::peek(settings, &directory.state())?;
+    let (applied_min, members) = match open::peek(settings, &directory.state()) {
+        Err(fault) if fault.is_damaged_rows() && settings.member.cluster.len() > 1 => {
+            (log_base(directory, ballast)?, Vec::new())
+        }
+        peeked => peeked.map(|(applied, members)| (applied.index, members))?,
+    };
     let others = members.into_iter().filter(|member| member.id != identity.member_id);
     let mut urls: Vec<_> = others.flat_map(|member| member.peer_urls).collect();
     // The other members may have new URLs, which only the settings know.
     let listed = settings.member.cluster.iter().filter(|it| it.name != settings.member.name);
     urls.extend(listed.flat_map(|member| member.peer_urls.clone()));
     let identity = (identity.cluster_id, identity.member_id);
+    let wanted = Wanted { identity, applied_min, kept_bytes: BESIDE_ROWS, from_any_member: false };
     board.show_waiting("the rows of this member differed; it gets those of the leader");
-    while let Err(why) = get_newer(settings, &incoming, &urls, identity, applied).await {
+    while let Err(why) = get_newer(settings, &incoming, &urls, wanted).await {
         tracing::warn!(reason = why, "cannot get the data of the leader, core tries again");
         sleep(RETRY).await;
     }
@@ -247,29 +336,37 @@ pub(super) async fn replace_different(
     make_mark(&incoming.0, "COMPLETE")
 }
 
-/// The new rows must have all that was applied here: the log does not have earlier entries any more.
-async fn get_newer(
+/// The entry after which the log begins. The log must be closed.
+pub(super) fn log_base(directory: &Directory, ballast: &Arc<Ballast>) -> Result<u64, Fault> {
+    Ok(FileLog::open(&directory.log(), Arc::clone(ballast))?.load()?.terms.base().index)
+}
+
+/// Gets the rows of the first member that sends fitting ones. The error has the reason of each URL.
+pub(super) async fn get_newer(
     settings: &Settings,
     incoming: &Incoming,
     urls: &[String],
-    identity: (u64, u64),
-    applied: Applied,
+    wanted: Wanted,
 ) -> Result<(), String> {
-    let mut why = "no member answers".to_owned();
+    let mut reasons = Vec::new();
     for url in urls {
-        let space = Space { free: incoming.free_bytes(), kept: BESIDE_ROWS };
-        match incoming.get(std::slice::from_ref(url), identity, space, || {}).await {
-            Ok(()) => {
-                let (new, _) = incoming.open(settings).await?;
-                if new.index >= applied.index {
-                    return Ok(());
-                }
-                "the leader has not applied all entries yet".clone_into(&mut why);
-            }
-            Err(refused) => why = refused,
+        let space = Space { free: incoming.free_bytes(), kept: wanted.kept_bytes };
+        let from_any_member = wanted.from_any_member;
+        let request = FilesRequest { from_any_member, ..request(wanted.identity, space) };
+        let got = async {
+            incoming.get_verified(std::slice::from_ref(url), request, || {}).await?;
+            incoming.open(settings).await
+        };
+        let why = match got.await {
+            Ok((new, _)) if new.index >= wanted.applied_min => return Ok(()),
+            Ok(_older) => format!("{url}: the member has not applied all entries yet"),
+            Err(why) => why,
+        };
+        if !reasons.contains(&why) {
+            reasons.push(why);
         }
     }
-    Err(why)
+    Err(if reasons.is_empty() { "no other member is known".to_owned() } else { reasons.join("; ") })
 }
 
 /// To be called before the data is opened: replaces the rows with a complete copy, if there is one.
@@ -291,11 +388,7 @@ pub(super) fn take_over(
         }
     }
     // Removes the marker files first, so that a crash cannot leave a half-deleted copy marked.
-    for mark in ["DIFFERS", "COMPLETE"].map(|mark| incoming.0.join(mark)) {
-        if mark.exists() {
-            fs::remove_file(&mark).map_err(fault)?;
-        }
-    }
+    ["DIFFERS", "DAMAGED", "COMPLETE"].into_iter().try_for_each(|mark| incoming.unmark(mark))?;
     let remove = |place: &Path| match fs::remove_dir_all(place) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(fault(error)),
         _ => Ok(()),

@@ -14,7 +14,10 @@ use super::open::{Opened, free_ballast};
 use super::publishing::prepare_to_serve;
 use super::running::Running;
 use super::signals::{Hangups, Signals};
-use super::{admin, force, found, limits, listener, open, peers, refetch, serving, threads};
+use super::{
+    admin, duplicate, force, found, limits, listener, open, origin, peers, refetch, repair,
+    serving, threads,
+};
 use crate::api::Edge;
 use crate::api::admin::observe::Process;
 use crate::api::context::Hooks;
@@ -34,7 +37,12 @@ const FAULTS: usize = 4;
 /// Runs the member until a signal or a fault stops it. `warnings` are those about the settings.
 pub fn run(settings: &Settings, warnings: &[Finding], hooks: Hooks) -> Result<(), Fault> {
     let runtime = threads::runtime(1)?;
-    let outcome = runtime.block_on(serve(settings, warnings, hooks));
+    let outcome = runtime.block_on(async {
+        let mut stop = Signals::new()?;
+        let end = serve(settings, warnings, hooks, &mut stop).await?;
+        let is_stopped = end == End::Stopped || stop.came_before_restart().await;
+        Ok::<_, Fault>(if is_stopped { End::Stopped } else { end })
+    });
     // A thread may be inside a call of the disk that does not return. It is not waited for.
     runtime.shutdown_background();
     match outcome? {
@@ -43,8 +51,13 @@ pub fn run(settings: &Settings, warnings: &[Finding], hooks: Hooks) -> Result<()
     }
 }
 
-async fn serve(settings: &Settings, warnings: &[Finding], hooks: Hooks) -> Result<End, Fault> {
-    let (mut stop, hangups) = (Signals::new()?, Hangups::new()?);
+async fn serve(
+    settings: &Settings,
+    warnings: &[Finding],
+    hooks: Hooks,
+    stop: &mut Signals,
+) -> Result<End, Fault> {
+    let hangups = Hangups::new()?;
     let board = Arc::new(Board::new());
     let limits = limits::Limits::take(settings)?;
     let connections_max =
@@ -71,26 +84,23 @@ async fn serve(settings: &Settings, warnings: &[Finding], hooks: Hooks) -> Resul
     let peers = peers::start(settings, peer_sockets)?;
 
     let ballast = Arc::new(Ballast::new(directory.path(), settings.store.ballast_bytes));
+    let failed = |fault| after_fault(fault, settings, &directory, &board, &ballast);
     let opened = tokio::select! {
-        opened = open_data(settings, &directory, &peers.service, &board, &ballast) => {
-            // Frees the ballast if the disk is full, so that the next start has space.
-            opened.inspect_err(|fault| {
-                free_ballast(&ballast, fault);
-            })?
-        }
+        opened = open_data(settings, &directory, &peers.service, &board, &ballast) => match opened {
+            Ok(opened) => opened,
+            Err(fault) => return failed(fault),
+        },
         () = stop.recv() => {
             tracing::info!("core stops before its data is open");
             return Ok(End::Stopped);
         }
     };
-    admin.service.introduce(Process {
-        boot: opened.proposer.boot,
-        name: settings.member.name.clone(),
-        cluster_id: opened.identity.cluster_id,
-        member_id: opened.identity.member_id,
-    });
+    admin.service.introduce(process(settings, &opened));
     board.show_phase(Phase::Replaying);
-    let running = Running::start(settings, hooks, opened, &board, faults)?;
+    let running = match Running::start(settings, hooks, opened, &board, faults) {
+        Ok(running) => running,
+        Err(fault) => return failed(fault),
+    };
     let admin_edge = running.edges.admin.clone();
     admin.connect(admin_edge.clone());
     peers.service.introduce(found::introduction(settings, &directory.volume()?));
@@ -99,23 +109,53 @@ async fn serve(settings: &Settings, warnings: &[Finding], hooks: Hooks) -> Resul
     tokio::spawn(Arc::clone(&admin_edge.context).watch_for_leader());
     tokio::spawn(Arc::clone(&admin_edge.context).count_seconds());
 
+    let listen = || listener::listen(sockets, &running.edges.threads, &board, connections_max);
     let ended = tokio::select! {
+        fault = duplicate::found(&admin_edge.context, &directory) => Err(fault),
+        ended = prepare_and_serve(&running, settings, &directory, listen, stop, &mut faulted) => ended,
+    };
+    let end = match ended {
+        Ok(end) => end,
+        Err(fault) => return failed(fault),
+    };
+    match finish(running, settings, &mut faulted).await {
+        // A stop that was asked for stays a stop.
+        Some(fault) => failed(fault).map(|_again| end),
+        None => {
+            tracing::info!("core has stopped");
+            Ok(end)
+        }
+    }
+}
+
+/// What the admin socket says of this process.
+fn process(settings: &Settings, opened: &Opened) -> Process {
+    Process {
+        boot: opened.proposer.boot,
+        name: settings.member.name.clone(),
+        cluster_id: opened.identity.cluster_id,
+        member_id: opened.identity.member_id,
+    }
+}
+
+/// Waits until the member can serve, and then serves clients until the process is to end.
+async fn prepare_and_serve(
+    running: &Running,
+    settings: &Settings,
+    directory: &Arc<Directory>,
+    listen: impl FnOnce() -> Result<Acceptor, Fault>,
+    stop: &mut Signals,
+    faulted: &mut mpsc::Receiver<Fault>,
+) -> Result<End, Fault> {
+    let edge = &running.edges.admin;
+    tokio::select! {
         fault = faulted.recv() => Err(or_silent(fault)),
         () = stop.recv() => Ok(End::Stopped),
-        published = prepare_to_serve(&running, settings, &admin_edge, &board, &directory) => {
+        published = prepare_to_serve(running, settings, edge, &edge.context.board, directory) => {
             published?;
-            let acceptor =
-                listener::listen(sockets, &running.edges.threads, &board, connections_max)?;
-            until_end(&running, settings, acceptor, &mut stop, &mut faulted).await
+            until_end(running, settings, listen()?, stop, faulted).await
         }
-    };
-    let ended = match ended {
-        Ok(end) => finish(running, settings, &mut faulted).await.map_or(Ok(end), Err),
-        Err(fault) => Err(fault),
-    };
-    let end = ended.map_err(|fault| stopped_by(fault, &board, &ballast))?;
-    tracing::info!("core has stopped");
-    Ok(end)
+    }
 }
 
 /// Serves clients until the process is to end, and then transfers the leadership to another member.
@@ -160,14 +200,17 @@ async fn open_data(
     ballast: &Arc<Ballast>,
 ) -> Result<Opened, Fault> {
     force::check(settings, directory)?;
+    duplicate::check(directory, settings.member.force_new_cluster)?;
     let volumes = found::first_members(settings, directory, peers, board, ballast).await?;
-    refetch::replace_different(settings, directory, board).await?;
+    refetch::replace_different(settings, directory, board, ballast).await?;
+    repair::before_opening(settings, directory, board, ballast).await?;
     board.show_phase(Phase::Opening);
     let (settings, directory) = (settings.clone(), Arc::clone(directory));
     let (board, ballast) = (Arc::clone(board), Arc::clone(ballast));
     let opened = tokio::task::spawn_blocking(move || {
         probe_disk(&settings, &directory, &board)?;
         refetch::take_over(&settings, &directory, &ballast)?;
+        board.integrity.show_origin(origin::read(&directory.state()));
         force::new_cluster(&settings, &directory, &ballast)?;
         open::open(&settings, &directory, &volumes, &board, &ballast)
     });
@@ -231,8 +274,16 @@ async fn follow_hangups(mut hangups: Hangups, edge: Arc<Edge>) {
     }
 }
 
-fn stopped_by(fault: Fault, board: &Board, ballast: &Ballast) -> Fault {
+/// Damaged rows make a member of a cluster start again. Every other fault ends the process.
+fn after_fault(
+    fault: Fault,
+    settings: &Settings,
+    directory: &Directory,
+    board: &Board,
+    ballast: &Ballast,
+) -> Result<End, Fault> {
     board.show_fault(&fault.to_string());
+    // Frees the ballast if the disk is full, so that the next start has space.
     free_ballast(ballast, &fault);
-    fault
+    repair::after(fault, settings, directory, board).map(|()| End::StartsAgain)
 }

@@ -1,8 +1,15 @@
 //! Signals: SIGTERM and SIGINT stop core, and SIGHUP makes it read its settings again.
 
+use std::time::Duration;
+
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::time::timeout;
 
 use crate::domain::Fault;
+
+const STOPS: [libc::c_int; 2] = [libc::SIGTERM, libc::SIGINT];
+/// Time for the runtime to hand over a signal that its handler has got.
+const DELIVERY: Duration = Duration::from_millis(10);
 
 pub(super) struct Signals {
     terminate: Signal,
@@ -14,10 +21,13 @@ impl Signals {
         let listen = |kind| {
             signal(kind).map_err(|error| Fault::system(format!("cannot wait for signals: {error}")))
         };
-        Ok(Self {
+        let signals = Self {
             terminate: listen(SignalKind::terminate())?,
             interrupt: listen(SignalKind::interrupt())?,
-        })
+        };
+        // The process before a restart may have blocked them.
+        mask_stops(libc::SIG_UNBLOCK);
+        Ok(signals)
     }
 
     /// Waits for SIGTERM or SIGINT.
@@ -26,6 +36,44 @@ impl Signals {
             _ = self.terminate.recv() => {}
             _ = self.interrupt.recv() => {}
         }
+    }
+
+    /// The last step before the process replaces itself. Returns whether a stop was requested
+    /// meanwhile, which the new process would not know. A later signal ends the process at once.
+    pub(super) async fn came_before_restart(&mut self) -> bool {
+        exit_on_stops();
+        // The first process of a container never gets a signal for which it has no handler. A
+        // blocked one waits until the new process has its handlers.
+        if std::process::id() == 1 {
+            mask_stops(libc::SIG_BLOCK);
+        }
+        timeout(DELIVERY, self.recv()).await.is_ok()
+    }
+}
+
+#[expect(unsafe_code, reason = "there is no safe call that replaces the handler of a signal")]
+fn exit_on_stops() {
+    extern "C" fn exit(_signal: libc::c_int) {
+        // SAFETY: a signal handler may call _exit.
+        unsafe { libc::_exit(0) }
+    }
+    for stop in STOPS {
+        // SAFETY: the handler has the type that signal(2) expects, and touches no memory.
+        unsafe { libc::signal(stop, exit as *const () as libc::sighandler_t) };
+    }
+}
+
+/// Blocks or unblocks SIGTERM and SIGINT for this thread, and for the program that it executes.
+#[expect(unsafe_code, reason = "there is no safe call that changes the signal mask")]
+fn mask_stops(how: libc::c_int) {
+    let mut set = std::mem::MaybeUninit::uninit();
+    // SAFETY: sigemptyset initialises the set before the other calls read it.
+    unsafe {
+        libc::sigemptyset(set.as_mut_ptr());
+        for stop in STOPS {
+            libc::sigaddset(set.as_mut_ptr(), stop);
+        }
+        libc::pthread_sigmask(how, set.as_ptr(), std::ptr::null_mut());
     }
 }
 

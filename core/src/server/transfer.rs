@@ -4,6 +4,7 @@
 //! next one keeps the tables that are here with their names, if the leader still has them (`api/peer/tables.rs`).
 //! Only the files that were on their way come again.
 
+use std::collections::HashSet;
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
@@ -12,19 +13,29 @@ use std::time::Duration;
 
 use metastore_proto::peer::{FilePart, FilesRequest, Received, Table};
 use tokio::task::{JoinHandle, spawn_blocking};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status, Streaming};
 
-use crate::api::peer::{FILES_KEPT, connect, keep_tables};
+use crate::api::peer::{FILES_KEPT, answered, dial, keep_tables};
 use crate::disk::faults::io_fault;
 
 /// The pause before the leader is asked again after a broken connection.
 const RETRY: Duration = Duration::from_millis(200);
+/// The longest wait for a part of at most 1 MiB. The first one comes after a flush of the sender's rows.
+const PART_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The member that has sent the files.
+pub(super) struct Sender {
+    pub url: String,
+    /// The origin of its rows (`origin.rs`).
+    pub origin: u64,
+}
 
 /// The files that have come so far.
 struct Files<'d> {
     directory: &'d Path,
     has: Received,
+    origin: u64,
     /// The file that is being received.
     file: Option<Arc<File>>,
     /// The name of the previous file, and its sync, which runs while the next file is received.
@@ -43,37 +54,72 @@ pub(super) async fn fetch(
     request: FilesRequest,
     directory: &Path,
     begins: impl FnOnce(),
-) -> Result<(), String> {
+) -> Result<Sender, String> {
     let text = |status: Status| status.message().to_owned();
     let request = FilesRequest { wants_tables: directory.exists(), ..request };
-    let mut parts = ask(urls, &request).await.map_err(text)?;
+    let (mut url, mut parts) = ask(urls, &request).await.map_err(text)?;
     begins();
-    let mut files = Files { directory, has: Received::default(), file: None, syncing: None };
+    let has = Received::default();
+    let mut files = Files { directory, has, origin: 0, file: None, syncing: None };
     std::fs::create_dir_all(directory).map_err(|error| files.fault("create", &error))?;
-    while !files.take(&mut parts).await? {
+    let (mut had, mut until) = (Received::default(), Instant::now() + FILES_KEPT);
+    while !files.take(&mut parts).await.map_err(|why| format!("{url}: {why}"))? {
+        if files.has == had {
+            if Instant::now() > until {
+                return Err(format!("{url}: each connection ends before any data has come"));
+            }
+            sleep(RETRY).await;
+        } else {
+            (had, until) = (files.has.clone(), Instant::now() + FILES_KEPT);
+        }
         let rest = FilesRequest { has: Some(files.has.clone()), ..request.clone() };
-        parts = ask_again(urls, &rest).await.map_err(text)?;
+        (url, parts) = ask_again(urls, &rest, until).await.map_err(text)?;
     }
     let synced = File::open(directory).and_then(|it| it.sync_all());
-    synced.map_err(|error| files.fault("sync", &error))
+    synced.map_err(|error| files.fault("sync", &error))?;
+    Ok(Sender { url, origin: files.origin })
 }
 
-/// Asks at each URL: another member may have one of them now.
-async fn ask(urls: &[String], request: &FilesRequest) -> Result<Streaming<FilePart>, Status> {
-    let mut why = Status::unavailable("the leader does not answer");
-    for url in urls {
-        let Some(mut client) = connect(url).await else { continue };
-        match client.files(request.clone()).await {
-            Ok(parts) => return Ok(parts.into_inner()),
-            Err(status) => why = status,
+/// Tells the sender that the files of `request` were damaged. If it does not hear that, the next
+/// transfer ends in the same way.
+pub(super) async fn report_damage(url: &str, request: FilesRequest) {
+    let report = FilesRequest { reports_damage: true, has: Some(Received::default()), ..request };
+    drop(call(url, report).await);
+}
+
+async fn call(url: &str, request: FilesRequest) -> Result<Streaming<FilePart>, Status> {
+    let mut client = dial(url).await.map_err(Status::unavailable)?;
+    answered(PART_TIMEOUT, client.files(request)).await
+}
+
+/// Asks at each URL: another member may have one of them now. Returns the URL that has answered. The
+/// error has the reason of each URL.
+async fn ask(
+    urls: &[String],
+    request: &FilesRequest,
+) -> Result<(String, Streaming<FilePart>), Status> {
+    let (mut code, mut reasons) = (Code::Unavailable, Vec::new());
+    let mut asked = HashSet::new();
+    for url in urls.iter().filter(|url| asked.insert(*url)) {
+        match call(url, request.clone()).await {
+            Ok(parts) => return Ok((url.clone(), parts)),
+            Err(status) => {
+                if is_final(&status) {
+                    code = status.code();
+                }
+                reasons.push(format!("{} (at {url})", status.message()));
+            }
         }
     }
-    Err(why)
+    Err(Status::new(code, reasons.join("; ")))
 }
 
 /// Asks for the rest while the sender keeps it.
-async fn ask_again(urls: &[String], request: &FilesRequest) -> Result<Streaming<FilePart>, Status> {
-    let until = Instant::now() + FILES_KEPT;
+async fn ask_again(
+    urls: &[String],
+    request: &FilesRequest,
+    until: Instant,
+) -> Result<(String, Streaming<FilePart>), Status> {
     loop {
         match ask(urls, request).await {
             Err(status) if !is_final(&status) && Instant::now() < until => sleep(RETRY).await,
@@ -91,18 +137,22 @@ impl Files<'_> {
     /// Writes what comes. Answers `false` if the leader is to be asked for the rest.
     async fn take(&mut self, parts: &mut Streaming<FilePart>) -> Result<bool, String> {
         loop {
-            let mut part = match parts.message().await {
+            let next = timeout(PART_TIMEOUT, parts.message()).await.map_err(|_late| {
+                format!("the member sends no data: timeout after {PART_TIMEOUT:?}; check its disk and the network")
+            })?;
+            let mut part = match next {
                 Ok(Some(part)) => part,
                 Ok(None) => return Ok(false),
                 Err(status) => {
                     tracing::info!(
                         error = status.message(),
-                        "the connection to the leader broke while its data came, and is made anew"
+                        "the connection to the leader broke while its data came, and is made again"
                     );
                     return Ok(false);
                 }
             };
             if part.is_end {
+                self.origin = part.origin;
                 self.end_file().await?;
                 self.wait_for_sync().await?;
                 return Ok(true);

@@ -13,7 +13,7 @@ use super::threads::spawn;
 use crate::api::{Context, Freed};
 use crate::clock;
 use crate::domain::Fault;
-use crate::replica::Input;
+use crate::replica::{Input, Level};
 use crate::store::Store;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -112,8 +112,10 @@ impl Rounds {
         let durable = self.store.durable()?;
         self.flushes.durable = durable.applied;
         let input = Input::Durable { index: durable.applied };
+        let board = &self.context.board;
+        let is_held = board.integrity.holds_log() && board.room.level() == Level::Roomy;
         // The inbox refuses this input only when the member is stopping.
-        if durable.applied > self.log_knows && self.context.inbox.put(input).is_ok() {
+        if durable.applied > self.log_knows && !is_held && self.context.inbox.put(input).is_ok() {
             self.log_knows = durable.applied;
         }
         if reclaims {

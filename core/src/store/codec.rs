@@ -253,7 +253,7 @@ pub fn damaged_row(column: Column, key: &[u8]) -> Fault {
             format!("the row {bytes}")
         }
     };
-    damaged(format!("the data in column {}: {row} does not decode", column.name()))
+    damaged(format!("the data in column {}: {row} does not decode", column.name())).of_rows()
 }
 
 #[cfg(test)]

@@ -309,7 +309,7 @@ impl Chunks {
 }
 
 fn impossible_sum() -> Fault {
-    damaged("the data in column counts: the chunks have more keys than the store")
+    damaged("the data in column counts: the chunks have more keys than the store").of_rows()
 }
 
 #[cfg(test)]

@@ -9,9 +9,8 @@
 //! | `log/`, `state/`, `ballast/` | the raft log, the rows, and room that is kept back for a full disk |
 
 use std::cmp::Ordering;
-use std::fs::{DirBuilder, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Write};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use metastore_proto::data_dir::{self, CREATING, IDENTITY};
@@ -20,12 +19,9 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::columns::FORMAT;
+use crate::disk::directories::create_durably;
 use crate::disk::faults::{damaged, directory_fault, io_fault, newer};
 use crate::domain::Fault;
-
-/// Permissions of a new directory: the sidecar may have another user of the same group, and other
-/// users of the machine read nothing.
-const MODE: u32 = 0o750;
 
 /// A locked data directory. Dropping the value releases the lock.
 #[derive(Debug)]
@@ -79,8 +75,7 @@ impl Directory {
     /// Creates the directory if it does not exist, and locks it. Writes nothing into the directory
     /// of another program.
     pub fn take(path: &Path) -> Result<Self, Fault> {
-        let made = DirBuilder::new().recursive(true).mode(MODE).create(path);
-        made.map_err(|error| directory_fault(path, &error))?;
+        create_durably(path).map_err(|error| directory_fault(path, &error))?;
         refuse_foreign(path)?;
         let lock_path = path.join("LOCK");
         let lock = OpenOptions::new()

@@ -57,6 +57,13 @@ pub trait Engine: Send + Sync {
         Ok(())
     }
 
+    /// Reads every block of every column from the disk, and checks it. Damage is a fault of the kind
+    /// `DamagedRows`. Takes as long as reading all files does; reads and writes go on meanwhile. An
+    /// engine whose rows cannot be damaged has nothing to do.
+    fn verify(&self) -> Result<(), Fault> {
+        Ok(())
+    }
+
     /// Bytes in files and in memory.
     fn physical_bytes(&self) -> u64;
 

@@ -1,7 +1,7 @@
 //! An engine in memory, for tests and for the simulator. A crash may lose what was not flushed, the
 //! newest batches first.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -12,13 +12,26 @@ use super::batch::{Batch, WriteRef};
 use super::codec;
 use super::columns::Column;
 use super::engine::{Cursor, Engine, Reads, TableFile};
+use crate::disk::faults::damaged;
 use crate::domain::{Fault, Order};
 
 type Rows = BTreeMap<Vec<u8>, Bytes>;
 
 /// All columns at one moment.
 #[derive(Debug, Clone, Default)]
-struct Columns([Arc<Rows>; COLUMNS]);
+struct Columns([Arc<Rows>; COLUMNS], Damage);
+
+/// The rows that cannot be read: the number of the column, and the key.
+type Damage = Arc<BTreeSet<(usize, Vec<u8>)>>;
+
+fn check(damage: &Damage, column: Column, key: &[u8]) -> Result<(), Fault> {
+    if !damage.is_empty() && damage.contains(&(column as usize, key.to_vec())) {
+        return Err(
+            damaged(format!("a block of the column {} is damaged", column.name())).of_rows()
+        );
+    }
+    Ok(())
+}
 
 const COLUMNS: usize = Column::ALL.len();
 /// Four neighbouring rows play the part of a file.
@@ -63,6 +76,16 @@ impl MemoryEngine {
         let State { newest, flushed: other, .. } = &mut *state;
         for columns in [newest, other] {
             *columns.rows_mut(torn) = Rows::clone(&flushed);
+        }
+    }
+
+    /// Damages a row, as a flipped bit in a table does: a read of it fails, and so does
+    /// [`Engine::verify`], also after a crash and in a copy. Nothing else notices.
+    pub fn damage(&self, column: Column, key: &[u8]) {
+        let mut state = self.state.lock();
+        let State { newest, flushed, .. } = &mut *state;
+        for columns in [newest, flushed] {
+            Arc::make_mut(&mut columns.1).insert((column as usize, key.to_vec()));
         }
     }
 
@@ -180,6 +203,12 @@ impl Engine for MemoryEngine {
         Ok(true)
     }
 
+    fn verify(&self) -> Result<(), Fault> {
+        let damage = Arc::clone(&self.state.lock().newest.1);
+        let Some((_, key)) = damage.first() else { return Ok(()) };
+        Column::ALL.iter().try_for_each(|column| check(&damage, *column, key))
+    }
+
     fn physical_bytes(&self) -> u64 {
         let state = self.state.lock();
         let rows = state.newest.0.iter().flat_map(|rows| rows.iter());
@@ -203,13 +232,13 @@ impl Reads for MemoryEngine {
         from: &[u8],
         to: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor + 'r>, Fault> {
-        let rows = Arc::clone(self.state.lock().newest.rows(column));
-        Ok(Box::new(MemoryCursor::new(rows, order, from, to)))
+        Ok(Box::new(MemoryCursor::new(&self.state.lock().newest, column, order, from, to)?))
     }
 }
 
 impl Reads for Columns {
     fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        check(&self.1, column, key)?;
         Ok(self.rows(column).get(key).cloned())
     }
 
@@ -226,12 +255,14 @@ impl Reads for Columns {
         from: &[u8],
         to: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor + 'r>, Fault> {
-        Ok(Box::new(MemoryCursor::new(Arc::clone(self.rows(column)), order, from, to)))
+        Ok(Box::new(MemoryCursor::new(self, column, order, from, to)?))
     }
 }
 
 struct MemoryCursor {
     rows: Arc<Rows>,
+    column: Column,
+    damage: Damage,
     order: Order,
     from: Vec<u8>,
     to: Option<Vec<u8>>,
@@ -239,18 +270,26 @@ struct MemoryCursor {
 }
 
 impl MemoryCursor {
-    fn new(rows: Arc<Rows>, order: Order, from: &[u8], to: Option<&[u8]>) -> Self {
+    fn new(
+        columns: &Columns,
+        column: Column,
+        order: Order,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> Result<Self, Fault> {
+        let (rows, damage) = (Arc::clone(columns.rows(column)), Arc::clone(&columns.1));
         let bounds = (from.to_vec(), to.map(<[u8]>::to_vec));
-        let mut cursor = Self { rows, order, from: bounds.0, to: bounds.1, current: None };
+        let mut cursor =
+            Self { rows, column, damage, order, from: bounds.0, to: bounds.1, current: None };
         cursor.move_to(match order {
             Order::Ascending => Bound::Included(from),
             Order::Descending => to.map_or(Bound::Unbounded, Bound::Excluded),
-        });
-        cursor
+        })?;
+        Ok(cursor)
     }
 
     /// Moves to the first row at or after `start`.
-    fn move_to(&mut self, start: Bound<&[u8]>) {
+    fn move_to(&mut self, start: Bound<&[u8]>) -> Result<(), Fault> {
         let next = match self.order {
             Order::Ascending => self.rows.range::<[u8], _>((start, Bound::Unbounded)).next(),
             Order::Descending => self.rows.range::<[u8], _>((Bound::Unbounded, start)).next_back(),
@@ -259,6 +298,7 @@ impl MemoryCursor {
             |key: &Vec<u8>| *key >= self.from && self.to.as_ref().is_none_or(|to| key < to);
         let inside = next.filter(|(key, _)| is_inside(key));
         self.current = inside.map(|(key, value)| (key.clone(), value.clone()));
+        self.current.as_ref().map_or(Ok(()), |(key, _)| check(&self.damage, self.column, key))
     }
 }
 
@@ -269,13 +309,35 @@ impl Cursor for MemoryCursor {
 
     fn advance(&mut self) -> Result<(), Fault> {
         if let Some((key, _)) = self.current.take() {
-            self.move_to(Bound::Excluded(&key));
+            self.move_to(Bound::Excluded(&key))?;
         }
         Ok(())
     }
 
     fn seek(&mut self, key: &[u8]) -> Result<(), Fault> {
-        self.move_to(Bound::Included(key));
-        Ok(())
+        self.move_to(Bound::Included(key))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_row_is_noticed_only_by_its_readers_and_by_a_verification() {
+        let (engine, mut batch) = (MemoryEngine::default(), Batch::default());
+        for key in [b"a", b"b"] {
+            batch.put(Column::Values, &[key], &[b"row"]);
+        }
+        engine.write(&batch).unwrap();
+        engine.verify().unwrap();
+        engine.damage(Column::Values, b"b");
+        engine.crash(1);
+        for engine in [engine.copy(), engine] {
+            assert!(engine.get(Column::Values, b"a").unwrap().is_some());
+            assert!(engine.get(Column::Values, b"b").unwrap_err().is_damaged_rows());
+            assert!(engine.cursor(Column::Values, b"", None).unwrap().advance().is_err());
+            assert!(engine.verify().unwrap_err().is_damaged_rows());
+        }
     }
 }

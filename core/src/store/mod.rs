@@ -70,6 +70,7 @@
 //! | `reclaim.rs`, `kept.rs` | how does compacted history leave the disk, and which readers hold it back? |
 //! | `engine.rs` | the port to the disk |
 //! | `rocks.rs`, `rocks_options.rs` | the engine of production, RocksDB |
+//! | `rocks_verify.rs` | is every block of RocksDB's files intact? |
 //! | `memory.rs` | the engine of tests and of the simulator |
 //! | `directory.rs` | is this our data directory, and does another process use it? |
 //! | `leftovers.rs` | which files has a full disk left unfinished? |
@@ -94,6 +95,7 @@ mod reclaim;
 mod recovery;
 pub mod rocks;
 mod rocks_options;
+mod rocks_verify;
 pub mod rows;
 pub mod state;
 #[expect(clippy::module_inception, reason = "it has the type `Store`")]

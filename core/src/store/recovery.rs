@@ -87,7 +87,7 @@ fn check_version(reads: &dyn Reads) -> Result<(), Fault> {
         None => Ok(None),
     };
     let Some(format) = number(META_FORMAT)? else {
-        return Err(damaged("the data in column meta: the row format is missing"));
+        return Err(damaged("the data in column meta: the row format is missing").of_rows());
     };
     if format != FORMAT {
         return Err(newer(format!(

@@ -22,6 +22,7 @@ use super::batch::{Batch, WriteRef};
 use super::columns::Column;
 use super::engine::{Cursor, Engine, Reads, TableFile};
 use super::rocks_options::{Removals, of_column, of_database};
+use super::rocks_verify::{read_files, read_open};
 use crate::disk::faults::{damaged, disk_fault, newer};
 use crate::disk::volume::volume_bytes;
 use crate::domain::{Fault, Order};
@@ -60,7 +61,7 @@ impl RocksEngine {
     fn family(&self, column: Column) -> Result<&ColumnFamily, Fault> {
         self.db.cf_handle(column.name()).ok_or_else(|| {
             let (path, name) = (self.db.path().display(), column.name());
-            damaged(format!("{path}: the column {name} is missing"))
+            damaged(format!("{path}: the column {name} is missing")).of_rows()
         })
     }
 
@@ -130,6 +131,11 @@ fn of<'f>(families: &[&'f ColumnFamily], column: Column) -> &'f ColumnFamily {
     families[column as usize]
 }
 
+/// As [`Engine::verify`], for a database that no process writes to. Changes none of its files.
+pub fn verify_closed(path: &Path) -> Result<(), Fault> {
+    read_files(path).map_err(|error| fault(path, &error))
+}
+
 /// Opens a database. `known` are the columns of this program, in the order of their numbers.
 fn open_columns(
     path: &Path,
@@ -159,7 +165,7 @@ fn check_columns(path: &Path, found: &[String], known: &[&str]) -> Result<(), Fa
         return Err(newer(format!("{path}: the column {unknown} is unknown")));
     }
     match known.iter().take(FIRST_COLUMNS).find(|name| !found.iter().any(|it| it == *name)) {
-        Some(lost) => Err(damaged(format!("{path}: the column {lost} is missing"))),
+        Some(lost) => Err(damaged(format!("{path}: the column {lost} is missing")).of_rows()),
         None => Ok(()),
     }
 }
@@ -174,18 +180,18 @@ const IO_ERRORS: [(&str, ErrorKind); 5] = [
     ("Disk quota exceeded", ErrorKind::QuotaExceeded),
 ];
 
+/// The kinds of RocksDB's errors that mean damage. The text of an error begins with its kind.
+const DAMAGE: [&str; 3] = ["Corruption:", "Invalid argument:", "NotFound:"];
+
 /// Turns an error of RocksDB into a fault. `path` is the directory of the database.
-pub(super) fn fault(path: &Path, error: &rocksdb::Error) -> Fault {
+pub(super) fn fault(path: &Path, error: &impl AsRef<str>) -> Fault {
+    let error = error.as_ref();
     let what = format!("{}: {error}", path.display());
-    match error.kind() {
-        rocksdb::ErrorKind::Corruption
-        | rocksdb::ErrorKind::InvalidArgument
-        | rocksdb::ErrorKind::NotFound => damaged(what),
-        _ => {
-            let known = IO_ERRORS.iter().find(|(text, _)| what.contains(text));
-            disk_fault(what, known.map_or(ErrorKind::Other, |(_, kind)| *kind))
-        }
+    if DAMAGE.iter().any(|kind| error.starts_with(kind)) {
+        return damaged(what).of_rows();
     }
+    let known = IO_ERRORS.iter().find(|(text, _)| what.contains(text));
+    disk_fault(what, known.map_or(ErrorKind::Other, |(_, kind)| *kind)).of_rows()
 }
 
 impl Engine for RocksEngine {
@@ -285,6 +291,10 @@ impl Engine for RocksEngine {
     fn checkpoint(&self, path: &Path) -> Result<(), Fault> {
         let checkpoint = Checkpoint::new(&self.db).map_err(|error| self.fault(&error))?;
         checkpoint.create_checkpoint(path).map_err(|error| self.fault(&error))
+    }
+
+    fn verify(&self) -> Result<(), Fault> {
+        read_open(&self.db).map_err(|error| fault(self.db.path(), &error))
     }
 
     fn physical_bytes(&self) -> u64 {

@@ -68,6 +68,13 @@ alerts:
     summary: A member had other data than the majority.
     description: "{{ $labels.pod }}: the rows of this member differed from those of a majority, and were replaced; its disk or its memory may be broken."
 
+  - alert: MetastoreFilesDamaged
+    expr: metastore_files_damaged{WHERE} == 1
+    for: 0m
+    severity: critical
+    summary: A member has a damaged file.
+    description: "{{ $labels.pod }}: a block of the member's files is damaged, and the keys in it cannot be read there."
+
   - alert: MetastoreHighNumberOfFailedProposals
     expr: rate(etcd_server_proposals_failed_total{WHERE}[15m]) > 5
     for: 15m

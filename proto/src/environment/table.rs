@@ -222,7 +222,7 @@ variables! {
     "Raft log entries that are kept after they were applied. 0: 5000."
 
     corrupt_check_time "METASTORE_CORRUPT_CHECK_TIME" Core Duration = "24h"
-    "How often the leader compares a hash of all rows with the other members. 0: never."
+    "How often each member verifies its files, and the leader compares the rows of all members. 0: never."
 
     quota_backend_bytes "METASTORE_QUOTA_BACKEND_BYTES" Core Bytes = "0"
     "The size of the store at which core refuses writes. 0: 80 % of the data volume; negative: no \

@@ -17,6 +17,8 @@ use tonic::{Code, Status};
 
 use metastore_tests::cluster::{LIMIT, Members};
 
+use crate::damage::{make_leader, replace};
+
 /// Changes the value of a key in a member's store.
 fn alter(data: &Path, key: &str) {
     let engine = RocksEngine::open(&data.join("state"), false, 1 << 20).unwrap();
@@ -30,7 +32,7 @@ fn alter(data: &Path, key: &str) {
 }
 
 /// Stops a member, and starts it again with another value of `key`.
-async fn damage(members: &mut Members, place: usize, key: &str) {
+pub(crate) async fn damage(members: &mut Members, place: usize, key: &str) {
     // A majority without this member may have acknowledged the key.
     members.client(place).value(key).await;
     assert!(members.cores[place].stop().await.success());
@@ -137,4 +139,23 @@ async fn two_members_that_differ_refuse_writes() {
         client.alarm(pb::AlarmRequest { action, member_id, alarm }).await.unwrap();
     }
     client.set("b", "1").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_of_wrong_rows_does_not_outvote_the_sound_member() {
+    let mut members = Members::start(3, &[]).await;
+    members.client(0).set("a", "a").await;
+    damage(&mut members, 0, "a").await;
+    make_leader(&members, 0).await;
+    replace(&mut members, 2).await;
+    let client = members.client(0);
+    // The comparison of all rows may raise the alarm before these writes do.
+    if fill(&client).await.is_ok() {
+        client.put(put("a", "c")).await.ok();
+    }
+    eventually("writes are refused", LIMIT, async || {
+        assert!(!members.cores[1].output().contains("has different rows"), "it is outvoted");
+        fill(&client).await.err().filter(|refused| refused.code() == Code::DataLoss)
+    })
+    .await;
 }

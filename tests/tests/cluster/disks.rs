@@ -15,7 +15,7 @@ const VOLUME_MIB: u64 = 512;
 const TOO_SMALL: &str = "the volume of this member is too small";
 
 /// Waits until the log of a member has this text.
-async fn logged(core: &Core, text: &str) {
+pub(crate) async fn logged(core: &Core, text: &str) {
     eventually(text, LIMIT, async || core.output().contains(text).then_some(())).await;
 }
 

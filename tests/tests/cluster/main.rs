@@ -9,14 +9,18 @@
 )]
 
 mod changes;
+mod damage;
 mod differing;
 mod disks;
 mod faults;
 mod first_start;
 mod load;
 mod namespaces;
+mod preload;
+mod processes;
 mod random;
 mod relay;
 mod stand_in;
 mod strangers;
+mod waits;
 mod world;

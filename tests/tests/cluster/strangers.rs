@@ -87,7 +87,11 @@ async fn a_caller_that_does_not_greet_gets_little() {
         let kind = pb::members_request::Kind::Add.into();
         let add = pb::MembersRequest { kind, ..Default::default() };
         connect(&url).await.members(add).await.unwrap_err();
-        connect(&url).await.hash(pb::HashRequest { revision: i64::MAX }).await.unwrap_err();
+        connect(&url)
+            .await
+            .hash(pb::HashRequest { revision: i64::MAX, ..Default::default() })
+            .await
+            .unwrap_err();
         connect(&url).await.lease(pb::LeaseRequest { id: 7, renew: true }).await.unwrap_err();
     }
     for (core, before) in members.cores.iter().zip(peaks) {
@@ -105,6 +109,7 @@ fn stranger(header: &ResponseHeader) -> pb::Hello {
         to: header.member_id,
         peer_urls: vec!["http://127.0.0.1:1".to_owned()],
         version: "\u{1b}[2J".repeat(1000),
+        ..Default::default()
     }
 }
 
@@ -149,6 +154,9 @@ async fn a_false_member_changes_nothing() {
     assert_eq!(members.client(1).value("before").await, "1");
     let after = members.client(0).status(Default::default()).await.unwrap().raft_term;
     assert_eq!(term, after, "no election");
+    for output in members.cores.iter().map(Core::output) {
+        assert!(output.contains("does not decode") && !output.contains("restore from a backup"));
+    }
     // What is stored must let them start again.
     members.cores.iter_mut().for_each(Core::kill);
     members.cores.iter_mut().for_each(Core::launch_again);

@@ -210,6 +210,10 @@ impl Engine for FragileEngine {
         self.power.pass(Point::StoreWritten)
     }
 
+    fn verify(&self) -> Result<(), Fault> {
+        self.engine.verify()
+    }
+
     fn flush(&self) -> Result<(), Fault> {
         self.power.pass(Point::BeforeFlush)?;
         self.engine.flush()?;

@@ -13,6 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use metastore_proto::data_dir::CHECKPOINTS;
 use metastore_proto::peer::{FilePart, Received};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -33,7 +34,7 @@ const PART_BYTES: usize = 1 << 20;
 /// Messages that may wait for a slow receiver.
 const PARTS: usize = 4;
 /// A transfer ends if no receiver takes anything for this time: it keeps files and log entries on the disk.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const FILES_KEPT: Duration = Duration::from_secs(60);
 /// How long the files stay after the last part was sent, in case that part is lost. A receiver
 /// notices a broken connection within 10 s.
 const DELIVERED_WITHIN: Duration = Duration::from_secs(20);
@@ -41,9 +42,6 @@ const DELIVERED_WITHIN: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Members that may get files at the same time. Each transfer takes a thread and some megabytes.
 const TRANSFERS_MAX: usize = 8;
-
-/// The directory with links to the files that are being sent. A start removes what a crash has left.
-pub const CHECKPOINTS: &str = "checkpoint";
 
 type Part = Result<FilePart, Status>;
 
@@ -70,11 +68,13 @@ struct Call {
 }
 
 /// One transfer. It has its own thread because it may last for hours, and the runtime's blocking
-/// pool must stay free for DNS lookups.
+/// pool is small.
 struct Transfer {
     number: u64,
     /// The receiver.
     member: u64,
+    /// The origin of the rows that the receiver gets.
+    origin: u64,
     cost: TransferCost,
     calls: mpsc::Receiver<Call>,
     /// A new call that arrived while the thread sent a part to the previous call.
@@ -107,7 +107,11 @@ impl Transfers {
         let call = Call { parts, has: Received::default(), wants_tables };
         let board = Arc::clone(&context.board);
         let cost = TransferCost::new(Arc::clone(&board), clock::monotonic_ms());
-        let mut transfer = Transfer { number, member, cost, calls, newer: None, runtime };
+        let origin = match board.integrity.origin() {
+            0 => context.identity.member_id,
+            origin => origin,
+        };
+        let mut transfer = Transfer { number, member, origin, cost, calls, newer: None, runtime };
         let (transfers, reader) = (Arc::clone(self), context.reader.clone());
         let directory = context.settings().member.data_dir.join(CHECKPOINTS);
         self.newest.lock().insert(member, (number, called));
@@ -157,7 +161,12 @@ impl Transfer {
         let made = made.map_err(|error| io_fault(directory, "create", &error));
         let is_complete = match made.and_then(|()| reader.checkpoint(&place)) {
             Ok(()) => self.answer_calls(call, &place),
-            Err(fault) => self.fail(&call, &fault),
+            Err(fault) => {
+                if fault.is_damaged_rows() {
+                    board.integrity.request_check();
+                }
+                self.fail(&call, &fault)
+            }
         };
         board.sent_rows.end(rows, is_complete, clock::monotonic_ms());
         drop(std::fs::remove_dir_all(&place));
@@ -167,20 +176,20 @@ impl Transfer {
     /// files.
     fn answer_calls(&mut self, mut call: Call, place: &Path) -> bool {
         loop {
-            let (is_complete, patience) = match self.send_missing(&call, place) {
-                Ok(false) => (false, PATIENCE),
+            let (is_complete, kept_for) = match self.send_missing(&call, place) {
+                Ok(false) => (false, FILES_KEPT),
                 // The last parts may still be lost with the connection.
                 Ok(true) => (true, DELIVERED_WITHIN),
                 Err(error) => return self.fail(&call, &io_fault(place, "read", &error)),
             };
             drop(call);
-            let Some(next) = self.next_call(patience) else { return is_complete };
+            let Some(next) = self.next_call(kept_for) else { return is_complete };
             call = next;
         }
     }
 
     /// Waits for the next call. `None`: the transfer is over.
-    fn next_call(&mut self, patience: Duration) -> Option<Call> {
+    fn next_call(&mut self, kept_for: Duration) -> Option<Call> {
         let next = async {
             tokio::select! {
                 biased;
@@ -189,7 +198,7 @@ impl Transfer {
                     tracing::warn!(member, reason, "core ends the transfer of all data to another member");
                     None
                 }
-                called = timeout(patience, self.calls.recv()) => called.ok().flatten(),
+                called = timeout(kept_for, self.calls.recv()) => called.ok().flatten(),
             }
         };
         self.newer.take().or_else(|| self.runtime.block_on(next))
@@ -227,7 +236,8 @@ impl Transfer {
                 }
             }
         }
-        Ok(self.send(call, Ok(FilePart { is_end: true, ..FilePart::default() })))
+        Ok(self
+            .send(call, Ok(FilePart { is_end: true, origin: self.origin, ..FilePart::default() })))
     }
 
     /// Sends one part. Returns `false` if the receiver does not take it, if the transfer costs too
@@ -242,7 +252,7 @@ impl Transfer {
                     self.newer = Some(newer);
                     false
                 }
-                sent = call.parts.send_timeout(part, PATIENCE) => sent.is_ok(),
+                sent = call.parts.send_timeout(part, FILES_KEPT) => sent.is_ok(),
             }
         };
         let is_taken = self.runtime.block_on(sending);
@@ -286,6 +296,7 @@ mod tests {
         let mut transfer = Transfer {
             number: 1,
             member: 2,
+            origin: 1,
             cost: TransferCost::new(Arc::clone(&board), clock::monotonic_ms()),
             calls,
             newer: None,
@@ -296,7 +307,7 @@ mod tests {
             tokio::task::spawn_blocking(move || transfer.answer_calls(call, place.path()));
         let low = Measured { level: Level::Low, for_growth: 0, for_deletes: 0, for_rewriting: 0 };
         board.room.measure(|| low);
-        let is_complete = timeout(PATIENCE / 2, sending).await.expect("it ends").unwrap();
+        let is_complete = timeout(FILES_KEPT / 2, sending).await.expect("it ends").unwrap();
         assert!(!is_complete);
     }
 }

@@ -10,13 +10,14 @@ use metastore_proto::peer::{Frame, Hello, Packet};
 use parking_lot::Mutex;
 use prometheus::IntCounter;
 
+use super::delivery::Sent;
 use crate::replica::inbox::packet_bytes;
 
 /// Bytes that may wait. When there are more, the raft messages of new packets are dropped: raft sends their
 /// entries again.
 const BYTES_MAX: u64 = 64 << 20;
 /// Packets that may wait, also without their raft messages. With more the outbox closes: the
-/// connection ends when the member reads again, and the next one repeats what is still needed.
+/// connection ends, and the next one repeats what is still needed.
 const PACKETS_MAX: usize = 1 << 16;
 /// Larger packets are split into frames of about this size: raft may send 64 messages at once, and
 /// each can be as large as a request.
@@ -31,10 +32,11 @@ pub(super) struct Outbox {
 struct Queue {
     packets: VecDeque<Packet>,
     bytes: u64,
-    /// Without a connection all packets are dropped.
-    is_open: bool,
+    /// The number of the connection; 0: there is none, and all packets are dropped.
+    connection: u64,
     /// Packets were dropped since [`Outbox::take_dropped`].
     has_dropped: bool,
+    sent: Sent,
     waker: Option<Waker>,
 }
 
@@ -44,7 +46,7 @@ impl Outbox {
         if queue.packets.len() >= PACKETS_MAX {
             *queue = Queue { has_dropped: true, ..Queue::default() };
         }
-        if !queue.is_open {
+        if queue.connection == 0 {
             return;
         }
         if queue.bytes > BYTES_MAX {
@@ -60,17 +62,28 @@ impl Outbox {
         }
     }
 
-    /// Opens the outbox for a new connection, and drops all earlier packets.
-    pub(super) fn open(&self) {
-        *self.queue.lock() = Queue { is_open: true, ..Queue::default() };
+    /// Opens the outbox for a new connection, and drops all earlier packets. Returns the number of
+    /// the connection.
+    pub(super) fn open(&self) -> u64 {
+        let connection = rand::random::<u64>() | 1;
+        *self.queue.lock() = Queue { connection, ..Queue::default() };
+        connection
     }
 
     pub(super) fn is_open(&self) -> bool {
-        self.queue.lock().is_open
+        self.queue.lock().connection != 0
+    }
+
+    /// What the present connection has sent, with its greeting.
+    pub(super) fn sent(&self) -> Sent {
+        self.queue.lock().sent
     }
 
     pub(super) fn close(&self) {
-        *self.queue.lock() = Queue::default();
+        let waker = std::mem::take(&mut *self.queue.lock()).waker;
+        if let Some(waker) = waker {
+            waker.wake();
+        }
     }
 
     /// Whether packets were dropped since the last call.
@@ -112,6 +125,8 @@ fn parts(mut packet: Packet) -> impl Iterator<Item = Packet> {
 pub(super) struct Frames {
     pub(super) hello: Option<Hello>,
     pub(super) outbox: Arc<Outbox>,
+    /// From [`Outbox::open`]. A connection that was given up must not take the packets of the next one.
+    pub(super) connection: u64,
     /// Called when the connection is there.
     pub(super) connected: Box<dyn Fn() + Send>,
     /// Counts the bytes of the packets.
@@ -124,17 +139,20 @@ impl Stream for Frames {
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Frame>> {
         if let Some(hello) = self.hello.take() {
             (self.connected)();
+            self.outbox.queue.lock().sent.frames += 1;
             return Poll::Ready(Some(Frame { hello: Some(hello), packet: None }));
         }
         let mut queue = self.outbox.queue.lock();
+        if queue.connection != self.connection {
+            return Poll::Ready(None);
+        }
         if let Some(packet) = queue.packets.pop_front() {
             let bytes = packet_bytes(&packet);
             queue.bytes = queue.bytes.saturating_sub(bytes);
+            queue.sent.frames += 1;
+            queue.sent.largest_bytes = queue.sent.largest_bytes.max(bytes);
             self.sent.inc_by(bytes);
             return Poll::Ready(Some(Frame { hello: None, packet: Some(packet) }));
-        }
-        if !queue.is_open {
-            return Poll::Ready(None);
         }
         queue.waker = Some(context.waker().clone());
         Poll::Pending
@@ -192,6 +210,22 @@ mod tests {
         assert_eq!(questions, 100, "the rest is never dropped");
         drop(queue);
         assert!(outbox.take_dropped() && !outbox.take_dropped());
+    }
+
+    #[test]
+    fn a_connection_that_was_given_up_takes_no_packets_of_the_next_one() {
+        let outbox = Arc::<Outbox>::default();
+        let [mut old, mut new] = [(); 2].map(|()| Frames {
+            hello: None,
+            outbox: Arc::clone(&outbox),
+            connection: outbox.open(),
+            connected: Box::new(|| {}),
+            sent: IntCounter::new("sent", "bytes").unwrap(),
+        });
+        outbox.push(packet(1, 10));
+        let mut context = Context::from_waker(Waker::noop());
+        assert!(matches!(Pin::new(&mut old).poll_next(&mut context), Poll::Ready(None)));
+        assert!(matches!(Pin::new(&mut new).poll_next(&mut context), Poll::Ready(Some(_))));
     }
 
     #[test]

@@ -1,13 +1,13 @@
 //! The other members of the cluster, and how they are reached.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use metastore_proto::environment::ListedMember;
-use metastore_proto::peer::Packet;
 use metastore_proto::peer::peers_client::PeersClient;
+use metastore_proto::peer::{Introduction, Packet};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tonic::transport::Channel;
@@ -28,11 +28,15 @@ pub struct Peer {
     pub urls: Vec<String>,
     pub(super) outbox: Arc<Outbox>,
     /// The newest connection to it, for single calls.
-    pub(super) channel: Mutex<Option<Channel>>,
+    pub(super) client: Mutex<Option<PeersClient<Channel>>>,
     /// When its last packet came, on the monotonic clock. 0: not yet.
     heard_at: AtomicI64,
     /// When it last answered a single call. That does not tell whether it takes part in consensus.
     answered_at: AtomicI64,
+    /// These three are from its last answer to `Meet`.
+    boot: AtomicU64,
+    origin: AtomicU64,
+    is_damaged: AtomicBool,
     /// The metastore version from the peer's greeting; empty: not known.
     version: ArcSwap<String>,
     /// Why there is no connection to it, if there is none.
@@ -80,7 +84,25 @@ impl Peer {
         }
     }
 
-    pub(super) fn answered(&self) {
+    /// Whether it has said that its files are damaged.
+    pub fn is_damaged(&self) -> bool {
+        self.is_damaged.load(Ordering::Relaxed)
+    }
+
+    /// The member whose rows it has copied, while they are not confirmed; else 0.
+    pub fn origin(&self) -> u64 {
+        self.origin.load(Ordering::Relaxed)
+    }
+
+    /// The process that the link has reached; 0: not known.
+    pub(super) fn boot(&self) -> u64 {
+        self.boot.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn answered(&self, answer: &Introduction) {
+        self.boot.store(answer.boot, Ordering::Relaxed);
+        self.origin.store(answer.origin, Ordering::Relaxed);
+        self.is_damaged.store(answer.is_damaged, Ordering::Relaxed);
         self.answered_at.store(clock::monotonic_ms(), Ordering::Relaxed);
     }
 }
@@ -99,6 +121,8 @@ pub struct Peers {
     early: Mutex<BTreeMap<u64, Vec<String>>>,
     /// `early` has changed, or a link has broken.
     is_due: AtomicBool,
+    /// What a member has said when it refused this process as a second one with its id.
+    pub(super) duplicate: OnceLock<String>,
 }
 
 impl Peers {
@@ -129,9 +153,12 @@ impl Peers {
 
     /// A client for unary calls to the peer `id`.
     pub fn client(&self, id: u64) -> Option<PeersClient<Channel>> {
-        let peer = self.get(id)?;
-        let channel = peer.channel.lock().clone();
-        channel.map(PeersClient::new)
+        self.get(id)?.client.lock().clone()
+    }
+
+    /// Why this process must end, if another one runs with the same member id.
+    pub fn duplicate(&self) -> Option<&str> {
+        self.duplicate.get().map(String::as_str)
     }
 
     /// Records that the caller `id` has connected and is reached at `urls`. Returns whether it is
@@ -208,9 +235,12 @@ impl Peers {
                     id,
                     urls,
                     outbox: Arc::default(),
-                    channel: Mutex::default(),
+                    client: Mutex::default(),
                     heard_at: AtomicI64::new(0),
                     answered_at: AtomicI64::new(0),
+                    boot: AtomicU64::new(0),
+                    origin: AtomicU64::new(0),
+                    is_damaged: AtomicBool::new(false),
                     version: ArcSwap::default(),
                     trouble: Mutex::new("core is still connecting".to_owned()),
                     arrived: Notify::new(),

@@ -6,3 +6,5 @@ pub(super) const PROTOCOL: u32 = 1;
 pub const WINDOW: u32 = 16 << 20;
 /// The prefix of the error with which peers refuse a member that was removed from the cluster.
 pub(super) const REMOVED: &str = "this member was removed from the cluster";
+/// The prefix of the error with which peers refuse a second process with the id of a member.
+pub(super) const DUPLICATE: &str = "another process runs as this member";

@@ -22,10 +22,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
 
+use super::dial::{ANSWER_TIMEOUT, answered};
 use super::files::Transfers;
 use super::guests::Caller;
 use super::peers::{Peer, readable};
-use super::protocol::{PROTOCOL, REMOVED};
+use super::protocol::{DUPLICATE, PROTOCOL, REMOVED};
 use crate::api::context::Context;
 use crate::api::edge::Edge;
 use crate::api::etcd::status;
@@ -55,9 +56,19 @@ struct Shared {
     introduction: Mutex<pb::Introduction>,
     /// Set once the data is open.
     edge: OnceLock<Arc<Edge>>,
-    /// The number of the newest connection of each member. An older one ends.
-    newest: Mutex<HashMap<u64, u64>>,
+    /// The newest `Packets` call of each member. An older one ends.
+    newest: Mutex<HashMap<u64, Inbound>>,
     transfers: Arc<Transfers>,
+}
+
+/// A `Packets` call of another member.
+#[derive(Debug)]
+struct Inbound {
+    /// Random.
+    number: u64,
+    /// With the greeting.
+    frames_taken: u64,
+    peer_urls: Vec<String>,
 }
 
 /// The connection of a call.
@@ -91,7 +102,7 @@ impl PeerService {
     }
 
     /// Checks the greeting of a caller. Returns the id of the member that calls.
-    fn check(&self, hello: &pb::Hello) -> Result<u64, Status> {
+    async fn check(&self, hello: &pb::Hello) -> Result<u64, Status> {
         let pb::Hello { protocol, cluster_id, from, to, peer_urls, .. } = hello;
         let context = &self.edge()?.context;
         if *protocol != PROTOCOL {
@@ -114,6 +125,7 @@ impl PeerService {
             )));
         }
         self.check_member(*from)?;
+        check_single(context, hello).await?;
         let has_leader = context.board.leader() != 0 && !context.has_lost_leader();
         if from != to && context.peers.meet(*from, peer_urls.clone(), has_leader) {
             Ok(*from)
@@ -149,23 +161,35 @@ impl PeerService {
             }
             // A learner that was removed sends nothing: it has no leader to answer.
             let frame = timeout(SILENT, frames.message()).await;
-            if self.shared.newest.lock().get(&from) != Some(&number) {
-                return Err(Status::aborted("the member has a newer connection"));
-            }
+            self.count(from, number, frame.is_ok())?;
             self.check_member(from)?;
             let Ok(frame) = frame else { continue };
             let Some(frame) = frame? else { return Ok(()) };
             if let Some(packet) = frame.packet {
                 received.inc_by(packet_bytes(&packet));
-                self.take(from, packet).await?;
+                self.take(from, number, packet).await?;
             }
+        }
+    }
+
+    /// Counts the frame that has come, if any. Ends a call that is not the member's newest.
+    fn count(&self, from: u64, number: u64, has_frame: bool) -> Result<(), Status> {
+        match self.shared.newest.lock().get_mut(&from) {
+            Some(newest) if newest.number == number => {
+                newest.frames_taken += u64::from(has_frame);
+                Ok(())
+            }
+            newest => Err(Status::aborted(format!(
+                "a newer connection with the id of this member has come from {}; if that is another process, stop it",
+                newest.map_or_else(|| "somewhere".to_owned(), |it| it.peer_urls.join(","))
+            ))),
         }
     }
 
     /// A connection of the member has ended.
     fn left(&self, from: u64, number: u64) {
         let mut newest = self.shared.newest.lock();
-        if newest.get(&from) == Some(&number)
+        if newest.get(&from).is_some_and(|it| it.number == number)
             && let Some(edge) = self.shared.edge.get()
         {
             newest.remove(&from);
@@ -174,7 +198,7 @@ impl PeerService {
     }
 
     /// Puts a packet into the queue of the consensus thread. The caller sends no more while that is full.
-    async fn take(&self, from: u64, packet: pb::Packet) -> Result<(), Status> {
+    async fn take(&self, from: u64, number: u64, packet: pb::Packet) -> Result<(), Status> {
         let context = &self.edge()?.context;
         let peer = timeout(SILENT, peer_of(context, from)).await;
         let peer =
@@ -186,11 +210,38 @@ impl PeerService {
             ));
         }
         let stopping = |_refused| Status::unavailable("this member is stopping");
-        context.inbox.put(Input::Packet { from, packet }).map_err(stopping)?;
         while context.inbox.has_many_packets() {
             sleep(CROWDED).await;
+            // The caller may have given up this connection.
+            self.count(from, number, false)?;
         }
-        Ok(())
+        context.inbox.put(Input::Packet { from, packet }).map_err(stopping)
+    }
+}
+
+/// Refuses a second process with the id of a member, such as one on a copy of its data directory.
+///
+/// The member is the process that this member's link reaches: only that one gets entries and requests
+/// for votes. If it answers after the caller has greeted, the caller is not its restart.
+async fn check_single(context: &Context, hello: &pb::Hello) -> Result<(), Status> {
+    let is_other = |boot| boot != 0 && hello.boot != 0 && boot != hello.boot;
+    let linked = context.peers.get(hello.from).filter(|it| it.is_linked() && is_other(it.boot()));
+    let (Some(peer), Some(mut client)) = (linked, context.peers.client(hello.from)) else {
+        return Ok(());
+    };
+    match answered(ANSWER_TIMEOUT, client.meet(pb::Introduction::default())).await {
+        Ok(answer) if answer.member_id == hello.from && is_other(answer.boot) => {
+            let (first, second) = (peer.urls.join(","), hello.peer_urls.join(","));
+            tracing::error!(
+                member = format!("{:x}", hello.from),
+                first,
+                second,
+                "two processes run as the same member, and the second one is refused; stop it, and \
+                 never start a copy of a data directory"
+            );
+            Err(Status::permission_denied(format!("{DUPLICATE}, at {first}")))
+        }
+        _ => Ok(()),
     }
 }
 
@@ -205,12 +256,21 @@ async fn peer_of(context: &Context, id: u64) -> Arc<Peer> {
     }
 }
 
-/// Whether this member may send all its data to another one, which has `room_bytes` bytes of room for it beside
-/// `kept_bytes` that must stay free there.
-fn check_sender(context: &Context, room_bytes: u64, kept_bytes: u64) -> Result<(), Status> {
+/// Whether this member may send all its data to another one.
+fn check_sender(context: &Context, request: &pb::FilesRequest) -> Result<(), Status> {
+    let &pb::FilesRequest { room_bytes, kept_bytes, from_any_member, .. } = request;
+    let (board, name) = (&context.board, &context.settings().member.name);
+    if board.integrity.is_damaged() || board.is_different() {
+        return Err(Status::unavailable(format!(
+            "the files of {name} are damaged, and a sound member must send the data; the log of {name} says more"
+        )));
+    }
+    if board.integrity.is_check_requested() {
+        return Err(Status::unavailable(format!("{name} verifies its files before it sends them")));
+    }
     // Only the leader sends: a follower's rows may be stale or wrong. Without a leader any member
     // sends, because the election may need the caller's vote, and the caller needs rows to vote.
-    if context.board.role() != Role::Leader && context.board.leader() != 0 {
+    if board.role() != Role::Leader && board.leader() != 0 && !from_any_member {
         return Err(status::NOT_LEADER.into());
     }
     let needed = context.quota.physical_bytes().unsigned_abs();
@@ -235,10 +295,10 @@ fn check_sender(context: &Context, room_bytes: u64, kept_bytes: u64) -> Result<(
 
 /// The hash of all rows of this member at a revision.
 pub async fn hash_at(context: &Context, revision: i64) -> Result<pb::HashResponse, Status> {
-    let reader = context.reader.clone();
+    let (reader, origin) = (context.reader.clone(), context.board.integrity.origin());
     let hashing = context.lines.hashes.read(None, move || reader.hash_kv(revision));
     let (hashed, _) = hashing.await?;
-    Ok(pb::HashResponse { revision, compacted: hashed.compacted, hash: hashed.hash })
+    Ok(pb::HashResponse { revision, compacted: hashed.compacted, hash: hashed.hash, origin })
 }
 
 #[tonic::async_trait]
@@ -266,7 +326,14 @@ impl Peers for PeerService {
         request: Request<pb::HashRequest>,
     ) -> Result<Response<pb::HashResponse>, Status> {
         check_greeted(&request)?;
-        let (context, revision) = (&self.edge()?.context, request.into_inner().revision);
+        let pb::HashRequest { revision, confirmed_origin } = request.into_inner();
+        let context = &self.edge()?.context;
+        if confirmed_origin != 0 {
+            if context.board.integrity.origin() == confirmed_origin {
+                context.board.integrity.show_origin(0);
+            }
+            return Ok(Response::new(pb::HashResponse::default()));
+        }
         // This member may be behind the leader.
         let until = Instant::now() + context.request_timeout();
         while context.board.visible_revision() < revision && Instant::now() < until {
@@ -280,19 +347,27 @@ impl Peers for PeerService {
         request: Request<pb::FilesRequest>,
     ) -> Result<Response<Self::FilesStream>, Status> {
         let caller = Arc::clone(caller(&request)?);
-        let pb::FilesRequest { cluster_id, member_id, room_bytes, has, wants_tables, kept_bytes } =
-            request.into_inner();
+        let request = request.into_inner();
+        let pb::FilesRequest { cluster_id, member_id, wants_tables, .. } = request;
         let context = &self.edge()?.context;
         let is_member = context.board.members().iter().any(|member| member.id == member_id);
         if cluster_id != context.identity.cluster_id || !is_member {
             return Err(Status::permission_denied("only a member of this cluster gets its data"));
         }
+        if request.reports_damage {
+            tracing::warn!(
+                member = format!("{member_id:x}"),
+                "another member has got damaged files from this one, so this one verifies its files"
+            );
+            context.board.integrity.request_check();
+            return Ok(Response::new(Box::pin(tokio_stream::empty())));
+        }
         let transfers = &self.shared.transfers;
-        let parts = match has {
+        let parts = match request.has {
             // Another member may lead by now. The files are as good as before.
             Some(has) => transfers.resume(member_id, has)?,
             None => {
-                check_sender(context, room_bytes, kept_bytes)?;
+                check_sender(context, &request)?;
                 transfers.begin(context, member_id, wants_tables)?
             }
         };
@@ -307,9 +382,18 @@ impl Peers for PeerService {
 
     async fn meet(
         &self,
-        _request: Request<pb::Introduction>,
+        request: Request<pb::Introduction>,
     ) -> Result<Response<pb::Introduction>, Status> {
-        Ok(Response::new(self.shared.introduction.lock().clone()))
+        let mut answer = self.shared.introduction.lock().clone();
+        if let Some(context) = self.shared.edge.get().map(|edge| &edge.context) {
+            (answer.member_id, answer.boot) = (context.identity.member_id, context.proposer.boot);
+            let integrity = &context.board.integrity;
+            (answer.is_damaged, answer.origin) = (integrity.is_damaged(), integrity.origin());
+            let newest = self.shared.newest.lock();
+            let inbound = newest.get(&request.get_ref().member_id);
+            answer.frames_taken = Some(inbound.map_or(0, |it| it.frames_taken));
+        }
+        Ok(Response::new(answer))
     }
 
     async fn packets(
@@ -322,9 +406,10 @@ impl Peers for PeerService {
         let first = first.map_err(|_late| Status::deadline_exceeded("no greeting came"))??;
         let hello = first.and_then(|frame| frame.hello);
         let hello = hello.ok_or_else(|| Status::invalid_argument("no greeting"))?;
-        let (from, version) = (self.check(&hello)?, Arc::new(readable(&hello.version)));
+        let (from, version) = (self.check(&hello).await?, Arc::new(readable(&hello.version)));
         let (_greeted, number) = (caller.greet(), rand::random());
-        self.shared.newest.lock().insert(from, number);
+        let inbound = Inbound { number, frames_taken: 1, peer_urls: hello.peer_urls };
+        self.shared.newest.lock().insert(from, inbound);
         let ended = self.receive(from, number, &version, frames).await;
         self.left(from, number);
         if ended.is_err() {

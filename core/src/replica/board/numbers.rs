@@ -12,6 +12,7 @@ use crate::domain::alarm::Alarm;
 use crate::domain::member::Member;
 use crate::raft::Follower;
 use crate::replica::delays::Late;
+use crate::replica::integrity::Integrity;
 use crate::replica::room::Room;
 use crate::replica::sent_rows::SentRows;
 
@@ -31,6 +32,7 @@ pub struct Board {
     /// Space on the disk that proposals have reserved.
     pub room: Room,
     pub sent_rows: SentRows,
+    pub integrity: Integrity,
     pub watch_streams: AtomicUsize,
     pub watchers: AtomicUsize,
     pub lagging_watchers: AtomicUsize,

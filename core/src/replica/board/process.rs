@@ -99,15 +99,18 @@ impl Board {
     pub fn show_was_different(&self) {
         self.process.was_different.store(true, Ordering::Relaxed);
         self.warn(
-            "the rows of this member differed from those of a majority, and were replaced; check its disk and its \
-             memory, and start it again"
+            "the rows of this member were damaged or differed from those of a majority, and were replaced; check its \
+             disk and its memory, and start it again"
                 .to_owned(),
         );
     }
 
     /// What an operator should know of the settings and the machine, one sentence each.
     pub fn warnings(&self) -> Vec<String> {
-        self.process.warnings.lock().clone()
+        let damage = self.integrity.damage().map(|damage| {
+            format!("the files of this member are damaged: {damage}; see docs/operations.md, \"Damaged data\"")
+        });
+        self.process.warnings.lock().iter().cloned().chain(damage).collect()
     }
 
     pub fn warn(&self, warning: String) {

@@ -1,0 +1,85 @@
+//! Looks up the addresses of other members.
+//!
+//! A look-up blocks its thread and cannot be cancelled, and a name server may take many seconds. So
+//! each look-up has a thread of its own, callers share the one that is under way for a name, and the
+//! last known addresses serve while the name server is slow or fails.
+
+use std::collections::HashMap;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+/// A dead name server costs 5 s for each search domain, and a pod has several.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
+/// After this time the last known addresses are used. The look-up goes on, for the next caller.
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(200);
+/// Names that are kept, and so look-ups at the same time. With more, the idle ones are forgotten.
+const NAMES_MAX: usize = 64;
+
+/// The resolver of the system is one for the process, and so is this list. The key is `host:port`.
+static NAMES: LazyLock<Mutex<HashMap<String, watch::Sender<Name>>>> = LazyLock::new(Mutex::default);
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Name {
+    /// From the last look-up that has succeeded.
+    pub addresses: Vec<SocketAddr>,
+    /// Why the last look-up has failed.
+    pub error: Option<String>,
+    is_pending: bool,
+}
+
+/// Finds at least one address for `host:port`.
+pub(super) async fn resolve(authority: &str) -> Result<Name, String> {
+    if let Ok(address) = authority.parse() {
+        return Ok(Name { addresses: vec![address], ..Name::default() });
+    }
+    let mut name = look_up(authority)?;
+    let is_new = name.borrow().addresses.is_empty();
+    let limit = if is_new { LOOKUP_TIMEOUT } else { REFRESH_TIMEOUT };
+    let is_late = timeout(limit, name.wait_for(|name| !name.is_pending)).await.is_err();
+    let name = name.borrow().clone();
+    match name.error {
+        _ if !name.addresses.is_empty() => Ok(name),
+        Some(error) if !is_late => Err(error),
+        _ => Err(format!(
+            "the name does not resolve: timeout after {LOOKUP_TIMEOUT:?}; check the name servers"
+        )),
+    }
+}
+
+/// Begins a look-up, unless one is under way.
+fn look_up(authority: &str) -> Result<watch::Receiver<Name>, String> {
+    let mut names = NAMES.lock();
+    if names.len() >= NAMES_MAX && !names.contains_key(authority) {
+        names.retain(|_, name| name.borrow().is_pending);
+        if names.len() >= NAMES_MAX {
+            return Err(
+                "too many look-ups of names are under way; check the name servers".to_owned()
+            );
+        }
+    }
+    let name = names.entry(authority.to_owned()).or_default();
+    if !name.borrow().is_pending {
+        name.send_modify(|name| name.is_pending = true);
+        let (authority, result) = (authority.to_owned(), name.clone());
+        let work = move || finish(&result, authority.to_socket_addrs().map(Iterator::collect));
+        if let Err(error) = std::thread::Builder::new().name("lookup".to_owned()).spawn(work) {
+            finish(name, Err(error));
+        }
+    }
+    Ok(name.subscribe())
+}
+
+fn finish(name: &watch::Sender<Name>, found: std::io::Result<Vec<SocketAddr>>) {
+    name.send_modify(|name| {
+        name.is_pending = false;
+        match found {
+            Ok(addresses) => (name.addresses, name.error) = (addresses, None),
+            Err(error) => name.error = Some(format!("the name does not resolve: {error}")),
+        }
+    });
+}

@@ -1,0 +1,82 @@
+//! How large a message to the port for peers may be.
+//!
+//! A frame of `Packets` may have a whole request of a client. Each member has its own
+//! `METASTORE_MAX_REQUEST_BYTES`, which may change while it runs, and a member that refused an entry
+//! could never catch up. So a frame may be as large as the highest value of that setting.
+//!
+//! The decoder reserves the memory that a message announces. So the greeting must be small, and so
+//! must the messages of other calls.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use http::{Request, Response};
+use http_body::Frame;
+use metastore_proto::peer::peers_server::{PeersServer, SERVICE_NAME};
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::{BoxFuture, Service};
+use tonic::server::NamedService;
+
+use super::service::PeerService;
+
+const SMALL_BYTES_MAX: usize = 4 << 20;
+/// An entry of 1 GiB, and the smaller ones that share its frame.
+const FRAME_BYTES_MAX: usize = (1 << 30) + (16 << 20);
+/// A message of gRPC begins with a flag and its length.
+const PREFIX_BYTES: usize = 5;
+
+/// The gRPC service for other members.
+#[derive(Debug, Clone)]
+pub struct LimitedService(pub PeerService);
+
+impl NamedService for LimitedService {
+    const NAME: &'static str = SERVICE_NAME;
+}
+
+impl Service<Request<Body>> for LimitedService {
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<Self::Response, Infallible>;
+
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let is_packets = request.uri().path().ends_with("/Packets");
+        let limit = if is_packets { FRAME_BYTES_MAX } else { SMALL_BYTES_MAX };
+        let request = request.map(|body| SmallFirstMessage { body, prefix: Vec::new() });
+        PeersServer::new(self.0.clone()).max_decoding_message_size(limit).call(request)
+    }
+}
+
+/// A body that fails if its first message is large.
+struct SmallFirstMessage {
+    body: Body,
+    prefix: Vec<u8>,
+}
+
+impl http_body::Body for SmallFirstMessage {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(context)).transpose()?;
+        let missing = PREFIX_BYTES - self.prefix.len();
+        if let Some(data) = frame.as_ref().and_then(Frame::data_ref) {
+            self.prefix.extend(data.iter().take(missing));
+        }
+        if let [_flag, a, b, c, d] = self.prefix[..]
+            && u32::from_be_bytes([a, b, c, d]) as usize > SMALL_BYTES_MAX
+        {
+            return Poll::Ready(Some(Err(Status::out_of_range("the first message is too large"))));
+        }
+        Poll::Ready(frame.map(Ok))
+    }
+}

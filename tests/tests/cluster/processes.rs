@@ -1,0 +1,129 @@
+//! The process of a member: its restart, its copies, its directories, and its limits.
+
+use std::fs;
+use std::process::Command;
+
+use metastore_tests::client::numbered;
+use metastore_tests::cluster::{LIMIT, Members, launch_on, list};
+use metastore_tests::eventually::eventually;
+use metastore_tests::member::Core;
+use metastore_tests::raw::{Raw, begun};
+use metastore_tests::requests::{key, put};
+use rustix::process::Signal;
+
+use crate::damage::replace;
+use crate::differing;
+use crate::preload::Preload;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_second_process_on_a_copy_of_a_directory_ends_and_stays_out() {
+    let mut members = Members::start(3, &[]).await;
+    let place = tempfile::tempdir().unwrap();
+    let copy = place.path().join("data");
+    members.cores[2].stop().await;
+    let copied = Command::new("cp").arg("-a").args([members.cores[2].data(), &copy]).status();
+    assert!(copied.unwrap().success());
+    members.cores[2].restart().await;
+    members.client(2).set("a", "1").await;
+    members.leader().await;
+
+    let mut elsewhere = members.list.clone();
+    elsewhere[2] = list(3).remove(2);
+    let mut second = launch_on(&copy, &elsewhere, 2, &[]);
+    assert_eq!(second.process().ended().await.code(), Some(65));
+    let urls = members.urls();
+    assert!(
+        second.output().contains(&format!("another process runs as this member, at {}", urls[2]))
+    );
+    let has_said = |core: &Core| core.output().contains("two processes run as the same member");
+    assert!(members.cores[..2].iter().any(has_said));
+    members.client(2).set("b", "1").await;
+    let listed = members.client(0).member_list(Default::default()).await.unwrap().members;
+    assert!(listed.iter().any(|member| member.peer_ur_ls == [urls[2].clone()]), "{listed:?}");
+
+    // The copy lacks what the first process has acknowledged since.
+    members.cores[2].kill();
+    second.launch_again();
+    assert_eq!(second.process().ended().await.code(), Some(65));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sigterm_just_before_a_restart_for_a_snapshot_ends_the_process() {
+    let mut members = Members::start(3, &[]).await;
+    members.client(0).set("a", "a").await;
+    members.cores.iter_mut().for_each(|core| core.set("METASTORE_CORRUPT_CHECK_TIME", "1s"));
+    differing::damage(&mut members, 2, "a").await;
+    // An unfinished request keeps the member in its orderly stop.
+    let client = Raw::connect(&members.cores[2].address()).await.unwrap();
+    let mut call = client.call("/etcdserverpb.KV/Put").await.unwrap();
+    call.send(begun(1 << 20, "a")).unwrap();
+    // The leader compares the rows once it has started with the setting.
+    for core in &mut members.cores[..2] {
+        core.stop().await;
+        core.launch_again();
+    }
+    eventually("it begins to start again", LIMIT, async || {
+        call.send(vec![0].into()).ok();
+        let output = members.cores[2].output();
+        output.split_once("has different rows")?.1.contains("core is stopping").then_some(())
+    })
+    .await;
+    members.cores[2].process().signal(Signal::TERM);
+    drop((call, client));
+    assert!(members.cores[2].process().ended().await.success());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_names_of_new_directories_are_synced() {
+    let (preload, place) = (Preload::new(), tempfile::tempdir().unwrap());
+    let root = place.path().canonicalize().unwrap();
+    let mut core = Core::launch_on(&root.join("new/data"), &preload.with(&[]));
+    core.ready().await;
+    let synced = |preload: &Preload| fs::read_to_string(preload.file("synced")).unwrap();
+    for parent in [root.join("new"), root] {
+        assert!(synced(&preload).lines().any(|path| parent.to_str() == Some(path)), "{parent:?}");
+    }
+
+    let mut members = Members::start(3, &[]).await;
+    preload.with(&[]).into_iter().for_each(|(name, value)| members.cores[2].set(name, value));
+    replace(&mut members, 2).await;
+    // Core syncs the directory once for `CREATING`, and once more before the first file comes.
+    let data = members.cores[2].data().canonicalize().unwrap();
+    let (synced, data) = (synced(&preload), data.to_str().unwrap());
+    let after_mark = synced.lines().skip_while(|path| *path != format!("{data}/CREATING"));
+    let before_files = after_mark.take_while(|path| !path.contains("/incoming"));
+    assert_eq!(before_files.filter(|path| *path == data).count(), 2, "{synced}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_go_on_while_old_files_of_the_log_are_removed() {
+    let preload = Preload::new();
+    let core = Core::start_with(&preload.with(&[])).await;
+    fs::write(preload.file("hold"), "").unwrap();
+    let client = core.client();
+    for number in 0..60 {
+        client.set(numbered("k", number % 5), vec![7; 1 << 20]).await;
+    }
+    eventually("a removal hangs", LIMIT, async || preload.file("held").exists().then_some(()))
+        .await;
+    // Enough for further files of the log.
+    for number in 0..10 {
+        client.set(numbered("k", number), vec![7; 1 << 20]).await;
+    }
+    let first = core.data().join("log/0000000001.log");
+    assert!(first.exists());
+    fs::remove_file(preload.file("hold")).unwrap();
+    eventually("the file is gone", LIMIT, async || (!first.exists()).then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_put_reaches_a_member_that_has_started_with_a_lower_limit() {
+    // A busy machine needs seconds to copy the value.
+    let mut members = Members::start(2, &[("METASTORE_ELECTION_TIMEOUT", "4s")]).await;
+    members.cores[0].set("METASTORE_MAX_REQUEST_BYTES", "100MiB");
+    members.cores[0].stop().await;
+    members.cores[0].restart().await;
+    members.client(0).put(put("large", vec![7; 70 << 20])).await.unwrap();
+    let counting = metastore_proto::etcdserverpb::RangeRequest { count_only: true, ..key("large") };
+    assert_eq!(members.client(1).range(counting).await.unwrap().count, 1);
+}

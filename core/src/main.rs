@@ -5,6 +5,7 @@ mod admin_call;
 mod copying;
 mod prestop;
 mod probe;
+mod start_log;
 
 use std::fmt::Display;
 use std::io::Write;
@@ -50,9 +51,10 @@ fn main() -> ExitCode {
 
 fn start() -> ExitCode {
     copying::make_fast();
-    let Review { settings, mistakes, warnings } =
+    let Review { settings, mut mistakes, warnings } =
         environment::review(std::env::vars_os(), environment::read_file);
-    start_log(&settings.log);
+    init_log(&settings.log);
+    mistakes.extend(environment::wrong_store(&settings));
     if !mistakes.is_empty() {
         return refuse_settings(settings.log.format, &mistakes);
     }
@@ -74,6 +76,7 @@ fn refuse_settings(format: LogFormat, mistakes: &[Mistake]) -> ExitCode {
 fn abort_on_panic() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
+        start_log::release();
         report(panic);
         std::process::abort();
     }));
@@ -81,9 +84,12 @@ fn abort_on_panic() {
 
 fn run(settings: &Settings, warnings: &[Warning]) -> ! {
     abort_on_panic();
-    tracing::info!(version = env!("CARGO_PKG_VERSION"), "metastore-core starts");
-    let hooks = Hooks { read: read_again, log_level: set_log_level };
-    let code = match metastore_core::server::run(settings, warnings, hooks) {
+    start_log::hold(settings);
+    let replayed = |revision| start_log::announce(Some(revision));
+    let hooks = Hooks { read: read_again, log_level: set_log_level, replayed };
+    let ended = metastore_core::server::run(settings, warnings, hooks);
+    start_log::announce(None);
+    let code = match ended {
         Ok(()) => 0,
         Err(fault) => {
             // The fault may have the name of a foreign file, with control characters.
@@ -133,12 +139,12 @@ fn filter(level: LogLevel) -> EnvFilter {
     EnvFilter::new(format!("{},h2=warn,hyper=warn,tonic=warn,tower=warn", level.as_str()))
 }
 
-fn start_log(log: &LogSettings) {
+fn init_log(log: &LogSettings) {
     let (filter, handle) = reload::Layer::new(filter(log.level));
     // Called once.
     drop(LOG_LEVEL.set(handle));
     // The same format as the sidecar's log lines.
-    let lines = fmt::layer().with_writer(std::io::stderr).with_target(false);
+    let lines = fmt::layer().with_writer(|| start_log::Writer).with_target(false);
     let log_of = tracing_subscriber::registry().with(filter);
     match log.format {
         LogFormat::Json => log_of.with(lines.json().flatten_event(true)).init(),

@@ -68,9 +68,11 @@ fn show_status(watch: bool, format: Format) -> ExitCode {
 }
 
 fn start() -> ExitCode {
-    let Review { settings, mistakes, warnings } = review_environment();
+    let Review { settings, mut mistakes, warnings } = review_environment();
     let (verbosity, _writer) = telemetry::start(&settings.log);
     if !mistakes.is_empty() {
+        // In a pod core does not start after this, and so cannot name a store that is elsewhere.
+        mistakes.extend(environment::wrong_store(&settings));
         return refuse_settings(settings.log.format, &mistakes);
     }
     serve(settings, warnings, verbosity)

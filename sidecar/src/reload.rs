@@ -4,6 +4,7 @@
 //! If the new settings have a mistake, all old settings stay in both processes. A setting that cannot
 //! change at run time is reported, and takes effect at the next start.
 
+use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +27,8 @@ use crate::validate::report::concerns_the_sidecar;
 /// ConfigMap.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The sidecar shows and logs at most 20 mistakes of a refused file.
-const SHOWN_MAX: usize = 20;
+/// The text of the file, or why its bytes are refused.
+type Content = Result<String, String>;
 
 /// Reads the environment and its file.
 pub type ReadEnvironment = fn() -> Result<(Settings, Vec<Warning>), Vec<Mistake>>;
@@ -85,7 +86,7 @@ impl<H: Hangup> Reloader<H> {
         if seen.is_some() && !self.is_current().await {
             seen = None;
         }
-        self.hand_on(seen.as_deref());
+        self.hand_on(seen.as_ref());
         loop {
             let cause = tokio::select! {
                 () = self.hangup.next() => {
@@ -100,8 +101,9 @@ impl<H: Hangup> Reloader<H> {
             // A network file system may hang, and a large file takes time; probes need this thread.
             match tokio::task::spawn_blocking(self.read).await {
                 Ok(Ok((fresh, warnings))) => {
-                    self.take(cause, &fresh, warnings);
-                    self.hand_on(seen.as_deref());
+                    let is_blank = matches!(&seen, Some(Ok(text)) if text.trim().is_empty());
+                    self.take(cause, &fresh, warnings, is_blank);
+                    self.hand_on(seen.as_ref());
                 }
                 Ok(Err(mistakes)) => self.refuse(cause, &mistakes),
                 Err(error) => error!(cause, %error, "the sidecar cannot read its settings again"),
@@ -116,25 +118,28 @@ impl<H: Hangup> Reloader<H> {
     }
 
     /// Applies the new values of the sidecar's variables, and warns of those that need a restart.
-    /// Core reports the same for its own variables.
-    fn take(&mut self, cause: &str, fresh: &Settings, warnings: Vec<Warning>) {
-        let Change { settings, mut now, mut later } = self.in_force.change_to(fresh);
+    /// Core reports the same for its own variables. A value that the file has lost is a warning in the
+    /// log; if the whole file `is_blank`, that is hardly meant, and the page shows it too.
+    fn take(&mut self, cause: &str, fresh: &Settings, warnings: Vec<Warning>, is_blank: bool) {
+        let Change { settings, mut now, mut later, lost } = self.in_force.change_to(fresh);
         self.warnings.of_settings = warnings;
         self.warnings.of_machine.retain(|it| !now.contains(&it.variable.as_str()));
         now.retain(|name| is_of_the_sidecar(name));
         later.retain(|name| is_of_the_sidecar(name));
         info!(cause, ?now, at_next_start = ?later, "settings were read again");
         (self.log_level)(settings.log.level);
+        lost.iter().for_each(|warning| warn!("{warning}"));
         self.tune.send_replace(Tunable::from(&settings));
         self.in_force = settings;
         self.metrics.taken();
-        self.show(later.iter().map(|name| {
+        let later = later.iter().map(|name| {
             format!("{name} has changed: the new value takes effect at the next start")
-        }));
+        });
+        self.show(later.chain(lost.iter().filter(|_| is_blank).map(Warning::to_string)));
     }
 
-    fn hand_on(&self, file: Option<&str>) {
-        if let Some(content) = file {
+    fn hand_on(&self, file: Option<&Content>) {
+        if let Some(Ok(content)) = file {
             self.for_core.send_replace(Some(of_core(content)));
         }
     }
@@ -142,14 +147,10 @@ impl<H: Hangup> Reloader<H> {
     fn refuse(&mut self, cause: &str, mistakes: &[Mistake]) {
         error!(cause, "the new settings have mistakes: the old ones stay in force");
         self.metrics.refused();
-        for mistake in mistakes.iter().take(SHOWN_MAX) {
+        for mistake in mistakes {
             warn!("{mistake}");
         }
-        let shown = mistakes.iter().take(SHOWN_MAX);
-        let shown = shown.map(|mistake| format!("not taken over: {mistake}"));
-        let hidden = mistakes.len().saturating_sub(SHOWN_MAX);
-        let rest = (hidden > 0).then(|| format!("not taken over: {hidden} more mistakes"));
-        self.show(shown.chain(rest));
+        self.show(mistakes.iter().map(|mistake| format!("not taken over: {mistake}")));
     }
 
     fn show(&self, found: impl IntoIterator<Item = String>) {
@@ -161,15 +162,21 @@ fn is_of_the_sidecar(name: &str) -> bool {
     Variable::find(name).is_some_and(|it| it.process.concerns(Process::Sidecar))
 }
 
-/// `None` without a readable file.
-async fn content(file: Option<&Path>) -> Option<String> {
+/// `None` without a readable file: it is missing for a moment while it is replaced.
+async fn content(file: Option<&Path>) -> Option<Content> {
     let file = file?.to_owned();
     // A network file system may hang: then only this task waits.
-    tokio::task::spawn_blocking(move || read_file(&file).ok()).await.ok().flatten()
+    match tokio::task::spawn_blocking(move || read_file(&file)).await.ok()? {
+        Ok(text) => Some(Ok(text)),
+        Err(error) if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::InvalidInput) => {
+            Some(Err(error.to_string()))
+        }
+        Err(_) => None,
+    }
 }
 
 /// Returns the next content that is different.
-async fn another_content(file: Option<&Path>, seen: &Option<String>) -> Option<String> {
+async fn another_content(file: Option<&Path>, seen: &Option<Content>) -> Option<Content> {
     if file.is_none() {
         return std::future::pending().await;
     }
@@ -231,7 +238,6 @@ mod tests {
     use std::collections::BTreeMap;
     use std::ffi::OsString;
     use std::fs;
-    use std::io;
     use std::path::PathBuf;
     use std::sync::Mutex;
 
@@ -255,7 +261,7 @@ mod tests {
     fn read() -> Result<(Settings, Vec<Warning>), Vec<Mistake>> {
         let variables = VARIABLES.lock().unwrap().clone();
         let variables = variables.into_iter().map(|(k, v)| (OsString::from(k), OsString::from(v)));
-        environment::read(variables, |_| Err(io::ErrorKind::NotFound.into()))
+        environment::read(variables, |_| Err(ErrorKind::NotFound.into()))
     }
 
     fn set(name: &'static str, value: &'static str) {
@@ -399,12 +405,12 @@ mod tests {
         let file = directory.path().join("settings");
         fs::write(&file, "A=1").unwrap();
         let seen = content(Some(&file)).await;
-        assert_eq!(seen.as_deref(), Some("A=1"));
+        assert_eq!(seen, Some(Ok("A=1".to_owned())));
         // The file is missing for a moment when Kubernetes replaces it.
         fs::remove_file(&file).unwrap();
         assert_eq!(content(Some(&file)).await, None);
         fs::write(&file, "A=2").unwrap();
         let found = another_content(Some(&file), &seen).await;
-        assert_eq!(found.as_deref(), Some("A=2"));
+        assert_eq!(found, Some(Ok("A=2".to_owned())));
     }
 }

@@ -58,7 +58,7 @@ pub struct Context {
     pub traces: Traces,
     pub peers: Peers,
     is_leaderless: Notify,
-    pub(super) hooks: Hooks,
+    pub hooks: Hooks,
     /// The variables that the sidecar sent last. Locked while settings change.
     pub(super) handed: Mutex<Option<Variables>>,
 }
@@ -69,12 +69,14 @@ pub type Variables = Vec<(String, String)>;
 /// Settings with warnings, or every mistake in them.
 pub type Reading = Result<(Settings, Vec<Warning>), Vec<Mistake>>;
 
-/// Callbacks into the process: one reads the settings again, one sets the log level.
+/// Callbacks into the process, which has the environment and the log.
 #[derive(Debug, Clone, Copy)]
 pub struct Hooks {
     /// Reads the environment again, with these lines in place of the file.
     pub read: fn(Option<Variables>) -> Reading,
     pub log_level: fn(LogLevel),
+    /// Takes the revision when the log is replayed.
+    pub replayed: fn(i64),
 }
 
 /// What a new context is made of.

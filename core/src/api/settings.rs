@@ -1,7 +1,7 @@
 //! Applies changed settings while core runs: from the sidecar, through the admin API, or from its
 //! own file on SIGHUP.
 
-use metastore_proto::environment::{Change, Mistake, Settings, Warning};
+use metastore_proto::environment::{Change, Mistake, Process, Settings, Variable, Warning};
 use tonic::Status;
 
 use super::context::{Context, Variables};
@@ -45,7 +45,11 @@ impl Edge {
             tracing::error!("the new settings have mistakes: the old ones stay in force");
             mistakes.iter().for_each(|mistake| tracing::warn!("{mistake}"));
         })?;
-        let Change { now, later, .. } = &taken.0;
+        let Change { now, later, lost, .. } = &taken.0;
+        let is_own = |it: &&Warning| {
+            Variable::find(&it.variable).is_some_and(|it| it.process.concerns(Process::Core))
+        };
+        lost.iter().filter(is_own).for_each(|warning| tracing::warn!("{warning}"));
         if !(now.is_empty() && later.is_empty()) {
             tracing::info!(?now, at_next_start = ?later, "settings were taken over");
         }

@@ -39,7 +39,9 @@ pub(super) async fn prepare_to_serve(
 ) -> Result<(), Fault> {
     let mut is_recovered = running.is_recovered.clone();
     // This fails only when the consensus thread has ended, which reports its fault itself.
-    drop(is_recovered.wait_for(|it| *it).await);
+    if is_recovered.wait_for(|it| *it).await.is_ok() {
+        (edge.context.hooks.replayed)(board.visible_revision());
+    }
     let id = edge.context.identity.member_id;
     let (name, client_urls) =
         (settings.member.name.clone(), settings.member.advertise_client_urls.clone());

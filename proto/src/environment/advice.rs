@@ -25,7 +25,7 @@ const YEAR: Duration = Duration::from_secs(8760 * 3600);
 /// A check that gives at most one warning.
 type Rule = fn(&Fields, &Settings) -> Option<Warning>;
 
-const RULES: [Rule; 24] = [
+const RULES: [Rule; 28] = [
     even_number_of_members,
     local_among_others,
     advertises_any_address,
@@ -40,6 +40,10 @@ const RULES: [Rule; 24] = [
     short_progress_interval,
     small_cache,
     no_ballast,
+    |fields, _| without_unit(&fields.quota_backend_bytes, 1 << 20, "8GiB"),
+    |fields, _| without_unit(&fields.disk_capacity_bytes, 1 << 20, "8GiB"),
+    |fields, _| without_unit(&fields.ballast_bytes, 4 << 10, "128MiB"),
+    |fields, _| without_unit(&fields.max_request_bytes, 1 << 10, "2MiB"),
     quota_behind_the_disk,
     sidecar_goes_first,
     short_window,
@@ -192,6 +196,13 @@ fn no_ballast(fields: &Fields, settings: &Settings) -> Option<Warning> {
         let reason = "on a disk that is full, core may not start again, and nothing can be deleted";
         fields.ballast_bytes.finding(reason, "write for example 128MiB")
     })
+}
+
+/// Warns of a size below `least`: its unit was probably forgotten.
+fn without_unit(field: &Field, least: u64, example: &str) -> Option<Warning> {
+    let bytes = parse::bytes(field.text()).ok().filter(|bytes| (1..least).contains(bytes))?;
+    let reason = format!("only {bytes} bytes, less than {}", parse::shown_bytes(least));
+    Some(field.finding(reason, format!("write a larger size with its unit, for example {example}")))
 }
 
 fn quota_behind_the_disk(fields: &Fields, settings: &Settings) -> Option<Warning> {

@@ -1,6 +1,7 @@
 //! New settings for a process that runs.
 
 use super::effective::{Effective, Source};
+use super::finding::Warning;
 use super::read::fields;
 use super::settings::Settings;
 use super::urls;
@@ -14,6 +15,8 @@ pub struct Change {
     pub now: Vec<&'static str>,
     /// Variables whose new value takes effect at the next start.
     pub later: Vec<&'static str>,
+    /// The old and the new value of each variable that the file has lost.
+    pub lost: Vec<Warning>,
 }
 
 /// The variables that set this member's peer URLs. If neither is set, the member keeps the URLs of
@@ -61,8 +64,23 @@ impl Settings {
             }
             if is_taken { new } else { old }.clone()
         });
-        Change { settings: Self::of(taken.collect()), now, later }
+        let settings = Self::of(taken.collect());
+        let lost = self.effective.iter().zip(&fresh.effective).filter_map(lost).collect();
+        Change { settings, now, later, lost }
     }
+}
+
+/// A template that failed leaves a file without some lines, and without a mistake.
+fn lost((old, new): (&Effective, &Effective)) -> Option<Warning> {
+    let is_lost =
+        (old.source, new.source) == (Source::File, Source::Default) && old.text != new.text;
+    is_lost.then(|| {
+        let [was, is] = [old, new].map(|it| it.redacted().unwrap_or_else(|| "empty".to_owned()));
+        let when = if new.variable.is_at_run_time() { "now" } else { "from the next start on" };
+        let reason =
+            format!("the settings file no longer sets it: it was {was}, and is {is} {when}");
+        Warning::of_name(new.variable.name, reason, "restore the line if that was not meant")
+    })
 }
 
 #[cfg(test)]

@@ -20,8 +20,8 @@ pub(super) const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(50);
 
 type Rule = fn(&Fields, &Settings) -> Vec<Mistake>;
 
-/// The mistakes that concern several variables. `known` has the mistakes in single variables.
-pub(super) fn mistakes(f: &Fields, settings: &Settings, known: &[Mistake]) -> Vec<Mistake> {
+/// The mistakes that concern several variables. `known` names the variables that are mistakes.
+pub(super) fn mistakes(f: &Fields, settings: &Settings, known: &[String]) -> Vec<Mistake> {
     // The variables that a rule uses, and the rule.
     let rules: [(&[&Field], Rule); 9] = [
         (&[&f.initial_cluster, &f.name, &f.initial_advertise_peer_urls], initial_cluster),
@@ -37,7 +37,7 @@ pub(super) fn mistakes(f: &Fields, settings: &Settings, known: &[Mistake]) -> Ve
         (&[&f.observe_interval, &f.observation_max_age], observation_age),
         (&[&f.observation_max_age, &f.liveness_window], liveness_window),
     ];
-    let is_mistaken = |field: &&Field| known.iter().any(|it| it.variable == field.variable.name);
+    let is_mistaken = |field: &&Field| known.iter().any(|it| it == field.variable.name);
     let applicable = rules.iter().filter(|(used, _)| !used.iter().any(is_mistaken));
     applicable.flat_map(|(_, rule)| rule(f, settings)).collect()
 }

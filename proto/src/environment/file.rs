@@ -4,21 +4,38 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::Path;
 
+use super::syntax;
+
 /// The file may have 1 MiB, the size limit of a ConfigMap.
 const BYTES_MAX: u64 = 1 << 20;
 
-/// The content of a small regular file. A pipe might block, and a device may have no end.
+/// The content of a small regular file. A pipe might block, and a device may have no end. The
+/// error has the kind `InvalidData` if the file is not UTF-8.
 pub fn read_file(path: &Path) -> io::Result<String> {
     let refuse = |reason: &str| io::Error::new(io::ErrorKind::InvalidInput, reason.to_owned());
     if !fs::metadata(path)?.is_file() {
         return Err(refuse("not a regular file"));
     }
-    let mut content = String::new();
-    let read = File::open(path)?.take(BYTES_MAX + 1).read_to_string(&mut content)?;
+    let mut content = Vec::new();
+    let read = File::open(path)?.take(BYTES_MAX + 1).read_to_end(&mut content)?;
     if read as u64 > BYTES_MAX {
         return Err(refuse("larger than 1 MiB"));
     }
-    Ok(content)
+    text(&content).map_err(|line| {
+        io::Error::new(io::ErrorKind::InvalidData, format!("line {line} is not text in UTF-8"))
+    })
+}
+
+/// The bytes as text, or the number of the first line that is none. UTF-16 without a byte order mark
+/// is valid UTF-8 with zeros.
+fn text(content: &[u8]) -> Result<String, usize> {
+    let valid = content.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+    let valid = valid.split('\0').next().unwrap_or(valid);
+    if valid.len() == content.len() {
+        Ok(valid.to_owned())
+    } else {
+        Err(syntax::split(valid).count())
+    }
 }
 
 #[cfg(test)]

@@ -32,6 +32,57 @@ pub type Mistake = Finding;
 /// Something that an operator should know, and that does not keep a process from starting.
 pub type Warning = Finding;
 
+/// At most 20 mistakes are reported, and 100 warnings about names. The others are only counted: a
+/// file of 1 MiB may have half a million.
+const MISTAKES_MAX: usize = 20;
+const WARNINGS_MAX: usize = 100;
+
+/// The findings about an environment.
+#[derive(Debug, Default)]
+pub(super) struct Findings {
+    mistakes: Vec<Mistake>,
+    more_mistakes: usize,
+    warnings: Vec<Warning>,
+    more_warnings: usize,
+}
+
+impl Findings {
+    /// Whether one more mistake would be reported.
+    pub(super) fn has_space(&self) -> bool {
+        self.mistakes.len() < MISTAKES_MAX
+    }
+
+    pub(super) fn mistake(&mut self, make: impl FnOnce() -> Mistake) {
+        if self.has_space() {
+            self.mistakes.push(make());
+        } else {
+            self.more_mistakes += 1;
+        }
+    }
+
+    pub(super) fn warning(&mut self, warning: Warning) {
+        if self.warnings.len() < WARNINGS_MAX {
+            self.warnings.push(warning);
+        } else {
+            self.more_warnings += 1;
+        }
+    }
+
+    /// The mistakes and the warnings. The last of each counts those that are left out.
+    pub(super) fn finish(self) -> (Vec<Mistake>, Vec<Warning>) {
+        let with_count = |mut shown: Vec<Finding>, more: usize, what: &str| {
+            let reason = format!("{more} more {what} are not shown");
+            let remedy = format!("correct the first {}", shown.len());
+            shown.extend((more > 0).then(|| Finding::of_name("METASTORE_*", reason, remedy)));
+            shown
+        };
+        (
+            with_count(self.mistakes, self.more_mistakes, "mistakes"),
+            with_count(self.warnings, self.more_warnings, "warnings"),
+        )
+    }
+}
+
 impl Finding {
     /// A finding without a value: the value must not be printed, or the name is not a variable.
     pub fn of_name(

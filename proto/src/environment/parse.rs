@@ -21,16 +21,16 @@ pub(super) fn refusal(reason: impl Into<String>, remedy: impl Into<String>) -> R
 /// A hundred years. Beyond it, adding to a point in time might overflow.
 const LONGEST: Duration = Duration::from_secs(876_000 * 3600);
 
-/// The units of durations, longest first, in seconds.
-const UNITS: [(&str, f64); 8] = [
-    ("h", 3600.0),
-    ("m", 60.0),
-    ("s", 1.0),
-    ("ms", 1e-3),
-    ("us", 1e-6),
-    ("µs", 1e-6),
-    ("\u{3bc}s", 1e-6),
-    ("ns", 1e-9),
+/// The units of durations in seconds: those of Go, days and weeks, and their names.
+const UNITS: [(&[&str], f64); 8] = [
+    (&["w", "week", "weeks"], 604_800.0),
+    (&["d", "day", "days"], 86_400.0),
+    (&["h", "hr", "hour", "hours"], 3600.0),
+    (&["m", "min", "minute", "minutes"], 60.0),
+    (&["s", "sec", "second", "seconds"], 1.0),
+    (&["ms", "msec"], 1e-3),
+    (&["us", "µs", "\u{3bc}s"], 1e-6),
+    (&["ns"], 1e-9),
 ];
 
 /// A member's name. It has no `,` or `=`, because it appears in `name=url` lists.
@@ -47,7 +47,8 @@ pub(super) fn text(text: &str) -> Parsed<String> {
     Ok(text.to_owned())
 }
 
-/// Numbers with units, as in Go and etcd: `500ms`, `10s`, `1h30m`, `0.5h`. Only 0 needs no unit.
+/// Numbers with units, as in Go and etcd: `500ms`, `10s`, `1h30m`, `0.5h`; also `7d` and
+/// `1h 30m`. Only 0 needs no unit.
 pub(super) fn duration(text: &str) -> Parsed<Duration> {
     match sum_of_parts(text)? {
         sum if sum > LONGEST => {
@@ -76,10 +77,10 @@ fn duration_part(text: &str) -> Parsed<(Duration, &str)> {
     let is_number = |letter: char| letter.is_ascii_digit() || letter == '.';
     let (number, after) = text.split_at(text.find(|it| !is_number(it)).unwrap_or(text.len()));
     let (unit, rest) = after.split_at(after.find(is_number).unwrap_or(after.len()));
-    let unit = UNITS.iter().find(|(name, _)| *name == unit);
+    let unit = UNITS.iter().find(|(names, _)| names.contains(&unit.trim()));
     let seconds = number.parse::<f64>().ok().zip(unit).map(|(number, (_, unit))| number * unit);
     let part = seconds.ok_or_else(|| {
-        refusal("not a duration", "write a number with a unit (ms, s, m, h), for example 500ms")
+        refusal("not a duration", "write a number with a unit (ms, s, m, h, d), for example 500ms")
     })?;
     Ok((Duration::try_from_secs_f64(part).unwrap_or(Duration::MAX), rest))
 }
@@ -145,18 +146,24 @@ pub(super) fn duration_from(least: Duration) -> impl Fn(&str) -> Parsed<Duration
 }
 
 /// Bytes: a number, alone or with K, M, G, T or KB, MB, GB, TB (powers of 1000), or with KiB, MiB,
-/// GiB, TiB (powers of 1024).
+/// GiB, TiB (powers of 1024). With a unit it may have decimals: `1.5GiB`.
 pub(super) fn bytes(text: &str) -> Parsed<u64> {
     if let Some(bytes) = whole_number(text) {
         return Ok(bytes);
     }
     let refused = || refusal("not a number of bytes", "write for example 1048576, 64MiB or 2GB");
-    let digits = text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let number: u64 = number.parse().map_err(|_| refused())?;
+    let is_number = |letter: char| letter.is_ascii_digit() || letter == '.';
+    let (number, unit) = text.split_at(text.find(|it| !is_number(it)).unwrap_or(text.len()));
     // Without a unit this is a number that `whole_number` has refused, such as 0900.
     let factor = byte_unit(unit.trim_start()).ok_or_else(refused)?;
-    number.checked_mul(factor).ok_or_else(too_many_bytes)
+    let (whole, decimals) = number.split_once('.').unwrap_or((number, ""));
+    let scale =
+        u32::try_from(decimals.len()).ok().filter(|len| *len == 0 || factor > 1 && *len < 10);
+    let scale = 10_u128.pow(scale.ok_or_else(refused)?);
+    let scaled: u64 = format!("{whole}{decimals}").parse().map_err(|_| refused())?;
+    // Rounded up, as in Kubernetes: only 0 means 0.
+    let bytes = (u128::from(scaled) * u128::from(factor)).div_ceil(scale);
+    u64::try_from(bytes).map_err(|_| too_many_bytes())
 }
 
 /// As an operator would write it, always with a unit: `64MiB`, `1500KB`, `1025B`.
@@ -280,10 +287,19 @@ pub(super) fn boolean(text: &str) -> Parsed<bool> {
     }
 }
 
-/// An IP address with a port.
+/// An IP address with a port. As in Go, no host means every address. It may be written as a URL, as
+/// etcd's `--listen-metrics-urls` is.
 pub(super) fn address(text: &str) -> Parsed<SocketAddr> {
     let refused = |_| refusal("not an IP address and a port", "write for example [::]:2381");
-    text.parse().map_err(refused)
+    let text = text.strip_prefix("http://").map_or(text, |it| it.strip_suffix('/').unwrap_or(it));
+    match text.split_once(':') {
+        Some(("", port)) => format!("[::]:{port}").parse(),
+        Some((host, port)) if host.eq_ignore_ascii_case("localhost") => {
+            format!("127.0.0.1:{port}").parse()
+        }
+        Some(_) | None => text.parse(),
+    }
+    .map_err(refused)
 }
 
 #[cfg(test)]

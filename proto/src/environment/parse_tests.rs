@@ -12,6 +12,8 @@ fn a_duration_is_a_sum_of_numbers_with_units() {
     assert_eq!(duration("1m1s1ms"), ms(61_001));
     assert_eq!(duration("250us"), Ok(Duration::from_micros(250)));
     assert_eq!(duration("0"), ms(0));
+    assert_eq!((duration("1h 30m"), duration("90 min")), (ms(5_400_000), ms(5_400_000)));
+    assert_eq!((duration("7d"), duration("1w")), (ms(604_800_000), ms(604_800_000)));
     assert_eq!(duration("0.5h"), ms(1_800_000));
     assert_eq!(duration("1.5s.5ms"), Ok(Duration::from_micros(1_500_500)));
     assert_eq!(duration("2h0m0s"), ms(7_200_000));
@@ -19,7 +21,7 @@ fn a_duration_is_a_sum_of_numbers_with_units() {
 
 #[test]
 fn a_duration_needs_units() {
-    for text in ["", "5", "s", ".s", "1.2.3s", "-1s", "10 s", "1h30", "5x", "１s"] {
+    for text in ["", "5", "s", ".s", "1.2.3s", "-1s", "1 0s", "1h 30", "1M", "1h30", "5x", "１s"] {
         assert!(duration(text).unwrap_err().remedy.contains("a number with a unit"), "{text}");
     }
 }
@@ -57,7 +59,20 @@ fn sizes_have_binary_and_decimal_units() {
     assert_eq!((bytes("8G"), bytes("8M")), (Ok(8_000_000_000), Ok(8_000_000)));
     assert_eq!(bytes("3 kb"), Ok(3000));
     assert_eq!(bytes("7B"), Ok(7));
-    for text in ["", "MiB", "1.5GiB", "-1", "0900", "5 apples", "99999999999999999999"] {
+    assert_eq!((bytes("1.5GiB"), bytes(".0001 kB")), (Ok(3 << 29), Ok(1)));
+    for text in [
+        "",
+        "MiB",
+        "1.5",
+        "1.5B",
+        "1,5GiB",
+        "1.2.3G",
+        ".G",
+        "-1",
+        "0900",
+        "5 apples",
+        "99999999999999999999",
+    ] {
         assert_eq!(bytes(text).unwrap_err().reason, "not a number of bytes", "{text}");
     }
     assert_eq!(bytes("99999999999TiB").unwrap_err().reason, "larger than any disk");
@@ -96,8 +111,12 @@ fn truth_has_few_words() {
 fn an_address_is_an_ip_and_a_port() {
     assert_eq!(address("[::]:2381").unwrap().to_string(), "[::]:2381");
     assert_eq!(address("0.0.0.0:80").unwrap().port(), 80);
-    assert!(address("localhost:80").is_err());
-    assert!(address(":2381").is_err());
+    assert_eq!(address("localhost:80"), address("127.0.0.1:80"));
+    assert_eq!(address("http://127.0.0.1:80/").unwrap().to_string(), "127.0.0.1:80");
+    assert_eq!(address(":2381").unwrap().to_string(), "[::]:2381");
+    for text in ["example.org:80", "2381", ":", "https://127.0.0.1:80"] {
+        assert!(address(text).is_err(), "{text}");
+    }
 }
 
 #[test]

@@ -6,7 +6,8 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::finding::Mistake;
-use super::parse::{self, Parsed, Refusal, refusal};
+use super::parse::{self, Parsed, refusal};
+use super::shown::without_users;
 use super::table::Field;
 use crate::rpcs::{Class, RPCS, Rpc};
 
@@ -17,6 +18,10 @@ const BYTES_MAX: u64 = 10 << 30;
 const BYTES_MIN: u64 = 1 << 10;
 /// A list has at most 64 rules, because each call is checked against every rule that matches it.
 const RULES_MAX: usize = 64;
+/// A list is checked up to 19 wrong items. With the count of the rest they are all reported.
+const MISTAKES_MAX: usize = 19;
+/// No rule and no network has more bytes.
+const ITEM_MAX: usize = 200;
 /// The prefix of a per-client rule.
 const PER_CLIENT: &str = "client";
 
@@ -104,38 +109,42 @@ const ALL: &str = "all";
 /// The rules of a list, without those that are mistakes. Each mistake is reported.
 pub(super) fn rules(field: &Field, mistakes: &mut Vec<Mistake>) -> Vec<RateRule> {
     let mut rules: Vec<RateRule> = Vec::new();
-    let mut refuse = |text: &str, refused: Refusal| mistakes.push(about(field, text, refused));
-    for text in items(field) {
-        match rule(text) {
-            Ok(rule) if rules.iter().any(|other| other.is_about_the_same(&rule)) => {
-                refuse(
-                    text,
-                    refusal(
-                        "another rule limits the same calls in the same unit",
-                        "remove one of them",
-                    ),
-                );
-            }
-            Ok(_) if rules.len() == RULES_MAX => {
-                let remedy = format!("write at most {RULES_MAX} rules");
-                refuse(text, refusal("one rule too many", remedy));
-                break;
-            }
-            Ok(rule) => rules.push(rule),
-            Err(refused) => refuse(text, refused),
+    each(field, mistakes, |text| match rule(text)? {
+        rule if rules.iter().any(|other| other.is_about_the_same(&rule)) => {
+            let reason = "another rule limits the same calls in the same unit";
+            Err(refusal(reason, "remove one of them"))
         }
-    }
+        _ if rules.len() == RULES_MAX => {
+            Err(refusal("one rule too many", format!("write at most {RULES_MAX} rules")))
+        }
+        rule => {
+            rules.push(rule);
+            Ok(())
+        }
+    });
     rules
 }
 
-/// The items of a list.
-fn items(field: &Field) -> impl Iterator<Item = &str> {
-    field.text().split(',').map(str::trim).filter(|text| !text.is_empty())
-}
-
-/// A mistake in one item of a list.
-fn about(field: &Field, item: &str, refused: Refusal) -> Mistake {
-    field.finding(format!("{item:?}: {}", refused.reason), refused.remedy)
+/// Calls `take` for each item of a list, and reports those that it refuses.
+fn each(field: &Field, mistakes: &mut Vec<Mistake>, mut take: impl FnMut(&str) -> Parsed<()>) {
+    // A mistake quotes its item, and a password with a comma is in several items.
+    if without_users(&field.variable, field.text()) != field.text() {
+        let reason = "it has a URL, or a user with a password";
+        return mistakes.push(field.finding(reason, "remove that item"));
+    }
+    let mut items = field.text().split(',').map(str::trim).filter(|text| !text.is_empty());
+    let refused = items.by_ref().filter_map(|item| {
+        if item.len() > ITEM_MAX {
+            return Some(field.finding("an item is too long", "separate the items by commas"));
+        }
+        let refused = take(item).err()?;
+        Some(field.finding(format!("{item:?}: {}", refused.reason), refused.remedy))
+    });
+    mistakes.extend(refused.take(MISTAKES_MAX));
+    if let more @ 1.. = items.count() {
+        let reason = format!("{more} more items are not checked");
+        mistakes.push(field.finding(reason, format!("correct the first {MISTAKES_MAX} mistakes")));
+    }
 }
 
 fn rule(text: &str) -> Parsed<RateRule> {
@@ -181,7 +190,9 @@ fn rule(text: &str) -> Parsed<RateRule> {
 /// Detects an amount such as `5k` or `5Mi`, which may mean calls or bytes. Returns the letter that
 /// would make it bytes: `b` after a lower-case suffix, otherwise `B`.
 fn missing_byte_suffix(text: &str) -> Option<char> {
-    let factor = text.trim_start_matches(|letter: char| letter.is_ascii_digit()).trim_start();
+    let factor = text
+        .trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '.')
+        .trim_start();
     let is_factor = !factor.is_empty() && !factor.ends_with(['b', 'B']);
     let is_small = factor.starts_with(|letter: char| letter.is_ascii_lowercase());
     (is_factor && parse::bytes(text).is_ok()).then_some(if is_small { 'b' } else { 'B' })
@@ -242,12 +253,7 @@ fn nearest(text: &str) -> String {
 /// The addresses and networks of a list, without those that are mistakes. Each mistake is reported.
 pub(super) fn networks(field: &Field, mistakes: &mut Vec<Mistake>) -> Vec<IpNet> {
     let mut networks = Vec::new();
-    for text in items(field) {
-        match network(text) {
-            Ok(network) => networks.push(network),
-            Err(refused) => mistakes.push(about(field, text, refused)),
-        }
-    }
+    each(field, mistakes, |text| network(text).map(|network| networks.push(network)));
     networks
 }
 

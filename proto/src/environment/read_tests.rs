@@ -96,7 +96,7 @@ fn every_mistake_is_reported_at_once() {
             "METASTORE_LISTEN_CLIENT_URLS=\"https://0.0.0.0:2379\": \
              TLS is not supported yet; write http://host:port",
             "METASTORE_ELECTION_TIMEOUT=\"soon\": \
-             not a duration; write a number with a unit (ms, s, m, h), for example 500ms",
+             not a duration; write a number with a unit (ms, s, m, h, d), for example 500ms",
             "METASTORE_LOG_LEVEL=\"loud\": \
              unknown value; write one of error, warn, info, debug, trace",
             "METASTORE_AUTO_COMPACT=\"maybe\": neither true nor false; write true or false",
@@ -122,7 +122,7 @@ fn each_variable_is_checked() {
             _ => "=",
         };
         let reported = match row.name {
-            "METASTORE_METRICS" => warnings(&[(row.name, bad)]),
+            "METASTORE_METRICS" | "METASTORE_LISTEN_PEER_URLS" => warnings(&[(row.name, bad)]),
             _ => mistakes(&[(row.name, bad), ("METASTORE_ENABLE_DISTRIBUTED_TRACING", "true")]),
         };
         assert!(reported.iter().any(|mistake| mistake.starts_with(row.name)), "{}", row.name);
@@ -332,9 +332,10 @@ fn a_hostile_variable_stays_on_its_line() {
 }
 
 #[test]
-fn a_line_of_the_file_without_a_prefix_is_a_warning() {
+fn a_variable_of_another_program_in_the_file_is_a_warning() {
     let vars = [(OsString::from("METASTORE_ENV_FILE"), OsString::from("/file"))];
-    let file = "METASTORE_NAME=a\nCERT_FILE=/x\nmetastore_name=b";
+    let file = "METASTORE_DATA_DIR=/a\nTZ=UTC\nPATH=$PATH:/x\nhttp_proxy=http://a:1\n\
+                METASTORE_INITIAL_CLUSTER=default=http://localhost:2380\nETCDCTL_ENDPOINTS=http://a:2379";
     let (_, warnings) = read(vars, |_| Ok(file.to_owned())).unwrap();
     let [warning] = &warnings[..] else { panic!("{warnings:?}") };
     assert!(warning.reason.starts_with("line 2 has no effect"), "{warning}");

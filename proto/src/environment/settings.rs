@@ -9,6 +9,7 @@ use super::effective::{Effective, Source};
 use super::finding::{Finding, Mistake};
 use super::parse;
 use super::rates::{self, RateRule};
+use super::shown::shortened;
 use super::sidecar::SidecarSettings;
 use super::table::Fields;
 use super::traces::TraceSettings;
@@ -52,6 +53,18 @@ pub struct Settings {
     pub env_file: Option<PathBuf>,
     /// Every variable with the text in force and where it comes from, in the table's order.
     pub effective: Vec<Effective>,
+    pub doubts: Doubts,
+}
+
+/// What `stores.rs` compares with the disk before core starts.
+#[derive(Clone, Debug, Default)]
+pub struct Doubts {
+    /// From `doubts.rs`. They are among the warnings, too.
+    pub(super) findings: Vec<Finding>,
+    /// The data directory of earlier versions with the same settings file, if it is another one now.
+    pub(super) earlier_data_dir: Option<PathBuf>,
+    /// The line that was to set the data directory is a mistake.
+    pub(super) is_data_dir_unknown: bool,
 }
 
 /// The name, the ids and the addresses of this member.
@@ -170,7 +183,7 @@ impl Settings {
         remedy: impl Into<String>,
     ) -> Finding {
         let effective = self.effective.iter().find(|it| it.variable.name == variable);
-        let value = effective.and_then(Effective::redacted);
+        let value = effective.and_then(Effective::redacted).as_deref().map(shortened);
         Finding { value, ..Finding::of_name(variable, reason, remedy) }
     }
 
@@ -203,6 +216,7 @@ impl Settings {
             sidecar: SidecarSettings::parse(fields, capacity_bytes, mistakes),
             env_file: fields.env_file.take_optional(mistakes, parse::text).map(PathBuf::from),
             effective,
+            doubts: Doubts::default(),
         };
         settings.with_computed_defaults()
     }
@@ -226,6 +240,11 @@ impl Settings {
 }
 
 impl MemberSettings {
+    /// The data directory as logs and reports name it.
+    pub fn absolute_data_dir(&self) -> PathBuf {
+        std::path::absolute(&self.data_dir).unwrap_or_else(|_| self.data_dir.clone())
+    }
+
     fn parse(fields: &Fields, listen: &ListenSettings, mistakes: &mut Vec<Mistake>) -> Self {
         let listened = || {
             let mut urls: Vec<_> = listen.client_urls.iter().map(|url| url.text.clone()).collect();

@@ -3,6 +3,7 @@
 
 use serde::{Serialize, Serializer};
 
+use super::urls;
 use super::variable::{Kind, Variable};
 
 /// The text with control characters and other invisible ones escaped as in Rust: `\u{1b}`. A line stays
@@ -60,36 +61,42 @@ pub(super) fn serialize_optional<S: Serializer>(
     text.as_deref().map(harmless).serialize(serializer)
 }
 
-/// The text of a variable without the users and passwords of its URLs, as `http://…@host:2379`.
-pub(super) fn without_users(variable: &Variable, text: &str) -> String {
-    let has_user = match variable.kind {
-        Kind::Urls | Kind::Address | Kind::Endpoint => text.contains('@'),
-        Kind::Members => text.split(',').any(|member| address_of(member).contains('@')),
-        Kind::Text
-        | Kind::Path
-        | Kind::Rates
-        | Kind::Networks
-        | Kind::Part
-        | Kind::Bytes
-        | Kind::Share
-        | Kind::Duration
-        | Kind::Milliseconds
-        | Kind::Count(_)
-        | Kind::Bool
-        | Kind::Choice(_) => false,
-    };
-    match text.rsplit_once('@') {
-        Some((before, after)) if has_user => format!("{}…@{after}", scheme(before)),
-        Some(_) | None => text.to_owned(),
+/// The beginning of a value that is too long for a message.
+pub(super) fn shortened(text: &str) -> String {
+    const LETTERS_MAX: usize = 1000;
+    match text.char_indices().nth(LETTERS_MAX).and_then(|(end, _)| text.get(..end)) {
+        Some(beginning) => format!("{beginning}…"),
+        None => text.to_owned(),
     }
 }
 
-/// The URL of a `name=url` item. The name may contain `@`, and a URL without a name may contain
-/// `=`.
-fn address_of(member: &str) -> &str {
-    match member.split_once('=') {
-        Some((name, address)) if !name.contains('/') => address,
-        Some(_) | None => member,
+/// The text of a variable without the users, passwords and queries of its URLs, as
+/// `http://…@host:2379`. A URL may be malformed, or in a variable that takes none: so all before the
+/// last `@` is left out, unless the `@` is known to be part of a name.
+pub(super) fn without_users(variable: &Variable, text: &str) -> String {
+    let has_only_names =
+        |members: Vec<(String, String)>| members.iter().all(|(name, _)| !name.contains(':'));
+    match variable.kind {
+        Kind::Text | Kind::Path => without_url_users(text),
+        Kind::Members if urls::members(text).is_ok_and(has_only_names) => text.to_owned(),
+        _ => without_secrets(text),
+    }
+}
+
+/// The same for a name or a path, in which an `@` is usual. It counts only behind a colon.
+pub(super) fn without_url_users(text: &str) -> String {
+    let has_password = text.rsplit_once('@').is_some_and(|(before, _)| before.contains(':'));
+    if has_password || text.contains("://") { without_secrets(text) } else { text.to_owned() }
+}
+
+fn without_secrets(text: &str) -> String {
+    let text = match text.rsplit_once('@') {
+        Some((before, after)) => format!("{}…@{after}", scheme(before)),
+        None => text.to_owned(),
+    };
+    match text.split_once('?') {
+        Some((before, query)) if query.contains('=') => format!("{before}?…"),
+        Some(_) | None => text,
     }
 }
 
@@ -146,8 +153,14 @@ mod tests {
             ("METASTORE_DISTRIBUTED_TRACING_ADDRESS", "https://u:secret@h:1", "https://…@h:1"),
             (members, "a=http://u:secret@b:1", "…@b:1"),
             (members, "a=http://u:se,cret@b:1", "…@b:1"),
-            (members, "http://u:secret@h:1/?a=b", "http://…@h:1/?a=b"),
-            (members, "a=http://h:1,http://u:secret@h:2/?t=5s", "…@h:2/?t=5s"),
+            (members, "http://u:secret@h:1/?a=b", "http://…@h:1/?…"),
+            (members, "a=http://h:1,http://u:secret@h:2/?t=5s", "…@h:2/?…"),
+            (members, "u:secret@h:1=a", "…@h:1=a"),
+            (members, "u:secret@h=http://h:1", "…@h=http://h:1"),
+            (members, "a=http://u:se,cret@h:1?a", "…@h:1?a"),
+            (urls, "http://h:1/?password=secret", "http://h:1/?…"),
+            ("METASTORE_MAX_TXN_OPS", "http://u:secret@h", "http://…@h"),
+            ("METASTORE_ENV_FILE", "https://u:secret@h/a", "https://…@h/a"),
             (members, "a@b=http://c:1,a@b=http://c:2", "a@b=http://c:1,a@b=http://c:2"),
             ("METASTORE_DATA_DIR", "/data@home", "/data@home"),
         ] {

@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use super::finding::{Finding, Mistake};
 use super::parse::{Parsed, Refusal};
-use super::shown::without_users;
+use super::shown::{shortened, without_users};
 use super::value::{
     ClusterState, CompactionMode, LogFormat, LogLevel, MetricsDetail, ReadinessMode,
 };
@@ -14,6 +14,8 @@ use super::variable::{Kind, Process, Variable};
 
 /// The beginning of all our variables.
 pub(super) const PREFIX: &str = "METASTORE_";
+pub(super) const DATA_DIR: &str = "METASTORE_DATA_DIR";
+pub(super) const ENV_FILE: &str = "METASTORE_ENV_FILE";
 
 /// The variables that a process takes over while it runs: when METASTORE_ENV_FILE has changed, or on SIGHUP.
 pub(super) const AT_RUN_TIME: &[&str] = &[
@@ -110,7 +112,7 @@ impl Field {
     pub(super) fn finding(&self, reason: impl Into<String>, remedy: impl Into<String>) -> Finding {
         Finding {
             variable: self.variable.name.to_owned(),
-            value: Some(without_users(&self.variable, self.text())),
+            value: Some(shortened(&without_users(&self.variable, self.text()))),
             reason: reason.into(),
             remedy: remedy.into(),
         }
@@ -158,13 +160,13 @@ macro_rules! variables {
 
 variables! {
     name "METASTORE_NAME" Both Text = "default"
-    "The name of the member, as clients list it."
+    "The name of the member, as clients list it. It has no `,`, `=` or control character."
 
     data_dir "METASTORE_DATA_DIR" Both Path = "./data"
     "The directory of the data. Core writes it, the sidecar only reads it."
 
     env_file "METASTORE_ENV_FILE" Both Path = ""
-    "A file of `NAME=VALUE` lines with more variables. The process environment overrides it."
+    "A file of `NAME=VALUE` lines with more variables, of at most 1MiB. The process environment overrides it."
 
     admin_socket "METASTORE_ADMIN_SOCKET" Both Path = ""
     "The Unix socket between core and the sidecar; its path has at most 107 bytes. Empty: \
@@ -297,7 +299,8 @@ variables! {
     million, as in etcd, or `1%`, or `0.01`."
 
     sidecar_listen "METASTORE_SIDECAR_LISTEN" Sidecar Address = "[::]:2381"
-    "Where the sidecar serves health checks, metrics and its page."
+    "Where the sidecar serves health checks, metrics and its page. `:2381` means every address, and \
+    `localhost:2381` means 127.0.0.1."
 
     auto_compact "METASTORE_AUTO_COMPACT" Sidecar Bool = "true"
     "Whether the sidecar compacts history."

@@ -3,6 +3,7 @@
 use super::etcd::{self, Fate};
 use super::finding::{Finding, Mistake, Warning};
 use super::parse;
+use super::retired;
 use super::table::{PREFIX, TABLE};
 use super::urls;
 use super::variable::Variable;
@@ -37,6 +38,10 @@ pub(super) fn judge(name: &str, text: &str, has_peers: bool) -> Verdict {
     }
     if is_service_link(name, text) {
         return Verdict::Silence;
+    }
+    if let Some(instead) = retired::instead(name) {
+        let reason = format!("it has no effect any more: {instead}");
+        return Verdict::Warning(Finding::of_name(name, reason, "remove it"));
     }
     let of_etcd = name.strip_prefix(ETCD_PREFIX);
     let setting = match of_etcd {
@@ -118,7 +123,7 @@ fn is_numbered_port(tail: &str) -> bool {
 }
 
 /// The variable that differs least from a misspelt name, by at most a quarter of its letters.
-fn nearest(name: &str) -> Option<&'static str> {
+pub(super) fn nearest(name: &str) -> Option<&'static str> {
     let typed = name.to_uppercase().replace(EXPERIMENTAL, "");
     let most = (typed.len().saturating_sub(PREFIX.len()) / 4).max(1);
     // Comparing the lengths first keeps a file of many unknown names quick to judge.

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use metastore_proto::data_dir;
-use metastore_proto::environment::{DEFAULT_QUOTA, Finding, Settings};
+use metastore_proto::environment::{DEFAULT_QUOTA, Finding, Settings, wrong_store};
 use rustix::fs::{Access, StatVfsMountFlags, access, statfs, statvfs};
 use socket2::{Domain, Socket, Type};
 use tokio::task::spawn_blocking;
@@ -63,7 +63,7 @@ fn files(settings: &Settings) -> Machine {
     let share =
         volume.map(|volume| volume.share(None, settings.store.disk_capacity_bytes).bytes.total);
     Machine {
-        errors: of_data.into_iter().chain(socket(settings)).collect(),
+        errors: wrong_store(settings).into_iter().chain(of_data).chain(socket(settings)).collect(),
         warnings: volatile(data, settings)
             .into_iter()
             .chain(large_quota(total, settings))

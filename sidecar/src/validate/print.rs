@@ -46,8 +46,12 @@ pub fn text(report: &Report, explain: bool) -> String {
     text
 }
 
-/// Explains what the quota 0 means on this machine. `None` for other values and variables.
+/// What a size or a duration means, and what the quota 0 means on this machine.
 fn meaning(effective: &Effective, report: &Report) -> Option<String> {
+    report.settings.meaning(effective).or_else(|| default_quota(effective, report))
+}
+
+fn default_quota(effective: &Effective, report: &Report) -> Option<String> {
     let is_mistaken = report.errors.iter().any(|error| error.variable == QUOTA);
     let is_computed = report.settings.store.quota_backend_bytes == 0 && !is_mistaken;
     (effective.variable.name == QUOTA && is_computed).then(|| match report.default_quota {

@@ -34,8 +34,17 @@ pub(super) fn judge(review: Review, machine: Machine, core: CoreState) -> Report
     // An invalid variable fell back to its default. Findings about that default would mislead.
     let is_right = |it: &Finding| !mistakes.iter().any(|other| other.variable == it.variable);
     let of_machine = machine.errors.into_iter().filter(|it| !core.runs() && is_right(it));
-    let errors = mistakes.iter().cloned().chain(of_machine).collect();
-    let warnings = warnings.into_iter().chain(machine.warnings.into_iter().filter(is_right));
+    let errors: Vec<_> = mistakes.iter().cloned().chain(of_machine).collect();
+    // A warning becomes an error where core would begin an empty store.
+    let is_error = |it: &Finding| {
+        errors
+            .iter()
+            .any(|error| error.variable == it.variable && error.reason.starts_with(&it.reason))
+    };
+    let warnings = warnings
+        .into_iter()
+        .filter(|it| !is_error(it))
+        .chain(machine.warnings.into_iter().filter(is_right));
     let warnings = warnings.chain(core.warning(&settings)).collect();
     Report { settings, core, errors, warnings, default_quota: machine.default_quota }
 }

@@ -138,15 +138,16 @@ fn a_quota_of_0_is_explained() {
         let line =
             text.lines().find_map(|line| line.strip_prefix("METASTORE_QUOTA_BACKEND_BYTES="));
         let json: serde_json::Value = serde_json::from_str(&print::json(&report, true)).unwrap();
-        let settings = json["settings"].as_array().unwrap().iter();
-        let has_meaning = settings.filter(|it| !it["meaning"].is_null()).count() == 1;
+        let mut settings = json["settings"].as_array().unwrap().iter();
+        let has_meaning =
+            settings.any(|it| it["variable"] == vars[0].0 && it["meaning"].is_string());
         (line.unwrap().to_owned(), has_meaning)
     };
     let eight = Some(8 << 30);
     for (quota, default_quota, expected, has_meaning) in [
         ("", eight, "0 (default): 8.00 GiB, 80 % of what the member may use of the volume", true),
         ("0", None, "0 (environment): 80 % of the volume, which cannot be measured", true),
-        ("5GiB", eight, "5GiB (environment)", false),
+        ("5GiB", eight, "5GiB (environment): 5,368,709,120 bytes, 5 GiB", true),
         ("much", eight, "much (environment)", false),
     ] {
         assert_eq!(shown(quota, default_quota), (expected.to_owned(), has_meaning));

@@ -62,7 +62,7 @@ fn reads_back(settings: &Settings) {
 }
 
 fn without_sources(settings: Settings) -> String {
-    let settings = Settings { effective: Vec::new(), ..settings };
+    let settings = Settings { effective: Vec::new(), doubts: Default::default(), ..settings };
     format!("{settings:?}")
 }
 

@@ -7,8 +7,11 @@
     reason = "a test fails by panicking"
 )]
 
+mod file;
 mod machine;
 mod mistakes;
+mod site;
+mod stores;
 
 use std::path::Path;
 use std::process::Command;

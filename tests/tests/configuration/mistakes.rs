@@ -207,7 +207,12 @@ fn status(address: &str, format: &str) -> String {
 #[tokio::test]
 async fn the_name_of_a_member_is_shown_and_controls_no_terminal() {
     const NAME: &str = "a\u{1b}[2J\u{7f}\u{9b}2J\u{202e}b";
-    let core = Core::start_with(&[("METASTORE_NAME", NAME)]).await;
+    // Only a member that has data may have such a name.
+    let mut core = Core::start().await;
+    core.stop().await;
+    core.set("METASTORE_NAME", NAME);
+    core.restart().await;
+    assert_harmless(&core.output());
     let sidecar = Sidecar::start(&core, &[]).await;
     let address = sidecar.address();
     let said = eventually("the name is known", LIMIT, async || {

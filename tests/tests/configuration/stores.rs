@@ -1,0 +1,163 @@
+//! A slip in the settings never begins another store, and core says which store it has.
+
+use std::fs;
+
+use metastore_tests::eventually::eventually;
+use metastore_tests::member::{START_LIMIT, core_binary};
+use serde_json::Value;
+
+use crate::site::Site;
+
+/// Makes a store with one key, at a path below the working directory.
+async fn make_store(site: &Site, path: &str) {
+    let other = Site::new();
+    let mut core = other.serve().await;
+    other.client().set("key", "old").await;
+    core.stop().await;
+    move_store(&other, "data", &site.root.join(site.expand(path)).to_string_lossy());
+}
+
+fn move_store(site: &Site, from: &str, to: &str) {
+    let [from, to] = [from, to].map(|path| site.root.join(site.expand(path)));
+    fs::create_dir_all(to.parent().unwrap()).unwrap();
+    fs::rename(from, to).unwrap();
+}
+
+/// Asserts that core serves the store of [`make_store`]. Returns the log.
+async fn assert_serves_the_store(site: &Site) -> String {
+    let mut core = site.serve().await;
+    assert_eq!(site.client().value("key").await, "old");
+    core.stop().await;
+    core.output()
+}
+
+#[tokio::test]
+async fn a_slip_is_an_error_without_a_store_and_a_warning_with_one() {
+    for (name, value, reason) in [
+        ("ETCD_DATA_DIR", "ROOT/etcd", "variables of etcd are not read"),
+        ("ETCD_CONFIG_FILE", "c.yml", "etcd's YAML file is not read"),
+        ("METASTORE_CONFIG_FILE", "c.yml", "etcd's YAML file is not read"),
+        ("metastore_data_dir", "ROOT/x", "it is not read"),
+        ("METASTORE_NAME", "a\u{1b}[2Jb", "it has a control character"),
+        ("METASTORE_NAME", "${HOSTNAME}", "a comment or a variable"),
+    ] {
+        let mut site = Site::new();
+        site.set(name, value);
+        site.assert_refused(&[name, reason, "would begin an empty store in 'ROOT/data'"]).await;
+        make_store(&site, "data").await;
+        let log = assert_serves_the_store(&site).await;
+        assert!(log.lines().any(|it| it.contains("WARN") && it.contains(reason)), "{log}");
+        assert_eq!(site.command("validate").await.0, Some(0));
+    }
+}
+
+#[tokio::test]
+async fn a_data_directory_that_was_not_expanded_is_not_created() {
+    for value in ["~/store", "$HOME/store", "\"ROOT/store\"", "ROOT/store  # on the SSD"] {
+        let mut site = Site::new();
+        site.set("METASTORE_DATA_DIR", value);
+        site.assert_refused(&["would begin an empty store"]).await;
+    }
+    let empty = ["", "METASTORE_DATA_DIR=", "STORE=ROOT/x", "ETCD_DATA_DIR=ROOT/x"];
+    for content in ["METASTORE_DATA_DIR=\"~/store\""].into_iter().chain(empty) {
+        Site::with_file(content).assert_refused(&["would begin an empty store"]).await;
+    }
+}
+
+#[tokio::test]
+async fn etcds_data_directory_beside_ours_is_only_a_warning() {
+    let site = Site::with_file("ETCD_DATA_DIR=ROOT/etcd\nMETASTORE_DATA_DIR=store");
+    assert!(site.serve().await.output().contains("WARN ETCD_DATA_DIR"));
+}
+
+#[tokio::test]
+async fn a_store_of_an_old_misreading_is_named() {
+    let mut site = Site::new();
+    make_store(&site, "moved").await;
+    for (content, misread) in [
+        ("METASTORE_DATA_DIR=ROOT/srv/store  # on the SSD", "ROOT/srv/store  # on the SSD"),
+        ("METASTORE_DATA_DIR=ROOT/srv/store # on /dev/sdb", "ROOT/srv/store # on /dev/sdb"),
+        ("METASTORE_DATA_DIR=\"ROOT/srv/store\" # SSD", "ROOT/\"ROOT/srv/store\" # SSD"),
+        ("METASTORE_DATA_DIR=~/srv/store", "ROOT/~/srv/store"),
+        ("METASTORE_DATA_DIR=${STATE_DIRECTORY}/store", "ROOT/${STATE_DIRECTORY}/store"),
+    ] {
+        move_store(&site, "moved", misread);
+        let named = format!("made a store in '{misread}'");
+        site.write(content);
+        site.assert_refused(&[&named, "move "]).await;
+        // The line is corrected, and the store is still where it was.
+        site.write("METASTORE_DATA_DIR=ROOT/srv/store");
+        site.assert_refused(&[&named, "they mean 'ROOT/srv/store'", "move the store there"]).await;
+        site.write(&format!("METASTORE_DATA_DIR='{misread}'"));
+        assert_serves_the_store(&site).await;
+        move_store(&site, misread, "moved");
+    }
+    move_store(&site, "moved", "srv/store");
+    site.write("METASTORE_DATA_DIR=ROOT/srv/store  # on the SSD");
+    assert_serves_the_store(&site).await;
+}
+
+#[tokio::test]
+async fn a_store_in_the_default_directory_is_named_if_the_line_had_no_effect() {
+    let mut site = Site::new();
+    make_store(&site, "data").await;
+    for content in ["# CR\rMETASTORE_DATA_DIR=ROOT/store\r", "metastore_data_dir=ROOT/store"] {
+        site.write(content);
+        site.assert_refused(&["made a store in 'ROOT/data'"]).await;
+    }
+}
+
+#[tokio::test]
+async fn of_two_stores_the_operator_chooses() {
+    let mut site = Site::with_file("METASTORE_DATA_DIR=store # new");
+    make_store(&site, "store").await;
+    make_store(&site, "store # new").await;
+    site.assert_refused(&["'ROOT/store # new'", "'ROOT/store', which has another store"]).await;
+    site.write("METASTORE_DATA_DIR=store");
+    assert_serves_the_store(&site).await;
+    // The store of another member is no reason to stop.
+    site.write("METASTORE_DATA_DIR=other");
+    site.serve().await;
+}
+
+#[tokio::test]
+async fn the_first_log_line_says_which_store_this_is() {
+    let site = Site::with_file(
+        "METASTORE_DATA_DIR=./store\nMETASTORE_NAME=a\nMETASTORE_LOG_FORMAT=json\nETCD_NAME=warned",
+    );
+    // The second start has its newest revision only in the raft log.
+    for revision in [1, 2] {
+        let mut core = site.serve().await;
+        site.client().set("key", "value").await;
+        core.kill();
+        let log = core.output();
+        let lines: Vec<Value> = log.lines().map(|it| serde_json::from_str(it).unwrap()).collect();
+        let opened = lines.iter().find(|line| line["revision"] == revision).expect(&log);
+        // They are the same line, unless the start took 2 s.
+        for line in [&lines[0], opened] {
+            assert_eq!(line["data_dir"], site.expand("ROOT/store"), "{log}");
+            assert_eq!(line["settings_file"], site.expand("ROOT/settings.env"));
+            assert_eq!(line["name"], "a");
+        }
+        assert!(log.contains("ETCD_NAME"), "the lines that were held back follow: {log}");
+    }
+}
+
+#[tokio::test]
+async fn a_start_that_fails_or_waits_names_its_directory_too() {
+    let peers = [(); 3].map(|()| metastore_tests::member::free_port());
+    let [a, b, c] = peers.map(|port| format!("http://127.0.0.1:{port}"));
+    let waits = format!("METASTORE_INITIAL_CLUSTER=default={a},b={b},c={c}");
+    for (line, later) in
+        [("METASTORE_INITIAL_CLUSTER_STATE=existing", "core stops"), (&waits, "start waits")]
+    {
+        let site = Site::with_file(line);
+        let core = site.launch(&core_binary(), "");
+        let log = eventually(later, START_LIMIT, async || {
+            Some(core.output()).filter(|it| it.contains(later))
+        })
+        .await;
+        let first = log.lines().next().unwrap();
+        assert!(first.contains(&site.expand("data_dir=\"ROOT/data\" name=\"default\"")), "{log}");
+    }
+}

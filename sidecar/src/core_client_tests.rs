@@ -4,6 +4,7 @@ use std::future::pending;
 use std::path::Path;
 
 use metastore_proto::admin::admin_server::{Admin, AdminServer};
+use metastore_proto::admin::{AlarmRequest, AlarmResponse};
 use metastore_proto::admin::{
     CompactResponse, DrainRequest, DrainResponse, MetricsResponse, TimeMark,
 };
@@ -55,6 +56,10 @@ impl Admin for Core {
             return Err(Status::out_of_range("a future revision"));
         }
         Ok(Response::new(CompactResponse { compacted_revision }))
+    }
+
+    async fn alarm(&self, _: Request<AlarmRequest>) -> Result<Response<AlarmResponse>, Status> {
+        Err(Status::unimplemented("the sidecar raises no alarm"))
     }
 
     async fn metrics(

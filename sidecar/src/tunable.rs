@@ -1,10 +1,14 @@
 //! The settings that the sidecar takes over while it runs.
 
+use std::path::PathBuf;
+
 use metastore_proto::environment::{CompactionSettings, DiskSettings, HealthSettings, Settings};
 
 /// Each task reads the newest value whenever it needs one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tunable {
+    /// Absolute. It never changes; the report shows it until core has named its own.
+    pub data_dir: PathBuf,
     pub health: HealthSettings,
     pub disk: DiskSettings,
     pub compaction: CompactionSettings,
@@ -14,6 +18,7 @@ impl From<&Settings> for Tunable {
     fn from(settings: &Settings) -> Self {
         let sidecar = &settings.sidecar;
         Self {
+            data_dir: settings.member.absolute_data_dir(),
             health: sidecar.health.clone(),
             disk: sidecar.disk.clone(),
             compaction: sidecar.compaction.clone(),

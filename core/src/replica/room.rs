@@ -10,7 +10,7 @@
 //! [`Measured::for_rewriting`]. All deletes whose space is not reclaimed yet count together for that.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -52,6 +52,7 @@ pub struct Measured {
 pub struct Room {
     account: Mutex<Account>,
     refused_at: AtomicI64,
+    is_alarm_held: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -78,7 +79,11 @@ impl Default for Room {
         };
         let account =
             Account { measured, taken: 0, reserved: HashMap::new(), released: 0, unreclaimed: 0 };
-        Self { account: Mutex::new(account), refused_at: AtomicI64::new(-REFUSAL_MS) }
+        Self {
+            account: Mutex::new(account),
+            refused_at: AtomicI64::new(-REFUSAL_MS),
+            is_alarm_held: AtomicBool::new(false),
+        }
     }
 }
 
@@ -117,7 +122,13 @@ impl Room {
     }
 
     pub fn level(&self) -> Level {
-        self.account.lock().measured.level
+        let level = self.account.lock().measured.level;
+        if self.is_alarm_held.load(Ordering::Relaxed) { level.min(Level::Between) } else { level }
+    }
+
+    /// While it is held, the level does not clear an alarm of the disk: the admin API has raised it.
+    pub fn hold_alarm(&self, is_held: bool) {
+        self.is_alarm_held.store(is_held, Ordering::Relaxed);
     }
 
     /// Reserves bytes for a write that makes the store grow. Answers whether there were enough.

@@ -3,12 +3,12 @@
 use std::time::{Duration, SystemTime};
 
 use prometheus::core::Collector;
-use prometheus::{Gauge, GaugeVec};
+use prometheus::{Gauge, GaugeVec, IntCounterVec};
 
 use super::levels::Level;
 use super::space::Space;
 use super::state::DiskState;
-use crate::metrics::families::{gauge, gauge_vec};
+use crate::metrics::families::{VALID, gauge, gauge_vec, opts};
 use crate::wall_clock::unix_ms;
 
 /// Clones share their values. An unknown value is NaN.
@@ -20,11 +20,26 @@ pub struct DiskMetrics {
     inodes_free: Gauge,
     level: GaugeVec,
     measured: Gauge,
+    full_in: Gauge,
+    alarm_actions: IntCounterVec,
 }
 
 impl Default for DiskMetrics {
     fn default() -> Self {
+        let alarm_actions = opts(
+            "disk_alarm_actions_total",
+            "How often the sidecar has seen core raise and clear the alarm NOSPACE for its disk.",
+        );
+        let alarm_actions = IntCounterVec::new(alarm_actions, &["action", "result"]).expect(VALID);
+        for action in ["raise", "clear"] {
+            alarm_actions.with_label_values(&[action, "done"]);
+        }
         let metrics = Self {
+            alarm_actions,
+            full_in: gauge(
+                "disk_full_in_seconds",
+                "When the disk is full if it fills as in the last minutes; NaN if it does not fill.",
+            ),
             total: gauge("disk_total_bytes", "Size of the member's share of the volume."),
             free: gauge("disk_free_bytes", "Free bytes of the member's share."),
             inodes_total: gauge(
@@ -65,10 +80,16 @@ impl DiskMetrics {
             let is_it = u8::from(level == state.level);
             self.level.with_label_values(&[level.as_str()]).set(is_it.into());
         }
+        self.full_in.set(state.full_in.map_or(f64::NAN, |left| left.as_secs_f64()));
+    }
+
+    pub(super) fn count_alarm(&self, is_raised: bool) {
+        let action = if is_raised { "raise" } else { "clear" };
+        self.alarm_actions.with_label_values(&[action, "done"]).inc();
     }
 
     /// The collectors, for the caller to register once.
-    pub fn families(&self) -> [Box<dyn Collector>; 6] {
+    pub fn families(&self) -> [Box<dyn Collector>; 8] {
         [
             Box::new(self.total.clone()),
             Box::new(self.free.clone()),
@@ -76,6 +97,8 @@ impl DiskMetrics {
             Box::new(self.inodes_free.clone()),
             Box::new(self.level.clone()),
             Box::new(self.measured.clone()),
+            Box::new(self.full_in.clone()),
+            Box::new(self.alarm_actions.clone()),
         ]
     }
 }

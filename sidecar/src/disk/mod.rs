@@ -1,13 +1,14 @@
 //! The file system of the data directory: measured each second for warnings, metrics and the page.
 //!
 //! ```text
-//!  watch (a loop): space (measures) ──► levels (judges) ──► DiskState ──► check, metrics, report
+//!  watch (a loop): space (measures) ──► levels, forecast ──► DiskState ──► check, metrics, report
 //! ```
 //!
 //! The sidecar only reports. Core itself refuses writes when too little is free, and raises the
 //! alarm NOSPACE.
 
 pub mod check;
+pub mod forecast;
 pub mod levels;
 pub mod metrics;
 pub mod space;

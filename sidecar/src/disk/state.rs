@@ -1,5 +1,7 @@
 //! What the sidecar knows of the disk.
 
+use std::time::Duration;
+
 use tokio::time::Instant;
 
 use super::levels::Level;
@@ -17,6 +19,10 @@ pub struct DiskState {
     pub measured_at: Option<Instant>,
     /// The level at that time.
     pub level: Level,
+    /// When the disk is full at the present pace; `None` if it does not fill.
+    pub full_in: Option<Duration>,
+    /// When core's alarm of the disk was last seen to be raised or cleared. `level` says which.
+    pub alarm_changed_at: Option<Instant>,
 }
 
 impl DiskState {

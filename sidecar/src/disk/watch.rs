@@ -11,6 +11,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
+use super::forecast::Forecast;
 use super::levels::{Level, judge};
 use super::metrics::DiskMetrics;
 use super::space::{Volume, measure};
@@ -48,11 +49,12 @@ impl DiskWatch {
 
     async fn run_with(self, measure: impl Measure) {
         let mut has_failed = false;
+        let mut forecast = Forecast::default();
         loop {
             match self.measured(&measure).await {
                 Ok(volume) => {
                     has_failed = false;
-                    self.publish_volume(&volume);
+                    self.publish_volume(&volume, &mut forecast);
                 }
                 Err(error) => {
                     if !has_failed {
@@ -61,7 +63,9 @@ impl DiskWatch {
                     }
                     has_failed = true;
                     // The level stays.
-                    self.publish.send_modify(|state| (state.space, state.inodes) = (None, None));
+                    self.publish.send_modify(|state| {
+                        (state.space, state.inodes, state.full_in) = (None, None, None);
+                    });
                 }
             }
             self.metrics.show(&self.publish.borrow(), (self.clock)());
@@ -85,19 +89,27 @@ impl DiskWatch {
         measured.map_err(io::Error::from).flatten()
     }
 
-    fn publish_volume(&self, volume: &Volume) {
+    fn publish_volume(&self, volume: &Volume, forecast: &mut Forecast) {
         let settings = self.tunable.borrow().disk.clone();
         let observation = self.observed.borrow();
         let response = observation.response();
         let share = volume.share(response, settings.capacity_bytes);
-        let before = self.publish.borrow().level;
+        let DiskState { level: before, mut alarm_changed_at, .. } = *self.publish.borrow();
         let level = judge(before, &share, settings.warn_free, response.is_some_and(is_low));
         drop(observation);
+        let now = Instant::now();
+        forecast.sample(share.bytes.free, now);
+        if (before == Level::Low) != (level == Level::Low) {
+            alarm_changed_at = Some(now);
+            self.metrics.count_alarm(level == Level::Low);
+        }
         let state = DiskState {
             space: Some(share.bytes),
             inodes: share.inodes,
-            measured_at: Some(Instant::now()),
+            measured_at: Some(now),
             level,
+            full_in: forecast.full_in(),
+            alarm_changed_at,
         };
         log_change(before, &state);
         self.publish.send_replace(state);

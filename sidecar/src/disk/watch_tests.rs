@@ -116,3 +116,16 @@ async fn a_file_system_that_hangs_is_measured_once() {
     drop(let_go);
     bench.until(|state| state.space.is_some()).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_disk_that_fills_has_a_forecast() {
+    let free = Arc::new(Mutex::new(10 * GIB));
+    let mut bench = Bench::measured_by(Figures::default(), move || {
+        let mut free = free.lock().unwrap();
+        *free -= GIB / 100;
+        Ok(volume(*free))
+    });
+    let forecast = timeout(Duration::from_secs(60), bench.until(|state| state.full_in.is_some()));
+    let left = forecast.await.unwrap().full_in.unwrap().as_secs();
+    assert!((980..1000).contains(&left), "{left} s");
+}

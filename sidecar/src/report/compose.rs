@@ -14,6 +14,7 @@ use super::model::{
 };
 use super::traffic::{client, cluster, limit, requests, slow_call};
 use crate::compaction::state::{self, CompactionState};
+use crate::disk::levels::Level;
 use crate::disk::space;
 use crate::disk::state::DiskState;
 use crate::health::observation::Observation;
@@ -211,14 +212,25 @@ fn policy(settings: &CompactionSettings) -> String {
 
 fn disk(facts: &Facts<'_>) -> Disk {
     let (state, warn) = (facts.disk, facts.tunable.disk.warn_free);
-    let core = facts.observation.response().and_then(|response| response.disk);
-    let marked = |space: space::Space, warn| Space { total: space.total, free: space.free, warn };
+    let response = facts.observation.response();
+    let core = response.and_then(|response| response.disk);
+    let kept = core.map(|disk| disk.keep_free_bytes).filter(|bytes| *bytes > 0);
+    let marked = |space::Space { total, free }, warn, low| Space { total, free, warn, low };
+    let of_core = response.map(|it| it.data_dir.clone()).filter(|it| !it.is_empty());
+    let action = if state.level == Level::Low { "raised" } else { "cleared" };
+    let age = |at| facts.now.duration_since(at);
     Disk {
-        space: state.space.map(|space| marked(space, Some(warn.bytes_of(space.total)))),
-        inodes: state.inodes.map(|inodes| marked(inodes, warn.of(inodes.total))),
+        directory: of_core.unwrap_or_else(|| facts.tunable.data_dir.display().to_string()),
+        space: state.space.map(|space| marked(space, Some(warn.bytes_of(space.total)), kept)),
+        inodes: state.inodes.map(|inodes| marked(inodes, warn.of(inodes.total), None)),
         level: state.level.as_str().to_owned(),
-        age_ms: state.measured_at.map(|at| ms(facts.now.duration_since(at))),
-        kept: core.map(|disk| disk.keep_free_bytes).filter(|bytes| *bytes > 0),
+        age_ms: state.measured_at.map(age).map(ms),
+        kept,
+        full_in_ms: state.full_in.map(ms),
+        guard: kept.is_some(),
+        last_action: state
+            .alarm_changed_at
+            .map(|at| format!("{action} the alarm {} ago", words::duration(age(at)))),
     }
 }
 

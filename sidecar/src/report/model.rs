@@ -216,6 +216,9 @@ pub struct Run {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Disk {
+    /// The absolute path of core's data directory; the sidecar's own until core has opened its store.
+    #[serde(default)]
+    pub directory: String,
     /// `null` when the measurement fails.
     pub space: Option<Space>,
     /// `null` where the file system does not count them.
@@ -226,6 +229,15 @@ pub struct Disk {
     pub age_ms: Option<u64>,
     /// Core refuses writes when fewer bytes are free; `null` before core has answered.
     pub kept: Option<u64>,
+    /// When the disk is full if it fills as in the last minutes; `null` if it does not fill.
+    #[serde(default)]
+    pub full_in_ms: Option<u64>,
+    /// Whether core raises the alarm NOSPACE before the disk is full: it has said what it keeps free.
+    #[serde(default)]
+    pub guard: bool,
+    /// When core last raised or cleared that alarm, in words.
+    #[serde(default)]
+    pub last_action: Option<String>,
 }
 
 /// Bytes, or inodes.
@@ -235,6 +247,9 @@ pub struct Space {
     pub free: u64,
     /// There is a warning when less is free; `null` where the setting is in another unit.
     pub warn: Option<u64>,
+    /// For bytes the same as `kept`; `null` for inodes.
+    #[serde(default)]
+    pub low: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

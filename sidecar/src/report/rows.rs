@@ -248,7 +248,14 @@ fn compaction(compaction: &Compaction) -> Vec<Row> {
 }
 
 fn storage(report: &Report) -> Vec<Row> {
-    let mut rows = disk(&report.disk);
+    let directory = row("data directory", &report.disk.directory, "");
+    let mut rows = vec![match &report.database {
+        Some(Database { writable: false, .. }) => {
+            Row { note: "not writable".to_owned(), ..directory }.at(Level::Bad)
+        }
+        Some(_) | None => directory,
+    }];
+    rows.extend(disk(&report.disk));
     if let Some(found) = &report.database {
         rows.extend(database(found));
     }
@@ -307,9 +314,6 @@ fn database(database: &Database) -> Vec<Row> {
             bytes(database.ballast_bytes),
             "core frees it when the disk is full",
         ));
-    }
-    if !database.writable {
-        rows.push(row("data directory", "not writable", "").at(Level::Bad));
     }
     rows
 }

@@ -3,7 +3,7 @@
 use std::fs;
 
 use metastore_tests::eventually::eventually;
-use metastore_tests::member::{START_LIMIT, core_binary};
+use metastore_tests::member::{START_LIMIT, core_binary, sidecar_binary};
 use serde_json::Value;
 
 use crate::site::Site;
@@ -160,4 +160,19 @@ async fn a_start_that_fails_or_waits_names_its_directory_too() {
         let first = log.lines().next().unwrap();
         assert!(first.contains(&site.expand("data_dir=\"ROOT/data\" name=\"default\"")), "{log}");
     }
+}
+
+#[tokio::test]
+async fn status_shows_the_data_directory_of_core() {
+    let mut site =
+        Site::with_file("METASTORE_DATA_DIR=of-core\nMETASTORE_ADMIN_SOCKET=ROOT/admin.sock");
+    let _core = site.serve().await;
+    site.set("METASTORE_DATA_DIR", "of-the-sidecar");
+    let _sidecar = site.launch(&sidecar_binary(), "");
+    let directory = site.expand("ROOT/of-core");
+    eventually("status has the directory", START_LIMIT, async || {
+        let is_row = |line: &str| line.contains("data directory") && line.contains(&directory);
+        site.command("status").await.1.lines().any(is_row).then_some(())
+    })
+    .await;
 }

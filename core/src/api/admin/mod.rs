@@ -4,6 +4,7 @@
 //! `admin.proto`, and fill it in `observe.rs`. What clients ask for is in `clients.rs` and `requests.rs`, and the other
 //! members are in `members.rs`.
 
+mod alarm;
 mod clients;
 mod members;
 pub mod observe;

@@ -59,6 +59,7 @@ pub fn observe(
         clients: Vec::new(),
         slow_calls: Vec::new(),
         requests: None,
+        data_dir: String::new(),
     }
 }
 
@@ -177,7 +178,7 @@ fn liveness(board: &Board) -> pb::Liveness {
     }
 }
 
-fn alarm(alarm: Alarm) -> pb::RaisedAlarm {
+pub(super) fn alarm(alarm: Alarm) -> pb::RaisedAlarm {
     let kind = match alarm.kind {
         AlarmKind::NoSpace => pb::AlarmKind::Nospace,
         AlarmKind::Corrupt => pb::AlarmKind::Corrupt,

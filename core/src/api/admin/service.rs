@@ -7,6 +7,7 @@ use metastore_proto::environment::{Effective, Finding};
 use pb::admin_server::Admin;
 use tonic::{Request, Response, Status};
 
+use super::alarm::Alarms;
 use super::clients;
 use super::members::members;
 use super::observe::{Process, observe};
@@ -24,11 +25,13 @@ pub struct AdminService {
     process: Arc<OnceLock<Process>>,
     edge: Arc<OnceLock<Arc<Edge>>>,
     requests: Arc<Requests>,
+    alarms: Arc<Alarms>,
 }
 
 impl AdminService {
     pub fn new(board: Arc<Board>) -> Self {
-        Self { board, process: Arc::default(), edge: Arc::default(), requests: Arc::default() }
+        let (process, edge, requests, alarms) = Default::default();
+        Self { board, process, edge, requests, alarms }
     }
 
     /// Sets the identity of this process, once it has been read from the data directory.
@@ -80,6 +83,8 @@ impl Admin for AdminService {
         let mut report = observe(&self.board, &process, physical, waiting);
         if let Some(context) = context {
             clients::add(context, &mut report);
+            let data_dir = context.settings().member.absolute_data_dir();
+            report.data_dir = data_dir.to_string_lossy().into_owned();
             report.requests = Some(self.requests.report(&context.metrics, now_ms));
             if let Some(consensus) = &mut report.consensus {
                 consensus.members = members(context);
@@ -100,6 +105,13 @@ impl Admin for AdminService {
         }
         let compacted_revision = self.board.compacted();
         Ok(Response::new(pb::CompactResponse { compacted_revision }))
+    }
+
+    async fn alarm(
+        &self,
+        request: Request<pb::AlarmRequest>,
+    ) -> Result<Response<pb::AlarmResponse>, Status> {
+        self.alarms.change(self.edge()?, request.into_inner()).await.map(Response::new)
     }
 
     async fn metrics(

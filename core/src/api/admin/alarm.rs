@@ -1,0 +1,69 @@
+//! The RPC `Alarm`. Core guards its disk itself, but sidecars of earlier versions raise and clear the
+//! alarm NOSPACE by marks of their own.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use metastore_proto::admin as pb;
+use parking_lot::Mutex;
+use tokio::task::AbortHandle;
+use tonic::Status;
+
+use super::observe;
+use crate::api::edge::Edge;
+use crate::domain::Command;
+use crate::domain::alarm::{AlarmCause, AlarmKind};
+use crate::replica::Board;
+
+/// Core would clear at once an alarm of the disk that was raised by a stricter mark than its own. It
+/// leaves it for this time; a caller that still wants it then raises it again.
+const HOLD: Duration = Duration::from_secs(300);
+
+/// The task that ends the hold of the newest call.
+#[derive(Debug, Default)]
+pub(super) struct Alarms(Mutex<Option<AbortHandle>>);
+
+impl Alarms {
+    pub(super) async fn change(
+        &self,
+        edge: &Edge,
+        request: pb::AlarmRequest,
+    ) -> Result<pb::AlarmResponse, Status> {
+        let cause = match request.cause() {
+            pb::AlarmCause::Quota => AlarmCause::Quota,
+            pb::AlarmCause::Disk => AlarmCause::Disk,
+            pb::AlarmCause::Operator => AlarmCause::Operator,
+            pb::AlarmCause::Unspecified | pb::AlarmCause::Comparison => {
+                let text = "metastore: an alarm needs a cause: the quota, the disk or an operator";
+                return Err(Status::invalid_argument(text));
+            }
+        };
+        let board = &edge.context.board;
+        if cause == AlarmCause::Disk {
+            self.hold(board, request.raise);
+        }
+        let (member, kind) = (edge.context.identity.member_id, AlarmKind::NoSpace);
+        let command = match request.raise {
+            true => Command::RaiseAlarm { member, kind, cause },
+            false => Command::ClearAlarm { member, kind, cause },
+        };
+        edge.propose(None, command).await?;
+        Ok(pb::AlarmResponse { alarms: board.alarms().into_iter().map(observe::alarm).collect() })
+    }
+
+    fn hold(&self, board: &Arc<Board>, is_held: bool) {
+        let mut timer = self.0.lock();
+        if let Some(earlier) = timer.take() {
+            earlier.abort();
+        }
+        board.room.hold_alarm(is_held);
+        if is_held {
+            let board = Arc::clone(board);
+            let task = tokio::spawn(async move {
+                tokio::time::sleep(HOLD).await;
+                board.room.hold_alarm(false);
+            });
+            *timer = Some(task.abort_handle());
+        }
+    }
+}

@@ -133,7 +133,7 @@ core:
   # -- The size of the store at which core refuses writes; negative: no limit. Takes effect without a roll. (METASTORE_QUOTA_BACKEND_BYTES; `0`: 80 % of the volume)
   # @schema signed-size
   quotaBackendBytes: ""
-  # -- Memory for blocks of the store that were read. The memory limit of core must be at least 256 MiB more. (METASTORE_BLOCK_CACHE_BYTES; `64MiB`)
+  # -- Memory for blocks of the store that were read. The memory limit of core should be at least 256 MiB more. (METASTORE_BLOCK_CACHE_BYTES; `64MiB`)
   # @schema size
   blockCacheBytes: ""
   # -- Disk space that core reserves and frees when the disk is full, so that deletes still work; 0: none. (METASTORE_BALLAST_BYTES; `128MiB`)
@@ -218,7 +218,7 @@ core:
   # -- Seconds between the removal of the pod from its Services and SIGTERM to core, so that no client connects to a closed port; 0: none.
   # @schema {"type": "integer", "minimum": 0, "maximum": 600}
   preStopSeconds: 5
-  # -- Resources of core. The memory limit must be at least `core.blockCacheBytes` and 256 MiB. There is no CPU limit, because it would delay probes.
+  # -- Resources of core. The memory limit should be at least `core.blockCacheBytes` and 256 MiB. There is no CPU limit, because it would delay probes.
   # @schema resources
   resources:
     requests:

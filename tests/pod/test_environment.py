@@ -49,7 +49,7 @@ def test_core_reads_none_of_the_sidecars_settings():
 
 def test_memory_is_judged_by_cores_own_number():
     core = re.search(r"MEMORY_BESIDES: u64 = (\d+) << 20;", (ROOT / "core" / "src" / "server" / "limits.rs").read_text())
-    assert str(int(core[1]) << 20) in (CHART / "templates" / "_refuse.tpl").read_text()
+    assert str(int(core[1]) << 20) in (CHART / "templates" / "NOTES.txt").read_text()
 
 
 @pytest.mark.parametrize("name", ROWS)
@@ -213,3 +213,14 @@ def test_a_containers_own_variable_takes_the_place_of_everybodys(container):
     assert extra.pop(container) == ["B", "A", "C"]
     assert list(extra.values()) == [["A", "B"]]
     assert environment(chart, container, {"A": "theirs"})["A"] == "$(B)"
+
+
+@pytest.mark.parametrize("helm", HELMS)
+@pytest.mark.parametrize(("text", "written"), [
+    ("shop\n", "shop"),
+    ("shop #1", "'shop #1'"),
+    ('~$a; "b" \\', """'~$a; "b" \\'"""),
+    ('it\'s $a "b" \\ `c`', r'''"it's \$a \"b\" \\ \`c\`"'''),
+])
+def test_a_text_keeps_its_meaning_in_the_file(helm, text, written):
+    assert places({"tracing": {"serviceName": text}}, "METASTORE_DISTRIBUTED_TRACING_SERVICE_NAME", helm=helm) == {"run": written}

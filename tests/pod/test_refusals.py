@@ -13,14 +13,21 @@ from values_yaml import CHART
 REFUSED = [
     *(({"replicaCount": count}, f"replicaCount is {count}: this chart installs one member") for count in (0, 2, 3)),
     (
-        {"core": {"blockCacheBytes": "257MiB"}},
-        "core.resources.limits.memory is 512Mi: core may need core.blockCacheBytes and 256 MiB, together 513 MiB",
+        {"core": {"blockCacheBytes": "321MiB"}},
+        "core.resources.limits.memory is 512Mi: core may need core.blockCacheBytes and 256 MiB, together 577 MiB",
     ),
     *(
         ({"core": {"resources": {"limits": {"memory": memory}}}}, f"core.resources.limits.memory is {text}: core may need")
         for memory, text in (("100Mi", "100Mi"), ("512m", "512m"), (1e8, "100000000"))
     ),
     ({"core": {"blockCacheBytes": "9999999TiB"}}, "core.resources.limits.memory is 512Mi: core may need"),
+    *(
+        (
+            {"core": {"shutdownGrace": text}},
+            f"terminationGracePeriodSeconds is 60: core.preStopSeconds, core.shutdownGrace and 5 s for the last sync take {seconds};",
+        )
+        for text, seconds in (("1m 30s", 100), ("2 min", 130), ("1d", 86410), ("90000ms", 100))
+    ),
     (
         {"persistence": {"existingClaim": "mine", "enabled": False}},
         "persistence.existingClaim is mine, but persistence.enabled is false: the claim would not be used",

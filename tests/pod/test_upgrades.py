@@ -1,11 +1,14 @@
 """An upgrade changes only what its values mean, restarts the pod only if needed, and changes no immutable field."""
 
 import re
+import shlex
 import shutil
+from pathlib import Path
 
 import pytest
+import yaml
 
-from helm import changes, immutable_changes, release
+from helm import HELMS, changes, immutable_changes, release
 from samples import another
 from test_environment import CHARTS, VALUES, nested
 from values_yaml import read
@@ -138,3 +141,21 @@ def test_a_cluster_that_gains_native_sidecars_moves_the_container_and_nothing_im
     changed = changes(before, after)
     assert changed and all(path.startswith(f"{POD}.spec.") for path in changed)
     assert immutable_changes(before, after) == set()
+
+
+RELEASED = sorted((Path(__file__).parents[1] / "interfaces").glob("*/values/*.yaml"))
+
+
+def variables_of(text):
+    return dict(word.split("=", 1) for word in shlex.split(text, comments=True))
+
+
+@pytest.mark.parametrize("helm", HELMS)
+@pytest.mark.parametrize("file", RELEASED, ids=lambda file: f"{file.parents[1].name}-{file.stem}")
+def test_released_values_render_with_the_variables_that_they_had(file, helm):
+    chart = release(yaml.safe_load(file.read_text()), helm=helm)
+    found = variables_of(chart.one("ConfigMap", "-run")["data"]["run.env"])
+    found |= chart.by_id()["ConfigMap/store-metastore"]["data"]
+    found |= {it["name"]: it.get("value") for it in chart.container("core")["env"]}
+    released = variables_of(file.with_suffix(".env").read_text())
+    assert released and {name: found.get(name) for name in released} == released

@@ -156,6 +156,12 @@ def schema() -> dict:
         for name in groups:
             group = group["properties"].setdefault(name, {"type": "object", "properties": {}})
         group["properties"][key] = {"description": "Of Bitnami's chart: files/bitnami.yaml has what to do instead."}
+    for path in yaml.safe_load((CHART / "files" / "retired.yaml").read_text()):
+        *groups, key = path.split(".")
+        group = root
+        for name in groups:
+            group = group["properties"][name]
+        group["properties"][key] = {"description": "Of an earlier version, without effect: files/retired.yaml."}
     return root
 
 

@@ -9,6 +9,7 @@
 #          Core has its part a moment after it has started. So settings with which it would refuse requests until
 #          then, such as METASTORE_MAX_REQUEST_BYTES, are not there, although core takes them over.
 #   chart: where the value comes from, if there is none in values.yaml.
+#   extra: `extraEnvVars` may have it all the same, because a released chart allowed that.
 variables:
   METASTORE_NAME: {chart: it is the name of the pod}
   METASTORE_DATA_DIR: {chart: it is the directory `data` in persistence.mountPath}
@@ -19,11 +20,11 @@ variables:
   METASTORE_LOG_FORMAT: {value: logFormat, into: start}
   METASTORE_LISTEN_CLIENT_URLS: {chart: it is core.listenHost with containerPorts.client}
   METASTORE_ADVERTISE_CLIENT_URLS: {value: core.advertiseClientUrls, into: pod}
-  METASTORE_LISTEN_PEER_URLS: {chart: there is one member}
+  METASTORE_LISTEN_PEER_URLS: {chart: there is one member, extra: true}
   METASTORE_INITIAL_ADVERTISE_PEER_URLS: {chart: it is the name of the pod in DNS}
   METASTORE_INITIAL_CLUSTER: {chart: there is one member}
   METASTORE_INITIAL_CLUSTER_TOKEN: {value: initialClusterToken, into: start}
-  METASTORE_INITIAL_CLUSTER_STATE: {value: initialClusterState, into: start}
+  METASTORE_INITIAL_CLUSTER_STATE: {value: initialClusterState, into: start, extra: true}
   METASTORE_FORCE_NEW_CLUSTER: {chart: there is one member}
   METASTORE_HEARTBEAT_INTERVAL: {value: core.heartbeatInterval, into: start}
   METASTORE_ELECTION_TIMEOUT: {value: core.electionTimeout, into: start}

@@ -62,8 +62,22 @@
 {{- define "metastore.run" -}}
 # The sidecar reads this file again when it has changed, and gives core its part.
 {{- range $name, $text := include "metastore.set" (list . "run") | fromYaml }}
-{{ $name }}={{ $text }}
+{{ $name }}={{ include "metastore.word" $text }}
 {{- end }}
+{{- range $path, $name := .Files.Get "files/retired.yaml" | fromYaml }}
+{{- with include "metastore.value" (list $ $path) }}
+{{ $name }}={{ include "metastore.word" . }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* A text as a value of that file: in quotes if a `#`, a `$` or another character would have a meaning there. */}}
+{{- define "metastore.word" -}}
+{{- $text := trim . -}}
+{{- if regexMatch `^([-\w.,:/%+\[\]][-\w.,:=/%+\[\]]*)?$` $text }}{{ $text }}
+{{- else if not (contains "'" $text) }}'{{ $text }}'
+{{- else }}"{{ regexReplaceAll "[\\\\\"$`]" $text `\$0` }}"
+{{- end -}}
 {{- end }}
 
 {{/* Takes (list root container): the container's variables. `env` overrides `envFrom`, so it has only the variables that must be the

@@ -13,9 +13,17 @@
 {{- include "metastore.text" (mulf (float64 $number) (get $factors $unit) | ceil) -}}
 {{- end }}
 
-{{/* Whole seconds of a duration as the programs take it (10s, 1m30s, 0.5h). */}}
+{{/* Whole seconds of a duration as the programs take it (10s, 1m30s, 1m 30s, 0.5h, 2min, 1d). */}}
 {{- define "metastore.seconds" -}}
-{{ toDate "2006-01-02T15:04:05Z07:00" "1970-01-01T00:00:00Z" | dateModify (include "metastore.text" .) | unixEpoch }}
+{{- $factors := dict "w" 604800 "d" 86400 "h" 3600 "m" 60 "s" 1 -}}
+{{- $seconds := 0.0 -}}
+{{- range regexFindAll "[0-9.]+[^0-9.]+" (include "metastore.text" . | nospace) -1 -}}
+{{- $number := regexFind "[0-9.]+" . -}}
+{{- $unit := trimPrefix $number . -}}
+{{- $factor := ternary 0.001 (get $factors (substr 0 1 $unit) | default 0) (hasPrefix "ms" $unit) -}}
+{{- $seconds = addf $seconds (mulf (float64 $number) $factor) -}}
+{{- end -}}
+{{- int64 $seconds -}}
 {{- end }}
 
 {{/* A value as a text. Helm reads whole numbers as floats, which print as 1e+06; and 2^63-1 becomes one more. */}}

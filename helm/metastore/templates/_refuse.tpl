@@ -51,11 +51,12 @@ their settings when they start, and the sidecar's log names each mistake. */}}
 {{/* Memory, and the size of a claim that exists. */}}
 {{- define "metastore.refuseSizes" -}}
 {{- $no := list -}}
-{{/* The same rule is a warning of core (core/src/server/limits.rs). To Kubernetes 0 is no limit. */}}
+{{/* Core warns below its cache and 256 MiB (core/src/server/limits.rs), and so does NOTES.txt. Only less than its cache and
+192 MiB is refused: released charts took that much. To Kubernetes 0 is no limit. */}}
 {{- $limit := dig "limits" "memory" "" .Values.core.resources | include "metastore.text" -}}
 {{- $memory := include "metastore.bytes" $limit | int64 -}}
 {{- $cache := include "metastore.bytes" (include "metastore.text" .Values.core.blockCacheBytes | default "64MiB") | int64 -}}
-{{- if and (gt $memory 0) (lt (sub $memory 268435456) $cache) -}}
+{{- if and (gt $memory 0) (lt (sub $memory 201326592) $cache) -}}
 {{- $no = append $no (printf "core.resources.limits.memory is %s: core may need core.blockCacheBytes and 256 MiB, together %d MiB; set it to that or more" $limit (add (div $cache 1048576) 256)) -}}
 {{- end -}}
 {{/* Empty without a cluster, as in `helm template`: then Kubernetes itself refuses the change. */}}
@@ -94,7 +95,7 @@ their settings when they start, and the sidecar's log names each mistake. */}}
   "core.extraEnvVars" .Values.core.extraEnvVars "sidecar.extraEnvVars" .Values.sidecar.extraEnvVars -}}
 {{- range $variables -}}
 {{- $row := index $rows .name -}}
-{{- if $row -}}
+{{- if and $row (not $row.extra) -}}
 {{- $no = append $no (printf "%s: %s is set by the chart: %s" $where .name (ternary (printf "set %s instead" $row.value) (default "" $row.chart) (hasKey $row "value"))) -}}
 {{- end -}}
 {{- end -}}

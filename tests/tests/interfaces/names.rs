@@ -1,0 +1,156 @@
+//! Routes, JSON keys, metrics and commands: what running programs show is compared with `names.txt`.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use metastore_tests::eventually::eventually;
+use metastore_tests::http;
+use metastore_tests::member::{Core, START_LIMIT, Sidecar, core_binary, sidecar_binary};
+use serde_json::Value;
+
+use crate::{read, releases};
+
+const OF_CORE: &str =
+    "/health /health?serializable=true /version /metrics /livez?verbose /readyz?verbose";
+const OF_SIDECAR: &str = "/ /?format=html /?format=json /report.json /configuration /favicon.ico /health \
+    /health?exclude=NOSPACE /version /metrics /sidecar/livez /sidecar/livez?format=json \
+    /startup?verbose /readiness?verbose /readyz?verbose /liveness?verbose /livez?verbose \
+    /startup?format=json /readiness?format=json /liveness?format=json";
+const COMMANDS: [&str; 18] = [
+    "core --help",
+    "core -h",
+    "core --version",
+    "core -V",
+    "core probe startup",
+    "core probe ready",
+    "core probe live",
+    "core probe",
+    "core --no-such-flag",
+    "sidecar --help",
+    "sidecar --version",
+    "sidecar validate",
+    "sidecar validate --explain --format json",
+    "sidecar status",
+    "sidecar status --format=json",
+    "sidecar status --format yaml",
+    "sidecar --no-such-flag",
+    // The last one: core is not ready afterwards.
+    "core prestop 0",
+];
+
+/// It makes a warning, whose keys are names, too.
+const WARNED: (&str, &str) = ("METASTORE_WAL_DIR", "/wal");
+
+type Names = BTreeSet<String>;
+
+/// The names of a member that serves, after the first run of compaction.
+async fn names() -> Names {
+    let core = Core::start_with(&[("METASTORE_METRICS", "extensive")]).await;
+    core.client().set("key", "value").await;
+    let sidecar = Sidecar::start(&core, &[("METASTORE_CHECK_INTERVAL", "1s")]).await;
+    eventually("the sidecar knows all", START_LIMIT, async || {
+        let report: Value = serde_json::from_str(&sidecar.probe("/report.json").await.body).ok()?;
+        let is_complete = report["healthy"] == true
+            && report["disk"]["space"].is_object()
+            && report["compaction"]["last_run"].is_object();
+        (is_complete && sidecar.probe("/metrics").await.body.contains("etcd_server_has_leader"))
+            .then_some(())
+    })
+    .await;
+    let mut names = Names::new();
+    for (program, address, paths) in
+        [("core", core.address(), OF_CORE), ("sidecar", sidecar.address(), OF_SIDECAR)]
+    {
+        for path in paths.split(' ') {
+            of_route(&mut names, program, &address, path).await;
+        }
+    }
+    for line in COMMANDS {
+        let (program, arguments) = line.split_once(' ').unwrap();
+        let output = Command::new(if program == "core" { core_binary() } else { sidecar_binary() })
+            .env_clear()
+            .env("METASTORE_DATA_DIR", core.data())
+            .env("METASTORE_LISTEN_CLIENT_URLS", core.url())
+            .envs([WARNED, ("METASTORE_SIDECAR_LISTEN", &sidecar.address())])
+            .args(arguments.split(' '))
+            .output()
+            .unwrap();
+        names.insert(format!("{line}: exit code {}", output.status.code().unwrap()));
+        if let Ok(document) = serde_json::from_slice(&output.stdout) {
+            keys(&mut names, &format!("{line}: "), &document);
+        }
+    }
+    names
+}
+
+async fn of_route(names: &mut Names, program: &str, address: &str, path: &str) {
+    // The sidecar limits how often a client may ask for its page.
+    let answer = eventually(path, START_LIMIT, async || {
+        Some(http::get(address, path).await.unwrap()).filter(|answer| answer.status != 429)
+    })
+    .await;
+    if answer.status == 404 {
+        return;
+    }
+    names.insert(format!("{program} {path}: {}", answer.status));
+    if let Ok(document) = serde_json::from_str(&answer.body) {
+        keys(names, &format!("{program} {path}: "), &document);
+    }
+    for line in answer.body.lines() {
+        // Each check has a route of its own: `[+]data_corruption ok`.
+        if let Some(check) = line.strip_prefix("[+]").and_then(|it| it.split(' ').next()) {
+            let path = path.replace("?verbose", &format!("/{check}"));
+            let status = http::get(address, &path).await.unwrap().status;
+            names.insert(format!("{program} {path}: {status}"));
+        } else if path == "/metrics" {
+            names.extend(metric(line).map(|name| format!("{program} {path}: {name}")));
+        }
+    }
+}
+
+/// A metric with its type, or with the names of its labels.
+fn metric(line: &str) -> Option<String> {
+    if let Some(typed) = line.strip_prefix("# TYPE ") {
+        return Some(typed.to_owned());
+    }
+    let (name, labels) = line.split_once('{').filter(|_| !line.starts_with('#'))?;
+    let labels = labels.split('"').step_by(2).filter_map(|it| it.strip_suffix('='));
+    Some(format!("{name}{{{}}}", labels.collect::<String>()))
+}
+
+fn keys(names: &mut Names, path: &str, value: &Value) {
+    match value {
+        Value::Object(fields) => {
+            for (key, field) in fields {
+                names.insert(format!("{path}.{key}"));
+                keys(names, &format!("{path}.{key}"), field);
+            }
+        }
+        // A list of slow or failed calls, or of clients, has items only by chance.
+        Value::Array(_)
+            if ["slow_calls", "failures", "clients", "long_operations"]
+                .iter()
+                .any(|it| path.ends_with(it)) => {}
+        Value::Array(items) => items.iter().for_each(|it| keys(names, &format!("{path}[]"), it)),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+    }
+}
+
+#[tokio::test]
+async fn each_released_route_key_metric_and_command_is_there() {
+    let today = names().await;
+    for release in releases() {
+        let released = read(&release.join("names.txt"));
+        assert!(released.lines().count() > 300, "{}", release.display());
+        let gone: Vec<_> = released.lines().filter(|name| !today.contains(*name)).collect();
+        assert!(gone.is_empty(), "{}: {gone:#?}", release.display());
+    }
+}
+
+#[tokio::test]
+#[ignore = "writes names.txt of a release: tests/interfaces/README.md"]
+async fn record() {
+    let file = std::env::var_os("NAMES").expect("NAMES is the file to write");
+    let lines: String = names().await.into_iter().map(|name| name + "\n").collect();
+    std::fs::write(file, lines).unwrap();
+}

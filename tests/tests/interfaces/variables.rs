@@ -1,0 +1,57 @@
+//! The variables of a release, and those that its chart made, start both programs.
+
+use std::collections::BTreeSet;
+
+use metastore_tests::member::{Core, Sidecar};
+
+use crate::{files, read, releases};
+
+/// Starts both programs, and writes a key. Returns their logs. The test chooses paths and ports.
+async fn serve(variables: &[(&str, &str)]) -> [String; 2] {
+    let place = tempfile::tempdir().unwrap();
+    let socket = place.path().join("admin.sock");
+    let own = ["DATA_DIR", "ADMIN_SOCKET", "LISTEN_CLIENT_URLS", "SIDECAR_LISTEN", "BALLAST_BYTES"];
+    let is_own = |name: &str| own.contains(&name.trim_start_matches("METASTORE_"));
+    let mut variables: Vec<_> = variables.iter().copied().filter(|it| !is_own(it.0)).collect();
+    variables.push(("METASTORE_ADMIN_SOCKET", socket.to_str().unwrap()));
+    let core = Core::start_with(&variables).await;
+    let mut sidecar = Sidecar::start(&core, &variables).await;
+    assert_eq!(core.client().set("key", "value").await, 2);
+    [core.output(), sidecar.process().output()]
+}
+
+#[tokio::test]
+async fn all_variables_start_both_programs() {
+    for release in releases() {
+        let file = release.join("variables.env");
+        let content = read(&file);
+        let variables: Vec<_> = content.lines().map(|it| it.split_once('=').unwrap()).collect();
+        serve(&variables).await;
+        serve(&[("METASTORE_ENV_FILE", file.to_str().unwrap())]).await;
+    }
+}
+
+#[tokio::test]
+async fn the_variables_of_each_values_file_start_both_programs() {
+    let mut seen = BTreeSet::new();
+    for file in releases().iter().flat_map(|release| files(&release.join("values"), "env")) {
+        if seen.insert(read(&file)) {
+            serve(&[("METASTORE_ENV_FILE", file.to_str().unwrap())]).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_variable_without_effect_says_what_holds_instead() {
+    let variables = [
+        ("METASTORE_DISK_GUARD", "false"),
+        ("METASTORE_DISK_LOW_FREE", "10GiB"),
+        ("METASTORE_DISK_CLEAR_FREE", "15%"),
+        ("METASTORE_DISK_CLEAR_AFTER", "60s"),
+        ("METASTORE_DISK_FLOOR_FREE", "2%"),
+    ];
+    let [core, _] = serve(&variables).await;
+    for (name, _) in variables {
+        assert!(core.contains(&format!("WARN {name}: it has no effect any more: core ")), "{core}");
+    }
+}

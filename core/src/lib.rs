@@ -7,12 +7,13 @@
 //! - [`replica`]: one member at work: applies what consensus has committed.
 //! - [`api`]: decodes and checks requests, and encodes answers.
 //!
-//! [`server`] puts them together and starts the threads.
+//! [`server`] puts them together and starts the threads. Before that, [`format1`] migrates old data.
 
 pub mod api;
 pub mod clock;
 pub mod disk;
 pub mod domain;
+pub mod format1;
 pub mod raft;
 pub mod replica;
 pub mod server;

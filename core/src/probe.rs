@@ -10,7 +10,7 @@
 //! | 503 | – | 1 | 1 | 1 |
 //! | no answer | no process listens | 1 | 1 | 1 |
 //! | no answer | no answer in time | 1 | 1 | 0, because core may only be busy |
-//! | no answer | answers | 0 once it replays or serves | 0 while it serves | 0 |
+//! | no answer | answers | 0 once it migrates, replays or serves | 0 while it serves | 0 |
 
 use std::fmt;
 use std::process::ExitCode;
@@ -144,8 +144,8 @@ fn phase(said: &ObserveResponse) -> Phase {
 fn started(said: &ObserveResponse) -> (bool, String) {
     let phase = phase(said);
     let passes = match phase {
-        // A restart would begin the replay again.
-        Phase::Replaying | Phase::Serving | Phase::Draining => true,
+        // A restart would begin the migration or the replay again.
+        Phase::Migrating | Phase::Replaying | Phase::Serving | Phase::Draining => true,
         Phase::Unspecified | Phase::Starting | Phase::Opening | Phase::Faulted => false,
     };
     (passes, doing(phase).to_owned())
@@ -156,6 +156,7 @@ fn doing(phase: Phase) -> &'static str {
         Phase::Unspecified => "core does not say what it is doing",
         Phase::Starting => "core is starting",
         Phase::Opening => "core is opening its store",
+        Phase::Migrating => "core is migrating its data",
         Phase::Replaying => "core is replaying its log",
         Phase::Serving => "core serves",
         Phase::Draining => "core is draining",

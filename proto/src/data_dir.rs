@@ -57,8 +57,8 @@ pub fn foreign(directory: &Path) -> io::Result<Option<Foreign>> {
     Ok(None)
 }
 
-/// Says how to copy the data of another server or version to this one.
-pub fn way_from(server: &str) -> String {
+/// Says how to copy the data of another server to this one.
+fn way_from(server: &str) -> String {
     const OLD: &str = "http://localhost:2379";
     const NEW: &str = "http://localhost:12379";
     format!(

@@ -71,7 +71,7 @@ pub fn encode(members: &Members) -> Bytes {
 
 /// Decodes the stored list of members. The library would end the process for each of the mistakes
 /// that are refused here.
-pub(super) fn decode(bytes: &[u8]) -> Result<ConfState, Fault> {
+pub(crate) fn decode(bytes: &[u8]) -> Result<ConfState, Fault> {
     let refuse = |why: &str| damaged(format!("the stored list of members {why}"));
     let configuration = ConfState::parse_from_bytes(bytes)
         .map_err(|error| refuse(&format!("does not decode: {error}")))?;

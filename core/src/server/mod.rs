@@ -26,6 +26,7 @@
 //! | binds the client port, without listening | `listener.rs` | 69 if the port stays taken for 2 s |
 //! | takes the data directory | `store/directory.rs` | 69 if it is in use, 65 if it is another program's |
 //! | starts the admin socket: from here on the sidecar gets answers | `admin.rs` | 69 |
+//! | migrates data of storage format 1 | `format1/steps.rs` | 65 if the data is damaged, 74 without the space |
 //! | with other members: binds the peer port, and serves it | `peers.rs` | 69 if the port stays taken for 2 s |
 //! | without data and with other members: agrees with them on the first members | `found.rs` | waits |
 //! | measures how fast the disk syncs | `disk/write_probe.rs` | 74 |

@@ -70,10 +70,8 @@ async fn serve(
     let directory = Arc::new(directory);
     let (faults, mut faulted) = mpsc::channel(FAULTS);
     let admin = admin::start(&settings.admin.socket, Arc::clone(&board))?;
-    let settings = &if directory.identity()?.is_some() {
-        settings.with_peer_urls(&directory.volume()?.advertised)
-    } else {
-        settings.clone()
+    let Some(settings) = &migrated(settings, &directory, &board, stop.recv()).await? else {
+        return Ok(End::Stopped);
     };
 
     let peer_sockets = if settings.member.cluster.len() > 1 {
@@ -188,6 +186,33 @@ fn or_silent(fault: Option<Fault>) -> Fault {
     fault.unwrap_or_else(|| {
         Fault::unusable("a thread of core ended without reporting an error; start core again")
     })
+}
+
+/// Migrates data of an older format, and returns the settings with the peer URLs that the data
+/// remembers. `None`: `stop` came first. A migration may be interrupted at any moment.
+async fn migrated(
+    settings: &Settings,
+    directory: &Arc<Directory>,
+    board: &Arc<Board>,
+    stop: impl Future<Output = ()>,
+) -> Result<Option<Settings>, Fault> {
+    let (settings, directory, board) = (settings.clone(), Arc::clone(directory), Arc::clone(board));
+    let migration = tokio::task::spawn_blocking(move || {
+        crate::format1::migrate(&settings, &directory, &board)?;
+        Ok(Some(match directory.identity()? {
+            Some(_) => settings.with_peer_urls(&directory.volume()?.advertised),
+            None => settings,
+        }))
+    });
+    tokio::select! {
+        ended = migration => ended.unwrap_or_else(|error| {
+            Err(Fault::system(format!("the data was not migrated: {error}; start core again")))
+        }),
+        () = stop => {
+            tracing::info!("core stops before its data is open");
+            Ok(None)
+        }
+    }
 }
 
 /// Finds the other members if there is no data, measures the disk, and opens the data. The disk may

@@ -28,7 +28,7 @@
 //! | `values` | position of the change that wrote the value | value |
 //! | `garbage` | position of a row in `values` | position of the change that ended its version |
 
-/// The format of a data directory. A program opens directories of its own format only.
+/// The format of a data directory. Older formats are migrated to it before the store is opened.
 pub const FORMAT: u32 = 2;
 
 /// A column. Its number is its place in [`Column::ALL`].

@@ -113,6 +113,21 @@ impl Directory {
     /// Reads the identity. `None`: the directory has no data. Data without an identity is refused,
     /// because it may belong to any member.
     pub fn identity(&self) -> Result<Option<Identity>, Fault> {
+        let Some(identity) = self.identity_of_any_format()? else { return Ok(None) };
+        let (path, format) = (self.path.join(IDENTITY), identity.format);
+        let name = path.display();
+        let mismatch =
+            format!("{name}: the data has format {format}, and this version reads {FORMAT}");
+        match format.cmp(&FORMAT) {
+            // Each older format that a release has written is migrated before this call.
+            Ordering::Less => Err(damaged(mismatch)),
+            Ordering::Greater => Err(newer(mismatch)),
+            Ordering::Equal => Ok(Some(identity)),
+        }
+    }
+
+    /// Reads the identity as [`Self::identity`] does, but accepts each format.
+    pub fn identity_of_any_format(&self) -> Result<Option<Identity>, Fault> {
         let path = self.path.join(IDENTITY);
         let text = match std::fs::read(&path) {
             Ok(text) => text,
@@ -131,18 +146,7 @@ impl Directory {
         if checksum(&sealed.identity) != sealed.checksum {
             return Err(damaged(format!("{name}: the checksum does not match")));
         }
-        let format = sealed.identity.format;
-        let mismatch =
-            format!("{name}: the data has format {format}, and this version reads {FORMAT}");
-        match format.cmp(&FORMAT) {
-            Ordering::Less => {
-                let way = data_dir::way_from("the version that wrote it");
-                return Err(Fault::corrupt(format!("{mismatch}; {way}")));
-            }
-            Ordering::Greater => return Err(newer(mismatch)),
-            Ordering::Equal => {}
-        }
-        if self.mark().exists() {
+        if sealed.identity.format <= FORMAT && self.mark().exists() {
             // Core crashed just before it removed `CREATING`. If that file stayed and `IDENTITY`
             // were lost later, core would take the data for an unfinished start and remove it.
             self.unmark()?;
@@ -216,11 +220,16 @@ impl Directory {
 
     /// Writes the identity. On return the directory has data, durably.
     pub fn finish(&self, identity: &Identity) -> Result<(), Fault> {
+        self.write_identity(identity)?;
+        self.unmark()
+    }
+
+    /// Writes or replaces the file `IDENTITY`. Durable on return.
+    pub fn write_identity(&self, identity: &Identity) -> Result<(), Fault> {
         let sealed = Sealed { identity: identity.clone(), checksum: checksum(identity) };
         let text = serde_json::to_vec_pretty(&sealed)
             .map_err(|error| Fault::corrupt(format!("IDENTITY: {error}")))?;
-        self.replace(IDENTITY, &text)?;
-        self.unmark()
+        self.replace(IDENTITY, &text)
     }
 
     /// Writes a file so that a crash leaves the old one or the new one. Durable on return.
@@ -252,7 +261,8 @@ impl Directory {
         self.sync()
     }
 
-    fn sync(&self) -> Result<(), Fault> {
+    /// Makes the names in the directory durable.
+    pub fn sync(&self) -> Result<(), Fault> {
         sync(&self.path)
     }
 }

@@ -58,6 +58,11 @@ impl RocksEngine {
         Ok(Self { db, removals })
     }
 
+    /// The rows of a database that was opened for reading. It may lack columns that are not read.
+    pub(crate) fn read_only(db: DB) -> Self {
+        Self { db, removals: Removals::default() }
+    }
+
     fn family(&self, column: Column) -> Result<&ColumnFamily, Fault> {
         self.db.cf_handle(column.name()).ok_or_else(|| {
             let (path, name) = (self.db.path().display(), column.name());
@@ -184,7 +189,7 @@ const IO_ERRORS: [(&str, ErrorKind); 5] = [
 const DAMAGE: [&str; 3] = ["Corruption:", "Invalid argument:", "NotFound:"];
 
 /// Turns an error of RocksDB into a fault. `path` is the directory of the database.
-pub(super) fn fault(path: &Path, error: &impl AsRef<str>) -> Fault {
+pub(crate) fn fault(path: &Path, error: &impl AsRef<str>) -> Fault {
     let error = error.as_ref();
     let what = format!("{}: {error}", path.display());
     if DAMAGE.iter().any(|kind| error.starts_with(kind)) {

@@ -10,7 +10,7 @@
 //! | `observed`: core's newest answer is new enough | × | | × | × |
 //! | `answering`: core answers questions | | × | | |
 //! | `ticking`, `applying`: its loops make progress | | × | | × |
-//! | `opened`: the store is open, or a replay makes progress | × | | | |
+//! | `opened`: the store is open, or a migration or a replay makes progress | × | | | |
 //! | `serving`: core is neither starting nor draining | | | × | × |
 //! | `data_corruption`: there is no such alarm | | | × | × |
 //! | `space`: there is no alarm for lack of space, and none of an unknown kind | | | | × |
@@ -223,20 +223,21 @@ fn stuck_for(response: &ObserveResponse) -> Option<Duration> {
         Phase::Unspecified
         | Phase::Starting
         | Phase::Opening
+        | Phase::Migrating
         | Phase::Replaying
         | Phase::Faulted => false,
     };
     should_move.then(|| Duration::from_millis(liveness.tick_age_ms))
 }
 
-/// A replay that makes progress counts as opened: a restart would begin it again.
+/// A migration or a replay that makes progress counts as opened: a restart would begin it again.
 fn opened(response: &ObserveResponse, observation: &Observation) -> Status {
     match phase(response) {
         Phase::Serving | Phase::Draining => Status::Ok,
-        Phase::Replaying if makes_progress(response, observation) => Status::Ok,
+        Phase::Migrating | Phase::Replaying if makes_progress(response, observation) => Status::Ok,
         // This sidecar does not know the phase. Restarting core would not help.
         Phase::Unspecified => Status::Unknown,
-        Phase::Starting | Phase::Opening | Phase::Replaying | Phase::Faulted => {
+        Phase::Starting | Phase::Opening | Phase::Migrating | Phase::Replaying | Phase::Faulted => {
             Status::Failed(phase_in_words(response))
         }
     }
@@ -246,7 +247,7 @@ fn makes_progress(response: &ObserveResponse, observation: &Observation) -> bool
     let done = |it: &ObserveResponse| it.process.as_ref().map(|process| process.progress_done);
     observation.previous.as_ref().is_some_and(|previous| {
         is_same_process(previous, response)
-            && phase(previous) == Phase::Replaying
+            && phase(previous) == phase(response)
             && done(previous) < done(response)
     })
 }

@@ -16,10 +16,11 @@ use libfuzzer_sys::fuzz_target;
 use metastore_core::api::etcd::convert;
 use metastore_core::domain::alarm::{AlarmCause, AlarmKind};
 use metastore_core::domain::command::Command;
-use metastore_core::domain::{Machine, Overlay};
+use metastore_core::domain::{Machine, Overlay, Revision, Version};
 use metastore_core::raft::files::record::{Head, Header, Link, Record};
 use metastore_core::raft::members::{self, Members};
 use metastore_core::raft::{HardState, LogEntry, LogPosition, Proposal, ProposalId, payload};
+use metastore_core::store::codec::{encode_position, escape_key};
 use metastore_core::store::directory::Identity;
 use metastore_core::store::memory::MemoryEngine;
 use metastore_core::store::{Applied, Batch, Column, Store};
@@ -36,6 +37,7 @@ fn write_all() {
     let commands = commands();
     let store = store(&commands);
     write(&directory, "environment", environment());
+    write(&directory, "format1", format1());
     write(&directory, "framing", framed());
     write(&directory, "identity", identity());
     write(&directory, "log_payload", commands.iter().cloned().map(entry).collect());
@@ -126,6 +128,27 @@ fn whole(store: &Store) -> Vec<u8> {
     let mut seed = Vec::new();
     each_row(store, &mut |column, key, value| put_row(&mut seed, column, key, value));
     seed
+}
+
+/// A store of format 1 in which one key was written twice, and an entry of its log.
+fn format1() -> Vec<Vec<u8>> {
+    let at = |revision| encode_position(Revision::start_of(revision));
+    let row = |revision| {
+        let version = Version::encode(2, Revision::start_of(revision), revision - 1, b"x", 0);
+        [&at(revision)[..], &version.fields].concat()
+    };
+    let event = |flags: u8| [&[flags][..], &[0; 16], b"a"].concat();
+    let state = [5_i64, 2, 3, -1, 1, 58, 1, 58, 0, 0].map(i64::to_be_bytes).concat();
+    let mut rows = Vec::new();
+    put_row(&mut rows, Column::Meta, b"format", &1_u32.to_be_bytes());
+    put_row(&mut rows, Column::Meta, b"state", &[&[1][..], &state].concat());
+    put_row(&mut rows, Column::Meta, b"configuration", &alone());
+    put_row(&mut rows, Column::Latest, b"a", &row(3));
+    put_row(&mut rows, Column::History, &[&escape_key(b"a")[..], &at(3)].concat(), &row(2));
+    put_row(&mut rows, Column::Events, &at(2), &event(2));
+    put_row(&mut rows, Column::Events, &at(3), &event(0));
+    let entry = [&b"e"[..], &6_u64.to_be_bytes(), &2_u64.to_be_bytes(), &[0], b"data"].concat();
+    vec![rows, entry]
 }
 
 fn log_records() -> Vec<Vec<u8>> {

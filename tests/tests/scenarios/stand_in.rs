@@ -45,6 +45,17 @@ async fn opening() {
 async fn replaying() {
     let pair = beside(in_phase(Phase::Replaying), &[]).await;
     check("a replay without progress", &pair.sidecar).await;
+    check_with_progress("a replay with progress", &pair).await;
+}
+
+#[tokio::test]
+async fn migrating() {
+    let pair = beside(in_phase(Phase::Migrating), &[]).await;
+    check("a migration without progress", &pair.sidecar).await;
+    check_with_progress("a migration with progress", &pair).await;
+}
+
+async fn check_with_progress(scenario: &str, pair: &Pair) {
     let (stand_in, sidecar) = (&pair.stand_in, &pair.sidecar);
     let progress = async {
         loop {
@@ -53,7 +64,7 @@ async fn replaying() {
         }
     };
     tokio::select! {
-        () = check("a replay with progress", sidecar) => {}
+        () = check(scenario, sidecar) => {}
         () = progress => {}
     }
 }

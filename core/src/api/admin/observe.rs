@@ -80,6 +80,7 @@ fn process_of(board: &Board, process: &Process) -> pb::Process {
         Phase::Serving => pb::Phase::Serving,
         Phase::Draining => pb::Phase::Draining,
         Phase::Faulted => pb::Phase::Faulted,
+        Phase::Migrating => pb::Phase::Migrating,
     };
     let (done, total) = board.replay();
     pb::Process {

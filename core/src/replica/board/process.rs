@@ -14,6 +14,7 @@ pub enum Phase {
     Serving = 4,
     Draining = 5,
     Faulted = 6,
+    Migrating = 7,
 }
 
 impl Board {
@@ -24,6 +25,7 @@ impl Board {
             4 => Phase::Serving,
             5 => Phase::Draining,
             6 => Phase::Faulted,
+            7 => Phase::Migrating,
             _ => Phase::Starting,
         }
     }
@@ -32,7 +34,8 @@ impl Board {
         self.process.phase.store(phase as u8, Ordering::Release);
     }
 
-    /// While the log is replayed: the entries that are applied, and all that have to be.
+    /// While the log is replayed: the entries that are applied, and all that have to be. During a
+    /// migration: the same for rows.
     pub fn replay(&self) -> (u64, u64) {
         let (done, total) = (&self.process.replay_done, &self.process.replay_total);
         (done.load(Ordering::Relaxed), total.load(Ordering::Relaxed))

@@ -1,0 +1,136 @@
+//! The entries of the old raft log that the old rows do not include.
+//!
+//! | key | value |
+//! |---|---|
+//! | `b` | index and term of the entry before the first one |
+//! | `e`, index | term, kind (1 byte), data |
+//! | `v` | term, vote, commit |
+//!
+//! The data of an entry has the same bytes and the same meaning as now. So entries are copied, and
+//! the usual replay applies them. Format 1 had one member: each entry of its log gets committed.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use rocksdb::DB;
+
+use super::databases;
+use crate::disk::faults::damaged;
+use crate::domain::Fault;
+use crate::raft::{HardState, LogEntry, LogStore, LogWrite, payload};
+use crate::store::Applied;
+use crate::store::rocks::fault;
+
+const BASE: &[u8] = b"b";
+const HARD_STATE: &[u8] = b"v";
+const ENTRY: u8 = b'e';
+/// The only kind of entry that format 1 wrote: its members never changed.
+const PROPOSAL: u8 = 0;
+
+/// The old log, from the newest applied entry on.
+pub(super) struct OldLog {
+    db: DB,
+    applied: Applied,
+    hard_state: HardState,
+}
+
+/// How much of the log is not applied.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct Unapplied {
+    pub entries: u64,
+    pub bytes: u64,
+}
+
+impl OldLog {
+    /// Refuses a log that does not continue the rows, whose newest entry is `applied`.
+    pub(super) fn open(path: &Path, applied: Applied) -> Result<Self, Fault> {
+        let db = databases::log(path)?;
+        let get = |key: &[u8]| db.get(key).map_err(|error| fault(path, &error));
+        let base = get(BASE)?.and_then(|row| decode_numbers(&row));
+        let [index, term] = base.ok_or_else(|| refuse(path, "has no beginning"))?;
+        let key = entry_key(applied.index);
+        let entry = get(&key)?.and_then(|row| decode_entry(&key, &row));
+        let has_applied = entry.is_some_and(|entry| entry.term == applied.term);
+        if !has_applied && applied != (Applied { index, term }) {
+            let why = format!("lacks entry {}, with which the rows end", applied.index);
+            return Err(refuse(path, &why));
+        }
+        let hard_state = get(HARD_STATE)?.and_then(|row| decode_numbers(&row));
+        let [term, vote, commit] = hard_state.ok_or_else(|| refuse(path, "has no term"))?;
+        Ok(Self { db, applied, hard_state: HardState { term, vote, commit } })
+    }
+
+    /// Also decodes each entry. The replay would find a bad one only when the old files are gone.
+    pub(super) fn measure(&self) -> Result<Unapplied, Fault> {
+        let mut found = Unapplied::default();
+        self.visit(&mut |entry| {
+            found.entries += 1;
+            found.bytes += entry.bytes();
+            if !entry.data.is_empty() {
+                payload::decode(entry.data)?;
+            }
+            Ok(())
+        })?;
+        Ok(found)
+    }
+
+    /// Appends the entries to `new`, which ends with the applied entry. Durable on return.
+    pub(super) fn copy_to(&self, new: &mut dyn LogStore) -> Result<(), Fault> {
+        let until = |last: u64| {
+            let commit = self.hard_state.commit.min(last).max(self.applied.index);
+            HardState { commit, ..self.hard_state }
+        };
+        new.append(&LogWrite { entries: Vec::new(), hard_state: until(self.applied.index) })?;
+        self.visit(&mut |entry| {
+            new.append(&LogWrite { hard_state: until(entry.index), entries: vec![entry] })
+        })?;
+        new.sync()
+    }
+
+    fn visit(&self, visit: &mut dyn FnMut(LogEntry) -> Result<(), Fault>) -> Result<(), Fault> {
+        let (path, mut last) = (self.db.path(), self.applied);
+        let mut rows = self.db.raw_iterator();
+        rows.seek(entry_key(last.index.saturating_add(1)));
+        while let Some((key, row)) = rows.item().filter(|(key, _)| key.first() == Some(&ENTRY)) {
+            let index = last.index.saturating_add(1);
+            let entry = decode_entry(key, row).filter(|entry| entry.index == index);
+            let entry = entry.ok_or_else(|| refuse(path, &format!("lacks entry {index}")))?;
+            if !(last.term..=self.hard_state.term).contains(&entry.term) {
+                return Err(refuse(path, &format!("has an impossible term in entry {index}")));
+            }
+            last = Applied { index, term: entry.term };
+            visit(entry)?;
+            rows.next();
+        }
+        rows.status().map_err(|error| fault(path, &error))?;
+        let HardState { term, commit, .. } = self.hard_state;
+        if commit > last.index || term < last.term {
+            let why =
+                format!("ends with entry {}, which contradicts its term or its commit", last.index);
+            return Err(refuse(path, &why));
+        }
+        Ok(())
+    }
+}
+
+fn refuse(path: &Path, why: &str) -> Fault {
+    damaged(format!("{}: the raft log {why}", path.display()))
+}
+
+fn entry_key(index: u64) -> Vec<u8> {
+    [&[ENTRY][..], &index.to_be_bytes()].concat()
+}
+
+/// Decodes a row `e`.
+pub fn decode_entry(key: &[u8], row: &[u8]) -> Option<LogEntry> {
+    let [index] = decode_numbers(key.strip_prefix(&[ENTRY])?)?;
+    let (term, rest) = row.split_first_chunk()?;
+    let data = Bytes::copy_from_slice(rest.strip_prefix(&[PROPOSAL])?);
+    Some(LogEntry { index, term: u64::from_be_bytes(*term), kind: PROPOSAL, data })
+}
+
+/// Decodes exactly `N` numbers of 8 bytes.
+pub(super) fn decode_numbers<const N: usize>(row: &[u8]) -> Option<[u64; N]> {
+    let (numbers, []) = row.as_chunks() else { return None };
+    <[[u8; 8]; N]>::try_from(numbers).ok().map(|numbers| numbers.map(u64::from_be_bytes))
+}

@@ -1,0 +1,245 @@
+//! Converts the rows of format 1, column by column, in batches of a bounded size.
+//!
+//! | column | format 1 | what changes |
+//! |---|---|---|
+//! | `latest` | each value is in its row | a large value moves to `values` |
+//! | `history` | has the ended row | the row moves to the event that ended it |
+//! | `events` | flags (1 delete, 2 created), dead rows, dead bytes, user key | gets the ended row |
+//! | `meta/state` | has no bytes to end | they are counted |
+//!
+//! All other rows keep their bytes. Only rows of `history` that an event names are copied. The
+//! others are compacted, or belong to a large change whose entry is not applied yet.
+
+use bytes::Bytes;
+
+use super::entries::decode_numbers;
+use crate::disk::faults::damaged;
+use crate::domain::effects::LoggedEvent;
+use crate::domain::mvcc::{DeadTotals, Totals, end_bytes};
+use crate::domain::version::APART_BYTES;
+use crate::domain::{Fault, Mutation, Revision, Version};
+use crate::raft::members;
+use crate::store::codec::{self, damaged_row, decode_number, encode_position};
+use crate::store::columns::{META_ALARMS, META_CONFIGURATION, META_FORMAT, META_STATE};
+use crate::store::state::StateRow;
+use crate::store::{Batch, Column, Reads, Store};
+
+pub(super) const FORMAT: u32 = 1;
+const STATE_LAYOUT: u8 = 1;
+const DELETE_FLAG: u8 = 1;
+const CREATED_FLAG: u8 = 2;
+const BATCH_BYTES: usize = 1 << 20;
+/// The columns whose rows keep their bytes.
+const UNCHANGED: [Column; 6] = [
+    Column::Births,
+    Column::Marks,
+    Column::Lease,
+    Column::LeaseKeys,
+    Column::Members,
+    Column::Counts,
+];
+
+/// The rows of a directory of format 1.
+pub struct OldRows<'r> {
+    reads: &'r dyn Reads,
+    /// Its `end_bytes` are 0.
+    pub(super) state: StateRow,
+}
+
+/// Is called after each batch with the number of old rows that are converted. An error ends the
+/// conversion.
+pub type Written<'w> = &'w mut dyn FnMut(u64) -> Result<(), Fault>;
+
+type Visit<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> Result<(), Fault>;
+
+impl<'r> OldRows<'r> {
+    pub fn open(reads: &'r dyn Reads) -> Result<Self, Fault> {
+        let format = reads.get(Column::Meta, META_FORMAT)?;
+        if format.as_deref() != Some(&FORMAT.to_be_bytes()) {
+            return Err(damaged("IDENTITY names format 1, but the data in column meta does not"));
+        }
+        let state = reads.get(Column::Meta, META_STATE)?.and_then(|row| decode_state(&row));
+        Ok(Self { reads, state: state.ok_or_else(|| damaged_row(Column::Meta, META_STATE))? })
+    }
+
+    /// The number of rows that [`Self::convert`] goes through. Reads only the columns without values.
+    pub fn count(&self) -> Result<u64, Fault> {
+        let mut count = self.state.totals.live_rows.cast_unsigned();
+        for column in UNCHANGED.into_iter().chain([Column::Events]) {
+            self.visit(column, &mut |_key, _row| {
+                count += 1;
+                Ok(())
+            })?;
+        }
+        Ok(count)
+    }
+
+    /// Writes all rows to the empty store `new`, and checks that it opens. Durable on return.
+    pub fn convert(&self, new: &Store, written: Written<'_>) -> Result<(), Fault> {
+        let mut output = Output { store: new, batch: Batch::default(), rows: 0, written };
+        let end_bytes = self.convert_latest(&mut output)?;
+        self.convert_events(&mut output)?;
+        for column in UNCHANGED {
+            self.visit(column, &mut |key, row| {
+                output.batch.put(column, &[key], &[row]);
+                output.end_row()
+            })?;
+        }
+        let mut batch = output.batch;
+        for name in [META_CONFIGURATION, META_ALARMS] {
+            if let Some(row) = self.reads.get(Column::Meta, name)? {
+                batch.put(Column::Meta, &[name], &[&row]);
+            }
+        }
+        let state = StateRow { totals: Totals { end_bytes, ..self.state.totals }, ..self.state };
+        batch.put(Column::Meta, &[META_STATE], &[&state.encode()]);
+        new.initialise(&mut batch)?;
+        members::decode(&new.recover()?.configuration).map(drop)
+    }
+
+    /// Returns the bytes that deleting all keys would take.
+    fn convert_latest(&self, output: &mut Output<'_>) -> Result<i64, Fault> {
+        let (mut keys, mut bytes_to_end) = (0, 0);
+        self.visit(Column::Latest, &mut |key, row| {
+            let version = decode_version(Bytes::copy_from_slice(row));
+            let version = version.filter(|version| version.modified.main <= self.state.revision);
+            let version = output.stored(&version.ok_or_else(|| damaged_row(Column::Latest, key))?);
+            keys += 1;
+            bytes_to_end += end_bytes(key, &version.fields).cast_signed();
+            output.batch.add(&Mutation::SetLive { key: Bytes::copy_from_slice(key), version });
+            output.end_row()
+        })?;
+        let counted = self.state.totals.live_rows;
+        if keys != counted {
+            return Err(damaged(format!("the column latest has {keys} keys, and not {counted}")));
+        }
+        Ok(bytes_to_end)
+    }
+
+    fn convert_events(&self, output: &mut Output<'_>) -> Result<(), Fault> {
+        let StateRow { revision, compacted, .. } = self.state;
+        let missing = |after: Revision| {
+            let Revision { main, sub } = after;
+            damaged(format!("the column events has a gap after change {sub} of revision {main}"))
+        };
+        // Revision 1 has no event. Those of the compacted revision stay: a watch may start there.
+        let mut last = Revision::start_of((compacted - 1).max(Revision::FIRST));
+        self.visit(Column::Events, &mut |position, row| {
+            let event = decode_event(position, row).filter(|(event, _)| event.at.main <= revision);
+            let (mut event, is_created) =
+                event.ok_or_else(|| damaged_row(Column::Events, position))?;
+            let next = [Revision::new(last.main, last.sub + 1), Revision::start_of(last.main + 1)];
+            if !next.contains(&event.at) {
+                return Err(missing(last));
+            }
+            last = event.at;
+            if !is_created {
+                event.ended = self.ended_by(&event)?.map(|version| output.stored(&version));
+            }
+            output.batch.add(&Mutation::LogEvent(event));
+            output.end_row()
+        })?;
+        if last.main == revision { Ok(()) } else { Err(missing(last)) }
+    }
+
+    /// The version that an event has ended. `None`: it is compacted and gone.
+    fn ended_by(&self, event: &LoggedEvent) -> Result<Option<Version>, Fault> {
+        let key = [&codec::escape_key(&event.key)[..], &encode_position(event.at)].concat();
+        let revision = event.at.main;
+        match self.reads.get(Column::History, &key)? {
+            Some(row) => {
+                let version = decode_version(row).filter(|version| version.modified < event.at);
+                version.map(Some).ok_or_else(|| damaged_row(Column::History, &key))
+            }
+            None if revision <= self.state.compacted => Ok(None),
+            None => Err(damaged(format!(
+                "the column history lacks a version that revision {revision} has ended"
+            ))),
+        }
+    }
+
+    /// Visits the rows of a column that no compaction has made unreadable.
+    fn visit(&self, column: Column, visit: Visit<'_>) -> Result<(), Fault> {
+        let compacted = encode_position(Revision::start_of(self.state.compacted.max(0)));
+        let is_by_position = matches!(column, Column::Events | Column::Births);
+        let from = if is_by_position { &compacted[..] } else { &[] };
+        let mut cursor = self.reads.cursor(column, from, None)?;
+        while let Some((key, row)) = cursor.row() {
+            visit(key, row)?;
+            cursor.advance()?;
+        }
+        Ok(())
+    }
+}
+
+/// The new rows that wait to be written.
+struct Output<'o> {
+    store: &'o Store,
+    batch: Batch,
+    /// The old rows so far.
+    rows: u64,
+    written: Written<'o>,
+}
+
+impl Output<'_> {
+    /// The version as its new row has it. Adds a large value to `values`.
+    fn stored(&mut self, version: &Version) -> Version {
+        let (stored, value) = version.stored(APART_BYTES);
+        if let Some(value) = value {
+            self.batch.add(&Mutation::SetValue { at: version.modified, value });
+        }
+        stored
+    }
+
+    fn end_row(&mut self) -> Result<(), Fault> {
+        self.rows += 1;
+        if self.batch.encoded_bytes() < BATCH_BYTES {
+            return Ok(());
+        }
+        self.batch.sort();
+        self.store.engine().write(&self.batch)?;
+        self.batch.clear();
+        (self.written)(self.rows)
+    }
+}
+
+/// A row of `latest` or `history`. Format 1 stored no value apart.
+fn decode_version(row: Bytes) -> Option<Version> {
+    codec::decode_version(row).filter(|version| version.fields().apart.is_none())
+}
+
+/// An event without its ended version, and whether it has created its key.
+fn decode_event(position: &[u8], row: &[u8]) -> Option<(LoggedEvent, bool)> {
+    let (&flags, rest) = row.split_first().filter(|(flags, _)| **flags <= CREATED_FLAG)?;
+    let (dead_rows, rest) = rest.split_at_checked(8)?;
+    let (dead_bytes, key) = rest.split_at_checked(8)?;
+    let event = LoggedEvent {
+        at: codec::decode_position(position)?,
+        key: Bytes::copy_from_slice(key),
+        is_delete: flags == DELETE_FLAG,
+        dead_rows: decode_number(dead_rows)?,
+        dead_bytes: decode_number(dead_bytes)?,
+        ended: None,
+    };
+    Some((event, flags == CREATED_FLAG))
+}
+
+fn decode_state(row: &[u8]) -> Option<StateRow> {
+    let [applied_index, applied_term, signed @ ..] =
+        decode_numbers::<10>(row.strip_prefix(&[STATE_LAYOUT])?)?;
+    let [revision, compacted, totals @ ..] = signed.map(u64::cast_signed);
+    // Far above any store, and low enough that sums of these numbers do not overflow.
+    let is_possible = |number: &i64| (0..1 << 60).contains(number);
+    let [live_rows, live_bytes, dead_rows, dead_bytes, forgotten_rows, forgotten_bytes] = totals;
+    let is_sound = (Revision::FIRST..i64::MAX).contains(&revision)
+        && (-1..=revision).contains(&compacted)
+        && totals.iter().all(is_possible);
+    let totals = Totals {
+        live_rows,
+        live_bytes,
+        end_bytes: 0,
+        dead: DeadTotals { rows: dead_rows, bytes: dead_bytes },
+        forgotten: DeadTotals { rows: forgotten_rows, bytes: forgotten_bytes },
+    };
+    is_sound.then_some(StateRow { applied_index, applied_term, revision, compacted, totals })
+}

@@ -1,0 +1,131 @@
+//! Whether the volume has space for the new files beside the old ones.
+
+use std::path::{Path, PathBuf};
+
+use crate::disk::ballast::Ballast;
+use crate::disk::volume::free_bytes;
+use crate::domain::Fault;
+
+/// RocksDB does not compress its newest files, and keeps them while it merges them.
+const UNCOMPRESSED_BYTES_MAX: u64 = 128 << 20;
+/// RocksDB and the raft log allocate the space of their first files in advance.
+const ALLOCATED_BYTES: u64 = 8 << 20;
+
+/// The sizes of the old data.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Sizes {
+    /// The files of `state/`. They may still hold compacted history.
+    pub file_bytes: u64,
+    /// Live rows and readable history, not compressed.
+    pub logical_bytes: u64,
+    /// The entries that only the log has.
+    pub entry_bytes: u64,
+}
+
+impl Sizes {
+    /// An estimate: the compression of the new files is known only when they are written.
+    fn needed_bytes(self) -> u64 {
+        // Events, births and the keys of leases repeat a key. They take less than the rows again.
+        let rows = self.file_bytes.min(2 * self.logical_bytes);
+        let uncompressed = self.logical_bytes.min(UNCOMPRESSED_BYTES_MAX);
+        rows + rows / 4 + uncompressed + self.entry_bytes + ALLOCATED_BYTES
+    }
+}
+
+/// The space that a migration may use.
+#[derive(Debug)]
+pub(super) struct Space {
+    directory: PathBuf,
+    pub needed_bytes: u64,
+    pub free_bytes: u64,
+}
+
+impl Space {
+    /// Refuses if too little is free. Deletes the ballast only if that is enough. `capacity_bytes`
+    /// is the most that the directory may take; 0: the whole volume.
+    pub(super) fn reserve(
+        directory: &Path,
+        sizes: Sizes,
+        capacity_bytes: u64,
+        ballast: &Ballast,
+    ) -> Result<Self, Fault> {
+        let free_bytes = match capacity_bytes {
+            0 => free_bytes(directory),
+            share => free_bytes(directory).min(share.saturating_sub(file_bytes(directory))),
+        };
+        let (directory, needed_bytes) = (directory.to_owned(), sizes.needed_bytes());
+        let with_ballast = free_bytes + ballast.bytes();
+        let space = Self { directory, needed_bytes, free_bytes: with_ballast };
+        if needed_bytes > with_ballast {
+            return Err(space.refuse(&format!("needs {} MiB", needed_bytes.div_ceil(1 << 20))));
+        }
+        if needed_bytes <= free_bytes {
+            return Ok(Self { free_bytes, ..space });
+        }
+        ballast.release()?;
+        Ok(space)
+    }
+
+    /// Ends a migration whose files have outgrown the estimate and the free space. The disk itself
+    /// does not enforce `METASTORE_DISK_CAPACITY_BYTES`.
+    pub(super) fn check(&self, written_bytes: u64) -> Result<(), Fault> {
+        if written_bytes <= self.free_bytes {
+            return Ok(());
+        }
+        Err(Fault::full(format!("the new files have {} MiB", written_bytes >> 20)))
+    }
+
+    /// The fault for a disk that has become full during the migration.
+    pub(super) fn ran_out(&self, cause: &Fault) -> Fault {
+        tracing::warn!("the migration has run out of space: {cause}");
+        let estimate = self.needed_bytes.div_ceil(1 << 20);
+        self.refuse(&format!("ran out of space or inodes: it was estimated at {estimate} MiB"))
+    }
+
+    fn refuse(&self, what: &str) -> Fault {
+        Fault::full(format!(
+            "{}: the migration from storage format 1 {what}, and {} MiB were free at its start; the \
+             data is unchanged: free space, enlarge the volume or raise \
+             METASTORE_DISK_CAPACITY_BYTES if it is set, or run the earlier release",
+            self.directory.display(),
+            self.free_bytes >> 20
+        ))
+    }
+}
+
+/// The bytes of all files below `path`. A file that cannot be read counts as empty.
+pub(super) fn file_bytes(path: &Path) -> u64 {
+    let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
+    let bytes = |entry: std::fs::DirEntry| match entry.metadata() {
+        Ok(found) if found.is_dir() => file_bytes(&entry.path()),
+        found => found.map_or(0, |file| file.len()),
+    };
+    entries.map(bytes).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+    const SIZES: Sizes = Sizes { file_bytes: 8 * MIB, logical_bytes: 10 * MIB, entry_bytes: MIB };
+
+    #[test]
+    fn compacted_history_in_the_old_files_needs_no_space() {
+        let compacted = Sizes { file_bytes: 4000 * MIB, ..SIZES };
+        assert_eq!((SIZES.needed_bytes() / MIB, compacted.needed_bytes() / MIB), (29, 44));
+    }
+
+    #[test]
+    fn the_ballast_is_deleted_only_if_its_space_is_needed_and_enough() {
+        for (capacity, is_reserved, is_kept) in
+            [(28, false, true), (30, true, false), (34, true, true)]
+        {
+            let place = tempfile::tempdir().unwrap();
+            let ballast = Ballast::new(place.path(), 4 * MIB);
+            ballast.fill();
+            let space = Space::reserve(place.path(), SIZES, capacity * MIB, &ballast);
+            assert_eq!((space.is_ok(), ballast.bytes() > 0), (is_reserved, is_kept), "{capacity}");
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! The order of a migration. Writing `IDENTITY` decides it: before that step the old files are the
+//! data, and after it the new ones.
+//!
+//! | step | after a crash in it |
+//! |---|---|
+//! | the new `state/` and `log/` are written to `migration/`, then the mark `COMPLETE` | the next start deletes `migration/` and begins again; the earlier release ignores it |
+//! | `IDENTITY` is replaced by one with the new format | one of the two files is there |
+//! | each old directory is deleted, and the new one takes its name | the next start goes on |
+//! | `migration/` is deleted | the next start deletes it |
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::Arc;
+
+use metastore_proto::environment::Settings;
+
+use super::databases;
+use super::entries::OldLog;
+use super::progress::Progress;
+use super::rows::{self, OldRows};
+use super::space::{Sizes, Space, file_bytes};
+use crate::clock::monotonic_ms;
+use crate::disk::ballast::Ballast;
+use crate::disk::faults::io_fault;
+use crate::domain::Fault;
+use crate::raft::LogPosition;
+use crate::raft::files::FileLog;
+use crate::replica::Board;
+use crate::store::columns::FORMAT;
+use crate::store::directory::{Directory, Identity, make_mark};
+use crate::store::rocks::RocksEngine;
+use crate::store::{Applied, Engine, Store};
+
+const NEW: &str = "migration";
+const COMPLETE: &str = "COMPLETE";
+/// The new rows are written, and few of them are read.
+const CACHE_BYTES: usize = 8 << 20;
+
+/// Migrates the directory if it has format 1, or finishes a migration that a crash has interrupted.
+/// Does nothing to any other directory. Blocks for as long as copying the data takes.
+pub fn migrate(settings: &Settings, directory: &Directory, board: &Board) -> Result<(), Fault> {
+    let Some(identity) = directory.identity_of_any_format()? else { return Ok(()) };
+    let new = directory.path().join(NEW);
+    if identity.format == rows::FORMAT {
+        let began_ms = monotonic_ms();
+        // The earlier release may have written to the old files since an interrupted attempt.
+        remove(&new)?;
+        if let Err(fault) = write_new(settings, directory, &new, board) {
+            // The earlier release needs the space. The next start tries again if this fails.
+            drop(remove(&new));
+            return Err(fault);
+        }
+        directory.write_identity(&Identity { format: FORMAT, ..identity })?;
+        let took_ms = monotonic_ms() - began_ms;
+        tracing::info!(format = FORMAT, took_ms, "the data is migrated");
+    } else if identity.format != FORMAT || !exists(&new)? {
+        return Ok(());
+    }
+    if exists(&new.join(COMPLETE))? {
+        // The rows come last: no release opens the directory while it has the old ones.
+        take_over(directory, &new.join("log"), &directory.log())?;
+        take_over(directory, &new.join("state"), &directory.state())?;
+    }
+    remove(&new)
+}
+
+/// Writes all new files to `new`. Durable on return.
+fn write_new(
+    settings: &Settings,
+    directory: &Directory,
+    new: &Path,
+    board: &Board,
+) -> Result<(), Fault> {
+    let state = databases::state(&directory.state())?;
+    let rows = OldRows::open(state.newest())?;
+    let applied = Applied { index: rows.state.applied_index, term: rows.state.applied_term };
+    let log = OldLog::open(&directory.log(), applied)?;
+    let unapplied = log.measure()?;
+    let sizes = Sizes {
+        file_bytes: file_bytes(&directory.state()),
+        logical_bytes: rows.state.totals.logical_bytes().max(0).cast_unsigned(),
+        entry_bytes: unapplied.bytes,
+    };
+    let ballast = Arc::new(Ballast::new(directory.path(), settings.store.ballast_bytes));
+    let space =
+        Space::reserve(directory.path(), sizes, settings.store.disk_capacity_bytes, &ballast)?;
+    let total = rows.count()?;
+    tracing::info!(
+        rows = total,
+        entries = unapplied.entries,
+        needed_bytes = space.needed_bytes,
+        free_bytes = space.free_bytes,
+        "core migrates the data from storage format 1"
+    );
+    let mut progress = Progress::begin(board, total);
+    let write = || {
+        fs::create_dir(new).map_err(|error| io_fault(new, "create", &error))?;
+        let base = LogPosition { index: applied.index, term: applied.term };
+        log.copy_to(&mut FileLog::create(&new.join("log"), base, ballast)?)?;
+        // Frees its memory before the rows need theirs.
+        drop(log);
+        let engine = Arc::new(RocksEngine::open(&new.join("state"), true, CACHE_BYTES)?);
+        rows.convert(&Store::new(engine.clone()), &mut |done| {
+            progress.show(done);
+            let files = engine.physical_bytes().saturating_sub(engine.unflushed_bytes());
+            space.check(files + unapplied.bytes)
+        })?;
+        drop(engine);
+        // Format 1 had no file `VOLUME`. This call makes it.
+        directory.volume()?;
+        make_mark(new, COMPLETE)?;
+        directory.sync()
+    };
+    write().map_err(|fault| if fault.is_disk_full() { space.ran_out(&fault) } else { fault })
+}
+
+/// Replaces `old` with `new`, unless an earlier start has done that. Durable on return.
+fn take_over(directory: &Directory, new: &Path, old: &Path) -> Result<(), Fault> {
+    if exists(new)? {
+        remove(old)?;
+        fs::rename(new, old).map_err(|error| io_fault(new, "rename", &error))?;
+    }
+    directory.sync()
+}
+
+fn exists(path: &Path) -> Result<bool, Fault> {
+    path.try_exists().map_err(|error| io_fault(path, "read", &error))
+}
+
+fn remove(path: &Path) -> Result<(), Fault> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(io_fault(path, "remove", &error)),
+        _ => Ok(()),
+    }
+}

@@ -31,7 +31,8 @@ pub fn launch_on(data: &Path, list: &[String], place: usize, more: &[(&str, &str
     launch_by(|variables| Core::launch_on(data, variables), list, place, more)
 }
 
-fn launch_by(
+/// The same, in the way of `start`, which gets the variables of the member.
+pub fn launch_by(
     start: impl FnOnce(&[(&str, &str)]) -> Core,
     list: &[String],
     place: usize,

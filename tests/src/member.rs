@@ -161,6 +161,7 @@ impl Drop for Process {
 /// A core with its data directory, on a port of its own that stays the same over restarts.
 #[derive(Debug)]
 pub struct Core {
+    program: PathBuf,
     process: Process,
     place: Place,
     port: u16,
@@ -217,19 +218,34 @@ impl Core {
         let command = format!("ulimit -n {files} && exec '{}'", core_binary().display());
         let shell = Path::new("/bin/sh");
         let process = Process::start_with(shell, &["-c", &command], &place.output, &variables);
-        Self { process, place, port, variables }
+        Self { program: core_binary(), process, place, port, variables }
+    }
+
+    /// The core of another commit, on a directory that the test keeps. Does not wait until it serves.
+    pub fn launch_program(program: &Path, data: &Path, variables: &[(&str, &str)]) -> Self {
+        let place = Place { data: data.to_owned(), ..Place::new() };
+        Self::launch_as(program.to_owned(), place, free_port(), variables)
     }
 
     fn launch_in(place: Place, port: u16, variables: &[(&str, &str)]) -> Self {
+        Self::launch_as(core_binary(), place, port, variables)
+    }
+
+    fn launch_as(program: PathBuf, place: Place, port: u16, variables: &[(&str, &str)]) -> Self {
         let variables = core_variables(&place.data, port, variables);
-        let process = Process::start(&core_binary(), &place.output, &variables);
-        Self { process, place, port, variables }
+        let process = Process::start(&program, &place.output, &variables);
+        Self { program, process, place, port, variables }
+    }
+
+    /// Sets the program for the next start.
+    pub fn set_program(&mut self, program: &Path) {
+        program.clone_into(&mut self.program);
     }
 
     /// Starts the program again on the same data and port, after it has ended. Does not wait until it
     /// serves.
     pub fn launch_again(&mut self) {
-        self.process = Process::start(&core_binary(), &self.place.output, &self.variables);
+        self.process = Process::start(&self.program, &self.place.output, &self.variables);
     }
 
     pub async fn restart(&mut self) {
@@ -398,6 +414,12 @@ impl Sidecar {
 
 pub fn core_binary() -> PathBuf {
     binary("METASTORE_CORE_BIN", "metastore-core")
+}
+
+/// The core of a released commit, which the Makefile has built.
+pub fn released_binary() -> PathBuf {
+    let path = std::env::var_os("METASTORE_TESTS_BEFORE");
+    path.expect("METASTORE_TESTS_BEFORE names the core of a released commit").into()
 }
 
 pub fn sidecar_binary() -> PathBuf {

@@ -1,0 +1,85 @@
+//! This version gives the answers that each release has given, and goes on from there.
+
+use metastore_proto::etcdserverpb as pb;
+use metastore_tests::client::Client;
+use metastore_tests::cluster::{Members, launch_on};
+use metastore_tests::member::Core;
+use metastore_tests::requests::{delete_everything, everything};
+use pb::alarm_request::AlarmAction;
+
+use crate::answers::{ask, assert_answers, observe};
+use crate::kept::{Release, reserve_peers};
+use crate::workload::{alarm, round};
+
+async fn opened(release: &Release, data: &std::path::Path) -> Core {
+    eprintln!("{release:?}");
+    let mut core = Core::launch_on(data, &[]);
+    core.ready().await;
+    assert_answers(&core, &release.answers("single")).await;
+    core
+}
+
+/// Changes old keys, and ends an old lease with its key.
+async fn write_more(client: &Client) {
+    alarm(client, AlarmAction::Deactivate).await;
+    round(client, 6).await;
+    assert!(client.get("leased/1").await.is_some());
+    client.revoke(pb::LeaseRevokeRequest { id: 1 }).await.unwrap();
+    assert_eq!(client.get("leased/1").await, None);
+}
+
+#[tokio::test]
+async fn a_killed_member_of_each_release_opens_and_takes_writes() {
+    for release in Release::all_with("single") {
+        let data = release.unpacked("single");
+        let mut core = opened(&release, data.path()).await;
+        write_more(&core.client()).await;
+        let answers = ask(&core).await;
+        core.kill();
+        core.restart().await;
+        assert_answers(&core, &answers).await;
+    }
+}
+
+#[tokio::test]
+async fn writes_that_were_only_in_the_log_of_a_release_are_applied() {
+    for release in Release::all_with("replay") {
+        let data = release.unpacked("replay");
+        let core = opened(&release, data.path()).await;
+        let replayed = observe(&core).await.process.unwrap().progress_total;
+        assert!(replayed > 20, "only {replayed} entries were replayed");
+    }
+}
+
+#[tokio::test]
+async fn all_that_a_release_has_written_can_be_deleted_and_compacted() {
+    for release in Release::all_with("single") {
+        let data = release.unpacked("single");
+        let mut core = Core::launch_on(data.path(), &[]);
+        core.ready().await;
+        let client = core.client();
+        let live = client.range(everything()).await.unwrap().kvs;
+        let request = pb::DeleteRangeRequest { prev_kv: true, ..delete_everything() };
+        assert!(client.delete(request).await.unwrap().prev_kvs == live, "{release:?}");
+        client.wipe().await;
+        let observed = observe(&core).await;
+        assert_eq!((observed.history.unwrap().keys, observed.disk.unwrap().logical_bytes), (0, 0));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn three_killed_members_of_each_release_open_and_take_writes() {
+    let (list, _lock) = reserve_peers();
+    for release in Release::all_with("three") {
+        eprintln!("{release:?}");
+        let data = release.unpacked("three");
+        let launch = |place| launch_on(&data.path().join(format!("m{place}")), &list, place, &[]);
+        let mut members = Members { cores: (0..3).map(launch).collect(), list: list.clone() };
+        members.ready().await;
+        for core in &members.cores {
+            assert_answers(core, &release.answers("three")).await;
+        }
+        write_more(&members.client(0)).await;
+        members.assert_same_history().await;
+    }
+}

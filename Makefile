@@ -17,10 +17,16 @@ working = $(filter-out $(waiting),$(sort $(basename $(notdir $(wildcard tests/te
 # Crates outside the workspace: they have dependencies that the programs do not need.
 apart = tests/clients/rust tests/fuzz
 
-.PHONY: help run test test-pod test-run test-kubernetes test-cluster test-etcd verify fix sim crashes abuse fuzz bench image tidy
+# The last released commit.
+released = c39ef61
+# The core that BEFORE names, or else that of the released commit, which is built once.
+cache = $(or $(METASTORE_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/metastore)
+before = $(abspath $(or $(BEFORE),$(cache)/released/$(released)/metastore-core))
+
+.PHONY: help run test test-pod test-run test-kubernetes test-cluster test-upgrade test-migration keep-data test-etcd verify fix sim crashes abuse fuzz bench image tidy
 
 help: ## Print this list.
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' Makefile
 
 run: ## Build, start core on :2379 and the sidecar on :2381 with data in ./data; MEMBERS=3 starts a cluster.
 	@if [[ "$(or $(MEMBERS),1)" == 1 ]]; then exec .ci/dev; fi; MEMBERS="$(MEMBERS)" exec .ci/cluster
@@ -92,6 +98,33 @@ test-cluster: ## Start clusters 100 times, kill all members 50 times, then rando
 	  --nocapture --test-threads 1 outlive_random_faults; \
 	echo "step: etcdctl check perf, on three members"; \
 	python3 -B tests/clients/etcdctl/cluster.py --core "$$METASTORE_CORE_BIN" --perf
+
+test-upgrade: $(before) ## Upgrade three members under load from the last release, or from the core that BEFORE names.
+	@. .ci/env; \
+	export $(call binaries,debug) METASTORE_TESTS_BEFORE="$(before)"; \
+	cargo build --workspace --bins --tests --locked; \
+	cargo test --workspace --locked --test cluster -- --nocapture --ignored upgrade::
+
+test-migration: ## Kill core ROUNDS (30) times while it migrates old data, and cut its power as often (needs root).
+	@. .ci/env; \
+	export $(call binaries,debug); \
+	cargo build --workspace --bins --tests --locked; \
+	METASTORE_TESTS_ROUNDS=$(or $(ROUNDS),30) cargo test --workspace --locked --test formats -- --nocapture during_a_migration
+
+keep-data: $(before) ## Let the last release write its data directories and its answers to tests/released.
+	@. .ci/env; \
+	export METASTORE_TESTS_BEFORE="$(before)" METASTORE_TESTS_COMMIT=$(released); \
+	cargo test --workspace --locked --test formats -- --nocapture --ignored keep::
+
+# Only the program stays: the target directory of a commit takes gigabytes.
+$(abspath $(cache))/released/%/metastore-core:
+	@echo "step: build the released commit $*"
+	@git cat-file -e '$*^{commit}' || { echo "make: this clone lacks $*; fetch it, or set BEFORE" >&2; exit 1; }
+	@mkdir -p "$(@D)/source"; git archive $* | tar -x -C "$(@D)/source"; \
+	cd "$(@D)/source"; export CARGO_TARGET_DIR="$(@D)/target"; . .ci/env; \
+	cargo build --workspace --bin metastore-core --locked; \
+	mv "$$CARGO_TARGET_DIR/debug/metastore-core" "$@"
+	@rm -rf "$(@D)/source" "$(@D)/target"
 
 test-etcd: ## Run etcd's own tests of one member and of three against core (needs Go).
 	@. .ci/env; \

@@ -22,5 +22,6 @@ mod random;
 mod relay;
 mod stand_in;
 mod strangers;
+mod upgrade;
 mod waits;
 mod world;

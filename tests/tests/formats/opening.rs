@@ -2,7 +2,7 @@
 
 use metastore_proto::etcdserverpb as pb;
 use metastore_tests::client::Client;
-use metastore_tests::cluster::{Members, launch_on};
+use metastore_tests::cluster::{Members, launch, launch_on, list};
 use metastore_tests::member::Core;
 use metastore_tests::requests::{delete_everything, everything};
 use pb::alarm_request::AlarmAction;
@@ -64,6 +64,28 @@ async fn all_that_a_release_has_written_can_be_deleted_and_compacted() {
         client.wipe().await;
         let observed = observe(&core).await;
         assert_eq!((observed.history.unwrap().keys, observed.disk.unwrap().logical_bytes), (0, 0));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_of_each_release_gives_its_data_to_a_second_member() {
+    for release in Release::all_with("replay") {
+        let (data, list) = (release.unpacked("replay"), list(2));
+        let first = launch_on(data.path(), &list[..1], 0, &[]);
+        let mut members = Members { list, cores: vec![first] };
+        members.ready().await;
+        let (client, urls) = (members.client(0), members.urls());
+        alarm(&client, AlarmAction::Deactivate).await;
+        let id = client.status(pb::StatusRequest {}).await.unwrap().leader;
+        let moved = pb::MemberUpdateRequest { id, peer_ur_ls: urls[..1].into() };
+        client.member_update(moved).await.unwrap();
+        let added = pb::MemberAddRequest { peer_ur_ls: urls[1..].into(), is_learner: false };
+        client.member_add(added).await.unwrap();
+        members.cores.push(launch(&members.list, 1, &[]));
+        members.ready().await;
+        members.all_vote().await;
+        write_more(&members.client(1)).await;
+        members.assert_same_history().await;
     }
 }
 

@@ -161,8 +161,8 @@ fn few_heartbeats(fields: &Fields, settings: &Settings) -> Option<Warning> {
 
 fn large_requests(fields: &Fields, settings: &Settings) -> Option<Warning> {
     (settings.limits.max_request_bytes > REQUEST_BYTES_MAX).then(|| {
-        let reason = "more than 10MiB: all writes wait while core syncs one such request, and core \
-                      refuses requests that take more than 64MiB while they arrive";
+        let reason = "more than 10MiB: all writes wait while core syncs one such request, and it is \
+                      in memory several times";
         fields.max_request_bytes.finding(reason, "write at most 10MiB")
     })
 }

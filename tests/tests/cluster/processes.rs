@@ -3,6 +3,7 @@
 use std::fs;
 use std::process::Command;
 
+use metastore_proto::etcdserverpb::RangeRequest;
 use metastore_tests::client::numbered;
 use metastore_tests::cluster::{LIMIT, Members, launch_on, list};
 use metastore_tests::eventually::eventually;
@@ -10,6 +11,7 @@ use metastore_tests::member::Core;
 use metastore_tests::raw::{Raw, begun};
 use metastore_tests::requests::{key, put};
 use rustix::process::Signal;
+use tonic::Code;
 
 use crate::damage::replace;
 use crate::differing;
@@ -123,7 +125,13 @@ async fn a_large_put_reaches_a_member_that_has_started_with_a_lower_limit() {
     members.cores[0].set("METASTORE_MAX_REQUEST_BYTES", "100MiB");
     members.cores[0].stop().await;
     members.cores[0].restart().await;
-    members.client(0).put(put("large", vec![7; 70 << 20])).await.unwrap();
-    let counting = metastore_proto::etcdserverpb::RangeRequest { count_only: true, ..key("large") };
-    assert_eq!(members.client(1).range(counting).await.unwrap().count, 1);
+    if let Err(status) = members.client(0).put(put("large", vec![7; 70 << 20])).await {
+        // After a timeout the write goes on.
+        assert!([Code::Unavailable, Code::Cancelled].contains(&status.code()), "{status}");
+    }
+    eventually("the other member has the key", LIMIT, async || {
+        let counting = RangeRequest { count_only: true, ..key("large") };
+        (members.client(1).range(counting).await.ok()?.count == 1).then_some(())
+    })
+    .await;
 }

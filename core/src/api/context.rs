@@ -163,6 +163,16 @@ impl Context {
         }
     }
 
+    /// Keeps the clock of leases running while the process runs. Never returns.
+    pub async fn run_lease_clock(self: Arc<Self>) {
+        let timeout = self.settings().raft.election_timeout;
+        let span_ms = i64::try_from((timeout / 3).as_millis()).unwrap_or(i64::MAX);
+        loop {
+            self.leases.keep_running(clock::monotonic_ms(), span_ms);
+            sleep(timeout / 10).await;
+        }
+    }
+
     /// Updates the statistics of clients once a second. Never returns.
     pub async fn count_seconds(self: Arc<Self>) {
         loop {

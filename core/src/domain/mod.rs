@@ -11,7 +11,7 @@
 //! | which keys a range answers | `mvcc/range.rs` |
 //! | which revisions can be read | `mvcc/compact.rs` |
 //! | which watchers get an event | `watch/registry.rs` |
-//! | when a lease ends | `lease/expiry.rs` |
+//! | when a lease ends | `lease/expiry.rs`, `lease/clock.rs` |
 //! | what an alarm forbids | `alarm.rs` |
 //! | which changes of the members are allowed | `membership.rs` |
 //! | when may a new cluster of several members begin | `founding.rs` |

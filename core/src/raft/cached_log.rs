@@ -28,6 +28,8 @@ pub(super) struct CachedLog {
     pub(super) store: Box<dyn LogStore>,
     /// The newest state. Its commit may be ahead of what is written.
     pub(super) hard_state: HardState,
+    /// A commit index that no crash can lose.
+    synced_commit: u64,
     /// The members of the cluster.
     pub(super) configuration: ConfState,
     terms: Terms,
@@ -72,6 +74,7 @@ impl CachedLog {
         Ok(Self {
             store,
             hard_state: HardState { commit, ..hard_state },
+            synced_commit: applied,
             configuration,
             terms,
             cache: VecDeque::new(),
@@ -98,6 +101,16 @@ impl CachedLog {
         };
         self.store.append(&write)?;
         self.cache(entries);
+        Ok(())
+    }
+
+    /// Writes and syncs the hard state, unless a commit index of at least `index` is durable.
+    pub(super) fn sync_commit(&mut self, index: u64) -> Result<(), Fault> {
+        if self.synced_commit < index {
+            self.append(Vec::new(), None)?;
+            self.store.sync()?;
+            self.synced_commit = self.hard_state.commit;
+        }
         Ok(())
     }
 

@@ -6,7 +6,7 @@
 //! for all of it. A turn has two halves, [`Driver::begin`] and [`Driver::finish`], so that the caller can
 //! apply committed entries while the disk syncs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
@@ -71,9 +71,15 @@ pub struct Driver {
     pub(super) node: RawNode<CachedLog>,
     unsynced: Unsynced,
     pub(super) election_ticks: usize,
-    /// The leader's request to campaign at once. It waits until this member has applied all committed entries. The
-    /// library refuses to campaign while a change of members is not applied, but it checks only the first entries.
-    pub(super) asked_to_lead: Option<Message>,
+    /// Ticks since the start.
+    pub(super) ticks: usize,
+    /// On the leader: the tick of each member's newest answer. The library's `recent_active` does not serve: each
+    /// check of the quorum clears it.
+    pub(super) answered_at: BTreeMap<u64, usize>,
+    /// The leader's request to campaign at once, and the tick at which it came. It waits until this member has applied
+    /// all committed entries. The library refuses to campaign while a change of members is not applied, but it checks
+    /// only the first entries.
+    pub(super) asked_to_lead: Option<(Message, usize)>,
 }
 
 impl std::fmt::Debug for Driver {
@@ -110,9 +116,14 @@ impl Driver {
         };
         let node = RawNode::new(&raft, view, &slog_bridge::logger())
             .map_err(|error| damaged(format!("the raft library refuses the raft log: {error}")))?;
-        let election_ticks = config.election_ticks;
-        let mut driver =
-            Self { node, unsynced: Unsynced::default(), election_ticks, asked_to_lead: None };
+        let mut driver = Self {
+            node,
+            unsynced: Unsynced::default(),
+            election_ticks: config.election_ticks,
+            ticks: 0,
+            answered_at: BTreeMap::new(),
+            asked_to_lead: None,
+        };
         driver.campaign_if_alone();
         Ok(driver)
     }
@@ -167,8 +178,15 @@ impl Driver {
         let is_outdated = message.reject
             && message.get_msg_type() == MessageType::MsgAppendResponse
             && raft.prs().get(from).is_some_and(|follower| message.index <= follower.matched);
-        if message.get_msg_type() == MessageType::MsgTimeoutNow && !self.has_applied_all() {
-            self.asked_to_lead = Some(message);
+        let kind = message.get_msg_type();
+        if matches!(kind, MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse)
+            && message.term == raft.term
+            && raft.prs().get(from).is_some()
+        {
+            self.answered_at.insert(from, self.ticks);
+        }
+        if kind == MessageType::MsgTimeoutNow && !self.has_applied_all() {
+            self.asked_to_lead = Some((message, self.ticks));
         } else if !is_outdated {
             // The library counts a follower's answer towards the quorum here. An error means that the sender is no
             // member any more.
@@ -225,7 +243,7 @@ impl Driver {
                 (log.hard_state.term, log.hard_state.vote) != (before.term, before.vote);
             self.unsynced.appended(number, is_vote_new);
         } else if let Some(state) = ready.hs() {
-            // The next append writes the commit index. If a crash loses it, raft determines it again.
+            // The next append writes the commit index. If a crash loses it, a quorum determines it again.
             log.hard_state.commit = state.commit;
         }
         for message in messages {
@@ -282,6 +300,12 @@ impl Driver {
         let number = self.unsynced.synced();
         self.node.on_persist_ready(number);
         Ok(Some(took_us))
+    }
+
+    /// Makes it durable that the entries up to `index` are committed, and waits for the disk. To be called before a
+    /// change of members takes effect: the quorum that could commit it again after a crash may be gone by then.
+    pub fn sync_commit(&mut self, index: u64) -> Result<(), Fault> {
+        self.node.mut_store().sync_commit(index)
     }
 
     /// Says that the entries up to `index` are applied.

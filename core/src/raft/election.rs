@@ -8,6 +8,11 @@ use super::standing::Role;
 impl Driver {
     /// Counts one tick of the clock, of which [`DriverConfig::election_ticks`](super::DriverConfig) make a timeout.
     pub fn tick(&mut self) {
+        self.ticks += 1;
+        let since = self.ticks.saturating_sub(self.election_ticks);
+        self.answered_at.retain(|_, tick| *tick >= since);
+        // The leader has given the transfer up by now, and takes writes again.
+        self.asked_to_lead.take_if(|(_, tick)| *tick < since);
         // This member must not campaign before it has applied all committed entries and synced its
         // log: the library would read all entries to look for a change of members, and a sole voter
         // wins at once, also with a log that is not durable. Until then the tick that would start a
@@ -71,7 +76,7 @@ impl Driver {
     pub(super) fn campaign_if_asked(&mut self) {
         // A member that has become the sole voter wins at once, so its log must be durable first.
         if self.is_settled()
-            && let Some(message) = self.asked_to_lead.take()
+            && let Some((message, _)) = self.asked_to_lead.take()
         {
             drop(self.node.step(message));
         }

@@ -22,7 +22,8 @@
 //!   same way.
 //! * **Entries are applied in order, each once.** After a restart, entries whose changes were not
 //!   flushed are applied again. [`Driver::open`] is given the index of the last flushed entry.
-//! * **A change of members takes effect when it is applied** ([`Driver::follow_members`]).
+//! * **A change of members takes effect when it is applied** ([`Driver::follow_members`]), and no crash takes it
+//!   back ([`Driver::sync_commit`]).
 //! * **Messages of other members never end the process.** `wire.rs` checks each before the library sees it.
 //!
 //! # Traps

@@ -82,7 +82,7 @@ impl Driver {
                 id,
                 votes: voters.contains(&id),
                 matched: progress.matched,
-                is_active: progress.recent_active,
+                is_active: self.answered_at.contains_key(&id),
             })
             .collect();
         followers.sort_by_key(|follower| follower.id);

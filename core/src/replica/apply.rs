@@ -157,6 +157,8 @@ impl Replica {
             Members { voters, learners }
         });
         if let Some(members) = &members {
+            self.board.enter(Operation::LogSync);
+            self.driver.sync_commit(self.applied.index)?;
             self.writer.set_configuration(members);
         }
         self.writer.write(&self.machine, self.applied)?;

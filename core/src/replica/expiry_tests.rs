@@ -96,6 +96,7 @@ impl Scene {
     }
 
     fn pass(&mut self, ms: i64) {
+        self.replica.leases.keep_running(self.now_ms, ms);
         self.now_ms += ms;
         self.replica.set_now(self.now_ms);
         self.replica.tick(&mut Outputs::default()).unwrap();

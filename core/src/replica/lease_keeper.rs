@@ -6,15 +6,30 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use crate::domain::Mutation;
+use crate::domain::lease::clock::LeaseClock;
 use crate::domain::lease::expiry::{Checkpointed, Deadlines};
 
 /// Leases in one checkpoint.
 const CHECKPOINTS_MAX: usize = 1000;
 
+/// Which member renews leases.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Renewals {
+    /// This member does not lead.
+    Elsewhere,
+    /// This member leads, but another one may have been elected.
+    Suspended,
+    Here,
+    /// No other member can lead.
+    AlwaysHere,
+}
+
 /// The replica grants and revokes leases here, and the serving threads renew them.
 #[derive(Debug, Default)]
 pub struct LeaseKeeper {
+    /// In the time of `clock`.
     deadlines: Mutex<Deadlines>,
+    clock: Mutex<LeaseClock>,
     /// This member leads, and may renew leases until then, on the monotonic clock. 0: it does not lead.
     kept_until: AtomicI64,
     /// Leases granted since the start.
@@ -40,11 +55,13 @@ impl LeaseKeeper {
 
     /// Renews a lease. Answers its time to live in seconds, or `None` if it has ended.
     pub fn renew(&self, id: i64, now_ms: i64) -> Result<Option<i64>, Checkpointed> {
+        let now_ms = self.clock.lock().at(now_ms);
         self.deadlines.lock().renew(id, now_ms)
     }
 
     /// The granted and the remaining seconds.
     pub fn time_to_live(&self, id: i64, now_ms: i64) -> Option<(i64, i64)> {
+        let now_ms = self.clock.lock().at(now_ms);
         self.deadlines.lock().time_to_live(id, now_ms)
     }
 
@@ -54,15 +71,18 @@ impl LeaseKeeper {
     }
 
     pub(super) fn granted(&self, id: i64, ttl: i64, now_ms: i64) {
+        let now_ms = self.clock.lock().at(now_ms);
         self.deadlines.lock().start(id, ttl, now_ms);
     }
 
     pub(super) fn checkpoint(&self, id: i64, left: i64, now_ms: i64) {
+        let now_ms = self.clock.lock().at(now_ms);
         self.deadlines.lock().checkpoint(id, left, now_ms);
     }
 
     /// Long leases whose remaining time is to be written, with the seconds that each has left.
     pub(super) fn due_for_checkpoint(&self, now_ms: i64, interval_ms: i64) -> Vec<(i64, i64)> {
+        let now_ms = self.clock.lock().at(now_ms);
         self.deadlines.lock().due_for_checkpoint(now_ms, interval_ms, CHECKPOINTS_MAX)
     }
 
@@ -82,6 +102,7 @@ impl LeaseKeeper {
 
     /// Leases that have run out, at most `limit`, in the order in which they ended.
     pub(super) fn expired(&self, now_ms: i64, limit: usize) -> Vec<i64> {
+        let now_ms = self.clock.lock().at(now_ms);
         self.deadlines.lock().expired(now_ms, limit)
     }
 
@@ -90,13 +111,29 @@ impl LeaseKeeper {
     /// earlier leader may not know yet that it has lost the lead.
     pub(super) fn take_over(&self, now_ms: i64, grace_ms: i64) {
         if !self.keeps_deadlines {
+            let now_ms = self.clock.lock().at(now_ms);
             self.deadlines.lock().restart_all(now_ms, grace_ms);
         }
     }
 
-    /// This member leads, and may renew leases until `until_ms`. 0: it does not lead any more.
-    pub(super) fn keep_until(&self, until_ms: i64) {
+    /// Says who renews leases from `now_ms` on. It holds for `span_ms`, and the next turn says it again.
+    pub(super) fn keep(&self, renewals: Renewals, now_ms: i64, span_ms: i64) {
+        let (until_ms, span_ms) = match renewals {
+            Renewals::Elsewhere => (0, span_ms),
+            Renewals::Suspended => (1, 0),
+            Renewals::Here => (now_ms + span_ms, span_ms),
+            Renewals::AlwaysHere => (i64::MAX, span_ms),
+        };
+        self.clock.lock().run(now_ms, span_ms);
         self.kept_until.store(until_ms, Ordering::Release);
+    }
+
+    /// Says that the process runs. A sole voter renews leases also while its consensus thread is busy, so that time
+    /// counts; a pause of the whole process does not.
+    pub fn keep_running(&self, now_ms: i64, span_ms: i64) {
+        if self.kept_until.load(Ordering::Acquire) == i64::MAX {
+            self.clock.lock().run(now_ms, span_ms);
+        }
     }
 }
 

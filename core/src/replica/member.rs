@@ -18,7 +18,7 @@ use super::config::ReplicaConfig;
 use super::delays::Delays;
 use super::expiry::Expiry;
 use super::inbox::Input;
-use super::lease_keeper::LeaseKeeper;
+use super::lease_keeper::{LeaseKeeper, Renewals};
 use super::outputs::Outputs;
 use super::proposals::{ForeignProposals, OwnProposals};
 use super::propose::InternalCounters;
@@ -406,13 +406,13 @@ impl Replica {
             // the lead.
             self.questions.doubt();
         }
-        self.leases.keep_until(match self.leads_in {
-            0 => 0,
-            // Another member cannot lead.
-            _ if standing.is_sole_voter => i64::MAX,
-            _ if self.questions.has_doubt() || self.driver.is_transferring() => 1,
-            _ => self.now_ms + step_ms,
-        });
+        let renewals = match self.leads_in {
+            0 => Renewals::Elsewhere,
+            _ if standing.is_sole_voter => Renewals::AlwaysHere,
+            _ if self.questions.has_doubt() || self.driver.is_transferring() => Renewals::Suspended,
+            _ => Renewals::Here,
+        };
+        self.leases.keep(renewals, self.now_ms, step_ms);
         if self.is_recovered {
             self.alarm_log.follow(&self.machine.alarms);
         }

@@ -68,6 +68,10 @@ impl Replica {
     fn hear_leader(&mut self, leader: u64, packet: Packet, outputs: &mut Outputs) {
         let Packet { keep_from, is_behind, late_members, commit, mut progress, .. } = packet;
         self.board.show_leader_commit(commit);
+        if let Some(first) = packet.resend_from {
+            let lost = self.own.resend(first);
+            self.send_proposals(leader, lost, outputs);
+        }
         if !progress.is_empty() {
             progress.truncate(self.machine.membership.members.len());
             self.board.show_progress(progress);
@@ -100,7 +104,16 @@ impl Replica {
         if let Some(matched) = self.driver.matched(from) {
             self.replications.answered(from, matched, (self.config.clock)());
         }
-        let Packet { forwarded, question, boot, section_sums, different_at, origin, .. } = packet;
+        let Packet {
+            forwarded,
+            forwarded_until,
+            question,
+            boot,
+            section_sums,
+            different_at,
+            origin,
+            ..
+        } = packet;
         let data = |it: &Forwarded| EntryData {
             changes_members: it.changes_members,
             payload: it.payload.clone(),
@@ -109,8 +122,11 @@ impl Replica {
             refuse(from, "proposal", cause(&fault), outputs);
             return;
         }
-        if !forwarded.is_empty() {
+        if !forwarded.is_empty() || forwarded_until.is_some() {
             self.foreign.add((from, boot), forwarded, standing.term);
+        }
+        if let Some(first) = forwarded_until.and_then(|it| self.foreign.missing(from, it)) {
+            outputs.packet_to(from).resend_from = Some(first);
         }
         if question > 0 && standing.leads_with_commit && self.driver.is_majority_with(from) {
             // When the follower asked, it had voted in no later term. The follower and this leader

@@ -8,11 +8,13 @@
 //!
 //! A leader takes the proposals of a member only in the term for which they were sent, each once
 //! and without gaps: after a lost proposal it ignores the later ones. So the member sends all
-//! unapplied proposals again after a reconnect, and when its known leader changes.
+//! unapplied proposals again after a reconnect, and when its known leader changes. A proposal may also
+//! get lost on a connection that stays. So a member whose proposals wait for long names its newest
+//! one, and the leader asks for those that it lacks.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use metastore_proto::peer::Forwarded;
+use metastore_proto::peer::{Forwarded, Sequence};
 
 use super::propose::is_internal;
 use crate::raft::EntryData;
@@ -54,6 +56,8 @@ pub(super) struct OwnProposals {
     /// The term of the newest given proposal, and the number of proposals given in that term.
     term: u64,
     issued: u64,
+    /// The leader was asked whether it lacks proposals. Only one answer counts: each costs all proposals again.
+    expects_resend: bool,
 }
 
 impl OwnProposals {
@@ -124,6 +128,19 @@ impl OwnProposals {
         let waiting = std::mem::take(&mut self.waiting);
         self.given(waiting, term);
         self.sent_from(term, 0)
+    }
+
+    /// The newest proposal that was sent to the leader of `term`, if one from before `since_ms` is not applied.
+    pub(super) fn overdue(&mut self, term: u64, since_ms: i64) -> Option<Sequence> {
+        let is_overdue = self.given.front().is_some_and(|own| own.arrival.at_ms < since_ms);
+        self.expects_resend = is_overdue && self.term == term;
+        self.expects_resend.then_some(Sequence { term, number: self.issued })
+    }
+
+    /// What to send to a leader that lacks the proposals from `first` on.
+    pub(super) fn resend(&mut self, first: Sequence) -> Vec<Forwarded> {
+        let is_due = std::mem::take(&mut self.expects_resend) && first.term == self.term;
+        if is_due { self.sent_from(first.term, first.number) } else { Vec::new() }
     }
 
     fn sent_from(&self, term: u64, first: u64) -> Vec<Forwarded> {
@@ -205,6 +222,13 @@ impl ForeignProposals {
                 self.waiting.push(EntryData { changes_members, payload });
             }
         }
+    }
+
+    /// The first proposal up to `newest` that has not arrived. To be called after [`Self::add`] for the same packet.
+    pub(super) fn missing(&self, sender: u64, newest: Sequence) -> Option<Sequence> {
+        let (_, taken) = self.taken.get(&sender)?;
+        (newest.term == self.term && *taken < newest.number)
+            .then_some(Sequence { term: self.term, number: taken + 1 })
     }
 
     /// Takes all that waits for the log of `term`. What came for another term is dropped: the members that

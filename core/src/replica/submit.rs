@@ -1,5 +1,7 @@
 //! How proposals get into the log: into that of this member if it leads, and otherwise to the leader.
 
+use metastore_proto::peer::Forwarded;
+
 use super::member::Replica;
 use super::outputs::{Answer, Outcome, Outputs, Unavailable};
 use super::proposals::{Arrival, Own};
@@ -46,10 +48,25 @@ impl Replica {
             true => self.own.forward(standing.term),
             false => self.own.forward_again(standing.term),
         };
-        if !forwarded.is_empty() {
-            let packet = outputs.packet_to(standing.leader);
+        self.send_proposals(standing.leader, forwarded, outputs);
+    }
+
+    pub(super) fn send_proposals(&self, leader: u64, sent: Vec<Forwarded>, outputs: &mut Outputs) {
+        if !sent.is_empty() {
+            let packet = outputs.packet_to(leader);
             packet.boot = self.config.boot;
-            packet.forwarded.extend(forwarded);
+            packet.forwarded.extend(sent);
+        }
+    }
+
+    /// On a follower: asks the leader whether it lacks proposals, if one has waited for two heartbeats.
+    pub(super) fn ask_for_overdue(&mut self, standing: &Standing, outputs: &mut Outputs) {
+        let since_ms = self.now_ms - 2 * self.config.heartbeat_ms();
+        if standing.leader != 0
+            && let Some(newest) = self.own.overdue(standing.term, since_ms)
+        {
+            let packet = outputs.packet_to(standing.leader);
+            (packet.boot, packet.forwarded_until) = (self.config.boot, Some(newest));
         }
     }
 

@@ -41,6 +41,8 @@ impl Replica {
             }
             self.board.show_followers(followers);
             self.tell_different(outputs);
+        } else {
+            self.ask_for_overdue(&standing, outputs);
         }
         if is_due {
             self.own_proposals_at = self.now_ms;

@@ -63,6 +63,7 @@ impl Running {
         }));
         traces::start(&context, Exporter::new(outgoing, settings.member.name.clone()))?;
         tokio::spawn(stall::watch(Arc::clone(board), store.clone(), faults.clone()));
+        tokio::spawn(Arc::clone(&context).run_lease_clock());
         let edges = serving::start(settings.listen.serving_threads, &context)?;
         let upkeep = upkeep::start(&context, store.clone(), freed_sender, faults.clone())?;
         let (recovered, is_recovered) = watch::channel(false);

@@ -168,6 +168,7 @@ impl World {
     pub(crate) fn tick(&mut self, by_ms: i64) -> Verdict {
         self.now_ms += by_ms;
         let Some(member) = &mut self.member else { return Ok(()) };
+        member.leases.keep_running(self.now_ms - by_ms, by_ms);
         self.stamps.run(member, self.now_ms);
         let mut outputs = Outputs::default();
         member.replica.tick(&mut outputs).map_err(unexpected)?;

@@ -1,5 +1,6 @@
 //! Leases: which exist (`table.rs`), and when they end (`expiry.rs`).
 
+pub mod clock;
 pub mod expiry;
 mod table;
 

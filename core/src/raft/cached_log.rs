@@ -9,6 +9,7 @@ use std::collections::{BTreeSet, VecDeque};
 use raft::eraftpb::{self, ConfState, Entry, EntryType, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
+use super::lineage::Lineage;
 use super::log::{HardState, LogEntry, LogStart, LogStore, LogWrite};
 use super::terms::{LogPosition, NUMBER_MAX, Terms};
 use crate::disk::faults::damaged;
@@ -33,6 +34,7 @@ pub(super) struct CachedLog {
     /// The members of the cluster.
     pub(super) configuration: ConfState,
     terms: Terms,
+    pub(super) lineage: Lineage,
     /// The newest entries since the log was opened, without gaps, the newest one last.
     cache: VecDeque<Entry>,
     cache_bytes: usize,
@@ -50,6 +52,7 @@ impl CachedLog {
     pub(super) fn open(
         mut store: Box<dyn LogStore>,
         configuration: ConfState,
+        lineage: &[u8],
         applied: u64,
     ) -> Result<Self, Fault> {
         let LogStart { hard_state, terms } = store.load()?;
@@ -72,6 +75,7 @@ impl CachedLog {
         // A crash may have lost the newest commit. What is applied was committed.
         let commit = hard_state.commit.max(applied).min(last);
         Ok(Self {
+            lineage: Lineage::open(lineage, &terms, &*store)?,
             store,
             hard_state: HardState { commit, ..hard_state },
             synced_commit: applied,
@@ -148,7 +152,9 @@ impl CachedLog {
                     self.cache_bytes -= replaced.data.len();
                 }
             }
-            self.terms.append(LogPosition { index: entry.index, term: entry.term });
+            let position = LogPosition { index: entry.index, term: entry.term };
+            self.terms.append(position);
+            self.lineage.append(position, &entry.data);
             self.cache_bytes += entry.data.len();
             self.cache.push_back(entry);
         }
@@ -301,7 +307,7 @@ mod tests {
         let hard_state = HardState { term: 1, vote: 0, commit: 1 };
         log.append(&LogWrite { entries: (2..22).map(entry).collect(), hard_state }).unwrap();
         let alone = ConfState::from((vec![1], vec![]));
-        let mut log = CachedLog::open(Box::new(log), alone, 1).unwrap();
+        let mut log = CachedLog::open(Box::new(log), alone, &[], 1).unwrap();
         let read = |log: &CachedLog, can_wait| {
             let get =
                 |index| log.entries(index, index + 1, None, GetEntriesContext::empty(can_wait));

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
-use raft::{Config, RawNode, StateRole};
+use raft::{Config, GetEntriesContext, RawNode, StateRole};
 
 use super::cached_log::CachedLog;
 use super::log::{EntryData, LogStore};
@@ -40,6 +40,17 @@ pub struct DriverConfig {
     /// A follower becomes a candidate after this many ticks without a message of the leader, or up to
     /// twice as many.
     pub election_ticks: usize,
+}
+
+/// What the store has of consensus.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Stored<'s> {
+    /// The newest entry whose changes are in the store.
+    pub applied: u64,
+    /// The list of members at that entry.
+    pub configuration: &'s [u8],
+    /// What [`Driver::changed_lineage`] has returned last. Empty in the data of earlier releases.
+    pub lineage: &'s [u8],
 }
 
 /// A committed entry. The caller applies entries in the order in which it gets them.
@@ -89,15 +100,14 @@ impl std::fmt::Debug for Driver {
 }
 
 impl Driver {
-    /// Opens the log. `applied` is the newest entry whose changes are in the store, and
-    /// `configuration` is the list of members that the store has with them.
+    /// Opens the log.
     pub fn open(
         config: DriverConfig,
         log: Box<dyn LogStore>,
-        configuration: &[u8],
-        applied: u64,
+        stored: Stored<'_>,
     ) -> Result<Self, Fault> {
-        let view = CachedLog::open(log, members::decode(configuration)?, applied)?;
+        let Stored { applied, configuration, lineage } = stored;
+        let view = CachedLog::open(log, members::decode(configuration)?, lineage, applied)?;
         let raft = Config {
             id: config.member,
             election_tick: config.election_ticks,
@@ -165,6 +175,7 @@ impl Driver {
         from: u64,
         message: metastore_proto::peer::Message,
     ) -> Result<(), Refused> {
+        self.check_history(from, &message)?;
         let raft = &self.node.raft;
         let known = Known {
             member: raft.id,
@@ -248,7 +259,9 @@ impl Driver {
         }
         for message in messages {
             let (to, kind) = (message.to, message.get_msg_type());
-            let message = (to, wire::to_wire(message));
+            let lineage = self.lineage_for(&message);
+            let message =
+                (to, metastore_proto::peer::Message { lineage, ..wire::to_wire(message) });
             if self.unsynced.must_hold(leads, kind) {
                 self.unsynced.hold(message);
             } else {
@@ -349,6 +362,16 @@ impl Driver {
         self.node.mut_store().truncate(index, keep)
     }
 
+    /// Entries from `index` on, committed or not: at least one if there is any, and about 16 MiB at most.
+    pub fn entries_from(&mut self, index: u64) -> Result<Vec<Committed>, Fault> {
+        let log = &self.node.raft.raft_log;
+        let entries = log.entries(index, TURN_BYTES_MAX, GetEntriesContext::empty(false));
+        self.node.mut_store().check_reads()?;
+        let entries =
+            entries.map_err(|error| damaged(format!("entry {index} of the raft log: {error}")))?;
+        entries.into_iter().map(committed).collect()
+    }
+
     /// The newest entry that was known to be committed when the log was opened. A restart applies
     /// all entries up to it before it answers clients. To be called before the first turn.
     pub fn committed_at_open(&self) -> u64 {
@@ -385,7 +408,8 @@ mod tests {
         let mut log = MemoryLog::starting_at(1, 1);
         log.append(&LogWrite { entries: entries.collect(), hard_state })?;
         let alone = Members { voters: vec![1], learners: Vec::new() };
-        Driver::open(CONFIG, Box::new(log), &members::encode(&alone), 1)
+        let configuration = &members::encode(&alone);
+        Driver::open(CONFIG, Box::new(log), Stored { applied: 1, configuration, lineage: &[] })
     }
 
     #[test]

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::log_memory::MemoryLog;
 use super::members::{self, Members};
-use super::{Driver, DriverConfig, EntryData};
+use super::{Driver, DriverConfig, EntryData, Stored};
 
 /// The index and the term of the entry before the first one.
 const BASE: u64 = 5;
@@ -14,7 +14,8 @@ fn driver() -> Driver {
     let members = Members { voters: vec![1, 2, 3], learners: vec![4] };
     let config = DriverConfig { member: 1, election_ticks: 4 };
     let log = Box::new(MemoryLog::starting_at(BASE, 1));
-    Driver::open(config, log, &members::encode(&members), BASE).unwrap()
+    let configuration = &members::encode(&members);
+    Driver::open(config, log, Stored { applied: BASE, configuration, lineage: &[] }).unwrap()
 }
 
 #[derive(Debug, Clone)]
@@ -46,6 +47,8 @@ fn message() -> impl Strategy<Value = pb::Message> {
         )| {
             let entries = if kind == 3 { entries } else { Vec::new() };
             let context = bytes::Bytes::from_static(context);
+            let tenures = vec![pb::Tenure { term: log_term, first: reject_hint, checksum: kind }];
+            let lineage = reject.then_some(pb::Lineage { tenures, commit });
             pb::Message {
                 kind,
                 term,
@@ -57,6 +60,7 @@ fn message() -> impl Strategy<Value = pb::Message> {
                 reject,
                 reject_hint,
                 context,
+                lineage,
             }
         },
     )

@@ -55,6 +55,7 @@
 //! | `log.rs` | what must a log be able to do? The port [`LogStore`] |
 //! | `cached_log.rs` | how does the library read the log? |
 //! | `terms.rs` | which term does an entry have? |
+//! | `lineage.rs`, `histories.rs` | do two logs belong to the same history, and how do members find out? |
 //! | `files/` | the log of production, on disk |
 //! | `log_memory.rs` | the log of tests and of the simulator, which forgets what was not synced |
 //! | `slog_bridge.rs` | where do the library's log messages go? |
@@ -64,6 +65,8 @@ mod commands;
 mod driver;
 mod election;
 pub mod files;
+mod histories;
+mod lineage;
 pub mod log;
 pub mod log_memory;
 pub mod members;
@@ -78,7 +81,7 @@ pub mod wire;
 #[cfg(test)]
 mod hostile_tests;
 
-pub use driver::{Committed, Driver, DriverConfig, NotAppended, Turn};
+pub use driver::{Committed, Driver, DriverConfig, NotAppended, Stored, Turn};
 pub use log::{EntryData, HardState, LogEntry, LogStart, LogStore, LogWrite};
 pub use members::Members;
 pub use proposal::{Proposal, ProposalId, TraceContext};

@@ -3,6 +3,7 @@
 use raft::StateRole;
 
 use super::driver::Driver;
+use super::terms::LogPosition;
 
 /// The raft role of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -114,6 +115,11 @@ impl Driver {
     /// The newest entry of the log.
     pub fn last_index(&self) -> u64 {
         self.node.raft.raft_log.last_index()
+    }
+
+    /// Whether the log has this entry.
+    pub fn has_entry(&self, entry: LogPosition) -> bool {
+        self.node.raft.raft_log.match_term(entry.index, entry.term)
     }
 
     /// The term of the newest entry of the log.

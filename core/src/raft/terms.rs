@@ -43,6 +43,11 @@ impl Terms {
         LogPosition { index: self.last_index, term: newest.term }
     }
 
+    /// The first entry of each term that begins behind the base.
+    pub fn firsts(&self) -> &[LogPosition] {
+        &self.changes
+    }
+
     /// The term of an entry or of the base. `None`: the log does not have that entry.
     pub fn of(&self, index: u64) -> Option<u64> {
         let is_known = (self.base.index..=self.last_index).contains(&index);

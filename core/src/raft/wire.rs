@@ -39,6 +39,15 @@ pub enum Refused {
          the disk has lost entries that were synced"
     )]
     Lost { commit: u64, last_index: u64 },
+    /// The log of the sender belongs to another history (`lineage.rs`). `has_majority`: the sender leads, and a majority
+    /// has accepted its history.
+    #[error("the log of the sender belongs to another history")]
+    OtherHistory { has_majority: bool },
+}
+
+/// Whether the message is one with which a leader sends entries.
+pub fn is_append(message: &wire::Message) -> bool {
+    message.kind == MessageType::MsgAppend as u32
 }
 
 pub(super) fn to_wire(message: Message) -> wire::Message {
@@ -59,6 +68,7 @@ pub(super) fn to_wire(message: Message) -> wire::Message {
         reject,
         reject_hint,
         context: message.context,
+        lineage: None,
     }
 }
 

@@ -95,7 +95,11 @@ impl Replica {
     fn apply_group(&mut self, group: Vec<Decoded>, outputs: &mut Outputs) -> Result<(), Fault> {
         let mut left = group.into_iter();
         while left.len() > 0 {
+            let before = self.applied.index;
             let decided = self.decide(&mut left)?;
+            if let Some(lineage) = self.driver.changed_lineage(before, self.applied.index) {
+                self.writer.set_lineage(&lineage);
+            }
             self.write_group(&decided)?;
             outputs.wrote = true;
             self.answer_group(decided, outputs);

@@ -6,6 +6,7 @@
 //! proposals of the turn, and the following turn applies them. With other members nothing waits for the disk: a
 //! later turn takes the result.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use metastore_proto::peer::Progress;
@@ -29,7 +30,9 @@ use super::steady_time::SteadyTime;
 use super::store_writer::StoreWriter;
 use super::write_times::{TurnTimes, WriteTimes};
 use crate::domain::{Fault, Machine};
-use crate::raft::{Committed, Driver, DriverConfig, LogStore, Role, Standing, TraceContext};
+use crate::raft::{
+    Committed, Driver, DriverConfig, LogStore, Role, Standing, Stored, TraceContext,
+};
 use crate::store::{Applied, Store};
 
 /// One member's state machine and its consensus.
@@ -73,6 +76,8 @@ pub struct Replica {
     /// Some member may still need the entries of the log from this index on. 0: not known yet.
     pub(super) keep_from: u64,
     pub(super) behind: Behind,
+    /// The members that were logged to have another history.
+    pub(super) other_histories: BTreeSet<u64>,
     /// On the leader: the followers' progress, to be sent with the next raft messages.
     pub(super) untold_progress: Vec<Progress>,
     /// The newest entry that the turn before knew to be committed.
@@ -107,7 +112,12 @@ impl Replica {
         let driver_config =
             DriverConfig { member: config.member, election_ticks: config.election_ticks };
         let applied = recovered.applied;
-        let driver = Driver::open(driver_config, log, &recovered.configuration, applied.index)?;
+        let (configuration, lineage) = (&recovered.configuration, &recovered.lineage);
+        let driver = Driver::open(
+            driver_config,
+            log,
+            Stored { applied: applied.index, configuration, lineage },
+        )?;
         let machine = recovered.machine;
         for (id, ttl) in machine.leases.iter() {
             leases.granted(id, ttl, 0);
@@ -121,6 +131,7 @@ impl Replica {
             replay_until: driver.committed_at_open(),
             keep_from: 0,
             behind: Behind::new(config.election_timeout_ms),
+            other_histories: BTreeSet::new(),
             untold_progress: Vec::new(),
             last_commit: 0,
             driver,

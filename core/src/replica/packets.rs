@@ -38,6 +38,10 @@ impl Replica {
             match self.driver.step(from, message) {
                 Ok(()) => {}
                 Err(lost @ Refused::Lost { .. }) if is_member => return Err(damaged(lost)),
+                Err(Refused::OtherHistory { has_majority }) if is_member => {
+                    self.meet_other_history(from, has_majority, outputs);
+                    return Ok(());
+                }
                 Err(refused) => {
                     refuse(from, "raft message", refused, outputs);
                     return Ok(());
@@ -63,6 +67,22 @@ impl Replica {
             refuse(from, "proposal", "the sender is not a member yet", outputs);
         }
         Ok(())
+    }
+
+    /// The volumes of several members were set back to copies of different moments, and `from` has another history.
+    /// If that is the history of a majority, this member must take it over.
+    fn meet_other_history(&mut self, from: u64, has_majority: bool, outputs: &mut Outputs) {
+        if has_majority {
+            self.board.show_diverged();
+            outputs.is_different = true;
+        }
+        if self.other_histories.insert(from) {
+            tracing::error!(
+                member = format!("{from:x}"),
+                "another member has a different history, as after a restore of copies from different moments; the \
+                 history of a majority wins, so start all members"
+            );
+        }
     }
 
     fn hear_leader(&mut self, leader: u64, packet: Packet, outputs: &mut Outputs) {

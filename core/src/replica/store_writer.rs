@@ -59,6 +59,11 @@ impl StoreWriter {
         self.batch.set_configuration(&members::encode(members));
     }
 
+    /// Adds the newest terms of the log to the next write.
+    pub(super) fn set_lineage(&mut self, lineage: &[u8]) {
+        self.batch.set_lineage(lineage);
+    }
+
     /// Writes all mutations that were added, with the new state of the machine. Readers see them on
     /// return.
     pub(super) fn write(&mut self, machine: &Machine, applied: Applied) -> Result<(), Fault> {

@@ -5,6 +5,8 @@ use metastore_proto::peer::Forwarded;
 use super::member::Replica;
 use super::outputs::{Answer, Outcome, Outputs, Unavailable};
 use super::proposals::{Arrival, Own};
+use super::propose::Proposer;
+use crate::domain::Command;
 use crate::raft::{EntryData, NotAppended, Proposal, Role, Standing, payload};
 
 /// A proposal waits for a leader for 5 seconds plus 1.5 election timeouts. That is less than the
@@ -27,6 +29,7 @@ impl Replica {
             self.give_up(counter, Unavailable::LeaderFailed, outputs);
         }
         if standing.role == Role::Leader {
+            self.name_leadership();
             // Proposals wait while the log syncs, so that they share the next sync. A new leader
             // first applies the entries of earlier terms, so that its clock continues from the
             // newest time mark.
@@ -67,6 +70,18 @@ impl Replica {
         {
             let packet = outputs.packet_to(standing.leader);
             (packet.boot, packet.forwarded_until) = (self.config.boot, Some(newest));
+        }
+    }
+
+    /// Appends a command without effect as the second entry of a term, so that the first message of the term can name
+    /// this leadership (`raft/lineage.rs`).
+    fn name_leadership(&mut self) {
+        if !self.driver.is_alone() && self.driver.lacks_second_entry() {
+            let proposer = Proposer { member: self.config.member, boot: self.config.boot };
+            let nothing = Command::LeaseCheckpoint(Vec::new());
+            let entry = payload::entry(&proposer.proposal(self.internal_counters.issue(), nothing));
+            // If the entry is refused, the next turn tries again.
+            let _tried = self.driver.propose(vec![entry]);
         }
     }
 

@@ -5,7 +5,8 @@ use bytes::Bytes;
 use super::batch::Batch;
 use super::codec::{self, decode_number};
 use super::columns::{
-    Column, FORMAT, LEVEL, META_ALARMS, META_CONFIGURATION, META_FORMAT, META_LEVEL, META_STATE,
+    Column, FORMAT, LEVEL, META_ALARMS, META_CONFIGURATION, META_FORMAT, META_LEVEL, META_LINEAGE,
+    META_STATE,
 };
 use super::engine::{Cursor, Reads};
 use super::state::{Applied, StateRow};
@@ -25,6 +26,8 @@ pub struct Recovered {
     pub applied: Applied,
     /// The list of members, as the raft library encodes it. Empty in a new directory.
     pub configuration: Bytes,
+    /// The row `meta/lineage`; empty if there is none.
+    pub lineage: Bytes,
 }
 
 /// What a crash would leave.
@@ -66,7 +69,8 @@ impl Store {
         self.counts().load(reads)?;
         let applied = Applied { index: state.applied_index, term: state.applied_term };
         let configuration = reads.get(Column::Meta, META_CONFIGURATION)?.unwrap_or_default();
-        Ok(Recovered { machine, applied, configuration })
+        let lineage = reads.get(Column::Meta, META_LINEAGE)?.unwrap_or_default();
+        Ok(Recovered { machine, applied, configuration, lineage })
     }
 
     /// Writes the first rows of a new directory, durably. `batch` has all of them but the format and the level.

@@ -5,7 +5,7 @@
 
 use super::batch::Batch;
 use super::codec::{self, encode_number};
-use super::columns::{Column, META_CONFIGURATION, META_STATE};
+use super::columns::{Column, META_CONFIGURATION, META_LINEAGE, META_STATE};
 use super::engine::Reads;
 use crate::domain::mvcc::{DeadTotals, Totals};
 use crate::domain::{Fault, Machine, Revision};
@@ -120,6 +120,11 @@ impl Batch {
             totals: machine.totals,
         };
         self.put(Column::Meta, &[META_STATE], &[&row.encode()]);
+    }
+
+    /// Adds the row `meta/lineage`.
+    pub fn set_lineage(&mut self, encoded: &[u8]) {
+        self.put(Column::Meta, &[META_LINEAGE], &[encoded]);
     }
 
     /// Adds the list of members, as the raft library encodes it.

@@ -8,7 +8,7 @@
 use libfuzzer_sys::fuzz_target;
 use metastore_core::raft::log_memory::MemoryLog;
 use metastore_core::raft::members::{self, Members};
-use metastore_core::raft::{Driver, DriverConfig};
+use metastore_core::raft::{Driver, DriverConfig, Stored};
 use metastore_proto::peer::Packet;
 use prost::Message;
 
@@ -20,7 +20,8 @@ fuzz_target!(|data: &[u8]| {
     let members = Members { voters: vec![1, SENDER, 3], learners: Vec::new() };
     let config = DriverConfig { member: 1, election_ticks: 4 };
     let log = Box::new(MemoryLog::starting_at(BASE.0, BASE.1));
-    let opened = Driver::open(config, log, &members::encode(&members), BASE.0);
+    let configuration = &members::encode(&members);
+    let opened = Driver::open(config, log, Stored { applied: BASE.0, configuration, lineage: &[] });
     let mut driver = opened.expect("a sound log opens");
     let mut rest = data;
     while let Some((length, more)) = rest.split_first_chunk::<2>() {

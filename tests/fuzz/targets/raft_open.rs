@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use metastore_core::raft::log_memory::MemoryLog;
-use metastore_core::raft::{
+use metastore_core::raft::{Stored,
     Driver, DriverConfig, HardState, LogEntry, LogStore, LogWrite, payload,
 };
 use metastore_fuzz::Input;
@@ -23,6 +23,8 @@ fuzz_target!(|data: &[u8]| {
         return;
     };
     let Some(configuration) = input.short_bytes() else { return };
+    // Half of the inputs have a stored lineage: their last bytes.
+    let lineage = data.rchunks(40).next().filter(|_| vote % 2 == 0).unwrap_or_default();
     // Entries come without gaps: `Contents::add` sees to that.
     let mut entries = Vec::new();
     while let (Some(kind), Some([term]), Some(data)) =
@@ -35,7 +37,8 @@ fuzz_target!(|data: &[u8]| {
     let hard_state = HardState { term, vote, commit };
     log.append(&LogWrite { entries, hard_state }).expect("memory takes it");
     let config = DriverConfig { member: MEMBER, election_ticks: 10 };
-    let Ok(mut driver) = Driver::open(config, Box::new(log), configuration, applied) else {
+    let stored = Stored { applied, configuration, lineage };
+    let Ok(mut driver) = Driver::open(config, Box::new(log), stored) else {
         return;
     };
     for _ in 0..TURNS_MAX {

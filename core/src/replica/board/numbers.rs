@@ -114,6 +114,7 @@ pub(super) struct Process {
     pub(super) is_behind: AtomicBool,
     pub(super) is_different: AtomicBool,
     pub(super) was_different: AtomicBool,
+    pub(super) has_diverged: AtomicBool,
 }
 
 #[derive(Debug, Default)]

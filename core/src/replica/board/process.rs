@@ -92,6 +92,15 @@ impl Board {
         self.process.is_different.store(true, Ordering::Relaxed);
     }
 
+    /// Whether a majority of the members has another history. Then the log of this member is as wrong as its rows.
+    pub fn has_diverged(&self) -> bool {
+        self.process.has_diverged.load(Ordering::Relaxed)
+    }
+
+    pub(in crate::replica) fn show_diverged(&self) {
+        self.process.has_diverged.store(true, Ordering::Relaxed);
+    }
+
     /// Whether this member has replaced its rows, because they differed from those of a majority.
     pub fn was_different(&self) -> bool {
         self.process.was_different.load(Ordering::Relaxed)

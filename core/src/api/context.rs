@@ -11,10 +11,11 @@ use metastore_proto::rpcs::Kind;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
-use tonic::Code;
+use tonic::{Code, Status};
 
 use super::abuse::Abuse;
 use super::arrivals::Arrivals;
+use super::etcd::status;
 use super::limits::{Budget, Busiest, Held, Places, Rates};
 use super::lines::Lines;
 use super::metrics::Metrics;
@@ -57,7 +58,10 @@ pub struct Context {
     pub slow: SlowCalls,
     pub traces: Traces,
     pub peers: Peers,
+    /// Held by the leader from the check of a change of members until its outcome.
+    pub(super) changing_members: tokio::sync::Mutex<()>,
     is_leaderless: Notify,
+    is_unfit: Notify,
     pub hooks: Hooks,
     /// The variables that the sidecar sent last. Locked while settings change.
     pub(super) handed: Mutex<Option<Variables>>,
@@ -121,7 +125,9 @@ impl Context {
             slow: SlowCalls::default(),
             traces: parts.traces,
             peers: Peers::default(),
+            changing_members: tokio::sync::Mutex::default(),
             is_leaderless: Notify::new(),
+            is_unfit: Notify::new(),
             hooks,
             handed: Mutex::default(),
             settings: ArcSwap::from_pointee(settings),
@@ -143,13 +149,24 @@ impl Context {
         ![0, self.identity.member_id].contains(&leader) && !self.is_connected(leader)
     }
 
-    /// Returns when this member has known no leader for three election timeouts.
-    pub async fn leaderless(&self) {
-        self.is_leaderless.notified().await;
+    /// Returns the error that ends a stream, when its client should go to another member: this one is unfit, or has known
+    /// no leader for three election timeouts and the client `needs_leader`.
+    pub async fn dismissal(&self, needs_leader: bool) -> Status {
+        loop {
+            let leaderless = self.is_leaderless.notified();
+            tokio::select! {
+                () = leaderless, if needs_leader => return status::NO_LEADER.into(),
+                () = self.is_unfit.notified() => match self.board.unfit() {
+                    // Kubernetes knows this error, and opens its watches again.
+                    Some(_) if needs_leader => return status::NO_LEADER.into(),
+                    Some(why) => return status::unfit(why),
+                    None => {}
+                },
+            }
+        }
     }
 
-    /// Wakes the callers of [`Self::leaderless`] while this member has no leader. One task runs
-    /// this for all streams.
+    /// Wakes the callers of [`Self::dismissal`]. One task runs this for all streams.
     pub async fn watch_for_leader(self: Arc<Self>) {
         let mut since = Instant::now();
         loop {
@@ -159,6 +176,9 @@ impl Context {
                 since = Instant::now();
             } else if since.elapsed() >= 3 * timeout {
                 self.is_leaderless.notify_waiters();
+            }
+            if self.board.unfit().is_some() {
+                self.is_unfit.notify_waiters();
             }
         }
     }
@@ -207,7 +227,7 @@ impl Context {
     }
 
     /// Whether this member is a learner that waits for an operator to promote it. A learner that
-    /// replaces a lost volume does not count: it is promoted automatically, and serves all RPCs.
+    /// replaces a lost volume does not count: it is unfit until it is promoted automatically.
     pub fn serves_as_learner(&self) -> bool {
         let own = |member: &Member| member.id == self.identity.member_id;
         self.board.role() == Role::Learner

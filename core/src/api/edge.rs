@@ -23,7 +23,7 @@ use crate::clock;
 use crate::domain::alarm::{AlarmCause, Alarms};
 use crate::domain::effects::Response;
 use crate::domain::{Command, Rejection};
-use crate::replica::{Board, Input, Outcome, Unavailable};
+use crate::replica::{Board, Input, Outcome, Unavailable, Unfit};
 
 /// The timeout for a place in the queue, unless METASTORE_RATE_LIMIT_WAIT is longer. A client that
 /// sends a burst exceeds no rate limit, and a disk may stall for seconds.
@@ -96,6 +96,9 @@ impl Edge {
             Alarms::new(board.alarms()).refuse_growth().map_err(status::rejected)?;
         }
         if let Err(cause) = self.context.quota.reserve_growth(&command) {
+            if cause == AlarmCause::Disk && board.is_spare() {
+                return Err(status::unfit_to_write(Unfit::DiskFull));
+            }
             self.raise_no_space(cause).await;
             return Err(status::rejected(Rejection::NoSpace));
         }
@@ -250,6 +253,9 @@ impl Edge {
         let context = &self.context;
         if context.board.reads_are_linear() {
             return Ok(());
+        }
+        if let Some(why) = context.board.unfit() {
+            return Err(status::unfit(why));
         }
         let Joined { round, is_first } = context.reads.join(self.thread);
         if is_first {

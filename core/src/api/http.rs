@@ -98,6 +98,9 @@ async fn unhealthy(edge: &Edge, excluded: &[&str], is_local: bool) -> Option<Str
             return Some(format!("ALARM {name}"));
         }
     }
+    if let Some(why) = board.unfit() {
+        return Some(why.to_string());
+    }
     if is_local {
         return local_read(edge).err().map(|reason| format!("RANGE ERROR:{reason}"));
     }
@@ -128,6 +131,9 @@ async fn ready(edge: &Edge, reads: bool) -> Vec<Check> {
         (LINEARIZABLE_READ, linear),
         ("non_learner", fails(board.role() == Role::Learner, "not supported for learner")),
     ];
+    if let Some(why) = board.unfit() {
+        checks.push(("serving", Err(why.to_string())));
+    }
     if board.phase() == Phase::Draining {
         checks.push(("draining", Err("the member is stopping".to_owned())));
     }

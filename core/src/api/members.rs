@@ -1,41 +1,35 @@
-//! Changes of the cluster's members: asked at any member, decided by the leader.
+//! Changes of the cluster's members: asked at any member, carried out by the leader.
 //!
-//! The leader checks here what only it knows: which members are connected, and how much of the log
-//! they have. What follows from the list of members alone is decided when the command is applied
-//! (`domain/membership.rs`).
+//! This file asks, waits and proposes. It decides nothing: the rules are in `domain/admission.rs` and
+//! `domain/vacancy.rs`, where the simulator runs them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use metastore_proto::peer::members_request::Kind;
 use metastore_proto::peer::{Introduction, MembersRequest, MembersResponse};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Status};
 
 use super::context::Context;
 use super::edge::Edge;
 use super::etcd::status;
-use super::peer::connect;
+use super::peer::{ANSWER_TIMEOUT, answered, meet};
 use crate::domain::Command;
-use crate::domain::member::Member;
-use crate::domain::membership::MemberChange;
+use crate::domain::admission::{Admitted, Applicant, Refusal, Request};
 use crate::replica::{Follower, Input, Role};
 
 /// The pause before the next leader is asked.
 const RETRY: Duration = Duration::from_millis(50);
-/// A member that asks to join must answer the leader within this time.
-const PRESENT_WITHIN: Duration = Duration::from_secs(2);
+/// The URLs of an applicant at which the leader looks for it.
+const URLS_MAX: usize = 4;
 /// Set in each random member id, so that the id cannot be mistaken for a small number.
 const ID_BIT: u64 = 1 << 63;
 
 /// Asks the leader, whichever member that is.
 pub async fn change(edge: &Edge, mut request: MembersRequest) -> Result<MembersResponse, Status> {
     let context = &edge.context;
-    if request.kind() == Kind::Join
-        && waits_for_new_member(context)
-        && let Some(announced) = announced(&context.board.members(), &request)
-    {
-        return Ok(answer(context, announced.id));
-    }
     if matches!(request.kind(), Kind::Add | Kind::Join) && request.id == 0 {
         // The id is chosen before the retries, so that they add only one member.
         request.id = rand::random::<u64>() | ID_BIT;
@@ -43,6 +37,11 @@ pub async fn change(edge: &Edge, mut request: MembersRequest) -> Result<MembersR
     let until = Instant::now() + context.request_timeout();
     let mut may_be_done = false;
     loop {
+        if request.kind() == Kind::Join
+            && let Some(id) = fill_vacancy(context, &applicant(&request)).await
+        {
+            return Ok(MembersResponse { is_needed: true, ..answer(context, id) });
+        }
         let asked = if context.board.role() == Role::Leader {
             change_as_leader(edge, request.clone()).await
         } else if let Some(mut leader) = context.peers.client(context.board.leader()) {
@@ -92,45 +91,78 @@ pub async fn change_as_leader(
     request: MembersRequest,
 ) -> Result<MembersResponse, Status> {
     let context = &edge.context;
-    if context.board.role() != Role::Leader {
-        return Err(status::NOT_LEADER.into());
+    let is_present = request.kind() == Kind::Join && admit(context, &request).await?.replaces;
+    if is_present {
+        check_present(&request).await?;
     }
-    let id = request.id;
-    let change = match request.kind() {
-        Kind::Join => return join(edge, request).await,
-        Kind::Add => {
-            let member = Member {
-                id,
-                peer_urls: request.peer_urls,
-                is_learner: request.is_learner,
-                ..Member::default()
-            };
-            if context.board.members().iter().any(|known| known.id == id) {
-                return Ok(answer(context, id));
-            }
-            if !member.is_learner {
-                check_started(context, 1, 0)?;
-            }
-            // As in etcd, the new member counts as a voter that does not answer, also if it is a
-            // learner. A cluster with a single voter skips this check.
-            if context.board.members().iter().filter(|it| !it.is_learner).count() > 1 {
-                check_connected(context, 1, |it| !it.is_learner)?;
-            }
-            MemberChange::Add(member)
+    // Each check must see the change before it.
+    let one_at_a_time = timeout(context.request_timeout(), context.changing_members.lock()).await;
+    let _guard = one_at_a_time.map_err(|_late| status::TIMED_OUT)?;
+    let Admitted { id, changes, replaces } = admit(context, &request).await?;
+    if replaces {
+        if !is_present {
+            // The list has changed meanwhile. The caller asks again.
+            return Err(status::NOT_LEADER.into());
         }
-        Kind::Promote => {
-            check_in_step(context, id).await?;
-            MemberChange::Promote { id }
-        }
-        Kind::Remove => {
-            check_removal(edge, id).await?;
-            MemberChange::Remove { id }
-        }
-        Kind::Update => MemberChange::Update { id, peer_urls: request.peer_urls },
+        tracing::warn!(
+            urls = request.peer_urls.join(","),
+            "a member has lost its data: a new member at the same URL replaces it"
+        );
+    }
+    for change in changes {
+        edge.propose(None, Command::ChangeMember(change)).await?;
+    }
+    Ok(answer(context, id))
+}
+
+async fn admit(context: &Context, request: &MembersRequest) -> Result<Admitted, Status> {
+    let (id, peer_urls) = (request.id, request.peer_urls.clone());
+    let asked = match request.kind() {
+        Kind::Add => Request::Add { id, peer_urls, is_learner: request.is_learner },
+        Kind::Promote => Request::Promote { id },
+        Kind::Remove => Request::Remove { id },
+        Kind::Update => Request::Update { id, peer_urls },
+        Kind::Join => Request::Join(applicant(request)),
         Kind::Unspecified => return Err(Status::invalid_argument("unknown change of members")),
     };
-    edge.propose(None, Command::ChangeMember(change)).await?;
-    Ok(answer(context, id))
+    // The board has the followers' progress of the last tick, and a learner may have caught up since.
+    let until = Instant::now() + 2 * context.settings().raft.heartbeat_interval;
+    loop {
+        let roster =
+            context.board.roster(context.identity.member_id, |id| context.is_connected(id));
+        match roster.ok_or(status::NOT_LEADER)?.admit(asked.clone()) {
+            Err(Refusal::LearnerBehind) if Instant::now() < until => sleep(RETRY).await,
+            Err(refusal) => {
+                if refusal == Refusal::RemovesLeader {
+                    // The caller asks again, whichever member leads then.
+                    drop(hand_over(context).await);
+                }
+                return Err(refused(refusal, request));
+            }
+            Ok(admitted) => return Ok(admitted),
+        }
+    }
+}
+
+fn applicant(request: &MembersRequest) -> Applicant {
+    Applicant { id: request.id, peer_urls: request.peer_urls.clone(), volume: request.volume }
+}
+
+fn refused(refusal: Refusal, request: &MembersRequest) -> Status {
+    let urls = request.peer_urls.join(",");
+    match refusal {
+        Refusal::Unhealthy => status::UNHEALTHY.into(),
+        Refusal::TooFewStarted => status::TOO_FEW_STARTED.into(),
+        Refusal::NotFound => status::MEMBER_NOT_FOUND.into(),
+        Refusal::LearnerBehind => status::LEARNER_NOT_READY.into(),
+        Refusal::RemovesLeader => status::NOT_LEADER.into(),
+        Refusal::NotAnnounced => Status::failed_precondition(format!(
+            "the cluster has no member at {urls}; announce it: etcdctl member add NAME --peer-urls={urls}"
+        )),
+        Refusal::Alive(name) => Status::failed_precondition(format!(
+            "the member {name} at the same URL is alive; give each member a URL of its own"
+        )),
+    }
 }
 
 fn answer(context: &Context, id: u64) -> MembersResponse {
@@ -140,87 +172,28 @@ fn answer(context: &Context, id: u64) -> MembersResponse {
     // The list of members may still have the old URLs of this member, so its settings come first.
     let mut leader_urls = context.settings().member.advertise_peer_urls.clone();
     leader_urls.extend(listed.into_iter().flatten().cloned());
-    let votes = members.iter().any(|member| member.id == id && !member.is_learner);
-    MembersResponse {
-        id,
-        cluster_id: context.identity.cluster_id,
-        leader_urls,
-        is_needed: votes && lacks_second_voter(&members),
+    MembersResponse { id, cluster_id: context.identity.cluster_id, leader_urls, is_needed: false }
+}
+
+/// The id of the announced voter whose place the applicant gets without a leader, if enough voters confirm that.
+async fn fill_vacancy(context: &Context, applicant: &Applicant) -> Option<u64> {
+    let vacancy =
+        context.board.vacancy().filter(|it| it.is_for(applicant, &context.board.members()))?;
+    let mut asked = JoinSet::new();
+    let others = vacancy.voters.iter().filter(|id| **id != vacancy.id);
+    for mut voter in others.filter_map(|id| context.peers.client(*id)) {
+        asked.spawn(
+            async move { answered(ANSWER_TIMEOUT, voter.meet(Introduction::default())).await },
+        );
     }
-}
-
-/// A majority of the voters that there are after a change must be connected. `votes` selects the
-/// present members that vote after the change. `absent` is the number of new voters, which count as
-/// not connected.
-fn check_connected(
-    context: &Context,
-    absent: usize,
-    votes: impl Fn(&Member) -> bool,
-) -> Result<(), Status> {
-    let members = context.board.members();
-    let voters: Vec<_> = members.iter().filter(|it| votes(it)).collect();
-    let is_here =
-        |it: &&&Member| it.id == context.identity.member_id || context.is_connected(it.id);
-    let connected = voters.iter().filter(is_here).count();
-    if connected > (voters.len() + absent) / 2 { Ok(()) } else { Err(status::UNHEALTHY.into()) }
-}
-
-/// As in etcd, a quorum of the voters must have started. Counts `added` voters as not started, and `removed` started ones
-/// as gone. A second voter may always join the first one.
-fn check_started(context: &Context, added: usize, removed: usize) -> Result<(), Status> {
-    let members = context.board.members();
-    let voters = members.iter().filter(|member| !member.is_learner);
-    let started = voters.clone().filter(|member| !member.name.is_empty()).count() - removed;
-    let voters = voters.count() + added - removed;
-    let is_second = started == 1 && voters == 2;
-    if started > voters / 2 || is_second { Ok(()) } else { Err(status::TOO_FEW_STARTED.into()) }
-}
-
-/// A learner may vote when it has nine tenths of the entries, as in etcd.
-async fn check_in_step(context: &Context, id: u64) -> Result<(), Status> {
-    if !context.board.members().iter().any(|member| member.id == id && member.is_learner) {
-        // The change is refused when it is applied, with the reason.
-        return Ok(());
-    }
-    // The board has the followers' progress of the last tick, and the learner may have caught up
-    // since.
-    let until = Instant::now() + 2 * context.settings().raft.heartbeat_interval;
-    while !is_in_step(context, id) {
-        if context.board.role() != Role::Leader {
-            return Err(status::NOT_LEADER.into());
+    let mut log_ends = BTreeMap::from([(context.identity.member_id, context.board.log_end())]);
+    while !vacancy.is_confirmed(&log_ends) {
+        // Earlier releases say neither their id nor the end of their log.
+        if let Ok(Ok(answer)) = asked.join_next().await? {
+            log_ends.insert(answer.member_id, (answer.last_term, answer.last_index));
         }
-        if Instant::now() > until {
-            return Err(status::LEARNER_NOT_READY.into());
-        }
-        sleep(RETRY).await;
     }
-    check_connected(context, 0, |it| !it.is_learner || it.id == id)
-}
-
-fn is_in_step(context: &Context, id: u64) -> bool {
-    let followers = context.board.followers();
-    // A learner that was just added may not be in the list of followers yet.
-    let matched = followers.iter().find(|it| it.id == id).map_or(0, |it| it.matched);
-    matched.saturating_mul(10) >= context.board.commit_index().saturating_mul(9)
-}
-
-async fn check_removal(edge: &Edge, id: u64) -> Result<(), Status> {
-    let context = &edge.context;
-    let members = context.board.members();
-    let Some(member) = members.iter().find(|member| member.id == id) else {
-        return Err(status::MEMBER_NOT_FOUND.into());
-    };
-    if !member.is_learner {
-        check_started(context, 0, usize::from(!member.name.is_empty()))?;
-        check_connected(context, 0, |it| !it.is_learner && it.id != id)?;
-    }
-    if id == context.identity.member_id {
-        // A leader does not remove itself. It transfers the leadership, and the caller retries at
-        // the next leader.
-        drop(hand_over(context).await);
-        return Err(status::NOT_LEADER.into());
-    }
-    Ok(())
+    Some(vacancy.id)
 }
 
 /// Makes the voter that has most entries the leader.
@@ -244,109 +217,18 @@ pub async fn transfer(context: &Context, to: u64) -> Result<(), Status> {
     Ok(())
 }
 
-/// Gives a new volume the place of the member at its URLs. If that member was announced and has not started, the
-/// volume gets its id. If the member had another volume and is silent, the new volume gets another id, because the
-/// old one may have acknowledged entries that the new one lacks. The leader removes the old member later
-/// (`replica/ticks.rs`).
-async fn join(edge: &Edge, request: MembersRequest) -> Result<MembersResponse, Status> {
-    let context = &edge.context;
-    let members = context.board.members();
-    let change = |change| edge.propose(None, Command::ChangeMember(change));
-    let id = if let Some(announced) = announced(&members, &request) {
-        // Until the second of two voters starts, nothing can be committed, so the volume is not
-        // recorded. Another volume may safely get the id later: the first voter is in every quorum.
-        if announced.volume == 0 && !lacks_second_voter(&members) {
-            change(MemberChange::Take { id: announced.id, volume: request.volume }).await?;
-        }
-        announced.id
-    } else {
-        let successor = successor(context, &members, &request)?;
-        check_present(&request).await?;
-        tracing::warn!(
-            urls = request.peer_urls.join(","),
-            "a member has lost its data: a new member at the same URL replaces it"
-        );
-        change(MemberChange::Add(successor)).await?;
-        request.id
-    };
-    // Old learners are removed last: if this call ends early, their URL is still listed, and the volume asks again.
-    let is_left = |it: &&Member| it.id != id && it.is_learner && it.is_at(&request.peer_urls);
-    for left in members.iter().filter(is_left) {
-        change(MemberChange::Remove { id: left.id }).await?;
-    }
-    Ok(answer(context, id))
-}
-
-/// Checks that the joining volume answers at its peer URL. Otherwise any program could ask to join
-/// at the URL of a member that is restarting, and so have that member removed.
+/// Checks that the applicant answers at one of its peer URLs.
 async fn check_present(request: &MembersRequest) -> Result<(), Status> {
-    for url in &request.peer_urls {
-        let asking = async { connect(url).await?.meet(Introduction::default()).await.ok() };
-        if let Ok(Some(answer)) = timeout(PRESENT_WITHIN, asking).await
-            && answer.into_inner().volume == request.volume
-        {
-            return Ok(());
-        }
+    let mut why = String::new();
+    for url in request.peer_urls.iter().take(URLS_MAX) {
+        why = match meet(url, Introduction::default()).await {
+            Ok(answer) if answer.volume == request.volume => return Ok(()),
+            Ok(_other) => "another process answers there".to_owned(),
+            Err(why) => why,
+        };
     }
     let urls = request.peer_urls.join(",");
     Err(Status::failed_precondition(format!(
-        "the leader does not reach the new member at {urls}; check its peer URLs and the firewall"
+        "the leader does not reach the new member at {urls} ({why}); check its peer URLs and the firewall"
     )))
-}
-
-/// The learner that replaces the unreachable member at the peer URLs of the request.
-fn successor(
-    context: &Context,
-    members: &[Member],
-    request: &MembersRequest,
-) -> Result<Member, Status> {
-    let MembersRequest { id, peer_urls, volume, .. } = request;
-    let listed: Vec<_> = members.iter().filter(|member| member.is_at(peer_urls)).collect();
-    if listed.is_empty() {
-        let urls = peer_urls.join(",");
-        return Err(Status::failed_precondition(format!(
-            "the cluster has no member at {urls}; announce it: etcdctl member add NAME --peer-urls={urls}"
-        )));
-    }
-    let is_alive =
-        |it: &&&Member| context.is_connected(it.id) || it.id == context.identity.member_id;
-    if let Some(alive) = listed.iter().find(is_alive) {
-        return Err(Status::failed_precondition(format!(
-            "the member {} at the same URL is alive; give each member a URL of its own",
-            alive.name
-        )));
-    }
-    check_connected(context, 0, |it| !it.is_learner)?;
-    Ok(Member {
-        id: *id,
-        peer_urls: peer_urls.clone(),
-        is_learner: true,
-        // The successor of a learner from `etcdctl member add --learner` stays a learner.
-        is_joining: listed.iter().any(|member| !member.is_learner || member.is_joining),
-        volume: *volume,
-        ..Member::default()
-    })
-}
-
-/// The member that was added at the request's peer URLs, has not started, and is not assigned to
-/// another volume.
-fn announced<'m>(members: &'m [Member], request: &MembersRequest) -> Option<&'m Member> {
-    let new = |volume| {
-        let is_new = |it: &&Member| it.name.is_empty() && it.volume == volume;
-        members.iter().filter(|it| it.is_at(&request.peer_urls)).find(is_new)
-    };
-    new(request.volume).or_else(|| new(0))
-}
-
-/// Whether there are two voters, and one of them has not started.
-fn lacks_second_voter(members: &[Member]) -> bool {
-    let voters = members.iter().filter(|member| !member.is_learner);
-    let started = voters.clone().filter(|member| !member.name.is_empty()).count();
-    started == 1 && voters.count() == 2
-}
-
-/// Whether the cluster has no leader because its second voter has not started. The first voter then has every committed
-/// entry, and may give its data to the second one.
-fn waits_for_new_member(context: &Context) -> bool {
-    context.board.leader() == 0 && lacks_second_voter(&context.board.members())
 }

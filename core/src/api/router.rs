@@ -21,6 +21,7 @@ use super::limits::Connection;
 use super::record::CallRecord;
 use super::request_body::RequestBody;
 use super::{http as plain, rpc};
+use crate::replica::Unfit;
 
 /// Serves one request on the client port.
 pub async fn serve(
@@ -47,6 +48,8 @@ pub async fn serve(
         Status::from(status::NOT_FOR_LEARNER).into_http()
     } else if call.needs_leader() && context.board.leader() == 0 {
         Status::from(status::NO_LEADER).into_http()
+    } else if let Some(refused) = context.board.unfit().and_then(|why| send_away(rpc.rpc, why)) {
+        refused.into_http()
     } else {
         dispatch(call, body).await
     };
@@ -57,6 +60,17 @@ pub async fn serve(
 /// on a learner.
 fn is_for_learners(rpc: &Rpc) -> bool {
     matches!((rpc.service, rpc.method), (KV, "Range") | (MAINTENANCE, "Status" | "Snapshot"))
+}
+
+/// The error for an RPC that a member does not serve while it is unfit. The others need no other member, or let an
+/// operator look and repair. A linearizable read is refused when it asks for its ReadIndex.
+fn send_away(rpc: &Rpc, why: Unfit) -> Option<Status> {
+    match (rpc.service, rpc.method) {
+        (KV, "Range" | "RangeStream") | (CLUSTER, "MemberList") | (HEALTH, _) => None,
+        (MAINTENANCE, "Status" | "Hash" | "HashKV" | "Defragment" | "MoveLeader") => None,
+        (WATCH | LEASE, _) => Some(status::unfit(why)),
+        _ => Some(status::unfit_to_write(why)),
+    }
 }
 
 /// gRPC needs HTTP/2, as in etcd. A watch over HTTP/1.1 might be on the thread `http`, which gets no events.

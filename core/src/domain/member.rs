@@ -16,6 +16,11 @@ pub struct Member {
 }
 
 impl Member {
+    /// Whether a process has had this id, as far as the cluster knows. The first members count as started.
+    pub fn has_started(&self) -> bool {
+        !self.name.is_empty()
+    }
+
     /// Whether other members reach it at one of these URLs.
     pub fn is_at(&self, peer_urls: &[String]) -> bool {
         self.peer_urls.iter().any(|url| peer_urls.contains(url))

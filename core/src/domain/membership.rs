@@ -1,7 +1,7 @@
 //! Which changes of the cluster's members are allowed. Every member comes to the same result.
 //!
 //! What only the leader knows, such as which members are connected, is checked before the command
-//! is proposed (`api/members.rs`). The raft library is told of a change when it is applied.
+//! is proposed (`admission.rs`). The raft library is told of a change when it is applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,7 +60,7 @@ impl Membership {
                     && self
                         .members
                         .values()
-                        .any(|it| it.name.is_empty() && it.volume == member.volume);
+                        .any(|it| !it.has_started() && it.volume == member.volume);
                 // The id 0 stands for "none" everywhere, so no member can have it.
                 let is_taken =
                     id == 0 || self.members.contains_key(&id) || self.removed.contains(&id);
@@ -107,7 +107,7 @@ impl Membership {
             }
             MemberChange::Take { id, volume } => {
                 let member = self.known(id)?;
-                if !member.name.is_empty() || ![0, volume].contains(&member.volume) {
+                if member.has_started() || ![0, volume].contains(&member.volume) {
                     return Err(Rejection::MemberExists);
                 }
                 member.volume = volume;

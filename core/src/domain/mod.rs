@@ -13,9 +13,11 @@
 //! | which watchers get an event | `watch/registry.rs` |
 //! | when a lease ends | `lease/expiry.rs`, `lease/clock.rs` |
 //! | what an alarm forbids | `alarm.rs` |
-//! | which changes of the members are allowed | `membership.rs` |
+//! | which changes of the members are allowed | `admission.rs` (the leader, before it proposes), `membership.rs` |
+//! | when a voter gets its id without a leader | `vacancy.rs` |
 //! | when may a new cluster of several members begin | `founding.rs` |
 
+pub mod admission;
 pub mod alarm;
 pub mod command;
 pub mod effects;
@@ -32,6 +34,7 @@ pub mod rejection;
 pub mod revision;
 pub mod state_machine;
 pub mod txn;
+pub mod vacancy;
 pub mod version;
 pub mod view;
 pub mod watch;

@@ -58,6 +58,13 @@ impl MemoryLog {
         Self { disk: Arc::new(Mutex::new(disk)) }
     }
 
+    /// Another log with what is durable in this one.
+    pub fn copy(&self) -> Self {
+        let synced = self.disk.lock().synced.clone();
+        let disk = Disk { newest: synced.clone(), synced, ..Disk::default() };
+        Self { disk: Arc::new(Mutex::new(disk)) }
+    }
+
     /// Removes every entry, for good. The next one follows `base`.
     pub fn begin_anew(&self, base: LogPosition) {
         let mut disk = self.disk.lock();

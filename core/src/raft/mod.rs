@@ -86,4 +86,4 @@ pub use log::{EntryData, HardState, LogEntry, LogStart, LogStore, LogWrite};
 pub use members::Members;
 pub use proposal::{Proposal, ProposalId, TraceContext};
 pub use standing::{Follower, Role, Standing};
-pub use terms::{LogPosition, Terms};
+pub use terms::{Continuation, LogPosition, Terms};

@@ -26,7 +26,29 @@ pub struct Terms {
     changes: Vec<LogPosition>,
 }
 
+/// What becomes of a log when a snapshot replaces the rows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Continuation {
+    /// The log has the snapshot's entry, and stays: this member may have acknowledged later entries.
+    Keep,
+    /// The log begins again behind the snapshot's entry. Term and vote stay.
+    Reset,
+    /// The snapshot is older than the start of the log, and cannot be used.
+    TooOld,
+}
+
 impl Terms {
+    /// How this log goes on behind a snapshot with the entries up to `snapshot`. `has_diverged`: the log belongs to
+    /// another history, so equal terms prove nothing.
+    pub fn behind(&self, snapshot: LogPosition, has_diverged: bool) -> Continuation {
+        match self.of(snapshot.index) {
+            _ if has_diverged => Continuation::Reset,
+            Some(term) if term == snapshot.term => Continuation::Keep,
+            _ if snapshot.index < self.base.index => Continuation::TooOld,
+            _ => Continuation::Reset,
+        }
+    }
+
     /// The terms of an empty log, whose first entry will follow `base`.
     pub fn after(base: LogPosition) -> Self {
         Self { base, last_index: base.index, changes: Vec::new() }

@@ -8,12 +8,18 @@ use crate::domain::alarm::{Alarm, AlarmCause, AlarmKind, Alarms};
 /// change.
 pub(super) fn due_for_disk(member: u64, level: Level, alarms: &Alarms) -> Option<Command> {
     let (kind, cause) = (AlarmKind::NoSpace, AlarmCause::Disk);
-    let is_raised = alarms.all().contains(&Alarm { member, kind, cause });
-    match (level, is_raised) {
-        (Level::Low, false) => Some(Command::RaiseAlarm { member, kind, cause }),
-        (Level::Roomy, true) => Some(Command::ClearAlarm { member, kind, cause }),
-        (Level::Low, true) | (Level::Between, _) | (Level::Roomy, false) => None,
+    match (level, end_for_disk(member, alarms)) {
+        (Level::Low, None) => Some(Command::RaiseAlarm { member, kind, cause }),
+        (Level::Roomy, end) => end,
+        (Level::Low, Some(_)) | (Level::Between, _) => None,
     }
+}
+
+/// The command that clears the alarm of a member's disk; `None` if it is not raised.
+pub(super) fn end_for_disk(member: u64, alarms: &Alarms) -> Option<Command> {
+    let (kind, cause) = (AlarmKind::NoSpace, AlarmCause::Disk);
+    let is_raised = alarms.all().contains(&Alarm { member, kind, cause });
+    is_raised.then_some(Command::ClearAlarm { member, kind, cause })
 }
 
 /// Writes one line to the log for each alarm that is raised, and one when it is cleared.

@@ -90,8 +90,13 @@ impl Scene {
     }
 
     fn has_room(&self, for_deletes: u64, for_rewriting: u64) {
-        let measured =
-            Measured { level: Level::Between, for_growth: 0, for_deletes, for_rewriting };
+        let measured = Measured {
+            level: Level::Between,
+            for_growth: 0,
+            for_following: 0,
+            for_deletes,
+            for_rewriting,
+        };
         self.replica.board.room.measure(|| measured);
     }
 
@@ -189,7 +194,8 @@ fn the_alarm_of_the_disk_comes_and_goes() {
         (Level::Roomy, false),
         (Level::Between, false),
     ] {
-        let measured = Measured { level, for_growth: 0, for_deletes: 0, for_rewriting: 0 };
+        let measured =
+            Measured { level, for_growth: 0, for_following: 0, for_deletes: 0, for_rewriting: 0 };
         scene.replica.board.room.measure(|| measured);
         scene.pass(SECOND);
         let alarms = &scene.replica.machine().alarms;

@@ -26,9 +26,12 @@ use super::propose::InternalCounters;
 use super::questions::{Asker, Questions};
 use super::replication_times::ReplicationTimes;
 use super::room::Level;
+use super::spares::Spares;
 use super::steady_time::SteadyTime;
 use super::store_writer::StoreWriter;
+use super::vacancies::Scan;
 use super::write_times::{TurnTimes, WriteTimes};
+use crate::domain::vacancy::Vacancy;
 use crate::domain::{Fault, Machine};
 use crate::raft::{
     Committed, Driver, DriverConfig, LogStore, Role, Standing, Stored, TraceContext,
@@ -76,6 +79,8 @@ pub struct Replica {
     /// Some member may still need the entries of the log from this index on. 0: not known yet.
     pub(super) keep_from: u64,
     pub(super) behind: Behind,
+    scan: Scan,
+    pub(super) spares: Spares,
     /// The members that were logged to have another history.
     pub(super) other_histories: BTreeSet<u64>,
     /// On the leader: the followers' progress, to be sent with the next raft messages.
@@ -131,6 +136,8 @@ impl Replica {
             replay_until: driver.committed_at_open(),
             keep_from: 0,
             behind: Behind::new(config.election_timeout_ms),
+            scan: Scan::default(),
+            spares: Spares::new(config.election_timeout_ms),
             other_histories: BTreeSet::new(),
             untold_progress: Vec::new(),
             last_commit: 0,
@@ -267,6 +274,7 @@ impl Replica {
                 packet.progress.clone_from(&progress);
             }
             packet.messages.push(message);
+            self.tell_space(&standing, to, packet);
             if self.leads_in > 0 {
                 (packet.keep_from, packet.commit) = (self.keep_from, self.last_commit);
             }
@@ -326,6 +334,7 @@ impl Replica {
         self.driver.applied_to(self.applied.index);
         let standing = self.driver.standing();
         self.follow_turn(&standing);
+        self.show_vacancy(&standing)?;
         self.tell_sums(&standing, outputs);
         if !self.replications.is_empty() {
             let (followers, now) = (self.driver.followers(), (self.config.clock)());
@@ -429,10 +438,34 @@ impl Replica {
         }
     }
 
+    /// Publishes the place of an announced voter that this member may give away. To be called in each turn, before an entry
+    /// of that turn is acknowledged.
+    fn show_vacancy(&mut self, standing: &Standing) -> Result<(), Fault> {
+        let has_applied_all = self.is_recovered && self.applied.index >= standing.commit;
+        // A leader binds the id with an entry, unless no entry can be committed without the vacant voter.
+        let is_needed =
+            |it: &Vacancy| has_applied_all && (standing.leader == 0 || it.voters.len() == 2);
+        let log_end = (self.driver.last_term(), self.driver.last_index());
+        let vacancy = match Vacancy::of(self.machine.membership.members.values(), log_end)
+            .filter(is_needed)
+        {
+            Some(it) if self.scan.contests(&it, &mut self.driver, self.applied)? => None,
+            uncontested => uncontested,
+        };
+        self.board.show_vacancy(vacancy);
+        Ok(())
+    }
+
     fn show(&self, standing: &Standing) {
         self.board.show_standing(standing, self.applied, self.leads_in > 0);
         self.board.show_behind(self.behind.is_confirmed(self.now_ms));
         self.board.show_machine(&self.machine);
+        self.board.show_log_end(self.driver.last_term(), self.driver.last_index());
+        let leads =
+            self.leads_in > 0 && self.leads_in == standing.term && standing.role == Role::Leader;
+        self.board.show_has_roster(leads && !self.driver.is_changing_members());
+        let own = self.machine.membership.members.get(&self.config.member);
+        self.board.show_place(standing, own.is_some_and(|member| member.is_joining));
     }
 
     pub(super) fn show_time(&self) {

@@ -4,8 +4,9 @@
 //! Nothing here waits for the network. Other threads read rows through [`Reader`], and numbers from
 //! the [`Board`].
 //!
-//! `member.rs` has the fields of [`Replica`] and the order of a turn. Five more files have its
-//! methods for one subject each: `submit.rs`, `apply.rs`, `packets.rs`, `ticks.rs`, `differences.rs`.
+//! `member.rs` has the fields of [`Replica`] and the order of a turn. More files have its
+//! methods for one subject each: `submit.rs`, `apply.rs`, `packets.rs`, `ticks.rs`, `differences.rs`,
+//! `full_disk.rs`.
 //!
 //! | question | file |
 //! |---|---|
@@ -22,11 +23,13 @@
 //! | when sending all rows to another member costs too much | `transfer_cost.rs` |
 //! | whether all members have the same rows | `comparison.rs`, `differences.rs` |
 //! | whether its files are damaged, and whose snapshot they are | `integrity.rs` |
+//! | whether an announced voter may get its id without a leader | `vacancies.rs` |
 //! | how rows and ranges are read | `read.rs`, `slices.rs` |
 //! | how events are read from the event log | `event_log.rs`, `event_reads.rs`, `long_events.rs` |
 //! | which watchers get which events | `watch_hub.rs` |
 //! | when leases end | `lease_keeper.rs`, `expiry.rs` |
 //! | whether the disk has space for a command | `quota.rs`, `disk_share.rs`, `room.rs`, `delete_cost.rs` |
+//! | whether a member with a full disk steps aside | `spares.rs`, `full_disk.rs` |
 //! | when the alarm of the disk is raised, and what the log says of alarms | `alarms.rs` |
 //! | which time it is for the store | `steady_time.rs` |
 //! | what other threads see | `board/mod.rs` |
@@ -45,6 +48,7 @@ mod disk_share;
 mod event_log;
 mod event_reads;
 mod expiry;
+mod full_disk;
 pub mod inbox;
 mod integrity;
 mod lease_keeper;
@@ -61,15 +65,17 @@ mod replication_times;
 mod room;
 mod sent_rows;
 mod slices;
+mod spares;
 mod steady_time;
 mod store_writer;
 mod submit;
 mod ticks;
 mod transfer_cost;
+mod vacancies;
 pub mod watch_hub;
 mod write_times;
 
-pub use board::{Board, Operation, Phase};
+pub use board::{Board, Operation, Phase, Unfit};
 pub use bootstrap::{FIRST_BASE, bootstrap, remain_alone};
 pub use comparison::{Vote, is_confirmed};
 pub use config::ReplicaConfig;

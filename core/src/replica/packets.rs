@@ -34,7 +34,13 @@ impl Replica {
             refuse(from, "entry", cause(&fault), outputs);
             return Ok(());
         }
+        if let Some(lacks_space) = packet.lacks_space.filter(|_| is_member) {
+            self.spares.record_space(from, lacks_space);
+        }
         for message in std::mem::take(&mut packet.messages) {
+            if !self.has_space_for(&message) {
+                continue;
+            }
             match self.driver.step(from, message) {
                 Ok(()) => {}
                 Err(lost @ Refused::Lost { .. }) if is_member => return Err(damaged(lost)),
@@ -57,6 +63,9 @@ impl Replica {
             if standing.leader == from {
                 if packet.different_at > 0 && is_member {
                     self.hear_difference(from, packet.different_at, outputs);
+                }
+                if let Some(is_spare) = packet.is_spare {
+                    self.spares.record_word(standing.term, is_spare);
                 }
                 self.hear_leader(from, packet, outputs);
             }

@@ -7,7 +7,7 @@
 //! * The data has reached the quota (`Quota`). The alarm stays until it is disarmed, as in etcd, or
 //!   until a new quota has room for the data.
 //! * Little is free on the volume (`Disk`). Core clears this alarm when there is space again
-//!   (`alarms.rs`).
+//!   (`alarms.rs`). A member that the cluster can do without steps aside instead (`spares.rs`).
 //!
 //! # What happens while a volume fills, in this order
 //!
@@ -228,10 +228,11 @@ impl Quota {
     fn divide(&self, free: u64, inodes: Inodes) -> Measured {
         let share = self.share.load();
         let used = self.physical_bytes().cast_unsigned().saturating_add(self.ballast.bytes());
-        let for_growth = match inodes {
-            Inodes::Enough => share.disk.left(free, used).saturating_sub(share.keep_free_bytes),
+        let left = match inodes {
+            Inodes::Enough => share.disk.left(free, used),
             Inodes::Few | Inodes::Gone => 0,
         };
+        let for_growth = left.saturating_sub(share.keep_free_bytes);
         let level = match for_growth {
             0 => Level::Low,
             bytes if bytes > share.keep_free_bytes / 2 => Level::Roomy,
@@ -241,6 +242,7 @@ impl Quota {
         Measured {
             level,
             for_growth,
+            for_following: left.saturating_sub(share.keep_free_bytes / 2),
             for_deletes,
             for_rewriting: rewriting_bytes(share.keep_free_bytes),
         }

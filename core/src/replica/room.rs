@@ -40,6 +40,8 @@ pub struct Measured {
     pub level: Level,
     /// Bytes for writes that make the store grow.
     pub for_growth: u64,
+    /// Bytes for the leader's entries, while the cluster can do without this member (`spares.rs`).
+    pub for_following: u64,
     /// Bytes for deletes: all free space, with `for_growth` and the ballast.
     pub for_deletes: u64,
     /// The part of `for_deletes` that one compaction of RocksDB may need.
@@ -74,6 +76,7 @@ impl Default for Room {
         let measured = Measured {
             level: Level::Between,
             for_growth: u64::MAX,
+            for_following: u64::MAX,
             for_deletes: u64::MAX,
             for_rewriting: 0,
         };
@@ -138,6 +141,16 @@ impl Room {
         let fits = taken <= account.measured.for_growth;
         if fits {
             account.taken = taken;
+        }
+        fits
+    }
+
+    /// Reserves bytes for entries of the leader, until the next measurement. Answers whether there were enough.
+    pub fn reserve_following(&self, bytes: u64) -> bool {
+        let left = &mut self.account.lock().measured.for_following;
+        let fits = bytes < *left;
+        if fits {
+            *left -= bytes;
         }
         fits
     }
@@ -218,6 +231,7 @@ mod tests {
         Measured {
             level: Level::Between,
             for_growth: ends / 2,
+            for_following: 0,
             for_deletes: ends,
             for_rewriting: 32 * MIB,
         }

@@ -3,7 +3,6 @@
 
 use metastore_proto::peer::{LateMember, Progress};
 
-use super::alarms;
 use super::comparison::CAUGHT_UP_LAG_MAX;
 use super::member::Replica;
 use super::outputs::{Outputs, Unavailable};
@@ -24,7 +23,6 @@ impl Replica {
     pub fn tick(&mut self, outputs: &mut Outputs) -> Result<(), Fault> {
         self.driver.tick();
         self.board.show_tick(self.now_ms);
-        self.board.show_log_end(self.driver.last_term(), self.driver.last_index());
         // Expires proposals before their requests time out, so that each client learns that nothing
         // was proposed.
         for counter in self.own.expire(self.now_ms - self.patience_ms()) {
@@ -33,7 +31,11 @@ impl Replica {
         let standing = self.driver.standing();
         let followers = self.driver.followers();
         self.show_late(&standing, &followers, outputs);
+        self.follow_space(&standing, &followers);
         let is_due = self.now_ms >= self.own_proposals_at + OWN_PROPOSALS_MS;
+        if is_due {
+            self.propose_disk_alarms(&standing, &followers);
+        }
         if standing.role == Role::Leader {
             self.leave_the_lead_if_stuck(&followers);
             if is_due {
@@ -108,15 +110,8 @@ impl Replica {
         self.board.show_progress(progress);
     }
 
-    /// Proposes what is due: the alarm of this member's disk, and on the leader also the steps of a
-    /// join, lease checkpoints, and the revocation of expired leases.
+    /// On the leader: proposes the steps of a join, lease checkpoints, and the revocation of expired leases.
     fn propose_by_itself(&mut self) -> Result<(), Fault> {
-        let (member, level) = (self.config.member, self.board.room.level());
-        if self.is_recovered
-            && let Some(command) = alarms::due_for_disk(member, level, &self.machine.alarms)
-        {
-            self.propose_internal(command);
-        }
         if !self.leases.is_kept_here() {
             return Ok(());
         }

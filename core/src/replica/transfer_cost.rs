@@ -66,7 +66,13 @@ mod tests {
 
     fn show(board: &Board, level: Level, for_deletes: u64) {
         let for_rewriting = 20 << 20;
-        board.room.measure(|| Measured { level, for_growth: 0, for_deletes, for_rewriting });
+        board.room.measure(|| Measured {
+            level,
+            for_growth: 0,
+            for_following: 0,
+            for_deletes,
+            for_rewriting,
+        });
     }
 
     #[test]

@@ -59,6 +59,7 @@ pub(super) fn open(
         Some(identity) => reopen(settings, directory, identity, ballast)?,
         None => create(settings, directory, volumes, ballast)?,
     };
+    directory.mark_used()?;
     let proposer = Proposer { member: identity.member_id, boot: rand::rng().random() };
     let inbox = Arc::<Inbox>::default();
     let woken = Arc::clone(&inbox);

@@ -14,12 +14,14 @@ use crate::api::Edge;
 use crate::api::etcd::status;
 use crate::domain::membership::MemberChange;
 use crate::domain::{Command, Fault};
-use crate::replica::Board;
+use crate::replica::{Board, Unfit};
 use crate::store::directory::{Directory, Volume};
 
 /// The first pause between two checks for a leader. Each further pause is longer by this time, up
 /// to 1 s.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// How often a member that replaces a lost one checks whether it votes.
+const PROMOTION_POLL: Duration = Duration::from_millis(50);
 /// The pause before a member tries again to publish its name and its URLs.
 const PUBLISH_RETRY: Duration = Duration::from_secs(1);
 /// The pause between attempts to publish new peer URLs while another member is listed at them.
@@ -69,17 +71,22 @@ pub(super) async fn prepare_to_serve(
     })
 }
 
-/// Waits for a leader, and proposes the command again and again until it is applied.
+/// Waits for a leader, and proposes the command again and again until it is applied. A member that replaces a lost one
+/// then waits until it votes.
 async fn publish_when_led(edge: Arc<Edge>, command: Option<Command>) {
     let mut pause = POLL_INTERVAL;
     while edge.context.board.leader() == 0 {
         sleep(pause).await;
         pause = (pause + POLL_INTERVAL).min(PUBLISH_RETRY);
     }
-    let Some(command) = command else { return };
-    while let Err(status) = edge.propose(None, command.clone()).await {
+    while let Some(command) = command.clone()
+        && let Err(status) = edge.propose(None, command).await
+    {
         tracing::debug!(error = status.message(), "the member's client URLs are not published yet");
         sleep(PUBLISH_RETRY).await;
+    }
+    while edge.context.board.unfit() == Some(Unfit::Joining) {
+        sleep(PROMOTION_POLL).await;
     }
 }
 

@@ -13,6 +13,7 @@ use crate::clock;
 use crate::domain::Fault;
 use crate::domain::alarm::AlarmKind;
 use crate::replica::Board;
+use crate::replica::Unfit;
 use crate::store::{Store, Thoroughness};
 
 /// Less compacted history than this is not worth reclaiming, because reclaiming rewrites files.
@@ -142,7 +143,9 @@ impl Reclamation {
         let (board, now) = (&self.context.board, clock::monotonic_ms());
         let kept = board.logical_bytes();
         let deleted = self.context.quota.physical_bytes() - kept;
-        let is_full = board.has_alarm(AlarmKind::NoSpace) && deleted > WORTH_BYTES.max(kept / 4);
+        let lacks_space =
+            board.has_alarm(AlarmKind::NoSpace) || board.unfit() == Some(Unfit::DiskFull);
+        let is_full = lacks_space && deleted > WORTH_BYTES.max(kept / 4);
         let is_compacted =
             board.history_bytes().1 > self.task.compacted_bytes.load(Ordering::Acquire);
         (is_full || is_compacted && board.room.has_refused_lately(now))

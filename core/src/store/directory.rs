@@ -47,7 +47,7 @@ struct Sealed {
 }
 
 /// Identifies a data directory. A new directory at the same path is a different volume.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Volume {
     /// Random.
     pub number: u64,
@@ -57,6 +57,10 @@ pub struct Volume {
     /// even if the settings change later.
     #[serde(default)]
     pub environment: Option<Environment>,
+    /// The directory has had data. Without that data it must not pass for the same volume: its member may have
+    /// acknowledged entries.
+    #[serde(default)]
+    pub is_used: bool,
     /// The peer URLs of this member's settings at the last start. Empty: the member was alone, or
     /// has not started yet.
     #[serde(default)]
@@ -154,24 +158,34 @@ impl Directory {
         Ok(Some(sealed.identity))
     }
 
-    /// The volume number of this directory. It is drawn at the first call, and never changes.
+    /// The volume of this directory. Its number is drawn at the first call, and again if the data was lost.
     pub fn volume(&self) -> Result<Volume, Fault> {
         let path = self.path.join("VOLUME");
-        match std::fs::read(&path) {
+        let known: Option<Volume> = match std::fs::read(&path) {
             Ok(text) => serde_json::from_slice(&text)
-                .map_err(|error| damaged(format!("{}: {error}", path.display()))),
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                let number = rand::random::<u64>() | 1;
-                let volume = Volume {
-                    number,
-                    agreed: Vec::new(),
-                    environment: None,
-                    advertised: Vec::new(),
-                };
-                self.write_volume(&volume)?;
-                Ok(volume)
-            }
-            Err(error) => Err(io_fault(&path, "read", &error)),
+                .map_err(|error| damaged(format!("{}: {error}", path.display())))?,
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            Err(error) => return Err(io_fault(&path, "read", &error)),
+        };
+        let identity = self.path.join(IDENTITY);
+        let has_data =
+            identity.try_exists().map_err(|error| io_fault(&identity, "read", &error))?;
+        // Earlier releases do not set `is_used`, but store the peer URLs once they have data.
+        if let Some(volume) = known.filter(|it| has_data || !it.is_used && it.advertised.is_empty())
+        {
+            return Ok(volume);
+        }
+        let volume =
+            Volume { number: rand::random::<u64>() | 1, is_used: has_data, ..Volume::default() };
+        self.write_volume(&volume)?;
+        Ok(volume)
+    }
+
+    /// Records that the directory has data. To be called before its member answers any other.
+    pub fn mark_used(&self) -> Result<(), Fault> {
+        match self.volume()? {
+            volume if volume.is_used || !volume.advertised.is_empty() => Ok(()),
+            volume => self.write_volume(&Volume { is_used: true, ..volume }),
         }
     }
 

@@ -11,7 +11,7 @@
 //! | `answering`: core answers questions | | × | | |
 //! | `ticking`, `applying`: its loops make progress | | × | | × |
 //! | `opened`: the store is open, or a migration or a replay makes progress | × | | | |
-//! | `serving`: core is neither starting nor draining | | | × | × |
+//! | `serving`: core is neither starting nor draining, nor sends its clients to other members | | | × | × |
 //! | `data_corruption`: there is no such alarm | | | × | × |
 //! | `space`: there is no alarm for lack of space, and none of an unknown kind | | | | × |
 //! | `linearizable_read`: core knows a leader | | | mode `quorum` | × |
@@ -253,7 +253,11 @@ fn makes_progress(response: &ObserveResponse, observation: &Observation) -> bool
 }
 
 fn serving(response: &ObserveResponse) -> Status {
-    ok_if(phase(response) == Phase::Serving, || phase_in_words(response))
+    if phase(response) != Phase::Serving {
+        return Status::Failed(phase_in_words(response));
+    }
+    let unfit = response.consensus.as_ref().map_or("", |consensus| &consensus.unfit);
+    ok_if(unfit.is_empty(), || unfit.to_owned())
 }
 
 fn no_corruption(response: &ObserveResponse) -> Status {

@@ -118,6 +118,7 @@ fn consensus(board: &Board, process: &Process) -> pb::Consensus {
         members: Vec::new(),
         waits_for: board.waiting(),
         leader_commit_index: board.leader_commit_index(),
+        unfit: board.unfit().map(|why| why.to_string()).unwrap_or_default(),
     }
 }
 

@@ -1,31 +1,49 @@
-//! The service `grpc.health.v1.Health`. It knows only the service "", which is serving whenever the
-//! member can answer.
+//! The service `grpc.health.v1.Health`. It knows only the service "", which is serving unless the member sends its
+//! clients to other members.
 
+use std::time::Duration;
+
+use futures_util::stream::unfold;
 use metastore_proto::health as pb;
 use pb::health_check_response::ServingStatus;
-use tokio_stream::StreamExt;
+use tokio::time::sleep;
 use tonic::Status;
 
 use crate::api::call::Call;
 use crate::api::reply::Reply;
 use crate::api::reply_body::Replies;
+use crate::replica::Board;
 
-pub async fn check(_call: Call, request: pb::HealthCheckRequest) -> Result<Reply, Status> {
+/// How often a stream looks for a change of the status.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+pub async fn check(call: Call, request: pb::HealthCheckRequest) -> Result<Reply, Status> {
     known(&request)?;
-    Ok(serving())
+    Ok(reply(status(&call.edge.context.board)))
 }
 
-/// Sends the status once and keeps the stream open: the status never changes.
-pub async fn watch(_call: Call, request: pb::HealthCheckRequest) -> Result<Replies, Status> {
+/// Sends the status, and then each change of it.
+pub async fn watch(call: Call, request: pb::HealthCheckRequest) -> Result<Replies, Status> {
     known(&request)?;
-    let once = tokio_stream::once(Ok(serving()));
-    Ok(Box::pin(once.chain(tokio_stream::pending())))
+    let changes = unfold((call.edge, None), |(edge, sent)| async move {
+        loop {
+            match status(&edge.context.board) {
+                now if Some(now) == sent => sleep(POLL_INTERVAL).await,
+                now => return Some((Ok(reply(now)), (edge, Some(now)))),
+            }
+        }
+    });
+    Ok(Box::pin(changes))
 }
 
 fn known(request: &pb::HealthCheckRequest) -> Result<(), Status> {
     if request.service.is_empty() { Ok(()) } else { Err(Status::not_found("unknown service")) }
 }
 
-fn serving() -> Reply {
-    Reply::of(&pb::HealthCheckResponse { status: ServingStatus::Serving as i32 })
+fn status(board: &Board) -> ServingStatus {
+    if board.unfit().is_none() { ServingStatus::Serving } else { ServingStatus::NotServing }
+}
+
+fn reply(status: ServingStatus) -> Reply {
+    Reply::of(&pb::HealthCheckResponse { status: status as i32 })
 }

@@ -48,8 +48,8 @@ pub async fn revoke(call: Call, request: pb::LeaseRevokeRequest) -> Result<Reply
 
 /// For a lease that has ended the answer is a time to live of 0, and the stream continues.
 ///
-/// If the client requires a leader, the stream ends when this member has had no leader for three
-/// election timeouts. Then the client renews its leases at another member before they run out.
+/// The stream ends when this member cannot serve (`Context::dismissal`). Then the client renews its
+/// leases at another member before they run out.
 pub async fn keep_alive(
     call: Call,
     requests: Messages<pb::LeaseKeepAliveRequest>,
@@ -60,19 +60,13 @@ pub async fn keep_alive(
         let edge = Arc::clone(&edge);
         async move { renew(&edge, request?.id).await }
     });
-    if !needs_leader {
-        return Ok(Box::pin(answers));
-    }
-    let leaderless = tokio_stream::once(()).then(move |()| {
+    let dismissal = tokio_stream::once(()).then(move |()| {
         let context = Arc::clone(&context);
-        async move {
-            context.leaderless().await;
-            Some(Err(status::NO_LEADER.into()))
-        }
+        async move { Some(Err(context.dismissal(needs_leader).await)) }
     });
     // `None` is the end of the requests.
     let answers = answers.map(Some).chain(tokio_stream::once(None));
-    Ok(Box::pin(answers.merge(leaderless).map_while(identity)))
+    Ok(Box::pin(answers.merge(dismissal).map_while(identity)))
 }
 
 async fn renew(edge: &Edge, id: i64) -> Result<Reply, Status> {

@@ -22,6 +22,7 @@ pub async fn status(call: Call, _request: pb::StatusRequest) -> Result<Reply, St
     if board.leader() == 0 {
         errors.push(status::NO_LEADER.text.to_owned());
     }
+    errors.extend(board.unfit().map(|why| format!("metastore: {why}")));
     for alarm in board.alarms() {
         let kind = match alarm.kind {
             AlarmKind::NoSpace => "NOSPACE",

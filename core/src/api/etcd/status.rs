@@ -9,7 +9,7 @@ use tonic::{Code, Status};
 
 use crate::api::limits::TooMany;
 use crate::domain::{Fault, Rejection};
-use crate::replica::{Unavailable, Unreadable};
+use crate::replica::{Unavailable, Unfit, Unreadable};
 
 /// An error with a fixed text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -157,6 +157,21 @@ pub fn unavailable(unavailable: Unavailable) -> Status {
         Unavailable::ConnectionLost => CONNECTION_LOST,
     };
     known.into()
+}
+
+/// The error for a call that another member should serve. etcd's Go client repeats it there, unless it writes.
+pub fn unfit(why: Unfit) -> Status {
+    Status::unavailable(format!("metastore: {why}; ask another member"))
+}
+
+/// The same for a write, which has had no effect. etcd's Go client repeats a write only after exactly this text, so the
+/// reason is in the metadata.
+pub fn unfit_to_write(why: Unfit) -> Status {
+    let mut metadata = MetadataMap::new();
+    if let Ok(reason) = why.to_string().parse() {
+        metadata.insert("metastore-reason", reason);
+    }
+    Status::with_metadata(Code::Unavailable, "there is no connection available", metadata)
 }
 
 /// The error for a call that exceeds a rate limit, or finds no place in the queue. It tells gRPC's

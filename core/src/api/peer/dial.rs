@@ -22,7 +22,7 @@ use super::protocol::WINDOW;
 /// For each address of a name. TCP repeats a lost first packet after 1 s and after 3 s.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(3500);
 /// For a call that the other member answers from its memory.
-pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval of pings, and their timeout, after which the connection is closed. Raft notices a
 /// silent member earlier.
 const PING: Duration = Duration::from_secs(5);

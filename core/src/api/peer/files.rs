@@ -305,7 +305,13 @@ mod tests {
         let call = Call { parts, has: Received::default(), wants_tables: false };
         let sending =
             tokio::task::spawn_blocking(move || transfer.answer_calls(call, place.path()));
-        let low = Measured { level: Level::Low, for_growth: 0, for_deletes: 0, for_rewriting: 0 };
+        let low = Measured {
+            level: Level::Low,
+            for_growth: 0,
+            for_following: 0,
+            for_deletes: 0,
+            for_rewriting: 0,
+        };
         board.room.measure(|| low);
         let is_complete = timeout(FILES_KEPT / 2, sending).await.expect("it ends").unwrap();
         assert!(!is_complete);

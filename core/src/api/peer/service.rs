@@ -387,6 +387,7 @@ impl Peers for PeerService {
         let mut answer = self.shared.introduction.lock().clone();
         if let Some(context) = self.shared.edge.get().map(|edge| &edge.context) {
             (answer.member_id, answer.boot) = (context.identity.member_id, context.proposer.boot);
+            (answer.last_term, answer.last_index) = context.board.log_end();
             let integrity = &context.board.integrity;
             (answer.is_damaged, answer.origin) = (integrity.is_damaged(), integrity.origin());
             let newest = self.shared.newest.lock();

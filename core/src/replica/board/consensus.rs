@@ -6,6 +6,8 @@ use std::sync::atomic::Ordering;
 use metastore_proto::peer::Progress;
 
 use super::Board;
+use crate::domain::admission::Roster;
+use crate::domain::vacancy::Vacancy;
 use crate::raft::{Follower, Role, Standing};
 use crate::replica::delays::Late;
 use crate::store::Applied;
@@ -63,13 +65,12 @@ impl Board {
 
     /// Term and index of the newest entry in the log.
     pub fn log_end(&self) -> (u64, u64) {
-        let end = &self.consensus;
-        (end.last_term.load(Ordering::Relaxed), end.last_index.load(Ordering::Relaxed))
+        *self.consensus.log_end.lock()
     }
 
+    /// To be called before that entry is acknowledged.
     pub(in crate::replica) fn show_log_end(&self, term: u64, index: u64) {
-        self.consensus.last_term.store(term, Ordering::Relaxed);
-        self.consensus.last_index.store(index, Ordering::Relaxed);
+        *self.consensus.log_end.lock() = (term, index);
     }
 
     /// The replication progress of the other members. Only a leader updates the list, and the list
@@ -80,6 +81,35 @@ impl Board {
 
     pub(in crate::replica) fn show_followers(&self, followers: Vec<Follower>) {
         self.contents.lists.lock().followers = followers;
+    }
+
+    /// What a decision about members may rest on. `None` unless this member leads, and has applied all changes of members
+    /// that its log has: until then its list may be old. `own` is its id.
+    pub fn roster(&self, own: u64, is_connected: impl Fn(u64) -> bool) -> Option<Roster> {
+        if !self.consensus.has_roster.load(Ordering::Acquire) {
+            return None;
+        }
+        let members = self.members().to_vec();
+        Some(Roster {
+            leader: own,
+            connected: members.iter().map(|it| it.id).filter(|id| is_connected(*id)).collect(),
+            members,
+            matched: self.followers().iter().map(|it| (it.id, it.matched)).collect(),
+            commit: self.commit_index(),
+        })
+    }
+
+    pub(in crate::replica) fn show_has_roster(&self, has_roster: bool) {
+        self.consensus.has_roster.store(has_roster, Ordering::Release);
+    }
+
+    /// The place of an announced voter that this member may give away, if enough voters confirm it.
+    pub fn vacancy(&self) -> Option<Vacancy> {
+        self.contents.lists.lock().vacancy.clone()
+    }
+
+    pub(in crate::replica) fn show_vacancy(&self, vacancy: Option<Vacancy>) {
+        self.contents.lists.lock().vacancy = vacancy;
     }
 
     /// The replication progress of followers and learners, from the leader's last report.

@@ -12,6 +12,7 @@
 //! | starting, replaying or serving, and with which warnings | `process.rs` |
 //! | do the loops go on, and is the consensus thread inside a call of the disk | `liveness.rs` |
 //! | what is known of the disk | `disk.rs` |
+//! | should clients go to another member | `fitness.rs` |
 //!
 //! The threads show different things:
 //!
@@ -29,12 +30,14 @@
 mod consensus;
 mod contents;
 mod disk;
+mod fitness;
 mod liveness;
 mod numbers;
 mod process;
 mod revisions;
 mod time;
 
+pub use fitness::Unfit;
 pub use liveness::Operation;
 pub use numbers::Board;
 pub use process::Phase;

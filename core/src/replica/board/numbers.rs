@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 
 use crate::domain::alarm::Alarm;
 use crate::domain::member::Member;
+use crate::domain::vacancy::Vacancy;
 use crate::raft::Follower;
 use crate::replica::delays::Late;
 use crate::replica::integrity::Integrity;
@@ -28,6 +29,7 @@ pub struct Board {
     pub(super) process: Process,
     pub(super) liveness: Liveness,
     pub(super) disk: Disk,
+    pub(super) fitness: Fitness,
 
     /// Space on the disk that proposals have reserved.
     pub room: Room,
@@ -51,15 +53,15 @@ pub(super) struct Revisions {
 #[derive(Debug, Default)]
 pub(super) struct Consensus {
     pub(super) role: AtomicU8,
+    pub(super) has_roster: AtomicBool,
     pub(super) term: AtomicU64,
     pub(super) leader: AtomicU64,
     pub(super) leader_changes: AtomicU64,
     pub(super) commit_index: AtomicU64,
     pub(super) leader_commit_index: AtomicU64,
     pub(super) applied_index: AtomicU64,
-    /// The index and the term of the newest entry in the log.
-    pub(super) last_index: AtomicU64,
-    pub(super) last_term: AtomicU64,
+    /// The term and the index of the newest entry in the log.
+    pub(super) log_end: Mutex<(u64, u64)>,
     /// Bytes of the entries that were applied since the start.
     pub(super) applied_bytes: AtomicU64,
 }
@@ -83,6 +85,7 @@ pub(super) struct Lists {
     pub(super) alarms: Vec<Alarm>,
     pub(super) members: Arc<Vec<Member>>,
     pub(super) removed: Arc<BTreeSet<u64>>,
+    pub(super) vacancy: Option<Vacancy>,
     /// The replication progress of the other members, from when this member last was the leader.
     pub(super) followers: Vec<Follower>,
     /// The replication progress of followers and learners, from the leader's last report.
@@ -140,6 +143,14 @@ pub(super) struct Disk {
     pub(super) last_write_us: AtomicU64,
     /// −1: no space is being reclaimed.
     pub(super) reclaiming_since: AtomicI64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Fitness {
+    pub(super) has_other_voters: AtomicBool,
+    pub(super) is_joining: AtomicBool,
+    pub(super) is_spare: AtomicBool,
+    pub(super) is_aside: AtomicBool,
 }
 
 impl Board {

@@ -102,16 +102,16 @@ impl Reading {
     async fn run(mut self, mut requests: Messages<pb::WatchRequest>) {
         let mut is_open = true;
         let context = Arc::clone(&self.edge.context);
-        let leaderless = context.leaderless();
-        tokio::pin!(leaderless);
-        while is_open || !self.later.is_empty() || self.needs_leader || self.asking.is_some() {
+        let dismissal = context.dismissal(self.needs_leader);
+        tokio::pin!(dismissal);
+        loop {
             self.outbox.room().await;
             let turn = self.turn.as_ref().map(|turn| turn.at);
             tokio::select! {
                 biased;
                 () = until(turn), if !self.later.is_empty() => self.create_first(),
-                () = &mut leaderless, if self.needs_leader => {
-                    self.outbox.end(Some(status::NO_LEADER.into()));
+                error = &mut dismissal => {
+                    self.outbox.end(Some(error));
                     return;
                 }
                 is_linear = async { self.asking.as_mut()?.await.ok() }, if self.asking.is_some() => {

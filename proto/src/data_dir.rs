@@ -14,8 +14,21 @@ pub const CREATING: &str = "CREATING";
 /// The directory with links to files of the store that are being sent or verified. A start removes it.
 pub const CHECKPOINTS: &str = "checkpoint";
 /// Entries that are not the data of another program: core's own files, and `lost+found`.
-const HARMLESS: [&str; 9] =
-    [IDENTITY, CREATING, "LOCK", "PROBE", "VOLUME", "ballast", "log", "state", "lost+found"];
+const HARMLESS: [&str; 13] = [
+    IDENTITY,
+    CREATING,
+    CHECKPOINTS,
+    "DUPLICATE",
+    "FORCED",
+    "incoming",
+    "LOCK",
+    "PROBE",
+    "VOLUME",
+    "ballast",
+    "log",
+    "state",
+    "lost+found",
+];
 
 /// Data of another program: what it is, and what to do.
 #[derive(Clone, Debug, PartialEq, Eq)]

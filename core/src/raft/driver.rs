@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use metastore_proto::peer::Message as WireMessage;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use raft::{Config, GetEntriesContext, RawNode, StateRole};
 
@@ -70,7 +71,7 @@ pub struct Turn {
     /// before the read may run.
     pub reads: Vec<(u64, u64)>,
     /// Messages for other members, by receiver.
-    pub messages: Vec<(u64, metastore_proto::peer::Message)>,
+    pub messages: Vec<(u64, WireMessage)>,
 }
 
 /// The leader has too many entries that are not committed. The proposals are not in the log.
@@ -170,11 +171,7 @@ impl Driver {
     }
 
     /// Takes a message of another member. The raft library counts a follower's answer here.
-    pub fn step(
-        &mut self,
-        from: u64,
-        message: metastore_proto::peer::Message,
-    ) -> Result<(), Refused> {
+    pub fn step(&mut self, from: u64, message: WireMessage) -> Result<(), Refused> {
         self.check_history(from, &message)?;
         let raft = &self.node.raft;
         let known = Known {
@@ -208,7 +205,7 @@ impl Driver {
 
     /// An unsolicited append response with the newest entry that is committed and durable here. A
     /// leader cannot probe for that index once it has truncated the entries that it would send.
-    pub fn acknowledge(&self) -> metastore_proto::peer::Message {
+    pub fn acknowledge(&self) -> WireMessage {
         let log = &self.node.raft.raft_log;
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgAppendResponse);
@@ -260,8 +257,7 @@ impl Driver {
         for message in messages {
             let (to, kind) = (message.to, message.get_msg_type());
             let lineage = self.lineage_for(&message);
-            let message =
-                (to, metastore_proto::peer::Message { lineage, ..wire::to_wire(message) });
+            let message = (to, WireMessage { lineage, ..wire::to_wire(message) });
             if self.unsynced.must_hold(leads, kind) {
                 self.unsynced.hold(message);
             } else {
@@ -421,6 +417,51 @@ mod tests {
             turn.committed.last().into_iter().for_each(|last| driver.applied_to(last.index));
         }
         assert_eq!(driver.standing().role, Role::Leader);
+    }
+
+    /// Member 1 of the voters 1 and 2.
+    fn one_of_two() -> Driver {
+        let configuration = &members::encode(&Members { voters: vec![1, 2], learners: Vec::new() });
+        let stored = Stored { applied: 1, configuration, lineage: &[] };
+        Driver::open(CONFIG, Box::new(MemoryLog::starting_at(1, 1)), stored).unwrap()
+    }
+
+    fn hear(driver: &mut Driver, kind: MessageType, more: WireMessage) {
+        driver.step(2, WireMessage { kind: kind as u32, term: 2, ..more }).unwrap();
+    }
+
+    #[test]
+    fn a_follower_that_answers_is_active_at_every_tick() {
+        let mut driver = one_of_two();
+        (0..2 * CONFIG.election_ticks).for_each(|_| driver.tick());
+        hear(&mut driver, MessageType::MsgRequestPreVoteResponse, WireMessage::default());
+        hear(&mut driver, MessageType::MsgRequestVoteResponse, WireMessage::default());
+        for tick in 0..3 * CONFIG.election_ticks {
+            hear(&mut driver, MessageType::MsgHeartbeatResponse, WireMessage::default());
+            driver.tick();
+            assert!(driver.followers()[0].is_active, "tick {tick}");
+        }
+        (0..=CONFIG.election_ticks).for_each(|_| driver.tick());
+        assert!(!driver.followers()[0].is_active);
+    }
+
+    #[test]
+    fn a_request_to_lead_expires() {
+        let mut driver = one_of_two();
+        let entries = vec![metastore_proto::peer::Entry { term: 2, ..Default::default() }];
+        let append =
+            WireMessage { index: 1, log_term: 1, commit: 2, entries, ..Default::default() };
+        hear(&mut driver, MessageType::MsgAppend, append);
+        hear(&mut driver, MessageType::MsgTimeoutNow, WireMessage::default());
+        for _ in 0..=CONFIG.election_ticks {
+            driver.tick();
+            hear(&mut driver, MessageType::MsgHeartbeat, WireMessage::default());
+        }
+        while driver.begin().unwrap().is_some() {
+            driver.finish(true, &mut |_| {}).unwrap();
+        }
+        driver.applied_to(2);
+        assert_eq!(driver.standing().role, Role::Follower);
     }
 
     #[test]

@@ -27,7 +27,7 @@ impl Replica {
                  free space or expand the volume, and it catches up by itself"
             ),
             (true, false) if !lacks_space => {
-                tracing::info!("the disk has space again, and this member serves clients")
+                tracing::info!("the disk has space again, and this member serves clients");
             }
             _ => {}
         }
@@ -62,12 +62,22 @@ impl Replica {
     }
 
     /// Whether the disk has space for a message of the leader. If not, the message is dropped, and raft sends its entries
-    /// again. A member that the cluster needs takes every message.
+    /// again.
     pub(super) fn has_space_for(&self, message: &Message) -> bool {
-        let bytes = || message.entries.iter().map(|entry| entry.data.len() as u64).sum::<u64>();
-        !wire::is_append(message)
-            || !self.board.is_spare()
-            || self.board.room.reserve_following(COPIES * bytes())
+        if !wire::is_append(message) {
+            return true;
+        }
+        let bytes =
+            COPIES * message.entries.iter().map(|entry| entry.data.len() as u64).sum::<u64>();
+        if self.board.is_spare() {
+            return self.board.room.reserve_following(bytes);
+        }
+        // The quorum needs this member, so it takes new entries at any cost. What it has missed may not fit at all, and
+        // it must stay alive to vote.
+        let was_missed =
+            message.index.saturating_add(message.entries.len() as u64) <= message.commit;
+        let lacks_space = self.spares.lacks_space(self.config.member) == Some(true);
+        !(lacks_space && was_missed) || self.board.room.reserve_catching_up(bytes)
     }
 
     /// Proposes to raise or clear the alarm of this member's disk. The leader also clears that of spare members: they

@@ -125,6 +125,7 @@ impl Quota {
             // The last measurement may be a second old, and the reserved bytes are an upper bound.
             self.measure();
             if !fits() {
+                self.board.room.note_full();
                 return Err(AlarmCause::Disk);
             }
         }

@@ -155,6 +155,23 @@ impl Room {
         fits
     }
 
+    /// Reserves bytes for entries that a member with a full disk has missed. Answers whether there were enough.
+    pub fn reserve_catching_up(&self, bytes: u64) -> bool {
+        let mut account = self.account.lock();
+        let fits =
+            bytes <= SMALL_BYTES || account.free() > bytes + account.measured.for_rewriting / 2;
+        if fits {
+            account.taken = account.taken.saturating_add(bytes);
+        }
+        fits
+    }
+
+    /// A write that makes the store grow has found no space. The disk counts as full until it has much space again: refused
+    /// writes would never bring it down to [`Level::Low`].
+    pub fn note_full(&self) {
+        self.account.lock().measured.level = Level::Low;
+    }
+
     /// Whether the disk has space to delete all keys, which takes `bytes`.
     pub fn fits_all(&self, bytes: i64) -> bool {
         let bytes = u64::try_from(bytes).unwrap_or(0);

@@ -6,7 +6,7 @@
 //! | | it |
 //! |---|---|
 //! | spare | gives up the lead and refuses clients; when half of its reserve is used, it takes no more entries |
-//! | not spare | serves, takes all entries, and raises the alarm NOSPACE, which leaves the reserve to deletes |
+//! | not spare | serves, takes new entries, and raises the alarm NOSPACE, which leaves the reserve to deletes |
 //!
 //! A leader of an earlier release says nothing, so no member is spare.
 

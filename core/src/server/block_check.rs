@@ -11,6 +11,7 @@ use super::threads::spawn;
 use crate::api::Context;
 use crate::disk::faults::cause;
 use crate::domain::Fault;
+use crate::replica::Level;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause after a check that could not read the files.
@@ -25,7 +26,9 @@ pub(super) async fn run(context: Arc<Context>, every: Duration) {
     let (mut interval, mut pause, mut ended) = (every / 24, Duration::ZERO, Instant::now());
     loop {
         sleep(POLL_INTERVAL).await;
-        let is_due = !every.is_zero() && ended.elapsed() >= interval;
+        // Until a check ends, it keeps the tables that a compaction replaces.
+        let has_space = context.board.room.level() != Level::Low;
+        let is_due = !every.is_zero() && ended.elapsed() >= interval && has_space;
         if ended.elapsed() < pause || !is_due && !integrity.is_check_requested() {
             continue;
         }

@@ -15,7 +15,7 @@ use crate::domain::Fault;
 use crate::domain::member::Member;
 use crate::domain::version::APART_BYTES;
 use crate::raft::files::FileLog;
-use crate::raft::{LogPosition, LogStore};
+use crate::raft::{Continuation, LogPosition, LogStore};
 use crate::replica::{
     Board, DiskShare, FIRST_BASE, Inbox, LeaseKeeper, PartSizes, Proposer, Quota, Replica,
     ReplicaConfig, bootstrap,
@@ -249,26 +249,23 @@ pub(super) fn peek(settings: &Settings, state: &Path) -> Result<(Applied, Vec<Me
     Ok((recovered.applied, recovered.machine.membership.members.into_values().collect()))
 }
 
-/// Makes the log continue after the applied index of the rows in `state`. If the log has that
-/// entry, later entries stay: this member may have acknowledged them. Otherwise the log begins
-/// anew. Returns `false` if the rows are older than the start of the log.
+/// Makes the log continue after the applied index of the rows in `state`. Returns `false` if the rows are older than the
+/// start of the log.
 pub(super) fn move_log_to(
     settings: &Settings,
     directory: &Directory,
     state: &Path,
+    has_diverged: bool,
     ballast: &Arc<Ballast>,
 ) -> Result<bool, Fault> {
     let (Applied { index, term }, _) = peek(settings, state)?;
     let mut log = FileLog::open(&directory.log(), Arc::clone(ballast))?;
-    let terms = log.load()?.terms;
-    if index < terms.base().index {
-        return Ok(false);
-    }
-    if terms.of(index) == Some(term) {
+    let snapshot = LogPosition { index, term };
+    match log.load()?.terms.behind(snapshot, has_diverged) {
+        Continuation::TooOld => return Ok(false),
         // The process before this one may not have synced these entries, and the rows are durable.
-        log.sync()?;
-    } else {
-        log.begin_anew(LogPosition { index, term })?;
+        Continuation::Keep => log.sync()?,
+        Continuation::Reset => log.begin_anew(snapshot)?,
     }
     Ok(true)
 }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | the leader has removed the log entries that this member needs next | while it runs: it still votes |
 //! | its rows differ from those of a majority (`replica/comparison.rs`) | after it has stopped: it must not serve them |
+//! | a majority has another history (`raft/lineage.rs`) | the same; the mark is `DIVERGED`, and the log does not stay |
 //!
 //! | step | after a crash that follows it |
 //! |---|---|
@@ -29,7 +30,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::transfer::{fetch, report_damage};
-use super::{block_check, open, origin};
+use super::{block_check, force, open, origin};
 use crate::api::Context;
 use crate::clock;
 use crate::disk::ballast::Ballast;
@@ -45,6 +46,8 @@ use crate::store::Applied;
 use crate::store::directory::{Directory, make_mark};
 use crate::store::rocks::verify_closed;
 
+/// As `DIFFERS`, and the log is wrong, too.
+const DIVERGED: &str = "DIVERGED";
 const RETRY: Duration = Duration::from_secs(1);
 /// How often a task that waits for a change of the board reads it.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -289,12 +292,19 @@ pub(super) async fn when_different(context: &Arc<Context>) -> Result<(), Fault> 
     while !context.board.is_different() {
         sleep(POLL_INTERVAL).await;
     }
+    let incoming = Incoming::of(&context.settings().member.data_dir);
+    incoming.make()?;
+    if context.board.has_diverged() {
+        tracing::error!(
+            "a majority of the members has a different history; this member stops serving, drops the writes that only \
+             it has, and copies the leader's data"
+        );
+        return make_mark(&incoming.0, DIVERGED);
+    }
     tracing::error!(
         "this member has different rows than a majority of the members; it stops serving and copies the leader's \
          data; check the disk"
     );
-    let incoming = Incoming::of(&context.settings().member.data_dir);
-    incoming.make()?;
     make_mark(&incoming.0, "DIFFERS")
 }
 
@@ -307,11 +317,13 @@ pub(super) async fn replace_different(
 ) -> Result<(), Fault> {
     let incoming = Incoming::of(directory.path());
     // The last survivor has no other member to ask.
-    let is_alone = settings.member.force_new_cluster;
+    let is_alone = force::is_pending(settings, directory);
+    let has_diverged = incoming.has(DIVERGED);
     if incoming.has("DIFFERS") && !is_alone {
         board.show_was_different();
     }
-    let is_due = incoming.has("DIFFERS") && !incoming.has("COMPLETE") && !is_alone;
+    let is_due =
+        (incoming.has("DIFFERS") || has_diverged) && !incoming.has("COMPLETE") && !is_alone;
     let identity = directory.identity()?.filter(|_| is_due);
     let Some(identity) = identity else { return Ok(()) };
     let (applied_min, members) = match open::peek(settings, &directory.state()) {
@@ -326,6 +338,8 @@ pub(super) async fn replace_different(
     let listed = settings.member.cluster.iter().filter(|it| it.name != settings.member.name);
     urls.extend(listed.flat_map(|member| member.peer_urls.clone()));
     let identity = (identity.cluster_id, identity.member_id);
+    // The indexes of another history mean nothing.
+    let applied_min = if has_diverged { 0 } else { applied_min };
     let wanted = Wanted { identity, applied_min, kept_bytes: BESIDE_ROWS, from_any_member: false };
     board.show_waiting("the rows of this member differed; it gets those of the leader");
     while let Err(why) = get_newer(settings, &incoming, &urls, wanted).await {
@@ -380,7 +394,7 @@ pub(super) fn take_over(
     let (new, is_complete) = (incoming.state(), incoming.has("COMPLETE"));
     let fault = |error: std::io::Error| io_fault(&incoming.0, "take over", &error);
     if is_complete && new.exists() {
-        if open::move_log_to(settings, directory, &new, ballast)? {
+        if open::move_log_to(settings, directory, &new, incoming.has(DIVERGED), ballast)? {
             directory.take_rows(&new)?;
             tracing::info!("this member has taken over the data of the leader");
         } else {
@@ -388,7 +402,9 @@ pub(super) fn take_over(
         }
     }
     // Removes the marker files first, so that a crash cannot leave a half-deleted copy marked.
-    ["DIFFERS", "DAMAGED", "COMPLETE"].into_iter().try_for_each(|mark| incoming.unmark(mark))?;
+    ["DIFFERS", DIVERGED, "DAMAGED", "COMPLETE"]
+        .into_iter()
+        .try_for_each(|mark| incoming.unmark(mark))?;
     let remove = |place: &Path| match fs::remove_dir_all(place) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(fault(error)),
         _ => Ok(()),

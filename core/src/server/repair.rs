@@ -20,8 +20,8 @@ use metastore_proto::environment::Settings;
 use rand::seq::IteratorRandom;
 use tokio::time::{Instant, sleep};
 
-use super::open;
 use super::refetch::{self, BESIDE_ROWS, Incoming, Wanted};
+use super::{force, open};
 use crate::api::{Context, members};
 use crate::disk::ballast::Ballast;
 use crate::disk::faults::{cause, io_fault};
@@ -129,7 +129,7 @@ pub(super) fn after(
     board: &Board,
 ) -> Result<(), Fault> {
     // The last survivor has no other member to ask.
-    let is_due = fault.is_damaged_rows() && !settings.member.force_new_cluster;
+    let is_due = fault.is_damaged_rows() && !force::is_pending(settings, directory);
     let Some(identity) = is_due.then(|| directory.identity().ok().flatten()).flatten() else {
         return Err(fault);
     };
@@ -162,7 +162,7 @@ pub(super) async fn before_opening(
     let Some(identity) = identity else { return Ok(()) };
     // Whichever rows the member goes on with, a check says whether they are sound.
     board.integrity.request_check();
-    if !incoming.is_complete() && !settings.member.force_new_cluster {
+    if !incoming.is_complete() && !force::is_pending(settings, directory) {
         let Remains { urls, opens } = inspect(settings, directory, identity.member_id);
         let wanted = Wanted {
             identity: (identity.cluster_id, identity.member_id),

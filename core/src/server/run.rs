@@ -103,6 +103,7 @@ async fn serve(
     admin.connect(admin_edge.clone());
     peers.service.introduce(found::introduction(settings, &directory.volume()?));
     peers.connect(Arc::clone(&running.edges.peers));
+    tokio::spawn(force::renew_when_unset(settings.clone(), Arc::clone(&directory), hooks));
     tokio::spawn(follow_hangups(hangups, admin_edge.clone()));
     tokio::spawn(Arc::clone(&admin_edge.context).watch_for_leader());
     tokio::spawn(Arc::clone(&admin_edge.context).count_seconds());
@@ -225,7 +226,8 @@ async fn open_data(
     ballast: &Arc<Ballast>,
 ) -> Result<Opened, Fault> {
     force::check(settings, directory)?;
-    duplicate::check(directory, settings.member.force_new_cluster)?;
+    force::renew_if_lost(settings, directory, board, ballast).await?;
+    duplicate::check(directory, force::is_pending(settings, directory))?;
     let volumes = found::first_members(settings, directory, peers, board, ballast).await?;
     refetch::replace_different(settings, directory, board, ballast).await?;
     repair::before_opening(settings, directory, board, ballast).await?;

@@ -9,8 +9,8 @@
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use metastore_core::raft::log_memory::MemoryLog;
-use metastore_core::raft::{Stored,
-    Driver, DriverConfig, HardState, LogEntry, LogStore, LogWrite, payload,
+use metastore_core::raft::{
+    Driver, DriverConfig, HardState, LogEntry, LogStore, LogWrite, Stored, payload,
 };
 use metastore_fuzz::Input;
 

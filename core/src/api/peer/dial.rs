@@ -19,6 +19,8 @@ use tonic::{Response, Status};
 use super::names;
 use super::protocol::WINDOW;
 
+/// The error for a host that answers, and has no process at the port.
+pub const REFUSED: &str = "connection refused";
 /// For each address of a name. TCP repeats a lost first packet after 1 s and after 3 s.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(3500);
 /// For a call that the other member answers from its memory.
@@ -42,11 +44,6 @@ pub async fn dial(url: &str) -> Result<PeersClient<Channel>, String> {
     let channel = endpoint.connect_with_connector(Connector).await;
     let channel = channel.map_err(|error| cause::root(&error).to_string())?;
     Ok(PeersClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX))
-}
-
-/// [`dial`] for a caller that needs no reason.
-pub async fn connect(url: &str) -> Option<PeersClient<Channel>> {
-    dial(url).await.ok()
 }
 
 /// Asks the process at `url` what it is. Needs no further timeout: with a slow name server it may
@@ -106,9 +103,7 @@ async fn open(uri: &Uri) -> Result<TcpStream, String> {
                 drop(stream.set_nodelay(true));
                 return Ok(stream);
             }
-            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
-                "connection refused".to_owned()
-            }
+            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => REFUSED.to_owned(),
             Ok(Err(error)) => error.to_string(),
             Err(_late) => format!("no connection: timeout after {CONNECT_TIMEOUT:?}"),
         };

@@ -32,7 +32,7 @@ mod service;
 mod sizes;
 mod tables;
 
-pub use dial::{ANSWER_TIMEOUT, answered, connect, dial, meet};
+pub use dial::{ANSWER_TIMEOUT, REFUSED, answered, dial, meet};
 pub use files::FILES_KEPT;
 pub use guests::{CallerStream, Guests};
 pub use link::keep as keep_link;

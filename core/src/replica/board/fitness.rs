@@ -8,6 +8,8 @@ use crate::raft::Standing;
 
 /// A call of the disk that takes longer counts as hanging. Writes begin to time out soon after.
 const HANGS_MS: i64 = 5000;
+/// The same for reads. One entry may read millions of rows, at all members at once.
+const READ_HANGS_MS: i64 = 30_000;
 
 /// Why a member of a cluster sends its clients to the other members. The texts are in errors and probes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -35,9 +37,12 @@ impl Board {
             return Some(Unfit::DiskFull);
         }
         let (operation, since_us) = self.operation();
-        let hangs =
-            operation != Operation::None && clock::monotonic_ms() - since_us / 1000 > HANGS_MS;
-        hangs.then_some(Unfit::DiskHangs)
+        let limit_ms = match operation {
+            Operation::None => return None,
+            Operation::StoreRead => READ_HANGS_MS,
+            _ => HANGS_MS,
+        };
+        (clock::monotonic_ms() - since_us / 1000 > limit_ms).then_some(Unfit::DiskHangs)
     }
 
     /// Whether the cluster can do without this member (`replica/spares.rs`).

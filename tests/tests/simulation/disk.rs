@@ -117,7 +117,11 @@ impl LogStore for FragileLog {
             ledger.split_off(&first.index);
             ledger.extend(write.entries.iter().map(|entry| (entry.index, entry.clone())));
         }
+        let known = self.log.load()?.hard_state;
         let hard_state = match self.plan {
+            Plan::ForgetLastCommit if write.entries.is_empty() => {
+                HardState { commit: known.commit, ..write.hard_state }
+            }
             Plan::ForgetVotes => HardState { vote: 0, ..write.hard_state },
             Plan::ForgetCommits => HardState { commit: 0, ..write.hard_state },
             _ => write.hard_state,

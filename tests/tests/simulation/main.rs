@@ -10,7 +10,8 @@
     clippy::unwrap_used,
     clippy::panic,
     clippy::indexing_slicing,
-    reason = "a test fails by panicking"
+    clippy::print_stderr,
+    reason = "a test fails by panicking, and names its seeds"
 )]
 
 mod clients;
@@ -31,6 +32,7 @@ mod world;
 
 use std::collections::BTreeSet;
 
+use cluster::changes::Changes;
 use disk::Point;
 use metastore_tests::judges::finding;
 use run::{Plan, Report, run, run_all, run_cluster};
@@ -71,40 +73,60 @@ fn check_coverage(reports: &[Report]) {
     }
 }
 
+/// Runs a part of all seeds with a cluster, or the one seed that is to be replayed.
+fn clusters(plan: Plan, divisor: u64) -> Vec<Report> {
+    let all = 0..variable("METASTORE_SIM_SEEDS").unwrap_or(SEEDS) / divisor;
+    let seeds: Vec<_> = variable("METASTORE_SIM_SEED").map_or(all, |seed| seed..seed + 1).collect();
+    run_all(&seeds, plan, run_cluster).unwrap_or_else(|failure| panic!("{failure}"))
+}
+
+/// Each of these things has happened in at least one of 25 runs, on average. A few runs prove nothing.
+fn check_seen<const N: usize>(reports: &[Report], counts: fn(&Changes) -> [usize; N]) {
+    let seen: Vec<usize> =
+        (0..N).map(|at| reports.iter().map(|it| counts(&it.changes)[at]).sum()).collect();
+    assert!(
+        reports.len() < 100 || seen.iter().all(|count| 25 * count >= reports.len()),
+        "{seen:?}"
+    );
+}
+
 /// The same for three and five members.
 #[test]
 fn a_cluster_keeps_what_it_has_acknowledged_whatever_the_seed() {
-    if let Some(seed) = variable("METASTORE_SIM_SEED") {
-        run_cluster(seed, Plan::Honest).unwrap_or_else(|failure| panic!("{failure}"));
-        return;
-    }
-    let seeds: Vec<_> = (0..variable("METASTORE_SIM_SEEDS").unwrap_or(SEEDS)).collect();
-    let reports = run_all(&seeds, Plan::Honest, run_cluster);
-    let reports = reports.unwrap_or_else(|failure| panic!("{failure}"));
-    let sum = |count: fn(&Report) -> usize| reports.iter().map(count).sum::<usize>();
+    let reports = clusters(Plan::Honest, 1);
     // With too many faults there is seldom a leader, and the judges see little.
-    let applied = sum(|report| report.applied) / seeds.len();
-    assert!(seeds.len() < SEEDS as usize || applied > 50, "{applied} entries in a run");
-    let seen = [
-        sum(|report| report.changes.lost_volumes),
-        sum(|report| report.changes.new_members),
-        sum(|report| report.changes.replaced_rows),
-    ];
-    assert!(seeds.len() < SEEDS as usize || seen.iter().all(|count| *count > 20), "{seen:?}");
+    let applied = reports.iter().map(|report| report.applied).sum::<usize>() / reports.len();
+    assert!(reports.len() < SEEDS as usize || applied > 50, "{applied} entries in a run");
+    check_seen(&reports, |it| {
+        [
+            it.lost_volumes,
+            it.lost_parts,
+            it.new_members,
+            it.replaced_rows,
+            it.damaged_snapshots,
+            it.full_disks,
+        ]
+    });
 }
 
 /// The same for a cluster that begins with one member.
 #[test]
 fn a_cluster_keeps_what_it_has_acknowledged_while_it_grows() {
-    if let Some(seed) = variable("METASTORE_SIM_SEED") {
-        run_cluster(seed, Plan::Grow).unwrap_or_else(|failure| panic!("{failure}"));
-        return;
-    }
-    let seeds: Vec<_> = (0..variable("METASTORE_SIM_SEEDS").unwrap_or(SEEDS) / 4).collect();
-    let reports = run_all(&seeds, Plan::Grow, run_cluster);
-    let reports = reports.unwrap_or_else(|failure| panic!("{failure}"));
+    let reports = clusters(Plan::Grow, 4);
     let joined: usize = reports.iter().map(|report| report.changes.new_members).sum();
-    assert!(joined >= seeds.len(), "only {joined} members have joined");
+    assert!(joined >= reports.len(), "only {joined} members have joined");
+}
+
+#[test]
+fn a_cluster_keeps_what_it_has_acknowledged_whatever_its_operator_does() {
+    check_seen(&clusters(Plan::Operate, 2), |it| {
+        [it.filled_vacancies, it.removals, it.lost_volumes]
+    });
+}
+
+#[test]
+fn a_cluster_keeps_the_history_of_the_majority_after_a_restore_of_old_copies() {
+    check_seen(&clusters(Plan::RestoreCopies, 4), |it| [it.diverged]);
 }
 
 #[test]
@@ -157,7 +179,6 @@ fn an_event_that_is_lost_is_found() {
 
 #[test]
 fn bugs_of_several_members_are_found() {
-    let seeds: Vec<_> = (0..SEEDS).collect();
     let missed = [
         (Plan::SkipLogSyncs, "ends at"),
         (Plan::SkipFlushes, "the entries between them are lost"),
@@ -174,13 +195,24 @@ fn bugs_of_several_members_are_found() {
         (Plan::KeepDeadlines, "and had time until"),
         (Plan::LoseEvents, "events"),
         (Plan::LoseRows, "the revision of a member"),
+        (Plan::TrustOldLists, "an entry that"),
+        (Plan::ForgetLastCommit, "without faults there is no leader"),
+        (Plan::HideLineages, "an entry that"),
+        (Plan::SkipVerification, "the damage has spread"),
+        (Plan::SpareNoMember, "does not step aside"),
     ]
-    .map(|(plan, because)| match run_all(&seeds, plan, run_cluster) {
-        Ok(_) => format!("{plan:?} is not found\n"),
-        Err(found) if found.finding.contains(because) => String::new(),
-        Err(found) => format!("{plan:?} is found for another reason: {found}\n"),
+    .into_iter()
+    .filter(|(plan, because)| {
+        // A bug may do harm in several ways. Some seed must show this one.
+        let shows =
+            |seed: &u64| run_cluster(*seed, *plan).is_err_and(|it| it.finding.contains(because));
+        (0..1000)
+            .find(shows)
+            .inspect(|seed| eprintln!("{plan:?} is found by seed {seed}"))
+            .is_none()
     });
-    assert!(missed.iter().all(String::is_empty), "{}", missed.concat());
+    let missed: Vec<_> = missed.collect();
+    assert!(missed.is_empty(), "not found within 1,000 seeds: {missed:?}");
 }
 
 /// What the judges find if the program has this bug.

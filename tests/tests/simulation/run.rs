@@ -26,6 +26,22 @@ pub(crate) enum Plan {
     /// Nothing is wrong in a cluster that begins with one member. Others join, and the first one restarts with the list
     /// in which it was alone.
     Grow,
+    /// Nothing is wrong in a cluster that begins with one member, and whose operator is busy: voters are added and
+    /// removed, down to one, removed members are deleted, and the power fails right after a change.
+    Operate,
+    /// A planted bug of such a cluster: a member gives the id of an announced voter away by its list of members alone,
+    /// also while it replays its log.
+    TrustOldLists,
+    /// A planted bug of such a cluster: the commit index reaches the disk only with the next entry.
+    ForgetLastCommit,
+    /// Nothing is wrong in a cluster whose volumes all go back to old copies.
+    RestoreCopies,
+    /// A planted bug of such a cluster: members do not prove their history.
+    HideLineages,
+    /// A planted bug of a cluster: a snapshot is installed unread.
+    SkipVerification,
+    /// A planted bug of a cluster: a follower with a full disk raises the alarm for all.
+    SpareNoMember,
     /// A planted bug: the log says that it synced, and did not.
     SkipLogSyncs,
     /// A planted bug: the log is truncated, and history deleted, before the store is flushed.
@@ -68,7 +84,15 @@ pub(crate) enum Plan {
 
 impl Plan {
     pub(crate) fn begins_alone(self) -> bool {
-        matches!(self, Self::Grow | Self::CountAppliedEarly)
+        matches!(self, Self::Grow | Self::CountAppliedEarly) || self.operates()
+    }
+
+    pub(crate) fn operates(self) -> bool {
+        matches!(self, Self::Operate | Self::TrustOldLists | Self::ForgetLastCommit)
+    }
+
+    pub(crate) fn restores_copies(self) -> bool {
+        matches!(self, Self::RestoreCopies | Self::HideLineages)
     }
 
     /// Some planted bugs show only if members join, and others restart with a list that is two changes older.
@@ -132,7 +156,10 @@ fn play(world: &mut World) -> Verdict {
 pub(crate) fn run_cluster(seed: u64, plan: Plan) -> Result<Report, Failure> {
     let mut cluster = Cluster::new(seed, plan);
     let play = |cluster: &mut Cluster| {
-        for _ in 0..STEPS_OF_CLUSTER {
+        for step in 0..STEPS_OF_CLUSTER {
+            if plan.restores_copies() && step == STEPS_OF_CLUSTER / 2 {
+                cluster.restore_old_copies()?;
+            }
             cluster.step()?;
         }
         cluster.finish()

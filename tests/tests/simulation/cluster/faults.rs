@@ -15,6 +15,8 @@ impl Cluster {
             Plan::ForgetCommits if self.has_grown() && self.dice.percent(5) => {
                 Some(self.lose_room())
             }
+            plan if plan.operates() => self.dice.percent(8).then(|| self.change_members()),
+            Plan::SkipVerification if self.dice.percent(5) => Some(self.change_members()),
             plan if plan.begins_alone() && self.dice.percent(10) => self.grow(),
             Plan::ForgetVoteWithFiles
                 if self.nodes[place].member.is_some() && self.dice.percent(20) =>
@@ -33,7 +35,7 @@ impl Cluster {
 
     pub(super) fn fault(&mut self, place: usize) -> Verdict {
         let other = self.dice.below(self.nodes.len());
-        match self.dice.below(13) {
+        match self.dice.below(15) {
             0 => self.crash(place)?,
             1 => self.nodes[place].machine.power.fail_in(self.dice.below(30)),
             2 => self.nodes[place].paused_until = self.now_ms + self.dice.between(100, 4000),
@@ -51,6 +53,8 @@ impl Cluster {
             9 => self.network.heal(),
             10 => self.lose_room()?,
             11 => self.cut_off_leader()?,
+            12 => (0..self.nodes.len()).for_each(|to| self.network.swallow((place, to))),
+            13 => self.nodes[place].is_full = !self.nodes[place].is_full && self.dice.percent(50),
             _ if place != other => {
                 let lost = self.dice.below(20);
                 self.network.break_off((place, other), lost);

@@ -16,6 +16,8 @@ impl Cluster {
         match self.plan {
             Plan::AnswerWithoutQuorum => self.forge_quorum(from, to, packet),
             Plan::RepeatAnswers => self.repeat_answer(from, to, packet),
+            Plan::HideLineages => packet.messages.iter_mut().for_each(|it| it.lineage = None),
+            Plan::SpareNoMember => packet.is_spare = None,
             Plan::RepeatProposals => {
                 if let Some(last) = packet.forwarded.last().cloned() {
                     let number = last.number + 1;

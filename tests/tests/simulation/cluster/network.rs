@@ -60,6 +60,15 @@ impl Network {
         self.links.entry(direction).or_default().is_cut = true;
     }
 
+    pub(crate) fn is_cut(&self, direction: Direction) -> bool {
+        self.links.get(&direction).is_some_and(|link| link.is_cut)
+    }
+
+    /// The oldest packet on its way is lost, and the connection stays.
+    pub(crate) fn swallow(&mut self, direction: Direction) {
+        self.links.entry(direction).or_default().packets.pop_front();
+    }
+
     pub(crate) fn heal(&mut self) {
         self.links.values_mut().for_each(|link| link.is_cut = false);
     }

@@ -1,5 +1,8 @@
 //! One member of the cluster with its disks and its clock, and what the judges know of it.
 
+use std::collections::BTreeMap;
+
+use metastore_core::domain::membership::MemberChange;
 use metastore_core::replica::{FIRST_BASE, Input};
 
 use super::watching::Watching;
@@ -27,6 +30,16 @@ pub(crate) struct Node {
     pub(crate) compared: u64,
     /// Its volume is lost, or it was removed from the cluster: it never starts again.
     pub(crate) is_gone: bool,
+    /// Its rows are gone, or known to be wrong: it starts when it has a snapshot.
+    pub(crate) lacks_rows: bool,
+    /// A fault has damaged its rows, whether it knows that or not.
+    pub(crate) is_damaged: bool,
+    pub(crate) is_full: bool,
+    /// It runs from an old copy, whose history may be another one.
+    pub(crate) is_returning: bool,
+    pub(crate) has_diverged: bool,
+    /// The changes of members that wait for their answers here, by the number of the proposal.
+    pub(crate) changing: BTreeMap<u64, MemberChange>,
     /// For a planted bug: the newest index that the leader has named to it.
     pub(crate) newest_answer: u64,
 }
@@ -46,6 +59,12 @@ impl Node {
             next_tick: 0,
             compared: FIRST_BASE.index,
             is_gone: false,
+            lacks_rows: false,
+            is_damaged: false,
+            is_full: false,
+            is_returning: false,
+            has_diverged: false,
+            changing: BTreeMap::new(),
             newest_answer: 0,
         }
     }
@@ -73,6 +92,7 @@ impl Node {
 
     /// It never starts again.
     pub(crate) fn leave(&mut self) {
-        (self.member, self.is_gone) = (None, true);
+        (self.member, self.is_gone, self.lacks_rows, self.is_damaged) = (None, true, false, false);
+        self.changing.clear();
     }
 }

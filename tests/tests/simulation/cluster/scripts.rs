@@ -34,8 +34,14 @@ impl Cluster {
     /// Two more members join, and vote.
     fn add_two_voters(&mut self, leader: usize) -> Verdict {
         let first = self.nodes.len();
+        self.has_faults = false;
         for place in first..first + 2 {
-            self.announce(leader, format!("http://{place}"), 0);
+            self.elapse_ticks(20)?;
+            self.announce(leader, true);
+            while self.nodes.len() == place {
+                assert!(self.now_ms < 60_000, "the member does not join");
+                self.elapse(TICK_MS)?;
+            }
             self.elapse_ticks(15)?;
             let id = self.nodes[place].id;
             self.ask_operator(leader, Command::ChangeMember(MemberChange::Promote { id }));

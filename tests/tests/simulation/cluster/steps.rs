@@ -32,6 +32,9 @@ impl Cluster {
         if node.is_behind() && self.dice.percent(30) {
             return self.replace_rows(place);
         }
+        if node.is_returning {
+            return self.elapse(TICK_MS / 2);
+        }
         if let Some(done) = self.step_of_plan(place) {
             return done;
         }
@@ -42,11 +45,8 @@ impl Cluster {
                 let by_ms = self.dice.between(1, TICK_MS);
                 self.elapse(by_ms)
             }
-            67 => {
-                self.ask_again_to_join();
-                Ok(())
-            }
-            68 => self.change_members(),
+            67..69 if self.plan.restores_copies() => Ok(()),
+            67..69 => self.change_members(),
             69..71 => self.catch_up(place),
             71..78 => self.ask_linear_read(place),
             78..82 => self.read(place),
@@ -151,32 +151,21 @@ impl Cluster {
         self.network.heal();
         for place in 0..self.nodes.len() {
             let node = &mut self.nodes[place];
-            if node.is_gone {
-                continue;
-            }
-            node.paused_until = 0;
+            (node.paused_until, node.is_full) = (0, false);
             node.machine.log.hold_syncs(false);
             if node.machine.power.restore().is_some() {
                 self.crash(place)?;
             }
-            if self.nodes[place].member.is_none() {
-                self.start(place)?;
-            }
         }
-        let until = self.now_ms + HEALED_MS;
-        while self.now_ms < until && !self.is_quiet() {
-            self.elapse(TICK_MS / 2)?;
-            if self.dice.percent(5) {
-                self.ask_again_to_join();
-            }
-            for place in 0..self.nodes.len() {
-                if self.nodes[place].is_behind() {
-                    self.replace_rows(place)?;
-                }
-            }
+        self.come_to_rest()?;
+        self.check_blocks()?;
+        self.come_to_rest()?;
+        if self.dice.percent(20) {
+            self.outlive_a_full_disk(&self.members())?;
+            self.come_to_rest()?;
         }
-        require(self.is_quiet(), || self.what_is_missing())?;
         let membership = self.leader().and_then(|leader| self.membership(leader)).cloned();
+        membership.iter().try_for_each(|membership| self.check_removals(membership))?;
         for place in self.members() {
             self.end_watch(place)?;
             let node = &self.nodes[place];
@@ -189,6 +178,24 @@ impl Cluster {
             state::check_rows(&member.reader, &self.history, [0, model.revision()].into_iter())?;
         }
         Ok(())
+    }
+
+    /// Starts all members, and lets time pass until nothing is left to do.
+    fn come_to_rest(&mut self) -> Verdict {
+        let until = self.now_ms + HEALED_MS;
+        loop {
+            for place in 0..self.nodes.len() {
+                match &self.nodes[place] {
+                    node if node.is_behind() => self.replace_rows(place)?,
+                    node if node.member.is_none() && !node.is_gone => self.start(place)?,
+                    _ => {}
+                }
+            }
+            if self.is_quiet() || self.now_ms > until {
+                return require(self.is_quiet(), || self.what_is_missing());
+            }
+            self.elapse(TICK_MS / 2)?;
+        }
     }
 
     /// The client of this member gets all events that there are.
@@ -218,11 +225,12 @@ impl Cluster {
         let has_all = |index| members().all(|member| member.replica.applied().index == index);
         let is_answered = places.iter().all(|place| {
             let node = &self.nodes[*place];
-            node.answers.waiting() + node.linear.waiting() == 0 && !node.is_behind()
+            let waiting = node.answers.waiting() + node.linear.waiting() + node.changing.len();
+            waiting == 0 && node.member.is_some() && !node.is_behind() && !node.is_returning
         });
         let are_complete = members().all(|member| {
             let all = &member.replica.machine().membership.members;
-            all.len() == places.len() && all.values().all(|member| !member.is_joining)
+            all.len() == places.len() && all.values().all(|it| !it.is_joining && it.has_started())
         });
         leaders == 1 && is_answered && are_complete && has_all(self.history.applied)
     }
@@ -235,15 +243,15 @@ impl Cluster {
             let applied = member.replica.applied().index;
             let (writes, reads) = (node.answers.waiting(), node.linear.waiting());
             let known = member.replica.machine().membership.members.values();
-            let known: Vec<_> = known.map(|it| (self.place_of(it.id), it.is_joining)).collect();
+            let known: Vec<_> = known.map(|it| (self.place_of(it.id), it.is_learner, it.has_started())).collect();
             Some(format!(
                 "\n{place}: {role:?} of term {term} at {applied}, knows {known:?}, {writes} writes and {reads} reads wait"
             ))
         });
         let states: String = states.collect();
         let applied = self.history.applied;
-        format!(
-            "without faults it does not come to rest at {applied}, members {members:?}: {states}"
-        )
+        let what =
+            if self.leader().is_none() { "there is no leader" } else { "it does not come to rest" };
+        format!("without faults {what} at {applied}, members {members:?}: {states}")
     }
 }

@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use metastore_core::domain::Fault;
+use metastore_core::domain::admission::Applicant;
 use metastore_core::domain::member::Member as ClusterMember;
+use metastore_core::domain::{Command, Fault};
 use metastore_core::raft::LogStore;
 use metastore_core::replica::propose::thread_of;
 use metastore_core::replica::{Input, Outputs, PartSizes, ReplicaConfig, Role};
 use metastore_proto::peer::Packet;
 
-use super::changes::Changes;
+use super::changes::{Changes, OPERATOR};
 use super::leases::Leases;
 use super::network::{Direction, Network};
 use super::node::Node;
@@ -53,17 +54,21 @@ pub(crate) struct Cluster {
     pub(crate) network: Network,
     /// The entries that any member has applied, and the model that applies them too.
     pub(crate) history: History,
-    applied: Ledger,
+    pub(super) applied: Ledger,
     pub(super) leases: Leases,
     pub(super) stamps: Stamps,
     /// The member that led each term.
-    leaders: BTreeMap<u64, u64>,
+    pub(super) leaders: BTreeMap<u64, u64>,
     pub(crate) proposals: u64,
     /// The newest revision that any client was told.
     pub(crate) newest: i64,
     pub(crate) changes: Changes,
-    /// The member that an operator has removed last.
-    pub(super) removing: Option<u64>,
+    /// The newest applied entry that changes the members.
+    pub(super) changed_at: u64,
+    /// The empty directories that ask to join.
+    pub(super) applicants: Vec<Applicant>,
+    /// The members whose removal was acknowledged, and whose volumes the operator has deleted.
+    pub(super) deleted: Vec<u64>,
     pub(crate) has_faults: bool,
     pub(crate) plan: Plan,
 }
@@ -77,8 +82,12 @@ impl Cluster {
             false => 3,
         };
         let url = |id| format!("http://{}", id - 1);
-        let member =
-            |id| ClusterMember { id, peer_urls: vec![url(id)], ..ClusterMember::default() };
+        let member = |id| ClusterMember {
+            id,
+            name: format!("m{}", id - 1),
+            peer_urls: vec![url(id)],
+            ..ClusterMember::default()
+        };
         let first: Vec<_> = (1..=count).map(member).collect();
         let speeds = if dice.percent(30) { (50, 200) } else { RIGHT };
         let node = |member: &ClusterMember| {
@@ -88,7 +97,7 @@ impl Cluster {
             Node::new(member.id, url(member.id), Machine::new(&first, plan), percent)
         };
         let nodes = first.iter().map(node).collect();
-        let harshness = *dice.pick(&[1, 2, 4, 13]);
+        let harshness = *dice.pick(if plan.operates() { &[0, 1, 1, 2] } else { &[1, 2, 4, 13] });
         let slow_percent = *dice.pick(&[2, 8, 30]);
         let log_bytes_max = if dice.percent(30) { 2000 } else { u64::MAX };
         let applied = Ledger::default();
@@ -112,7 +121,9 @@ impl Cluster {
             proposals: 0,
             newest: 0,
             changes: Changes::default(),
-            removing: None,
+            changed_at: 0,
+            applicants: Vec::new(),
+            deleted: Vec::new(),
             has_faults: true,
             plan,
         }
@@ -131,6 +142,9 @@ impl Cluster {
 
     /// Starts a member that is down. It serves clients when it has applied what it knew to be committed.
     pub(crate) fn start(&mut self, place: usize) -> Verdict {
+        if self.nodes[place].lacks_rows {
+            return self.repair(place);
+        }
         let boot = self.dice.roll();
         let most = if self.log_bytes_max == u64::MAX { 2000 } else { 5 };
         let snapshot_catchup_entries = self.dice.roll() % most;
@@ -147,7 +161,10 @@ impl Cluster {
         member.replica.set_now(node.clock(self.now_ms));
         node.answers.restarted(id, boot);
         node.linear = LinearReads::default();
-        node.watching.resume(&mut member);
+        node.changing.clear();
+        if !node.is_returning {
+            node.watching.resume(&mut member);
+        }
         let applied = member.replica.applied().index;
         // A crash may come after an entry was applied, and before it was compared.
         node.compared = node.compared.min(applied);
@@ -174,6 +191,7 @@ impl Cluster {
             return Ok(());
         }
         node.machine.power.restore();
+        node.changing.clear();
         let kept_log = self.dice.below(node.machine.log.unsynced() + 1);
         let kept_rows = match self.plan.needs_old_lists() {
             true => 0,
@@ -202,7 +220,7 @@ impl Cluster {
                 self.run(place)?;
             }
         }
-        self.welcome_new_members()
+        self.go_on_joining()
     }
 
     /// A packet to a member that is down is lost. One that is up refuses those of members that were removed.
@@ -220,6 +238,7 @@ impl Cluster {
 
     /// One round of the loop of a member, and turns until it has nothing left to do.
     fn run(&mut self, place: usize) -> Verdict {
+        self.measure_space(place);
         let node = &mut self.nodes[place];
         let now_ms = node.clock(self.now_ms);
         let Some(member) = &mut node.member else { return Ok(()) };
@@ -279,7 +298,11 @@ impl Cluster {
     /// Checks the outputs of a member, and sends its packets.
     fn take(&mut self, place: usize, outputs: Outputs) -> Verdict {
         require(outputs.refused.is_empty(), || "an honest packet is refused".into())?;
-        require(!outputs.is_different, || format!("{place} has other rows"))?;
+        if self.nodes[place].is_returning {
+            self.follow_returning(place, outputs.is_different)?;
+        } else {
+            require(!outputs.is_different, || format!("{place} has other rows"))?;
+        }
         self.compare_applied(place)?;
         self.check_standing(place)?;
         let now_ms = self.now_ms;
@@ -322,14 +345,17 @@ impl Cluster {
             self.newest = self.newest.max(revision);
             self.trace.line(format!("{place} read {context}"));
         }
-        Ok(())
+        let mut operated = outputs.answers.iter().filter(|it| thread_of(it.counter) == OPERATOR);
+        operated.try_for_each(|answer| self.change_answered(place, answer))
     }
 
     /// What a member has applied is what every other member has applied at the same index.
     fn compare_applied(&mut self, place: usize) -> Verdict {
         let steady_ms = self.steady_ms();
         let node = &mut self.nodes[place];
-        let Some(member) = &node.member else { return Ok(()) };
+        let Some(member) = node.member.as_ref().filter(|_| !node.is_returning) else {
+            return Ok(());
+        };
         let applied = member.replica.applied().index;
         if node.compared < applied {
             let entries = node.machine.log.read(node.compared + 1, applied + 1, u64::MAX);
@@ -344,6 +370,9 @@ impl Cluster {
             // With wrong clocks a lease may end early.
             if self.speeds == RIGHT {
                 self.leases.decided(&decided, self.now_ms, steady_ms)?;
+            }
+            if matches!(decided.proposal.command, Command::ChangeMember(_)) {
+                self.changed_at = decided.index;
             }
             self.stamps.decided(&decided, &self.history.marks);
             self.trace.line(format!("{decided:?}"));

@@ -1,0 +1,128 @@
+//! All volumes go back to copies of different moments. A majority starts and goes on, and the others come later with
+//! entries that the cluster no longer has, maybe under the same indexes and terms.
+
+use std::sync::Arc;
+
+use metastore_core::raft::LogStore;
+use metastore_core::replica::Input;
+use metastore_core::store::{Engine, Store};
+
+use super::leases::Leases;
+use super::network::Network;
+use super::node::Node;
+use super::world::{Cluster, TICK_MS, unexpected};
+use crate::finding::{Verdict, require};
+use crate::judges::history::History;
+use crate::judges::stamps::Stamps;
+use crate::member::Machine;
+
+impl Cluster {
+    /// Makes the copies, puts them back, and starts all members: a majority first.
+    pub(crate) fn restore_old_copies(&mut self) -> Verdict {
+        let count = self.nodes.len();
+        let first = self.dice.below(count);
+        let order: Vec<_> = (0..count).map(|step| (first + step) % count).collect();
+        let mut copies = Vec::new();
+        for place in &order {
+            // Most often the members that start first have the oldest copies.
+            if copies.len() > count / 2 || self.dice.percent(30) {
+                self.move_on()?;
+            }
+            copies.push(self.copy(*place)?);
+        }
+        for (place, machine) in order.iter().zip(copies) {
+            let Node { id, url, .. } = &self.nodes[*place];
+            self.nodes[*place] = Node::new(*id, url.clone(), machine, 100);
+        }
+        let (early, late) = order.split_at(count / 2 + 1);
+        self.forget_history_behind(early)?;
+        late.iter().for_each(|place| self.nodes[*place].is_returning = true);
+        self.agree(early)?;
+        late.iter().try_for_each(|place| self.start(*place))
+    }
+
+    /// The cluster writes more, and maybe has another leader.
+    fn move_on(&mut self) -> Verdict {
+        if let Some(leader) = self.leader().filter(|_| self.dice.percent(60)) {
+            let to = self.nodes[(leader + 1) % self.nodes.len()].id;
+            self.nodes[leader].give(Input::Transfer { to });
+        }
+        (0..self.dice.below(100)).try_for_each(|_| self.step())
+    }
+
+    /// The durable part of the log, and all rows.
+    fn copy(&mut self, place: usize) -> Verdict<Machine> {
+        let machine = &self.nodes[place].machine;
+        let (log, engine) = (machine.log.copy(), Arc::new(machine.engine.copy()));
+        let applied = Store::new(Arc::clone(&engine) as _).recover().map_err(unexpected)?.applied;
+        self.trace.line(format!("{place} is copied at {applied:?}"));
+        Ok(Machine { log, engine, plan: machine.plan, ..Machine::default() })
+    }
+
+    /// The judges keep only the entries that the rows of these members have.
+    fn forget_history_behind(&mut self, places: &[usize]) -> Verdict {
+        let mut kept = 0;
+        for place in places {
+            let node = &mut self.nodes[*place];
+            let store = Store::new(Arc::clone(&node.machine.engine) as _);
+            node.compared = store.recover().map_err(unexpected)?.applied.index;
+            kept = kept.max(node.compared);
+        }
+        self.applied.lock().split_off(&(kept + 1));
+        self.history = History::new(Arc::clone(&self.applied));
+        self.history.advance(kept)?;
+        (self.leases, self.stamps, self.network) =
+            (Leases::default(), Stamps::default(), Network::default());
+        self.leaders.clear();
+        self.newest = 0;
+        Ok(())
+    }
+
+    /// These members start, elect a leader, and write. Each of them keeps an entry of that leader.
+    fn agree(&mut self, places: &[usize]) -> Verdict {
+        self.has_faults = false;
+        places.iter().try_for_each(|place| self.start(*place))?;
+        let has_agreed = |cluster: &Self| {
+            let mut members =
+                places.iter().filter_map(|place| cluster.nodes[*place].member.as_ref());
+            members.all(|it| it.board.leader() != 0 && it.replica.applied().term == it.board.term())
+        };
+        for _ in 0..600 {
+            self.elapse(TICK_MS / 2)?;
+            for place in places {
+                if self.nodes[*place].is_behind() {
+                    self.replace_rows(*place)?;
+                }
+            }
+            if has_agreed(self) {
+                break;
+            }
+        }
+        require(has_agreed(self), || "the restored majority has no leader".to_owned())?;
+        for _ in 0..self.dice.below(6) {
+            self.propose(places[0])?;
+            self.elapse(TICK_MS)?;
+        }
+        self.has_faults = true;
+        places
+            .iter()
+            .try_for_each(|place| self.nodes[*place].machine.engine.flush().map_err(unexpected))
+    }
+
+    /// Follows a member that has started from an old copy. The judges see it once it takes part in the cluster.
+    pub(super) fn follow_returning(&mut self, place: usize, is_different: bool) -> Verdict {
+        let node = &mut self.nodes[place];
+        let Some(member) = &mut node.member else { return Ok(()) };
+        if is_different {
+            self.changes.diverged += 1;
+            (node.has_diverged, node.lacks_rows) = (member.board.has_diverged(), true);
+            return self.crash(place);
+        }
+        if member.board.leader() != 0 {
+            node.is_returning = false;
+            node.compared = node.machine.log.load().map_err(unexpected)?.terms.base().index;
+            node.watching.resume(member);
+        }
+        Ok(())
+    }
+}

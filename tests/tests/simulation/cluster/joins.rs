@@ -1,0 +1,152 @@
+//! Empty directories ask to join, and members take snapshots over. The decisions are those of the real program; this file
+//! does what `core/src/server/join.rs` and `refetch.rs` do around them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use metastore_core::domain::Command;
+use metastore_core::domain::admission::{Applicant, Request};
+use metastore_core::domain::vacancy::Vacancy;
+use metastore_core::raft::log_memory::MemoryLog;
+use metastore_core::raft::{Continuation, HardState, LogPosition, LogStart, LogStore, LogWrite};
+use metastore_core::store::Engine;
+use metastore_core::store::memory::MemoryEngine;
+
+use super::node::Node;
+use super::world::{Cluster, unexpected};
+use crate::finding::Verdict;
+use crate::member::Machine;
+use crate::run::Plan;
+
+impl Cluster {
+    pub(super) fn add_empty_directory(&mut self, url: String) {
+        let (id, volume) = (self.dice.roll() | 1 << 63, self.dice.roll() | 1);
+        self.applicants.push(Applicant { id, peer_urls: vec![url], volume });
+    }
+
+    /// Each empty directory asks some member, and each member that is not known to have started says so.
+    pub(super) fn go_on_joining(&mut self) -> Verdict {
+        for place in 0..self.nodes.len() {
+            let (id, name) = (self.nodes[place].id, format!("m{place}"));
+            let own = self.membership(place).and_then(|known| known.members.get(&id));
+            if own.is_some_and(|own| !own.has_started()) && self.dice.percent(20) {
+                self.ask_operator(
+                    place,
+                    Command::PublishMember { id, name, client_urls: Vec::new() },
+                );
+            }
+        }
+        if self.applicants.is_empty() {
+            return Ok(());
+        }
+        // A new voter is often started when the cluster has lost its leader for lack of it.
+        let is_late = self.has_faults && self.plan.operates() && self.dice.percent(70);
+        let place = match self.leader() {
+            _ if is_late => return Ok(()),
+            Some(leader) if self.dice.percent(80) => leader,
+            _ => self.dice.below(self.nodes.len()),
+        };
+        self.ask_to_join(place)
+    }
+
+    /// Each empty directory asks this member.
+    pub(super) fn ask_to_join(&mut self, place: usize) -> Verdict {
+        if !self.nodes[place].runs_at(self.now_ms) {
+            return Ok(());
+        }
+        for applicant in self.applicants.clone() {
+            let filled = self.fill_vacancy(place, &applicant);
+            // The id counts when the leader has nothing left to propose for it.
+            let id = filled.or_else(|| {
+                let admitted = self.ask_leader(place, Request::Join(applicant.clone()))?;
+                admitted.changes.is_empty().then_some(admitted.id)
+            });
+            let Some(id) = id else { continue };
+            let Some((engine, position)) = self.snapshot_of(place)? else { continue };
+            self.applicants.retain(|it| *it != applicant);
+            let log = MemoryLog::starting_at(position.index, position.term);
+            let plan = if self.plan.operates() { self.plan } else { Plan::Honest };
+            let machine = Machine { log, engine: Arc::new(engine), plan, ..Machine::default() };
+            let percent = self.dice.between(self.speeds.0, self.speeds.1);
+            let mut node = Node::new(id, applicant.peer_urls.join(","), machine, percent);
+            node.compared = position.index;
+            self.nodes.push(node);
+            self.changes.new_members += 1;
+            self.changes.filled_vacancies += usize::from(filled.is_some());
+            self.start(self.nodes.len() - 1)?;
+        }
+        Ok(())
+    }
+
+    fn fill_vacancy(&self, place: usize, applicant: &Applicant) -> Option<u64> {
+        let board = &self.nodes[place].member.as_ref()?.board;
+        let members = board.members();
+        let vacancy = match self.plan {
+            Plan::TrustOldLists => Vacancy::of(members.iter(), board.log_end()),
+            _ => board.vacancy(),
+        };
+        let vacancy = vacancy.filter(|it| it.is_for(applicant, &members))?;
+        let log_end = |id: &u64| {
+            let voter =
+                self.place_of(*id).filter(|voter| *voter == place || self.reaches(place, *id))?;
+            Some((*id, self.nodes[voter].member.as_ref()?.board.log_end()))
+        };
+        let log_ends: BTreeMap<_, _> = vacancy.voters.iter().filter_map(log_end).collect();
+        vacancy.is_confirmed(&log_ends).then_some(vacancy.id)
+    }
+
+    /// The rows of a member at this moment, and the entry that they have. `None` if it is down, or if the receiver finds
+    /// damage: then the member learns of it.
+    fn snapshot_of(&mut self, place: usize) -> Verdict<Option<(MemoryEngine, LogPosition)>> {
+        let node = &mut self.nodes[place];
+        let Some(member) = node.member.as_ref().filter(|_| !node.is_returning) else {
+            return Ok(None);
+        };
+        let applied = member.replica.applied();
+        if self.plan.operates() {
+            // As a checkpoint of RocksDB does.
+            node.machine.engine.flush().map_err(unexpected)?;
+        }
+        let engine = node.machine.engine.copy();
+        if self.plan != Plan::SkipVerification && engine.verify().is_err() {
+            self.changes.damaged_snapshots += 1;
+            node.lacks_rows = true;
+            return self.crash(place).map(|()| None);
+        }
+        Ok(Some((engine, LogPosition { index: applied.index, term: applied.term })))
+    }
+
+    /// A member that is behind takes the rows of the leader over, and starts again.
+    pub(super) fn replace_rows(&mut self, place: usize) -> Verdict {
+        let Some(leader) = self.leader().filter(|leader| *leader != place) else { return Ok(()) };
+        self.install_snapshot(place, leader)
+    }
+
+    /// A member takes the rows of `sender` over, if they fit its log, and starts again.
+    pub(super) fn install_snapshot(&mut self, place: usize, sender: usize) -> Verdict {
+        let Some((engine, position)) = self.snapshot_of(sender)? else { return Ok(()) };
+        let node = &mut self.nodes[place];
+        node.member = None;
+        let LogStart { terms, .. } = node.machine.log.load().map_err(unexpected)?;
+        match terms.behind(position, node.has_diverged) {
+            Continuation::TooOld if node.lacks_rows => return Ok(()),
+            Continuation::TooOld => return self.start(place),
+            Continuation::Reset => node.machine.log.begin_anew(position),
+            Continuation::Keep => {}
+        }
+        if self.plan == Plan::ForgetVoteWithFiles {
+            let LogStart { hard_state, .. } = node.machine.log.load().map_err(unexpected)?;
+            let hard_state = HardState { vote: 0, ..hard_state };
+            let write = LogWrite { entries: Vec::new(), hard_state };
+            node.machine.log.append(&write).map_err(unexpected)?;
+        }
+        node.machine.log.sync().map_err(unexpected)?;
+        self.changes.replaced_rows += 1;
+        node.machine.engine = Arc::new(engine);
+        node.compared = position.index;
+        (node.lacks_rows, node.has_diverged, node.is_returning, node.is_damaged) =
+            Default::default();
+        self.trace.line(format!("{place} has the rows of {sender}: {position:?}"));
+        self.start(place)
+    }
+}

@@ -1,0 +1,189 @@
+//! What happens to the volume of a member: it is lost, wholly or in part, a table is damaged, or it is full.
+
+use std::sync::Arc;
+
+use metastore_core::domain::admission::Roster;
+use metastore_core::domain::alarm::{Alarm, AlarmCause, AlarmKind};
+use metastore_core::raft::log_memory::MemoryLog;
+use metastore_core::replica::{FIRST_BASE, Level, Measured, Role, Unfit};
+use metastore_core::store::{Column, Engine};
+
+use super::node::Node;
+use super::world::{Cluster, TICK_MS, unexpected};
+use crate::finding::{Verdict, require};
+use crate::member::Machine;
+use crate::run::Plan;
+
+/// A row that no client reads, so that only a verification finds its damage.
+const UNREAD: &[u8] = &[0xff; 17];
+
+impl Cluster {
+    /// The place of the leader, if the cluster outlives the loss of any one volume: it has three voters or more, all have
+    /// data, and no change of the members is under way.
+    fn calm_leader(&self) -> Option<usize> {
+        let leader = self.leader()?;
+        let Roster { members, commit, .. } = self.roster(leader)?;
+        let term = |node: &Node| node.member.as_ref().map_or(0, |member| member.board.term());
+        let is_newest = self.nodes.iter().all(|node| term(node) <= term(&self.nodes[leader]));
+        let is_idle = self
+            .nodes
+            .iter()
+            .all(|node| node.changing.is_empty() && !node.lacks_rows && !node.is_damaged);
+        // A member that has not heard of the last change counts the voters before it.
+        let has_data =
+            |id| self.place_of(id).is_some_and(|at| self.nodes[at].compared >= self.changed_at);
+        let are_whole =
+            members.iter().all(|it| !it.is_learner && it.has_started() && has_data(it.id));
+        (is_newest && is_idle && are_whole && members.len() >= 3 && commit == self.history.applied)
+            .then_some(leader)
+    }
+
+    /// The member `id` loses its data, or a part of it, if the cluster outlives that.
+    pub(super) fn lose_data(&mut self, id: u64) -> Verdict {
+        let (Some(leader), Some(place)) = (self.calm_leader(), self.place_of(id)) else {
+            return Ok(());
+        };
+        match self.dice.below(8) {
+            _ if self.plan == Plan::KeepWipedIds => self.wipe(place),
+            0..4 if self.plan.operates() => self.lose_volume_beside_a_replay(place, leader),
+            4 => self.lose_log(place),
+            5 => {
+                self.changes.lost_parts += 1;
+                self.crash(place)?;
+                (self.nodes[place].machine.engine, self.nodes[place].lacks_rows) =
+                    (Arc::default(), true);
+                Ok(())
+            }
+            6 => {
+                // The next snapshot comes from the leader.
+                self.nodes[leader].machine.engine.damage(Column::Garbage, UNREAD);
+                self.nodes[leader].is_damaged = true;
+                self.replace_rows(place)
+            }
+            _ => self.lose_volume(place),
+        }
+    }
+
+    /// The volume is gone for good. A new one at the same URL asks to join.
+    fn lose_volume(&mut self, place: usize) -> Verdict {
+        self.crash(place)?;
+        self.changes.lost_volumes += 1;
+        self.nodes[place].leave();
+        let url = self.nodes[place].url.clone();
+        self.trace.line(format!("{url} loses its volume"));
+        self.add_empty_directory(url);
+        Ok(())
+    }
+
+    /// A planted bug: the member begins again with its id.
+    fn wipe(&mut self, place: usize) -> Verdict {
+        self.crash(place)?;
+        let Node { id, url, .. } = &self.nodes[place];
+        if self.first.iter().any(|member| member.id == *id) {
+            self.nodes[place] =
+                Node::new(*id, url.clone(), Machine::new(&self.first, self.plan), 100);
+        }
+        Ok(())
+    }
+
+    /// One member is down while the others write. Then a volume is lost, the others are out of reach, and the empty
+    /// directory asks the first member before that has replayed its log.
+    fn lose_volume_beside_a_replay(&mut self, lost: usize, leader: usize) -> Verdict {
+        let mut others = (0..self.nodes.len()).filter(|it| ![lost, leader].contains(it));
+        let Some(down) = others.find(|it| !self.nodes[*it].is_gone) else { return Ok(()) };
+        self.crash(down)?;
+        self.propose(leader)?;
+        (0..10).try_for_each(|_| self.elapse(TICK_MS / 5))?;
+        self.lose_volume(lost)?;
+        self.start(down)?;
+        self.ask_to_join(down)?;
+        self.cut_off(leader, &[leader]);
+        Ok(())
+    }
+
+    /// The log is gone, and the rows are there. The member must refuse to start, and the operator empties the directory.
+    fn lose_log(&mut self, place: usize) -> Verdict {
+        self.nodes[place].machine.engine.flush().map_err(unexpected)?;
+        let has_rows =
+            self.nodes[place].member.as_ref().is_some_and(|it| it.replica.applied() != FIRST_BASE);
+        if !has_rows {
+            return Ok(());
+        }
+        self.changes.lost_parts += 1;
+        self.crash(place)?;
+        self.nodes[place].machine.log = MemoryLog::starting_at(FIRST_BASE.index, FIRST_BASE.term);
+        let is_refused =
+            self.start(place).is_err_and(|found| found.0.contains("the end of the log is lost"));
+        require(is_refused, || format!("{place} starts without its log"))?;
+        self.lose_volume(place)
+    }
+
+    /// A member without usable rows asks any other one for a snapshot.
+    pub(super) fn repair(&mut self, place: usize) -> Verdict {
+        let sender = self.dice.below(self.nodes.len());
+        self.install_snapshot(place, sender)
+    }
+
+    /// The periodic check reads every block. Damage is only where a fault has put it.
+    pub(super) fn check_blocks(&mut self) -> Verdict {
+        for place in 0..self.nodes.len() {
+            let node = &mut self.nodes[place];
+            if !node.is_gone && node.machine.engine.verify().is_err() {
+                require(node.is_damaged, || format!("the damage has spread to {place}"))?;
+                node.lacks_rows = true;
+                self.crash(place)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Tells the member how much space it has, as its thread `upkeep` does.
+    pub(super) fn measure_space(&self, place: usize) {
+        let node = &self.nodes[place];
+        let Some(member) = &node.member else { return };
+        let (level, bytes) = if node.is_full { (Level::Low, 0) } else { (Level::Roomy, u64::MAX) };
+        // Deletes have space, so that leases end.
+        let (for_growth, for_following, for_deletes) = (bytes, bytes, u64::MAX);
+        member.board.room.measure(|| Measured {
+            level,
+            for_growth,
+            for_following,
+            for_deletes,
+            for_rewriting: 0,
+        });
+    }
+
+    /// Lets time pass until `holds`, for 10 s at most. Answers whether it holds.
+    fn elapse_until(&mut self, holds: impl Fn(&Self) -> bool) -> Verdict<bool> {
+        let until = self.now_ms + 10_000;
+        while !holds(self) && self.now_ms < until {
+            self.elapse(TICK_MS)?;
+        }
+        Ok(holds(self))
+    }
+
+    /// In a cluster at rest, the disk of one member fills. It steps aside, and the others go on without an alarm.
+    pub(super) fn outlive_a_full_disk(&mut self, members: &[usize]) -> Verdict {
+        let Some(_) = self.calm_leader() else { return Ok(()) };
+        let full = *self.dice.pick(members);
+        self.changes.full_disks += 1;
+        self.nodes[full].is_full = true;
+        let id = self.nodes[full].id;
+        let is_aside = |cluster: &Self| {
+            let board = &cluster.nodes[full].member.as_ref().unwrap().board;
+            board.unfit() == Some(Unfit::DiskFull) && board.role() != Role::Leader
+        };
+        require(self.elapse_until(is_aside)?, || format!("{full} does not step aside"))?;
+        let before = self.history.applied;
+        self.propose(members.iter().copied().find(|place| *place != full).unwrap())?;
+        let goes_on = |cluster: &Self| {
+            let alarm = Alarm { member: id, kind: AlarmKind::NoSpace, cause: AlarmCause::Disk };
+            cluster.history.applied > before && !cluster.history.model.alarms.contains(&alarm)
+        };
+        require(self.elapse_until(goes_on)?, || {
+            format!("the full disk of {full} stops the writes")
+        })?;
+        self.nodes[full].is_full = false;
+        Ok(())
+    }
+}

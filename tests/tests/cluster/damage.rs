@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use metastore_core::store::rocks::RocksEngine;
 use metastore_core::store::{Batch, Column, Engine};
-use metastore_proto::etcdserverpb as pb;
 use metastore_tests::client::numbered;
 use metastore_tests::cluster::{LIMIT, Members};
 use metastore_tests::data::Values;
@@ -14,7 +13,7 @@ use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
 use metastore_tests::requests::{prefix, put};
 
-use crate::disks::logged;
+use crate::operator::{id_of, logged, make_leader, replace};
 
 const VALUES: usize = 30;
 /// Such values lie in the column `values`, which HashKV does not read.
@@ -59,34 +58,6 @@ async fn damage_values(core: &mut Core) {
     stop(core).await;
     flip(&table_of(core.data(), "values"));
     core.restart().await;
-}
-
-async fn id(core: &Core) -> u64 {
-    core.client().status(pb::StatusRequest {}).await.unwrap().header.unwrap().member_id
-}
-
-pub(crate) async fn make_leader(members: &Members, place: usize) {
-    let target_id = id(&members.cores[place]).await;
-    eventually("the member leads", LIMIT, async || {
-        let leader = members.client(members.leader().await);
-        leader.move_leader(pb::MoveLeaderRequest { target_id }).await.ok()?;
-        (members.leader().await == place).then_some(())
-    })
-    .await;
-}
-
-/// As the manual says: the member starts with an empty directory.
-pub(crate) async fn replace(members: &mut Members, place: usize) {
-    members.cores[place].kill();
-    fs::remove_dir_all(members.cores[place].data()).unwrap();
-    members.cores[place].restart().await;
-    let client = members.client(place);
-    eventually("it votes, and its predecessor is gone", LIMIT, async || {
-        let listed = client.member_list(pb::MemberListRequest { linearizable: true }).await.ok()?;
-        let are_voters = listed.members.iter().all(|it| !it.is_learner);
-        (are_voters && listed.members.len() == members.cores.len()).then_some(())
-    })
-    .await;
 }
 
 /// Every member returns every value, and none has met damage since it took over sound files.
@@ -186,11 +157,11 @@ async fn a_member_whose_read_meets_damage_replaces_its_rows() {
     let mut members = filled(&[]).await;
     damage_values(&mut members.cores[0]).await;
     make_leader(&members, 0).await;
-    let before = id(&members.cores[0]).await;
+    let before = id_of(&members.cores[0]).await;
     members.client(0).range(prefix("v/")).await.unwrap_err();
     logged(&members.cores[0], REPLACED).await;
     assert_sound(&mut members).await;
-    assert_eq!(id(&members.cores[0]).await, before);
+    assert_eq!(id_of(&members.cores[0]).await, before);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -225,7 +196,7 @@ async fn a_member_whose_compaction_meets_damage_replaces_its_rows() {
 async fn a_member_whose_rows_do_not_open_keeps_its_log_and_its_id() {
     let mut members = Members::start(2, &[]).await;
     Values::of(VALUE_BYTES).fill(&members.client(0), "v", 0..VALUES, |_| 0).await;
-    let before = id(&members.cores[0]).await;
+    let before = id_of(&members.cores[0]).await;
     let damages: [fn(&Path); 3] = [
         |data| fs::remove_file(table_of(data, "values")).unwrap(),
         |data| flip(&data.join("state/CURRENT")),
@@ -237,7 +208,7 @@ async fn a_member_whose_rows_do_not_open_keeps_its_log_and_its_id() {
         members.cores[0].restart().await;
         assert_sound(&mut members).await;
         assert_eq!(members.cores[0].output().matches(REPLACED).count(), round);
-        assert_eq!(id(&members.cores[0]).await, before);
+        assert_eq!(id_of(&members.cores[0]).await, before);
         assert!(members.cores[0].data().join("log/0000000001.log").exists());
     }
 }

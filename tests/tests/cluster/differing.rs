@@ -17,7 +17,7 @@ use tonic::{Code, Status};
 
 use metastore_tests::cluster::{LIMIT, Members};
 
-use crate::damage::{make_leader, replace};
+use crate::operator::{make_leader, replace};
 
 /// Changes the value of a key in a member's store.
 fn alter(data: &Path, key: &str) {

@@ -1,23 +1,17 @@
 //! One member's disk has too little space, or fails a write that the member can do without.
 
 use metastore_proto::etcdserverpb as pb;
-use metastore_tests::cluster::{LIMIT, Members, launch_on};
-use metastore_tests::eventually::eventually;
+use metastore_tests::cluster::{Members, launch_on};
 use metastore_tests::filler;
-use metastore_tests::member::Core;
 use metastore_tests::volume::Volume;
 use pb::alarm_request::AlarmAction;
 
 use crate::changes::one_that_expects_another;
+use crate::operator::logged;
 
 /// Of such a volume 128 MiB must stay free.
 const VOLUME_MIB: u64 = 512;
 const TOO_SMALL: &str = "the volume of this member is too small";
-
-/// Waits until the log of a member has this text.
-pub(crate) async fn logged(core: &Core, text: &str) {
-    eventually(text, LIMIT, async || core.output().contains(text).then_some(())).await;
-}
 
 /// With the data, it would raise the alarm NOSPACE for the whole cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

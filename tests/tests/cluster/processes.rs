@@ -13,8 +13,8 @@ use metastore_tests::requests::{key, put};
 use rustix::process::Signal;
 use tonic::Code;
 
-use crate::damage::replace;
 use crate::differing;
+use crate::operator::replace;
 use crate::preload::Preload;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

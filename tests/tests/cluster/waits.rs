@@ -14,8 +14,7 @@ use tokio_stream::Pending;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::damage::replace;
-use crate::disks::logged;
+use crate::operator::{logged, replace};
 use crate::preload::Preload;
 
 /// Starts a member that listens on the port of its listed URL, whatever name that has.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::rows::OldRows;
-use crate::domain::{Fault, FaultKind, Revision, Version};
+use crate::domain::{Fault, Revision, Version};
 use crate::raft::members::{self, Members};
 use crate::store::codec::{encode_number, encode_position, escape_key};
 use crate::store::memory::MemoryEngine;
@@ -95,7 +95,7 @@ fn a_missing_row_is_damage() {
         let mut old = two_puts(-1);
         old.delete(column, &[key]);
         let fault = converted(&old).unwrap_err();
-        assert!(fault.kind == FaultKind::Corrupt && fault.detail.contains(said), "{fault}");
+        assert!(fault.kind.exit_code() == 65 && fault.detail.contains(said), "{fault}");
     }
 }
 
@@ -116,9 +116,6 @@ fn a_row_that_does_not_decode_is_damage() {
         let mut old = two_puts(-1);
         old.put(column, &[key], &[b"noise"]);
         let fault = converted(&old).unwrap_err();
-        assert!(
-            fault.kind == FaultKind::Corrupt && fault.detail.contains(column.name()),
-            "{fault}"
-        );
+        assert!(fault.kind.exit_code() == 65 && fault.detail.contains(column.name()), "{fault}");
     }
 }

@@ -79,13 +79,13 @@ impl OwnProposals {
         taken
     }
 
-    /// Removes the proposals that this member made by itself as the leader of another term than `term`. Returns their
-    /// counters. The new leader decides by its own clock which leases have ended.
-    pub(super) fn forget_internal(&mut self, term: u64) -> Vec<u64> {
-        let is_outdated = |own: &Own| {
-            is_internal(own.counter)
-                && own.arrival.stamped_in != 0
-                && own.arrival.stamped_in != term
+    /// Removes the proposals that hold only in the term of the leader that made them, unless this member leads in that
+    /// `term`; 0: it does not lead. Returns their counters. A new leader decides by its own clock which leases have ended,
+    /// and checks a change of members against its own list.
+    pub(super) fn forget_outdated(&mut self, term: u64) -> Vec<u64> {
+        let is_outdated = |own: &Own| match own.arrival.stamped_in {
+            0 => own.data.changes_members,
+            made_in => made_in != term && (own.data.changes_members || is_internal(own.counter)),
         };
         if !self.waiting.iter().any(is_outdated) {
             return Vec::new();
@@ -303,8 +303,8 @@ mod tests {
         let revocation = counter(THREADS_MAX, 1);
         own.add(revocation, data("revoke"), Arrival { at_ms: 0, stamped_in: 5 });
         own.add(counter(0, 1), data("put"), Arrival { at_ms: 0, stamped_in: 5 });
-        assert!(own.forget_internal(5).is_empty(), "it leads");
-        assert_eq!(own.forget_internal(0), [revocation]);
+        assert!(own.forget_outdated(5).is_empty(), "it leads");
+        assert_eq!(own.forget_outdated(0), [revocation]);
         assert_eq!(texts(&own.forward(6)), ["put"]);
     }
 

@@ -23,9 +23,8 @@ impl Replica {
 
     /// Puts the proposals that wait into the log if this member leads, or sends them to the leader.
     pub(super) fn submit_proposals(&mut self, standing: &Standing, outputs: &mut Outputs) {
-        // Drops internal proposals from an earlier leadership: a new leader restarts the leases.
         let led = if standing.role == Role::Leader { standing.term } else { 0 };
-        for counter in self.own.forget_internal(led) {
+        for counter in self.own.forget_outdated(led) {
             self.give_up(counter, Unavailable::LeaderFailed, outputs);
         }
         if standing.role == Role::Leader {

@@ -52,6 +52,10 @@ impl Cluster {
 
     /// The durable part of the log, and all rows.
     fn copy(&mut self, place: usize) -> Verdict<Machine> {
+        if self.nodes[place].member.is_none() {
+            // The judges have not seen the entries that it applied right before a crash.
+            self.start(place)?;
+        }
         let machine = &self.nodes[place].machine;
         let (log, engine) = (machine.log.copy(), Arc::new(machine.engine.copy()));
         let applied = Store::new(Arc::clone(&engine) as _).recover().map_err(unexpected)?.applied;

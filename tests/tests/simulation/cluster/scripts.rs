@@ -253,3 +253,21 @@ fn a_member_gets_new_rows_once_for_each_time_that_its_rows_are_wrong() {
     }
     cluster.expect_difference(altered);
 }
+
+/// The next leader may have added another voter meanwhile, and the two together may cost the quorum.
+#[test]
+fn a_change_of_members_is_not_carried_to_the_next_leader() {
+    let mut cluster = Cluster::new(2, Plan::Honest);
+    cluster.has_faults = false;
+    (0..3).for_each(|place| cluster.start(place).unwrap());
+    let first = cluster.next_leader(None);
+    cluster.elapse_ticks(5).unwrap();
+    cluster.announce(first, false);
+    assert_eq!(cluster.applicants.drain(..).count(), 1, "the leader has admitted it");
+    cluster.cut_off(first, &[first]);
+    cluster.elapse_ticks(40).unwrap();
+    cluster.network.heal();
+    cluster.elapse_ticks(40).unwrap();
+    assert!(cluster.nodes[first].changing.is_empty(), "the operator has an answer");
+    assert_eq!(cluster.membership(first).unwrap().members.len(), 3);
+}

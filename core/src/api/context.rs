@@ -26,7 +26,7 @@ use super::slow::SlowCalls;
 use super::traces::Traces;
 use crate::clock;
 use crate::domain::member::Member;
-use crate::replica::{Board, Inbox, LeaseKeeper, Proposer, Quota, Reader, Role};
+use crate::replica::{Board, Inbox, LeaseKeeper, Proposer, Quota, Reader, Role, Unfit};
 
 /// Memory for answers that wait for their clients.
 const ANSWER_BYTES: usize = 64 << 20;
@@ -168,7 +168,7 @@ impl Context {
 
     /// Wakes the callers of [`Self::dismissal`]. One task runs this for all streams.
     pub async fn watch_for_leader(self: Arc<Self>) {
-        let mut since = Instant::now();
+        let (mut since, mut has_hung) = (Instant::now(), false);
         loop {
             let timeout = self.settings().raft.election_timeout;
             sleep(timeout).await;
@@ -177,8 +177,22 @@ impl Context {
             } else if since.elapsed() >= 3 * timeout {
                 self.is_leaderless.notify_waiters();
             }
-            if self.board.unfit().is_some() {
+            let unfit = self.board.unfit();
+            if unfit.is_some() {
                 self.is_unfit.notify_waiters();
+            }
+            // The consensus thread logs the other reasons, and cannot log this one.
+            let hangs = unfit == Some(Unfit::DiskHangs);
+            match (std::mem::replace(&mut has_hung, hangs), hangs) {
+                (false, true) => {
+                    let operation = self.board.operation().0.name();
+                    tracing::error!(
+                        operation,
+                        "the disk of this member hangs, so it refuses clients; check the disk"
+                    );
+                }
+                (true, false) => tracing::info!("the disk answers again"),
+                _ => {}
             }
         }
     }

@@ -20,11 +20,11 @@ impl Replica {
             self.judge_spares(standing, followers);
         }
         let is_spare = self.is_spare(standing);
-        let is_aside = lacks_space && is_spare;
+        let is_aside = lacks_space && (is_spare || self.spares.drops_entries(self.now_ms));
         match (self.board.show_spare(is_spare, is_aside), is_aside) {
             (false, true) => tracing::error!(
-                "the disk of this member is full, so it refuses clients, and the other members go on without it; \
-                 free space or expand the volume, and it catches up by itself"
+                "the disk of this member is full, so it refuses clients; free space or expand the volume, and it \
+                 catches up by itself"
             ),
             (true, false) if !lacks_space => {
                 tracing::info!("the disk has space again, and this member serves clients");
@@ -63,7 +63,7 @@ impl Replica {
 
     /// Whether the disk has space for a message of the leader. If not, the message is dropped, and raft sends its entries
     /// again.
-    pub(super) fn has_space_for(&self, message: &Message) -> bool {
+    pub(super) fn has_space_for(&mut self, message: &Message) -> bool {
         if !wire::is_append(message) {
             return true;
         }
@@ -77,7 +77,14 @@ impl Replica {
         let was_missed =
             message.index.saturating_add(message.entries.len() as u64) <= message.commit;
         let lacks_space = self.spares.lacks_space(self.config.member) == Some(true);
-        !(lacks_space && was_missed) || self.board.room.reserve_catching_up(bytes)
+        let fits = !(lacks_space && was_missed) || self.board.room.reserve_catching_up(bytes);
+        if !fits && !self.spares.record_drop(self.now_ms) {
+            tracing::error!(
+                "the quorum needs this member, and its disk has no space for the entries that it has missed, so all \
+                 writes wait; free space here, or start the other members"
+            );
+        }
+        fits
     }
 
     /// Proposes to raise or clear the alarm of this member's disk. The leader also clears that of spare members: they

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | spare | gives up the lead and refuses clients; when half of its reserve is used, it takes no more entries |
 //! | not spare | serves, takes new entries, and raises the alarm NOSPACE, which leaves the reserve to deletes |
+//! | not spare, and what it has missed does not fit | refuses clients, and only votes |
 //!
 //! A leader of an earlier release says nothing, so no member is spare.
 
@@ -24,6 +25,8 @@ pub(super) struct Spares {
     lacks_space: BTreeMap<u64, bool>,
     /// The newest word of a leader, and its term.
     told: (u64, bool),
+    /// When this member last had no space for entries although it is not spare.
+    dropped_at: Option<i64>,
     leading: Leading,
 }
 
@@ -61,6 +64,18 @@ impl Spares {
     /// Whether this member is spare. Without a leader, the word of the last one holds.
     pub(super) fn is_spare(&self, term: u64, leader: u64) -> bool {
         self.told.1 && (self.told.0 == term || leader == 0)
+    }
+
+    /// This member is not spare, and has no space for entries. Returns whether that was so before.
+    pub(super) fn record_drop(&mut self, now_ms: i64) -> bool {
+        let was_so = self.drops_entries(now_ms);
+        self.dropped_at = Some(now_ms);
+        was_so
+    }
+
+    /// Whether this member lacks entries for which it has no space. A leader sends them again with each heartbeat.
+    pub(super) fn drops_entries(&self, now_ms: i64) -> bool {
+        self.dropped_at.is_some_and(|at| now_ms - at <= LAG_TIMEOUTS * self.election_timeout_ms)
     }
 
     /// On the leader of `term`: whether `member` is spare. `None`: it was not judged in this term.

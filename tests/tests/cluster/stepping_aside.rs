@@ -77,8 +77,15 @@ async fn a_leader_with_a_full_disk_steps_aside_and_catches_up_when_it_has_space(
         members.client(1 + number % 2).set(numbered("k", number), vec![b'x'; 100 << 10]).await;
     }
     assert!(!is_alarmed(&members, 1).await);
+
+    // The quorum needs it now, and what it has missed does not fit.
+    let follower = 3 - members.leader().await;
+    members.cores[follower].kill();
+    logged(&members.cores[0], "the quorum needs this member").await;
+    says(&members.cores[0], FULL).await;
+    members.cores[follower].launch_again();
     filler::free(&volume.path());
-    members.cores[0].ready().await;
+    members.ready().await;
     members.assert_have("k", 150).await;
 }
 
@@ -169,6 +176,21 @@ async fn a_member_whose_disk_hangs_is_not_ready_and_ends_its_watches() {
     drop(frozen);
     members.cores[0].ready().await;
     assert_eq!(members.client(0).value("a").await, "1");
+}
+
+/// `etcdctl move-leader` asks the first endpoint that names itself as the leader.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_disk_hangs_does_not_claim_to_lead() {
+    let Some(volume) = Volume::new(VOLUME_MIB, "a leader whose disk hangs") else { return };
+    let members = on_volumes(&[&volume]).await;
+    make_leader(&members, 0).await;
+    let frozen = volume.freeze();
+    members.client(1).set("a", "1").await;
+    logged(&members.cores[0], "the disk of this member hangs").await;
+    let status = members.client(0).status(pb::StatusRequest {}).await.unwrap();
+    assert_ne!(status.leader, status.header.unwrap().member_id);
+    drop(frozen);
+    logged(&members.cores[0], "the disk answers again").await;
 }
 
 /// The next volume is lost as soon as a check passes. With this election timeout, the promotion and raft's check of the

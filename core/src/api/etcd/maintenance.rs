@@ -13,13 +13,16 @@ use crate::api::reply::Reply;
 use crate::domain::Command;
 use crate::domain::alarm::{Alarm, AlarmCause, AlarmKind, Alarms};
 use crate::domain::effects::Response;
-use crate::replica::Role;
+use crate::replica::{Role, Unfit};
 
 pub async fn status(call: Call, _request: pb::StatusRequest) -> Result<Reply, Status> {
     let context = &call.edge.context;
     let board = &context.board;
     let mut errors = Vec::new();
-    if board.leader() == 0 {
+    // While its disk hangs, a leader does not learn that another member leads.
+    let is_stale = board.role() == Role::Leader && board.unfit() == Some(Unfit::DiskHangs);
+    let leader = if is_stale { 0 } else { board.leader() };
+    if leader == 0 {
         errors.push(status::NO_LEADER.text.to_owned());
     }
     errors.extend(board.unfit().map(|why| format!("metastore: {why}")));
@@ -35,7 +38,7 @@ pub async fn status(call: Call, _request: pb::StatusRequest) -> Result<Reply, St
         header: Some(header::now(context)),
         version: version::SERVER.to_owned(),
         db_size: bytes,
-        leader: board.leader(),
+        leader,
         raft_index: board.commit_index(),
         raft_term: board.term(),
         raft_applied_index: board.applied_index(),

@@ -50,7 +50,7 @@ impl Board {
         self.fitness.is_spare.load(Ordering::Relaxed)
     }
 
-    /// `is_aside`: the member is spare, and lacks space. Returns whether that was so before.
+    /// `is_aside`: it refuses clients for lack of space. Returns whether that was so before.
     pub(in crate::replica) fn show_spare(&self, is_spare: bool, is_aside: bool) -> bool {
         self.fitness.is_spare.store(is_spare, Ordering::Relaxed);
         self.fitness.is_aside.swap(is_aside, Ordering::Relaxed)

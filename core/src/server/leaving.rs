@@ -31,7 +31,8 @@ pub(super) async fn due(context: &Arc<Context>) -> Result<End, Fault> {
         () = snapshot_complete(context) => Ok(End::StartsAgain),
         marked = refetch::when_different(context) => marked.map(|()| End::StartsAgain),
         () = removed(&context.board) => Err(Fault::corrupt(format!(
-            "this member was removed from the cluster; to join it again, empty METASTORE_DATA_DIR and run: \
+            "this member was removed from the cluster; if METASTORE_FORCE_NEW_CLUSTER at another member did that by mistake, \
+             keep this directory, which may have newer writes; to join the cluster again, empty METASTORE_DATA_DIR and run: \
              etcdctl member add {} --peer-urls={}",
             context.settings().member.name,
             context.settings().member.advertise_peer_urls.join(",")

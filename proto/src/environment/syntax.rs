@@ -162,7 +162,7 @@ fn unquoted(text: &str) -> Parsed<String> {
         ("has typographic quotes", "write \" or ' instead".to_owned())
     } else if has(&["\"", "'"]) {
         ("has a quote inside its value", format!("remove it; {in_quotes} of the other kind"))
-    } else if text.starts_with('#') || has(&[";", " //", "\t//", " /*"]) {
+    } else if text.starts_with('#') || has(&[";", "# ", "#\t", " //", "\t//", " /*"]) {
         ("may have a comment or a command", format!("begin a comment with \" #\"; {in_quotes}"))
     } else if text.starts_with(['=', '(']) || has(&["|", "<", ">", "&&", " &"]) {
         ("has an operator of a shell, or a placeholder", format!("remove it; {in_quotes}"))

@@ -46,7 +46,7 @@ fn what_tools_read_differently_is_refused() {
         (&["A=“a”"], "typographic"),
         (&[r"A=a\ b", r#"A="a\n""#, r"A=C:\data"], "backslash"),
         (&["A=a METASTORE_B=b"], "second assignment"),
-        (&["A=a;", "A=a ; b", "A=a // b", "A=#a"], "comment or a command"),
+        (&["A=a;", "A=a ; b", "A=a // b", "A=#a", "A=a# b"], "comment or a command"),
         (&["A=<name>", "A=a && b", "A==a", "A=(a b)"], "operator"),
         (&["--a=b", "A: b", "[Service]", "set A=b", "A+=b", "=b", "export A /b"], "assignment"),
         (&["# a\u{2028}A=b", "# a\u{85}A=b"], "line break"),

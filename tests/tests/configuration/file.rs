@@ -53,6 +53,7 @@ async fn a_line_that_is_not_understood_stops_the_start() {
         ("--name=a", ["line 2 ", "write METASTORE_NAME=VALUE"]),
         ("Environment=\"METASTORE_NAME=a\"", ["line 2 ", "not understood"]),
         ("METASTORE_NAME=a METASTORE_DATA_DIR=ROOT/x", ["line 2 ", "a second assignment"]),
+        ("METASTORE_DATA_DIR=ROOT/x# ssd", ["line 2 ", "may have a comment"]),
         ("METASTORE_DATA_DIR=~/store", ["line 2 ", "nothing is expanded here"]),
         ("METASTORE_DATA_DIR=$HOME/store", ["line 2 ", "nothing is expanded here"]),
         ("METASTORE_DATA_DIR=${STATE_DIRECTORY}/store", ["line 2 ", "nothing is expanded here"]),

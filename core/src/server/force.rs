@@ -16,8 +16,6 @@
 //!
 //! Silence proves nothing: behind a broken network the others may be a majority that takes writes.
 
-use std::fs;
-use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,13 +28,12 @@ use super::open;
 use crate::api::context::Hooks;
 use crate::api::peer::{REFUSED, meet};
 use crate::disk::ballast::Ballast;
-use crate::disk::faults::io_fault;
 use crate::domain::member::Member;
 use crate::domain::membership::MemberChange;
 use crate::domain::{Command, Fault};
 use crate::raft::{LogStore, members, payload};
 use crate::replica::{Board, remain_alone};
-use crate::store::directory::{Directory, make_mark};
+use crate::store::directory::{Directory, make_mark, remove_mark};
 
 const VARIABLE: &str = "METASTORE_FORCE_NEW_CLUSTER";
 const DONE: &str = "FORCED";
@@ -108,7 +105,7 @@ pub(super) async fn renew_if_lost(
         are_absent = answered.unwrap_or(false);
     }
     board.show_waiting("");
-    if are_absent { unmark(directory) } else { Ok(()) }
+    if are_absent { remove_mark(directory.path(), DONE) } else { Ok(()) }
 }
 
 /// Whether the host at `url` says until then that it has no member of this cluster: it refuses the connection, or the
@@ -146,7 +143,7 @@ pub(super) async fn renew_when_unset(settings: Settings, directory: Arc<Director
         sleep(POLL_INTERVAL).await;
         reads = if spawn_blocking(is_unset.clone()).await.unwrap_or(false) { reads + 1 } else { 0 };
     }
-    match spawn_blocking(move || unmark(&directory)).await {
+    match spawn_blocking(move || remove_mark(directory.path(), DONE)).await {
         Ok(Err(fault)) => tracing::warn!("a later start may ignore {VARIABLE}: {fault}"),
         _ => tracing::info!("{VARIABLE} is unset now, so a later start obeys it again"),
     }
@@ -159,7 +156,7 @@ pub(super) fn new_cluster(
     ballast: &Arc<Ballast>,
 ) -> Result<(), Fault> {
     if !settings.member.force_new_cluster {
-        return unmark(directory);
+        return remove_mark(directory.path(), DONE);
     }
     if !is_pending(settings, directory) {
         tracing::warn!(
@@ -178,14 +175,6 @@ pub(super) fn new_cluster(
     let removed = remain_alone(&store, identity.member_id, added.collect())?;
     tracing::warn!(removed, "this member is the only one of its cluster now");
     make_mark(directory.path(), DONE)
-}
-
-fn unmark(directory: &Directory) -> Result<(), Fault> {
-    let done = directory.path().join(DONE);
-    match fs::remove_file(&done) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(io_fault(&done, "remove", &error)),
-        _ => Ok(()),
-    }
 }
 
 /// The members that the rows have, and those that the log adds. Removals in the log do not count: they may not be

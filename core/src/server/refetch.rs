@@ -43,7 +43,7 @@ use crate::raft::LogStore;
 use crate::raft::files::FileLog;
 use crate::replica::Board;
 use crate::store::Applied;
-use crate::store::directory::{Directory, make_mark};
+use crate::store::directory::{Directory, make_mark, remove_mark};
 use crate::store::rocks::verify_closed;
 
 /// As `DIFFERS`, and the log is wrong, too.
@@ -113,12 +113,7 @@ impl Incoming {
     }
 
     pub(super) fn unmark(&self, name: &str) -> Result<(), Fault> {
-        match fs::remove_file(self.path(name)) {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                Err(io_fault(&self.path(name), "remove", &error))
-            }
-            _ => Ok(()),
-        }
+        remove_mark(&self.0, name)
     }
 
     pub(super) fn is_complete(&self) -> bool {

@@ -295,6 +295,15 @@ pub fn make_mark(directory: &Path, name: &str) -> Result<(), Fault> {
     sync(directory)
 }
 
+/// Removes a file of [`make_mark`], if it is there. A crash may bring it back.
+pub fn remove_mark(directory: &Path, name: &str) -> Result<(), Fault> {
+    let path = directory.join(name);
+    match std::fs::remove_file(&path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(io_fault(&path, "remove", &error)),
+        _ => Ok(()),
+    }
+}
+
 /// Refuses a directory with files of another program.
 fn refuse_foreign(path: &Path) -> Result<(), Fault> {
     match data_dir::foreign(path).map_err(|error| io_fault(path, "read", &error))? {

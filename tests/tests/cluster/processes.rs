@@ -1,7 +1,6 @@
 //! The process of a member: its restart, its copies, its directories, and its limits.
 
 use std::fs;
-use std::process::Command;
 
 use metastore_proto::etcdserverpb::RangeRequest;
 use metastore_tests::client::numbered;
@@ -14,7 +13,7 @@ use rustix::process::Signal;
 use tonic::Code;
 
 use crate::differing;
-use crate::operator::replace;
+use crate::operator::{copy_directory, replace};
 use crate::preload::Preload;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -23,8 +22,7 @@ async fn a_second_process_on_a_copy_of_a_directory_ends_and_stays_out() {
     let place = tempfile::tempdir().unwrap();
     let copy = place.path().join("data");
     members.cores[2].stop().await;
-    let copied = Command::new("cp").arg("-a").args([members.cores[2].data(), &copy]).status();
-    assert!(copied.unwrap().success());
+    copy_directory(members.cores[2].data(), &copy);
     members.cores[2].restart().await;
     members.client(2).set("a", "1").await;
     members.leader().await;

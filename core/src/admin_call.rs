@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use metastore_proto::admin::admin_client::AdminClient;
 use metastore_proto::cause::{nothing_listens, root};
-use metastore_proto::environment::{self, Settings};
+use metastore_proto::config::{self, Settings};
 use tonic::transport::{self, Channel, Endpoint};
 use tonic::{Response, Status};
 
@@ -17,7 +17,7 @@ use crate::EX_USAGE;
 /// The settings of the running core; `None` if they are wrong. That core reports the mistakes
 /// itself.
 pub(crate) fn settings() -> Option<Settings> {
-    let read = environment::read(std::env::vars_os(), environment::read_file);
+    let read = config::read(std::env::vars_os(), config::read_file);
     read.ok().map(|(settings, _warnings)| settings)
 }
 

@@ -12,8 +12,8 @@ use std::io::Write;
 use std::process::ExitCode;
 use std::sync::OnceLock;
 
-use metastore_core::api::context::{Hooks, Reading, Variables};
-use metastore_proto::environment::{
+use metastore_core::api::worker::context::{Hooks, Reading, Variables};
+use metastore_proto::config::{
     self, LogFormat, LogLevel, LogSettings, Mistake, Process, Review, Settings, Warning,
 };
 use tracing_subscriber::layer::SubscriberExt;
@@ -52,9 +52,9 @@ fn main() -> ExitCode {
 fn start() -> ExitCode {
     copying::make_fast();
     let Review { settings, mut mistakes, warnings } =
-        environment::review(std::env::vars_os(), environment::read_file);
+        config::review(std::env::vars_os(), config::read_file);
     init_log(&settings.log);
-    mistakes.extend(environment::wrong_store(&settings));
+    mistakes.extend(config::wrong_store(&settings));
     if !mistakes.is_empty() {
         return refuse_settings(settings.log.format, &mistakes);
     }
@@ -93,7 +93,7 @@ fn run(settings: &Settings, warnings: &[Warning]) -> ! {
         Ok(()) => 0,
         Err(fault) => {
             // The fault may have the name of a foreign file, with control characters.
-            tracing::error!("core stops: {}", environment::harmless(&fault.to_string()));
+            tracing::error!("core stops: {}", config::harmless(&fault.to_string()));
             fault.kind.exit_code()
         }
     };
@@ -120,8 +120,8 @@ fn refuse(mistakes: &[impl Display]) -> ExitCode {
 /// Reads the settings again while core runs. `lines` replace the settings file.
 fn read_again(lines: Option<Variables>) -> Reading {
     match lines {
-        Some(lines) => environment::read_with(std::env::vars_os(), lines),
-        None => environment::read(std::env::vars_os(), environment::read_file),
+        Some(lines) => config::read_with(std::env::vars_os(), lines),
+        None => config::read(std::env::vars_os(), config::read_file),
     }
 }
 
@@ -160,7 +160,7 @@ fn help() -> String {
          Without arguments it serves. Two commands ask a running core with the same settings:\n\
          \x20 probe startup|ready|live   asks the sidecar, or else core; exits with 0 or 1\n\
          \x20 prestop [seconds]          asks core to drain, and waits (5 seconds)\n\n{}",
-        environment::help(Process::Core)
+        config::help(Process::Core)
     )
 }
 

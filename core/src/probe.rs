@@ -17,7 +17,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use metastore_proto::admin::{AlarmKind, ObserveRequest, ObserveResponse, Phase, Process, Role};
-use metastore_proto::environment::{ReadinessMode, Settings};
+use metastore_proto::config::{ReadinessMode, Settings};
 use metastore_proto::http::{self, Answer};
 
 use crate::admin_call::{self, NoAnswer, settings, usage};

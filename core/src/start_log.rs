@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use metastore_proto::environment::{Settings, harmless};
+use metastore_proto::config::{Settings, harmless};
 use parking_lot::Mutex;
 
 const HELD_TIME_MAX: Duration = Duration::from_secs(2);

@@ -2,5 +2,5 @@
 #![expect(clippy::print_stdout, reason = "its whole purpose")]
 
 fn main() {
-    print!("{}", metastore_proto::environment::markdown());
+    print!("{}", metastore_proto::config::markdown());
 }

@@ -1,4 +1,4 @@
-//! How much of a volume core keeps free. `environment/advice.rs` uses the same rule to warn of a
+//! How much of a volume core keeps free. `config/check/advice.rs` uses the same rule to warn of a
 //! quota that cannot be reached.
 
 /// The least that stays free on a volume of 320 MiB or more.

@@ -7,8 +7,8 @@
 //! ([`http`]).
 
 pub mod cause;
+pub mod config;
 pub mod data_dir;
-pub mod environment;
 pub mod free_space;
 pub mod http;
 pub mod rpcs;

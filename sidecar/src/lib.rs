@@ -12,13 +12,12 @@
 //!  clients ──► serve ──► router ──► probes, page ──► app_state (the newest result of each task)
 //! ```
 
+pub mod admin;
 pub mod app;
-pub mod arguments;
-pub mod status;
+pub mod cli;
+pub mod server;
 pub mod validate;
 
-pub mod core_client;
-pub mod core_settings;
 pub mod health;
 
 pub mod compaction;
@@ -27,19 +26,8 @@ pub mod metrics;
 pub mod report;
 
 pub mod app_state;
-pub mod guard;
-pub mod page;
-pub mod probes;
-pub mod router;
-pub mod serve;
 
-pub mod json;
-pub mod listen;
 pub mod reload;
-pub mod telemetry;
 pub mod tunable;
 pub mod wall_clock;
 pub mod words;
-
-#[cfg(test)]
-mod fake_core;

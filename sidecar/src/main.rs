@@ -5,13 +5,13 @@ use std::env;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use metastore_proto::environment::{self, LogFormat, Mistake, Review, Settings, Warning};
-use metastore_sidecar::app::{self, Start};
-use metastore_sidecar::arguments::{self, Command, Format};
-use metastore_sidecar::listen;
+use metastore_proto::config::{self, LogFormat, Mistake, Review, Settings, Warning};
+use metastore_sidecar::app::telemetry::{self, Verbosity};
+use metastore_sidecar::app::{Start, tasks};
+use metastore_sidecar::cli::arguments::{self, Command, Format};
+use metastore_sidecar::cli::status::{self, Found};
 use metastore_sidecar::reload::Warnings;
-use metastore_sidecar::status::{self, Found};
-use metastore_sidecar::telemetry::{self, Verbosity};
+use metastore_sidecar::server::listen;
 use metastore_sidecar::validate::{print, report};
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
@@ -36,11 +36,11 @@ fn main() -> ExitCode {
 }
 
 fn read_environment() -> Result<(Settings, Vec<Warning>), Vec<Mistake>> {
-    environment::read(env::vars_os(), environment::read_file)
+    config::read(env::vars_os(), config::read_file)
 }
 
 fn review_environment() -> Review {
-    environment::review(env::vars_os(), environment::read_file)
+    config::review(env::vars_os(), config::read_file)
 }
 
 fn validate(explain: bool, format: Format) -> ExitCode {
@@ -72,7 +72,7 @@ fn start() -> ExitCode {
     let (verbosity, _writer) = telemetry::start(&settings.log);
     if !mistakes.is_empty() {
         // In a pod core does not start after this, and so cannot name a store that is elsewhere.
-        mistakes.extend(environment::wrong_store(&settings));
+        mistakes.extend(config::wrong_store(&settings));
         return refuse_settings(settings.log.format, &mistakes);
     }
     serve(settings, warnings, verbosity)
@@ -129,7 +129,7 @@ async fn run(settings: Settings, of_settings: Vec<Warning>, verbosity: Verbosity
     };
     let read = read_environment;
     let start = Start { settings, warnings, listener, verbosity, hangup, read };
-    match app::run(start).await {
+    match tasks::run(start).await {
         Ok(()) => {
             info!("the sidecar has stopped");
             ExitCode::SUCCESS

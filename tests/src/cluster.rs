@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::client::requests::{key, prefix, put};
 use crate::client::{Answer, Client, numbered, revision};
 use crate::eventually::eventually;
 use crate::member::{Core, free_port};
-use crate::requests::{key, prefix, put};
 use metastore_proto::etcdserverpb as pb;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;

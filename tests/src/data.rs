@@ -10,11 +10,11 @@ use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 use tokio::task::JoinSet;
 
+use crate::client::http;
+use crate::client::requests::{Operation, prefix, put, txn};
 use crate::client::{Answer, Client, numbered};
 use crate::eventually::eventually;
-use crate::http;
 use crate::member::Core;
-use crate::requests::{Operation, prefix, put, txn};
 
 /// Writers, each with one transaction under way.
 const WRITERS: usize = 4;

@@ -8,22 +8,17 @@
     reason = "a harness fails by panicking, and says what it skips"
 )]
 
+pub mod checkers;
 pub mod client;
 pub mod cluster;
 pub mod data;
 pub mod eventually;
+pub mod fake_core;
 pub mod filler;
 pub mod history;
-pub mod http;
-pub mod judges;
 pub mod member;
 pub mod model;
-pub mod raw;
-pub mod reply;
-pub mod requests;
 pub mod rounds;
 pub mod seed;
-pub mod stand_in;
 pub mod store;
 pub mod volume;
-pub mod watching;

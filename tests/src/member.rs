@@ -16,8 +16,8 @@ use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, se
 use tempfile::TempDir;
 
 use crate::client::Client;
+use crate::client::http;
 use crate::eventually::eventually;
-use crate::http;
 
 /// How long a start or a stop may take on a slow machine.
 pub const START_LIMIT: Duration = Duration::from_secs(40);

@@ -9,16 +9,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use metastore_core::domain::alarm::{Alarm, AlarmCause, AlarmKind};
+use metastore_core::domain::cluster::membership::MemberChange;
 use metastore_core::domain::command::{
     Command, Compare, DeleteRange, Operand, Operation, Put, Range, Relation, SortTarget, Txn,
 };
-use metastore_core::domain::membership::MemberChange;
 use metastore_core::domain::watch::Spec;
 use metastore_core::domain::{KeyRange, Rejection};
 use metastore_proto::mvccpb;
 use mvccpb::event::EventType;
 
-use crate::reply::{Found, Kv, Reply};
+use crate::client::response::{Found, Kv, Reply};
 
 /// Every key with its version, at one revision.
 pub type State = BTreeMap<Bytes, Kv>;

@@ -21,8 +21,11 @@ mod rules;
 mod text;
 
 use circles::circles;
+use circles::crowded;
+use circles::folder_circles;
 use rules::LAYERS;
 use rules::LINES_REPORTED;
+use rules::MODULES_MAX;
 use rules::absent_tests;
 use rules::area;
 use rules::layering;
@@ -119,21 +122,38 @@ fn no_file_is_too_long() {
     assert_none(&findings);
 }
 
-#[test]
-fn files_do_not_import_each_other_in_a_circle() {
-    let mut findings = Vec::new();
-    for dir in ["core/src", "sidecar/src", "proto/src", "tests/src"] {
+/// The Rust files of each crate, with their paths below its `src`.
+fn crates() -> [(&'static str, Vec<(String, String)>); 4] {
+    ["core/src", "sidecar/src", "proto/src", "tests/src"].map(|dir| {
         let below = |(path, text): (String, String)| {
             Some((path.strip_prefix(dir)?.strip_prefix('/')?.to_owned(), text))
         };
-        let crate_files: Vec<_> = files(dir).into_iter().filter_map(below).collect();
-        let rust: Vec<_> =
-            crate_files.into_iter().filter(|(path, _)| path.ends_with(".rs")).collect();
+        let all = files(dir).into_iter().filter_map(below);
+        let rust: Vec<_> = all.filter(|(path, _)| path.ends_with(".rs")).collect();
         assert!(!rust.is_empty(), "{dir} is gone: then this test checks nothing");
-        findings
-            .extend(circles(&rust).iter().map(|circle| format!("{dir}: {}", circle.join(", "))));
+        (dir, rust)
+    })
+}
+
+#[test]
+fn neither_files_nor_folders_import_each_other_in_a_circle() {
+    let mut findings = Vec::new();
+    for (dir, rust) in crates() {
+        let all = circles(&rust).into_iter().chain(folder_circles(&rust));
+        findings.extend(all.map(|circle| format!("{dir}: {}", circle.join(", "))));
     }
-    remark(&format!("import circles: {}\n", findings.len()));
+    remark(&format!("import circles of files or folders: {}\n", findings.len()));
+    assert_none(&findings);
+}
+
+#[test]
+fn no_folder_is_crowded() {
+    let mut findings = Vec::new();
+    for (dir, rust) in crates() {
+        findings.extend(crowded(&rust, MODULES_MAX).iter().map(|(file, modules)| {
+            format!("{dir}/{file}: {modules} modules, the most is {MODULES_MAX}: group them")
+        }));
+    }
     assert_none(&findings);
 }
 

@@ -8,9 +8,9 @@ use http::{Method, Response, StatusCode, header};
 use serde_json::Value;
 use tonic::body::Body;
 
-use super::edge::Edge;
-use super::etcd::version;
 use super::limits::{Connection, TooMany};
+use super::version;
+use super::worker::state::Edge;
 use crate::domain::alarm::AlarmKind;
 use crate::replica::{Phase, Role};
 

@@ -13,14 +13,16 @@ use metastore_proto::rpcs::{AUTH, CLUSTER, HEALTH, KV, LEASE, MAINTENANCE, Rpc, 
 use tonic::Status;
 use tonic::body::Body;
 
-use super::call::{Call, deadline};
-use super::counted::{Counted, CountedBody};
-use super::edge::Edge;
-use super::etcd::{auth, cluster, health, kv, lease, maintenance, range_stream, status, watch};
+use super::etcd::{auth, cluster, health, kv, lease, maintenance, range_stream, watch};
+use super::grpc::counted::{Counted, CountedBody};
+use super::grpc::request_body::RequestBody;
+use super::grpc::rpc;
+use super::http as plain;
 use super::limits::Connection;
-use super::record::CallRecord;
-use super::request_body::RequestBody;
-use super::{http as plain, rpc};
+use super::status;
+use super::telemetry::record::CallRecord;
+use super::worker::call::{Call, deadline};
+use super::worker::state::Edge;
 use crate::replica::Unfit;
 
 /// Serves one request on the client port.

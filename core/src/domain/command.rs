@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use super::KeyRange;
 use super::alarm::{AlarmCause, AlarmKind};
-use super::membership::MemberChange;
-use super::version::APART_BYTES;
+use super::cluster::membership::MemberChange;
+use super::kv::version::APART_BYTES;
 
 /// A change that a client or a member proposes.
 #[derive(Debug, Clone, PartialEq, Eq)]

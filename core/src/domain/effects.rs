@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::alarm::{Alarm, Alarms};
+use super::cluster::member::Member;
 use super::command::Range;
-use super::member::Member;
 use super::{Fault, KeyValue, Rejection, Revision, Version};
 
 /// The result of a command. The caller first writes the mutations, and only then hands out the
@@ -32,7 +32,7 @@ pub trait Spill {
 /// The answer to a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Response {
-    /// `previous` may lack its value: large values are stored apart from their rows (`version.rs`).
+    /// `previous` may lack its value: large values are stored apart from their rows (`kv/version.rs`).
     Put {
         previous: Option<KeyValue>,
     },

@@ -11,9 +11,9 @@
 use std::collections::BTreeMap;
 
 use super::Command;
-use super::admission::Applicant;
-use super::member::Member;
-use super::membership::MemberChange;
+use super::cluster::admission::Applicant;
+use super::cluster::member::Member;
+use super::cluster::membership::MemberChange;
 
 /// The one voter that has not started, among an even number of voters.
 #[derive(Debug, Clone, PartialEq, Eq)]

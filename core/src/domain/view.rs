@@ -6,8 +6,8 @@ use std::ops::{Bound, ControlFlow};
 use bytes::Bytes;
 
 use super::effects::{Mutation, Spill};
+use super::kv::version::APART_BYTES;
 use super::mvcc::DeadTotals;
-use super::version::APART_BYTES;
 use super::{Fault, KeyRange, Revision, RowRef, Version};
 
 /// The point in history that a read sees.
@@ -56,7 +56,7 @@ impl Order {
 pub type Visit<'v> = &'v mut dyn FnMut(RowRef<'_>) -> ControlFlow<()>;
 
 /// The newest state, as the rules see it. RocksDB and the simulator's memory implement it through
-/// `store/rows.rs`.
+/// `store/read/rows.rs`.
 pub trait View {
     /// The live version of a key; its value may lie apart.
     fn live(&self, key: &[u8]) -> Result<Option<Version>, Fault>;
@@ -96,7 +96,7 @@ pub trait Timeline {
 /// Pending writes over a view: a later command of a batch sees what an earlier one did.
 ///
 /// Only live versions are covered. Reads of the event log and of a lease's keys go to the base, so
-/// `replica/apply.rs` writes a batch before it decides a command that needs them.
+/// `replica/step/apply.rs` writes a batch before it decides a command that needs them.
 pub struct Overlay<'v, V> {
     base: &'v V,
     spill: Option<&'v dyn Spill>,

@@ -10,7 +10,7 @@ use rocksdb::{BlockBasedOptions, Cache, ColumnFamilyDescriptor, DB, DBRecoveryMo
 use crate::disk::faults::damaged;
 use crate::domain::Fault;
 use crate::store::Column;
-use crate::store::rocks::{RocksEngine, fault};
+use crate::store::engine::rocks::{RocksEngine, fault};
 
 /// Format 1 has the columns up to `meta`, with the same names as now.
 const COLUMNS: usize = Column::Meta as usize + 1;

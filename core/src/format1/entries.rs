@@ -19,7 +19,7 @@ use crate::disk::faults::damaged;
 use crate::domain::Fault;
 use crate::raft::{HardState, LogEntry, LogStore, LogWrite, payload};
 use crate::store::Applied;
-use crate::store::rocks::fault;
+use crate::store::engine::rocks::fault;
 
 const BASE: &[u8] = b"b";
 const HARD_STATE: &[u8] = b"v";

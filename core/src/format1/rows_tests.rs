@@ -7,7 +7,7 @@ use super::rows::OldRows;
 use crate::domain::{Fault, Revision, Version};
 use crate::raft::members::{self, Members};
 use crate::store::codec::{encode_number, encode_position, escape_key};
-use crate::store::memory::MemoryEngine;
+use crate::store::engine::memory::MemoryEngine;
 use crate::store::{Batch, Column, Engine, Store};
 
 const KEY: &[u8] = b"a\0b";

@@ -13,7 +13,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
-use metastore_proto::environment::Settings;
+use metastore_proto::config::Settings;
 
 use super::databases;
 use super::entries::OldLog;
@@ -25,11 +25,11 @@ use crate::disk::ballast::Ballast;
 use crate::disk::faults::io_fault;
 use crate::domain::Fault;
 use crate::raft::LogPosition;
-use crate::raft::files::FileLog;
+use crate::raft::log::files::FileLog;
 use crate::replica::Board;
 use crate::store::columns::FORMAT;
 use crate::store::directory::{Directory, Identity, make_mark};
-use crate::store::rocks::RocksEngine;
+use crate::store::engine::rocks::RocksEngine;
 use crate::store::{Applied, Engine, Store};
 
 const NEW: &str = "migration";

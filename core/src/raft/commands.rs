@@ -4,12 +4,12 @@ use metastore_proto::replicated as wire;
 
 use crate::domain::KeyRange;
 use crate::domain::alarm::{AlarmCause, AlarmKind};
+use crate::domain::cluster::member::Member;
+use crate::domain::cluster::membership::MemberChange;
 use crate::domain::command::{
     Command, Compare, DeleteRange, Operand, Operation, Put, Range, Relation, Sort, SortTarget,
     TXN_DEPTH_MAX, Txn,
 };
-use crate::domain::member::Member;
-use crate::domain::membership::MemberChange;
 
 pub(super) fn to_wire(command: &Command) -> wire::envelope::Command {
     use wire::envelope::Command as Wire;

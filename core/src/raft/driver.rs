@@ -13,7 +13,7 @@ use metastore_proto::peer::Message as WireMessage;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use raft::{Config, GetEntriesContext, RawNode, StateRole};
 
-use super::cached_log::CachedLog;
+use super::log::cached::CachedLog;
 use super::log::{EntryData, LogStore};
 use super::members::{self, Members};
 use super::slog_bridge;
@@ -388,7 +388,7 @@ fn committed(entry: Entry) -> Result<Committed, Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::log_memory::MemoryLog;
+    use crate::raft::log::memory::MemoryLog;
     use crate::raft::{HardState, LogEntry, LogWrite, Role};
 
     const CONFIG: DriverConfig = DriverConfig { member: 1, election_ticks: 10 };

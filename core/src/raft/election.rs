@@ -3,7 +3,7 @@
 use raft::StateRole;
 
 use super::driver::Driver;
-use super::standing::Role;
+use super::status::Role;
 
 impl Driver {
     /// Counts one tick of the clock, of which [`DriverConfig::election_ticks`](super::DriverConfig) make a timeout.

@@ -1,4 +1,4 @@
-//! How members prove to each other that they have the same history. `lineage.rs` compares two of them.
+//! How members prove to each other that they have the same history. `log/lineage.rs` compares two of them.
 //!
 //! A leader sends its lineage until a follower has accepted an entry, and a candidate with each request for a vote. The
 //! receiver takes no message that comes with another history. So the history of the majority wins. Members of earlier
@@ -9,7 +9,7 @@ use raft::eraftpb::{Message, MessageType};
 use raft::{ProgressState, StateRole};
 
 use super::driver::Driver;
-use super::lineage::TENURES_MAX;
+use super::log::lineage::TENURES_MAX;
 use super::wire::{Refused, is_append};
 
 impl Driver {

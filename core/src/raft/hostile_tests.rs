@@ -3,7 +3,7 @@
 use metastore_proto::peer as pb;
 use proptest::prelude::*;
 
-use super::log_memory::MemoryLog;
+use super::log::memory::MemoryLog;
 use super::members::{self, Members};
 use super::{Driver, DriverConfig, EntryData, Stored};
 

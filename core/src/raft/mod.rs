@@ -4,7 +4,7 @@
 //!
 //! # How to use a [`Driver`]
 //!
-//! A [`Driver`] has no thread and no clock. Its caller (`replica/member.rs`) repeats these steps:
+//! A [`Driver`] has no thread and no clock. Its caller (`replica/step/replica.rs`) repeats these steps:
 //!
 //! 1. Hand over what has arrived: [`Driver::tick`], [`Driver::step`], [`Driver::propose`],
 //!    [`Driver::read_index`].
@@ -30,7 +30,7 @@
 //!
 //! * The library ends the process when its storage returns an error, or when the log contradicts
 //!   itself. [`Driver::open`] therefore checks the log and the configuration first. When a read
-//!   fails later, `cached_log.rs` returns no entries and keeps the fault; the driver asks for it
+//!   fails later, `log/cached.rs` returns no entries and keeps the fault; the driver asks for it
 //!   before it uses what was read.
 //! * The library drops a read without an error until the leader has committed an entry of its own
 //!   term. So the caller waits for that commit, and repeats a request that gets no answer.
@@ -38,7 +38,7 @@
 //!   is not enough: the store has no write-ahead log of its own, and a crash loses its unflushed
 //!   rows.
 //! * The library never sends a snapshot here. [`Driver::take_behind`] names the members that need one, and
-//!   they get the leader's rows by a call of their own (`server/refetch.rs`).
+//!   they get the leader's rows by a call of their own (`server/cluster/resync.rs`).
 //!
 //! # Files
 //!
@@ -46,35 +46,30 @@
 //! |---|---|
 //! | `driver.rs` | what is committed? |
 //! | `election.rs` | when does this member campaign, or pass the lead on? |
-//! | `standing.rs` | which part has this member, and how far are the others? |
+//! | `status.rs` | which part has this member, and how far are the others? |
 //! | `unsynced.rs` | which messages must wait for a sync? |
 //! | `members.rs` | which members vote, in the words of the library? |
 //! | `wire.rs` | which messages of other members are accepted? |
 //! | `proposal.rs` | what is in an entry? |
 //! | `payload.rs`, `commands.rs` | how does it become bytes, and back? |
-//! | `log.rs` | what must a log be able to do? The port [`LogStore`] |
-//! | `cached_log.rs` | how does the library read the log? |
-//! | `terms.rs` | which term does an entry have? |
-//! | `lineage.rs`, `histories.rs` | do two logs belong to the same history, and how do members find out? |
-//! | `files/` | the log of production, on disk |
-//! | `log_memory.rs` | the log of tests and of the simulator, which forgets what was not synced |
+//! | `log/interface.rs` | what must a log be able to do? The port [`LogStore`] |
+//! | `log/cached.rs` | how does the library read the log? |
+//! | `log/terms.rs` | which term does an entry have? |
+//! | `log/lineage.rs`, `histories.rs` | do two logs belong to the same history, and how do members find out? |
+//! | `log/files/` | the log of production, on disk |
+//! | `log/memory.rs` | the log of tests and of the simulator, which forgets what was not synced |
 //! | `slog_bridge.rs` | where do the library's log messages go? |
 
-mod cached_log;
 mod commands;
 mod driver;
 mod election;
-pub mod files;
 mod histories;
-mod lineage;
 pub mod log;
-pub mod log_memory;
 pub mod members;
 pub mod payload;
 mod proposal;
 mod slog_bridge;
-mod standing;
-pub mod terms;
+mod status;
 mod unsynced;
 pub mod wire;
 
@@ -82,8 +77,8 @@ pub mod wire;
 mod hostile_tests;
 
 pub use driver::{Committed, Driver, DriverConfig, NotAppended, Stored, Turn};
+pub use log::terms::{Continuation, LogPosition, Terms};
 pub use log::{EntryData, HardState, LogEntry, LogStart, LogStore, LogWrite};
 pub use members::Members;
 pub use proposal::{Proposal, ProposalId, TraceContext};
-pub use standing::{Follower, Role, Standing};
-pub use terms::{Continuation, LogPosition, Terms};
+pub use status::{Follower, Role, Standing};

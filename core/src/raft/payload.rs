@@ -12,8 +12,8 @@ use super::log::EntryData;
 use super::members::{self, Change};
 use super::proposal::{Proposal, ProposalId, TraceContext};
 use crate::disk::faults::{damaged, newer};
-use crate::domain::member::Member;
-use crate::domain::membership::MemberChange;
+use crate::domain::cluster::member::Member;
+use crate::domain::cluster::membership::MemberChange;
 use crate::domain::{Command, Fault};
 
 const FORMAT: u32 = 1;

@@ -7,7 +7,7 @@
 use metastore_proto::peer as wire;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
-use super::terms::NUMBER_MAX;
+use super::log::terms::NUMBER_MAX;
 
 /// A term that is further ahead than this is refused: no member misses that many elections. Otherwise a false term
 /// could spread to all members, and after the highest possible term no member can lead.
@@ -39,7 +39,7 @@ pub enum Refused {
          the disk has lost entries that were synced"
     )]
     Lost { commit: u64, last_index: u64 },
-    /// The log of the sender belongs to another history (`lineage.rs`). `has_majority`: the sender leads, and a majority
+    /// The log of the sender belongs to another history (`log/lineage.rs`). `has_majority`: the sender leads, and a majority
     /// has accepted its history.
     #[error("the log of the sender belongs to another history")]
     OtherHistory { has_majority: bool },

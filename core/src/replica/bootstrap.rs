@@ -1,6 +1,6 @@
 //! Writes the first rows of a new cluster, and shrinks a cluster to its one surviving member.
 
-use crate::domain::member::Member;
+use crate::domain::cluster::member::Member;
 use crate::domain::{Fault, Machine, Mutation};
 use crate::raft::members::{self, Members};
 use crate::store::{Applied, Batch, Recovered, Store};

@@ -1,6 +1,6 @@
 //! What a replica is told once, when it is opened.
 
-use super::store_writer::PartSizes;
+use super::write::store_writer::PartSizes;
 
 /// The settings of a replica.
 #[derive(Debug, Clone, Copy)]

@@ -6,13 +6,13 @@ use std::time::Duration;
 use metastore_proto::peer::Packet;
 use parking_lot::{Condvar, Mutex};
 
-use super::comparison::Vote;
+use super::cluster::checksums::Vote;
 use super::outputs::Unavailable;
 use crate::raft::Proposal;
 
 /// Inputs that may wait. When there are more, a proposal is refused. (etcd: 5,000 entries committed
 /// and not applied.) Reads and the member's own proposals count too, so a write may be refused
-/// although it has a place (`api/limits/places.rs`).
+/// although it has a place (`api/limits/permits.rs`).
 pub const INPUTS_MAX: usize = 5_000;
 /// Bytes of proposals that may wait (`Command::entry_bytes`). While they are logged and applied,
 /// they are in memory three times.

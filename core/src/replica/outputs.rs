@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use metastore_proto::peer::Packet;
 
-use super::replication_times::Replicated;
-use super::write_times::WriteTimes;
+use super::timing::replication_times::Replicated;
+use super::timing::write_times::WriteTimes;
 use crate::domain::Rejection;
 use crate::domain::effects::{Event, Response};
 use crate::raft::TraceContext;

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, watch};
 
-use super::serving::{self, Mailboxes};
+use super::maintenance::upkeep::Upkeep;
+use super::net::serving::{self, Mailboxes};
 use super::threads::spawn;
-use super::upkeep::Upkeep;
 use crate::api::Context;
 use crate::clock;
 use crate::domain::Fault;

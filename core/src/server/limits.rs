@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use metastore_proto::environment::{Finding, Settings};
+use metastore_proto::config::{Finding, Settings};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::thread::disable_transparent_huge_pages;
 
@@ -14,7 +14,7 @@ use crate::domain::Fault;
 const OPEN_FILES_MIN: u64 = 8192;
 /// Open files of the store and the log.
 const STORE_FILES: u64 = 576;
-/// Connections with other members, and with callers that have not greeted (`api/peer/guests.rs`).
+/// Connections with other members, and with callers that have not greeted (`api/transport/pending.rs`).
 const PEER_FILES: u64 = 96;
 /// Open files of a thread that waits for the network.
 const THREAD_FILES: u64 = 4;
@@ -206,7 +206,7 @@ fn least(one: Option<u64>, other: Option<u64>) -> Option<u64> {
 mod tests {
     use std::ffi::OsString;
 
-    use metastore_proto::environment::read as read_environment;
+    use metastore_proto::config::read as read_environment;
 
     use super::*;
     use crate::domain::FaultKind;

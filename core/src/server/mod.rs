@@ -2,20 +2,20 @@
 //!
 //! | thread | file | does |
 //! |---|---|---|
-//! | main | `run.rs`, `listener.rs` | starts and stops the others, accepts client connections, samples their rates, waits for signals |
-//! | `serve-N` | `serving.rs` | serves the gRPC connections that it was given |
-//! | `http` | `serving.rs` | serves probes, metrics and other plain HTTP |
+//! | main | `run.rs`, `net/listener.rs` | starts and stops the others, accepts client connections, samples their rates, waits for signals |
+//! | `serve-N` | `net/serving.rs` | serves the gRPC connections that it was given |
+//! | `http` | `net/serving.rs` | serves probes, metrics and other plain HTTP |
 //! | `consensus` | `consensus.rs` | steps the replica: appends to the log, syncs it, applies, answers |
-//! | `log-sync` | `raft/files/syncer.rs` | syncs the log while `consensus` applies; a single member waits for each sync |
-//! | `log-retire` | `raft/files/retirer.rs` | removes old files of the log |
+//! | `log-sync` | `raft/log/files/syncer.rs` | syncs the log while `consensus` applies; a single member waits for each sync |
+//! | `log-retire` | `raft/log/files/retirer.rs` | removes old files of the log |
 //! | `admin` | `admin.rs` | serves the admin socket, also while the store is being opened |
 //! | `peers` | `peers.rs` | serves the port for other members, and keeps a connection to each |
-//! | `upkeep` | `upkeep.rs`, `flushes.rs` | each second: measures the disk, flushes rows, lets the log be cut |
-//! | `reclaim` | `reclaim.rs` | gives back the disk space of compacted history |
+//! | `upkeep` | `maintenance/upkeep.rs`, `maintenance/flushes.rs` | each second: measures the disk, flushes rows, lets the log be cut |
+//! | `reclaim` | `maintenance/reclaim.rs` | gives back the disk space of compacted history |
 //! | `traces` | `traces.rs` | sends traces to a collector |
-//! | `files` | `api/peer/files.rs` | sends the rows to another member; one thread for each transfer |
-//! | `verify` | `block_check.rs` | reads every block of the store or of a snapshot; one thread for each check |
-//! | `lookup` | `api/peer/names.rs` | looks up the name of another member; one thread for each look-up |
+//! | `files` | `api/peer/snapshot.rs` | sends the rows to another member; one thread for each transfer |
+//! | `verify` | `cluster/block_check.rs` | reads every block of the store or of a snapshot; one thread for each check |
+//! | `lookup` | `api/transport/names.rs` | looks up the name of another member; one thread for each look-up |
 //!
 //! Runtimes also have pools of threads for work that blocks, such as a long read (`threads.rs`).
 //!
@@ -23,18 +23,18 @@
 //!
 //! | step | file | exit code if it fails |
 //! |---|---|---|
-//! | binds the client port, without listening | `listener.rs` | 69 if the port stays taken for 2 s |
+//! | binds the client port, without listening | `net/listener.rs` | 69 if the port stays taken for 2 s |
 //! | takes the data directory | `store/directory.rs` | 69 if it is in use, 65 if it is another program's |
 //! | starts the admin socket: from here on the sidecar gets answers | `admin.rs` | 69 |
 //! | migrates data of storage format 1 | `format1/steps.rs` | 65 if the data is damaged, 74 without the space |
 //! | with other members: binds the peer port, and serves it | `peers.rs` | 69 if the port stays taken for 2 s |
-//! | without data and with other members: agrees with them on the first members | `found.rs` | waits |
+//! | without data and with other members: agrees with them on the first members | `cluster/bootstrap.rs` | waits |
 //! | measures how fast the disk syncs | `disk/write_probe.rs` | 74 |
 //! | opens the rows and the log, or makes those of a new cluster | `open.rs` | 65 if the data is damaged or newer |
 //! | starts the threads | `running.rs` | 71 |
 //! | applies the entries of the log whose rows were not flushed | `consensus.rs` | as for any fault |
-//! | waits for a leader, and proposes the member's name and URLs, if they are new | `publishing.rs` | 74 |
-//! | listens for clients | `listener.rs` | 69 |
+//! | waits for a leader, and proposes the member's name and URLs, if they are new | `cluster/publishing.rs` | 74 |
+//! | listens for clients | `net/listener.rs` | 69 |
 //!
 //! # A stop
 //!
@@ -48,42 +48,26 @@
 //!
 //! | question | file |
 //! |---|---|
-//! | how a member without data joins a cluster | `join.rs`, `transfer.rs` |
-//! | how wrong rows are found, and replaced | `hash_check.rs`, `origin.rs`, `refetch.rs` |
-//! | how damaged files are found, and replaced | `block_check.rs`, `repair.rs` |
-//! | how a member goes on when the majority is lost | `force.rs` |
-//! | why a member ends | `signals.rs`, `leaving.rs`, `duplicate.rs`, `stall.rs` |
+//! | how a member without data joins a cluster | `cluster/join.rs`, `cluster/transfer.rs` |
+//! | how wrong rows are found, and replaced | `cluster/hash_check.rs`, `cluster/origin.rs`, `cluster/resync.rs` |
+//! | how damaged files are found, and replaced | `cluster/block_check.rs`, `cluster/repair.rs` |
+//! | how a member goes on when the majority is lost | `cluster/force.rs` |
+//! | why a member ends | `signals.rs`, `cluster/leaving.rs`, `cluster/duplicate.rs`, `maintenance/stall.rs` |
 //! | whether the process has enough open files, memory and CPU | `limits.rs` |
-//! | how connections share a serving thread | `turns.rs` |
+//! | how connections share a serving thread | `net/yielding.rs` |
 
 mod admin;
-mod block_check;
+mod cluster;
 mod consensus;
-mod duplicate;
-mod flushes;
-mod force;
-mod found;
-mod hash_check;
-mod join;
-mod leaving;
 mod limits;
-mod listener;
+mod maintenance;
+mod net;
 mod open;
-mod origin;
 mod peers;
-mod publishing;
-mod reclaim;
-mod refetch;
-mod repair;
 mod run;
 mod running;
-mod serving;
 mod signals;
-mod stall;
 mod threads;
 mod traces;
-mod transfer;
-mod turns;
-mod upkeep;
 
 pub use run::run;

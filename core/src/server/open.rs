@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use metastore_proto::environment::{ListedMember, Settings};
+use metastore_proto::config::{ListedMember, Settings};
 use rand::Rng;
 use sha2::{Digest, Sha256};
 
@@ -12,9 +12,9 @@ use crate::disk::ballast::Ballast;
 use crate::disk::faults::damaged;
 use crate::disk::volume::volume_bytes;
 use crate::domain::Fault;
-use crate::domain::member::Member;
-use crate::domain::version::APART_BYTES;
-use crate::raft::files::FileLog;
+use crate::domain::cluster::member::Member;
+use crate::domain::kv::version::APART_BYTES;
+use crate::raft::log::files::FileLog;
 use crate::raft::{Continuation, LogPosition, LogStore};
 use crate::replica::{
     Board, DiskShare, FIRST_BASE, Inbox, LeaseKeeper, PartSizes, Proposer, Quota, Replica,
@@ -22,8 +22,8 @@ use crate::replica::{
 };
 use crate::store::columns::FORMAT;
 use crate::store::directory::{Directory, Environment, Identity, Volume};
-use crate::store::leftovers;
-use crate::store::rocks::RocksEngine;
+use crate::store::engine::leftovers;
+use crate::store::engine::rocks::RocksEngine;
 use crate::store::{Applied, Store};
 
 /// The sizes of the parts into which a large change is split. 4 MiB are a small part of the memory

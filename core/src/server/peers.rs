@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use metastore_proto::environment::Settings;
+use metastore_proto::config::Settings;
 use socket2::Socket;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
@@ -11,10 +11,12 @@ use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
 
+use super::cluster::{block_check, hash_check, origin};
+use super::net::listener;
 use super::threads::spawn_serving;
-use super::{block_check, hash_check, listener, origin};
 use crate::api::Edge;
-use crate::api::peer::{CallerStream, Guests, LimitedService, PeerService, WINDOW, keep_link};
+use crate::api::peer::{LimitedService, PeerService, keep_link};
+use crate::api::transport::{CallerStream, Guests, WINDOW};
 use crate::domain::Fault;
 
 /// How often the thread checks whether the list of members has changed.

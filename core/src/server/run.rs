@@ -4,24 +4,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use metastore_proto::environment::{Finding, Settings};
+use metastore_proto::config::{Finding, Settings};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use super::leaving::{self, End};
-use super::listener::Acceptor;
+use super::cluster::leaving::{self, End};
+use super::cluster::publishing::prepare_to_serve;
+use super::cluster::{bootstrap, duplicate, force, origin, repair, resync};
+use super::net::listener::Acceptor;
+use super::net::{listener, serving};
 use super::open::{Opened, free_ballast};
-use super::publishing::prepare_to_serve;
 use super::running::Running;
 use super::signals::{Hangups, Signals};
-use super::{
-    admin, duplicate, force, found, limits, listener, open, origin, peers, refetch, repair,
-    serving, threads,
-};
+use super::{admin, limits, open, peers, threads};
 use crate::api::Edge;
 use crate::api::admin::observe::Process;
-use crate::api::context::Hooks;
 use crate::api::peer::PeerService;
+use crate::api::worker::context::Hooks;
 use crate::disk::ballast::Ballast;
 use crate::disk::write_probe;
 use crate::domain::{Fault, FaultKind};
@@ -101,7 +100,7 @@ async fn serve(
     };
     let admin_edge = running.edges.admin.clone();
     admin.connect(admin_edge.clone());
-    peers.service.introduce(found::introduction(settings, &directory.volume()?));
+    peers.service.introduce(bootstrap::introduction(settings, &directory.volume()?));
     peers.connect(Arc::clone(&running.edges.peers));
     tokio::spawn(force::renew_when_unset(settings.clone(), Arc::clone(&directory), hooks));
     tokio::spawn(follow_hangups(hangups, admin_edge.clone()));
@@ -228,15 +227,15 @@ async fn open_data(
     force::check(settings, directory)?;
     force::renew_if_lost(settings, directory, board, ballast).await?;
     duplicate::check(directory, force::is_pending(settings, directory))?;
-    let volumes = found::first_members(settings, directory, peers, board, ballast).await?;
-    refetch::replace_different(settings, directory, board, ballast).await?;
+    let volumes = bootstrap::first_members(settings, directory, peers, board, ballast).await?;
+    resync::replace_different(settings, directory, board, ballast).await?;
     repair::before_opening(settings, directory, board, ballast).await?;
     board.show_phase(Phase::Opening);
     let (settings, directory) = (settings.clone(), Arc::clone(directory));
     let (board, ballast) = (Arc::clone(board), Arc::clone(ballast));
     let opened = tokio::task::spawn_blocking(move || {
         probe_disk(&settings, &directory, &board)?;
-        refetch::take_over(&settings, &directory, &ballast)?;
+        resync::take_over(&settings, &directory, &ballast)?;
         board.integrity.show_origin(origin::read(&directory.state()));
         force::new_cluster(&settings, &directory, &ballast)?;
         open::open(&settings, &directory, &volumes, &board, &ballast)

@@ -5,16 +5,18 @@ use std::sync::atomic::AtomicI64;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use metastore_proto::environment::{MetricsDetail, Settings};
+use metastore_proto::config::{MetricsDetail, Settings};
 use tokio::sync::{mpsc, watch};
 
 use super::consensus::{self, Consensus};
+use super::maintenance::stall;
+use super::maintenance::upkeep::{self, Upkeep};
+use super::net::serving;
 use super::open::Opened;
-use super::upkeep::{self, Upkeep};
-use super::{serving, stall, traces};
-use crate::api::context::Hooks;
-use crate::api::metrics::Metrics;
-use crate::api::traces::{Exporter, Traces};
+use super::traces;
+use crate::api::telemetry::metrics::Metrics;
+use crate::api::telemetry::traces::{Exporter, Traces};
+use crate::api::worker::context::Hooks;
 use crate::api::{Context, Freed, Parts, Reclaim};
 use crate::domain::Fault;
 use crate::replica::{Board, Inbox, Reader};

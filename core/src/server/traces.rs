@@ -6,7 +6,7 @@ use rustix::process::setpriority_process;
 
 use super::threads::spawn_serving;
 use crate::api::Context;
-use crate::api::traces::Exporter;
+use crate::api::telemetry::traces::Exporter;
 use crate::domain::Fault;
 
 /// The nice value of the thread: under load it gets a tenth of the CPU time of a serving thread.

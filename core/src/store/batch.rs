@@ -8,7 +8,7 @@ use super::codec::{self, encode_number, encode_position};
 use super::columns::{Column, META_ALARMS};
 use crate::domain::Mutation;
 use crate::domain::effects::LoggedEvent;
-use crate::domain::key::successor;
+use crate::domain::kv::key::successor;
 
 /// Bytes that RocksDB adds to each write: kind, column and two lengths.
 const WRITE_HEAD_BYTES: usize = 8;

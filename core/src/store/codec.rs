@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use super::columns::Column;
 use crate::disk::faults::damaged;
 use crate::domain::alarm::{Alarm, AlarmCause, AlarmKind, Alarms};
+use crate::domain::cluster::member::Member;
 use crate::domain::effects::LoggedEvent;
-use crate::domain::member::Member;
+use crate::domain::kv::version::Fields;
 use crate::domain::mvcc::DeadTotals;
-use crate::domain::version::Fields;
 use crate::domain::{Fault, Revision, RowRef, Version};
 
 /// The length of an encoded position.

@@ -9,7 +9,7 @@
 //!
 //! * *position*: the revision of a change and its place in that revision, 8 + 8 bytes;
 //! * *row*: a position, then fields 2 to 6 of `mvccpb.KeyValue`. In place of a large value it has
-//!   the length and the checksum, and the value is in `values` (`domain/version.rs`);
+//!   the length and the checksum, and the value is in `values` (`domain/kv/version.rs`);
 //! * *escaped key*: each byte 00 is written as 00 FF, and 00 01 follows at the end. So the order
 //!   stays that of the keys, and no key is the beginning of another.
 //!
@@ -101,7 +101,7 @@ impl Column {
 pub const META_STATE: &[u8] = b"state";
 /// `meta`: the voters and the learners, as raft-rs encodes its `ConfState`.
 pub const META_CONFIGURATION: &[u8] = b"configuration";
-/// `meta`: the newest terms of the applied entries (`raft/lineage.rs`). The data of earlier releases lacks the row.
+/// `meta`: the newest terms of the applied entries (`raft/log/lineage.rs`). The data of earlier releases lacks the row.
 pub const META_LINEAGE: &[u8] = b"lineage";
 /// `meta`: the alarms that are raised, 10 bytes each: member (8), kind (1), cause (1).
 pub const META_ALARMS: &[u8] = b"alarms";

@@ -21,7 +21,7 @@
 //!    here: the raft log serves as one.
 //! 4. A flush writes what is in memory to files, for all columns in one step. So the files always
 //!    show one moment, and their `meta/state` says which. RocksDB flushes when 48 MiB are in
-//!    memory, and `server/upkeep.rs` asks for a flush when a restart would take too long.
+//!    memory, and `server/maintenance/upkeep.rs` asks for a flush when a restart would take too long.
 //! 5. [`Store::durable`] says up to which entry the files reach. Older entries may leave the raft
 //!    log.
 //!
@@ -31,7 +31,7 @@
 //! # A long delete, step by step
 //!
 //! A delete may remove more keys than memory can hold. `domain/mvcc/delete.rs` reads 1,000 keys at
-//! a time, and `replica/store_writer.rs` writes their events before the next 1,000 are read:
+//! a time, and `replica/write/store_writer.rs` writes their events before the next 1,000 are read:
 //!
 //! 1. For each group of keys, the rows of `events`, `history`, `births` and `garbage` are written
 //!    early. They have the revision after the newest one.
@@ -62,53 +62,40 @@
 //! | `batch.rs` | which rows does a change write? |
 //! | `state.rs` | which entry and which revision do the rows include? |
 //! | `store.rs` | how do other modules reach the rows? [`Store`] |
-//! | `rows.rs`, `past.rs` | reads of the newest and of an older revision |
-//! | `prefetch.rs`, `fetch.rs` | one read for many rows |
-//! | `counts.rs`, `births.rs`, `fenwick.rs` | how many keys does a range have? |
-//! | `hash.rs`, `crc.rs` | etcd's hash of all versions |
+//! | `read/rows.rs`, `read/past.rs` | reads of the newest and of an older revision |
+//! | `read/prefetch.rs`, `read/fetch.rs` | one read for many rows |
+//! | `read/counts.rs`, `read/births.rs`, `read/fenwick.rs` | how many keys does a range have? |
+//! | `read/hash.rs`, `read/crc.rs` | etcd's hash of all versions |
 //! | `recovery.rs` | what does a start find? |
 //! | `reclaim.rs`, `kept.rs` | how does compacted history leave the disk, and which readers hold it back? |
-//! | `engine.rs` | the port to the disk |
-//! | `rocks.rs`, `rocks_options.rs` | the engine of production, RocksDB |
-//! | `rocks_verify.rs` | is every block of RocksDB's files intact? |
-//! | `memory.rs` | the engine of tests and of the simulator |
+//! | `engine/interface.rs` | the port to the disk |
+//! | `engine/rocks.rs`, `engine/rocks_options.rs` | the engine of production, RocksDB |
+//! | `engine/rocks_verify.rs` | is every block of RocksDB's files intact? |
+//! | `engine/memory.rs` | the engine of tests and of the simulator |
 //! | `directory.rs` | is this our data directory, and does another process use it? |
-//! | `leftovers.rs` | which files has a full disk left unfinished? |
+//! | `engine/leftovers.rs` | which files has a full disk left unfinished? |
 
 pub mod batch;
-mod births;
 pub mod codec;
 pub mod columns;
-pub mod counts;
-mod crc;
 pub mod directory;
 pub mod engine;
-mod fenwick;
-mod fetch;
-pub mod hash;
 mod kept;
-pub mod leftovers;
-pub mod memory;
-mod past;
-pub mod prefetch;
+pub mod read;
 mod reclaim;
 mod recovery;
-pub mod rocks;
-mod rocks_options;
-mod rocks_verify;
-pub mod rows;
 pub mod state;
 #[expect(clippy::module_inception, reason = "it has the type `Store`")]
 mod store;
 
 pub use batch::Batch;
 pub use columns::Column;
-pub use counts::Counts;
 pub use engine::{Cursor, Engine, Reads, TableFile};
 pub use kept::Kept;
-pub use prefetch::Prefetched;
+pub use read::counts::Counts;
+pub use read::prefetch::Prefetched;
+pub use read::rows::Rows;
 pub use reclaim::Thoroughness;
 pub use recovery::{Durable, Recovered};
-pub use rows::Rows;
 pub use state::Applied;
 pub use store::Store;

@@ -13,9 +13,9 @@ use super::state::{Applied, StateRow};
 use super::store::Store;
 use crate::disk::faults::{damaged, newer};
 use crate::domain::alarm::Alarms;
+use crate::domain::cluster::membership::Membership;
 use crate::domain::lease::Leases;
-use crate::domain::marks::Marks;
-use crate::domain::membership::Membership;
+use crate::domain::machine::marks::Marks;
 use crate::domain::{Fault, Machine};
 
 /// The state machine of a member, as it is stored.
@@ -165,7 +165,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::store::memory::MemoryEngine;
+    use crate::store::engine::memory::MemoryEngine;
 
     #[test]
     fn data_of_a_newer_version_is_refused() {

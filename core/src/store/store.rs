@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::counts::Counts;
 use super::engine::Engine;
 use super::kept::Readers;
-use super::prefetch::Prefetched;
-use super::rows::Rows;
+use super::read::counts::Counts;
+use super::read::prefetch::Prefetched;
+use super::read::rows::Rows;
 use crate::domain::Fault;
 
 /// A handle on the rows. Clones show the same rows.

@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use crate::core_client::CoreError;
+use crate::admin::client::CoreError;
 
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum Outcome {

@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 use metastore_proto::admin::{History, TimeMark};
-use metastore_proto::environment::CompactionSettings;
+use metastore_proto::config::CompactionSettings;
 
 /// The oldest readable revision of a store that was never compacted.
 const FIRST: i64 = 1;

@@ -11,7 +11,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use metastore_proto::admin::{ObserveResponse, Role};
-use metastore_proto::environment::CompactionSettings;
+use metastore_proto::config::CompactionSettings;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tonic::Code;
@@ -21,7 +21,7 @@ use super::metrics::CompactionMetrics;
 use super::outcome::{Outcome, Skip};
 use super::policy;
 use super::state::{CompactionState, Run};
-use crate::core_client::{CoreClient, CoreError};
+use crate::admin::client::{CoreClient, CoreError};
 use crate::health::evaluate;
 use crate::health::observation::Observation;
 use crate::health::response::lag;

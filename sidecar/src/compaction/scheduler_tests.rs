@@ -7,7 +7,7 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use super::*;
-use crate::fake_core::{FakeCore, serving};
+use crate::admin::fake_core::{FakeCore, serving};
 
 const INTERVAL: Duration = Duration::from_secs(3600);
 const SECOND: Duration = Duration::from_secs(1);

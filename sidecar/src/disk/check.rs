@@ -1,6 +1,6 @@
 //! What the state of the disk means for probes and operators. Pure.
 
-use metastore_proto::environment::DiskSettings;
+use metastore_proto::config::DiskSettings;
 use tokio::time::Instant;
 
 use super::levels::Level;
@@ -42,8 +42,8 @@ fn reading(state: &DiskState, settings: &DiskSettings) -> Option<Reading> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::space::Space;
     use super::*;
+    use crate::disk::space::Space;
     use crate::tunable::Tunable;
 
     fn state(level: Level, bytes: Option<u64>, inodes: Option<u64>) -> DiskState {

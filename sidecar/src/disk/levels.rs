@@ -1,6 +1,6 @@
 //! How scarce free space is. Pure.
 
-use metastore_proto::environment::Share;
+use metastore_proto::config::Share;
 
 use super::space::Volume;
 
@@ -46,8 +46,8 @@ pub fn judge(before: Level, share: &Volume, warn: Share, is_low: bool) -> Level 
 
 #[cfg(test)]
 mod tests {
-    use super::super::space::Space;
     use super::*;
+    use crate::disk::space::Space;
 
     /// 20 %.
     const WARN: Share = Share::Part(2000);

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex, mpsc};
 use metastore_proto::admin::RaisedAlarm;
 use tokio::task::JoinHandle;
 
-use super::super::space::Space;
 use super::*;
-use crate::fake_core::serving;
+use crate::admin::fake_core::serving;
+use crate::disk::space::Space;
 
 const GIB: u64 = 1 << 30;
 

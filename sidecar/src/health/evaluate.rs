@@ -33,7 +33,7 @@
 use std::time::Duration;
 
 use metastore_proto::admin::{AlarmKind, Consensus, Liveness, ObserveResponse, Phase, Role};
-use metastore_proto::environment::{HealthSettings, ReadinessMode};
+use metastore_proto::config::{HealthSettings, ReadinessMode};
 use tokio::time::Instant;
 
 use super::observation::Observation;
@@ -42,7 +42,7 @@ use super::response::{
 };
 use super::trend::{Debounced, LAG_MAX, Streak, Thresholds};
 use super::verdict::{Check, OBSERVED, Part, Probe, Reading, Status, Verdict};
-use crate::core_client::CoreError;
+use crate::admin::client::CoreError;
 
 /// Liveness needs 3 consecutive bad observations as evidence. Fewer prove nothing: the sidecar or
 /// the machine may have been paused between two observations.

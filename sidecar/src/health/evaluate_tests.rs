@@ -2,10 +2,10 @@
 
 use metastore_proto::admin::{AlarmCause, LongOperation, RaisedAlarm};
 
-use super::super::observation::Silence;
 use super::*;
-use crate::core_client::CoreError;
-use crate::fake_core::serving;
+use crate::admin::client::CoreError;
+use crate::admin::fake_core::serving;
+use crate::health::observation::Silence;
 
 const SETTINGS: HealthSettings = HealthSettings {
     observation_max_age: Duration::from_millis(2500),

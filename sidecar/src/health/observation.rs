@@ -4,7 +4,7 @@ use metastore_proto::admin::{ObserveResponse, Role};
 use tokio::time::Instant;
 
 use super::trend::{Thresholds, Trend};
-use crate::core_client::CoreError;
+use crate::admin::client::CoreError;
 
 /// The basis of every verdict. It is empty until core answers for the first time.
 #[derive(Clone, Debug, Default)]

@@ -7,7 +7,7 @@ use std::mem::discriminant;
 use std::time::Duration;
 
 use metastore_proto::admin::{ObserveResponse, Phase, Process};
-use metastore_proto::environment::harmless;
+use metastore_proto::config::harmless;
 use tokio::select;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -16,7 +16,7 @@ use tracing::{info, warn};
 use super::observation::{Observation, Silence};
 use super::response::{phase, phase_in_words};
 use super::trend::Thresholds;
-use crate::core_client::{CoreClient, CoreError};
+use crate::admin::client::{CoreClient, CoreError};
 use crate::tunable::Tunable;
 
 /// The pause between two questions while core starts or is absent.
@@ -147,7 +147,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::fake_core::{FakeCore, serving};
+    use crate::admin::fake_core::{FakeCore, serving};
 
     const SECOND: Duration = Duration::from_secs(1);
 

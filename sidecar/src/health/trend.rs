@@ -2,7 +2,7 @@
 //! a [`Trend`], so that `evaluate` stays a function of what is known.
 
 use metastore_proto::admin::{ObserveResponse, Phase};
-use metastore_proto::environment::HealthSettings;
+use metastore_proto::config::HealthSettings;
 use tokio::time::Instant;
 
 use super::response::{declares_operation, is_same_process, lag, lag_behind_leader, phase};

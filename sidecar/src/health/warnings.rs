@@ -93,7 +93,7 @@ mod tests {
     use metastore_proto::admin::{LongOperation, Memory};
 
     use super::*;
-    use crate::fake_core::serving;
+    use crate::admin::fake_core::serving;
 
     fn with_memory(mebibytes: u64) -> Memory {
         Memory { resident_bytes: mebibytes << 20, limit_bytes: 512 << 20 }

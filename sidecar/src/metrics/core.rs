@@ -9,7 +9,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use tracing::debug;
 
 use super::{answers, families};
-use crate::core_client::CoreClient;
+use crate::admin::client::CoreClient;
 
 /// Core's metrics are fetched every 5 s. Prometheus rarely scrapes more often.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -57,8 +57,8 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::core_client::CoreError;
-    use crate::fake_core::FakeCore;
+    use crate::admin::client::CoreError;
+    use crate::admin::fake_core::FakeCore;
 
     #[test]
     fn families_with_a_name_of_the_sidecar_are_left_out() {

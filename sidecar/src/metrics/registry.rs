@@ -83,13 +83,13 @@ mod tests {
 
     use tokio::time::Instant;
 
-    use super::super::core::OWN_PREFIXES;
     use super::*;
+    use crate::admin::fake_core::serving;
     use crate::compaction::metrics::CompactionMetrics;
     use crate::compaction::outcome::Outcome;
-    use crate::fake_core::serving;
     use crate::health::evaluate;
     use crate::health::observation::Observation;
+    use crate::metrics::core::OWN_PREFIXES;
     use crate::tunable::Tunable;
 
     const SECOND: Duration = Duration::from_secs(1);

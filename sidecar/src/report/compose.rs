@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use metastore_proto::admin::{self as pb, AlarmCause, AlarmKind, ObserveResponse};
-use metastore_proto::environment::CompactionSettings;
+use metastore_proto::config::CompactionSettings;
 use tokio::time::Instant;
 
 use super::checks::meaning;

@@ -130,7 +130,7 @@ impl Historian {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fake_core::serving;
+    use crate::admin::fake_core::serving;
 
     fn sample(free: u64) -> Sample {
         Sample { free_bytes: Some(free), core: None }

@@ -13,11 +13,11 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::{LastHour, Report};
+use crate::admin::client::CoreError;
+use crate::admin::fake_core::serving;
 use crate::app_state::AppState;
 use crate::compaction::{CompactionState, Outcome, Run};
-use crate::core_client::CoreError;
 use crate::disk::{DiskState, Level, Space};
-use crate::fake_core::serving;
 use crate::health::Observation;
 use crate::metrics::Metrics;
 use crate::tunable::Tunable;

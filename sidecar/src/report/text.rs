@@ -1,7 +1,7 @@
 //! The report for a terminal: at most 80 columns, readable without colour. No text of a report can
 //! contain control characters.
 
-use metastore_proto::environment::harmless;
+use metastore_proto::config::harmless;
 
 use super::drawing::{Drawing, HEIGHT, drawings};
 use super::model::{Alarm, Report};

@@ -3,10 +3,10 @@
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use metastore_proto::environment::{Finding, Settings};
+use metastore_proto::config::{Finding, Settings};
 use tokio::net::UnixStream;
 
-use crate::core_client::{CoreClient, CoreError, SocketCore};
+use crate::admin::client::{CoreClient, CoreError, SocketCore};
 
 /// What answers on the admin socket.
 #[derive(Clone, Debug, PartialEq, Eq)]

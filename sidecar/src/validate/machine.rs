@@ -10,15 +10,15 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 use std::time::Duration;
 
+use metastore_proto::config::{DEFAULT_QUOTA, Finding, Settings, wrong_store};
 use metastore_proto::data_dir;
-use metastore_proto::environment::{DEFAULT_QUOTA, Finding, Settings, wrong_store};
 use rustix::fs::{Access, StatVfsMountFlags, access, statfs, statvfs};
 use socket2::{Domain, Socket, Type};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::disk::space::measure;
-use crate::listen::is_address_missing;
+use crate::server::listen::is_address_missing;
 use crate::words::bytes;
 
 const DATA: &str = "METASTORE_DATA_DIR";
@@ -203,8 +203,8 @@ mod tests {
 
     use tempfile::TempDir;
 
-    use super::super::tests::reviewed;
     use super::*;
+    use crate::validate::tests::reviewed;
 
     /// The variables and reasons of errors and warnings for a data directory below a temporary one.
     fn found(place: &TempDir, data: &str, more: &[(&str, &str)]) -> (Vec<String>, Vec<String>) {

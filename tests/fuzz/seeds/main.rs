@@ -17,15 +17,15 @@ use metastore_core::api::etcd::convert;
 use metastore_core::domain::alarm::{AlarmCause, AlarmKind};
 use metastore_core::domain::command::Command;
 use metastore_core::domain::{Machine, Overlay, Revision, Version};
-use metastore_core::raft::files::record::{Head, Header, Link, Record};
+use metastore_core::raft::log::files::record::{Head, Header, Link, Record};
 use metastore_core::raft::members::{self, Members};
 use metastore_core::raft::{HardState, LogEntry, LogPosition, Proposal, ProposalId, payload};
 use metastore_core::store::codec::{encode_position, escape_key};
 use metastore_core::store::directory::Identity;
-use metastore_core::store::memory::MemoryEngine;
+use metastore_core::store::engine::memory::MemoryEngine;
 use metastore_core::store::{Applied, Batch, Column, Store};
 use metastore_fuzz::{put_bytes, put_row, put_short_bytes};
-use metastore_proto::environment::TABLE;
+use metastore_proto::config::TABLE;
 use metastore_proto::peer;
 use prost::Message;
 

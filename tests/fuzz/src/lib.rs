@@ -2,7 +2,7 @@
 //! write to a store.
 
 use metastore_core::domain::{Fault, Machine, Mutation};
-use metastore_core::store::counts::ChunkChanges;
+use metastore_core::store::read::counts::ChunkChanges;
 use metastore_core::store::{Applied, Batch, Column, Store};
 
 /// Writes what an entry changed, and where it leads to.

@@ -1,5 +1,5 @@
 //! The environment: any names, any values, any file. Values that may be secret are not printed, and the
-//! settings in force can be read again with the same result (`proto/src/environment/read.rs`).
+//! settings in force can be read again with the same result (`proto/src/config/read.rs`).
 //!
 //! Input: lines NAME=VALUE, a zero byte, the file that METASTORE_ENV_FILE names.
 
@@ -11,7 +11,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
-use metastore_proto::environment::{self, Mistake, Settings, Warning};
+use metastore_proto::config::{self, Mistake, Settings, Warning};
 
 const SECRET: &str = "hunter2";
 type Variables = Vec<(OsString, OsString)>;
@@ -25,7 +25,7 @@ fuzz_target!(|data: &[u8]| {
         Ok(text) if path != Path::new("missing") => Ok(text.clone()),
         _ => Err(io::Error::other("no file")),
     };
-    match environment::read(variables.clone(), file) {
+    match config::read(variables.clone(), file) {
         Ok((settings, _warnings)) => reads_back(&settings),
         Err(mistakes) => assert!(!mistakes.is_empty(), "refused without a reason"),
     }
@@ -56,7 +56,7 @@ fn reads_back(settings: &Settings) {
         let text = effective.redacted().unwrap_or_default();
         (OsString::from(name), OsString::from(text))
     });
-    let again = environment::read(variables.collect::<Vec<_>>(), |_| Ok(String::new()));
+    let again = config::read(variables.collect::<Vec<_>>(), |_| Ok(String::new()));
     let (again, _warnings) = again.expect("what is in force is valid");
     assert_eq!(without_sources(again), without_sources(settings.clone()));
 }
@@ -74,7 +74,7 @@ fn keeps_secrets(mut variables: Variables, file: impl Fn(&Path) -> io::Result<St
     let with_secrets = |path: &Path| {
         file(path).map(|text| format!("METASTORE_TOKEN={SECRET}\n{SECRET}\n{text}\n{SECRET} = x"))
     };
-    let outcome: Outcome = environment::read(variables, with_secrets);
+    let outcome: Outcome = config::read(variables, with_secrets);
     let said = match &outcome {
         Ok((settings, warnings)) => {
             let lines: Vec<_> = settings.effective.iter().map(ToString::to_string).collect();

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use libfuzzer_sys::fuzz_target;
 use metastore_core::format1::entries::decode_entry;
 use metastore_core::format1::rows::OldRows;
-use metastore_core::store::hash::hash_kv;
-use metastore_core::store::memory::MemoryEngine;
+use metastore_core::store::engine::memory::MemoryEngine;
+use metastore_core::store::read::hash::hash_kv;
 use metastore_core::store::{Batch, Engine, Store};
 use metastore_fuzz::Input;
 

@@ -1,4 +1,4 @@
-//! gRPC messages come out the same, however the bytes are cut into frames (`core/src/api/framing.rs`).
+//! gRPC messages come out the same, however the bytes are cut into frames (`core/src/api/wire/framing.rs`).
 //!
 //! Input: the limit (2 bytes), then frames: length (1), bytes.
 
@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use metastore_core::api::framing::Framing;
+use metastore_core::api::wire::framing::Framing;
 use metastore_fuzz::Input;
 
 fuzz_target!(|data: &[u8]| {

@@ -1,4 +1,4 @@
-//! Headers and records of the raft log's files (`core/src/raft/files/record.rs`).
+//! Headers and records of the raft log's files (`core/src/raft/log/files/record.rs`).
 //!
 //! Checksums and lengths are corrected first, so that the decoder reads what follows them.
 
@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use metastore_core::raft::files::record::{Head, Header, Record};
+use metastore_core::raft::log::files::record::{Head, Header, Record};
 
 fuzz_target!(|data: &[u8]| {
     if let Some(bytes) = data.first_chunk() {

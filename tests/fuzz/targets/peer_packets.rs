@@ -6,7 +6,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use metastore_core::raft::log_memory::MemoryLog;
+use metastore_core::raft::log::memory::MemoryLog;
 use metastore_core::raft::members::{self, Members};
 use metastore_core::raft::{Driver, DriverConfig, Stored};
 use metastore_proto::peer::Packet;

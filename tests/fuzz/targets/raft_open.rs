@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use metastore_core::raft::log_memory::MemoryLog;
+use metastore_core::raft::log::memory::MemoryLog;
 use metastore_core::raft::{
     Driver, DriverConfig, HardState, LogEntry, LogStore, LogWrite, Stored, payload,
 };

@@ -1,5 +1,5 @@
 //! Rows of the store: what decodes is what an encoder would have written, byte for byte
-//! (`core/src/store/codec.rs`, `core/src/domain/version.rs`).
+//! (`core/src/store/codec.rs`, `core/src/domain/kv/version.rs`).
 
 #![no_main]
 
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use metastore_core::domain::Version;
 use metastore_core::domain::effects::LoggedEvent;
-use metastore_core::domain::version::Fields;
+use metastore_core::domain::kv::version::Fields;
 use metastore_core::store::codec::{self, POSITION_LEN};
 use metastore_core::store::state::StateRow;
 

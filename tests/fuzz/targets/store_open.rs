@@ -13,8 +13,8 @@ use libfuzzer_sys::fuzz_target;
 use metastore_core::domain::view::Detail;
 use metastore_core::domain::{At, Fault, KeyRange, Order, Revision, RowRef, Timeline, View};
 use metastore_core::store::columns::{FORMAT, META_FORMAT};
-use metastore_core::store::hash::hash_kv;
-use metastore_core::store::memory::MemoryEngine;
+use metastore_core::store::engine::memory::MemoryEngine;
+use metastore_core::store::read::hash::hash_kv;
 use metastore_core::store::{Batch, Column, Rows, Store};
 use metastore_fuzz::Input;
 

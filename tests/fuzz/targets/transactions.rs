@@ -8,14 +8,14 @@
 use std::sync::Arc;
 
 use libfuzzer_sys::fuzz_target;
-use metastore_core::api::etcd::draft::Draft;
-use metastore_core::api::etcd::{answer, check, convert};
+use metastore_core::api::etcd::builder::Draft;
+use metastore_core::api::etcd::{check, convert, responses};
 use metastore_core::api::limits::{Budget, Clients, Held};
 use metastore_core::domain::command::Command;
 use metastore_core::domain::effects::Response;
 use metastore_core::domain::{At, Fault, KeyRange, Machine, Overlay, Timeline};
 use metastore_core::replica::{Board, Reader};
-use metastore_core::store::memory::MemoryEngine;
+use metastore_core::store::engine::memory::MemoryEngine;
 use metastore_core::store::{Applied, Batch, Store};
 use metastore_fuzz::Input;
 use metastore_proto::etcdserverpb::{ResponseHeader, TxnRequest, TxnResponse};
@@ -70,7 +70,7 @@ fn apply(
             let memory = Budget::new(ANSWER_BYTES, 0, Held::Answers).share(&client.client);
             let mut draft = Draft::new(memory);
             let place = (&reader, &reader.keep());
-            let answer = answer::txn(&mut draft, place, response, ResponseHeader::default());
+            let answer = responses::txn(&mut draft, place, response, ResponseHeader::default());
             answer.expect("what the answer names is there");
             let reply = draft.into_reply();
             if reply.rest.is_empty() && reply.later.is_none() {

@@ -1,8 +1,8 @@
 //! Requests that are never finished.
 
+use metastore_tests::client::raw::{Raw, RawCall, begun};
+use metastore_tests::client::requests::put;
 use metastore_tests::client::{Answer, PATIENCE};
-use metastore_tests::raw::{Raw, RawCall, begun};
-use metastore_tests::requests::put;
 use metastore_tests::store::Store;
 use prost::Message;
 use tonic::Code;

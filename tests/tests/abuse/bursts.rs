@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use metastore_proto::etcdserverpb as pb;
 use metastore_tests::client::Answer;
-use metastore_tests::raw::{Answers, Raw, framed};
-use metastore_tests::requests::{key, put, watch, watch_cancel, watch_create, watch_progress};
+use metastore_tests::client::raw::{Answers, Raw, framed};
+use metastore_tests::client::requests::{
+    key, put, watch, watch_cancel, watch_create, watch_progress,
+};
 use metastore_tests::store::Store;
 use prost::Message;
 use tonic::{Code, Request};

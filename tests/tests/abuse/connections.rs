@@ -4,8 +4,8 @@ use std::io;
 use std::net::SocketAddr;
 
 use metastore_tests::client::PATIENCE;
+use metastore_tests::client::http;
 use metastore_tests::eventually::eventually;
-use metastore_tests::http;
 use metastore_tests::member::{Core, raise_file_limit};
 use metastore_tests::store::Store;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use metastore_proto::etcdserverpb as pb;
+use metastore_tests::client::raw::{Answers, Raw, framed};
+use metastore_tests::client::requests::{delete, put};
 use metastore_tests::client::{Client, assert_refused};
 use metastore_tests::member::Core;
-use metastore_tests::raw::{Answers, Raw, framed};
-use metastore_tests::requests::{delete, put};
 use prost::Message;
 use tonic::Code;
 

@@ -4,11 +4,11 @@
 use std::time::{Duration, Instant};
 
 use metastore_proto::etcdserverpb as pb;
+use metastore_tests::client::raw::{Answers, Raw, framed};
+use metastore_tests::client::requests::{Operation, key, prefix, put, txn};
 use metastore_tests::client::{Client, numbered};
 use metastore_tests::data::Values;
 use metastore_tests::member::Core;
-use metastore_tests::raw::{Answers, Raw, framed};
-use metastore_tests::requests::{Operation, key, prefix, put, txn};
 use metastore_tests::store::Store;
 use pb::range_request::SortOrder;
 use pb::range_request::SortTarget::{Create, Key, Mod, Value};

@@ -4,11 +4,13 @@
 use std::time::Duration;
 
 use metastore_proto::etcdserverpb::compare::{CompareResult, TargetUnion};
+use metastore_tests::client::requests::{
+    Operation, branches, bytes, compare, delete, key, put, txn,
+};
 use metastore_tests::client::{Answer, Client, PATIENCE};
 use metastore_tests::eventually::eventually;
 use metastore_tests::filler::fill_at_once;
 use metastore_tests::member::Core;
-use metastore_tests::requests::{Operation, branches, bytes, compare, delete, key, put, txn};
 use metastore_tests::volume::Volume;
 use tokio::time::timeout;
 

@@ -1,13 +1,13 @@
 //! Requests of a harmful size or shape.
 
 use metastore_proto::etcdserverpb as pb;
-use metastore_tests::client::{Client, PATIENCE, assert_refused, numbered, revision};
-use metastore_tests::raw::{Raw, framed};
-use metastore_tests::requests::{
+use metastore_tests::client::raw::{Raw, framed};
+use metastore_tests::client::requests::{
     Operation, bytes, compare, delete, delete_everything, key, prefix, put, txn, watch_everything,
 };
+use metastore_tests::client::watching::{Watching, brief};
+use metastore_tests::client::{Client, PATIENCE, assert_refused, numbered, revision};
 use metastore_tests::store::Store;
-use metastore_tests::watching::{Watching, brief};
 use pb::RangeRequest;
 use pb::compare::{CompareResult, TargetUnion};
 use tonic::Code;
@@ -128,7 +128,10 @@ async fn one_delete_of_a_million_keys_is_one_revision() {
     assert_eq!((response.events.len(), response.fragment), (MANY + 1, false));
     assert_eq!(brief(&response.events[0]), "DELETE k/00000000");
     client.set("a", "1").await;
-    assert_eq!(client.range(metastore_tests::requests::everything()).await.unwrap().count, 1);
+    assert_eq!(
+        client.range(metastore_tests::client::requests::everything()).await.unwrap().count,
+        1
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,14 +2,14 @@
 
 use metastore_proto::etcdserverpb::WatchCreateRequest;
 use metastore_proto::etcdserverpb::watch_create_request::FilterType;
+use metastore_tests::client::http;
+use metastore_tests::client::requests::{delete, put, watch, watch_create, watch_everything};
+use metastore_tests::client::watching::{Watching, brief, briefs};
 use metastore_tests::client::{Client, PATIENCE, numbered};
 use metastore_tests::data::Values;
 use metastore_tests::eventually::eventually;
-use metastore_tests::http;
 use metastore_tests::member::Core;
-use metastore_tests::requests::{delete, put, watch, watch_create, watch_everything};
 use metastore_tests::store::Store;
-use metastore_tests::watching::{Watching, brief, briefs};
 
 const WATCHES: usize = 10_000;
 

@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use metastore_proto::etcdserverpb as pb;
 use metastore_tests::client::assert_refused;
+use metastore_tests::client::http;
+use metastore_tests::client::requests::{key, put, watch_prefix};
+use metastore_tests::client::watching::{Watching, briefs};
 use metastore_tests::eventually::eventually;
-use metastore_tests::http;
 use metastore_tests::member::{Core, free_port};
-use metastore_tests::requests::{key, put, watch_prefix};
-use metastore_tests::watching::{Watching, briefs};
 use tokio::time::timeout;
 use tonic::Code;
 
 use metastore_tests::cluster::{LIMIT, Members, Writer, launch, list};
 
-use crate::stand_in::Directory;
+use crate::harness::fake_member::Directory;
 
 fn url(pair: &str) -> String {
     pair.split('=').nth(1).unwrap().to_owned()

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use metastore_proto::etcdserverpb as pb;
 use metastore_proto::peer::FilesRequest;
+use metastore_tests::client::http;
+use metastore_tests::client::requests::put;
 use metastore_tests::client::{Client, numbered};
 use metastore_tests::eventually::eventually;
-use metastore_tests::http;
 use metastore_tests::member::Core;
-use metastore_tests::requests::put;
 use metastore_tests::rounds::rounds;
 use metastore_tests::seed::seeded;
 use tokio::time::timeout;
@@ -18,10 +18,10 @@ use tokio_stream::StreamExt;
 
 use metastore_tests::cluster::{LIMIT, Members, Writer};
 
-use crate::load::Load;
-use crate::relay::Network;
-use crate::strangers::connect;
-use crate::world::World;
+use crate::harness::load::Load;
+use crate::harness::relay::Network;
+use crate::harness::world::World;
+use crate::network::strangers::connect;
 
 /// Kills of all members in the gate; `METASTORE_TESTS_ROUNDS` is another number.
 const KILLS: usize = 3;

@@ -5,9 +5,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use metastore_proto::etcdserverpb as pb;
+use metastore_tests::client::requests::key;
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Sidecar, free_port};
-use metastore_tests::requests::key;
 
 use metastore_tests::cluster::{LIMIT, Members, launch, launch_on, list};
 

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use metastore_proto::etcdserverpb as pb;
 use metastore_tests::client::numbered;
+use metastore_tests::client::requests::put;
 use metastore_tests::cluster::{LIMIT, Members, list};
 use metastore_tests::eventually::{eventually, throughout};
-use metastore_tests::requests::put;
 use tokio::time::{sleep, timeout};
 
-use crate::operator::{
+use crate::harness::fake_member::Directory;
+use crate::harness::operator::{
     add_voter, announce, first_of, id_of, launch_next, logged, lose_volume, make_leader,
 };
-use crate::stand_in::Directory;
 
 /// How long the empty directory asks after each start. The replay takes a part of that.
 const REPLAY: Duration = Duration::from_millis(700);

@@ -9,26 +9,14 @@
 )]
 
 mod changes;
-mod damage;
-mod differing;
-mod disks;
+mod data;
 mod faults;
 mod first_start;
+mod harness;
 mod ids;
-mod load;
-mod lost_messages;
-mod namespaces;
-mod operator;
-mod preload;
+mod network;
 mod processes;
 mod random;
-mod recoveries;
-mod relay;
 mod renewals;
-mod restores;
-mod stand_in;
 mod stepping_aside;
-mod strangers;
 mod upgrade;
-mod waits;
-mod world;

@@ -4,17 +4,17 @@ use std::fs;
 
 use metastore_proto::etcdserverpb::RangeRequest;
 use metastore_tests::client::numbered;
+use metastore_tests::client::raw::{Raw, begun};
+use metastore_tests::client::requests::{key, put};
 use metastore_tests::cluster::{LIMIT, Members, launch_on, list};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
-use metastore_tests::raw::{Raw, begun};
-use metastore_tests::requests::{key, put};
 use rustix::process::Signal;
 use tonic::Code;
 
-use crate::differing;
-use crate::operator::{copy_directory, replace};
-use crate::preload::Preload;
+use crate::data::differing;
+use crate::harness::operator::{copy_directory, replace};
+use crate::harness::preload::Preload;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_process_on_a_copy_of_a_directory_ends_and_stays_out() {

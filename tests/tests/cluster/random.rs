@@ -14,9 +14,9 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use tokio::time::sleep;
 
-use crate::load::{Load, Totals};
-use crate::relay::Network;
-use crate::world::World;
+use crate::harness::load::{Load, Totals};
+use crate::harness::relay::Network;
+use crate::harness::world::World;
 
 const SECONDS: u64 = 15;
 /// The volume of one member. The image is sparse, so this costs nothing until it is written.

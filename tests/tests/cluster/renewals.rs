@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use metastore_tests::client::requests::{Operation, delete_span, key, put, txn};
 use metastore_tests::client::{Client, numbered};
 use metastore_tests::cluster::{LIMIT, Members};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
-use metastore_tests::requests::{Operation, delete_span, key, put, txn};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 

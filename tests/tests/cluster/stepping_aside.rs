@@ -2,21 +2,22 @@
 
 use metastore_proto::etcdserverpb as pb;
 use metastore_proto::etcdserverpb::watch_client::WatchClient;
+use metastore_tests::client::http;
+use metastore_tests::client::requests::{key, put, watch, watch_create};
+use metastore_tests::client::watching::Watching;
 use metastore_tests::client::{assert_refused, numbered};
 use metastore_tests::cluster::{LIMIT, Members, launch, launch_on, list};
 use metastore_tests::eventually::eventually;
+use metastore_tests::filler;
 use metastore_tests::member::{Core, Sidecar};
-use metastore_tests::requests::{key, put, watch, watch_create};
 use metastore_tests::volume::Volume;
-use metastore_tests::watching::Watching;
-use metastore_tests::{filler, http};
 use pb::alarm_request::AlarmAction;
 use tokio::time::timeout;
 use tokio_stream::StreamExt;
 use tonic::{Code, Request};
 
 use crate::changes::one_that_expects_another;
-use crate::operator::{logged, lose_volume, make_leader};
+use crate::harness::operator::{logged, lose_volume, make_leader};
 
 /// Of such a volume 128 MiB must stay free.
 const VOLUME_MIB: u64 = 512;

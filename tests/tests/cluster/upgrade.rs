@@ -9,7 +9,7 @@ use metastore_tests::member::{Core, core_binary, released_binary};
 use metastore_tests::seed::seeded;
 use tempfile::TempDir;
 
-use crate::load::{Load, Totals};
+use crate::harness::load::{Load, Totals};
 
 /// Acknowledged writes after each step, before the next one begins.
 const WRITES: u64 = 300;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use metastore_proto::etcdserverpb::RangeRequest;
 use metastore_tests::client::Client;
+use metastore_tests::client::requests::key;
 use metastore_tests::eventually::eventually;
-use metastore_tests::requests::key;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;

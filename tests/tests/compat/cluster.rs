@@ -5,8 +5,8 @@ use metastore_proto::health::HealthCheckRequest;
 use metastore_proto::health::health_check_response::ServingStatus;
 use metastore_proto::health::health_client::HealthClient;
 use metastore_proto::{v3electionpb, v3lockpb};
+use metastore_tests::client::requests::{bytes, key};
 use metastore_tests::client::{Answer, assert_refused};
-use metastore_tests::requests::{bytes, key};
 use metastore_tests::store::Store;
 use tonic::Code;
 

@@ -1,10 +1,10 @@
 //! Every refusal that one request can provoke: code and text, which clients match.
 
 use metastore_proto::etcdserverpb as pb;
-use metastore_tests::client::{Client, assert_refused};
-use metastore_tests::requests::{
+use metastore_tests::client::requests::{
     Operation, branches, delete, everything, key, missing, put, span, txn,
 };
+use metastore_tests::client::{Client, assert_refused};
 use metastore_tests::store::Store;
 use pb::{PutRequest, RangeRequest};
 use tonic::Code;
@@ -145,7 +145,7 @@ async fn a_key_is_written_once_a_transaction() {
     let store = Store::start().await;
     let duplicate = "etcdserver: duplicate key given in txn request";
     let a = || put("a", "1").op();
-    let cut = || metastore_tests::requests::delete_span("a", "c").op();
+    let cut = || metastore_tests::client::requests::delete_span("a", "c").op();
     let either = |success: Vec<pb::RequestOp>, failure: Vec<pb::RequestOp>| {
         pb::TxnRequest { compare: vec![missing("x")], success, failure }.op()
     };

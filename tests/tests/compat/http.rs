@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use metastore_proto::etcdserverpb as pb;
+use metastore_tests::client::http::{Answer, get, request};
+use metastore_tests::client::requests::{watch, watch_create};
+use metastore_tests::client::watching::Watching;
 use metastore_tests::client::{Client, PATIENCE};
 use metastore_tests::data::Values;
 use metastore_tests::eventually::eventually;
-use metastore_tests::http::{Answer, get, request};
-use metastore_tests::requests::{watch, watch_create};
 use metastore_tests::store::Store;
-use metastore_tests::watching::Watching;
 use pb::AlarmType::{Corrupt, Nospace};
 use pb::alarm_request::AlarmAction::{Activate, Deactivate};
 use pb::watch_client::WatchClient;

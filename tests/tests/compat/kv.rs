@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use metastore_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use metastore_proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
-use metastore_tests::client::{Client, keys, revision};
-use metastore_tests::requests::{
+use metastore_tests::client::requests::{
     OPEN, Operation, bytes, delete, delete_span, everything, key, prefix, put, span, txn,
 };
+use metastore_tests::client::{Client, keys, revision};
 use metastore_tests::store::Store;
 use tonic::Code;
 

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use metastore_proto::etcdserverpb as pb;
+use metastore_tests::client::http::get;
+use metastore_tests::client::requests::{delete, key, put, watch_everything};
+use metastore_tests::client::watching::{Watching, briefs};
 use metastore_tests::client::{Client, numbered, revision};
 use metastore_tests::data::Values;
 use metastore_tests::eventually::eventually;
-use metastore_tests::http::get;
-use metastore_tests::requests::{delete, key, put, watch_everything};
 use metastore_tests::store::Store;
-use metastore_tests::watching::{Watching, briefs};
 use tokio::task::JoinSet;
 
 async fn attach(client: &Client, key: &str, lease: i64) {

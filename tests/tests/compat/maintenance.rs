@@ -1,10 +1,10 @@
 //! Maintenance: Status, hashes, alarms and the quota.
 
 use metastore_proto::etcdserverpb as pb;
-use metastore_tests::client::{Client, assert_refused, numbered, revision};
-use metastore_tests::requests::{
+use metastore_tests::client::requests::{
     Operation, branches, delete, delete_everything, everything, key, missing, put, txn,
 };
+use metastore_tests::client::{Client, assert_refused, numbered, revision};
 use metastore_tests::store::Store;
 use pb::AlarmType::{Corrupt, None as Every, Nospace};
 use pb::alarm_request::AlarmAction::{self, Activate, Deactivate, Get};

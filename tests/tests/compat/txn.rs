@@ -1,10 +1,10 @@
 //! Transactions: conditions, branches, nesting, and their one revision.
 
 use metastore_proto::etcdserverpb as pb;
-use metastore_tests::client::{Client, assert_refused, revision};
-use metastore_tests::requests::{
+use metastore_tests::client::requests::{
     Operation, branches, bytes, compare, delete, key, missing, prefix, prefix_end, put, txn,
 };
+use metastore_tests::client::{Client, assert_refused, revision};
 use metastore_tests::store::Store;
 use pb::compare::CompareResult::{Equal, Greater, Less, NotEqual};
 use pb::compare::TargetUnion::{CreateRevision, Lease, ModRevision, Value, Version};

@@ -2,13 +2,13 @@
 
 use metastore_proto::etcdserverpb as pb;
 use metastore_proto::mvccpb::event::EventType;
-use metastore_tests::client::{Client, numbered, revision};
-use metastore_tests::requests::{
+use metastore_tests::client::requests::{
     OPEN, Operation, bytes, delete, delete_span, put, txn, watch, watch_cancel, watch_create,
     watch_everything, watch_prefix, watch_progress,
 };
+use metastore_tests::client::watching::{Watching, brief, briefs};
+use metastore_tests::client::{Client, numbered, revision};
 use metastore_tests::store::Store;
-use metastore_tests::watching::{Watching, brief, briefs};
 use pb::WatchCreateRequest;
 use pb::watch_create_request::FilterType;
 

@@ -1,7 +1,7 @@
 //! The settings file as people type it.
 
+use metastore_tests::client::http;
 use metastore_tests::eventually::eventually;
-use metastore_tests::http;
 use metastore_tests::member::{START_LIMIT, sidecar_binary};
 use rustix::process::Signal;
 

@@ -11,9 +11,9 @@ use std::time::Duration;
 use metastore_proto::admin::admin_client::AdminClient;
 use metastore_proto::admin::{ConfigureRequest, ObserveRequest};
 use metastore_tests::client::Client;
+use metastore_tests::client::requests::put;
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Sidecar, free_port, sidecar_binary};
-use metastore_tests::requests::put;
 use metastore_tests::volume::Volume;
 use tonic::transport::{Channel, Endpoint};
 
@@ -38,7 +38,7 @@ async fn up(sidecar: &mut Sidecar) {
     eventually("the sidecar is up", LIMIT, async || {
         let ended = process.has_ended();
         assert!(ended.is_none(), "{ended:?}: {}", process.output());
-        let answer = metastore_tests::http::get(&address, "/sidecar/livez").await.ok()?;
+        let answer = metastore_tests::client::http::get(&address, "/sidecar/livez").await.ok()?;
         (answer.status == 200).then_some(())
     })
     .await;

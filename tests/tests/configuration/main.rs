@@ -7,9 +7,9 @@
     reason = "a test fails by panicking"
 )]
 
+mod errors;
 mod file;
 mod machine;
-mod mistakes;
 mod site;
 mod stores;
 

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use metastore_tests::client::Client;
+use metastore_tests::client::http;
 use metastore_tests::eventually::eventually;
-use metastore_tests::http;
 use metastore_tests::member::{Process, START_LIMIT, core_binary, free_port, sidecar_binary};
 use tempfile::TempDir;
 

@@ -1,12 +1,14 @@
 //! Very many small keys, deleted at once: what counts is their number.
 
 use metastore_proto::etcdserverpb as pb;
+use metastore_tests::client::requests::{
+    delete_span, prefix, prefix_end, put, watch, watch_prefix,
+};
+use metastore_tests::client::watching::Watching;
 use metastore_tests::client::{Client, PATIENCE, numbered, revision};
 use metastore_tests::data::{Values, count, in_the_middle};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
-use metastore_tests::requests::{delete_span, prefix, prefix_end, put, watch, watch_prefix};
-use metastore_tests::watching::Watching;
 
 const CROWD: usize = 100_000;
 const OTHERS: usize = 300;

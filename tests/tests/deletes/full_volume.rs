@@ -1,10 +1,10 @@
 //! A volume three quarters full of large values, and everything is deleted.
 
 use metastore_proto::etcdserverpb as pb;
+use metastore_tests::client::requests::{Operation, delete_span, prefix, prefix_end, txn};
 use metastore_tests::client::{Answer, Client};
 use metastore_tests::data::{Values, count, in_the_middle};
 use metastore_tests::member::Core;
-use metastore_tests::requests::{Operation, delete_span, prefix, prefix_end, txn};
 use metastore_tests::volume::Volume;
 use tokio::task::JoinSet;
 

@@ -5,12 +5,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use metastore_proto::etcdserverpb as pb;
+use metastore_tests::client::requests::{Operation, put, txn};
 use metastore_tests::client::{Answer, Client, numbered};
 use metastore_tests::data::count;
 use metastore_tests::eventually::eventually;
 use metastore_tests::filler::free_bytes;
 use metastore_tests::member::{Core, Sidecar};
-use metastore_tests::requests::{Operation, put, txn};
 use metastore_tests::volume::Volume;
 use pb::alarm_request::AlarmAction::Get;
 use rand::RngCore;

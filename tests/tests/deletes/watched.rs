@@ -3,11 +3,11 @@
 
 use metastore_proto::etcdserverpb as pb;
 use metastore_proto::mvccpb::Event;
+use metastore_tests::client::requests::{delete_span, prefix_end, watch_prefix};
+use metastore_tests::client::watching::Watching;
 use metastore_tests::client::{Client, numbered};
 use metastore_tests::data::Values;
 use metastore_tests::member::Core;
-use metastore_tests::requests::{delete_span, prefix_end, watch_prefix};
-use metastore_tests::watching::Watching;
 
 const VALUE_BYTES: usize = 100_000;
 /// 300 MB. More keys than core deletes at once.

@@ -2,10 +2,10 @@
 //! more is free.
 
 use metastore_proto::etcdserverpb as pb;
+use metastore_tests::client::requests::put;
 use metastore_tests::client::{Client, numbered};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Sidecar};
-use metastore_tests::requests::put;
 use pb::alarm_request::AlarmAction::Get;
 use rand::RngCore;
 

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use metastore_proto::etcdserverpb as pb;
+use metastore_tests::client::requests::put;
 use metastore_tests::client::{Client, assert_refused};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Sidecar};
-use metastore_tests::requests::put;
 use metastore_tests::volume::Volume;
 use pb::alarm_request::AlarmAction;
 use serde_json::Value;

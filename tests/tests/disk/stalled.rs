@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use metastore_tests::client::requests::{delete, put};
 use metastore_tests::client::{Client, numbered};
 use metastore_tests::eventually::eventually;
-use metastore_tests::requests::{delete, put};
 use tokio::task::JoinSet;
 
 use crate::filler;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use metastore_tests::client::requests::{key, put};
 use metastore_tests::client::{Client, numbered};
 use metastore_tests::eventually::pause;
-use metastore_tests::requests::{key, put};
 use tokio::task::JoinHandle;
 use tonic::Code;
 

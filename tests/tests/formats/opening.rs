@@ -2,9 +2,9 @@
 
 use metastore_proto::etcdserverpb as pb;
 use metastore_tests::client::Client;
+use metastore_tests::client::requests::{delete_everything, everything};
 use metastore_tests::cluster::{Members, launch, launch_on, list};
 use metastore_tests::member::Core;
-use metastore_tests::requests::{delete_everything, everything};
 use pb::alarm_request::AlarmAction;
 
 use crate::answers::{ask, assert_answers, observe};

@@ -4,10 +4,10 @@
 use std::ops::Range;
 
 use metastore_proto::etcdserverpb as pb;
-use metastore_tests::client::{Client, numbered};
-use metastore_tests::requests::{
+use metastore_tests::client::requests::{
     Operation, branches, compare, delete, delete_span, everything, missing, put, txn,
 };
+use metastore_tests::client::{Client, numbered};
 use pb::alarm_request::AlarmAction;
 use pb::compare::{CompareResult, TargetUnion};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
+use metastore_tests::client::http;
 use metastore_tests::eventually::eventually;
-use metastore_tests::http;
 use metastore_tests::member::{Core, START_LIMIT, Sidecar, core_binary, sidecar_binary};
 use serde_json::Value;
 

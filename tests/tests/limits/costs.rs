@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use metastore_tests::client::assert_refused;
+use metastore_tests::client::requests::{key, put};
 use metastore_tests::member::Core;
-use metastore_tests::requests::{key, put};
 use tokio::time::Instant;
 use tonic::Code;
 

@@ -4,9 +4,9 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use metastore_proto::etcdserverpb as pb;
-use metastore_tests::http;
+use metastore_tests::client::http;
+use metastore_tests::client::requests::put;
 use metastore_tests::member::Core;
-use metastore_tests::requests::put;
 use tokio::task::JoinSet;
 use tokio::time::interval;
 

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use metastore_proto::etcdserverpb as pb;
+use metastore_tests::client::http;
+use metastore_tests::client::requests::{Operation, key, put, txn, watch, watch_create};
+use metastore_tests::client::watching::Watching;
 use metastore_tests::cluster::{LIMIT, Members, launch, list};
 use metastore_tests::eventually::eventually;
-use metastore_tests::http;
 use metastore_tests::member::Core;
-use metastore_tests::requests::{Operation, key, put, txn, watch, watch_create};
-use metastore_tests::watching::Watching;
 use tokio::time::Instant;
 use tonic::Code;
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use metastore_proto::etcdserverpb::alarm_request::AlarmAction::{self, Activate, Deactivate};
 use metastore_proto::etcdserverpb::{self as pb, AlarmType};
+use metastore_tests::client::requests::{Operation, key, txn};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Sidecar};
-use metastore_tests::requests::{Operation, key, txn};
 use serde_json::Value;
 use tokio::time::Instant;
 

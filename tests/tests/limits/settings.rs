@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use metastore_tests::client::Client;
+use metastore_tests::client::http;
+use metastore_tests::client::requests::put;
 use metastore_tests::eventually::eventually;
-use metastore_tests::http;
 use metastore_tests::member::Core;
-use metastore_tests::requests::put;
 use rustix::process::Signal;
 
 const LIMIT: Duration = Duration::from_secs(10);

@@ -4,7 +4,7 @@
 //! With `METASTORE_TESTS_ENDPOINT=http://…` the same table is checked against that server, such as
 //! etcd itself.
 
-use metastore_tests::http::{get, request};
+use metastore_tests::client::http::{get, request};
 use metastore_tests::member::{Core, Sidecar};
 use serde_json::Value;
 

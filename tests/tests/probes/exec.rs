@@ -6,8 +6,8 @@ use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use metastore_proto::admin::Phase;
+use metastore_tests::fake_core::{Asked, Manner, StandIn};
 use metastore_tests::member::{Core, Sidecar, core_binary, free_port};
-use metastore_tests::stand_in::{Asked, Manner, StandIn};
 
 use crate::{until, within};
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use metastore_proto::admin::{AlarmKind, ObserveResponse, Phase, RaisedAlarm, Role};
 use metastore_tests::eventually::{eventually, throughout};
+use metastore_tests::fake_core::{Manner, StandIn, healthy};
 use metastore_tests::member::{Core, Sidecar};
-use metastore_tests::stand_in::{Manner, StandIn, healthy};
 use tempfile::TempDir;
 use tonic::Code;
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use metastore_proto::etcdserverpb::RangeRequest;
 use metastore_proto::mvccpb::KeyValue;
+use metastore_tests::client::requests::{everything, put};
 use metastore_tests::client::{Client, numbered};
 use metastore_tests::member::Core;
-use metastore_tests::requests::{everything, put};
 use rand::RngCore;
 use tempfile::TempDir;
 

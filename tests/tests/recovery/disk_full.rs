@@ -7,10 +7,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use metastore_proto::etcdserverpb as pb;
+use metastore_tests::client::requests::{key, put};
 use metastore_tests::client::{Client, numbered, revision};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
-use metastore_tests::requests::{key, put};
 use metastore_tests::volume::Volume;
 use pb::alarm_request::AlarmAction::{Deactivate, Get};
 use rand::RngCore;

@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use metastore_proto::etcdserverpb::WatchCreateRequest;
+use metastore_tests::client::requests::{bytes, put, watch_create, watch_everything};
+use metastore_tests::client::watching::Watching;
 use metastore_tests::client::{Client, revision};
 use metastore_tests::eventually::{eventually, pause};
 use metastore_tests::history::{Truth, Write};
 use metastore_tests::member::Core;
-use metastore_tests::requests::{bytes, put, watch_create, watch_everything};
-use metastore_tests::watching::Watching;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 

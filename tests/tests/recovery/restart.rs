@@ -1,10 +1,10 @@
 //! What a restart must not change.
 
 use metastore_proto::etcdserverpb as pb;
+use metastore_tests::client::requests::{delete, key, put, watch_everything};
+use metastore_tests::client::watching::{Watching, briefs};
 use metastore_tests::client::{Client, assert_refused, revision};
 use metastore_tests::member::Core;
-use metastore_tests::requests::{delete, key, put, watch_everything};
-use metastore_tests::watching::{Watching, briefs};
 use pb::AlarmType::Nospace;
 use pb::alarm_request::AlarmAction::{Activate, Deactivate, Get};
 use tonic::Code;

@@ -6,10 +6,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use metastore_proto::etcdserverpb as pb;
+use metastore_tests::client::requests::{everything, put};
 use metastore_tests::client::{Client, numbered};
 use metastore_tests::eventually::{eventually, throughout};
 use metastore_tests::member::{Core, START_LIMIT};
-use metastore_tests::requests::{everything, put};
 use rustix::fs::{CWD, FileType, Mode, OFlags, mknodat};
 use rustix::process::Signal;
 use tonic::client::Grpc;

@@ -9,7 +9,7 @@
     reason = "a test fails by panicking, and prints its row"
 )]
 
+mod fake_core;
 mod real;
-mod stand_in;
 mod table;
 mod under_load;

@@ -10,7 +10,7 @@ use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Process, Sidecar, core_binary};
 use metastore_tests::volume::Volume;
 
-use super::table::{check, reached};
+use crate::table::{check, reached};
 
 const FAST: [(&str, &str); 2] =
     [("METASTORE_OBSERVE_INTERVAL", "200ms"), ("METASTORE_LIVENESS_WINDOW", "6s")];

@@ -73,7 +73,7 @@ pub(crate) async fn reached(scenario: &str, sidecar: &Sidecar) {
 fn every_row_has_a_test() {
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/probes.md"));
     let page = page.unwrap();
-    let tests = [include_str!("real.rs"), include_str!("stand_in.rs")].concat();
+    let tests = [include_str!("real.rs"), include_str!("fake_core.rs")].concat();
     let rows = page.lines().filter(|line| line.starts_with("| ") && !line.contains("`/startup`"));
     for row in rows {
         let scenario = row.split('|').nth(1).unwrap().trim();

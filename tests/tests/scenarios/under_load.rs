@@ -17,7 +17,7 @@ const WRITERS: usize = 100;
 async fn no_probe_is_wrong_under_full_load() {
     let core = Core::start().await;
     let sidecar = Arc::new(Sidecar::start(&core, &[]).await);
-    super::table::reached("serving", &sidecar).await;
+    crate::table::reached("serving", &sidecar).await;
     let stop = Arc::new(AtomicBool::new(false));
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {

@@ -1,8 +1,8 @@
 //! What a sidecar shows of the members of a cluster.
 
+use metastore_tests::client::http;
 use metastore_tests::cluster::{LIMIT, Members};
 use metastore_tests::eventually::eventually;
-use metastore_tests::http;
 use metastore_tests::member::Sidecar;
 use serde_json::Value;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use metastore_tests::http;
+use metastore_tests::client::http;
 use metastore_tests::member::Sidecar;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};

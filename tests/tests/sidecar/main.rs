@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use metastore_proto::etcdserverpb::{RangeRequest, StatusRequest};
 use metastore_tests::client::Client;
+use metastore_tests::client::requests::key;
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Sidecar};
-use metastore_tests::requests::key;
 use serde_json::Value;
 use tokio::time::Instant;
 

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use metastore_tests::client::requests::{Operation, key, put, txn};
 use metastore_tests::eventually::{eventually, throughout};
 use metastore_tests::member::{Core, Sidecar};
-use metastore_tests::requests::{Operation, key, put, txn};
 use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::time::Instant;
@@ -242,7 +242,7 @@ async fn an_unread_log_stops_nothing() {
         .stderr(std::process::Stdio::piped())
         .spawn()
         .unwrap();
-    let get = async |path: &str| metastore_tests::http::get(&listen, path).await.ok();
+    let get = async |path: &str| metastore_tests::client::http::get(&listen, path).await.ok();
     eventually("the sidecar answers", LIMIT, async || get("/sidecar/livez").await).await;
     let pid = rustix::process::Pid::from_raw(sidecar.id().cast_signed()).unwrap();
     for round in 1..=ROUNDS {

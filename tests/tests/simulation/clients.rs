@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use metastore_core::domain::Command;
-use metastore_core::replica::{Input, Proposer, TraceContext, propose};
+use metastore_core::replica::write::proposer;
+use metastore_core::replica::{Input, Proposer, TraceContext};
 
+use crate::checkers::reads;
+use crate::checkers::{hash, state};
 use crate::finding::{Finding, Verdict};
-use crate::judges::reads;
-use crate::judges::{hash, state};
 use crate::member::MEMBER;
 use crate::run::Plan;
 use crate::workload;
@@ -70,7 +71,7 @@ impl World {
 
     /// One client sends one request.
     pub(crate) fn ask(&mut self, command: Command) -> Verdict {
-        let counter = propose::counter(0, self.next_proposal());
+        let counter = proposer::counter(0, self.next_proposal());
         let Some(member) = &self.member else { return Ok(()) };
         let proposer = Proposer { member: MEMBER, boot: member.boot };
         self.trace.line(format!("propose {counter} {command:?}"));

@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use metastore_core::domain::Fault;
-use metastore_core::raft::log_memory::MemoryLog;
+use metastore_core::raft::log::memory::MemoryLog;
 use metastore_core::raft::{HardState, LogEntry, LogStart, LogStore, LogWrite};
 use metastore_core::store::batch::WriteRef;
 use metastore_core::store::columns::META_CONFIGURATION;
-use metastore_core::store::memory::MemoryEngine;
+use metastore_core::store::engine::memory::MemoryEngine;
 use metastore_core::store::{Batch, Column, Engine, Reads, TableFile};
 use parking_lot::Mutex;
 

@@ -3,10 +3,10 @@
 use metastore_core::domain::Command;
 use metastore_core::domain::alarm::{Alarm, AlarmCause};
 use metastore_core::domain::watch::WatcherId;
-use metastore_tests::judges::watches::everything;
+use metastore_tests::checkers::watches::everything;
 
+use crate::checkers::{reads, state};
 use crate::finding::{Verdict, require};
-use crate::judges::{reads, state};
 use crate::workload;
 use crate::world::World;
 

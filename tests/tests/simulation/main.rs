@@ -4,7 +4,7 @@
 //! simulation` replays seed 7; `METASTORE_SIM_SEEDS=100000` runs as many. The parts: [`world`] moves
 //! a [`member`] over [`disk`]s that lose power; [`clients`] send the requests that [`workload`] makes, and
 //! follow [`streams`] of events; each file of [`judges`] checks one property. Real members have some of the same
-//! judges ([`metastore_tests::judges`]).
+//! judges ([`metastore_tests::checkers`]).
 
 #![allow(
     clippy::unwrap_used,
@@ -14,15 +14,15 @@
     reason = "a test fails by panicking, and names its seeds"
 )]
 
+mod checkers;
 mod clients;
 mod cluster;
-mod dice;
 mod disk;
 mod ending;
-mod judges;
 mod member;
 mod probe;
 mod replay;
+mod rng;
 mod run;
 mod scripts;
 mod streams;
@@ -34,7 +34,7 @@ use std::collections::BTreeSet;
 
 use cluster::changes::Changes;
 use disk::Point;
-use metastore_tests::judges::finding;
+use metastore_tests::checkers::finding;
 use run::{Plan, Report, run, run_all, run_cluster};
 
 const SEEDS: u64 = 500;

@@ -4,14 +4,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use metastore_core::domain::Fault;
-use metastore_core::domain::member::Member as ClusterMember;
-use metastore_core::raft::log_memory::MemoryLog;
-use metastore_core::replica::watch_hub::WatchHub;
+use metastore_core::domain::cluster::member::Member as ClusterMember;
+use metastore_core::raft::log::memory::MemoryLog;
+use metastore_core::replica::read::watch_hub::WatchHub;
 use metastore_core::replica::{
     Board, EventBatch, FIRST_BASE, Inbox, LeaseKeeper, PartSizes, Pass, Reader, Replica,
     ReplicaConfig, bootstrap,
 };
-use metastore_core::store::memory::MemoryEngine;
+use metastore_core::store::engine::memory::MemoryEngine;
 use metastore_core::store::{Durable, Store, Thoroughness};
 
 use crate::disk::{FragileEngine, FragileLog, Ledger, Power};

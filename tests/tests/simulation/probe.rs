@@ -4,8 +4,8 @@ use bytes::Bytes;
 use metastore_core::domain::KeyValue;
 use metastore_core::domain::command::Range;
 use metastore_core::replica::Reader;
-use metastore_tests::judges::reads::Seen;
-use metastore_tests::reply::{Found, kv};
+use metastore_tests::checkers::reads::Seen;
+use metastore_tests::client::response::{Found, kv};
 use parking_lot::Mutex;
 
 #[derive(Default)]

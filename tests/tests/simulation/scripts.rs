@@ -4,7 +4,7 @@ use bytes::Bytes;
 use metastore_core::domain::KeyRange;
 use metastore_core::domain::alarm::{AlarmCause, AlarmKind};
 use metastore_core::domain::command::{Command, DeleteRange, Operation, Put, Txn};
-use metastore_tests::judges::watches::everything;
+use metastore_tests::checkers::watches::everything;
 
 use crate::finding::Verdict;
 use crate::member::MEMBER;

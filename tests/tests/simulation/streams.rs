@@ -2,13 +2,13 @@
 
 use metastore_core::domain::watch::{Spec, WatcherId};
 use metastore_core::replica::Wanted;
-use metastore_core::replica::watch_hub::Delivery;
+use metastore_core::replica::read::watch_hub::Delivery;
 use metastore_core::replica::{LongEvents, Reader};
 use metastore_proto::mvccpb;
-use metastore_tests::reply;
+use metastore_tests::client::response;
 
+use crate::checkers::watches::Stream;
 use crate::finding::{Finding, Verdict};
-use crate::judges::watches::Stream;
 use crate::member::Member;
 use crate::run::Plan;
 use crate::workload;
@@ -155,7 +155,7 @@ fn long_parcels(
                 Wanted::by(Some(spec).filter(|it| it.range.contains(event.key)), event.is_delete)
             });
             let slice = slice.map_err(|error| Finding(error.to_string()))?;
-            events.extend(slice.iter().map(|event| reply::event(event, spec.prev_kv)));
+            events.extend(slice.iter().map(|event| response::event(event, spec.prev_kv)));
         }
         member.hub.passed(*id, *revision);
         if !events.is_empty() {
@@ -175,7 +175,7 @@ pub(crate) fn parcels<'e>(
     for delivery in deliveries {
         let prev_kv = delivery.spec.prev_kv;
         let events = reader.with_previous_values(&delivery.events);
-        let events: Vec<_> = events.iter().map(|it| reply::event(it, prev_kv)).collect();
+        let events: Vec<_> = events.iter().map(|it| response::event(it, prev_kv)).collect();
         let revision = delivery.revision;
         parcels.extend(delivery.watchers.into_iter().map(|WatcherId(watcher)| Parcel {
             watcher,

@@ -9,7 +9,7 @@ use metastore_core::domain::command::{
 };
 use metastore_core::domain::watch::Spec;
 
-use crate::dice::Dice;
+use crate::rng::Dice;
 
 /// Keys that only correct escaping keeps apart and in order.
 const KEYS: [&[u8]; 14] = [

@@ -5,22 +5,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_core::domain::Fault;
-use metastore_core::domain::member::Member as ClusterMember;
+use metastore_core::domain::cluster::member::Member as ClusterMember;
 use metastore_core::raft::LogStore;
 use metastore_core::replica::{Input, Outputs, PartSizes};
 use metastore_core::store::{Column, Durable, Thoroughness};
 
-use crate::dice::Dice;
+use crate::checkers::answers::Answers;
+use crate::checkers::history::History;
+use crate::checkers::leases::LeaseTimes;
+use crate::checkers::reads::{self, LinearReads};
+use crate::checkers::stamps::Stamps;
+use crate::checkers::state;
+use crate::checkers::watches::Stream;
 use crate::disk::{Ledger, Point};
 use crate::finding::{Finding, Verdict, require, same};
-use crate::judges::answers::Answers;
-use crate::judges::history::History;
-use crate::judges::leases::LeaseTimes;
-use crate::judges::reads::{self, LinearReads};
-use crate::judges::stamps::Stamps;
-use crate::judges::state;
-use crate::judges::watches::Stream;
 use crate::member::{MEMBER, Machine, Member};
+use crate::rng::Dice;
 use crate::run::Plan;
 use crate::trace::Trace;
 use crate::workload::Known;
@@ -274,7 +274,7 @@ impl World {
             reads::check_seen(&seen, &self.history.model)?;
             self.trace.line(format!("seen {} by {:?}", seen.revision, seen.query.range));
         }
-        let ours = |counter| metastore_core::replica::propose::thread_of(counter) == 0;
+        let ours = |counter| metastore_core::replica::write::proposer::thread_of(counter) == 0;
         for answer in outputs.answers.iter().filter(|answer| ours(answer.counter)) {
             self.answers.answered(answer, &self.history, &member.reader)?;
             self.trace.line(format!("{answer:?}"));

@@ -1,4 +1,4 @@
-//! Which file of a crate imports which, and the circles among them.
+//! Which file of a crate imports which, and the circles among files and among folders.
 //!
 //! An import is a `use`, a path that begins with `crate` or `super`, or a path that begins with a child
 //! module. A name that a front page (`mod.rs`) only passes on with `use` counts for the file that defines
@@ -27,16 +27,51 @@ struct Module {
 /// crate, with their paths below `src`.
 pub(crate) fn circles(files: &[(String, String)]) -> Vec<Vec<String>> {
     let modules = modules(files);
+    let names: Vec<String> = modules.iter().map(|module| module.file.clone()).collect();
     let arrows: Vec<Vec<usize>> = modules.iter().map(|module| arrows(module, &modules)).collect();
-    let reached: Vec<Vec<usize>> = (0..modules.len()).map(|from| reached(from, &arrows)).collect();
+    components(&names, &arrows)
+}
+
+/// The groups of siblings that import each other, where a folder imports what any file in it does.
+pub(crate) fn folder_circles(files: &[(String, String)]) -> Vec<Vec<String>> {
+    let modules = modules(files);
+    let mut between_siblings = vec![Vec::new(); modules.len()];
+    for from in &modules {
+        for to in arrows(from, &modules).into_iter().filter_map(|to| modules.get(to)) {
+            let shared = from.path.iter().zip(&to.path).take_while(|(a, b)| a == b).count();
+            let sibling = |path: &Path| {
+                modules.iter().position(|module| path.get(..=shared) == Some(&module.path))
+            };
+            if let (Some(from), Some(to)) = (sibling(&from.path), sibling(&to.path)) {
+                between_siblings.get_mut(from).unwrap().push(to);
+            }
+        }
+    }
+    let names: Vec<String> = modules.iter().map(|module| module.path.join("/")).collect();
+    components(&names, &between_siblings)
+}
+
+/// The folders with more than `most` modules, not counting tests, each with that number.
+pub(crate) fn crowded(files: &[(String, String)], most: usize) -> Vec<(String, usize)> {
+    let modules = modules(files);
+    let count = |folder: &Module| {
+        let is_child = |it: &&Module| it.path.split_last().is_some_and(|it| it.1 == folder.path);
+        (folder.file.clone(), modules.iter().filter(is_child).count())
+    };
+    modules.iter().map(count).filter(|(_, children)| *children > most).collect()
+}
+
+/// The strongly connected components of a graph that have a circle.
+fn components(names: &[String], arrows: &[Vec<usize>]) -> Vec<Vec<String>> {
+    let reached: Vec<Vec<usize>> = (0..names.len()).map(|from| reached(from, arrows)).collect();
     let reaches = |from: usize, to: usize| reached.get(from).is_some_and(|all| all.contains(&to));
     let mut circles: Vec<Vec<String>> = Vec::new();
-    for (number, module) in modules.iter().enumerate() {
-        let is_listed = circles.iter().flatten().any(|file| *file == module.file);
+    for (number, name) in names.iter().enumerate() {
+        let is_listed = circles.iter().flatten().any(|listed| listed == name);
         if reaches(number, number) && !is_listed {
-            let others = modules.iter().enumerate();
+            let others = names.iter().enumerate();
             let circle = others.filter(|(it, _)| reaches(number, *it) && reaches(*it, number));
-            circles.push(circle.map(|(_, module)| module.file.clone()).collect());
+            circles.push(circle.map(|(_, name)| name.clone()).collect());
         }
     }
     circles
@@ -77,7 +112,7 @@ impl Module {
         let (mut imports, mut names) = (Vec::new(), Vec::new());
         let mut rest = code;
         let begins = |word: &crate::text::Word<'_>| {
-            // `pub(in crate::room)` says where a name may be used, and imports nothing.
+            // `pub(in crate::shelf)` says where a name may be used, and imports nothing.
             let is_visibility = word.before.ends_with("(in ");
             let is_first = !word.before.ends_with("::") && word.after.starts_with("::");
             let is_known = ["crate", "super"].contains(&word.text) || children.contains(&word.text);
@@ -213,37 +248,65 @@ fn reached(from: usize, arrows: &[Vec<usize>]) -> Vec<usize> {
 mod tests {
     use super::*;
 
+    fn owned(files: &[(&str, &str)]) -> Vec<(String, String)> {
+        files.iter().map(|(file, source)| ((*file).to_owned(), (*source).to_owned())).collect()
+    }
+
     fn found(files: &[(&str, &str)]) -> Vec<Vec<String>> {
-        let owned = files.iter().map(|(file, source)| ((*file).to_owned(), (*source).to_owned()));
-        circles(&owned.collect::<Vec<_>>())
+        circles(&owned(files))
+    }
+
+    #[test]
+    fn folders_make_a_circle_although_their_files_do_not() {
+        let files = |bottom| {
+            owned(&[
+                ("etcd/kv.rs", "use crate::rpc::unary;"),
+                ("etcd/mod.rs", "pub mod kv;\npub mod status;"),
+                ("etcd/status.rs", "pub struct Status;"),
+                ("lib.rs", "mod etcd;\nmod rpc;"),
+                ("rpc.rs", bottom),
+            ])
+        };
+        let tangled = files("use crate::etcd::status::Status;");
+        assert!(circles(&tangled).is_empty());
+        assert_eq!(folder_circles(&tangled), [["etcd", "rpc"]]);
+        assert!(folder_circles(&files("")).is_empty());
+    }
+
+    #[test]
+    fn a_crowded_folder_is_found() {
+        let front = "mod a;\nmod b;\n#[cfg(test)]\nmod tests;";
+        let files = owned(&[("a.rs", ""), ("b.rs", ""), ("lib.rs", front), ("tests.rs", "")]);
+        assert_eq!(crowded(&files, 1), [("lib.rs".to_owned(), 2)]);
+        assert!(crowded(&files, 2).is_empty());
     }
 
     #[test]
     fn a_circle_is_found_however_it_is_written() {
         for (a, b) in [
-            ("use crate::room::b::B;", "use crate::room::a::A;"),
+            ("use crate::shelf::b::B;", "use crate::shelf::a::A;"),
             ("use super::b;", "use super::{\n    a::{A, Other as It},\n};"),
-            ("fn f() { super::b::g() }", "fn f() -> crate::room::a::A {}"),
-            ("use crate::room::B;", "use crate::{room::A, other::C};"),
+            ("fn f() { super::b::g() }", "fn f() -> crate::shelf::a::A {}"),
+            ("use crate::shelf::B;", "use crate::{shelf::A, other::C};"),
         ] {
             let front = "mod a;\nmod b;\npub use a::A;\npub use b::B;";
             let files = [
-                ("lib.rs", "mod room;\nmod other;"),
+                ("lib.rs", "mod shelf;\nmod other;"),
                 ("other.rs", "pub struct C;"),
-                ("room/a.rs", a),
-                ("room/b.rs", b),
-                ("room/mod.rs", front),
+                ("shelf/a.rs", a),
+                ("shelf/b.rs", b),
+                ("shelf/mod.rs", front),
             ];
-            assert_eq!(found(&files), [["room/a.rs", "room/b.rs"]], "{a} {b}");
+            assert_eq!(found(&files), [["shelf/a.rs", "shelf/b.rs"]], "{a} {b}");
         }
     }
 
     #[test]
     fn a_front_page_with_logic_makes_a_circle() {
-        let child = ("room/a.rs", "use super::Shared;\npub fn f() {}");
-        let logic = ("room/mod.rs", "mod a;\npub struct Shared;\nfn g() { a::f() }");
-        let root = ("lib.rs", "mod room;");
-        assert_eq!(found(&[root, child, logic]), [["room/a.rs", "room/mod.rs"]]);
+        let child = ("shelf/a.rs", "use super::Shared;\npub fn f() {}");
+        let logic = ("shelf/mod.rs", "mod a;\npub struct Shared;\nfn g() { a::f() }");
+        let root = ("lib.rs", "mod shelf;");
+        assert_eq!(found(&[root, child, logic]), [["shelf/a.rs", "shelf/mod.rs"]]);
     }
 
     #[test]

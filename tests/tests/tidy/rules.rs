@@ -59,6 +59,7 @@ const RAFT_CRATES: &[&str] = &["raft", "raft_proto"];
 
 const LINES_MAX: usize = 700;
 pub(crate) const LINES_REPORTED: usize = 500;
+pub(crate) const MODULES_MAX: usize = 15;
 
 /// Spelt in halves, so that this file passes its own rule.
 const UNFINISHED: &[&str] = &[concat!("TO", "DO"), concat!("FIX", "ME"), concat!("todo", "!")];
@@ -222,9 +223,9 @@ mod tests {
     fn a_forbidden_arrow_is_found() {
         let bad = [
             ("api/etcd/kv.rs", "use crate::store::Store;"),
-            ("raft/log.rs", "use crate::store::Store;"),
+            ("raft/log/interface.rs", "use crate::store::Store;"),
             ("api/etcd/kv.rs", "    let log = crate::raft::log::open();"),
-            ("replica/apply.rs", "use crate::api::etcd::convert;"),
+            ("replica/step/apply.rs", "use crate::api::etcd::convert;"),
             ("raft/driver.rs", "use crate::replica::Replica;"),
             ("store/batch.rs", "use crate::raft::Index;"),
             ("store/batch.rs", "use crate::server::Server;"),
@@ -246,17 +247,20 @@ mod tests {
         let good = [
             ("api/etcd/kv.rs", "use crate::replica::Replica;\nuse crate::domain::key::Key;"),
             (
-                "replica/apply.rs",
+                "replica/step/apply.rs",
                 "use crate::raft::Entry;\nuse crate::store::Store;\nuse crate::clock::Clock;",
             ),
-            ("raft/log.rs", "use raft::prelude::Entry;\nuse crate::disk::faults::damaged;"),
+            (
+                "raft/log/interface.rs",
+                "use raft::prelude::Entry;\nuse crate::disk::faults::damaged;",
+            ),
             (
                 "domain/mvcc/put.rs",
                 "use super::super::revision::Revision;\nuse crate::domain::{\n View};",
             ),
             ("store/mod.rs", "mod tests { use super::*; }"),
             (
-                "replica/propose.rs",
+                "replica/write/proposer.rs",
                 "pub(crate) fn f() -> crate::raft::Handle {}\nuse crate::raft;\nraft::new()",
             ),
             ("server.rs", "use crate::api::Api;\nuse crate::store::Store;"),
@@ -274,8 +278,8 @@ mod tests {
             ("domain/lease/expiry.rs", "let id = rand::random();"),
             ("domain/txn/evaluate.rs", "async fn f() {}"),
             ("domain/txn/evaluate.rs", "fn f(e: raft::Entry) {}"),
-            ("replica/read.rs", "pub async fn read() {}"),
-            ("replica/read.rs", "Err(tonic::Status::ok(\"\"))"),
+            ("replica/read/reader.rs", "pub async fn read() {}"),
+            ("replica/read/reader.rs", "Err(tonic::Status::ok(\"\"))"),
             ("api/etcd/kv.rs", "let db = rocksdb::DB::open();"),
             ("api/etcd/kv.rs", "use raft::prelude::Message;"),
             ("server.rs", "fn f() -> Vec<raft::eraftpb::Entry> {}"),
@@ -284,7 +288,10 @@ mod tests {
             assert_eq!(layering(path, line).len(), 1, "{path}: {line}");
             assert_none(&layering(path, &format!("//! {line}\n/* {line}\n */ r#\"{line}\"#")));
         }
-        assert_none(&layering("domain/key.rs", "let operand = grand; let c = '\"'; fn f<'a>() {}"));
+        assert_none(&layering(
+            "domain/kv/key.rs",
+            "let operand = grand; let c = '\"'; fn f<'a>() {}",
+        ));
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! What clients can demand with the header `traceparent`.
 
+use metastore_tests::client::requests::{in_trace, key, put};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
-use metastore_tests::requests::{in_trace, key, put};
 use tokio::task::JoinSet;
 
 use crate::collector::{Collector, Span};

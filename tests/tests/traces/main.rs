@@ -15,11 +15,11 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use metastore_proto::etcdserverpb as pb;
+use metastore_tests::client::requests::{in_trace, put};
 use metastore_tests::client::{Client, numbered};
 use metastore_tests::cluster::Members;
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, free_port};
-use metastore_tests::requests::{in_trace, put};
 use metastore_tests::volume::Volume;
 use rustix::process::Signal;
 use serde_json::Value;

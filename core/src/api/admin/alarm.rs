@@ -10,7 +10,7 @@ use tokio::task::AbortHandle;
 use tonic::Status;
 
 use super::observe;
-use crate::api::edge::Edge;
+use crate::api::worker::state::Edge;
 use crate::domain::Command;
 use crate::domain::alarm::{AlarmCause, AlarmKind};
 use crate::replica::Board;

@@ -2,9 +2,9 @@
 
 use metastore_proto::admin as pb;
 
-use crate::api::context::Context;
 use crate::api::limits::{ClientUse, RuleUse};
-use crate::api::record::CallRecord;
+use crate::api::telemetry::record::CallRecord;
+use crate::api::worker::context::Context;
 use crate::clock;
 
 /// Adds the use of each rate limit, the busiest clients and the newest slow calls to `report`.

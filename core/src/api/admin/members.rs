@@ -3,10 +3,10 @@
 use metastore_proto::admin as pb;
 use metastore_proto::peer::Progress;
 
-use crate::api::context::Context;
-use crate::api::peer::Peer;
+use crate::api::transport::Peer;
+use crate::api::worker::context::Context;
 use crate::clock;
-use crate::domain::member::Member;
+use crate::domain::cluster::member::Member;
 
 /// The most characters that are reported of a connection error. Another program may have written
 /// that text.
@@ -56,7 +56,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::api::peer::Peers;
+    use crate::api::transport::Peers;
 
     #[test]
     fn a_member_waits_for_a_connection_or_for_what_it_lacks() {

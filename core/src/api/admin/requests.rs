@@ -8,9 +8,9 @@ use metastore_proto::admin as pb;
 use parking_lot::Mutex;
 use prometheus::core::Metric as _;
 
-use crate::api::durations::{Durations, Request};
-use crate::api::metrics::Metrics;
-use crate::api::rpc_metrics::RpcMetrics;
+use crate::api::telemetry::durations::{Durations, Request};
+use crate::api::telemetry::metrics::Metrics;
+use crate::api::telemetry::rpc_metrics::RpcMetrics;
 
 /// The time between two samples of the counters.
 const LOOK_MS: i64 = 5_000;

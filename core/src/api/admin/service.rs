@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use metastore_proto::admin as pb;
-use metastore_proto::environment::{Effective, Finding};
+use metastore_proto::config::{Effective, Finding};
 use pb::admin_server::Admin;
 use tonic::{Request, Response, Status};
 
@@ -12,7 +12,7 @@ use super::clients;
 use super::members::members;
 use super::observe::{Process, observe};
 use super::requests::Requests;
-use crate::api::edge::Edge;
+use crate::api::worker::state::Edge;
 use crate::clock;
 use crate::domain::Command;
 use crate::replica::{Board, Phase};

@@ -4,9 +4,10 @@
 use metastore_proto::etcdserverpb as pb;
 use tonic::Status;
 
-use super::{header, status};
-use crate::api::call::Call;
-use crate::api::reply::Reply;
+use crate::api::status;
+use crate::api::wire::response::Reply;
+use crate::api::worker::call::Call;
+use crate::api::worker::header;
 
 /// The revision of users and roles in a store that never had any.
 const FIRST_REVISION: u64 = 1;

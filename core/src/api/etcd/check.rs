@@ -6,9 +6,9 @@ use bytes::Bytes;
 use metastore_proto::etcdserverpb as pb;
 use pb::range_request::{SortOrder, SortTarget};
 use pb::request_op::Request;
-use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
-use super::status::{self, StaticStatus};
+use crate::api::status::{self, StaticStatus};
+use crate::api::wire::fields::fields;
 use crate::domain::KeyRange;
 use crate::domain::command::TXN_DEPTH_MAX;
 
@@ -67,31 +67,6 @@ fn has_at_most(left: &mut usize, txn: &[u8], depth: usize) -> bool {
             && fields(operation)
                 .filter(|(tag, _)| *tag == NESTED)
                 .all(|(_, nested)| has_at_most(left, nested, depth))
-    })
-}
-
-/// Whether an encoded transaction has only ranges.
-pub fn only_reads(txn: &[u8]) -> bool {
-    /// `success` and `failure` of a `TxnRequest`.
-    const BRANCHES: std::ops::RangeInclusive<u32> = 2..=3;
-    /// `request_range` of a `RequestOp`.
-    const RANGE: u32 = 1;
-    fields(txn)
-        .filter(|(tag, _)| BRANCHES.contains(tag))
-        .all(|(_, operation)| fields(operation).all(|(tag, _)| tag == RANGE))
-}
-
-/// The fields of a message that contain bytes, up to the first byte that cannot be decoded.
-fn fields(mut message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
-    std::iter::from_fn(move || {
-        loop {
-            let (tag, kind) = decode_key(&mut message).ok()?;
-            if kind == WireType::LengthDelimited {
-                let len = decode_varint(&mut message).ok()?;
-                return Some((tag, message.split_off(..usize::try_from(len).ok()?)?));
-            }
-            skip_field(kind, tag, &mut message, DecodeContext::default()).ok()?;
-        }
     })
 }
 

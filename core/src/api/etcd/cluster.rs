@@ -11,10 +11,10 @@ use metastore_proto::peer::members_request::Kind;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
-use super::status;
-use crate::api::call::Call;
-use crate::api::members;
-use crate::api::reply::Reply;
+use crate::api::leader::members;
+use crate::api::status;
+use crate::api::wire::response::Reply;
+use crate::api::worker::call::Call;
 
 pub async fn member_list(call: Call, request: pb::MemberListRequest) -> Result<Reply, Status> {
     if request.linearizable {

@@ -3,8 +3,8 @@
 
 use tonic::Status;
 
-use super::status;
-use crate::api::call::Call;
+use crate::api::status;
+use crate::api::worker::call::Call;
 use crate::domain::command::Txn;
 
 /// Keys that the compares of a transaction may look at; that takes less than a second.

@@ -10,7 +10,7 @@ use crate::domain::alarm::{Alarm, AlarmKind};
 use crate::domain::command::{
     Compare, DeleteRange, Operand, Operation, Put, Range, Relation, Sort, SortTarget, Txn,
 };
-use crate::domain::key::detached;
+use crate::domain::kv::key::detached;
 
 /// Field 2 of `RangeResponse`, a message.
 pub const RANGE_KVS_TAG: u8 = (2 << 3) | 2;

@@ -9,9 +9,9 @@ use pb::health_check_response::ServingStatus;
 use tokio::time::sleep;
 use tonic::Status;
 
-use crate::api::call::Call;
-use crate::api::reply::Reply;
-use crate::api::reply_body::Replies;
+use crate::api::wire::response::Reply;
+use crate::api::wire::response_body::Replies;
+use crate::api::worker::call::Call;
 use crate::replica::Board;
 
 /// How often a stream looks for a change of the status.

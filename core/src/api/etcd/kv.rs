@@ -7,15 +7,17 @@ use metastore_proto::etcdserverpb as pb;
 use prost::Message;
 use tonic::Status;
 
-use super::answer;
+use super::builder::{Draft, UNCOUNTED_BYTES};
 use super::convert::RANGE_KVS_TAG;
-use super::draft::{Draft, UNCOUNTED_BYTES};
-use super::{check, compares, convert, header, status};
-use crate::api::call::Call;
-use crate::api::durations::Request;
-use crate::api::record::Stage;
-use crate::api::reply::Reply;
-use crate::api::request_body::{EncodedTxn, FromWire};
+use super::responses;
+use super::{check, compares, convert};
+use crate::api::grpc::request_body::{EncodedTxn, FromWire};
+use crate::api::status;
+use crate::api::telemetry::durations::Request;
+use crate::api::telemetry::record::Stage;
+use crate::api::wire::response::Reply;
+use crate::api::worker::call::Call;
+use crate::api::worker::header;
 use crate::domain::command::{Command, Range, Txn};
 use crate::domain::effects::{Response, TxnResponse};
 use crate::domain::mvcc::range::put_framed;
@@ -100,7 +102,7 @@ async fn list(call: &Call, query: Range) -> Result<Reply, Status> {
     }
     let is_short = !rows.has_more() && rows.is_count_cheap();
     let make = move || {
-        answer::range(&mut draft, &mut rows, |newest| header::at(&context, newest))?;
+        responses::range(&mut draft, &mut rows, |newest| header::at(&context, newest))?;
         Ok(draft.into_reply())
     };
     call.edge.context.lines.lists.read_here_if(is_short, call.record.deadline, make).await
@@ -126,7 +128,7 @@ pub async fn put(call: Call, request: pb::PutRequest) -> Result<Reply, Status> {
         return Ok(Reply::of(&pb::PutResponse { header: Some(header), prev_kv: None }));
     };
     let mut draft = empty_draft(&call);
-    let made = answer::put(&mut draft, (&context.reader, &kept), previous, header);
+    let made = responses::put(&mut draft, (&context.reader, &kept), previous, header);
     made.map_err(|error| status::unreadable(&error))?;
     Ok(draft.into_reply())
 }
@@ -146,7 +148,7 @@ pub async fn delete(call: Call, request: pb::DeleteRangeRequest) -> Result<Reply
     let (reader, mut draft) = (context.reader.clone(), empty_draft(&call));
     let is_short = deleted.is_short();
     let make = move || {
-        answer::deleted(&mut draft, (&reader, &kept), deleted, header)?;
+        responses::deleted(&mut draft, (&reader, &kept), deleted, header)?;
         Ok(draft.into_reply())
     };
     context.lines.lists.read_here_if(is_short, call.record.deadline, make).await
@@ -179,7 +181,7 @@ pub async fn txn(call: Call, encoded: EncodedTxn) -> Result<Reply, Status> {
     let (reader, mut draft) = (context.reader.clone(), empty_draft(&call));
     let is_short = response.is_short();
     let make = move || {
-        answer::txn(&mut draft, (&reader, &kept), response, header)?;
+        responses::txn(&mut draft, (&reader, &kept), response, header)?;
         Ok(draft.into_reply())
     };
     context.lines.txns.read_here_if(is_short, call.record.deadline, make).await

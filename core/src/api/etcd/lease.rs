@@ -1,5 +1,5 @@
 //! The service Lease. A keep-alive moves the deadline in the leader's memory. It causes a proposal
-//! only if the lease has a checkpoint to clear (`api/leases.rs`).
+//! only if the lease has a checkpoint to clear (`api/leader/leases.rs`).
 
 use std::convert::identity;
 use std::sync::Arc;
@@ -9,13 +9,15 @@ use rand::Rng;
 use tokio_stream::StreamExt;
 use tonic::Status;
 
-use super::{header, lease_keys, status};
-use crate::api::call::Call;
-use crate::api::edge::Edge;
-use crate::api::leases;
-use crate::api::reply::Reply;
-use crate::api::reply_body::Replies;
-use crate::api::request_body::Messages;
+use super::lease_keys;
+use crate::api::grpc::request_body::Messages;
+use crate::api::leader::leases;
+use crate::api::status;
+use crate::api::wire::response::Reply;
+use crate::api::wire::response_body::Replies;
+use crate::api::worker::call::Call;
+use crate::api::worker::header;
+use crate::api::worker::state::Edge;
 use crate::domain::Command;
 use crate::domain::effects::Response;
 

@@ -10,12 +10,12 @@ use bytes::{Bytes, BytesMut};
 use prost::encoding::bytes as field;
 use tonic::Status;
 
-use super::draft::UNCOUNTED_BYTES;
-use super::status;
+use super::builder::UNCOUNTED_BYTES;
 use crate::api::limits::Share;
-use crate::api::reply::{LATER_PART_BYTES, Later, Reply};
+use crate::api::status;
+use crate::api::wire::response::{LATER_PART_BYTES, Later, Reply};
 use crate::domain::Fault;
-use crate::domain::key::successor;
+use crate::domain::kv::key::successor;
 use crate::replica::Reader;
 
 /// The field `keys` of `LeaseTimeToLiveResponse`.

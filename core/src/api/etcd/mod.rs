@@ -6,24 +6,21 @@
 //! |---|---|
 //! | which requests are malformed, or cost too much | `check.rs`, `compares.rs` |
 //! | how a request becomes a command | `convert.rs` |
-//! | how a response gets its rows and its header | `answer.rs`, `draft.rs`, `lease_keys.rs`, `header.rs` |
-//! | which code and text an error has | `status.rs` |
-//! | which version of etcd clients are told | `version.rs` |
+//! | how a response gets its rows and its header | `responses.rs`, `builder.rs`, `lease_keys.rs`, `api/worker/header.rs` |
+//! | which code and text an error has | `api/status.rs` |
+//! | which version of etcd clients are told | `api/version.rs` |
 
-pub mod answer;
 pub mod auth;
+pub mod builder;
 pub mod check;
 pub mod cluster;
 pub mod compares;
 pub mod convert;
-pub mod draft;
-pub mod header;
 pub mod health;
 pub mod kv;
 pub mod lease;
 mod lease_keys;
 pub mod maintenance;
 pub mod range_stream;
-pub mod status;
-pub mod version;
+pub mod responses;
 pub mod watch;

@@ -14,16 +14,18 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::answer;
+use super::builder::Draft;
 use super::convert::RANGE_KVS_TAG;
-use super::draft::Draft;
-use super::{check, convert, header, status};
-use crate::api::call::Call;
-use crate::api::context::Context;
+use super::responses;
+use super::{check, convert};
 use crate::api::limits::{Client, Share};
-use crate::api::lines::on_pool;
-use crate::api::reply::{COUNTED_MAX, Reply};
-use crate::api::reply_body::Replies;
+use crate::api::status;
+use crate::api::wire::response::{COUNTED_MAX, Reply};
+use crate::api::wire::response_body::Replies;
+use crate::api::worker::call::Call;
+use crate::api::worker::context::Context;
+use crate::api::worker::header;
+use crate::api::worker::read_pools::on_pool;
 use crate::domain::command::SortTarget;
 use crate::replica::{Listing, Slices, Unreadable};
 
@@ -98,7 +100,7 @@ fn message(context: &Context, memory: Share, rows: &mut Listing) -> Result<Reply
         if rows.has_more() {
             return Ok(());
         }
-        answer::range(draft, rows, |newest| header::at(context, newest))
+        responses::range(draft, rows, |newest| header::at(context, newest))
     })?;
     Ok(draft.into_reply())
 }

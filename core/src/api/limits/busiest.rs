@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::clients::{Address, Client, REMEMBERED_SECONDS, Used};
-use super::rate;
+use super::limiter;
 use super::rates::Rates;
 
 /// Clients that are shown for each measure.
@@ -78,7 +78,7 @@ impl Busiest {
         }
         *self.shown.lock() = busiest(uses);
         if second.is_multiple_of(RULE_SECONDS) {
-            let now = rate::now();
+            let now = limiter::now();
             rates.measure(now - std::mem::replace(&mut past.measured_at, now));
         }
     }

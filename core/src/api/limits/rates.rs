@@ -7,14 +7,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use metastore_proto::environment::RateSettings;
+use metastore_proto::config::RateSettings;
 use tokio::time::{Instant, sleep_until};
 
+use super::admission::{Reservation, TooMany, Turn};
 use super::budget::{Budget, Share};
 use super::clients::{Client, Clients, Connection, Held};
-use super::rate;
+use super::limiter;
 use super::rules::{PLAIN, RuleUse, Rules};
-use super::turn::{Reservation, TooMany, Turn};
 use crate::clock;
 
 /// Memory for requests that wait for their turn. A call that gets no memory is refused.
@@ -82,7 +82,7 @@ impl Rates {
         delayed: impl FnOnce(),
     ) -> Result<Turn, TooMany> {
         let Asked { client, bytes, deadline, received_us } = asked;
-        let received = rate::at(received_us);
+        let received = limiter::at(received_us);
         // Taken when a rule delays the call, and kept until its turn. Without memory the call must not wait.
         let mut memory = None;
         let mut now = received;
@@ -108,7 +108,7 @@ impl Rates {
                 delayed();
                 return Ok(turn);
             }
-            now = rate::now();
+            now = limiter::now();
         }
     }
 
@@ -139,7 +139,7 @@ impl Rates {
     /// The turn of a new watcher; `None`: it may start now. It is never refused.
     pub fn watcher(&self, client: &Arc<Client>, row: usize) -> Option<Reservation> {
         let rules = self.rules.load();
-        let decided = rules.decide(client, || row, 0, rate::now(), |_wait| true);
+        let decided = rules.decide(client, || row, 0, limiter::now(), |_wait| true);
         decided.ok().and_then(|(_turn, later)| later)
     }
 
@@ -164,7 +164,7 @@ impl Rates {
 
     /// Forgets clients that have gone. To be called each second.
     pub fn tidy(&self) {
-        let (rules, now) = (self.rules.load(), rate::now());
+        let (rules, now) = (self.rules.load(), limiter::now());
         self.clients.tidy(|number| rules.every().all(|rate| rate.has_recovered(number, now)));
     }
 
@@ -183,7 +183,7 @@ impl Rates {
 mod tests {
     use std::net::Ipv4Addr;
 
-    use metastore_proto::environment::{Settings, read_with};
+    use metastore_proto::config::{Settings, read_with};
     use metastore_proto::rpcs::RPCS;
     use tokio::time::timeout;
 

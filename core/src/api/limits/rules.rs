@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use metastore_proto::environment::{Limited, RateRule, RateSettings};
+use metastore_proto::config::{Limited, RateRule, RateSettings};
 use metastore_proto::rpcs::{Class, RPCS};
 use tokio::time::Instant;
 
+use super::admission::{Reservation, TooMany, Turn};
 use super::clients::Client;
-use super::rate::{Counts, Rate};
-use super::turn::{Reservation, TooMany, Turn};
+use super::limiter::{Counts, Rate};
 
 /// A row number selects the rules for a call. Each RPC has its index in [`RPCS`] as its row. Two
 /// more rows follow: transactions that only read, and plain HTTP requests.

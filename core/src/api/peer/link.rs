@@ -9,12 +9,12 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::delivery::Delivery;
-use super::dial::{ANSWER_TIMEOUT, answered, dial, with_cause};
-use super::outbox::Frames;
-use super::peers::Peer;
-use super::protocol::{DUPLICATE, PROTOCOL, REMOVED};
-use crate::api::context::Context;
+use crate::api::transport::delivery::Delivery;
+use crate::api::transport::dial::{ANSWER_TIMEOUT, answered, dial, with_cause};
+use crate::api::transport::outbox::Frames;
+use crate::api::transport::peers::Peer;
+use crate::api::transport::protocol::{DUPLICATE, PROTOCOL, REMOVED};
+use crate::api::worker::context::Context;
 use crate::replica::Input;
 
 /// The backoff between connection attempts doubles from 50 ms up to 1 s.

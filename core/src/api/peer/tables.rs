@@ -21,7 +21,7 @@ const LISTED_MAX: usize = 50_000;
 
 /// The names of all files, in the order in which they are sent: the tables first, by their numbers. New tables have
 /// higher numbers than old ones. So a receiver whose transfer broke off has the first tables of the next one.
-pub(super) fn names(directory: &Path) -> io::Result<Vec<String>> {
+pub(crate) fn names(directory: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(directory)? {
         names.push(entry?.file_name().to_string_lossy().into_owned());

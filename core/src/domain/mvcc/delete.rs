@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::domain::command::DeleteRange;
 use crate::domain::effects::{Deleted, Mutation};
-use crate::domain::key::successor;
+use crate::domain::kv::key::successor;
 use crate::domain::view::Detail;
 use crate::domain::{Fault, KeyRange, KeyValue, View};
 

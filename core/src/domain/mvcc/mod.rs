@@ -2,14 +2,13 @@
 //! leaves.
 //!
 //! Each of the four operations has a file. Puts and deletes change rows through `writer.rs`, which
-//! also makes their events and updates the numbers in `totals.rs`.
+//! also makes their events and updates the numbers in `domain/kv/totals.rs`.
 
 pub mod compact;
 pub mod delete;
 pub mod put;
 pub mod range;
-mod totals;
 mod writer;
 
-pub use totals::{DeadTotals, Totals, end_bytes};
+pub use crate::domain::kv::totals::{DeadTotals, Totals, end_bytes};
 pub use writer::{Change, Writer};

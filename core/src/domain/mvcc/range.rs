@@ -7,8 +7,8 @@ use std::ops::ControlFlow;
 use bytes::{BufMut, BytesMut};
 
 use crate::domain::command::{Range, Sort, SortTarget};
-use crate::domain::version::Fields;
-use crate::domain::version::{KEY_TAG, put_varint, varint_len};
+use crate::domain::kv::version::Fields;
+use crate::domain::kv::version::{KEY_TAG, put_varint, varint_len};
 use crate::domain::view::{Detail, Visit};
 use crate::domain::{At, Fault, KeyValue, Order, RowRef, Timeline, Version};
 

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::totals::Totals;
 use crate::domain::effects::{Event, LoggedEvent, Mutation};
+use crate::domain::kv::totals::Totals;
 use crate::domain::{Fault, Overlay, Revision, Version, View};
 
 /// Writes keys at one revision; each write gets the next position in it.

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::ops::ControlFlow;
 
 use crate::domain::command::{Compare, Operand, Relation};
-use crate::domain::version::Fields;
+use crate::domain::kv::version::Fields;
 use crate::domain::view::Detail;
 use crate::domain::{At, Fault, Order, Timeline, View};
 

@@ -4,7 +4,7 @@
 //! core is judged. `make abuse SECONDS=…` runs it for longer than the gate does, and
 //! `METASTORE_TESTS_SEED=…` runs the same plan again; what core is doing at each moment may differ.
 
-mod judge;
+mod checker;
 mod plan;
 mod quiet;
 mod rounds;

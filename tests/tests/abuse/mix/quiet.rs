@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use metastore_tests::client::requests::{key, put};
 use metastore_tests::client::{Answer, Client, PATIENCE, numbered};
 use metastore_tests::eventually::pause;
 use metastore_tests::member::{Core, START_LIMIT};
-use metastore_tests::requests::{key, put};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tonic::Status;

@@ -1,12 +1,12 @@
 //! How each attack is done: by clients of its own, which vanish when its task is dropped.
 
 use metastore_proto::etcdserverpb as pb;
+use metastore_tests::client::raw::{Raw, framed};
+use metastore_tests::client::requests::{Operation, everything, key, prefix_end, put, txn};
 use metastore_tests::client::{Answer, Client, revision};
 use metastore_tests::data::Values;
 use metastore_tests::eventually::pause;
 use metastore_tests::member::Core;
-use metastore_tests::raw::{Raw, framed};
-use metastore_tests::requests::{Operation, everything, key, prefix_end, put, txn};
 use prost::Message;
 use tokio::task::JoinSet;
 use tonic::Code;

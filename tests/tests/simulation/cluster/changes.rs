@@ -1,10 +1,11 @@
 //! An operator adds, promotes and removes members. The leader decides by the rules of the real program
-//! (`core/src/domain/admission.rs`); this file does what `core/src/api/members.rs` does around them.
+//! (`core/src/domain/cluster/admission.rs`); this file does what `core/src/api/leader/members.rs` does around them.
 
 use metastore_core::domain::Command;
-use metastore_core::domain::admission::{Admitted, Refusal, Request, Roster};
-use metastore_core::domain::membership::{MemberChange, Membership};
-use metastore_core::replica::{Answer, Input, Outcome, Proposer, Role, propose};
+use metastore_core::domain::cluster::admission::{Admitted, Refusal, Request, Roster};
+use metastore_core::domain::cluster::membership::{MemberChange, Membership};
+use metastore_core::replica::write::proposer;
+use metastore_core::replica::{Answer, Input, Outcome, Proposer, Role};
 
 use super::world::Cluster;
 use crate::finding::{Verdict, require};
@@ -121,7 +122,7 @@ impl Cluster {
     pub(super) fn ask_operator(&mut self, place: usize, command: Command) -> u64 {
         self.trace.line(format!("{place} is asked for {command:?}"));
         self.proposals += 1;
-        let counter = propose::counter(OPERATOR, self.proposals);
+        let counter = proposer::counter(OPERATOR, self.proposals);
         let node = &self.nodes[place];
         if let Some(member) = &node.member {
             let proposer = Proposer { member: node.id, boot: member.boot };

@@ -11,9 +11,9 @@ use super::leases::Leases;
 use super::network::Network;
 use super::node::Node;
 use super::world::{Cluster, TICK_MS, unexpected};
+use crate::checkers::history::History;
+use crate::checkers::stamps::Stamps;
 use crate::finding::{Verdict, require};
-use crate::judges::history::History;
-use crate::judges::stamps::Stamps;
 use crate::member::Machine;
 
 impl Cluster {

@@ -1,16 +1,16 @@
 //! Empty directories ask to join, and members take snapshots over. The decisions are those of the real program; this file
-//! does what `core/src/server/join.rs` and `refetch.rs` do around them.
+//! does what `core/src/server/cluster/join.rs` and `refetch.rs` do around them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use metastore_core::domain::Command;
-use metastore_core::domain::admission::{Applicant, Request};
+use metastore_core::domain::cluster::admission::{Applicant, Request};
 use metastore_core::domain::vacancy::Vacancy;
-use metastore_core::raft::log_memory::MemoryLog;
+use metastore_core::raft::log::memory::MemoryLog;
 use metastore_core::raft::{Continuation, HardState, LogPosition, LogStart, LogStore, LogWrite};
 use metastore_core::store::Engine;
-use metastore_core::store::memory::MemoryEngine;
+use metastore_core::store::engine::memory::MemoryEngine;
 
 use super::node::Node;
 use super::world::{Cluster, unexpected};

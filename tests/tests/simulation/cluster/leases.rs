@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use metastore_core::domain::Command;
-use metastore_core::replica::propose::{THREADS_MAX, thread_of};
-use metastore_tests::judges::leases::Leases as Deadlines;
+use metastore_core::replica::write::proposer::{THREADS_MAX, thread_of};
+use metastore_tests::checkers::leases::Leases as Deadlines;
 
+use crate::checkers::history::Decided;
 use crate::finding::Verdict;
-use crate::judges::history::Decided;
 
 /// A revocation names only the id of the lease. If the id is granted again before the revocation is applied, the new
 /// lease ends. So ends within this steady time after a grant are not judged.

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use metastore_core::domain::membership::MemberChange;
+use metastore_core::domain::cluster::membership::MemberChange;
 use metastore_core::replica::{FIRST_BASE, Input};
 
 use super::watching::Watching;
-use crate::judges::answers::Answers;
-use crate::judges::reads::LinearReads;
+use crate::checkers::answers::Answers;
+use crate::checkers::reads::LinearReads;
 use crate::member::{Machine, Member};
 
 pub(crate) struct Node {

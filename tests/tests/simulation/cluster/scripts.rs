@@ -2,9 +2,9 @@
 
 use metastore_core::api::etcd::convert;
 use metastore_core::domain::Command;
-use metastore_core::domain::membership::MemberChange;
+use metastore_core::domain::cluster::membership::MemberChange;
 use metastore_core::store::{Batch, Column, Engine};
-use metastore_tests::requests::put;
+use metastore_tests::client::requests::put;
 
 use super::watching::Watching;
 use super::world::{Cluster, TICK_MS};
@@ -245,7 +245,7 @@ fn a_member_gets_new_rows_once_for_each_time_that_its_rows_are_wrong() {
     let (mut cluster, leader, altered) = one_has_a_wrong_row();
     for section in [4, 6] {
         cluster.expect_difference(altered);
-        // As `core/src/server/refetch.rs` does it.
+        // As `core/src/server/cluster/resync.rs` does it.
         cluster.replace_rows(altered).unwrap();
         cluster.nodes[altered].member.as_ref().unwrap().board.show_was_different();
         cluster.elapse_ticks(30).unwrap();

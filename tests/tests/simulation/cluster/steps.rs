@@ -3,12 +3,13 @@
 
 use metastore_core::domain::Command;
 use metastore_core::domain::lease::expiry::Checkpointed;
-use metastore_core::replica::{Input, Proposer, Role, propose};
+use metastore_core::replica::write::proposer;
+use metastore_core::replica::{Input, Proposer, Role};
 
 use super::node::Node;
 use super::world::{Cluster, TICK_MS};
+use crate::checkers::{reads, state};
 use crate::finding::{Verdict, require, same};
-use crate::judges::{reads, state};
 use crate::run::Plan;
 use crate::workload;
 
@@ -61,7 +62,7 @@ impl Cluster {
         let known = self.known();
         let command = workload::command(&mut self.dice, &known);
         self.proposals += 1;
-        let counter = propose::counter(0, self.proposals);
+        let counter = proposer::counter(0, self.proposals);
         let node = &mut self.nodes[place];
         let Some(member) = &node.member else { return Ok(()) };
         if node.answers.waiting() >= CLIENTS {

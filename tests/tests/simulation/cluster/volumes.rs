@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use metastore_core::domain::admission::Roster;
 use metastore_core::domain::alarm::{Alarm, AlarmCause, AlarmKind};
-use metastore_core::raft::log_memory::MemoryLog;
+use metastore_core::domain::cluster::admission::Roster;
+use metastore_core::raft::log::memory::MemoryLog;
 use metastore_core::replica::{FIRST_BASE, Level, Measured, Role, Unfit};
 use metastore_core::store::{Column, Engine};
 

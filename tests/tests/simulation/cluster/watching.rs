@@ -4,8 +4,8 @@ use metastore_core::domain::watch::WatcherId;
 use metastore_core::replica::EventBatch;
 use metastore_tests::model::Model;
 
+use crate::checkers::watches::{Stream, everything};
 use crate::finding::{Verdict, require};
-use crate::judges::watches::{Stream, everything};
 use crate::member::Member;
 use crate::streams::{Parcel, catch_up, parcels};
 

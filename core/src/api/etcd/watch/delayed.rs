@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use metastore_proto::etcdserverpb as pb;
 
-use crate::domain::key::detached;
+use crate::domain::kv::key::detached;
 
 /// With this many bytes the stream is not read any further, so all its requests wait. More than 50,000 usual watchers
 /// fit in.
@@ -18,16 +18,16 @@ pub(super) struct DelayedCreates {
 }
 
 impl DelayedCreates {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.creates.is_empty()
     }
 
-    pub(super) fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.bytes < BYTES_MAX
     }
 
     /// Copies the keys: a reference would keep everything in memory that has arrived with the request.
-    pub(super) fn push(&mut self, mut create: pb::WatchCreateRequest) {
+    pub(crate) fn push(&mut self, mut create: pb::WatchCreateRequest) {
         create.key = detached(&create.key);
         create.range_end = detached(&create.range_end);
         self.bytes += bytes(&create);
@@ -39,7 +39,7 @@ impl DelayedCreates {
     }
 
     /// Removes and returns the waiting request with this client-chosen id. The id 0 never matches.
-    pub(super) fn take(&mut self, watch_id: i64) -> Option<pb::WatchCreateRequest> {
+    pub(crate) fn take(&mut self, watch_id: i64) -> Option<pb::WatchCreateRequest> {
         let is_chosen = |it: &pb::WatchCreateRequest| watch_id != 0 && it.watch_id == watch_id;
         self.remove(self.creates.iter().position(is_chosen)?)
     }

@@ -10,7 +10,7 @@
 //!
 //! * if it starts at another revision, an older or a later one;
 //! * if the outbox of its stream is full;
-//! * if its thread was so far behind that events were dropped (`api/mailbox.rs`).
+//! * if its thread was so far behind that events were dropped (`api/worker/mailbox.rs`).
 //!
 //! A lagging watcher keeps only the revision that it needs next. [`Watching::catch_up`] makes a pass for
 //! all of them when a stream has room again, when new events come, and when a watcher is created:
@@ -19,17 +19,12 @@
 //!    that one of them needs.
 //! 2. Watchers whose next revision is compacted end, and their clients are told the compacted revision.
 //! 3. Watchers with the same range, filters and next revision share the encoded events.
-//! 4. `long.rs` sends a revision that has too many events for memory. It reads them in slices: once for the
+//! 4. `api/worker/watchers/long.rs` sends a revision that has too many events for memory. It reads them in slices: once for the
 //!    length of the message, and once while the client takes it.
 //!
 //! If the event log cannot be read, all watch streams of the thread end, and the member stops.
 
 mod delayed;
-mod encode;
-mod long;
-mod outbox;
 mod stream;
-mod watching;
 
 pub use stream::watch;
-pub use watching::Watching;

@@ -15,16 +15,18 @@ use tokio_stream::StreamExt;
 use tonic::Status;
 
 use super::delayed::DelayedCreates;
-use super::outbox::{Drain, Outbox};
-use super::watching::Request;
-use crate::api::call::Call;
-use crate::api::edge::Edge;
-use crate::api::etcd::{convert, header, status};
+use crate::api::etcd::convert;
+use crate::api::grpc::request_body::Messages;
 use crate::api::limits::Reservation;
-use crate::api::record::CallRecord;
-use crate::api::reply::Reply;
-use crate::api::reply_body::Replies;
-use crate::api::request_body::Messages;
+use crate::api::status;
+use crate::api::telemetry::record::CallRecord;
+use crate::api::wire::response::Reply;
+use crate::api::wire::response_body::Replies;
+use crate::api::worker::call::Call;
+use crate::api::worker::header;
+use crate::api::worker::state::Edge;
+use crate::api::worker::watchers::outbox::{Drain, Outbox};
+use crate::api::worker::watchers::watching::Request;
 use crate::domain::watch::{Spec, WatcherId};
 
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";

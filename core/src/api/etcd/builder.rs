@@ -1,0 +1,252 @@
+//! A response while it is being made: encoded fields, and rows copied from the store.
+//!
+//! gRPC sends the length of a message before the message. Rows for which there is no memory are therefore
+//! read twice: first without their large values, to add up their lengths, and again while the client
+//! takes them.
+
+use std::collections::VecDeque;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use prost::Message;
+
+use crate::api::limits::Share;
+use crate::api::status;
+use crate::api::wire::response::{LATER_PART_BYTES, Later, Reply};
+use crate::domain::RowRef;
+use crate::domain::kv::version::put_varint;
+use crate::domain::mvcc::range::{framed_len, put_framed};
+use crate::domain::view::Detail;
+use crate::replica::{Slices, Taken, Unreadable};
+
+/// Length of a part, unless a single row is longer.
+const PART_BYTES: usize = 64 << 10;
+/// An answer of up to this length is not charged to the budget for answers: the call itself takes
+/// about as much memory.
+pub const UNCOUNTED_BYTES: usize = 4 << 10;
+/// The number of rows that are read at a time to add up their lengths.
+const SLICE_ROWS: usize = 10_000;
+
+/// A message that is being made.
+#[derive(Debug)]
+pub struct Draft {
+    fields: Fields,
+    /// Bytes of rows that are in memory.
+    held: usize,
+    memory: Share,
+    /// The budget has no more memory: the rows that follow are read while the client takes them.
+    is_full: bool,
+}
+
+/// Encoded fields in parts. A part is not moved when others follow.
+#[derive(Debug, Default)]
+struct Fields {
+    parts: Vec<Part>,
+    open: BytesMut,
+    len: usize,
+}
+
+#[derive(Debug)]
+enum Part {
+    Held(Bytes),
+    Later(Later),
+}
+
+impl Part {
+    /// The length of its longest row, or more.
+    fn longest(&self) -> usize {
+        match self {
+            Self::Held(bytes) => bytes.len(),
+            Self::Later(later) => later.longest,
+        }
+    }
+
+    fn len(&self) -> usize {
+        match self {
+            Self::Held(bytes) => bytes.len(),
+            Self::Later(later) => later.len,
+        }
+    }
+}
+
+impl Draft {
+    /// All rows need room in `memory`, also those of the first part.
+    pub fn new(memory: Share) -> Self {
+        Self { fields: Fields::default(), held: 0, memory, is_full: false }
+    }
+
+    /// Appends the fields of a message.
+    pub fn put(&mut self, message: &impl Message) {
+        self.fields.append(|open| message.encode_raw(open));
+    }
+
+    /// Appends a nested message as the field `tag`. `fill` adds its fields.
+    pub fn message(
+        &mut self,
+        tag: u8,
+        fill: impl FnOnce(&mut Self) -> Result<(), Unreadable>,
+    ) -> Result<(), Unreadable> {
+        let before = std::mem::take(&mut self.fields);
+        fill(self)?;
+        let message = std::mem::replace(&mut self.fields, before);
+        self.fields.nest(tag, message);
+        Ok(())
+    }
+
+    /// Appends the next rows as the repeated field `tag`, until `is_enough` is true for their number and
+    /// length.
+    pub fn some_rows(
+        &mut self,
+        tag: u8,
+        rows: &mut impl Slices,
+        is_enough: impl Fn(usize, usize) -> bool,
+    ) -> Result<(), Unreadable> {
+        if !rows.has_more() {
+            return Ok(());
+        }
+        let (mut count, before) = (0, self.fields.len);
+        rows.read(Detail::Whole, &mut |row| {
+            let len = framed_len(row);
+            if !self.has_room(len) {
+                self.is_full = true;
+                return Taken::Refused;
+            }
+            count += 1;
+            self.row(tag, row, len);
+            go_on(!is_enough(count, self.fields.len - before))
+        })
+    }
+
+    /// Appends all remaining rows.
+    pub fn rows(&mut self, tag: u8, rows: &mut impl Slices) -> Result<(), Unreadable> {
+        if !self.is_full {
+            self.some_rows(tag, rows, |_, _| false)?;
+        }
+        if !rows.has_more() {
+            return Ok(());
+        }
+        let sent = rows.clone();
+        let (mut len, mut longest) = (0, 0);
+        while rows.has_more() {
+            let mut seen = 0;
+            rows.read(Detail::Heads, &mut |row| {
+                let row_len = framed_len(row);
+                (seen, len, longest) = (seen + 1, len + row_len, longest.max(row_len));
+                go_on(seen < SLICE_ROWS)
+            })?;
+        }
+        self.fields.close();
+        self.fields.len += len;
+        self.fields.parts.push(Part::Later(in_slices(tag, sent, (len, longest))));
+        Ok(())
+    }
+
+    /// Takes memory for a row. A message that has waited for memory gets at least one row, however long it is.
+    fn has_room(&mut self, len: usize) -> bool {
+        let counted = (self.held + len).saturating_sub(UNCOUNTED_BYTES);
+        let is_first = self.held == 0 && !self.memory.is_empty();
+        let has_room = is_first || self.memory.reach(counted);
+        if has_room {
+            self.held += len;
+        }
+        has_room
+    }
+
+    /// `len` is [`framed_len`] of the row.
+    fn row(&mut self, tag: u8, row: RowRef<'_>, len: usize) {
+        let open = &self.fields.open;
+        if !open.is_empty() && open.len() + len > PART_BYTES {
+            self.fields.close();
+            self.fields.open.reserve(len.max(PART_BYTES));
+        }
+        self.fields.append(|open| put_framed(open, tag, row));
+    }
+
+    pub fn into_reply(mut self) -> Reply {
+        self.fields.close();
+        let (mut held, mut later) = (Vec::new(), VecDeque::new());
+        for part in self.fields.parts {
+            match part {
+                Part::Held(bytes) if later.is_empty() => held.push(bytes),
+                part => later.push_back(part),
+            }
+        }
+        let mut held = held.into_iter();
+        Reply {
+            body: held.next().unwrap_or_default(),
+            rest: held.collect(),
+            later: (!later.is_empty()).then(|| joined(later)),
+            memory: Some(self.memory),
+            ..Reply::default()
+        }
+    }
+}
+
+impl Fields {
+    fn append(&mut self, write: impl FnOnce(&mut BytesMut)) {
+        let before = self.open.len();
+        write(&mut self.open);
+        self.len += self.open.len() - before;
+    }
+
+    fn nest(&mut self, tag: u8, message: Self) {
+        self.append(|open| {
+            open.put_u8(tag);
+            put_varint(open, message.len as u64);
+        });
+        self.len += message.len;
+        if message.parts.is_empty() {
+            self.open.put_slice(&message.open);
+            return;
+        }
+        self.close();
+        self.parts.extend(message.parts);
+        self.open = message.open;
+    }
+
+    fn close(&mut self) {
+        if !self.open.is_empty() {
+            self.parts.push(Part::Held(std::mem::take(&mut self.open).freeze()));
+        }
+    }
+}
+
+/// The remaining rows, read while the client takes them. `len` is their total length, `longest` the
+/// length of the longest row.
+fn in_slices(tag: u8, mut rows: impl Slices, (len, longest): (usize, usize)) -> Later {
+    let next = move || {
+        let mut out = BytesMut::new();
+        if !rows.has_more() {
+            return Ok(None);
+        }
+        let read = rows.read(Detail::Whole, &mut |row| {
+            put_framed(&mut out, tag, row);
+            go_on(out.len() < LATER_PART_BYTES)
+        });
+        read.map(|()| Some(out.freeze())).map_err(|error| status::unreadable(&error))
+    };
+    Later { len, longest, next: Box::new(next) }
+}
+
+/// Several parts as one.
+fn joined(mut parts: VecDeque<Part>) -> Later {
+    let len = parts.iter().map(Part::len).sum();
+    let longest = parts.iter().map(Part::longest).max().unwrap_or(0);
+    let next = move || {
+        while let Some(part) = parts.pop_front() {
+            let mut later = match part {
+                Part::Held(bytes) => return Ok(Some(bytes)),
+                Part::Later(later) => later,
+            };
+            if let Some(bytes) = (later.next)()? {
+                parts.push_front(Part::Later(later));
+                return Ok(Some(bytes));
+            }
+        }
+        Ok(None)
+    };
+    Later { len, longest, next: Box::new(next) }
+}
+
+fn go_on(has_room: bool) -> Taken {
+    if has_room { Taken::More } else { Taken::Enough }
+}

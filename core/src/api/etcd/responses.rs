@@ -1,0 +1,108 @@
+//! The responses of KV, with their rows. The outcome of a command names the rows and does not contain
+//! them: they are read from the store here.
+
+use metastore_proto::etcdserverpb as pb;
+
+use super::builder::Draft;
+use super::convert::{DELETED_KVS_TAG, RANGE_KVS_TAG, REPLACED_KV_TAG};
+use crate::domain::KeyValue;
+use crate::domain::effects::{Deleted, OperationAnswer, OperationResponse, TxnResponse};
+use crate::replica::{Kept, Listing, Reader, Unreadable};
+
+/// Field 3 of `TxnResponse`, a message.
+const RESPONSES_TAG: u8 = (3 << 3) | 2;
+/// Fields of `ResponseOp`, all messages.
+const RANGE_TAG: u8 = (1 << 3) | 2;
+const PUT_TAG: u8 = (2 << 3) | 2;
+const DELETE_TAG: u8 = (3 << 3) | 2;
+const TXN_TAG: u8 = (4 << 3) | 2;
+
+/// Adds the remaining rows of a range, then its other fields. `header` makes the header from the
+/// revision that was the newest at the first read.
+pub fn range(
+    draft: &mut Draft,
+    rows: &mut Listing,
+    header: impl FnOnce(i64) -> pb::ResponseHeader,
+) -> Result<(), Unreadable> {
+    draft.rows(RANGE_KVS_TAG, rows)?;
+    let (summary, newest) = rows.summary()?;
+    draft.put(&pb::RangeResponse {
+        header: Some(header(newest)),
+        kvs: Vec::new(),
+        more: summary.more,
+        count: summary.count,
+    });
+    Ok(())
+}
+
+/// The response to a put. `kept` keeps the replaced version readable; it was made before the put.
+pub fn put(
+    draft: &mut Draft,
+    (reader, kept): (&Reader, &Kept),
+    previous: Option<KeyValue>,
+    header: pb::ResponseHeader,
+) -> Result<(), Unreadable> {
+    draft.put(&pb::PutResponse { header: Some(header), prev_kv: None });
+    match previous {
+        Some(previous) => draft.rows(REPLACED_KV_TAG, &mut reader.replaced(previous, kept)),
+        None => Ok(()),
+    }
+}
+
+/// The response to a delete. `kept` keeps the deleted rows readable; it was made before the delete.
+pub fn deleted(
+    draft: &mut Draft,
+    (reader, kept): (&Reader, &Kept),
+    deleted: Deleted,
+    header: pb::ResponseHeader,
+) -> Result<(), Unreadable> {
+    draft.put(&pb::DeleteRangeResponse {
+        header: Some(header),
+        deleted: deleted.count,
+        prev_kvs: Vec::new(),
+    });
+    draft.rows(DELETED_KVS_TAG, &mut reader.removed(deleted, kept))
+}
+
+/// The response to a transaction. `kept` keeps replaced and deleted rows readable; it was made before the
+/// transaction.
+pub fn txn(
+    draft: &mut Draft,
+    rows: (&Reader, &Kept),
+    response: TxnResponse,
+    header: pb::ResponseHeader,
+) -> Result<(), Unreadable> {
+    let TxnResponse { succeeded, results } = response;
+    draft.put(&pb::TxnResponse { header: Some(header), succeeded, responses: Vec::new() });
+    for answer in results {
+        draft.message(RESPONSES_TAG, |draft| operation(draft, rows, answer))?;
+    }
+    Ok(())
+}
+
+/// The response to one operation of a transaction. Its header has only the revision.
+fn operation(
+    draft: &mut Draft,
+    rows: (&Reader, &Kept),
+    answer: OperationAnswer,
+) -> Result<(), Unreadable> {
+    let (reader, kept) = rows;
+    let header = pb::ResponseHeader { revision: answer.revision, ..Default::default() };
+    match answer.response {
+        OperationResponse::Range(at) => {
+            let mut found = reader.list_at(at, kept);
+            draft.message(RANGE_TAG, |draft| range(draft, &mut found, |_newest| header))
+        }
+        OperationResponse::Put { previous } => {
+            draft.message(PUT_TAG, |draft| put(draft, rows, previous, header))
+        }
+        OperationResponse::DeleteRange(it) => {
+            draft.message(DELETE_TAG, |draft| deleted(draft, rows, it, header))
+        }
+        OperationResponse::Txn(nested) => {
+            // As in etcd, the header of a nested transaction has no revision either.
+            let header = pb::ResponseHeader::default();
+            draft.message(TXN_TAG, |draft| txn(draft, rows, nested, header))
+        }
+    }
+}

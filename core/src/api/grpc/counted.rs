@@ -1,0 +1,154 @@
+//! Counts a call: as started when its head has arrived, as handled after the last byte of its answer.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{HeaderMap, Response};
+use http_body::{Frame, SizeHint};
+use metastore_proto::rpcs::Kind;
+use tokio::time::Instant;
+use tonic::body::Body;
+use tonic::{Code, Status};
+
+use crate::api::telemetry::record::{CallRecord, Stage};
+use crate::api::telemetry::traces;
+use crate::api::worker::call::Call;
+use crate::api::worker::state::Edge;
+
+/// A client that cancels a call within this time before the deadline does so because of the
+/// deadline. The client's timer started earlier than core's, by the time that the request took to
+/// arrive.
+const EARLY: Duration = Duration::from_millis(20);
+
+/// A call that has started. It counts as handled when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Counted {
+    edge: Arc<Edge>,
+    record: Arc<CallRecord>,
+    since: Option<Instant>,
+    /// Stays `Cancelled` when the client gives up before the end.
+    code: Code,
+}
+
+impl Counted {
+    pub(crate) fn start(call: &Call) -> Self {
+        let (edge, record) = (Arc::clone(&call.edge), Arc::clone(&call.record));
+        let since = record.rpc.started(&call.metadata.headers);
+        record.connection.call_started();
+        if record.rpc.rpc.is_finite() {
+            edge.finite_calls.fetch_add(1, Ordering::Relaxed);
+        }
+        Self { edge, record, since, code: Code::Cancelled }
+    }
+
+    /// A response that is only an error ends the call here. Every other one ends it with its last byte.
+    pub(crate) fn answered(self, response: Response<Body>) -> Response<CountedBody> {
+        let code = code(response.headers());
+        let mut answer = response.map(|body| CountedBody { body, call: Some(self) });
+        answer.body_mut().end(code);
+        answer
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        let code = match self.code {
+            Code::Cancelled => cancelled(self.record.deadline),
+            code => code,
+        };
+        let Self { edge, record, .. } = self;
+        match code {
+            Code::Cancelled | Code::DeadlineExceeded => record.abandon(),
+            // For a stream, the stage `Answered` ends with the last byte.
+            _ if record.rpc.rpc.kind != Kind::Unary => record.pass(Stage::Answered),
+            _ => {}
+        }
+        record.rpc.handled(code, self.since);
+        traces::log(record, code);
+        record.connection.call_ended();
+        if record.rpc.rpc.is_finite() {
+            edge.finite_calls.fetch_sub(1, Ordering::Relaxed);
+            edge.context.ended(record, code);
+        }
+    }
+}
+
+/// The code of a call that its client has cancelled, as etcd counts it.
+fn cancelled(deadline: Option<Instant>) -> Code {
+    let is_late = deadline.is_some_and(|deadline| Instant::now() + EARLY >= deadline);
+    if is_late { Code::DeadlineExceeded } else { Code::Cancelled }
+}
+
+/// gRPC's code: in the trailers, or in the headers of a response without a body.
+fn code(headers: &HeaderMap) -> Option<Code> {
+    headers.get(Status::GRPC_STATUS).map(|code| Code::from_bytes(code.as_bytes()))
+}
+
+/// The body of a response, with the call that ends with it.
+#[derive(Debug, Default)]
+pub struct CountedBody {
+    body: Body,
+    call: Option<Counted>,
+}
+
+impl From<Body> for CountedBody {
+    fn from(body: Body) -> Self {
+        Self { body, call: None }
+    }
+}
+
+impl CountedBody {
+    fn end(&mut self, code: Option<Code>) {
+        if let Some(code) = code
+            && let Some(mut call) = self.call.take()
+        {
+            call.code = code;
+        }
+    }
+}
+
+impl http_body::Body for CountedBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let polled = Pin::new(&mut self.body).poll_frame(cx);
+        match &polled {
+            Poll::Ready(Some(Ok(frame))) => self.end(frame.trailers_ref().and_then(code)),
+            Poll::Ready(Some(Err(status))) => self.end(Some(status.code())),
+            Poll::Ready(None) | Poll::Pending => {}
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_that_is_cancelled_at_its_deadline_has_exceeded_it() {
+        let deadline = Instant::now() + Duration::from_secs(1);
+        assert_eq!(cancelled(None), Code::Cancelled);
+        assert_eq!(cancelled(Some(deadline)), Code::Cancelled);
+        tokio::time::advance(Duration::from_millis(999)).await;
+        assert_eq!(cancelled(Some(deadline)), Code::DeadlineExceeded);
+        tokio::time::advance(Duration::from_secs(1)).await;
+        assert_eq!(cancelled(Some(deadline)), Code::DeadlineExceeded);
+    }
+}

@@ -1,0 +1,197 @@
+//! The body of a gRPC request: its messages, in the order in which they arrive.
+
+use std::future::poll_fn;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context as Task, Poll, Waker, ready};
+
+use bytes::Bytes;
+use futures_util::Stream;
+use http_body::Body;
+use hyper::body::Incoming;
+use prost::Message;
+use tokio::runtime::Handle;
+use tonic::Status;
+
+use super::txn_kind::only_reads;
+use crate::api::limits::{Connection, READING_TXN};
+use crate::api::status::{self, StaticStatus};
+use crate::api::telemetry::rpc_metrics::RpcMetrics;
+use crate::api::wire::framing::Framing;
+use crate::api::wire::partial_requests::Place;
+use crate::api::worker::state::Edge;
+
+/// A call may be answered before all of its body has arrived. The rest is then read and thrown away:
+/// frames for a stream that the server has forgotten count as misuse in HTTP/2, and after a thousand of
+/// them the connection would be closed, with all other calls on it.
+pub struct RequestBody {
+    framing: Framing,
+    /// `None` at the end of the body.
+    rest: Option<Rest>,
+    /// The call cannot continue without another message.
+    is_due: bool,
+}
+
+/// The part of the body that has not arrived yet.
+struct Rest {
+    edge: Arc<Edge>,
+    connection: Arc<Connection>,
+    incoming: Incoming,
+    /// Taken while the call waits for more bytes.
+    place: Option<Place>,
+}
+
+impl RequestBody {
+    pub fn new(edge: &Arc<Edge>, connection: &Arc<Connection>, incoming: Incoming) -> Self {
+        let framing = Framing::new(edge.context.max_message_bytes());
+        let connection = Arc::clone(connection);
+        let rest = Rest { edge: Arc::clone(edge), connection, incoming, place: None };
+        Self { framing, rest: Some(rest), is_due: false }
+    }
+
+    /// The message of a call that has one.
+    pub async fn only_message(mut self) -> Result<Bytes, Status> {
+        self.is_due = true;
+        let message = poll_fn(|cx| self.poll_message(cx)).await;
+        message.unwrap_or_else(|| Err(Status::internal("Missing request message.")))
+    }
+
+    fn poll_message(&mut self, cx: &mut Task<'_>) -> Poll<Option<Result<Bytes, Status>>> {
+        loop {
+            if let Some(message) = self.framing.take_message()? {
+                if let Some(rest) = &mut self.rest {
+                    rest.place = None;
+                }
+                return Poll::Ready(Some(Ok(message)));
+            }
+            let Some(rest) = &mut self.rest else { return Poll::Ready(None) };
+            let held = self.framing.held();
+            match ready!(rest.poll(cx, (self.is_due || held > 0).then_some(held))) {
+                Some(Ok(bytes)) => self.framing.push(&bytes),
+                Some(Err(refused)) => {
+                    if refused != status::CANCELLED {
+                        rest.edge.context.abuse.log(rest.connection.address, refused.text);
+                    }
+                    return Poll::Ready(Some(Err(refused.into())));
+                }
+                None => {
+                    self.rest = None;
+                    if held > 0 {
+                        let text = "Unexpected EOF decoding stream.";
+                        return Poll::Ready(Some(Err(Status::internal(text))));
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl Drop for RequestBody {
+    fn drop(&mut self) {
+        if let Some(rest) = self.rest.take().filter(|rest| !rest.incoming.is_end_stream()) {
+            rest.discard();
+        }
+    }
+}
+
+impl Rest {
+    /// The next bytes, or `None` at the end. `due` is the number of bytes that the call holds while it
+    /// waits for more; `None` if it can continue without them. A call that waits too long is refused.
+    fn poll(
+        &mut self,
+        cx: &mut Task<'_>,
+        due: Option<usize>,
+    ) -> Poll<Option<Result<Bytes, StaticStatus>>> {
+        let Poll::Ready(frame) = Pin::new(&mut self.incoming).poll_frame(cx) else {
+            let Some(held) = due else { return Poll::Pending };
+            let context = &self.edge.context;
+            let place = self
+                .place
+                .get_or_insert_with(|| context.arrivals.place(context.max_message_bytes()));
+            return place.poll_refused(held, cx).map(|reason| Some(Err(reason)));
+        };
+        let Some(frame) = frame else { return Poll::Ready(None) };
+        let Ok(frame) = frame else { return Poll::Ready(Some(Err(status::CANCELLED))) };
+        // Nothing follows trailers.
+        let Ok(bytes) = frame.into_data() else { return Poll::Ready(None) };
+        self.edge.context.metrics.received_bytes.inc_by(bytes.len() as u64);
+        self.connection.carried(bytes.len());
+        if let Some(place) = &mut self.place {
+            place.renew();
+        }
+        Poll::Ready(Some(Ok(bytes)))
+    }
+
+    /// Reads to the end, or until the client has sent nothing for too long, and keeps nothing.
+    fn discard(mut self) {
+        // There is no runtime when the member stops.
+        let Ok(runtime) = Handle::try_current() else { return };
+        self.place = None;
+        let mut reading = poll_fn(move |cx| {
+            while let Some(Ok(_unwanted)) = ready!(self.poll(cx, Some(0))) {}
+            Poll::Ready(())
+        });
+        let mut now = Task::from_waker(Waker::noop());
+        if Pin::new(&mut reading).poll(&mut now).is_pending() {
+            runtime.spawn(reading);
+        }
+    }
+}
+
+/// The messages of a client's stream.
+pub struct Messages<M> {
+    body: RequestBody,
+    rpc: &'static RpcMetrics,
+    kind: PhantomData<fn() -> M>,
+}
+
+impl<M> Messages<M> {
+    pub fn of(body: RequestBody, rpc: &'static RpcMetrics) -> Self {
+        Self { body, rpc, kind: PhantomData }
+    }
+}
+
+impl<M: FromWire> Stream for Messages<M> {
+    type Item = Result<M, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Task<'_>) -> Poll<Option<Self::Item>> {
+        let Some(message) = ready!(self.body.poll_message(cx)) else { return Poll::Ready(None) };
+        if message.is_ok() {
+            self.rpc.received();
+        }
+        Poll::Ready(Some(message.and_then(M::from_wire)))
+    }
+}
+
+/// What a handler takes: a decoded message, or its bytes.
+pub trait FromWire: Sized {
+    fn from_wire(bytes: Bytes) -> Result<Self, Status>;
+
+    /// The row that selects the rate limits for the call (`api/limits/rules.rs`); usually the row of
+    /// the RPC.
+    fn row(_bytes: &Bytes, rpc: &RpcMetrics) -> usize {
+        rpc.row
+    }
+}
+
+impl<M: Message + Default> FromWire for M {
+    fn from_wire(bytes: Bytes) -> Result<Self, Status> {
+        M::decode(bytes).map_err(|error| {
+            Status::internal(format!("grpc: error unmarshalling request: {error}"))
+        })
+    }
+}
+
+/// A transaction, which its handler checks before it decodes it.
+pub struct EncodedTxn(pub Bytes);
+
+impl FromWire for EncodedTxn {
+    fn from_wire(bytes: Bytes) -> Result<Self, Status> {
+        Ok(Self(bytes))
+    }
+
+    fn row(bytes: &Bytes, rpc: &RpcMetrics) -> usize {
+        if only_reads(bytes) { READING_TXN } else { rpc.row }
+    }
+}

@@ -1,0 +1,119 @@
+//! The three shapes of a gRPC call. Each decodes the client's messages, calls the handler and sends its
+//! replies.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use http::{HeaderName, HeaderValue, Response, header};
+use tonic::Status;
+use tonic::body::Body;
+
+use super::request_body::{FromWire, Messages, RequestBody};
+use crate::api::limits::{Asked, Turn};
+use crate::api::status;
+use crate::api::telemetry::record::{CallRecord, Stage};
+use crate::api::wire::response::Reply;
+use crate::api::wire::response_body::{Replies, ReplyBody, StreamBody};
+use crate::api::worker::call::Call;
+use crate::clock;
+
+static ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
+
+/// One message from the client, one reply.
+pub async fn unary<M, F, W>(call: Call, body: RequestBody, handler: F) -> Response<Body>
+where
+    M: FromWire,
+    F: Fn(Call, M) -> W + Send,
+    W: Future<Output = Result<Reply, Status>> + Send + 'static,
+{
+    let record = Arc::clone(&call.record);
+    let answered = async {
+        let (message, turn) = only_message(&call, body).await?;
+        let reply = handler(call, message).await?;
+        sent(&record, &turn, reply.len());
+        ReplyBody::of(reply)
+    };
+    let answered = answered.await;
+    record.pass(Stage::Answered);
+    answered.map_or_else(Status::into_http, |body| served(Body::new(body)))
+}
+
+/// One message from the client, a stream of replies.
+pub async fn server_stream<M, F, W>(call: Call, body: RequestBody, handler: F) -> Response<Body>
+where
+    M: FromWire,
+    F: Fn(Call, M) -> W + Send,
+    W: Future<Output = Result<Replies, Status>> + Send + 'static,
+{
+    let record = Arc::clone(&call.record);
+    let answered = async {
+        let (message, turn) = only_message(&call, body).await?;
+        let replies = handler(call, message).await?;
+        Ok(StreamBody::new(replies, Box::new(move |bytes| sent(&record, &turn, bytes))))
+    };
+    answered.await.map_or_else(Status::into_http, |body| served(Body::new(body)))
+}
+
+/// A stream of messages from the client, a stream of replies.
+pub async fn streams<M, F, W>(call: Call, body: RequestBody, handler: F) -> Response<Body>
+where
+    M: FromWire,
+    F: Fn(Call, Messages<M>) -> W + Send,
+    W: Future<Output = Result<Replies, Status>> + Send + 'static,
+{
+    let record = Arc::clone(&call.record);
+    let answered = async {
+        is_uncompressed(&call)?;
+        let rpc = call.record.rpc;
+        let replies = handler(call, Messages::of(body, rpc)).await?;
+        // Rate limits must not slow down a watch or keep-alive stream, so its bytes are not
+        // charged.
+        let turn = Turn::default();
+        Ok(StreamBody::new(replies, Box::new(move |bytes| sent(&record, &turn, bytes))))
+    };
+    answered.await.map_or_else(Status::into_http, |body| served(Body::new(body)))
+}
+
+/// Counts a message that goes out: in the metrics, for the client, and against its limits.
+fn sent(record: &CallRecord, turn: &Turn, bytes: usize) {
+    record.rpc.sent(bytes);
+    record.connection.carried(bytes);
+    record.answer_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    turn.charge(&record.connection.client, bytes);
+}
+
+fn served(body: Body) -> Response<Body> {
+    let mut response = Response::new(body);
+    let kind = HeaderValue::from_static("application/grpc");
+    response.headers_mut().insert(header::CONTENT_TYPE, kind);
+    response
+}
+
+/// Reads the request, waits for the rate limits, and only then decodes it: a decoded message takes
+/// more memory.
+async fn only_message<M: FromWire>(call: &Call, body: RequestBody) -> Result<(M, Turn), Status> {
+    is_uncompressed(call)?;
+    let bytes = body.only_message().await?;
+    let (record, received_us) = (&call.record, clock::monotonic_us());
+    record.pass_at(Stage::Received, received_us);
+    record.rpc.received();
+    record.request_bytes.store(bytes.len() as u64, Ordering::Relaxed);
+    let client = &record.connection.client;
+    let asked = Asked { client, bytes: bytes.len(), deadline: record.deadline, received_us };
+    let row = || M::row(&bytes, record.rpc);
+    let turn = call.edge.context.rates.turn(asked, row, || record.pass(Stage::Admitted)).await;
+    let turn = turn.map_err(status::too_many)?;
+    Ok((M::from_wire(bytes)?, turn))
+}
+
+/// Compressed messages are refused: etcd's clients send none.
+fn is_uncompressed(call: &Call) -> Result<(), Status> {
+    let encoding = call.metadata.headers.get(&ENCODING);
+    match encoding.filter(|encoding| encoding.as_bytes() != b"identity") {
+        None => Ok(()),
+        Some(other) => Err(Status::unimplemented(format!(
+            "Content is compressed with `{other:?}` which isn't supported"
+        ))),
+    }
+}

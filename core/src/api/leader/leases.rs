@@ -1,0 +1,77 @@
+//! Renews leases and reads their remaining time. Only the leader's clock counts, so other members
+//! ask the leader.
+
+use std::time::Duration;
+
+use metastore_proto::peer::LeaseRequest;
+use tokio::time::{Instant, sleep, timeout_at};
+use tonic::Status;
+
+use crate::api::status;
+use crate::api::worker::state::Edge;
+use crate::clock;
+use crate::domain::Command;
+use crate::domain::lease::expiry::Checkpointed;
+
+/// The pause before a member asks again, while there is no leader.
+const RETRY: Duration = Duration::from_millis(50);
+
+/// The granted and the remaining seconds of a lease; `None`: there is no such lease. With `renew`,
+/// the lease gets its full time again.
+pub async fn ask(edge: &Edge, id: i64, renew: bool) -> Result<Option<(i64, i64)>, Status> {
+    let context = &edge.context;
+    let until = Instant::now() + context.request_timeout();
+    loop {
+        if context.leases.may_renew(clock::monotonic_ms()) {
+            let asked = ask_here(edge, id, renew).await;
+            // If this member has lost the lead meanwhile, the new leader is asked below.
+            if asked.is_ok() || context.leases.may_renew(clock::monotonic_ms()) {
+                return asked;
+            }
+        }
+        if let Some(mut leader) = context.peers.client(context.board.leader()) {
+            // A leader that has vanished does not answer, and soon there is another one.
+            let limit = until.min(Instant::now() + context.settings().raft.election_timeout);
+            let asked = timeout_at(limit, leader.lease(LeaseRequest { id, renew })).await;
+            if let Ok(Ok(answer)) = asked {
+                let answer = answer.into_inner();
+                return Ok((answer.granted > 0).then_some((answer.granted, answer.left)));
+            }
+        }
+        if Instant::now() > until {
+            return Err(status::NO_LEADER.into());
+        }
+        sleep(RETRY).await;
+    }
+}
+
+/// Answers from the leases of this member, which must lead.
+pub async fn ask_here(edge: &Edge, id: i64, renew: bool) -> Result<Option<(i64, i64)>, Status> {
+    if let Some(found) = renew_or_read(edge, id, renew).await? {
+        return Ok(Some(found));
+    }
+    // The grant may be applied at another member, and not here yet.
+    edge.linearize().await?;
+    if !edge.context.leases.may_renew(clock::monotonic_ms()) {
+        return Err(status::NO_LEADER.into());
+    }
+    renew_or_read(edge, id, renew).await
+}
+
+async fn renew_or_read(edge: &Edge, id: i64, renew: bool) -> Result<Option<(i64, i64)>, Status> {
+    let leases = &edge.context.leases;
+    if !renew {
+        return Ok(leases.time_to_live(id, clock::monotonic_ms()));
+    }
+    loop {
+        match leases.renew(id, clock::monotonic_ms()) {
+            Ok(renewed) => return Ok(renewed.map(|ttl| (ttl, ttl))),
+            Err(Checkpointed) => {
+                edge.propose(None, Command::LeaseCheckpoint(vec![(id, 0)])).await?;
+                if !leases.may_renew(clock::monotonic_ms()) {
+                    return Err(status::NO_LEADER.into());
+                }
+            }
+        }
+    }
+}

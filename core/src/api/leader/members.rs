@@ -1,0 +1,234 @@
+//! Changes of the cluster's members: asked at any member, carried out by the leader.
+//!
+//! This file asks, waits and proposes. It decides nothing: the rules are in `domain/cluster/admission.rs` and
+//! `domain/vacancy.rs`, where the simulator runs them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use metastore_proto::peer::members_request::Kind;
+use metastore_proto::peer::{Introduction, MembersRequest, MembersResponse};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tonic::{Code, Status};
+
+use crate::api::status;
+use crate::api::transport::{ANSWER_TIMEOUT, answered, meet};
+use crate::api::worker::context::Context;
+use crate::api::worker::state::Edge;
+use crate::domain::Command;
+use crate::domain::cluster::admission::{Admitted, Applicant, Refusal, Request};
+use crate::replica::{Follower, Input, Role};
+
+/// The pause before the next leader is asked.
+const RETRY: Duration = Duration::from_millis(50);
+/// The URLs of an applicant at which the leader looks for it.
+const URLS_MAX: usize = 4;
+/// Set in each random member id, so that the id cannot be mistaken for a small number.
+const ID_BIT: u64 = 1 << 63;
+
+/// Asks the leader, whichever member that is.
+pub async fn change(edge: &Edge, mut request: MembersRequest) -> Result<MembersResponse, Status> {
+    let context = &edge.context;
+    if matches!(request.kind(), Kind::Add | Kind::Join) && request.id == 0 {
+        // The id is chosen before the retries, so that they add only one member.
+        request.id = rand::random::<u64>() | ID_BIT;
+    }
+    let until = Instant::now() + context.request_timeout();
+    let mut may_be_done = false;
+    loop {
+        if request.kind() == Kind::Join
+            && let Some(id) = fill_vacancy(context, &applicant(&request)).await
+        {
+            return Ok(MembersResponse { is_needed: true, ..answer(context, id) });
+        }
+        let asked = if context.board.role() == Role::Leader {
+            change_as_leader(edge, request.clone()).await
+        } else if let Some(mut leader) = context.peers.client(context.board.leader()) {
+            let asked = timeout_at(until, leader.members(request.clone())).await;
+            asked.map_or_else(
+                |_late| Err(status::TIMED_OUT.into()),
+                |it| it.map(tonic::Response::into_inner),
+            )
+        } else {
+            Err(status::NO_LEADER.into())
+        };
+        match asked {
+            // An earlier attempt made the change, but its answer was lost.
+            Err(refused) if may_be_done && means_already_done(&refused, request.kind()) => {
+                return Ok(answer(context, request.id));
+            }
+            Err(refused) if Instant::now() < until && may_pass_on_retry(&refused) => {
+                let is_lost =
+                    ![status::NOT_LEADER.text, status::NO_LEADER.text].contains(&refused.message());
+                may_be_done |= is_lost;
+                sleep(RETRY).await;
+            }
+            asked => return asked,
+        }
+    }
+}
+
+/// Whether the error says that the change is made already: the member is gone, or is a voter.
+fn means_already_done(refused: &Status, kind: Kind) -> bool {
+    match kind {
+        Kind::Remove => refused.message() == status::MEMBER_NOT_FOUND.text,
+        Kind::Promote => refused.message() == status::NOT_LEARNER.text,
+        _ => false,
+    }
+}
+
+/// Whether the error may come from a lost or changed leader, so that a retry may succeed.
+fn may_pass_on_retry(refused: &Status) -> bool {
+    let is_unhealthy = refused.message() == status::UNHEALTHY.text;
+    refused.message() == status::NOT_LEADER.text
+        || refused.code() == Code::Unavailable && !is_unhealthy
+}
+
+/// Makes the change. This member must lead.
+pub async fn change_as_leader(
+    edge: &Edge,
+    request: MembersRequest,
+) -> Result<MembersResponse, Status> {
+    let context = &edge.context;
+    let is_present = request.kind() == Kind::Join && admit(context, &request).await?.replaces;
+    if is_present {
+        check_present(&request).await?;
+    }
+    // Each check must see the change before it.
+    let one_at_a_time = timeout(context.request_timeout(), context.changing_members.lock()).await;
+    let _guard = one_at_a_time.map_err(|_late| status::TIMED_OUT)?;
+    let Admitted { id, changes, replaces } = admit(context, &request).await?;
+    if replaces {
+        if !is_present {
+            // The list has changed meanwhile. The caller asks again.
+            return Err(status::NOT_LEADER.into());
+        }
+        tracing::warn!(
+            urls = request.peer_urls.join(","),
+            "a member has lost its data: a new member at the same URL replaces it"
+        );
+    }
+    for change in changes {
+        edge.propose(None, Command::ChangeMember(change)).await?;
+    }
+    Ok(answer(context, id))
+}
+
+async fn admit(context: &Context, request: &MembersRequest) -> Result<Admitted, Status> {
+    let (id, peer_urls) = (request.id, request.peer_urls.clone());
+    let asked = match request.kind() {
+        Kind::Add => Request::Add { id, peer_urls, is_learner: request.is_learner },
+        Kind::Promote => Request::Promote { id },
+        Kind::Remove => Request::Remove { id },
+        Kind::Update => Request::Update { id, peer_urls },
+        Kind::Join => Request::Join(applicant(request)),
+        Kind::Unspecified => return Err(Status::invalid_argument("unknown change of members")),
+    };
+    // The board has the followers' progress of the last tick, and a learner may have caught up since.
+    let until = Instant::now() + 2 * context.settings().raft.heartbeat_interval;
+    loop {
+        let roster =
+            context.board.roster(context.identity.member_id, |id| context.is_connected(id));
+        match roster.ok_or(status::NOT_LEADER)?.admit(asked.clone()) {
+            Err(Refusal::LearnerBehind) if Instant::now() < until => sleep(RETRY).await,
+            Err(refusal) => {
+                if refusal == Refusal::RemovesLeader {
+                    // The caller asks again, whichever member leads then.
+                    drop(hand_over(context).await);
+                }
+                return Err(refused(refusal, request));
+            }
+            Ok(admitted) => return Ok(admitted),
+        }
+    }
+}
+
+fn applicant(request: &MembersRequest) -> Applicant {
+    Applicant { id: request.id, peer_urls: request.peer_urls.clone(), volume: request.volume }
+}
+
+fn refused(refusal: Refusal, request: &MembersRequest) -> Status {
+    let urls = request.peer_urls.join(",");
+    match refusal {
+        Refusal::Unhealthy => status::UNHEALTHY.into(),
+        Refusal::TooFewStarted => status::TOO_FEW_STARTED.into(),
+        Refusal::NotFound => status::MEMBER_NOT_FOUND.into(),
+        Refusal::LearnerBehind => status::LEARNER_NOT_READY.into(),
+        Refusal::RemovesLeader => status::NOT_LEADER.into(),
+        Refusal::NotAnnounced => Status::failed_precondition(format!(
+            "the cluster has no member at {urls}; announce it: etcdctl member add NAME --peer-urls={urls}"
+        )),
+        Refusal::Alive(name) => Status::failed_precondition(format!(
+            "the member {name} at the same URL is alive; give each member a URL of its own"
+        )),
+    }
+}
+
+fn answer(context: &Context, id: u64) -> MembersResponse {
+    let own = context.identity.member_id;
+    let members = context.board.members();
+    let listed = members.iter().find(|member| member.id == own).map(|member| &member.peer_urls);
+    // The list of members may still have the old URLs of this member, so its settings come first.
+    let mut leader_urls = context.settings().member.advertise_peer_urls.clone();
+    leader_urls.extend(listed.into_iter().flatten().cloned());
+    MembersResponse { id, cluster_id: context.identity.cluster_id, leader_urls, is_needed: false }
+}
+
+/// The id of the announced voter whose place the applicant gets without a leader, if enough voters confirm that.
+async fn fill_vacancy(context: &Context, applicant: &Applicant) -> Option<u64> {
+    let vacancy =
+        context.board.vacancy().filter(|it| it.is_for(applicant, &context.board.members()))?;
+    let mut asked = JoinSet::new();
+    let others = vacancy.voters.iter().filter(|id| **id != vacancy.id);
+    for mut voter in others.filter_map(|id| context.peers.client(*id)) {
+        asked.spawn(
+            async move { answered(ANSWER_TIMEOUT, voter.meet(Introduction::default())).await },
+        );
+    }
+    let mut log_ends = BTreeMap::from([(context.identity.member_id, context.board.log_end())]);
+    while !vacancy.is_confirmed(&log_ends) {
+        // Earlier releases say neither their id nor the end of their log.
+        if let Ok(Ok(answer)) = asked.join_next().await? {
+            log_ends.insert(answer.member_id, (answer.last_term, answer.last_index));
+        }
+    }
+    Some(vacancy.id)
+}
+
+/// Makes the voter that has most entries the leader.
+pub async fn hand_over(context: &Context) -> Result<(), Status> {
+    let followers = context.board.followers();
+    let can_lead = |it: &&Follower| it.votes && context.is_connected(it.id);
+    let next = followers.iter().filter(can_lead).max_by_key(|it| it.matched);
+    transfer(context, next.ok_or(status::UNHEALTHY)?.id).await
+}
+
+/// Asks a member to lead, and waits until it does.
+pub async fn transfer(context: &Context, to: u64) -> Result<(), Status> {
+    let until = Instant::now() + context.settings().raft.election_timeout;
+    context.inbox.put(Input::Transfer { to }).map_err(status::unavailable)?;
+    while context.board.leader() != to {
+        if Instant::now() > until {
+            return Err(status::TRANSFER_TOO_LONG.into());
+        }
+        sleep(Duration::from_millis(1)).await;
+    }
+    Ok(())
+}
+
+/// Checks that the applicant answers at one of its peer URLs.
+async fn check_present(request: &MembersRequest) -> Result<(), Status> {
+    let mut why = String::new();
+    for url in request.peer_urls.iter().take(URLS_MAX) {
+        why = match meet(url, Introduction::default()).await {
+            Ok(answer) if answer.volume == request.volume => return Ok(()),
+            Ok(_other) => "another process answers there".to_owned(),
+            Err(why) => why,
+        };
+    }
+    let urls = request.peer_urls.join(",");
+    Err(Status::failed_precondition(format!(
+        "the leader does not reach the new member at {urls} ({why}); check its peer URLs and the firewall"
+    )))
+}

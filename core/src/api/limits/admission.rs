@@ -1,0 +1,96 @@
+//! The answers to a call that asks for its turn: a turn now, a turn later, or a refusal.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::clients::Client;
+use super::limiter::{self, Rate};
+
+/// A call comes too often, or there is no memory to let it wait.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TooMany {
+    /// After this time the same call would be accepted, if no other comes.
+    pub again_after: Duration,
+}
+
+/// An admitted call. Holds the rules about bytes to which its answer is charged: the enforced
+/// rules, then the trial rules.
+#[derive(Debug, Default)]
+pub struct Turn(pub(super) [Option<Arc<[Arc<Rate>]>>; 2]);
+
+impl Turn {
+    /// Charges bytes of the answer.
+    pub fn charge(&self, client: &Client, bytes: usize) {
+        for rates in self.0.iter().flatten() {
+            let now = limiter::now();
+            rates.iter().for_each(|rate| rate.charge(client.number, bytes, now));
+        }
+    }
+}
+
+/// A turn that comes at the time `at`. Dropping the reservation before that time refunds the turn.
+#[derive(Debug)]
+pub struct Reservation {
+    pub at: Instant,
+    pub(super) rates: Arc<[Arc<Rate>]>,
+    bytes: usize,
+    waiting: Waiting,
+}
+
+impl Reservation {
+    pub(super) fn new(
+        client: &Arc<Client>,
+        rates: &Arc<[Arc<Rate>]>,
+        bytes: usize,
+        wait: Duration,
+    ) -> Self {
+        rates.iter().for_each(|rate| rate.wait_begins(client.number));
+        let waiting = Waiting::for_turn(client);
+        Self { at: Instant::now() + wait, rates: Arc::clone(rates), bytes, waiting }
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        let (number, has_come) = (self.waiting.client.number, Instant::now() >= self.at);
+        for rate in self.rates.iter() {
+            rate.wait_ends(number);
+            if !has_come {
+                rate.give_back(number, self.bytes);
+            }
+        }
+    }
+}
+
+/// Counts a call of a client as waiting while this lives.
+#[derive(Debug)]
+pub(super) struct Waiting {
+    client: Arc<Client>,
+    /// The call waits for a place in the queue to consensus, and not for a rate limit.
+    is_in_line: bool,
+}
+
+impl Waiting {
+    fn for_turn(client: &Arc<Client>) -> Self {
+        client.waiting.fetch_add(1, Ordering::Relaxed);
+        Self { client: Arc::clone(client), is_in_line: false }
+    }
+
+    pub(super) fn in_line(client: &Arc<Client>) -> Self {
+        client.waiting.fetch_add(1, Ordering::Relaxed);
+        client.in_line.fetch_add(1, Ordering::Relaxed);
+        Self { client: Arc::clone(client), is_in_line: true }
+    }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        self.client.waiting.fetch_sub(1, Ordering::Relaxed);
+        if self.is_in_line {
+            self.client.in_line.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+}

@@ -1,0 +1,480 @@
+//! The places of the queue to consensus, shared by clients.
+//!
+//! A client gets another place only while it holds fewer places than are free, and at most 1,000 of
+//! the 5,000. So a client that comes later finds a place at once, and its write is not behind
+//! thousands of others. Calls that get no place wait in front of the queue, in a line for each client.
+//! Each place that becomes free goes to the next client in turn.
+//!
+//! Revocations of leases, compactions and alarms are urgent. They obey their client's limit of
+//! places too, but they go to the front of its line, and are not refused because the line is long.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use super::admission::{TooMany, Waiting};
+use super::clients::Client;
+use crate::replica::inbox::{BYTES_MAX, INPUTS_MAX};
+
+/// Places in the queue: one for each command that fits.
+const PLACES: usize = INPUTS_MAX;
+/// The most places of one client. More writes in one group commit would not raise the throughput.
+const CLIENT_MAX: usize = PLACES / 5;
+/// A large command takes one more place for each part of this size. So all commands together never exceed the bytes
+/// of the queue.
+const BYTES_OF_PLACE: usize = BYTES_MAX as usize / PLACES;
+/// The most lines that are checked when a place becomes free.
+const LOOKS_MAX: usize = 8;
+
+/// The places that are taken, and the calls that wait for one.
+#[derive(Debug, Default)]
+pub struct Places {
+    taken: AtomicUsize,
+    /// Calls in all lines.
+    waiting: AtomicUsize,
+    /// Freed places are reserved for the first call in line. Otherwise small commands, which need a
+    /// single place each, would starve a large command.
+    is_kept: AtomicBool,
+    /// Calls that got a place in this second.
+    served: AtomicUsize,
+    /// A call got its place without waiting in this second, so the store could have served more.
+    had_room: AtomicBool,
+    /// The calls that the store serves in a second; 0: not known.
+    pace: AtomicUsize,
+    lines: Mutex<VecDeque<Line>>,
+}
+
+/// The calls of one client that wait for a place.
+#[derive(Debug)]
+struct Line {
+    client: Arc<Client>,
+    /// Urgent calls are served before `others`.
+    urgent: Calls,
+    others: Calls,
+}
+
+/// Calls in their order, with the number of places that each needs.
+type Calls = VecDeque<(usize, oneshot::Sender<Place>)>;
+
+impl Line {
+    fn new(client: &Arc<Client>) -> Self {
+        Self { client: Arc::clone(client), urgent: Calls::new(), others: Calls::new() }
+    }
+
+    fn len(&self) -> usize {
+        self.urgent.len() + self.others.len()
+    }
+
+    /// The queue that is served next: `urgent`, or `others` if no urgent call waits.
+    fn first(&mut self) -> &mut Calls {
+        if self.urgent.is_empty() { &mut self.others } else { &mut self.urgent }
+    }
+
+    /// Removes abandoned calls from the front of the line, or from the whole line if more than half
+    /// of its calls are abandoned. Returns the number removed.
+    fn skip_gone(&mut self) -> usize {
+        let before = self.len();
+        let are_most = before > 2 * self.client.in_line.load(Ordering::Relaxed);
+        for calls in [&mut self.urgent, &mut self.others] {
+            if are_most {
+                calls.retain(|(_, call)| !call.is_closed());
+            } else {
+                let gone = calls.iter().take_while(|(_, call)| call.is_closed()).count();
+                calls.drain(..gone);
+            }
+        }
+        before - self.len()
+    }
+}
+
+/// The places of one command. They are free again when this is dropped.
+#[derive(Debug)]
+pub struct Place {
+    places: Arc<Places>,
+    client: Arc<Client>,
+    count: usize,
+}
+
+impl Places {
+    /// Takes a place for a command that has this number of bytes, if the client may have one now. A call does not
+    /// overtake the waiting calls of its client.
+    pub fn take(self: &Arc<Self>, client: &Arc<Client>, bytes: usize) -> Option<Place> {
+        let is_next = client.in_line.load(Ordering::Relaxed) == 0;
+        is_next.then(|| self.take_urgent(client, bytes)).flatten()
+    }
+
+    /// Like [`Self::take`], but an urgent call may overtake the waiting calls of its client.
+    pub fn take_urgent(self: &Arc<Self>, client: &Arc<Client>, bytes: usize) -> Option<Place> {
+        if self.is_kept.load(Ordering::Relaxed) {
+            return None;
+        }
+        let place = self.try_take(client, count(bytes))?;
+        if self.waiting.load(Ordering::Relaxed) == 0 {
+            self.had_room.store(true, Ordering::Relaxed);
+        }
+        Some(place)
+    }
+
+    /// Waits for a place. A call that would wait too long is refused at once.
+    pub async fn wait(
+        self: &Arc<Self>,
+        client: &Arc<Client>,
+        bytes: usize,
+        patience: Duration,
+    ) -> Result<Place, TooMany> {
+        let expected = self.expected(client);
+        if expected > patience {
+            client.refused.fetch_add(1, Ordering::Relaxed);
+            return Err(TooMany { again_after: expected - patience });
+        }
+        self.stand_in_line(client, bytes, false, patience).await.ok_or_else(|| {
+            client.refused.fetch_add(1, Ordering::Relaxed);
+            TooMany { again_after: patience }
+        })
+    }
+
+    /// Waits for a place, and returns `None` if there is none within this time.
+    pub async fn stand_in_line(
+        self: &Arc<Self>,
+        client: &Arc<Client>,
+        bytes: usize,
+        is_urgent: bool,
+        patience: Duration,
+    ) -> Option<Place> {
+        let (sender, place) = oneshot::channel();
+        let _waiting = Waiting::in_line(client);
+        self.add(client, is_urgent, (count(bytes), sender));
+        // A place may have become free before the call stood in line.
+        self.hand_out();
+        timeout(patience, place).await.ok().and_then(Result::ok)
+    }
+
+    /// Measures how many calls the store serves per second. After a second with spare capacity, the
+    /// throughput counts as unknown. To be called each second.
+    pub fn count_second(&self) {
+        let served = self.served.swap(0, Ordering::Relaxed);
+        let had_room = self.had_room.swap(false, Ordering::Relaxed);
+        self.pace.store(if had_room { 0 } else { served }, Ordering::Relaxed);
+    }
+
+    /// How long a call will probably wait. A call that gives up after a second of waiting has only cost
+    /// time, so it is better refused at once.
+    fn expected(&self, client: &Client) -> Duration {
+        // The clients take turns. In each round, one call of each client gets its place. The call needs a round for
+        // each waiting call of its client, and one for itself.
+        let rounds = 1 + client.in_line.load(Ordering::Relaxed);
+        let turns = rounds * self.lines.lock().len();
+        let waiting = self.waiting.load(Ordering::Relaxed).min(turns) as f64;
+        match self.pace.load(Ordering::Relaxed) {
+            // The throughput is not known, or the disk has stalled.
+            0 => Duration::ZERO,
+            pace => Duration::from_secs_f64(waiting / pace as f64),
+        }
+    }
+
+    fn hold(self: &Arc<Self>, client: &Arc<Client>, count: usize) -> Place {
+        self.taken.fetch_add(count, Ordering::Relaxed);
+        client.places.fetch_add(count, Ordering::Relaxed);
+        Place { places: Arc::clone(self), client: Arc::clone(client), count }
+    }
+
+    fn try_take(self: &Arc<Self>, client: &Arc<Client>, count: usize) -> Option<Place> {
+        let place = self.hold(client, count);
+        let (taken, held) =
+            (self.taken.load(Ordering::Relaxed), client.places.load(Ordering::Relaxed));
+        // A command may be so large that it fits only into an empty queue.
+        let fits = held <= PLACES.saturating_sub(taken).min(CLIENT_MAX) || taken == count;
+        if fits {
+            self.served.fetch_add(1, Ordering::Relaxed);
+            return Some(place);
+        }
+        place.undo();
+        None
+    }
+
+    fn add(&self, client: &Arc<Client>, is_urgent: bool, call: (usize, oneshot::Sender<Place>)) {
+        let mut lines = self.lines.lock();
+        self.waiting.fetch_add(1, Ordering::Relaxed);
+        let known = lines.iter().position(|line| Arc::ptr_eq(&line.client, client));
+        let at = known.unwrap_or_else(|| {
+            lines.push_back(Line::new(client));
+            lines.len() - 1
+        });
+        if let Some(line) = lines.get_mut(at) {
+            self.waiting.fetch_sub(line.skip_gone(), Ordering::Relaxed);
+            let calls = if is_urgent { &mut line.urgent } else { &mut line.others };
+            calls.push_back(call);
+        }
+    }
+
+    /// Gives places to calls that wait, one client after the other.
+    fn hand_out(self: &Arc<Self>) {
+        if self.waiting.load(Ordering::Relaxed) == 0 {
+            return;
+        }
+        let mut unwanted = Vec::new();
+        let mut lines = self.lines.lock();
+        let mut is_kept = false;
+        for _ in 0..LOOKS_MAX {
+            let Some(mut line) = lines.pop_front() else { break };
+            self.waiting.fetch_sub(line.skip_gone(), Ordering::Relaxed);
+            let Some(count) = line.first().front().map(|(count, _)| *count) else { continue };
+            if let Some(place) = self.try_take(&line.client, count) {
+                if let Some((_, call)) = line.first().pop_front() {
+                    self.waiting.fetch_sub(1, Ordering::Relaxed);
+                    // The call may have given up a moment ago.
+                    unwanted.extend(call.send(place).err());
+                }
+            } else if line.client.places.load(Ordering::Relaxed) == 0 {
+                lines.push_front(line);
+                is_kept = true;
+                break;
+            }
+            if !line.first().is_empty() {
+                lines.push_back(line);
+            }
+        }
+        self.is_kept.store(is_kept, Ordering::Relaxed);
+        drop(lines);
+        // After the unlock: dropping a place calls `hand_out`, which locks `lines`.
+        drop(unwanted);
+    }
+}
+
+fn count(bytes: usize) -> usize {
+    1 + bytes / BYTES_OF_PLACE
+}
+
+impl Place {
+    /// Frees the places without handing them to waiting calls.
+    fn undo(mut self) {
+        self.free();
+    }
+
+    fn free(&mut self) {
+        let count = std::mem::take(&mut self.count);
+        self.places.taken.fetch_sub(count, Ordering::Relaxed);
+        self.client.places.fetch_sub(count, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        if self.count > 0 {
+            self.free();
+            self.places.hand_out();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+    use crate::api::limits::Clients;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn client(clients: &Clients, last: u8) -> Arc<Client> {
+        let address = (Ipv4Addr::new(10, 0, 0, last), 1).into();
+        Arc::clone(&clients.connect(address, drop).client)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_comes_later_finds_room() {
+        let (clients, places) = (Clients::default(), Arc::new(Places::default()));
+        let [greedy, modest] = [1, 2].map(|last| client(&clients, last));
+        let mut held = Vec::new();
+        while let Some(place) = places.take(&greedy, 0) {
+            held.push(place);
+        }
+        assert_eq!(held.len(), CLIENT_MAX);
+        assert!(places.take(&modest, 1 << 20).is_some());
+        let waiting = places.wait(&greedy, 0, SECOND);
+        let freed = async { drop(held.pop()) };
+        assert!(tokio::join!(waiting, freed).0.is_ok(), "a place has become free");
+        drop(held);
+        assert!(places.take(&greedy, 1 << 30).is_some(), "nothing else is in the queue");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn places_that_become_free_go_to_all_clients_in_turn() {
+        let (clients, places) = (Clients::default(), Arc::new(Places::default()));
+        let full = places.hold(&client(&clients, 9), PLACES);
+        let [one, other] = [1, 2].map(|last| client(&clients, last));
+        let served = Arc::new(Mutex::new(Vec::new()));
+        let calls = [&one, &one, &one, &other].map(|client| {
+            let (places, client, served) =
+                (Arc::clone(&places), Arc::clone(client), Arc::clone(&served));
+            tokio::spawn(async move {
+                let place = places.wait(&client, 0, SECOND).await.unwrap();
+                served.lock().push(client.address.to_string());
+                place
+            })
+        });
+        tokio::time::sleep(SECOND / 2).await;
+        drop(full);
+        for call in calls {
+            drop(call.await.unwrap());
+        }
+        assert_eq!(served.lock()[..2], ["10.0.0.1", "10.0.0.2"]);
+        assert_eq!(places.taken.load(Ordering::Relaxed), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_command_gets_its_places_beside_many_small_ones() {
+        let (clients, places) = (Clients::default(), Arc::new(Places::default()));
+        let [busy, large] = [1, 2].map(|last| client(&clients, last));
+        let mut held: VecDeque<_> = (0..100).filter_map(|_| places.take(&busy, 0)).collect();
+        let waiting = {
+            let places = Arc::clone(&places);
+            tokio::spawn(
+                async move { places.wait(&large, BYTES_MAX as usize, SECOND).await.is_ok() },
+            )
+        };
+        // The queue is never empty while the busy client gets a place for each that it gives back.
+        while !waiting.is_finished() {
+            tokio::time::sleep(SECOND / 1000).await;
+            held.extend(places.take(&busy, 0));
+            held.pop_front();
+        }
+        assert!(waiting.await.unwrap());
+        assert!(places.take(&busy, 0).is_some(), "nothing is kept any more");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_is_not_refused_because_others_have_long_lines() {
+        let (clients, places) = (Clients::default(), Arc::new(Places::default()));
+        let [greedy, modest, other] = [1, 2, 3].map(|last| client(&clients, last));
+        places.pace.store(1, Ordering::Relaxed);
+        let full = places.hold(&other, PLACES);
+        let wait = |client: &Arc<Client>, patience| {
+            let (places, client) = (Arc::clone(&places), Arc::clone(client));
+            tokio::spawn(async move { places.wait(&client, 0, patience).await.is_ok() })
+        };
+        let patient: Vec<_> = (0..100).map(|_| wait(&greedy, 200 * SECOND)).collect();
+        tokio::time::sleep(SECOND).await;
+        let call = wait(&modest, 2 * SECOND);
+        tokio::time::sleep(SECOND).await;
+        drop(full);
+        assert!(call.await.unwrap());
+        for call in patient {
+            assert!(call.await.unwrap());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn urgent_calls_keep_to_the_places_of_their_client() {
+        let (clients, places) = (Clients::default(), Arc::new(Places::default()));
+        let [greedy, modest] = [1, 2].map(|last| client(&clients, last));
+        let held: Vec<_> = std::iter::from_fn(|| places.take_urgent(&greedy, 0)).collect();
+        assert_eq!(held.len(), CLIENT_MAX);
+        assert!(places.stand_in_line(&greedy, 0, true, SECOND).await.is_none());
+        assert_eq!(greedy.refused.load(Ordering::Relaxed), 0);
+        assert!(places.take(&modest, 0).is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_urgent_call_goes_before_the_waiting_writes_of_its_client() {
+        let (clients, places) = (Clients::default(), Arc::new(Places::default()));
+        let client = client(&clients, 1);
+        let mut held: Vec<_> = std::iter::from_fn(|| places.take(&client, 0)).collect();
+        let wait = |is_urgent| {
+            let (places, client) = (Arc::clone(&places), Arc::clone(&client));
+            tokio::spawn(async move {
+                places.stand_in_line(&client, 0, is_urgent, 10 * SECOND).await.expect("a place")
+            })
+        };
+        let writes: Vec<_> = (0..100).map(|_| wait(false)).collect();
+        // The clock is paused, so all of them stand in line before it goes on.
+        tokio::time::sleep(SECOND).await;
+        let urgent = wait(true);
+        tokio::time::sleep(SECOND).await;
+        held.pop();
+        let _place = urgent.await.unwrap();
+        assert!(!writes.iter().any(tokio::task::JoinHandle::is_finished));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn calls_that_give_up_behind_a_patient_one_are_removed() {
+        let (clients, places) = (Clients::default(), Arc::new(Places::default()));
+        let client = client(&clients, 1);
+        let _full = places.hold(&client, PLACES);
+        let hasty = async {
+            for _ in 0..100 {
+                assert!(places.stand_in_line(&client, 0, false, SECOND).await.is_none());
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = places.stand_in_line(&client, 0, false, 1000 * SECOND) => panic!("it is full"),
+            () = hasty => {}
+        }
+        assert!(places.waiting.load(Ordering::Relaxed) < 10);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_that_gives_up_leaves_nothing_behind() {
+        let (clients, places) = (Clients::default(), Arc::new(Places::default()));
+        let client = client(&clients, 1);
+        let full = places.hold(&client, PLACES);
+        let late = places.wait(&client, 0, SECOND).await;
+        assert_eq!(late.unwrap_err(), TooMany { again_after: SECOND });
+        drop(full);
+        assert_eq!(places.taken.load(Ordering::Relaxed), 0);
+        assert!(places.take(&client, 0).is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_that_would_wait_too_long_is_refused_at_once() {
+        let (clients, places) = (Clients::default(), Arc::new(Places::default()));
+        let client = client(&clients, 1);
+        places.pace.store(1, Ordering::Relaxed);
+        let full = places.hold(&client, PLACES);
+        let waits = || {
+            let (places, client) = (Arc::clone(&places), Arc::clone(&client));
+            tokio::spawn(async move { places.wait(&client, 0, 3 * SECOND).await.is_ok() })
+        };
+        let patient = [waits(), waits()];
+        tokio::time::sleep(SECOND / 2).await;
+        let refused = places.wait(&client, 0, SECOND).await.unwrap_err();
+        assert_eq!(refused.again_after, SECOND, "two calls wait, and one is served in a second");
+        drop(full);
+        for call in patient {
+            assert!(call.await.unwrap());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_second_in_which_calls_wait_shows_the_pace_of_the_store() {
+        let (clients, places) = (Clients::default(), Arc::new(Places::default()));
+        let client = client(&clients, 1);
+        let pace = || {
+            places.count_second();
+            places.pace.load(Ordering::Relaxed)
+        };
+        drop(places.take(&client, 0));
+        assert_eq!(pace(), 0, "a quiet second");
+        let mut held: Vec<_> = std::iter::from_fn(|| places.take(&client, 0)).collect();
+        let waiting: Vec<_> = (0..100)
+            .map(|_| {
+                let (places, client) = (Arc::clone(&places), Arc::clone(&client));
+                tokio::spawn(async move { places.wait(&client, 0, 9 * SECOND).await.is_ok() })
+            })
+            .collect();
+        tokio::time::sleep(SECOND).await;
+        assert_eq!(pace(), 0, "the second in which the burst began");
+        held.truncate(held.len() - 3);
+        assert!(pace() >= 3, "calls waited the whole second");
+        drop(held);
+        for call in waiting {
+            assert!(call.await.unwrap());
+        }
+    }
+}

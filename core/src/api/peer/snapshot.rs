@@ -1,0 +1,319 @@
+//! Sends a checkpoint of the store's files to a member that has no data, is too far behind, or has
+//! wrong rows.
+//!
+//! When the connection breaks, the files stay for a minute. A receiver that connects again gets what it still
+//! lacks. When the transfer costs this member too much, it ends (`replica/space/transfer_cost.rs`). After that, and after a
+//! restart of the receiver or of this member, a new transfer begins: with newer files, and without those that the
+//! receiver has already (`tables.rs`).
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::io::{Read, Seek, SeekFrom};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use metastore_proto::data_dir::CHECKPOINTS;
+use metastore_proto::peer::{FilePart, Received};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::{sleep, timeout};
+use tonic::Status;
+
+use super::tables;
+use crate::api::worker::context::Context;
+use crate::clock;
+use crate::disk::faults::io_fault;
+use crate::domain::Fault;
+use crate::replica::{Board, Reader, TransferCost};
+
+/// Bytes of a file in one message.
+const PART_BYTES: usize = 1 << 20;
+/// Messages that may wait for a slow receiver.
+const PARTS: usize = 4;
+/// A transfer ends if no receiver takes anything for this time: it keeps files and log entries on the disk.
+pub const FILES_KEPT: Duration = Duration::from_secs(60);
+/// How long the files stay after the last part was sent, in case that part is lost. A receiver
+/// notices a broken connection within 10 s.
+const DELIVERED_WITHIN: Duration = Duration::from_secs(20);
+/// How often a thread that waits for the receiver checks the cost of the transfer.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Members that may get files at the same time. Each transfer takes a thread and some megabytes.
+const TRANSFERS_MAX: usize = 8;
+
+type Part = Result<FilePart, Status>;
+
+/// The transfers that are under way.
+///
+/// ```text
+///  the member's first call ──────► thread `files` ──► parts ──► the member
+///  its next call, after a break ──► calls ──┘
+/// ```
+#[derive(Debug)]
+pub(super) struct Transfers {
+    permits: Arc<Semaphore>,
+    /// The newest transfer to each member: its number, and the channel to its thread.
+    newest: Mutex<HashMap<u64, (u64, mpsc::Sender<Call>)>>,
+}
+
+/// A call of the member that gets the files. When this is dropped, the call ends.
+struct Call {
+    parts: mpsc::Sender<Part>,
+    /// What came with earlier calls.
+    has: Received,
+    /// The member asks only for the list of tables, and calls again.
+    wants_tables: bool,
+}
+
+/// One transfer. It has its own thread because it may last for hours, and the runtime's blocking
+/// pool is small.
+struct Transfer {
+    number: u64,
+    /// The receiver.
+    member: u64,
+    /// The origin of the rows that the receiver gets.
+    origin: u64,
+    cost: TransferCost,
+    calls: mpsc::Receiver<Call>,
+    /// A new call that arrived while the thread sent a part to the previous call.
+    newer: Option<Call>,
+    runtime: Handle,
+}
+
+impl Default for Transfers {
+    fn default() -> Self {
+        Self { permits: Arc::new(Semaphore::new(TRANSFERS_MAX)), newest: Mutex::default() }
+    }
+}
+
+impl Transfers {
+    /// Sends all files to `member`, or only the list of tables if the member wants that first.
+    /// Returns the messages for the member. An earlier transfer to the member ends when its present
+    /// call ends.
+    pub(super) fn begin(
+        self: &Arc<Self>,
+        context: &Context,
+        member: u64,
+        wants_tables: bool,
+    ) -> Result<mpsc::Receiver<Part>, Status> {
+        let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_none| {
+            Status::unavailable("the leader sends its data to several members already")
+        })?;
+        let (number, runtime) = (rand::random(), Handle::current());
+        let (called, calls) = mpsc::channel(1);
+        let (parts, sent) = mpsc::channel(PARTS);
+        let call = Call { parts, has: Received::default(), wants_tables };
+        let board = Arc::clone(&context.board);
+        let cost = TransferCost::new(Arc::clone(&board), clock::monotonic_ms());
+        let origin = match board.integrity.origin() {
+            0 => context.identity.member_id,
+            origin => origin,
+        };
+        let mut transfer = Transfer { number, member, origin, cost, calls, newer: None, runtime };
+        let (transfers, reader) = (Arc::clone(self), context.reader.clone());
+        let directory = context.settings().member.data_dir.join(CHECKPOINTS);
+        self.newest.lock().insert(member, (number, called));
+        let thread = std::thread::Builder::new().name("files".to_owned()).spawn(move || {
+            let _permit = permit;
+            transfer.run(call, &reader, &board, &directory);
+            transfers.newest.lock().retain(|_, (newest, _)| *newest != number);
+        });
+        thread.map_err(|error| {
+            Status::internal(format!("the sender cannot start a thread: {error}"))
+        })?;
+        Ok(sent)
+    }
+
+    /// Goes on with a transfer that broke off.
+    pub(super) fn resume(
+        &self,
+        member: u64,
+        has: Received,
+    ) -> Result<mpsc::Receiver<Part>, Status> {
+        let over = || {
+            Status::not_found(
+                "the transfer is over, so a new one begins; if this repeats, the leader's log says why",
+            )
+        };
+        let newest = self.newest.lock().get(&member).cloned();
+        let (_, called) = newest.filter(|(it, _)| *it == has.transfer).ok_or_else(over)?;
+        let (parts, sent) = mpsc::channel(PARTS);
+        let call = Call { parts, has, wants_tables: false };
+        called.try_send(call).map_err(|error| match error {
+            TrySendError::Closed(_) => over(),
+            // The thread has not noticed yet that the call before is broken.
+            TrySendError::Full(_) => Status::unavailable("another call of this member waits"),
+        })?;
+        Ok(sent)
+    }
+}
+
+impl Transfer {
+    /// `directory` is on the volume of the store: the files are links.
+    fn run(&mut self, call: Call, reader: &Reader, board: &Board, directory: &Path) {
+        // Several members may get files at the same time.
+        let place = directory.join(format!("{:x}", self.number));
+        // The files have at least what is applied now.
+        let rows = board.sent_rows.begin(board.applied_index(), clock::monotonic_ms());
+        let made = std::fs::create_dir_all(directory);
+        let made = made.map_err(|error| io_fault(directory, "create", &error));
+        let is_complete = match made.and_then(|()| reader.checkpoint(&place)) {
+            Ok(()) => self.answer_calls(call, &place),
+            Err(fault) => {
+                if fault.is_damaged_rows() {
+                    board.integrity.request_check();
+                }
+                self.fail(&call, &fault)
+            }
+        };
+        board.sent_rows.end(rows, is_complete, clock::monotonic_ms());
+        drop(std::fs::remove_dir_all(&place));
+    }
+
+    /// Answers the first call, and those that come after a broken connection. Returns whether the member has all
+    /// files.
+    fn answer_calls(&mut self, mut call: Call, place: &Path) -> bool {
+        loop {
+            let (is_complete, kept_for) = match self.send_missing(&call, place) {
+                Ok(false) => (false, FILES_KEPT),
+                // The last parts may still be lost with the connection.
+                Ok(true) => (true, DELIVERED_WITHIN),
+                Err(error) => return self.fail(&call, &io_fault(place, "read", &error)),
+            };
+            drop(call);
+            let Some(next) = self.next_call(kept_for) else { return is_complete };
+            call = next;
+        }
+    }
+
+    /// Waits for the next call. `None`: the transfer is over.
+    fn next_call(&mut self, kept_for: Duration) -> Option<Call> {
+        let next = async {
+            tokio::select! {
+                biased;
+                reason = excess(&self.cost) => {
+                    let member = format!("{:x}", self.member);
+                    tracing::warn!(member, reason, "core ends the transfer of all data to another member");
+                    None
+                }
+                called = timeout(kept_for, self.calls.recv()) => called.ok().flatten(),
+            }
+        };
+        self.newer.take().or_else(|| self.runtime.block_on(next))
+    }
+
+    /// Sends what the member lacks. Returns `false` if a part was not sent, or if the member asked
+    /// only for the list of tables.
+    fn send_missing(&mut self, call: &Call, place: &Path) -> std::io::Result<bool> {
+        if call.wants_tables {
+            let (transfer, tables) = (self.number, tables::list(place)?);
+            self.send(call, Ok(FilePart { transfer, tables, ..FilePart::default() }));
+            return Ok(false);
+        }
+        let names = tables::names(place)?;
+        let newest = names.iter().position(|name| *name == call.has.name);
+        let mut buffer = vec![0; PART_BYTES];
+        for name in names.iter().skip(newest.unwrap_or_default()) {
+            let mut file = File::open(place.join(name))?;
+            if *name == call.has.name {
+                file.seek(SeekFrom::Start(call.has.bytes))?;
+            }
+            loop {
+                let read = file.read(&mut buffer)?;
+                let part = FilePart {
+                    name: name.clone(),
+                    data: buffer.get(..read).unwrap_or_default().to_vec().into(),
+                    transfer: self.number,
+                    ..FilePart::default()
+                };
+                if !self.send(call, Ok(part)) {
+                    return Ok(false);
+                }
+                if read == 0 {
+                    break;
+                }
+            }
+        }
+        Ok(self
+            .send(call, Ok(FilePart { is_end: true, origin: self.origin, ..FilePart::default() })))
+    }
+
+    /// Sends one part. Returns `false` if the receiver does not take it, if the transfer costs too
+    /// much, or if the receiver calls again, which means that this connection is broken.
+    fn send(&mut self, call: &Call, part: Part) -> bool {
+        let bytes = part.as_ref().map_or(0, |part| part.data.len());
+        let sending = async {
+            tokio::select! {
+                biased;
+                _why = excess(&self.cost) => false,
+                Some(newer) = self.calls.recv() => {
+                    self.newer = Some(newer);
+                    false
+                }
+                sent = call.parts.send_timeout(part, FILES_KEPT) => sent.is_ok(),
+            }
+        };
+        let is_taken = self.runtime.block_on(sending);
+        if is_taken {
+            self.cost.took(bytes);
+        }
+        is_taken
+    }
+
+    /// Logs the fault and sends it to the member. Returns `false`: the member does not have all
+    /// files.
+    fn fail(&mut self, call: &Call, fault: &Fault) -> bool {
+        tracing::error!("the files for another member cannot be read: {fault}");
+        self.send(call, Err(Status::internal(fault.to_string())));
+        false
+    }
+}
+
+/// Returns when the transfer costs this member too much, with the reason.
+async fn excess(cost: &TransferCost) -> &'static str {
+    loop {
+        if let Some(why) = cost.excess(clock::monotonic_ms()) {
+            return why;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica::{Level, Measured};
+
+    #[tokio::test]
+    async fn a_transfer_that_waits_for_the_receiver_ends_when_the_disk_fills() {
+        let place = tempfile::tempdir().unwrap();
+        std::fs::write(place.path().join("rows"), vec![0; (PARTS + 1) * PART_BYTES]).unwrap();
+        let board = Arc::new(Board::new());
+        let (_called, calls) = mpsc::channel(1);
+        let (parts, _not_taken) = mpsc::channel(PARTS);
+        let mut transfer = Transfer {
+            number: 1,
+            member: 2,
+            origin: 1,
+            cost: TransferCost::new(Arc::clone(&board), clock::monotonic_ms()),
+            calls,
+            newer: None,
+            runtime: Handle::current(),
+        };
+        let call = Call { parts, has: Received::default(), wants_tables: false };
+        let sending =
+            tokio::task::spawn_blocking(move || transfer.answer_calls(call, place.path()));
+        let low = Measured {
+            level: Level::Low,
+            for_growth: 0,
+            for_following: 0,
+            for_deletes: 0,
+            for_rewriting: 0,
+        };
+        board.room.measure(|| low);
+        let is_complete = timeout(FILES_KEPT / 2, sending).await.expect("it ends").unwrap();
+        assert!(!is_complete);
+    }
+}

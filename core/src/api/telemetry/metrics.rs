@@ -1,0 +1,342 @@
+//! Core's metrics, with name, labels and help. Where the meaning is etcd's, the name is etcd's;
+//! docs/compatibility.md lists those that are missing.
+//!
+//! Five groups have their own files: `rpc_metrics.rs` (what every RPC has), `durations.rs`,
+//! `process_metrics.rs`, `peer_metrics.rs` and `traces/counts.rs`.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use parking_lot::Mutex;
+use prometheus::{
+    Encoder, Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Registry,
+    TextEncoder,
+};
+
+use super::durations::Durations;
+use super::peer_metrics::PeerMetrics;
+use super::process_metrics::ProcessMetrics;
+use super::record::{CallRecord, Stage};
+use super::register::{Register, Registered};
+use super::rpc_metrics::RpcMetrics;
+use super::traces::SpanCounts;
+use crate::api::limits::{Rates, RuleUse};
+use crate::api::version;
+use crate::replica::{Board, LeaseKeeper, Role};
+
+/// Counters that other files increment, and gauges that are read from the board at each scrape.
+#[derive(Debug)]
+pub struct Metrics {
+    registry: Registry,
+    pub rpcs: &'static [RpcMetrics],
+    pub durations: Durations,
+    pub puts: IntCounter,
+    pub deletes: IntCounter,
+    pub txns: IntCounter,
+    pub ranges: IntCounter,
+    pub events: IntCounter,
+    pub proposals_failed: IntCounter,
+    pub read_indexes_failed: IntCounter,
+    pub read_indexes_slow: IntCounter,
+    pub leases_renewed: IntCounter,
+    pub received_bytes: IntCounter,
+    pub log_sync: Histogram,
+    pub store_write: Histogram,
+    health_success: IntCounter,
+    health_failures: IntCounter,
+    healthcheck: IntGaugeVec,
+    healthchecks: IntCounterVec,
+    rate_limits: IntCounterVec,
+    pub spans: SpanCounts,
+    pub peers: PeerMetrics,
+    /// Only when `METASTORE_METRICS` is `extensive`; in the order of [`Stage::ALL`].
+    stages: Vec<Histogram>,
+    /// Locked while the metrics are rendered: two renderings at once would count each rule twice.
+    gauges: Mutex<Gauges>,
+}
+
+#[derive(Debug)]
+struct Gauges {
+    has_leader: IntGauge,
+    is_leader: IntGauge,
+    is_learner: IntGauge,
+    leader_changes: IntCounter,
+    leases_granted: IntCounter,
+    leases_revoked: IntCounter,
+    committed: IntGauge,
+    applied: IntGauge,
+    last_index: IntGauge,
+    last_term: IntGauge,
+    pending: IntGauge,
+    total_size: IntGauge,
+    in_use: IntGauge,
+    quota: IntGauge,
+    keys: IntGauge,
+    revision: IntGauge,
+    compacted: IntGauge,
+    streams: IntGauge,
+    watchers: IntGauge,
+    slow_watchers: IntGauge,
+    physical: IntGauge,
+    connections: IntGauge,
+    was_different: IntGauge,
+    is_damaged: IntGauge,
+}
+
+impl Metrics {
+    /// `is_extensive` adds histograms of the duration of calls, as etcd's `--metrics=extensive` does.
+    pub fn new(is_extensive: bool, member_id: u64) -> Registered<Arc<Self>> {
+        let register = Register::default();
+        register.0.register(Box::new(ProcessMetrics::new()?))?;
+        let (own, id) = (env!("CARGO_PKG_VERSION"), format!("{member_id:x}"));
+        let text = |name, help, label, text| register.text(name, help, label, text);
+        text("metastore_build_info", "Version of this program.", "version", own)?;
+        let help = "Version of etcd whose API is served.";
+        text("etcd_server_version", help, "server_version", version::SERVER)?;
+        let help = "Version of etcd that all members can work with.";
+        text("etcd_cluster_version", help, "cluster_version", version::CLUSTER)?;
+        text("etcd_server_id", "Id of this member.", "server_id", &id)?;
+        let counter = |name, help| register.counter(name, help);
+        let sent_bytes = counter(
+            "etcd_network_client_grpc_sent_bytes_total",
+            "Bytes of gRPC messages to clients.",
+        )?;
+        Ok(Arc::new(Self {
+            rpcs: RpcMetrics::all(&register, is_extensive, &sent_bytes)?,
+            durations: Durations::new(&register)?,
+            puts: counter("etcd_mvcc_put_total", "Put requests that succeeded.")?,
+            deletes: counter("etcd_mvcc_delete_total", "DeleteRange requests that succeeded.")?,
+            txns: counter("etcd_mvcc_txn_total", "Txn requests.")?,
+            ranges: counter("etcd_mvcc_range_total", "Range requests.")?,
+            events: counter("etcd_debugging_mvcc_events_total", "Events sent to watchers.")?,
+            proposals_failed: counter(
+                "etcd_server_proposals_failed_total",
+                "Proposals that got no outcome in time.",
+            )?,
+            read_indexes_failed: counter(
+                "etcd_server_read_indexes_failed_total",
+                "Requests for a read index that failed because the member was stopping.",
+            )?,
+            read_indexes_slow: counter(
+                "etcd_server_slow_read_indexes_total",
+                "Linearizable reads that timed out while they waited for the leader's commit index.",
+            )?,
+            leases_renewed: counter("etcd_debugging_lease_renewed_total", "Leases renewed.")?,
+            received_bytes: counter(
+                "etcd_network_client_grpc_received_bytes_total",
+                "Bytes of gRPC messages from clients.",
+            )?,
+            log_sync: register
+                .seconds("etcd_disk_wal_fsync_duration_seconds", "Duration of raft log syncs.")?,
+            store_write: register.seconds(
+                "etcd_disk_backend_commit_duration_seconds",
+                "Duration of writes of applied commands to the store.",
+            )?,
+            health_success: counter("etcd_server_health_success", "Passed /health checks.")?,
+            health_failures: counter("etcd_server_health_failures", "Failed /health checks.")?,
+            healthcheck: register.gauges(
+                "etcd_server_healthcheck",
+                "Result of each check when it was last requested: 1 if it passed.",
+                &["type", "name"],
+            )?,
+            healthchecks: register.counters(
+                "etcd_server_healthchecks_total",
+                "Checks that were requested, by their result.",
+                &["type", "name", "status"],
+            )?,
+            rate_limits: rate_limits(&register)?,
+            peers: PeerMetrics::new(&register, &id)?,
+            spans: SpanCounts::new(&register)?,
+            stages: if is_extensive { stages(&register)? } else { Vec::new() },
+            gauges: Mutex::new(Gauges::new(&register)?),
+            registry: register.0,
+        }))
+    }
+
+    /// The RPC of the path `/service/Method`.
+    pub fn find(&self, path: &str) -> Option<&'static RpcMetrics> {
+        let (service, method) = path.strip_prefix('/')?.split_once('/')?;
+        self.rpcs.iter().find(|it| it.rpc.method == method && it.rpc.service == service)
+    }
+
+    /// Records how long a call took in each stage, if `METASTORE_METRICS` is `extensive`.
+    pub fn stages(&self, record: &CallRecord) {
+        if !self.stages.is_empty() {
+            for span in record.spans() {
+                if let Some(histogram) = self.stages.get(span.stage as usize) {
+                    histogram.observe((span.to - span.from) as f64 / 1e6);
+                }
+            }
+        }
+    }
+
+    /// Copies the counts of the rate limits into the metric, and drops the series of removed rules.
+    fn show_rates(&self, rates: &Rates) {
+        self.rate_limits.reset();
+        for RuleUse { name, is_trial, counts, .. } in rates.uses() {
+            let trial = is_trial.to_string();
+            let outcomes = [
+                ("admitted", counts.admitted),
+                ("delayed", counts.delayed),
+                ("refused", counts.refused),
+            ];
+            for (outcome, calls) in outcomes {
+                self.rate_limits.with_label_values(&[&*name, &*trial, outcome]).inc_by(calls);
+            }
+        }
+    }
+
+    /// `/health` was answered.
+    pub fn health(&self, is_healthy: bool) {
+        let counter = if is_healthy { &self.health_success } else { &self.health_failures };
+        counter.inc();
+    }
+
+    /// A check of a probe (`livez`, `readyz`) was answered.
+    pub fn healthcheck(&self, probe: &str, check: &str, has_passed: bool) {
+        let status = if has_passed { "success" } else { "error" };
+        self.healthcheck.with_label_values(&[probe, check]).set(has_passed.into());
+        self.healthchecks.with_label_values(&[probe, check, status]).inc();
+    }
+
+    /// All metrics in the Prometheus text format. `physical_bytes` is the size of the store's files.
+    pub fn render(
+        &self,
+        board: &Board,
+        leases: &LeaseKeeper,
+        rates: &Rates,
+        physical_bytes: i64,
+    ) -> String {
+        let gauges = self.gauges.lock();
+        gauges.show(board, leases);
+        self.show_rates(rates);
+        gauges.physical.set(physical_bytes);
+        let mut out = Vec::new();
+        let families = self.registry.gather();
+        if let Err(error) = TextEncoder::new().encode(&families, &mut out) {
+            tracing::warn!(%error, "cannot encode the metrics");
+        }
+        String::from_utf8(out).unwrap_or_default()
+    }
+}
+
+fn rate_limits(register: &Register) -> Registered<IntCounterVec> {
+    register.counters(
+        "metastore_rate_limit_calls_total",
+        "Calls under each limit of rates: admitted at once, delayed, or refused. The rules of the trial \
+         only count.",
+        &["rule", "trial", "outcome"],
+    )
+}
+
+fn stages(register: &Register) -> Registered<Vec<Histogram>> {
+    let help = "Duration of each stage of calls.";
+    let opts = Register::durations("metastore_call_stage_seconds", help)?;
+    let all = register.add(HistogramVec::new(opts, &["stage"]))?;
+    Ok(Stage::ALL.map(|stage| all.with_label_values(&[stage.name()])).to_vec())
+}
+
+impl Gauges {
+    fn new(register: &Register) -> Registered<Self> {
+        let gauge = |name, help| register.gauge(name, help);
+        Ok(Self {
+            has_leader: gauge("etcd_server_has_leader", "1 if this member knows a leader.")?,
+            is_leader: gauge("etcd_server_is_leader", "1 if this member is the leader.")?,
+            is_learner: gauge("etcd_server_is_learner", "1 if this member is a learner.")?,
+            leader_changes: register.counter(
+                "etcd_server_leader_changes_seen_total",
+                "Changes of the leader that this member has seen.",
+            )?,
+            leases_granted: register
+                .counter("etcd_debugging_lease_granted_total", "Leases granted.")?,
+            leases_revoked: register.counter(
+                "etcd_debugging_lease_revoked_total",
+                "Leases revoked, by clients or because they had run out.",
+            )?,
+            committed: gauge(
+                "etcd_server_proposals_committed_total",
+                "Index of the newest committed log entry.",
+            )?,
+            applied: gauge(
+                "etcd_server_proposals_applied_total",
+                "Index of the newest applied log entry.",
+            )?,
+            last_index: gauge(
+                "metastore_raft_last_index",
+                "Index of the newest entry in the raft log, also if it is not committed.",
+            )?,
+            last_term: gauge(
+                "metastore_raft_last_term",
+                "Term of the newest entry in the raft log.",
+            )?,
+            pending: gauge(
+                "etcd_server_proposals_pending",
+                "Proposals that wait for their outcome.",
+            )?,
+            total_size: gauge(
+                "etcd_mvcc_db_total_size_in_bytes",
+                "Bytes of live keys and kept history.",
+            )?,
+            in_use: gauge(
+                "etcd_mvcc_db_total_size_in_use_in_bytes",
+                "Equals etcd_mvcc_db_total_size_in_bytes: the store has no free pages.",
+            )?,
+            quota: gauge(
+                "etcd_server_quota_backend_bytes",
+                "Quota in force, in bytes; 0 if there is none.",
+            )?,
+            keys: gauge("etcd_debugging_mvcc_keys_total", "Live keys.")?,
+            revision: gauge("etcd_debugging_mvcc_current_revision", "Newest revision.")?,
+            compacted: gauge("etcd_debugging_mvcc_compact_revision", "Compacted revision.")?,
+            streams: gauge("etcd_debugging_mvcc_watch_stream_total", "Open watch streams.")?,
+            watchers: gauge("etcd_debugging_mvcc_watcher_total", "Watchers.")?,
+            slow_watchers: gauge(
+                "etcd_debugging_mvcc_slow_watcher_total",
+                "Watchers that lag behind the newest revision.",
+            )?,
+            physical: gauge("metastore_physical_bytes", "Bytes of the store's files.")?,
+            connections: gauge("metastore_connections", "Open client connections.")?,
+            was_different: gauge(
+                "metastore_wrong_rows_replaced",
+                "1 if this member has started with other rows, because its own were damaged or differed from those of a majority.",
+            )?,
+            is_damaged: gauge(
+                "metastore_files_damaged",
+                "1 if a block of this member's files is damaged, and no snapshot has replaced them yet.",
+            )?,
+        })
+    }
+
+    fn show(&self, board: &Board, leases: &LeaseKeeper) {
+        let int = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
+        let count = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
+        self.has_leader.set(i64::from(board.leader() != 0));
+        self.is_leader.set(i64::from(board.role() == Role::Leader));
+        self.is_learner.set(i64::from(board.role() == Role::Learner));
+        let show = |counter: &IntCounter, number: u64| {
+            counter.inc_by(number.saturating_sub(counter.get()));
+        };
+        show(&self.leader_changes, board.leader_changes());
+        show(&self.leases_granted, leases.grants.load(Ordering::Relaxed));
+        show(&self.leases_revoked, leases.revocations.load(Ordering::Relaxed));
+        self.committed.set(int(board.commit_index()));
+        self.applied.set(int(board.applied_index()));
+        let (last_term, last_index) = board.log_end();
+        self.last_term.set(int(last_term));
+        self.last_index.set(int(last_index));
+        self.pending.set(count(board.pending_proposals.load(Ordering::Relaxed)));
+        let bytes = board.size_bytes();
+        self.total_size.set(bytes);
+        self.in_use.set(bytes);
+        self.quota.set(board.quota_bytes().max(0));
+        self.keys.set(board.keys());
+        self.revision.set(board.visible_revision());
+        self.compacted.set(board.compacted());
+        self.streams.set(count(board.watch_streams.load(Ordering::Relaxed)));
+        self.watchers.set(count(board.watchers.load(Ordering::Relaxed)));
+        self.slow_watchers.set(count(board.lagging_watchers.load(Ordering::Relaxed)));
+        self.connections.set(count(board.connections.load(Ordering::Relaxed)));
+        self.was_different.set(i64::from(board.was_different()));
+        self.is_damaged.set(i64::from(board.integrity.is_damaged()));
+    }
+}

@@ -1,0 +1,114 @@
+//! Metrics of the connections to other members, with etcd's names and labels: ids in hexadecimal digits.
+
+use std::time::Duration;
+
+use prometheus::{HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGaugeVec};
+
+use crate::api::telemetry::register::{Register, Registered};
+
+#[derive(Debug)]
+pub struct PeerMetrics {
+    own: String,
+    sent_bytes: IntCounterVec,
+    received_bytes: IntCounterVec,
+    sent_failures: IntCounterVec,
+    received_failures: IntCounterVec,
+    round_trips: HistogramVec,
+    active: IntGaugeVec,
+    disconnected: IntCounterVec,
+}
+
+impl PeerMetrics {
+    pub fn new(register: &Register, own: &str) -> Registered<Self> {
+        let counters = |name, help, labels: &[&str]| register.counters(name, help, labels);
+        let ends = ["Local", "Remote"];
+        // From 0.1 ms to 3.3 s, each twice the one before.
+        let buckets = prometheus::exponential_buckets(0.0001, 2.0, 16)?;
+        let name = "etcd_network_peer_round_trip_time_seconds";
+        let round_trips =
+            HistogramOpts::new(name, "Round trips to other members.").buckets(buckets);
+        Ok(Self {
+            own: own.to_owned(),
+            sent_bytes: counters(
+                "etcd_network_peer_sent_bytes_total",
+                "Bytes of messages to other members.",
+                &["To"],
+            )?,
+            received_bytes: counters(
+                "etcd_network_peer_received_bytes_total",
+                "Bytes of messages from other members.",
+                &["From"],
+            )?,
+            sent_failures: counters(
+                "etcd_network_peer_sent_failures_total",
+                "Connections to other members that failed or ended.",
+                &["To"],
+            )?,
+            received_failures: counters(
+                "etcd_network_peer_received_failures_total",
+                "Connections of other members that ended with an error.",
+                &["From"],
+            )?,
+            round_trips: register.add(HistogramVec::new(round_trips, &["To"]))?,
+            active: register.gauges(
+                "etcd_network_active_peers",
+                "Whether there is a connection to another member.",
+                &ends,
+            )?,
+            disconnected: counters(
+                "etcd_network_disconnected_peers_total",
+                "Connections to other members that have ended.",
+                &ends,
+            )?,
+        })
+    }
+
+    /// Counts the bytes that are sent to a member.
+    pub(crate) fn sent(&self, to: u64) -> IntCounter {
+        self.sent_bytes.with_label_values(&[&name(to)])
+    }
+
+    /// Counts the bytes that come from a member.
+    pub(crate) fn received(&self, from: u64) -> IntCounter {
+        self.received_bytes.with_label_values(&[&name(from)])
+    }
+
+    pub(crate) fn receive_failed(&self, from: u64) {
+        self.received_failures.with_label_values(&[&name(from)]).inc();
+    }
+
+    pub(crate) fn round_trip(&self, to: u64, took: Duration) {
+        self.round_trips.with_label_values(&[&name(to)]).observe(took.as_secs_f64());
+    }
+
+    pub(crate) fn connected(&self, to: u64) {
+        self.active.with_label_values(&[&self.own, &name(to)]).set(1);
+    }
+
+    pub(crate) fn disconnected(&self, to: u64) {
+        let (own, to) = (&self.own, name(to));
+        self.sent_failures.with_label_values(&[&to]).inc();
+        let active = self.active.with_label_values(&[own, &to]);
+        if active.get() > 0 {
+            active.set(0);
+            self.disconnected.with_label_values(&[own, &to]).inc();
+        }
+    }
+
+    /// Removes the metrics of a member that has left the cluster.
+    pub(crate) fn forget(&self, member: u64) {
+        let member = name(member);
+        for counters in
+            [&self.sent_bytes, &self.received_bytes, &self.sent_failures, &self.received_failures]
+        {
+            drop(counters.remove_label_values(&[&member]));
+        }
+        drop(self.round_trips.remove_label_values(&[&member]));
+        drop(self.active.remove_label_values(&[&self.own, &member]));
+        drop(self.disconnected.remove_label_values(&[&self.own, &member]));
+    }
+}
+
+fn name(id: u64) -> String {
+    format!("{id:x}")
+}

@@ -1,0 +1,231 @@
+//! What is noted of a call while it runs: the stages that it has passed, and its sizes. The log of slow
+//! calls, the traces and the histograms of stages are made from it when the call has ended.
+
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::rpc_metrics::RpcMetrics;
+use super::trace_ids::TraceIds;
+use crate::api::limits::Connection;
+use crate::clock;
+use crate::replica::{Board, WriteTimes};
+
+/// Points that a call passes, in this order. No call passes all of them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    /// The whole request has arrived.
+    Received,
+    /// The call's wait for a rate limit, or for a place in the queue, has ended.
+    Admitted,
+    /// A read waited until it would see all acknowledged writes.
+    Linear,
+    /// The rows were read, or the first of them.
+    Read,
+    /// The command is in the queue to the thread `consensus`.
+    Proposed,
+    /// The thread `consensus` has taken the command.
+    Taken,
+    Appended,
+    Synced,
+    Committed,
+    Applied,
+    /// The member or the client has given up waiting.
+    NoOutcome,
+    /// The answer is made.
+    Answered,
+}
+
+impl Stage {
+    const COUNT: usize = Self::Answered as usize + 1;
+
+    /// In their order.
+    pub const ALL: [Self; Self::COUNT] = [
+        Self::Received,
+        Self::Admitted,
+        Self::Linear,
+        Self::Read,
+        Self::Proposed,
+        Self::Taken,
+        Self::Appended,
+        Self::Synced,
+        Self::Committed,
+        Self::Applied,
+        Self::NoOutcome,
+        Self::Answered,
+    ];
+
+    /// Whether each member of a cluster passes this stage for the same command.
+    pub const fn is_of_each_member(self) -> bool {
+        matches!(self, Self::Appended | Self::Synced | Self::Committed | Self::Applied)
+    }
+
+    /// Whether a call may wait for other members before this point.
+    const fn needs_members(self) -> bool {
+        self.is_of_each_member() || matches!(self, Self::Linear | Self::NoOutcome)
+    }
+
+    /// What the time until this point was spent on.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Received => "receive",
+            Self::Admitted => "wait for turn",
+            Self::Linear => "read index",
+            Self::Read => "read",
+            Self::Proposed => "check",
+            Self::Taken => "queue",
+            Self::Appended => "append",
+            Self::Synced => "sync",
+            Self::Committed => "commit",
+            Self::Applied => "apply",
+            Self::NoOutcome => "wait without an outcome",
+            Self::Answered => "answer",
+        }
+    }
+}
+
+/// The record of one call.
+#[derive(Debug)]
+pub struct CallRecord {
+    pub rpc: &'static RpcMetrics,
+    pub connection: Arc<Connection>,
+    /// When the client stops waiting for the answer.
+    pub deadline: Option<Instant>,
+    /// `None`: the call is not traced, and its client has sent no trace either.
+    pub trace: Option<TraceIds>,
+    /// When the request's headers arrived, in microseconds of the monotonic clock.
+    pub received_at: i64,
+    /// For each stage, the microseconds from `received_at` to its end; 0: not passed.
+    passed: [AtomicU32; Stage::COUNT],
+    pub request_bytes: AtomicU64,
+    pub answer_bytes: AtomicU64,
+    /// Of a slow call: the members for which the cluster waited meanwhile.
+    pub late_members: OnceLock<Vec<String>>,
+}
+
+/// A part of a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Span {
+    pub stage: Stage,
+    /// Microseconds of the monotonic clock.
+    pub from: i64,
+    pub to: i64,
+}
+
+impl Span {
+    /// What a member does with an entry of the raft log, in its order.
+    pub fn of_write(times: WriteTimes) -> [Self; 4] {
+        let WriteTimes { taken, appended, synced, committed, applied } = times;
+        let span = |stage, from, to| Self { stage, from, to };
+        [
+            span(Stage::Appended, taken, appended),
+            span(Stage::Synced, appended, synced),
+            span(Stage::Committed, synced, committed),
+            span(Stage::Applied, committed, applied),
+        ]
+    }
+}
+
+impl CallRecord {
+    pub fn new(
+        rpc: &'static RpcMetrics,
+        connection: Arc<Connection>,
+        deadline: Option<Instant>,
+        trace: Option<TraceIds>,
+    ) -> Self {
+        Self {
+            rpc,
+            connection,
+            deadline,
+            trace,
+            received_at: clock::monotonic_us(),
+            passed: [const { AtomicU32::new(0) }; Stage::COUNT],
+            request_bytes: AtomicU64::new(0),
+            answer_bytes: AtomicU64::new(0),
+            late_members: OnceLock::new(),
+        }
+    }
+
+    /// The call passes a stage now.
+    pub fn pass(&self, stage: Stage) {
+        self.pass_at(stage, clock::monotonic_us());
+    }
+
+    pub fn pass_at(&self, stage: Stage, at: i64) {
+        let since = u32::try_from(at - self.received_at).unwrap_or(u32::MAX).max(1);
+        if let Some(passed) = self.passed.get(stage as usize) {
+            passed.store(since, Ordering::Relaxed);
+        }
+    }
+
+    /// How long the call has waited for rate limits and for a place in the queue.
+    pub fn waited(&self) -> Duration {
+        let [received, admitted, ..] =
+            self.passed.each_ref().map(|passed| passed.load(Ordering::Relaxed));
+        Duration::from_micros(admitted.saturating_sub(received).into())
+    }
+
+    /// Records that the client has given up, unless the answer was made already.
+    pub fn abandon(&self) {
+        let [.., answered] = &self.passed;
+        if answered.load(Ordering::Relaxed) == 0 {
+            self.pass(Stage::NoOutcome);
+        }
+    }
+
+    /// Records the stages of a write, which the thread `consensus` has timed.
+    pub fn written(&self, times: WriteTimes) {
+        self.pass_at(Stage::Taken, times.taken);
+        for span in Span::of_write(times) {
+            self.pass_at(span.stage, span.to);
+        }
+    }
+
+    /// The time from the arrival of the request to the newest stage, in microseconds. A client that sends or
+    /// reads slowly does not make it longer, and neither does a wait under a limit.
+    pub fn took_us(&self) -> u32 {
+        let (from, to) = self.worked_us();
+        to - from
+    }
+
+    /// When the time of [`Self::took_us`] began and ended, in microseconds since `received_at`.
+    fn worked_us(&self) -> (u32, u32) {
+        let [received, admitted, later @ ..] =
+            self.passed.each_ref().map(|passed| passed.load(Ordering::Relaxed));
+        let from = received.max(admitted);
+        (from, if received == 0 { from } else { later.into_iter().fold(from, u32::max) })
+    }
+
+    /// Notes for which members the cluster waited during the call, if the call needed other members.
+    pub fn note_late_members(&self, board: &Board) {
+        if self.spans().any(|span| span.stage.needs_members()) {
+            let (from, to) = self.worked_us();
+            let ms = |since: u32| (self.received_at + i64::from(since)) / 1000;
+            let late = board.late_members(ms(from), ms(to));
+            // A call ends once.
+            drop(self.late_members.set(late));
+        }
+    }
+
+    /// The names in `late_members`, as `m1, m2`.
+    pub fn waited_for(&self) -> String {
+        self.late_members.get().map(|names| names.join(", ")).unwrap_or_default()
+    }
+
+    /// The parts of the call, in their order and without gaps.
+    pub fn spans(&self) -> impl Iterator<Item = Span> {
+        let mut from = 0;
+        Stage::ALL.into_iter().zip(&self.passed).filter_map(move |(stage, passed)| {
+            let to = passed.load(Ordering::Relaxed);
+            let at = |since: u32| self.received_at + i64::from(since);
+            let span = Span { stage, from: at(from), to: at(to) };
+            // Threads read the clock one after the other, so a stage may seem to end before it began.
+            (to > from).then(|| {
+                from = to;
+                span
+            })
+        })
+    }
+}

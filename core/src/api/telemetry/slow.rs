@@ -1,0 +1,75 @@
+//! Slow calls: a line in the log that says which stage took how long, and the newest ones for the
+//! sidecar's page.
+
+use std::collections::VecDeque;
+use std::fmt::Write;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use parking_lot::Mutex;
+use tonic::Code;
+
+use super::log_throttle::LogThrottle;
+use super::record::CallRecord;
+use crate::clock;
+
+/// Calls that are kept for the page.
+const KEPT: usize = 10;
+/// Stages that took less are left out of the line.
+const SHOWN_US: i64 = 1000;
+
+/// The newest slow calls.
+#[derive(Debug, Default)]
+pub struct SlowCalls {
+    newest: Mutex<VecDeque<Arc<CallRecord>>>,
+    throttle: LogThrottle,
+}
+
+impl SlowCalls {
+    /// Takes a call that has ended, and logs it: at most one in a second. Keys are never logged.
+    pub(crate) fn take(&self, record: &Arc<CallRecord>, code: Code) {
+        if let Some(unlogged) = self.throttle.take_turn(clock::monotonic_ms()) {
+            let client = record.connection.address;
+            let method = record.rpc.rpc.method;
+            let took_ms = record.took_us() / 1000;
+            let trace = record.trace.map(|ids| ids.to_string()).unwrap_or_default();
+            let [request_bytes, answer_bytes] = [&record.request_bytes, &record.answer_bytes]
+                .map(|bytes| bytes.load(Ordering::Relaxed));
+            tracing::warn!(
+                method,
+                %client,
+                took_ms,
+                stages = stages(record),
+                waited_for = record.waited_for(),
+                request_bytes,
+                answer_bytes,
+                ?code,
+                trace,
+                unlogged,
+                "a call was slow"
+            );
+        }
+        let mut newest = self.newest.lock();
+        newest.truncate(KEPT - 1);
+        newest.push_front(Arc::clone(record));
+    }
+
+    /// Newest first.
+    pub fn newest(&self) -> Vec<Arc<CallRecord>> {
+        self.newest.lock().iter().cloned().collect()
+    }
+}
+
+/// Formats the stages that took at least 1 ms, for example `sync 812ms, apply 3ms`.
+fn stages(record: &CallRecord) -> String {
+    let mut text = String::new();
+    for span in record.spans() {
+        let took = span.to - span.from;
+        if took >= SHOWN_US {
+            let separator = if text.is_empty() { "" } else { ", " };
+            // Writing to a string cannot fail.
+            let _written = write!(text, "{separator}{} {}ms", span.stage.name(), took / 1000);
+        }
+    }
+    text
+}

@@ -1,0 +1,207 @@
+//! Which calls are traced, and the queue through which the thread `traces` gets what is known of them.
+//!
+//! The client decides, with the flag of its header `traceparent`. Calls without the header are
+//! sampled at random. A slow call is traced in any case.
+
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use governor::{DefaultDirectRateLimiter, Quota, RateLimiter};
+use http::HeaderMap;
+use metastore_proto::config::TraceSettings;
+use metastore_proto::rpcs::Rpc;
+use rand::Rng;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep};
+use tonic::Code;
+use tracing::field::display;
+
+use super::counts::SpanCounts;
+use crate::api::telemetry::record::{CallRecord, Span};
+use crate::api::telemetry::trace_ids::TraceIds;
+use crate::replica::{Replicated, TraceContext, WriteTimes};
+
+/// The most open traces. A trace is open from the start of its call until the thread `traces` has taken the record of
+/// the call. Further calls are not traced: if their records were dropped later, spans would lack their parents.
+const OPEN_MAX: usize = 4096;
+/// Places in the queue. An open trace takes up to two, for its call and for its write. Writes leave
+/// [`OPEN_MAX`] places free, so that the record of each call fits: it makes the parent span of the
+/// write's spans.
+const QUEUE: usize = 3 * OPEN_MAX;
+/// Traces per second that clients can request with `traceparent`: about 1 MB/s for the collector.
+/// Only [`OPEN_MAX`] bounds randomly sampled traces, because the operator sets their rate.
+const DEMANDED_PER_SECOND: NonZeroU32 = NonZeroU32::new(1000).expect("it is not 0");
+
+/// How long a member that stops waits for the collector, and how often it checks.
+const FLUSH_LIMIT: Duration = Duration::from_millis(500);
+const FLUSH_PAUSE: Duration = Duration::from_millis(10);
+
+/// What the thread makes spans of.
+#[derive(Debug)]
+pub(super) enum Part {
+    Call {
+        record: Arc<CallRecord>,
+        code: Code,
+        is_slow: bool,
+    },
+    /// A command that this member has applied. Its call may have been another member's.
+    Write {
+        context: TraceContext,
+        times: WriteTimes,
+    },
+    /// Another member has a command in its log.
+    Replicated {
+        replicated: Replicated,
+        member: String,
+    },
+}
+
+/// The thread's end of the queue, and the settings that it follows.
+#[derive(Debug)]
+pub struct Outgoing {
+    pub(super) parts: mpsc::Receiver<Part>,
+    pub(super) settings: watch::Receiver<TraceSettings>,
+}
+
+#[derive(Debug)]
+pub struct Traces {
+    is_on: AtomicBool,
+    /// The calls of a million that are sampled.
+    sampling_rate: AtomicU32,
+    demanded: DefaultDirectRateLimiter,
+    open: AtomicUsize,
+    /// Parts that the collector has not taken yet.
+    unsent: AtomicUsize,
+    parts: mpsc::Sender<Part>,
+    settings: watch::Sender<TraceSettings>,
+    pub(super) spans: SpanCounts,
+}
+
+impl Traces {
+    pub fn new(settings: &TraceSettings, spans: SpanCounts) -> (Self, Outgoing) {
+        let (parts, taken) = mpsc::channel(QUEUE);
+        let (changing, changed) = watch::channel(settings.clone());
+        let traces = Self {
+            is_on: settings.enable_distributed_tracing.into(),
+            sampling_rate: settings.sampling_rate.into(),
+            demanded: RateLimiter::direct(Quota::per_second(DEMANDED_PER_SECOND)),
+            open: AtomicUsize::new(0),
+            unsent: AtomicUsize::new(0),
+            parts,
+            settings: changing,
+            spans,
+        };
+        (traces, Outgoing { parts: taken, settings: changed })
+    }
+
+    /// Takes over other settings.
+    pub fn change(&self, settings: &TraceSettings) {
+        self.is_on.store(settings.enable_distributed_tracing, Ordering::Relaxed);
+        self.sampling_rate.store(settings.sampling_rate, Ordering::Relaxed);
+        self.settings.send_if_modified(|old| {
+            let is_new = old != settings;
+            old.clone_from(settings);
+            is_new
+        });
+    }
+
+    /// The ids of a new call. While tracing is off, a call has only the ids that its client sent,
+    /// for the log.
+    pub fn ids(&self, metadata: &HeaderMap, rpc: &Rpc) -> Option<TraceIds> {
+        let of_client = TraceIds::of_client(metadata);
+        if !self.is_on() {
+            return of_client.map(|ids| TraceIds { is_sampled: false, ..ids });
+        }
+        let ids = of_client.unwrap_or_else(|| TraceIds::new(self.is_chosen()));
+        // Endless streams are not sampled: spans are made only when a call ends.
+        let is_sampled = ids.is_sampled && rpc.is_finite() && self.opens(of_client.is_some());
+        Some(TraceIds { is_sampled, ..ids })
+    }
+
+    fn is_on(&self) -> bool {
+        self.is_on.load(Ordering::Relaxed)
+    }
+
+    fn is_chosen(&self) -> bool {
+        let rate = self.sampling_rate.load(Ordering::Relaxed);
+        rate > 0 && rand::rng().random_range(0..1_000_000) < rate
+    }
+
+    /// Begins a trace, if there are not too many.
+    fn opens(&self, is_demanded: bool) -> bool {
+        let may_open = !is_demanded || self.demanded.check().is_ok();
+        if may_open && self.open.fetch_add(1, Ordering::Relaxed) < OPEN_MAX {
+            return true;
+        }
+        if may_open {
+            self.taken();
+        }
+        self.spans.dropped.inc();
+        false
+    }
+
+    /// A call has ended. This never waits.
+    pub fn ended(&self, record: &Arc<CallRecord>, code: Code, is_slow: bool) {
+        let is_open = record.trace.is_some_and(|ids| ids.is_sampled);
+        if is_open || (is_slow && self.is_on() && self.opens(false)) {
+            let record = Arc::clone(record);
+            self.put(Part::Call { record, code, is_slow });
+        }
+    }
+
+    /// This member has applied a traced command. This never waits.
+    pub fn written(&self, context: TraceContext, times: WriteTimes) {
+        if self.parts.capacity() > OPEN_MAX {
+            self.put(Part::Write { context, times });
+        } else {
+            self.spans.dropped.inc_by(Span::of_write(times).len() as u64);
+        }
+    }
+
+    /// Another member has synced a traced command, as the leader sees it. This never waits.
+    pub fn replicated(&self, replicated: Replicated, member: &str) {
+        if self.parts.capacity() > OPEN_MAX {
+            self.put(Part::Replicated { replicated, member: member.to_owned() });
+        } else {
+            self.spans.dropped.inc();
+        }
+    }
+
+    fn put(&self, part: Part) {
+        self.unsent.fetch_add(1, Ordering::Relaxed);
+        // The queue always has room. Sending fails only when the process ends and the thread
+        // `traces` is gone.
+        if self.parts.try_send(part).is_err() {
+            self.sent(1);
+        }
+    }
+
+    /// The collector has taken these parts, or they were dropped.
+    pub(super) fn sent(&self, parts: usize) {
+        self.unsent.fetch_sub(parts, Ordering::Relaxed);
+    }
+
+    /// Waits until the collector has all spans, at most for 500 ms, because the collector may hang.
+    pub async fn flush(&self) {
+        let until = Instant::now() + FLUSH_LIMIT;
+        while self.unsent.load(Ordering::Relaxed) > 0 && Instant::now() < until {
+            sleep(FLUSH_PAUSE).await;
+        }
+    }
+
+    /// A trace is not open any more: the thread has taken the record of its call.
+    pub(super) fn taken(&self) {
+        self.open.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Logs a call that has ended. If it has a trace, a search for the id finds it.
+pub fn log(record: &CallRecord, code: Code) {
+    if tracing::enabled!(tracing::Level::DEBUG) {
+        let (method, client) = (record.rpc.rpc.method, record.connection.address);
+        let (took_us, trace) = (record.took_us(), record.trace.as_ref().map(display));
+        tracing::debug!(method, %client, took_us, ?code, trace, "a call has ended");
+    }
+}

@@ -1,0 +1,172 @@
+//! Makes spans: one for each call, with the attributes of OpenTelemetry's conventions for RPCs
+//! (1.45), and a child span for each stage. Keys, values and tokens are never in them.
+
+use std::borrow::Cow;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use metastore_proto::rpcs::{KV, Rpc};
+use opentelemetry::trace::{
+    SpanContext, SpanId, SpanKind, Status, TraceFlags, TraceId, TraceState,
+};
+use opentelemetry::{InstrumentationScope, KeyValue};
+use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanLinks};
+use tonic::Code;
+
+use super::chosen::Part;
+use crate::api::telemetry::record::{CallRecord, Span};
+use crate::api::telemetry::trace_ids::TraceIds;
+use crate::clock;
+use crate::replica::Replicated;
+
+/// The offset from the monotonic clock to the wall clock is updated only when it has changed by
+/// more than this: all spans of a trace need the same offset.
+const CORRECTED_US: i64 = 1000;
+
+#[derive(Debug)]
+pub(super) struct Spans {
+    scope: InstrumentationScope,
+    /// The offset from the monotonic clock to the wall clock, in microseconds.
+    ahead_us: i64,
+}
+
+impl Spans {
+    pub(super) fn new() -> Self {
+        let scope =
+            InstrumentationScope::builder("metastore").with_version(env!("CARGO_PKG_VERSION"));
+        Self { scope: scope.build(), ahead_us: 0 }
+    }
+
+    /// Updates `ahead_us` if the wall clock was corrected.
+    pub(super) fn follow_clock(&mut self) {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let ahead_us = i64::try_from(now.as_micros()).unwrap_or(i64::MAX) - clock::monotonic_us();
+        if (ahead_us - self.ahead_us).abs() > CORRECTED_US {
+            self.ahead_us = ahead_us;
+        }
+    }
+
+    /// Appends the spans of `part` to `to`.
+    pub(super) fn add(&self, part: Part, to: &mut Vec<SpanData>) {
+        match part {
+            Part::Call { record, code, is_slow } => {
+                let ids = record.trace.unwrap_or_else(|| TraceIds::new(false));
+                to.push(self.call(&record, ids, code, is_slow));
+                // For a sampled write, each member exports the raft stages itself, as
+                // `Part::Write`.
+                let is_here = |span: &Span| !(ids.is_sampled && span.stage.is_of_each_member());
+                to.extend(record.spans().filter(is_here).map(|span| self.stage(ids, span)));
+            }
+            Part::Write { context, times } => {
+                let spans = Span::of_write(times).into_iter().filter(|span| span.to > span.from);
+                to.extend(spans.map(|span| self.stage(context.into(), span)));
+            }
+            Part::Replicated { replicated: Replicated { trace, from, to: until, .. }, member } => {
+                let ids = TraceIds::from(trace).child();
+                let attributes = vec![KeyValue::new("metastore.member", member)];
+                to.push(SpanData { attributes, ..self.span(ids, "replicate", (from, until)) });
+            }
+        }
+    }
+
+    fn call(&self, record: &CallRecord, ids: TraceIds, code: Code, is_slow: bool) -> SpanData {
+        let from = record.received_at;
+        let to = record.spans().last().map_or(from, |span| span.to);
+        let code_name = name(code);
+        let is_error = is_error(code);
+        let mut attributes = attributes(record, is_slow);
+        attributes.push(KeyValue::new("rpc.status_code", code_name.clone()));
+        if is_error {
+            attributes.push(KeyValue::new("error.type", code_name));
+        }
+        let Rpc { service, method, .. } = record.rpc.rpc;
+        let method = format!("{service}/{method}");
+        attributes.push(KeyValue::new("rpc.method", method.clone()));
+        SpanData {
+            parent_span_is_remote: ids.parent.is_some(),
+            span_kind: SpanKind::Server,
+            attributes,
+            status: if is_error { Status::error("") } else { Status::Unset },
+            ..self.span(ids, method, (from, to))
+        }
+    }
+
+    fn stage(&self, of: TraceIds, span: Span) -> SpanData {
+        self.span(of.child(), span.stage.name(), (span.from, span.to))
+    }
+
+    fn span(&self, ids: TraceIds, name: impl Into<Cow<'static, str>>, at: (i64, i64)) -> SpanData {
+        let [start_time, end_time] = [at.0, at.1].map(|at| {
+            let since = u64::try_from(at + self.ahead_us).unwrap_or_default();
+            UNIX_EPOCH + Duration::from_micros(since)
+        });
+        let (trace, span) = (TraceId::from_bytes(ids.trace), SpanId::from_bytes(ids.span));
+        let (flags, state) = (TraceFlags::SAMPLED, TraceState::NONE);
+        SpanData {
+            span_context: SpanContext::new(trace, span, flags, false, state),
+            parent_span_id: ids.parent.map_or(SpanId::INVALID, SpanId::from_bytes),
+            parent_span_is_remote: false,
+            span_kind: SpanKind::Internal,
+            name: name.into(),
+            start_time,
+            end_time,
+            attributes: Vec::new(),
+            dropped_attributes_count: 0,
+            events: SpanEvents::default(),
+            links: SpanLinks::default(),
+            status: Status::Unset,
+            instrumentation_scope: self.scope.clone(),
+        }
+    }
+}
+
+fn attributes(record: &CallRecord, is_slow: bool) -> Vec<KeyValue> {
+    let Rpc { service, method, .. } = *record.rpc.rpc;
+    let client = record.connection.address;
+    let [request_bytes, answer_bytes] = [&record.request_bytes, &record.answer_bytes]
+        .map(|bytes| i64::try_from(bytes.load(Ordering::Relaxed)).unwrap_or(i64::MAX));
+    let mut attributes = vec![
+        KeyValue::new("rpc.system.name", "grpc"),
+        KeyValue::new("network.peer.address", client.ip().to_string()),
+        KeyValue::new("network.peer.port", i64::from(client.port())),
+        KeyValue::new("metastore.request_bytes", request_bytes),
+        KeyValue::new("metastore.answer_bytes", answer_bytes),
+    ];
+    if service == KV {
+        attributes.push(KeyValue::new("db.system.name", "etcd"));
+        attributes.push(KeyValue::new("db.operation.name", method));
+    }
+    if is_slow {
+        attributes.push(KeyValue::new("metastore.slow", true));
+    }
+    let late_members = record.waited_for();
+    if !late_members.is_empty() {
+        attributes.push(KeyValue::new("metastore.waited_for", late_members));
+    }
+    attributes
+}
+
+/// The codes that are the server's fault.
+fn is_error(code: Code) -> bool {
+    matches!(
+        code,
+        Code::Unknown
+            | Code::DeadlineExceeded
+            | Code::Unimplemented
+            | Code::Internal
+            | Code::Unavailable
+            | Code::DataLoss
+    )
+}
+
+/// gRPC's canonical name of a code, for example `DEADLINE_EXCEEDED`.
+fn name(code: Code) -> String {
+    let mut name = String::new();
+    for letter in format!("{code:?}").chars() {
+        if letter.is_uppercase() && !name.is_empty() {
+            name.push('_');
+        }
+        name.push(letter.to_ascii_uppercase());
+    }
+    name
+}

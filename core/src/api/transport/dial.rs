@@ -1,0 +1,115 @@
+//! Connects to another member. Each step has a timeout, and an error names the step that has failed.
+
+use std::io::ErrorKind;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use http::Uri;
+use hyper_util::rt::TokioIo;
+use metastore_proto::cause;
+use metastore_proto::peer::Introduction;
+use metastore_proto::peer::peers_client::PeersClient;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tonic::codegen::Service;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Response, Status};
+
+use super::names;
+use super::protocol::WINDOW;
+
+/// The error for a host that answers, and has no process at the port.
+pub const REFUSED: &str = "connection refused";
+/// For each address of a name. TCP repeats a lost first packet after 1 s and after 3 s.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(3500);
+/// For a call that the other member answers from its memory.
+pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// The interval of pings, and their timeout, after which the connection is closed. Raft notices a
+/// silent member earlier.
+const PING: Duration = Duration::from_secs(5);
+/// The longest answer to a single call, for example a part of a file.
+const ANSWER_BYTES_MAX: usize = 8 << 20;
+
+/// Connects to the member at `url`. The error says why that has failed, without the URL.
+pub async fn dial(url: &str) -> Result<PeersClient<Channel>, String> {
+    // A machine that vanishes does not close its connections: pings notice that.
+    let endpoint = Endpoint::from_shared(url.to_owned())
+        .map_err(|error| cause::root(&error).to_string())?
+        .initial_stream_window_size(WINDOW)
+        .initial_connection_window_size(WINDOW)
+        .http2_keep_alive_interval(PING)
+        .keep_alive_timeout(PING)
+        .keep_alive_while_idle(true);
+    let channel = endpoint.connect_with_connector(Connector).await;
+    let channel = channel.map_err(|error| cause::root(&error).to_string())?;
+    Ok(PeersClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX))
+}
+
+/// Asks the process at `url` what it is. Needs no further timeout: with a slow name server it may
+/// take 30 s. A caller may give up earlier, and its next attempt finds the address at once.
+pub async fn meet(url: &str, me: Introduction) -> Result<Introduction, String> {
+    let answer = answered(ANSWER_TIMEOUT, dial(url).await?.meet(me)).await;
+    answer.map_err(|status| status.message().to_owned())
+}
+
+/// Waits for the answer to a call. Pings are no bound: a process whose disk hangs, or a proxy,
+/// answers them.
+pub async fn answered<T>(
+    limit: Duration,
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T, Status> {
+    let answer = timeout(limit, call).await.map_err(|_late| {
+        Status::deadline_exceeded(format!(
+            "the member accepts connections, but does not answer: timeout after {limit:?}"
+        ))
+    })?;
+    answer.map(Response::into_inner).map_err(with_cause)
+}
+
+/// Replaces the text "transport error" by what has happened to the connection.
+pub(crate) fn with_cause(status: Status) -> Status {
+    match std::error::Error::source(&status) {
+        Some(source) => Status::new(status.code(), cause::root(source).to_string()),
+        None => status,
+    }
+}
+
+/// Opens the TCP connections of a channel, also when it connects again.
+struct Connector;
+
+impl Service<Uri> for Connector {
+    type Response = TokioIo<TcpStream>;
+    type Error = String;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, String>> + Send>>;
+
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), String>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        Box::pin(async move { open(&uri).await.map(TokioIo::new) })
+    }
+}
+
+async fn open(uri: &Uri) -> Result<TcpStream, String> {
+    let (host, port) = (uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(80));
+    let name = names::resolve(&format!("{host}:{port}")).await?;
+    let mut why = String::new();
+    for address in name.addresses {
+        why = match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+            Ok(Ok(stream)) => {
+                // This fails only for a connection that has ended, which its first use notices.
+                drop(stream.set_nodelay(true));
+                return Ok(stream);
+            }
+            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => REFUSED.to_owned(),
+            Ok(Err(error)) => error.to_string(),
+            Err(_late) => format!("no connection: timeout after {CONNECT_TIMEOUT:?}"),
+        };
+    }
+    Err(match name.error {
+        Some(error) => format!("{error}; at its last known address: {why}"),
+        None => why,
+    })
+}

@@ -1,0 +1,14 @@
+//! How this member reaches the other members: addresses, connections and outgoing queues.
+
+pub(super) mod delivery;
+pub(crate) mod dial;
+mod names;
+pub(super) mod outbox;
+pub(super) mod peers;
+pub(super) mod pending;
+pub(super) mod protocol;
+
+pub use dial::{ANSWER_TIMEOUT, REFUSED, answered, dial, meet};
+pub use peers::{Peer, Peers};
+pub use pending::{CallerStream, Guests};
+pub use protocol::WINDOW;

@@ -1,0 +1,241 @@
+//! The packets that wait for one member.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use futures_util::Stream;
+use metastore_proto::peer::{Frame, Hello, Packet};
+use parking_lot::Mutex;
+use prometheus::IntCounter;
+
+use super::delivery::Sent;
+use crate::replica::inbox::packet_bytes;
+
+/// Bytes that may wait. When there are more, the raft messages of new packets are dropped: raft sends their
+/// entries again.
+const BYTES_MAX: u64 = 64 << 20;
+/// Packets that may wait, also without their raft messages. With more the outbox closes: the
+/// connection ends, and the next one repeats what is still needed.
+const PACKETS_MAX: usize = 1 << 16;
+/// Larger packets are split into frames of about this size: raft may send 64 messages at once, and
+/// each can be as large as a request.
+const FRAME_BYTES: u64 = 1 << 20;
+
+#[derive(Debug, Default)]
+pub(crate) struct Outbox {
+    queue: Mutex<Queue>,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    packets: VecDeque<Packet>,
+    bytes: u64,
+    /// The number of the connection; 0: there is none, and all packets are dropped.
+    connection: u64,
+    /// Packets were dropped since [`Outbox::take_dropped`].
+    has_dropped: bool,
+    sent: Sent,
+    waker: Option<Waker>,
+}
+
+impl Outbox {
+    pub(super) fn push(&self, mut packet: Packet) {
+        let mut queue = self.queue.lock();
+        if queue.packets.len() >= PACKETS_MAX {
+            *queue = Queue { has_dropped: true, ..Queue::default() };
+        }
+        if queue.connection == 0 {
+            return;
+        }
+        if queue.bytes > BYTES_MAX {
+            packet.messages.clear();
+            queue.has_dropped = true;
+        }
+        queue.bytes += packet_bytes(&packet);
+        queue.packets.extend(parts(packet));
+        let waker = queue.waker.take();
+        drop(queue);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+    }
+
+    /// Opens the outbox for a new connection, and drops all earlier packets. Returns the number of
+    /// the connection.
+    pub(crate) fn open(&self) -> u64 {
+        let connection = rand::random::<u64>() | 1;
+        *self.queue.lock() = Queue { connection, ..Queue::default() };
+        connection
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.queue.lock().connection != 0
+    }
+
+    /// What the present connection has sent, with its greeting.
+    pub(crate) fn sent(&self) -> Sent {
+        self.queue.lock().sent
+    }
+
+    pub(crate) fn close(&self) {
+        let waker = std::mem::take(&mut *self.queue.lock()).waker;
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+    }
+
+    /// Whether packets were dropped since the last call.
+    pub(crate) fn take_dropped(&self) -> bool {
+        std::mem::take(&mut self.queue.lock().has_dropped)
+    }
+}
+
+/// Divides a packet into frames of about [`FRAME_BYTES`], in order. Only raft messages and proposals are large.
+fn parts(mut packet: Packet) -> impl Iterator<Item = Packet> {
+    let mut parts = Vec::new();
+    if packet_bytes(&packet) > FRAME_BYTES {
+        let (mut part, mut bytes) = (Packet::default(), 0);
+        for message in std::mem::take(&mut packet.messages) {
+            bytes += message.entries.iter().map(|entry| entry.data.len() as u64).sum::<u64>();
+            part.messages.push(message);
+            if bytes > FRAME_BYTES {
+                parts.push(std::mem::take(&mut part));
+                bytes = 0;
+            }
+        }
+        for proposal in std::mem::take(&mut packet.forwarded) {
+            bytes += proposal.payload.len() as u64;
+            part.boot = packet.boot;
+            part.forwarded.push(proposal);
+            if bytes > FRAME_BYTES {
+                parts.push(std::mem::take(&mut part));
+                bytes = 0;
+            }
+        }
+        (packet.messages, packet.forwarded) = (part.messages, part.forwarded);
+    }
+    parts.push(packet);
+    parts.into_iter()
+}
+
+/// The frames of one connection: the greeting, and then the packets as they come. Ends when the outbox is
+/// closed.
+pub(crate) struct Frames {
+    pub(crate) hello: Option<Hello>,
+    pub(crate) outbox: Arc<Outbox>,
+    /// From [`Outbox::open`]. A connection that was given up must not take the packets of the next one.
+    pub(crate) connection: u64,
+    /// Called when the connection is there.
+    pub(crate) connected: Box<dyn Fn() + Send>,
+    /// Counts the bytes of the packets.
+    pub(crate) sent: IntCounter,
+}
+
+impl Stream for Frames {
+    type Item = Frame;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Frame>> {
+        if let Some(hello) = self.hello.take() {
+            (self.connected)();
+            self.outbox.queue.lock().sent.frames += 1;
+            return Poll::Ready(Some(Frame { hello: Some(hello), packet: None }));
+        }
+        let mut queue = self.outbox.queue.lock();
+        if queue.connection != self.connection {
+            return Poll::Ready(None);
+        }
+        if let Some(packet) = queue.packets.pop_front() {
+            let bytes = packet_bytes(&packet);
+            queue.bytes = queue.bytes.saturating_sub(bytes);
+            queue.sent.frames += 1;
+            queue.sent.largest_bytes = queue.sent.largest_bytes.max(bytes);
+            self.sent.inc_by(bytes);
+            return Poll::Ready(Some(Frame { hello: None, packet: Some(packet) }));
+        }
+        queue.waker = Some(context.waker().clone());
+        Poll::Pending
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use metastore_proto::peer::{Entry, Forwarded, Message};
+
+    use super::*;
+
+    fn packet(messages: usize, bytes: usize) -> Packet {
+        let entry = || Entry { data: vec![0; bytes].into(), ..Entry::default() };
+        let message = |index| Message { index, entries: vec![entry()], ..Message::default() };
+        let messages = (0..messages as u64).map(message).collect();
+        Packet { messages, question: 7, ..Packet::default() }
+    }
+
+    #[test]
+    fn a_large_packet_is_sent_in_parts_and_in_order() {
+        let sent: Vec<_> = parts(packet(5, 900 << 10)).collect();
+        let order = |part: &Packet| part.messages.iter().map(|it| it.index).collect::<Vec<_>>();
+        let orders: Vec<_> = sent.iter().map(order).collect();
+        assert_eq!(orders, [vec![0, 1], vec![2, 3], vec![4]]);
+        assert_eq!(sent.iter().map(|part| part.question).sum::<u64>(), 7);
+
+        let proposal = |number| Forwarded {
+            number,
+            payload: vec![0; 900 << 10].into(),
+            ..Forwarded::default()
+        };
+        let forwarded = (1..6).map(proposal).collect();
+        let sent: Vec<_> = parts(Packet { forwarded, boot: 9, ..packet(1, 10) }).collect();
+        let order = |part: &Packet| {
+            let numbers = part.forwarded.iter().map(|it| it.number);
+            (part.messages.len(), part.boot, numbers.collect::<Vec<_>>())
+        };
+        let orders: Vec<_> = sent.iter().map(order).collect();
+        assert_eq!(orders, [(1, 9, vec![1, 2]), (0, 9, vec![3, 4]), (0, 9, vec![5])]);
+    }
+
+    #[test]
+    fn a_member_that_takes_nothing_costs_a_bounded_memory() {
+        let outbox = Outbox::default();
+        outbox.push(packet(1, 10));
+        assert_eq!(outbox.queue.lock().packets.len(), 0, "there is no connection");
+        outbox.open();
+        for _ in 0..100 {
+            outbox.push(packet(1, 1 << 20));
+        }
+        let queue = outbox.queue.lock();
+        assert!(queue.bytes < BYTES_MAX + (2 << 20), "{}", queue.bytes);
+        let questions = queue.packets.iter().filter(|it| it.question == 7).count();
+        assert_eq!(questions, 100, "the rest is never dropped");
+        drop(queue);
+        assert!(outbox.take_dropped() && !outbox.take_dropped());
+    }
+
+    #[test]
+    fn a_connection_that_was_given_up_takes_no_packets_of_the_next_one() {
+        let outbox = Arc::<Outbox>::default();
+        let [mut old, mut new] = [(); 2].map(|()| Frames {
+            hello: None,
+            outbox: Arc::clone(&outbox),
+            connection: outbox.open(),
+            connected: Box::new(|| {}),
+            sent: IntCounter::new("sent", "bytes").unwrap(),
+        });
+        outbox.push(packet(1, 10));
+        let mut context = Context::from_waker(Waker::noop());
+        assert!(matches!(Pin::new(&mut old).poll_next(&mut context), Poll::Ready(None)));
+        assert!(matches!(Pin::new(&mut new).poll_next(&mut context), Poll::Ready(Some(_))));
+    }
+
+    #[test]
+    fn a_member_that_takes_nothing_for_hours_loses_its_connection() {
+        let outbox = Outbox::default();
+        outbox.open();
+        for _ in 0..=PACKETS_MAX {
+            outbox.push(packet(0, 0));
+        }
+        assert!(!outbox.is_open() && outbox.take_dropped());
+        assert_eq!(outbox.queue.lock().packets.len(), 0);
+    }
+}

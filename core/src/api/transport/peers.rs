@@ -1,0 +1,332 @@
+//! The other members of the cluster, and how they are reached.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use arc_swap::ArcSwap;
+use metastore_proto::config::ListedMember;
+use metastore_proto::peer::peers_client::PeersClient;
+use metastore_proto::peer::{Introduction, Packet};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tonic::transport::Channel;
+
+use super::outbox::Outbox;
+use crate::clock;
+use crate::domain::cluster::member::Member;
+
+/// Members that may connect before this one knows them.
+const EARLY_MAX: usize = 8;
+/// The most characters that are kept of a peer's version.
+const VERSION_MAX: usize = 32;
+
+/// Another member.
+#[derive(Debug)]
+pub struct Peer {
+    pub id: u64,
+    pub urls: Vec<String>,
+    pub(crate) outbox: Arc<Outbox>,
+    /// The newest connection to it, for single calls.
+    pub(crate) client: Mutex<Option<PeersClient<Channel>>>,
+    /// When its last packet came, on the monotonic clock. 0: not yet.
+    heard_at: AtomicI64,
+    /// When it last answered a single call. That does not tell whether it takes part in consensus.
+    answered_at: AtomicI64,
+    /// These three are from its last answer to `Meet`.
+    boot: AtomicU64,
+    origin: AtomicU64,
+    is_damaged: AtomicBool,
+    /// The metastore version from the peer's greeting; empty: not known.
+    version: ArcSwap<String>,
+    /// Why there is no connection to it, if there is none.
+    pub(crate) trouble: Mutex<String>,
+    /// Wakes the link when the other member has connected to this one: then it can be reached again.
+    pub(crate) arrived: Notify,
+    /// This member has refused a packet of the peer, so the peer's connection must end.
+    pub(crate) is_refused: AtomicBool,
+}
+
+impl Peer {
+    /// Whether there is a connection to it.
+    pub fn is_linked(&self) -> bool {
+        self.outbox.is_open()
+    }
+
+    pub fn heard_at(&self) -> i64 {
+        self.heard_at.load(Ordering::Relaxed)
+    }
+
+    /// When the peer last sent a packet or answered a call, on the monotonic clock. 0: not yet.
+    /// Followers send each other few packets, but measure a round trip every 2 s.
+    pub fn contact_at(&self) -> i64 {
+        self.heard_at().max(self.answered_at.load(Ordering::Relaxed))
+    }
+
+    pub fn version(&self) -> String {
+        self.version.load().as_str().to_owned()
+    }
+
+    /// Why there is no connection to it; `None`: there is one.
+    pub fn trouble(&self) -> Option<String> {
+        (!self.is_linked()).then(|| self.trouble.lock().clone())
+    }
+
+    /// Records that a packet of the peer has arrived.
+    pub(crate) fn heard(&self) {
+        self.heard_at.store(clock::monotonic_ms(), Ordering::Relaxed);
+    }
+
+    /// Records the metastore version from the peer's greeting.
+    pub(crate) fn runs(&self, version: &Arc<String>) {
+        if !Arc::ptr_eq(&self.version.load(), version) {
+            self.version.store(Arc::clone(version));
+        }
+    }
+
+    /// Whether it has said that its files are damaged.
+    pub fn is_damaged(&self) -> bool {
+        self.is_damaged.load(Ordering::Relaxed)
+    }
+
+    /// The member whose rows it has copied, while they are not confirmed; else 0.
+    pub fn origin(&self) -> u64 {
+        self.origin.load(Ordering::Relaxed)
+    }
+
+    /// The process that the link has reached; 0: not known.
+    pub(crate) fn boot(&self) -> u64 {
+        self.boot.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn answered(&self, answer: &Introduction) {
+        self.boot.store(answer.boot, Ordering::Relaxed);
+        self.origin.store(answer.origin, Ordering::Relaxed);
+        self.is_damaged.store(answer.is_damaged, Ordering::Relaxed);
+        self.answered_at.store(clock::monotonic_ms(), Ordering::Relaxed);
+    }
+}
+
+/// Reduces a caller's version to 32 printable ASCII characters, because the text is untrusted.
+pub(crate) fn readable(version: &str) -> String {
+    version.chars().filter(char::is_ascii_graphic).take(VERSION_MAX).collect()
+}
+
+/// All other members. The thread `peers` updates this list from the store's list of members.
+#[derive(Debug, Default)]
+pub struct Peers {
+    all: ArcSwap<BTreeMap<u64, Arc<Peer>>>,
+    /// Members that have connected before this member has applied their addition or their new URLs.
+    /// Such a member may be the leader, without which this member can apply nothing.
+    early: Mutex<BTreeMap<u64, Vec<String>>>,
+    /// `early` has changed, or a link has broken.
+    is_due: AtomicBool,
+    /// What a member has said when it refused this process as a second one with its id.
+    pub(crate) duplicate: OnceLock<String>,
+}
+
+impl Peers {
+    /// Hands packets to the connections.
+    pub fn send(&self, packets: BTreeMap<u64, Packet>) {
+        if packets.is_empty() {
+            return;
+        }
+        let all = self.all.load();
+        for (to, packet) in packets {
+            if let Some(peer) = all.get(&to) {
+                peer.outbox.push(packet);
+            }
+        }
+    }
+
+    /// Records that a packet of the peer `id` was refused. The peer's next packet ends its
+    /// connection.
+    pub fn refuse(&self, id: u64) {
+        if let Some(peer) = self.get(id) {
+            peer.is_refused.store(true, Ordering::Relaxed);
+        }
+    }
+
+    pub fn get(&self, id: u64) -> Option<Arc<Peer>> {
+        self.all.load().get(&id).cloned()
+    }
+
+    /// A client for unary calls to the peer `id`.
+    pub fn client(&self, id: u64) -> Option<PeersClient<Channel>> {
+        self.get(id)?.client.lock().clone()
+    }
+
+    /// Why this process must end, if another one runs with the same member id.
+    pub fn duplicate(&self) -> Option<&str> {
+        self.duplicate.get().map(String::as_str)
+    }
+
+    /// Records that the caller `id` has connected and is reached at `urls`. Returns whether it is
+    /// accepted. Up to 8 unknown callers are accepted, and only while this member has no leader: an
+    /// unknown caller may then be the leader.
+    pub(crate) fn meet(&self, id: u64, urls: Vec<String>, has_leader: bool) -> bool {
+        let known = self.get(id);
+        if let Some(peer) = &known {
+            peer.arrived.notify_one();
+        }
+        if known.as_ref().is_some_and(|peer| are_among(&urls, &peer.urls)) {
+            return true;
+        }
+        let mut early = self.early.lock();
+        let has_place = !has_leader && early.len() < EARLY_MAX && !urls.is_empty();
+        let may_be = known.is_some() || has_place;
+        if may_be {
+            early.insert(id, urls);
+            self.is_due.store(true, Ordering::Relaxed);
+        }
+        may_be
+    }
+
+    /// The connection of a member has ended. Forgets the URLs from its greeting.
+    pub(crate) fn left(&self, id: u64) {
+        self.early.lock().remove(&id);
+    }
+
+    /// The link to a member has broken. The member may have other URLs by now.
+    pub(crate) fn unlinked(&self) {
+        self.is_due.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether [`Self::follow`] has something to do, although the list of members is the same.
+    pub fn take_due(&self) -> bool {
+        self.is_due.swap(false, Ordering::Relaxed)
+    }
+
+    /// Updates the peers from the list of members. `listed` has the URLs of the settings: if all
+    /// members have moved, only the settings know where they are. Returns the members that are new
+    /// or have new URLs: each needs a link. The links of the others end by themselves.
+    pub fn follow(
+        &self,
+        members: &[Member],
+        removed: &BTreeSet<u64>,
+        own: u64,
+        listed: &[ListedMember],
+    ) -> Vec<Arc<Peer>> {
+        let (before, mut added) = (self.all.load_full(), Vec::new());
+        let mut early = self.early.lock();
+        let is_known = |id: u64, urls: &[String]| {
+            members.iter().any(|it| it.id == id && are_among(urls, &it.peer_urls))
+        };
+        early.retain(|id, urls| !removed.contains(id) && !is_known(*id, urls));
+        let others = members.iter().filter(|member| member.id != own);
+        let mut reached: BTreeMap<_, _> =
+            others.clone().map(|member| (member.id, member.peer_urls.clone())).collect();
+        let same_name = |member: &Member| listed.iter().find(|it| it.name == member.name);
+        let of_settings =
+            others.filter_map(|it| same_name(it).map(|listed| (it.id, &listed.peer_urls)));
+        for (id, urls) in of_settings.chain(early.iter().map(|(id, urls)| (*id, urls))) {
+            let known = reached.entry(id).or_default();
+            for url in urls {
+                if !known.contains(url) {
+                    known.push(url.clone());
+                }
+            }
+        }
+        let all = reached.into_iter().map(|(id, urls)| {
+            // A link that works is kept, whatever another caller says of the member.
+            let known = before.get(&id).filter(|peer| peer.urls == urls || peer.is_linked());
+            let peer = known.cloned().unwrap_or_else(|| {
+                let peer = Arc::new(Peer {
+                    id,
+                    urls,
+                    outbox: Arc::default(),
+                    client: Mutex::default(),
+                    heard_at: AtomicI64::new(0),
+                    answered_at: AtomicI64::new(0),
+                    boot: AtomicU64::new(0),
+                    origin: AtomicU64::new(0),
+                    is_damaged: AtomicBool::new(false),
+                    version: ArcSwap::default(),
+                    trouble: Mutex::new("core is still connecting".to_owned()),
+                    arrived: Notify::new(),
+                    is_refused: AtomicBool::new(false),
+                });
+                added.push(Arc::clone(&peer));
+                peer
+            });
+            (id, peer)
+        });
+        let all = all.collect();
+        self.all.store(Arc::new(all));
+        added
+    }
+}
+
+fn are_among(urls: &[String], known: &[String]) -> bool {
+    urls.iter().all(|url| known.contains(url))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn url(text: &str) -> Vec<String> {
+        vec![text.to_owned()]
+    }
+
+    fn member(id: u64, peer_urls: Vec<String>) -> Member {
+        Member { id, name: id.to_string(), peer_urls, ..Member::default() }
+    }
+
+    fn followed(peers: &Peers, members: &[Member], listed: &[ListedMember]) -> Vec<Vec<String>> {
+        let changed = peers.follow(members, &BTreeSet::new(), 1, listed);
+        changed.into_iter().map(|peer| peer.urls.clone()).collect()
+    }
+
+    #[test]
+    fn a_member_that_has_moved_is_reached_at_the_urls_that_it_names() {
+        let (peers, old, new) = (Peers::default(), member(2, url("old")), member(2, url("new")));
+        assert_eq!(followed(&peers, std::slice::from_ref(&old), &[]), [["old"]]);
+        assert!(peers.meet(2, url("old"), true) && !peers.take_due());
+        assert!(peers.meet(2, url("new"), true) && peers.take_due());
+        assert_eq!(followed(&peers, &[old], &[]), [["old", "new"]]);
+        assert!(peers.meet(2, url("new"), true) && !peers.take_due());
+        assert_eq!(followed(&peers, &[new], &[]), [["new"]]);
+    }
+
+    #[test]
+    fn members_that_have_all_moved_are_reached_at_the_urls_of_the_settings() {
+        let listed = ListedMember { name: "2".to_owned(), peer_urls: url("new") };
+        let reached = followed(&Peers::default(), &[member(2, url("old"))], &[listed]);
+        assert_eq!(reached, [["old", "new"]]);
+    }
+
+    #[test]
+    fn a_link_that_works_is_not_cut_by_another_caller() {
+        let (peers, members) = (Peers::default(), [member(2, url("old"))]);
+        followed(&peers, &members, &[]);
+        peers.get(2).unwrap().outbox.open();
+        assert!(peers.meet(2, url("false"), true));
+        assert!(followed(&peers, &members, &[]).is_empty());
+        peers.get(2).unwrap().outbox.close();
+        peers.left(2);
+        assert!(followed(&peers, &members, &[]).is_empty());
+    }
+
+    #[test]
+    fn a_member_has_the_version_of_its_newest_greeting() {
+        let (peers, members) = (Peers::default(), [member(2, url("a"))]);
+        followed(&peers, &members, &[]);
+        let peer = peers.get(2).unwrap();
+        assert_eq!((peer.version(), peer.contact_at()), (String::new(), 0));
+        for version in ["0.1.0", "0.1.0", "0.2.0"] {
+            peer.runs(&Arc::new(version.to_owned()));
+            assert_eq!(peer.version(), version);
+        }
+        let false_one = format!("1.0\u{1b}[2J\n\u{202e}{}", "x".repeat(1000));
+        assert_eq!(readable(&false_one), format!("1.0[2J{}", "x".repeat(VERSION_MAX - 6)));
+    }
+
+    #[test]
+    fn only_a_few_members_may_be_unknown_and_only_without_a_leader() {
+        let peers = Peers::default();
+        assert!(!peers.meet(1, url("a"), true));
+        let met = (1..100).filter(|id| peers.meet(*id, vec![id.to_string()], false)).count();
+        assert_eq!(met, EARLY_MAX);
+    }
+}

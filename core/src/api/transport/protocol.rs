@@ -1,0 +1,10 @@
+//! What both ends of a connection between members agree on.
+
+/// The version of the protocol. A member refuses another one.
+pub(crate) const PROTOCOL: u32 = 1;
+/// The HTTP/2 flow-control window of one connection, in bytes.
+pub const WINDOW: u32 = 16 << 20;
+/// The prefix of the error with which peers refuse a member that was removed from the cluster.
+pub(crate) const REMOVED: &str = "this member was removed from the cluster";
+/// The prefix of the error with which peers refuse a second process with the id of a member.
+pub(crate) const DUPLICATE: &str = "another process runs as this member";

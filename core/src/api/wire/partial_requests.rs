@@ -1,0 +1,164 @@
+//! Bounds the memory of requests that have arrived only in part, over all clients of a member.
+//!
+//! A request has a place here while it waits for the rest of its body. It is refused if no byte arrives
+//! for 10 s, or if all such requests together hold too much and it is the oldest: a client that
+//! works properly finishes a request within milliseconds. A request that arrives in one piece needs no
+//! place.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, Sleep, sleep};
+
+use crate::api::status::{self, StaticStatus};
+
+/// Bytes that all unfinished requests together may hold, or two requests of the largest allowed
+/// size if that is more.
+const BYTES_MAX: usize = 64 << 20;
+/// Requests that may be unfinished at the same time. A client with 20,000 writes in flight may send all
+/// their heads before the first body. Each takes about 8 KiB besides its body.
+const REQUESTS_MAX: usize = 24 << 10;
+/// Bytes that are charged for each request besides its body.
+const REQUEST_BYTES: usize = BYTES_MAX / REQUESTS_MAX;
+/// A request whose body stops arriving is refused after this time.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// The unfinished requests of a member.
+#[derive(Debug, Default)]
+pub struct Arrivals(Mutex<Unfinished>);
+
+#[derive(Debug, Default)]
+struct Unfinished {
+    bytes: usize,
+    bytes_max: usize,
+    newest: u64,
+    /// By their numbers, so the oldest is the first.
+    requests: BTreeMap<u64, Held>,
+}
+
+#[derive(Debug)]
+struct Held {
+    bytes: usize,
+    /// When this is dropped, the request learns that it has lost its place.
+    _place: oneshot::Sender<Infallible>,
+}
+
+/// The place of one request. It is free again when this is dropped.
+#[derive(Debug)]
+pub struct Place {
+    arrivals: Arc<Arrivals>,
+    number: u64,
+    bytes: usize,
+    lost: oneshot::Receiver<Infallible>,
+    silence: Pin<Box<Sleep>>,
+}
+
+impl Arrivals {
+    /// `message_bytes_max` is the present limit of one request.
+    pub fn place(self: &Arc<Self>, message_bytes_max: usize) -> Place {
+        let (place, lost) = oneshot::channel();
+        let mut unfinished = self.0.lock();
+        unfinished.bytes_max = BYTES_MAX.max(2 * (REQUEST_BYTES + message_bytes_max));
+        unfinished.newest += 1;
+        let number = unfinished.newest;
+        unfinished.requests.insert(number, Held { bytes: 0, _place: place });
+        drop(unfinished);
+        let silence = Box::pin(sleep(PATIENCE));
+        Place { arrivals: Arc::clone(self), number, bytes: 0, lost, silence }
+    }
+}
+
+impl Place {
+    /// More of the body has arrived.
+    pub fn renew(&mut self) {
+        self.silence.as_mut().reset(Instant::now() + PATIENCE);
+    }
+
+    /// Becomes ready with the reason when the request has to be refused. `body` is the number of
+    /// bytes that the request holds.
+    pub fn poll_refused(&mut self, body: usize, cx: &mut Context<'_>) -> Poll<StaticStatus> {
+        let bytes = REQUEST_BYTES + body;
+        if bytes != self.bytes {
+            self.bytes = bytes;
+            self.arrivals.0.lock().resize(self.number, bytes);
+        }
+        if Pin::new(&mut self.lost).poll(cx).is_ready() {
+            return Poll::Ready(status::TOO_MUCH_UNFINISHED);
+        }
+        self.silence.as_mut().poll(cx).map(|()| status::UNFINISHED)
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let mut unfinished = self.arrivals.0.lock();
+        unfinished.resize(self.number, 0);
+        unfinished.requests.remove(&self.number);
+    }
+}
+
+impl Unfinished {
+    /// A request now holds `bytes`. While all requests hold too much, the oldest loses its place.
+    fn resize(&mut self, number: u64, bytes: usize) {
+        let Some(held) = self.requests.get_mut(&number) else { return };
+        self.bytes = self.bytes - held.bytes + bytes;
+        held.bytes = bytes;
+        while self.bytes > self.bytes_max
+            && let Some((_, oldest)) = self.requests.pop_first()
+        {
+            self.bytes -= oldest.bytes;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::task::Waker;
+
+    use super::*;
+
+    fn is_refused(place: &mut Place, body: usize) -> Option<StaticStatus> {
+        match place.poll_refused(body, &mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(reason) => Some(reason),
+            Poll::Pending => None,
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_oldest_request_is_refused_when_all_hold_too_much() {
+        let arrivals = Arc::new(Arrivals::default());
+        let mut places = [(); 3].map(|()| arrivals.place(1 << 20));
+        let third = BYTES_MAX / 3 - REQUEST_BYTES;
+        for place in &mut places {
+            assert_eq!(is_refused(place, third), None);
+        }
+        assert_eq!(is_refused(&mut places[2], third + 3), None);
+        assert_eq!(is_refused(&mut places[0], third), Some(status::TOO_MUCH_UNFINISHED));
+        assert_eq!(is_refused(&mut places[1], 2 * third), None, "there is room again");
+        drop(places);
+        let unfinished = arrivals.0.lock();
+        assert_eq!((unfinished.bytes, unfinished.requests.len()), (0, 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_may_arrive_slowly_but_not_stop_arriving() {
+        let arrivals = Arc::new(Arrivals::default());
+        let mut place = arrivals.place(1 << 20);
+        for _ in 0..10 {
+            sleep(PATIENCE * 9 / 10).await;
+            assert_eq!(is_refused(&mut place, 1), None);
+            place.renew();
+        }
+        let since = Instant::now();
+        assert_eq!(poll_fn(|cx| place.poll_refused(1, cx)).await, status::UNFINISHED);
+        assert!(since.elapsed() >= PATIENCE);
+    }
+}

@@ -1,0 +1,69 @@
+//! One gRPC message to a client, encoded. Rows and watch events are copied from the store as they are:
+//! the store keeps them in the encoding that clients get.
+
+use std::fmt;
+
+use bytes::Bytes;
+use prost::Message;
+use tonic::Status;
+
+use crate::api::limits::Share;
+
+/// An encoded message in parts. Several replies can share one `body`, and a long message is not moved
+/// while parts are added.
+#[derive(Debug, Default)]
+pub struct Reply {
+    pub head: Bytes,
+    pub body: Bytes,
+    /// The parts after `body`. Most replies have none.
+    pub rest: Vec<Bytes>,
+    /// The end of a message that is too long to be kept in memory.
+    pub later: Option<Later>,
+    /// This message's share of the budget for answers.
+    pub memory: Option<Share>,
+}
+
+/// About the length of each part that is read later, unless a single row is longer.
+pub const LATER_PART_BYTES: usize = 256 << 10;
+
+/// A longer part is charged to the budget for answers with only this many bytes, so that a single
+/// very long value can be sent.
+pub const COUNTED_MAX: usize = 8 << 20;
+
+/// Parts that are read from the store while the client takes the message. Their length must be
+/// known in advance, because gRPC sends it first.
+pub struct Later {
+    pub len: usize,
+    /// The length of the longest row.
+    pub longest: usize,
+    pub next: Next,
+}
+
+/// Makes the next part; `None` at the end. May wait for the disk.
+pub type Next = Box<dyn FnMut() -> Result<Option<Bytes>, Status> + Send>;
+
+impl fmt::Debug for Later {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Later").field("len", &self.len).finish_non_exhaustive()
+    }
+}
+
+impl Reply {
+    pub fn of(message: &impl Message) -> Self {
+        Self::new(message.encode_to_vec().into(), Bytes::new())
+    }
+
+    pub fn new(head: Bytes, body: Bytes) -> Self {
+        Self { head, body, ..Self::default() }
+    }
+
+    #[expect(clippy::len_without_is_empty, reason = "an empty message is a message")]
+    pub fn len(&self) -> usize {
+        self.held_len() + self.later.as_ref().map_or(0, |later| later.len)
+    }
+
+    /// The bytes of the parts that are in memory.
+    pub fn held_len(&self) -> usize {
+        self.head.len() + self.body.len() + self.rest.iter().map(Bytes::len).sum::<usize>()
+    }
+}

@@ -1,0 +1,305 @@
+//! The body of a response: gRPC messages, then the trailer `grpc-status`.
+//!
+//! tonic copies every message into a buffer. Here only short messages are copied, several into one
+//! frame; the parts of a long message go out as they are.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::vec::IntoIter;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use futures_util::Stream;
+use futures_util::stream::try_unfold;
+use http::{HeaderMap, HeaderValue};
+use http_body::{Body, Frame};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tonic::{Code, Status};
+
+use super::framing::PREFIX_LEN;
+use super::response::{COUNTED_MAX, LATER_PART_BYTES, Later, Reply};
+use crate::api::limits::Share;
+use crate::api::status;
+
+/// A part of up to this length is copied into the buffer of the gRPC prefix: a copy costs less than
+/// a frame.
+const COPIED_MAX: usize = 4 << 10;
+/// The longest frame. The connection takes a whole frame as soon as the client has room for one byte.
+const FRAME_BYTES: usize = 64 << 10;
+/// A frame takes no further message once it has this many bytes.
+const JOINED_BYTES: usize = 32 << 10;
+
+/// Parts of long messages that are read at the same time. A read takes several times the part's
+/// length in memory.
+static READERS: Semaphore = Semaphore::const_new(READERS_MAX as usize);
+const READERS_MAX: u32 = 4;
+
+/// The messages of a stream to the client.
+pub type Replies = Pin<Box<dyn Stream<Item = Result<Reply, Status>> + Send>>;
+
+/// Is called with the length of each message that goes out.
+pub type Count = Box<dyn Fn(usize) + Send>;
+
+type Polled = Poll<Option<Result<Frame<Bytes>, Status>>>;
+
+/// One message that is being sent.
+struct Parts {
+    /// The rest of the part that is being sent, and the memory that counts for it.
+    open: Bytes,
+    memory: Option<Arc<Share>>,
+    first: Option<Bytes>,
+    held: IntoIter<Bytes>,
+    /// The end of a long message.
+    later: Option<LaterParts>,
+}
+
+/// Bytes, and their share of the budget.
+type Part = (Bytes, Option<Share>);
+
+type LaterParts = Pin<Box<dyn Stream<Item = Result<Part, Status>> + Send>>;
+
+/// A frame that the connection has not sent yet. The frame is a slice of its part, so it keeps the
+/// whole part in memory and charged to the budget.
+struct Counted {
+    frame: Bytes,
+    _memory: Arc<Share>,
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.frame
+    }
+}
+
+impl Parts {
+    fn of(reply: Reply) -> Result<Self, Status> {
+        let Ok(len) = u32::try_from(reply.len()) else {
+            let text = "metastore: the answer is longer than 4 GiB; ask for fewer keys";
+            return Err(Status::out_of_range(text));
+        };
+        let Reply { head, body, rest, later, memory } = reply;
+        let joined = if body.len() <= COPIED_MAX { body.len() } else { 0 };
+        let mut first = BytesMut::with_capacity(PREFIX_LEN + head.len() + joined);
+        put_prefix(&mut first, len);
+        first.put_slice(&head);
+        let mut held = Vec::new();
+        if joined == body.len() {
+            first.put_slice(&body);
+        } else {
+            held.reserve_exact(1 + rest.len());
+            held.push(body);
+        }
+        held.extend(rest);
+        let more = memory.as_ref().map(Share::another);
+        let later = later.map(|later| Box::pin(made_later(later, more)) as _);
+        let (first, held) = (Some(first.freeze()), held.into_iter());
+        // Most answers are short and have no share.
+        let memory = memory.filter(|memory| !memory.is_empty()).map(Arc::new);
+        Ok(Self { open: Bytes::new(), memory, first, held, later })
+    }
+
+    /// The next frame; `None` at the end. After an error the message stays incomplete.
+    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
+        if self.open.is_empty() {
+            if let Some(part) = self.first.take().or_else(|| self.held.next()) {
+                self.open = part;
+            } else {
+                self.memory = None;
+                let Some(later) = &mut self.later else { return Poll::Ready(None) };
+                match ready!(later.as_mut().poll_next(cx)) {
+                    Some(Ok((part, memory))) => {
+                        (self.open, self.memory) = (part, memory.map(Arc::new));
+                    }
+                    Some(Err(status)) => return Poll::Ready(Some(Err(status))),
+                    None => return Poll::Ready(None),
+                }
+            }
+        }
+        let frame = self.open.split_to(self.open.len().min(FRAME_BYTES));
+        Poll::Ready(Some(Ok(match &self.memory {
+            Some(memory) => Bytes::from_owner(Counted { frame, _memory: Arc::clone(memory) }),
+            None => frame,
+        })))
+    }
+}
+
+/// The parts of a message that are read while the client takes it. They are read on a pool thread, one at
+/// a time: other clients do not wait for the disk.
+fn made_later(
+    later: Later,
+    memory: Option<Share>,
+) -> impl Stream<Item = Result<Part, Status>> + Send {
+    let Later { len, longest, next } = later;
+    try_unfold((len, next, memory), move |(len, mut next, memory)| async move {
+        // Needs no memory once all bytes have been read.
+        let mut own = memory.as_ref().filter(|_| len > 0).map(Share::another);
+        let part_len = len.min(LATER_PART_BYTES + longest).min(COUNTED_MAX);
+        if let Some(own) = &mut own
+            && !own.wait_for(part_len).await
+        {
+            // `TIMED_OUT`, so that the client does not retry: this may answer an applied write.
+            return Err(status::TIMED_OUT.into());
+        }
+        // A separate task acquires the permit. This stream is not polled while the client does not
+        // read, and would block the permit. When the call is cancelled, the `JoinSet` aborts the
+        // task.
+        let mut reading = JoinSet::new();
+        reading.spawn(async move {
+            let place = READERS.acquire().await;
+            let read = move || {
+                let _place = place;
+                (next(), next)
+            };
+            tokio::task::spawn_blocking(read).await
+        });
+        let read = reading.join_next().await.and_then(Result::ok).and_then(Result::ok);
+        let (part, next) = read.ok_or_else(|| Status::from(status::STOPPED))?;
+        let part = part?;
+        let part_len = part.as_ref().map_or(0, Bytes::len);
+        match (len.checked_sub(part_len), part) {
+            (Some(left), Some(part)) => Ok(Some(((part, own), (left, next, memory)))),
+            (Some(0), None) => Ok(None),
+            _ => {
+                let text = "metastore: an answer does not have its announced length; please report this bug";
+                Err(Status::internal(text))
+            }
+        }
+    })
+}
+
+fn put_prefix(out: &mut BytesMut, len: u32) {
+    out.put_u8(0);
+    out.put_u32(len);
+}
+
+fn trailers(status: &Status) -> Polled {
+    let mut trailers = HeaderMap::with_capacity(2);
+    if status.code() == Code::Ok {
+        trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
+    } else if let Err(unsendable) = status.add_header(&mut trailers) {
+        return Poll::Ready(Some(Err(unsendable)));
+    }
+    Poll::Ready(Some(Ok(Frame::trailers(trailers))))
+}
+
+/// The body of a unary call: one message.
+pub struct ReplyBody {
+    parts: Parts,
+    has_ended: bool,
+}
+
+impl ReplyBody {
+    pub fn of(reply: Reply) -> Result<Self, Status> {
+        Ok(Self { parts: Parts::of(reply)?, has_ended: false })
+    }
+}
+
+impl Body for ReplyBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
+        if self.has_ended {
+            return Poll::Ready(None);
+        }
+        let ended = match ready!(self.parts.poll_frame(cx)) {
+            Some(Ok(part)) => return Poll::Ready(Some(Ok(Frame::data(part)))),
+            None => Status::ok(""),
+            Some(Err(status)) => status,
+        };
+        self.has_ended = true;
+        trailers(&ended)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.has_ended
+    }
+}
+
+/// The body of a streaming call: messages as the handler makes them.
+pub struct StreamBody {
+    replies: Replies,
+    /// Short messages that go out in one frame.
+    joined: BytesMut,
+    /// A long message that goes out after them.
+    long: Option<Parts>,
+    /// The status of the call, once the handler has ended the stream.
+    end: Option<Status>,
+    has_ended: bool,
+    count: Count,
+}
+
+impl StreamBody {
+    pub fn new(replies: Replies, count: Count) -> Self {
+        let (joined, long) = (BytesMut::new(), None);
+        Self { replies, joined, long, end: None, has_ended: false, count }
+    }
+
+    fn take(&mut self, reply: Reply) {
+        (self.count)(reply.len());
+        if reply.len() > COPIED_MAX || reply.later.is_some() {
+            match Parts::of(reply) {
+                Ok(parts) => self.long = Some(parts),
+                Err(status) => self.end = Some(status),
+            }
+            return;
+        }
+        put_prefix(&mut self.joined, reply.len() as u32);
+        self.joined.put_slice(&reply.head);
+        self.joined.put_slice(&reply.body);
+        reply.rest.iter().for_each(|part| self.joined.put_slice(part));
+    }
+
+    /// Takes the messages that are ready, until they fill a frame.
+    fn gather(&mut self, cx: &mut Context<'_>) {
+        while self.long.is_none() && self.end.is_none() && self.joined.len() < JOINED_BYTES {
+            match self.replies.as_mut().poll_next(cx) {
+                Poll::Ready(Some(Ok(reply))) => self.take(reply),
+                Poll::Ready(Some(Err(status))) => self.end = Some(status),
+                Poll::Ready(None) => self.end = Some(Status::ok("")),
+                Poll::Pending => return,
+            }
+        }
+    }
+}
+
+impl Body for StreamBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
+        loop {
+            self.gather(cx);
+            if !self.joined.is_empty() {
+                let joined = self.joined.split().freeze();
+                return Poll::Ready(Some(Ok(Frame::data(joined))));
+            }
+            match self.long.as_mut().map(|long| long.poll_frame(cx)) {
+                Some(Poll::Pending) => return Poll::Pending,
+                Some(Poll::Ready(Some(Ok(part)))) => {
+                    return Poll::Ready(Some(Ok(Frame::data(part))));
+                }
+                Some(Poll::Ready(None)) => self.long = None,
+                Some(Poll::Ready(Some(Err(status)))) => {
+                    (self.long, self.end) = (None, Some(status));
+                }
+                None if self.has_ended => return Poll::Ready(None),
+                None => {
+                    let Some(status) = &self.end else { return Poll::Pending };
+                    let last = trailers(status);
+                    self.has_ended = true;
+                    return last;
+                }
+            }
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.has_ended
+    }
+}
+
+#[cfg(test)]
+#[path = "response_body_tests.rs"]
+mod tests;

@@ -1,0 +1,304 @@
+//! What all serving threads share: the member's identity and settings, and the parts of the replica that
+//! requests use.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use arc_swap::{ArcSwap, Guard};
+use metastore_proto::config::{LogLevel, Mistake, Settings, Warning};
+use metastore_proto::rpcs::Kind;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep};
+use tonic::{Code, Status};
+
+use super::read_pools::Lines;
+use super::read_rounds::ReadRounds;
+use crate::api::limits::{Budget, Busiest, Held, Places, Rates};
+use crate::api::status;
+use crate::api::telemetry::abuse::Abuse;
+use crate::api::telemetry::metrics::Metrics;
+use crate::api::telemetry::record::CallRecord;
+use crate::api::telemetry::slow::SlowCalls;
+use crate::api::telemetry::traces::Traces;
+use crate::api::transport::{Peer, Peers};
+use crate::api::wire::partial_requests::Arrivals;
+use crate::clock;
+use crate::domain::cluster::member::Member;
+use crate::replica::{Board, Inbox, LeaseKeeper, Proposer, Quota, Reader, Role, Unfit};
+
+/// Memory for answers that wait for their clients.
+const ANSWER_BYTES: usize = 64 << 20;
+/// The part of [`ANSWER_BYTES`] that each client gets, however much other clients hold.
+const ANSWER_BYTES_ALWAYS: usize = 64 << 10;
+
+#[derive(Debug)]
+pub struct Context {
+    pub identity: Identity,
+    settings: ArcSwap<Settings>,
+    pub proposer: Proposer,
+    pub board: Arc<Board>,
+    pub inbox: Arc<Inbox>,
+    pub leases: Arc<LeaseKeeper>,
+    pub quota: Arc<Quota>,
+    pub reader: Reader,
+    /// Linearizable reads that wait.
+    pub reads: ReadRounds,
+    pub lines: Lines,
+    pub metrics: Arc<Metrics>,
+    pub arrivals: Arc<Arrivals>,
+    pub abuse: Abuse,
+    pub reclaim: Reclaim,
+    /// Memory for answers that clients have not taken yet.
+    pub answers: Arc<Budget>,
+    pub rates: Rates,
+    pub places: Arc<Places>,
+    pub busiest: Busiest,
+    pub slow: SlowCalls,
+    pub traces: Traces,
+    pub peers: Peers,
+    /// Held by the leader from the check of a change of members until its outcome.
+    pub(crate) changing_members: tokio::sync::Mutex<()>,
+    is_leaderless: Notify,
+    is_unfit: Notify,
+    pub hooks: Hooks,
+    /// The variables that the sidecar sent last. Locked while settings change.
+    pub(super) handed: Mutex<Option<Variables>>,
+}
+
+/// Names and texts of variables.
+pub type Variables = Vec<(String, String)>;
+
+/// Settings with warnings, or every mistake in them.
+pub type Reading = Result<(Settings, Vec<Warning>), Vec<Mistake>>;
+
+/// Callbacks into the process, which has the environment and the log.
+#[derive(Debug, Clone, Copy)]
+pub struct Hooks {
+    /// Reads the environment again, with these lines in place of the file.
+    pub read: fn(Option<Variables>) -> Reading,
+    pub log_level: fn(LogLevel),
+    /// Takes the revision when the log is replayed.
+    pub replayed: fn(i64),
+}
+
+/// What a new context is made of.
+#[derive(Debug)]
+pub struct Parts {
+    pub identity: Identity,
+    pub settings: Settings,
+    pub hooks: Hooks,
+    pub proposer: Proposer,
+    pub board: Arc<Board>,
+    pub inbox: Arc<Inbox>,
+    pub leases: Arc<LeaseKeeper>,
+    pub quota: Arc<Quota>,
+    pub reader: Reader,
+    pub metrics: Arc<Metrics>,
+    pub traces: Traces,
+    pub reclaim: Reclaim,
+}
+
+impl Context {
+    pub fn new(parts: Parts) -> Self {
+        let Parts { identity, settings, hooks, .. } = parts;
+        parts.metrics.durations.set_slow(settings.warnings.apply_duration);
+        Self {
+            identity,
+            proposer: parts.proposer,
+            board: parts.board,
+            inbox: parts.inbox,
+            leases: parts.leases,
+            quota: parts.quota,
+            reader: parts.reader,
+            reads: ReadRounds::default(),
+            lines: Lines::default(),
+            metrics: parts.metrics,
+            arrivals: Arc::default(),
+            abuse: Abuse::default(),
+            reclaim: parts.reclaim,
+            answers: Budget::new(ANSWER_BYTES, ANSWER_BYTES_ALWAYS, Held::Answers),
+            rates: Rates::new(&settings.rates),
+            places: Arc::default(),
+            busiest: Busiest::default(),
+            slow: SlowCalls::default(),
+            traces: parts.traces,
+            peers: Peers::default(),
+            changing_members: tokio::sync::Mutex::default(),
+            is_leaderless: Notify::new(),
+            is_unfit: Notify::new(),
+            hooks,
+            handed: Mutex::default(),
+            settings: ArcSwap::from_pointee(settings),
+        }
+    }
+
+    /// Whether this member is connected to `member`, and got a packet from it within two election
+    /// timeouts.
+    pub fn is_connected(&self, member: u64) -> bool {
+        let timeout = 2 * self.settings().raft.election_timeout.as_millis();
+        let since = clock::monotonic_ms() - i64::try_from(timeout).unwrap_or(i64::MAX);
+        let speaks = |peer: Arc<Peer>| peer.is_linked() && peer.heard_at() > since.max(0);
+        self.peers.get(member).is_some_and(speaks)
+    }
+
+    /// Whether another member leads, as far as this one knows, and cannot be reached.
+    pub fn has_lost_leader(&self) -> bool {
+        let leader = self.board.leader();
+        ![0, self.identity.member_id].contains(&leader) && !self.is_connected(leader)
+    }
+
+    /// Returns the error that ends a stream, when its client should go to another member: this one is unfit, or has known
+    /// no leader for three election timeouts and the client `needs_leader`.
+    pub async fn dismissal(&self, needs_leader: bool) -> Status {
+        loop {
+            let leaderless = self.is_leaderless.notified();
+            tokio::select! {
+                () = leaderless, if needs_leader => return status::NO_LEADER.into(),
+                () = self.is_unfit.notified() => match self.board.unfit() {
+                    // Kubernetes knows this error, and opens its watches again.
+                    Some(_) if needs_leader => return status::NO_LEADER.into(),
+                    Some(why) => return status::unfit(why),
+                    None => {}
+                },
+            }
+        }
+    }
+
+    /// Wakes the callers of [`Self::dismissal`]. One task runs this for all streams.
+    pub async fn watch_for_leader(self: Arc<Self>) {
+        let (mut since, mut has_hung) = (Instant::now(), false);
+        loop {
+            let timeout = self.settings().raft.election_timeout;
+            sleep(timeout).await;
+            if self.board.leader() != 0 {
+                since = Instant::now();
+            } else if since.elapsed() >= 3 * timeout {
+                self.is_leaderless.notify_waiters();
+            }
+            let unfit = self.board.unfit();
+            if unfit.is_some() {
+                self.is_unfit.notify_waiters();
+            }
+            // The consensus thread logs the other reasons, and cannot log this one.
+            let hangs = unfit == Some(Unfit::DiskHangs);
+            match (std::mem::replace(&mut has_hung, hangs), hangs) {
+                (false, true) => {
+                    let operation = self.board.operation().0.name();
+                    tracing::error!(
+                        operation,
+                        "the disk of this member hangs, so it refuses clients; check the disk"
+                    );
+                }
+                (true, false) => tracing::info!("the disk answers again"),
+                _ => {}
+            }
+        }
+    }
+
+    /// Keeps the clock of leases running while the process runs. Never returns.
+    pub async fn run_lease_clock(self: Arc<Self>) {
+        let timeout = self.settings().raft.election_timeout;
+        let span_ms = i64::try_from((timeout / 3).as_millis()).unwrap_or(i64::MAX);
+        loop {
+            self.leases.keep_running(clock::monotonic_ms(), span_ms);
+            sleep(timeout / 10).await;
+        }
+    }
+
+    /// Updates the statistics of clients once a second. Never returns.
+    pub async fn count_seconds(self: Arc<Self>) {
+        loop {
+            sleep(Duration::from_secs(1)).await;
+            self.rates.tidy();
+            self.places.count_second();
+            self.busiest.sample(&self.rates);
+        }
+    }
+
+    /// The settings in force. Some may change while core runs, so a value must not be kept for long.
+    pub fn settings(&self) -> Guard<Arc<Settings>> {
+        self.settings.load()
+    }
+
+    pub(crate) fn set(&self, settings: Settings) {
+        self.metrics.durations.set_slow(settings.warnings.apply_duration);
+        self.settings.store(Arc::new(settings));
+    }
+
+    /// Records the end of a finite call in the log of slow calls, the metrics and the traces.
+    pub(crate) fn ended(&self, record: &Arc<CallRecord>, code: Code) {
+        let took = Duration::from_micros(record.took_us().into());
+        let is_slow = record.rpc.rpc.kind == Kind::Unary
+            && took > self.settings().warnings.unary_request_duration;
+        if is_slow {
+            record.note_late_members(&self.board);
+            self.slow.take(record, code);
+        }
+        self.metrics.stages(record);
+        self.traces.ended(record, code, is_slow);
+    }
+
+    /// Whether this member is a learner that waits for an operator to promote it. A learner that
+    /// replaces a lost volume does not count: it is unfit until it is promoted automatically.
+    pub fn serves_as_learner(&self) -> bool {
+        let own = |member: &Member| member.id == self.identity.member_id;
+        self.board.role() == Role::Learner
+            && self.board.members().iter().any(|member| own(member) && !member.is_joining)
+    }
+
+    /// All metrics in the Prometheus text format.
+    pub fn metrics_text(&self) -> String {
+        self.metrics.render(&self.board, &self.leases, &self.rates, self.quota.physical_bytes())
+    }
+
+    /// How long a request may wait for consensus: as in etcd, 5 s and two election timeouts.
+    pub fn request_timeout(&self) -> Duration {
+        Duration::from_secs(5) + 2 * self.settings().raft.election_timeout
+    }
+
+    /// The longest message that is accepted from a client, in bytes.
+    pub fn max_message_bytes(&self) -> usize {
+        self.settings().limits.max_request_bytes + (512 << 10)
+    }
+
+    /// The shortest time to live of a lease, in seconds: one and a half election timeouts, rounded up.
+    pub fn min_lease_ttl(&self) -> i64 {
+        let millis = self.settings().raft.election_timeout.as_millis() * 3 / 2;
+        i64::try_from(millis.div_ceil(1000)).unwrap_or(i64::MAX)
+    }
+}
+
+/// How far the disk space of compacted history has been freed. The thread `reclaim` frees it.
+#[derive(Debug)]
+pub struct Reclaim {
+    /// Requests wait until the space up to this revision is freed. Core frees it at once, even if
+    /// the gain is small.
+    pub wanted: AtomicI64,
+    pub done: watch::Receiver<Freed>,
+}
+
+/// The space of compacted history that has been freed.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Freed {
+    /// Up to this revision.
+    pub revision: i64,
+    /// The disk was too full to free more. Core tries again each second.
+    pub lacks_room: bool,
+}
+
+impl Reclaim {
+    /// Waits until the space up to `revision` has been freed, or until the disk is too full to free
+    /// it, because that wait might never end. Returns `false` if the member stops first.
+    pub async fn wait(&self, revision: i64) -> bool {
+        self.wanted.fetch_max(revision, Ordering::AcqRel);
+        self.done.clone().wait_for(|it| it.revision >= revision || it.lacks_room).await.is_ok()
+    }
+}
+
+#[derive(Debug, Clone)]
+pub struct Identity {
+    pub cluster_id: u64,
+    pub member_id: u64,
+}

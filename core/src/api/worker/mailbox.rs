@@ -1,0 +1,58 @@
+//! What the consensus thread has for one serving thread: answers, events, and reads that may go on.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::domain::Event;
+use crate::replica::{Answer, EventBatch};
+
+/// Bytes of events that may wait in a mailbox. Beyond this they are dropped, and the watchers of the
+/// thread read them from the store.
+const EVENT_BYTES_MAX: usize = 64 << 20;
+
+/// The mailbox of a serving thread. The consensus thread may fill it several times before the serving
+/// thread empties it.
+#[derive(Debug, Default)]
+pub struct Mailbox {
+    mail: Mutex<Mail>,
+    arrived: Notify,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Mail {
+    pub(crate) answers: Vec<Answer>,
+    /// Rounds of linearizable reads that have ended.
+    pub(super) rounds: Vec<u64>,
+    pub(super) batches: Vec<Arc<EventBatch>>,
+    event_bytes: usize,
+    /// Events up to this revision were dropped.
+    pub(super) gap: i64,
+}
+
+impl Mailbox {
+    /// Adds answers and events. If the events exceed the bound, all that wait are dropped.
+    pub fn deliver(&self, answers: Vec<Answer>, round: Option<u64>, batches: &[Arc<EventBatch>]) {
+        let mut mail = self.mail.lock();
+        mail.answers.extend(answers);
+        mail.rounds.extend(round);
+        for batch in batches {
+            mail.event_bytes += batch.events.iter().map(Event::weight).sum::<usize>();
+            mail.batches.push(Arc::clone(batch));
+        }
+        if mail.event_bytes > EVENT_BYTES_MAX {
+            mail.gap = mail.batches.last().map_or(mail.gap, |batch| batch.revision);
+            mail.batches.clear();
+            mail.event_bytes = 0;
+        }
+        drop(mail);
+        self.arrived.notify_one();
+    }
+
+    /// Waits for mail, and takes all of it.
+    pub(crate) async fn take(&self) -> Mail {
+        self.arrived.notified().await;
+        std::mem::take(&mut *self.mail.lock())
+    }
+}

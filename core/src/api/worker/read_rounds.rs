@@ -1,0 +1,163 @@
+//! Batches linearizable reads into rounds. Each round asks the replica for one read index, and the
+//! reads that begin meanwhile form the next round. So the consensus thread gets one request per
+//! round, however many clients read.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::replica::{Inbox, Input, Unavailable};
+
+/// The rounds of a member. Each has a number, one more than the one before.
+#[derive(Debug, Default)]
+pub struct ReadRounds(Mutex<Rounds>);
+
+#[derive(Debug, Default)]
+struct Rounds {
+    /// The newest round that has asked for a read index.
+    asked: u64,
+    /// The serving threads with reads of that round. Empty: the round has its answer.
+    threads: Vec<usize>,
+    /// The serving threads with reads of the next round.
+    next: Vec<usize>,
+}
+
+/// The round of a read.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Joined {
+    pub round: u64,
+    /// No round waits for its answer, and no read of this thread waits: the caller has to call [`ReadRounds::ask`] soon.
+    pub is_first: bool,
+}
+
+impl ReadRounds {
+    /// A read begins on a serving thread.
+    pub fn join(&self, thread: usize) -> Joined {
+        let mut rounds = self.0.lock();
+        let is_new = !rounds.next.contains(&thread);
+        if is_new {
+            rounds.next.push(thread);
+        }
+        // The first read of each thread asks, because the thread with the round's first read may be
+        // busy.
+        Joined { round: rounds.asked + 1, is_first: is_new && rounds.threads.is_empty() }
+    }
+
+    /// Asks for the read index of the next round, unless an earlier round waits for its answer.
+    pub fn ask(&self, inbox: &Inbox) -> Result<(), Unavailable> {
+        self.0.lock().ask(inbox)
+    }
+
+    /// Ends the newest round, and asks for the read index of the next round. Returns the serving
+    /// threads with reads of the round that ended.
+    pub fn end(&self, inbox: &Inbox) -> Vec<usize> {
+        let mut rounds = self.0.lock();
+        let ended = std::mem::take(&mut rounds.threads);
+        let _stopping = rounds.ask(inbox);
+        ended
+    }
+}
+
+impl Rounds {
+    fn ask(&mut self, inbox: &Inbox) -> Result<(), Unavailable> {
+        if self.threads.is_empty() && !self.next.is_empty() {
+            inbox.put(Input::Read { round: self.asked + 1 })?;
+            self.asked += 1;
+            self.threads = std::mem::take(&mut self.next);
+        }
+        Ok(())
+    }
+}
+
+/// The reads of one serving thread that wait for the end of their round.
+#[derive(Debug, Default)]
+pub(super) struct WaitingReads {
+    /// The newest round that has ended.
+    ended: AtomicU64,
+    /// For rounds with even and with odd numbers: only two rounds have reads that wait.
+    bells: [Notify; 2],
+}
+
+impl WaitingReads {
+    /// Returns when the round has ended.
+    pub(crate) async fn until(&self, round: u64) {
+        loop {
+            // A notification counts from now on, also before this is polled.
+            let rung = self.bell(round).notified();
+            if self.ended.load(Ordering::Acquire) >= round {
+                return;
+            }
+            rung.await;
+            // The notification may be for the round before the last one.
+        }
+    }
+
+    pub(crate) fn end(&self, round: u64) {
+        self.ended.store(round, Ordering::Release);
+        self.bell(round).notify_waiters();
+    }
+
+    fn bell(&self, round: u64) -> &Notify {
+        let [even, odd] = &self.bells;
+        if round.is_multiple_of(2) { even } else { odd }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    fn asked(inbox: &Inbox) -> Vec<u64> {
+        let mut inputs = Vec::new();
+        inbox.take(&mut inputs, Duration::ZERO);
+        let round = |input| match input {
+            Input::Read { round } => round,
+            other => panic!("{other:?}"),
+        };
+        inputs.into_iter().map(round).collect()
+    }
+
+    #[test]
+    fn a_round_has_the_reads_that_began_before_it_asked() {
+        let (rounds, inbox) = (ReadRounds::default(), Inbox::default());
+        let join = |thread| {
+            let Joined { round, is_first } = rounds.join(thread);
+            (round, is_first)
+        };
+        assert_eq!([join(0), join(1), join(0)], [(1, true), (1, true), (1, false)]);
+        rounds.ask(&inbox).unwrap();
+        assert_eq!(asked(&inbox), [1]);
+        assert_eq!([join(1), join(2)], [(2, false); 2], "it asks as soon as the first one ends");
+        rounds.ask(&inbox).unwrap();
+        assert!(asked(&inbox).is_empty(), "one waits for its answer");
+        assert_eq!(rounds.end(&inbox), [0, 1]);
+        assert_eq!(asked(&inbox), [2]);
+        assert_eq!(rounds.end(&inbox), [1, 2]);
+        assert_eq!(join(0), (3, true));
+    }
+
+    #[tokio::test]
+    async fn a_read_waits_for_the_end_of_its_round() {
+        let reads = WaitingReads::default();
+        let mut first = Box::pin(reads.until(1));
+        let mut second = Box::pin(reads.until(2));
+        let none = Duration::ZERO;
+        assert!(tokio::time::timeout(none, &mut first).await.is_err());
+        assert!(tokio::time::timeout(none, &mut second).await.is_err());
+        reads.end(1);
+        first.await;
+        assert!(tokio::time::timeout(none, &mut second).await.is_err());
+        let mut fourth = Box::pin(reads.until(4));
+        assert!(tokio::time::timeout(none, &mut fourth).await.is_err());
+        reads.end(2);
+        second.await;
+        reads.until(2).await;
+        assert!(
+            tokio::time::timeout(none, &mut fourth).await.is_err(),
+            "it has the bell of round 2"
+        );
+    }
+}

@@ -1,0 +1,290 @@
+//! Connects one serving thread with the replica. Holds the requests that wait for an outcome, the
+//! watchers, and the mail of the consensus thread.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use metastore_proto::rpcs::Class;
+use tokio::task::yield_now;
+use tokio::time::{Instant, timeout};
+use tonic::Status;
+
+use super::context::Context;
+use super::mailbox::Mailbox;
+use super::read_rounds::{Joined, WaitingReads};
+use super::waiting::Waiting;
+use super::watchers::watching::Watching;
+use crate::api::limits::Place;
+use crate::api::status;
+use crate::api::telemetry::durations::Request;
+use crate::api::telemetry::record::{CallRecord, Stage};
+use crate::clock;
+use crate::domain::alarm::{AlarmCause, Alarms};
+use crate::domain::effects::Response;
+use crate::domain::{Command, Rejection};
+use crate::replica::{Board, Input, Outcome, Unavailable, Unfit};
+
+/// The timeout for a place in the queue, unless METASTORE_RATE_LIMIT_WAIT is longer. A client that
+/// sends a burst exceeds no rate limit, and a disk may stall for seconds.
+const PLACE_PATIENCE: Duration = Duration::from_secs(5);
+
+/// The state of one serving thread. Other threads use only its mailbox. The threads `admin` and
+/// `peers` each have an edge too, without watchers. The main thread shares the edge of `admin`.
+#[derive(Debug)]
+pub struct Edge {
+    pub context: Arc<Context>,
+    pub watching: Watching,
+    mailbox: Arc<Mailbox>,
+    thread: usize,
+    is_waking: Arc<AtomicBool>,
+    proposals: Arc<Waiting<Outcome, Option<Place>>>,
+    reads: WaitingReads,
+    /// Finite calls in flight, so no watch or keep-alive streams. A shutdown waits for these calls.
+    pub finite_calls: AtomicUsize,
+}
+
+impl Edge {
+    pub fn new(number: usize, context: Arc<Context>, mailbox: Arc<Mailbox>) -> Arc<Self> {
+        Arc::new(Self {
+            watching: Watching::new(&context),
+            context,
+            mailbox,
+            thread: number,
+            is_waking: Arc::default(),
+            proposals: Waiting::new(number),
+            reads: WaitingReads::default(),
+            finite_calls: AtomicUsize::new(0),
+        })
+    }
+
+    /// Passes events from the mailbox to the watchers, and answers to the waiting requests. Never
+    /// returns.
+    pub async fn hand_out(self: Arc<Self>) {
+        loop {
+            let mail = self.mailbox.take().await;
+            // Events first: a client that has the answer to its write may ask for the progress of its
+            // watchers at once, and they must have the event by then.
+            if mail.gap > 0 {
+                self.watching.gap(mail.gap);
+            }
+            for batch in &mail.batches {
+                self.watching.deliver(batch);
+            }
+            for answer in mail.answers {
+                self.proposals.answer(answer.counter, answer.outcome);
+            }
+            for round in mail.rounds {
+                self.reads.end(round);
+            }
+        }
+    }
+
+    /// Replicates a command and waits until it is applied. Returns its response, and the newest
+    /// revision at that moment. A command for which there is no space is refused here, so that it
+    /// takes no space in the raft log.
+    ///
+    /// If `call` is `None`, the member itself proposes the command, and does not wait for a place
+    /// in the queue.
+    pub async fn propose(
+        &self,
+        call: Option<&CallRecord>,
+        command: Command,
+    ) -> Result<(Response, i64), Status> {
+        let board = &self.context.board;
+        if board.has_alarms() && command.grows() {
+            Alarms::new(board.alarms()).refuse_growth().map_err(status::rejected)?;
+        }
+        if let Err(cause) = self.context.quota.reserve_growth(&command) {
+            if cause == AlarmCause::Disk && board.is_spare() {
+                return Err(status::unfit_to_write(Unfit::DiskFull));
+            }
+            self.raise_no_space(cause).await;
+            return Err(status::rejected(Rejection::NoSpace));
+        }
+        let needed = self.bytes_for_deletes(&command).await?;
+        let (result, revision) = self.replicate(call, command, needed).await?;
+        Ok((result.map_err(status::rejected)?, revision))
+    }
+
+    /// The first refused request proposes the alarm NOSPACE, and returns its error after that.
+    async fn raise_no_space(&self, cause: AlarmCause) {
+        if let Some((command, _proposing)) = self.context.quota.alarm_to_raise(cause) {
+            // If this fails, the next refused request tries again.
+            let _tried = self.replicate(None, command, 0).await;
+        }
+    }
+
+    /// Bytes of disk space that a command with deletes needs: for its entry in the raft log, and for
+    /// the history that it writes. History is not counted while there is space to delete every key.
+    async fn bytes_for_deletes(&self, command: &Command) -> Result<u64, Status> {
+        if !command.removes() {
+            return Ok(0);
+        }
+        if self.context.board.has_room_to_delete_all() {
+            return Ok(command.entry_bytes());
+        }
+        let quota = Arc::clone(&self.context.quota);
+        let needed = if command.needs_own_write() {
+            // The command may delete many keys, and each is read.
+            let command = command.clone();
+            let counting = tokio::task::spawn_blocking(move || quota.bytes_to_delete(&command));
+            counting.await.map_err(|_stopping| Status::from(status::STOPPED))?
+        } else {
+            quota.bytes_to_delete(command)
+        };
+        let needed = needed.map_err(|fault| status::fault(&fault))?;
+        needed.map(|history| history + command.entry_bytes()).ok_or_else(|| self.no_room())
+    }
+
+    /// Refuses a delete for which the disk has no space, and asks the sidecar for a compaction.
+    fn no_room(&self) -> Status {
+        self.context.board.room.note_refusal(clock::monotonic_ms());
+        status::rejected(Rejection::NoSpace)
+    }
+
+    /// Proposes a command and waits for its outcome. `needed` bytes of the disk are reserved until then.
+    async fn replicate(
+        &self,
+        call: Option<&CallRecord>,
+        command: Command,
+        needed: u64,
+    ) -> Result<(Result<Response, Rejection>, i64), Status> {
+        let context = &self.context;
+        let place = match call {
+            Some(call) => Some(self.place(call, &command).await?),
+            None => None,
+        };
+        let mut ticket = self.proposals.issue(place);
+        if needed > 0 && !context.quota.reserve_deletes(ticket.counter, needed) {
+            self.proposals.withdraw(ticket.counter);
+            return Err(self.no_room());
+        }
+        let _pending = Pending::on(&context.board);
+        let leaders = context.board.leader_changes();
+        let timer = context.metrics.durations.start(Request::from(&command));
+        let mut proposal = context.proposer.proposal(ticket.counter, command);
+        if let Some(call) = call {
+            proposal.trace = call.trace.filter(|trace| trace.is_sampled).map(|it| it.context());
+            call.pass(Stage::Proposed);
+        }
+        let is_idle = context.inbox.add(Input::Propose(proposal)).map_err(|unavailable| {
+            self.proposals.withdraw(ticket.counter);
+            context.board.room.release([ticket.counter].into_iter());
+            status::unavailable(unavailable)
+        })?;
+        if is_idle && !self.is_waking.swap(true, Ordering::Relaxed) {
+            let is_waking = Arc::clone(&self.is_waking);
+            self.after_arrivals(move |context| {
+                is_waking.store(false, Ordering::Relaxed);
+                context.inbox.wake();
+            });
+        }
+        let unavailable = match timeout(context.request_timeout(), ticket.answer()).await {
+            Ok(Some(Outcome::Decided { result, revision, times })) => {
+                timer.succeeded();
+                if let Some(call) = call {
+                    call.written(times);
+                }
+                return Ok((result, revision));
+            }
+            Ok(Some(Outcome::Unavailable(unavailable))) => unavailable,
+            Ok(None) => Unavailable::Stopping,
+            Err(_elapsed) if context.board.leader_changes() != leaders => Unavailable::LeaderFailed,
+            Err(_elapsed) if context.has_lost_leader() => Unavailable::ConnectionLost,
+            Err(_elapsed) => Unavailable::TimedOut,
+        };
+        context.metrics.proposals_failed.inc();
+        if let Some(call) = call {
+            call.pass(Stage::NoOutcome);
+        }
+        Err(status::unavailable(unavailable))
+    }
+
+    /// Calls `then` after this thread has taken all requests that have arrived, so that they form
+    /// one batch. It runs in its own task, because the first request may be cancelled while the
+    /// others still wait.
+    fn after_arrivals(&self, then: impl FnOnce(&Context) + Send + 'static) {
+        let context = Arc::clone(&self.context);
+        tokio::spawn(async move {
+            yield_now().await;
+            then(&context);
+        });
+    }
+
+    /// Takes a place in the queue to consensus.
+    async fn place(&self, call: &CallRecord, command: &Command) -> Result<Place, Status> {
+        let Context { places, rates, .. } = &*self.context;
+        let client = &call.connection.client;
+        let bytes = usize::try_from(command.entry_bytes()).unwrap_or(usize::MAX);
+        if call.rpc.rpc.class == Class::Free {
+            return self.urgent_place(call, bytes).await;
+        }
+        if let Some(place) = places.take(client, bytes) {
+            return Ok(place);
+        }
+        let _memory = rates.reserve_waiting(client, bytes, false).map_err(status::too_many)?;
+        // Subtracts the time for which a rate limit has delayed the call.
+        let patience = rates.patience().max(PLACE_PATIENCE).saturating_sub(call.waited());
+        let left = call.deadline.map(|deadline| deadline.duration_since(Instant::now()));
+        let patience = left.map_or(patience, |left| left.min(patience));
+        let place = places.wait(client, bytes, patience).await;
+        call.pass(Stage::Admitted);
+        place.map_err(status::too_many)
+    }
+
+    /// Takes a place in the queue for an urgent call, to which no rate limit applies. Waits at most
+    /// for the request timeout. If the client's deadline comes first, the client cancels the call.
+    async fn urgent_place(&self, call: &CallRecord, bytes: usize) -> Result<Place, Status> {
+        let Context { places, rates, .. } = &*self.context;
+        let client = &call.connection.client;
+        if let Some(place) = places.take_urgent(client, bytes) {
+            return Ok(place);
+        }
+        let _memory = rates.reserve_waiting(client, bytes, true).map_err(status::too_many)?;
+        let patience = self.context.request_timeout();
+        let place = places.stand_in_line(client, bytes, true, patience).await;
+        call.pass(if place.is_some() { Stage::Admitted } else { Stage::NoOutcome });
+        place.ok_or_else(|| status::unavailable(Unavailable::TimedOut))
+    }
+
+    /// Waits until the newest rows show every write that was acknowledged before this call.
+    pub async fn linearize(&self) -> Result<(), Status> {
+        let context = &self.context;
+        if context.board.reads_are_linear() {
+            return Ok(());
+        }
+        if let Some(why) = context.board.unfit() {
+            return Err(status::unfit(why));
+        }
+        let Joined { round, is_first } = context.reads.join(self.thread);
+        if is_first {
+            self.after_arrivals(|context| {
+                if context.reads.ask(&context.inbox).is_err() {
+                    context.metrics.read_indexes_failed.inc();
+                }
+            });
+        }
+        let ended = timeout(context.request_timeout(), self.reads.until(round)).await;
+        ended.map_err(|_elapsed| {
+            context.metrics.read_indexes_slow.inc();
+            status::unavailable(Unavailable::TimedOut)
+        })
+    }
+}
+
+/// Counts a proposal as pending while this lives.
+struct Pending<'b>(&'b AtomicUsize);
+
+impl<'b> Pending<'b> {
+    fn on(board: &'b Board) -> Self {
+        board.pending_proposals.fetch_add(1, Ordering::Relaxed);
+        Self(&board.pending_proposals)
+    }
+}
+
+impl Drop for Pending<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}

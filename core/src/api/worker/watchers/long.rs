@@ -1,0 +1,136 @@
+//! Sends a revision that has too many events to be kept in memory.
+//!
+//! A delete of all keys is one revision, a watcher gets a revision in one message, and gRPC sends the
+//! length of a message first. So the events are read once to find the watchers that get any of them and
+//! the length of each message, and again for each of these watchers while its client takes the message. A
+//! watcher that takes fragments gets a message for each slice.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+
+use super::encode;
+use crate::api::status;
+use crate::api::wire::response::{Later, Reply};
+use crate::domain::Event;
+use crate::domain::watch::{GroupId, Registry, Spec, WatcherId};
+use crate::replica::Wanted;
+use crate::replica::{LongEvents, Reader, Unreadable};
+
+/// Adds up the lengths of the messages that the watchers of a serving thread will get.
+#[derive(Debug)]
+pub(super) struct Measuring {
+    /// All watchers that wait for the revision.
+    pub watchers: Vec<WatcherId>,
+    registry: Registry,
+    /// The encoded length and the number of the events of each group.
+    sizes: HashMap<GroupId, (usize, u64)>,
+    events: LongEvents,
+}
+
+/// The events for watchers with the same range and filters.
+#[derive(Debug)]
+pub(super) struct Measured {
+    pub watchers: Vec<WatcherId>,
+    pub spec: Spec,
+    /// Length of the encoded events.
+    pub len: usize,
+    pub count: u64,
+}
+
+impl Measuring {
+    pub(crate) fn new(reader: &Reader, revision: i64, watchers: Vec<(Spec, WatcherId)>) -> Self {
+        let mut registry = Registry::default();
+        watchers.iter().for_each(|(spec, id)| registry.add(spec, *id));
+        registry.settle();
+        let watchers = watchers.into_iter().map(|(_, id)| id).collect();
+        let events = LongEvents::new(reader, revision);
+        Self { watchers, registry, sizes: HashMap::new(), events }
+    }
+
+    pub(super) fn events(&self) -> &LongEvents {
+        &self.events
+    }
+
+    /// Reads a slice. Returns whether another follows.
+    pub(super) fn step(&mut self) -> Result<bool, Unreadable> {
+        let Self { registry, sizes, events, .. } = self;
+        let mut found = Vec::new();
+        let slice = events.read(&mut |event| {
+            registry.find(event.key, &mut found);
+            Wanted::by(found.iter().filter_map(|id| registry.spec(*id)), event.is_delete)
+        })?;
+        for event in &slice {
+            registry.find(&event.key, &mut found);
+            for id in &found {
+                let spec = registry.spec(*id).filter(|spec| spec.wants(event.is_delete()));
+                if let Some(spec) = spec {
+                    let (len, count) = sizes.entry(*id).or_default();
+                    *len += encode::len(event, spec.prev_kv);
+                    *count += 1;
+                }
+            }
+        }
+        Ok(events.has_more())
+    }
+
+    /// The messages to send, after the last slice.
+    pub(super) fn finish(&self) -> Vec<Measured> {
+        let measured = self.sizes.iter().filter_map(|(id, &(len, count))| {
+            let spec = self.registry.spec(*id)?.clone();
+            Some(Measured { watchers: self.registry.watchers(*id).collect(), spec, len, count })
+        });
+        measured.collect()
+    }
+}
+
+/// Adds events of `len` bytes to `reply`. They are read while it is sent.
+pub(super) fn whole(reply: Reply, events: &LongEvents, spec: &Spec, len: usize) -> Reply {
+    let (mut events, spec) = (events.again(), spec.clone());
+    let next = move || {
+        if !events.has_more() {
+            return Ok(None);
+        }
+        read(&mut events, &spec).map(Some).map_err(|error| status::unreadable(&error))
+    };
+    Reply { later: Some(Later { len, longest: 0, next: Box::new(next) }), ..reply }
+}
+
+/// A revision that is being sent to a watcher that takes fragments.
+#[derive(Debug)]
+pub(super) struct Fragments {
+    pub watcher: WatcherId,
+    spec: Spec,
+    events: LongEvents,
+    /// Bytes that have not been sent yet.
+    left: usize,
+}
+
+impl Fragments {
+    pub(crate) fn new(watcher: WatcherId, events: &LongEvents, spec: Spec, len: usize) -> Self {
+        Self { watcher, spec, events: events.again(), left: len }
+    }
+
+    pub(crate) fn revision(&self) -> i64 {
+        self.events.revision()
+    }
+
+    pub(super) fn has_more(&self) -> bool {
+        self.left > 0
+    }
+
+    /// The next events. The result is empty if the slice has none for this watcher.
+    pub(crate) fn next(&mut self) -> Result<Bytes, Unreadable> {
+        let events = read(&mut self.events, &self.spec)?;
+        self.left = self.left.saturating_sub(events.len());
+        Ok(events)
+    }
+}
+
+/// Reads the next slice, and encodes the events that pass the range and the filters of `spec`.
+fn read(events: &mut LongEvents, spec: &Spec) -> Result<Bytes, Unreadable> {
+    let slice: Vec<Event> = events.read(&mut |event| {
+        Wanted::by(spec.range.contains(event.key).then_some(spec), event.is_delete)
+    })?;
+    Ok(encode::events(&slice, spec.prev_kv))
+}

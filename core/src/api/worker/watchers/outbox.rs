@@ -1,0 +1,115 @@
+//! The responses that wait to be sent on one stream, bounded in bytes.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use futures_util::Stream;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tonic::Status;
+
+use crate::api::wire::response::Reply;
+
+/// An outbox with this many bytes takes no more events. An outbox with fewer takes one more message of any
+/// length.
+const BYTES_MAX: usize = 1 << 20;
+
+/// The sending end of the queue, which watchers fill. [`Drain`] is the receiving end.
+#[derive(Debug, Default)]
+pub(crate) struct Outbox {
+    inner: Mutex<Inner>,
+    roomy: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    queue: VecDeque<Reply>,
+    bytes: usize,
+    waker: Option<Waker>,
+    end: Option<Option<Status>>,
+}
+
+impl Outbox {
+    /// Whether the outbox takes events.
+    pub(crate) fn has_room(&self) -> bool {
+        self.inner.lock().bytes < BYTES_MAX
+    }
+
+    /// Waits for room. The stream's next request is read after that, so a client that does not read cannot
+    /// fill the outbox with answers.
+    pub(crate) async fn room(&self) {
+        while !self.has_room() {
+            self.roomy.notified().await;
+        }
+    }
+
+    pub(crate) fn push(&self, reply: Reply) {
+        let mut inner = self.inner.lock();
+        inner.bytes += reply.held_len();
+        inner.queue.push_back(reply);
+        if let Some(waker) = inner.waker.take() {
+            waker.wake();
+        }
+    }
+
+    /// Ends the stream after the responses that wait, with an error if there is one.
+    pub(crate) fn end(&self, error: Option<Status>) {
+        let mut inner = self.inner.lock();
+        inner.end.get_or_insert(error);
+        if let Some(waker) = inner.waker.take() {
+            waker.wake();
+        }
+    }
+}
+
+/// The responses in the order in which they are sent. Calls `roomy` when a full outbox has room again, and
+/// `gone` when the stream has ended.
+pub(crate) struct Drain {
+    outbox: Arc<Outbox>,
+    roomy: Box<dyn Fn() + Send>,
+    gone: Box<dyn Fn() + Send>,
+}
+
+impl Drain {
+    pub(crate) fn new(
+        outbox: Arc<Outbox>,
+        roomy: Box<dyn Fn() + Send>,
+        gone: Box<dyn Fn() + Send>,
+    ) -> Self {
+        Self { outbox, roomy, gone }
+    }
+}
+
+impl Stream for Drain {
+    type Item = Result<Reply, Status>;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let mut inner = self.outbox.inner.lock();
+        if let Some(reply) = inner.queue.pop_front() {
+            let was_full = inner.bytes >= BYTES_MAX;
+            inner.bytes -= reply.held_len();
+            let has_room = was_full && inner.bytes < BYTES_MAX;
+            drop(inner);
+            if has_room {
+                self.outbox.roomy.notify_one();
+                (self.roomy)();
+            }
+            return Poll::Ready(Some(Ok(reply)));
+        }
+        match &mut inner.end {
+            Some(error) => Poll::Ready(error.take().map(Err)),
+            None => {
+                inner.waker = Some(cx.waker().clone());
+                Poll::Pending
+            }
+        }
+    }
+}
+
+impl Drop for Drain {
+    fn drop(&mut self) {
+        (self.gone)();
+    }
+}

@@ -1,0 +1,28 @@
+//! The members of the cluster.
+
+/// What the cluster knows of a member.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Member {
+    pub id: u64,
+    /// Empty until the member has started and published its name.
+    pub name: String,
+    pub peer_urls: Vec<String>,
+    pub client_urls: Vec<String>,
+    pub is_learner: bool,
+    /// The member is a learner that is promoted automatically when it has caught up.
+    pub is_joining: bool,
+    /// The number of its data directory (`bootstrap.rs`). 0: it was announced, and has not started.
+    pub volume: u64,
+}
+
+impl Member {
+    /// Whether a process has had this id, as far as the cluster knows. The first members count as started.
+    pub fn has_started(&self) -> bool {
+        !self.name.is_empty()
+    }
+
+    /// Whether other members reach it at one of these URLs.
+    pub fn is_at(&self, peer_urls: &[String]) -> bool {
+        self.peer_urls.iter().any(|url| peer_urls.contains(url))
+    }
+}

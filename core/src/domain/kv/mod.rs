@@ -1,0 +1,6 @@
+//! Keys, revisions and versions: the values that all rules share.
+
+pub mod key;
+pub mod revision;
+pub(super) mod totals;
+pub mod version;

@@ -1,0 +1,5 @@
+//! The state machine, which applies one command after the other.
+
+pub mod lookups;
+pub mod marks;
+pub mod state_machine;

@@ -1,0 +1,323 @@
+//! The log as the raft library reads it: the newest entries from memory, older ones from the disk.
+//!
+//! The library ends the process when its storage returns an error. So a read that fails returns no
+//! entries, and [`CachedLog::check_reads`] returns the fault to the driver.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeSet, VecDeque};
+
+use raft::eraftpb::{self, ConfState, Entry, EntryType, Snapshot};
+use raft::{GetEntriesContext, RaftState, Storage, StorageError};
+
+use super::interface::{HardState, LogEntry, LogStart, LogStore, LogWrite};
+use super::lineage::Lineage;
+use super::terms::{LogPosition, NUMBER_MAX, Terms};
+use crate::disk::faults::damaged;
+use crate::domain::Fault;
+
+/// Bytes of entries in memory. Older entries are read from the disk.
+const CACHE_BYTES_MAX: usize = 8 << 20;
+/// Bytes of entries for a read without a limit of its own. The library makes such a read before a
+/// campaign, when it looks for a change of members.
+const UNLIMITED_BYTES_MAX: u64 = 16 << 20;
+/// Bytes that one turn reads from the disk for followers. Without this bound, a follower that is
+/// far behind would delay the heartbeats. Its acknowledgement triggers the next read.
+const TURN_READ_MAX: u64 = 4 << 20;
+
+/// A [`LogStore`] with its newest entries in memory, along with the hard state, members and terms.
+pub(crate) struct CachedLog {
+    pub(crate) store: Box<dyn LogStore>,
+    /// The newest state. Its commit may be ahead of what is written.
+    pub(crate) hard_state: HardState,
+    /// A commit index that no crash can lose.
+    synced_commit: u64,
+    /// The members of the cluster.
+    pub(crate) configuration: ConfState,
+    terms: Terms,
+    pub(crate) lineage: Lineage,
+    /// The newest entries since the log was opened, without gaps, the newest one last.
+    cache: VecDeque<Entry>,
+    cache_bytes: usize,
+    /// Bytes that were read for other members since the turn began.
+    read_for_others: Cell<u64>,
+    /// The first read that failed since the last [`Self::check_reads`].
+    read_fault: RefCell<Option<Fault>>,
+    /// Members that need entries which are not in the log any more.
+    behind: RefCell<BTreeSet<u64>>,
+}
+
+impl CachedLog {
+    /// Reads what the log holds, and refuses a log that contradicts itself or the store. `applied`
+    /// is the newest entry whose changes are in the store.
+    pub(crate) fn open(
+        mut store: Box<dyn LogStore>,
+        configuration: ConfState,
+        lineage: &[u8],
+        applied: u64,
+    ) -> Result<Self, Fault> {
+        let LogStart { hard_state, terms } = store.load()?;
+        let refuse = |why: String| damaged(format!("{}: the raft log {why}", store.location()));
+        let (base, last) = (terms.base().index, terms.last().index);
+        if applied > last {
+            return Err(refuse(format!(
+                "ends at entry {last}, but entry {applied} is applied: the end of the log is lost"
+            )));
+        }
+        if applied < base {
+            return Err(refuse(format!(
+                "begins behind entry {base}, but only entry {applied} is applied: the entries \
+                 between them are lost"
+            ))
+            .of_rows());
+        }
+        check_terms(hard_state, &terms)
+            .map_err(|why| refuse(format!("contradicts itself: {why}")))?;
+        // A crash may have lost the newest commit. What is applied was committed.
+        let commit = hard_state.commit.max(applied).min(last);
+        Ok(Self {
+            lineage: Lineage::open(lineage, &terms, &*store)?,
+            store,
+            hard_state: HardState { commit, ..hard_state },
+            synced_commit: applied,
+            configuration,
+            terms,
+            cache: VecDeque::new(),
+            cache_bytes: 0,
+            read_for_others: Cell::new(0),
+            read_fault: RefCell::new(None),
+            behind: RefCell::default(),
+        })
+    }
+
+    /// Appends entries and the hard state, if that has changed. Durable after a sync of the store.
+    pub(crate) fn append(
+        &mut self,
+        entries: Vec<Entry>,
+        changed: Option<&eraftpb::HardState>,
+    ) -> Result<(), Fault> {
+        if let Some(state) = changed {
+            let &eraftpb::HardState { term, vote, commit, .. } = state;
+            self.hard_state = HardState { term, vote, commit };
+        }
+        let write = LogWrite {
+            entries: entries.iter().map(from_raft).collect(),
+            hard_state: self.hard_state,
+        };
+        self.store.append(&write)?;
+        self.cache(entries);
+        Ok(())
+    }
+
+    /// Writes and syncs the hard state, unless a commit index of at least `index` is durable.
+    pub(crate) fn sync_commit(&mut self, index: u64) -> Result<(), Fault> {
+        if self.synced_commit < index {
+            self.append(Vec::new(), None)?;
+            self.store.sync()?;
+            self.synced_commit = self.hard_state.commit;
+        }
+        Ok(())
+    }
+
+    /// Removes entries up to `index`. The newest `keep` of them stay, as far as they are in memory.
+    pub(crate) fn truncate(&mut self, index: u64, keep: u64) -> Result<(), Fault> {
+        let not_cached = self.cache.front().map_or(index, |first| first.index.saturating_sub(1));
+        let index = index.saturating_sub(keep).max(not_cached.min(index));
+        while self.cache.front().is_some_and(|first| first.index <= index) {
+            self.drop_oldest();
+        }
+        let gone = self.store.truncate(index)?;
+        self.terms.truncate(gone);
+        Ok(())
+    }
+
+    /// Resets the per-turn budget of disk reads for followers.
+    pub(crate) fn begin_turn(&mut self) {
+        self.read_for_others.set(0);
+    }
+
+    /// The members that were found to be behind since the last call.
+    pub(crate) fn take_behind(&mut self) -> BTreeSet<u64> {
+        std::mem::take(self.behind.get_mut())
+    }
+
+    /// Returns the fault of a read that has failed since the last call.
+    pub(crate) fn check_reads(&mut self) -> Result<(), Fault> {
+        self.read_fault.get_mut().take().map_or(Ok(()), Err)
+    }
+
+    fn cache(&mut self, entries: Vec<Entry>) {
+        for entry in entries {
+            while self.cache.back().is_some_and(|last| last.index >= entry.index) {
+                if let Some(replaced) = self.cache.pop_back() {
+                    self.cache_bytes -= replaced.data.len();
+                }
+            }
+            let position = LogPosition { index: entry.index, term: entry.term };
+            self.terms.append(position);
+            self.lineage.append(position, &entry.data);
+            self.cache_bytes += entry.data.len();
+            self.cache.push_back(entry);
+        }
+        while self.cache_bytes > CACHE_BYTES_MAX && self.cache.len() > 1 {
+            self.drop_oldest();
+        }
+    }
+
+    fn drop_oldest(&mut self) {
+        if let Some(dropped) = self.cache.pop_front() {
+            self.cache_bytes -= dropped.data.len();
+        }
+    }
+
+    fn cached(&self, index: u64) -> Option<&Entry> {
+        let first = self.cache.front()?.index;
+        self.cache.get(usize::try_from(index.checked_sub(first)?).ok()?)
+    }
+
+    /// Reads from the disk. Returns nothing when that fails, and keeps the fault.
+    fn read(&self, low: u64, high: u64, bytes_max: u64) -> Vec<Entry> {
+        let read = self.store.read(low, high, bytes_max).unwrap_or_else(|fault| {
+            self.read_fault.borrow_mut().get_or_insert(fault);
+            Vec::new()
+        });
+        read.into_iter().map(to_raft).collect()
+    }
+}
+
+/// Refuses terms and indexes that the raft library assumes cannot occur: it would panic or
+/// overflow.
+fn check_terms(hard_state: HardState, terms: &Terms) -> Result<(), String> {
+    if let Some(LogPosition { index, term }) = terms.step_back() {
+        return Err(format!("entry {index} has term {term}, and the entry before it a later one"));
+    }
+    let LogPosition { index, term } = terms.last();
+    if hard_state.term < term {
+        let newest = hard_state.term;
+        return Err(format!("it has an entry of term {term}, but the newest term is {newest}"));
+    }
+    if hard_state.term > NUMBER_MAX || index > NUMBER_MAX {
+        return Err(format!("a term or an index is above {NUMBER_MAX}"));
+    }
+    Ok(())
+}
+
+impl Storage for CachedLog {
+    fn initial_state(&self) -> raft::Result<RaftState> {
+        let HardState { term, vote, commit } = self.hard_state;
+        let hard_state = eraftpb::HardState { term, vote, commit, ..Default::default() };
+        Ok(RaftState::new(hard_state, self.configuration.clone()))
+    }
+
+    fn entries(
+        &self,
+        low: u64,
+        high: u64,
+        max_size: impl Into<Option<u64>>,
+        context: GetEntriesContext,
+    ) -> raft::Result<Vec<Entry>> {
+        if low <= self.terms.base().index {
+            return Err(raft::Error::Store(StorageError::Compacted));
+        }
+        let max_size = max_size.into().unwrap_or(UNLIMITED_BYTES_MAX);
+        let cached_from = self.cache.front().map_or(high, |first| first.index);
+        let mut entries = Vec::new();
+        if low < cached_from {
+            // Only reads for followers can be deferred to a later turn.
+            let (is_for_others, read) = (context.can_async(), self.read_for_others.get());
+            if is_for_others && read >= TURN_READ_MAX {
+                return Err(raft::Error::Store(StorageError::LogTemporarilyUnavailable));
+            }
+            entries = self.read(low, high.min(cached_from), max_size);
+            if is_for_others {
+                self.read_for_others.set(read + entries.iter().map(size_of).sum::<u64>());
+            }
+        }
+        let mut size: u64 = entries.iter().map(size_of).sum();
+        // Entries of the cache follow only when the disk returned every entry before them.
+        // Otherwise the next index is not in the cache, and the answer ends here.
+        for index in low + entries.len() as u64..high {
+            let Some(entry) = self.cached(index) else { break };
+            size += size_of(entry);
+            if size > max_size && !entries.is_empty() {
+                break;
+            }
+            entries.push(entry.clone());
+        }
+        Ok(entries)
+    }
+
+    fn term(&self, index: u64) -> raft::Result<u64> {
+        let is_gone = index < self.terms.base().index;
+        let missing = if is_gone { StorageError::Compacted } else { StorageError::Unavailable };
+        self.terms.of(index).ok_or(raft::Error::Store(missing))
+    }
+
+    fn first_index(&self) -> raft::Result<u64> {
+        Ok(self.terms.base().index + 1)
+    }
+
+    fn last_index(&self) -> raft::Result<u64> {
+        Ok(self.terms.last().index)
+    }
+
+    /// The library never sends a snapshot: a member that is behind fetches files itself.
+    fn snapshot(&self, _request_index: u64, to: u64) -> raft::Result<Snapshot> {
+        self.behind.borrow_mut().insert(to);
+        Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable))
+    }
+}
+
+/// Bytes that an entry adds to a message.
+fn size_of(entry: &Entry) -> u64 {
+    entry.data.len() as u64 + 24
+}
+
+fn to_raft(entry: LogEntry) -> Entry {
+    let mut raft = Entry::default();
+    raft.set_index(entry.index);
+    raft.set_term(entry.term);
+    raft.set_entry_type(match entry.kind {
+        1 => EntryType::EntryConfChange,
+        2 => EntryType::EntryConfChangeV2,
+        _ => EntryType::EntryNormal,
+    });
+    raft.set_data(entry.data);
+    raft
+}
+
+fn from_raft(entry: &Entry) -> LogEntry {
+    LogEntry {
+        index: entry.index,
+        term: entry.term,
+        kind: entry.get_entry_type() as u8,
+        data: entry.data.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::log::memory::MemoryLog;
+
+    #[test]
+    fn a_member_that_was_away_gets_a_bounded_part_of_the_log_in_a_turn() {
+        let mut log = MemoryLog::starting_at(1, 1);
+        let data = bytes::Bytes::from(vec![0; 1 << 20]);
+        let entry = |index| LogEntry { index, term: 1, kind: 0, data: data.clone() };
+        let hard_state = HardState { term: 1, vote: 0, commit: 1 };
+        log.append(&LogWrite { entries: (2..22).map(entry).collect(), hard_state }).unwrap();
+        let alone = ConfState::from((vec![1], vec![]));
+        let mut log = CachedLog::open(Box::new(log), alone, &[], 1).unwrap();
+        let read = |log: &CachedLog, can_wait| {
+            let get =
+                |index| log.entries(index, index + 1, None, GetEntriesContext::empty(can_wait));
+            (2..22).map_while(|index| get(index).ok()).count()
+        };
+        assert_eq!(read(&log, true), 4);
+        assert_eq!(read(&log, true), 0);
+        assert_eq!(read(&log, false), 20, "the member itself never waits");
+        log.begin_turn();
+        assert_eq!(read(&log, false), 20);
+        assert_eq!(read(&log, true), 4, "what the member reads for itself does not count");
+    }
+}

@@ -1,0 +1,297 @@
+//! The log of production: appends records to the active segment, and removes old segments.
+
+use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::contents::Contents;
+use super::directory::LogDirectory;
+use super::record::{Header, Record};
+use super::recovery::{Recovered, recover};
+use super::retirer::Retirer;
+use super::segment::Segment;
+use super::syncer::{self, Synced, Syncer};
+use crate::disk::ballast::Ballast;
+use crate::disk::faults::{damaged, io_fault};
+use crate::domain::Fault;
+use crate::raft::log::interface::{HardState, LogEntry, LogStart, LogStore, LogWrite};
+use crate::raft::log::terms::LogPosition;
+
+/// A segment with this many bytes is full.
+const SEGMENT_BYTES: u64 = 4 << 20;
+/// While the disk hangs, a full segment keeps growing, up to 16 times its usual size.
+const GROWN: u64 = 16;
+/// A record with this many bytes takes no further entry. Reading one entry reads its whole record.
+const RECORD_BYTES: u64 = 64 << 10;
+
+/// The raft log in segments.
+#[derive(Debug)]
+pub struct FileLog {
+    directory: LogDirectory,
+    /// Segments that are full, oldest first.
+    full: VecDeque<Segment>,
+    /// The segment that records are appended to.
+    active: Segment,
+    contents: Contents,
+    /// Every change is written to the log first, so the log frees the ballast on a full disk.
+    ballast: Arc<Ballast>,
+    syncer: Syncer,
+    retirer: Retirer,
+    last_sync_us: u64,
+}
+
+impl FileLog {
+    /// Creates a log in a new directory. Its first entry will follow `base`.
+    pub fn create(path: &Path, base: LogPosition, ballast: Arc<Ballast>) -> Result<Self, Fault> {
+        Self::create_with(path, base, ballast, SEGMENT_BYTES)
+    }
+
+    /// Opens an existing log, and reads all of it once.
+    pub fn open(path: &Path, ballast: Arc<Ballast>) -> Result<Self, Fault> {
+        Self::open_with(path, ballast, SEGMENT_BYTES)
+    }
+
+    /// Calls `wake` whenever a sync in the background has ended.
+    pub fn wake_when_synced(&self, wake: impl Fn() + Send + 'static) {
+        self.syncer.wake_when_done(Box::new(wake));
+    }
+
+    fn create_with(
+        path: &Path,
+        base: LogPosition,
+        ballast: Arc<Ballast>,
+        segment_bytes: u64,
+    ) -> Result<Self, Fault> {
+        std::fs::create_dir(path).map_err(|error| io_fault(path, "create", &error))?;
+        let (directory, _none) = LogDirectory::open(path, segment_bytes)?;
+        let hard_state = HardState { term: base.term, vote: 0, commit: base.index };
+        let active = directory.create(header(1, base, hard_state, true))?;
+        let contents = Contents::after(base, hard_state);
+        Self::new(directory, Recovered { full: VecDeque::new(), active, contents }, ballast)
+    }
+
+    fn open_with(path: &Path, ballast: Arc<Ballast>, segment_bytes: u64) -> Result<Self, Fault> {
+        let (directory, found) = LogDirectory::open(path, segment_bytes)?;
+        let recovered = recover(&directory, found)?;
+        Self::new(directory, recovered, ballast)
+    }
+
+    fn new(
+        directory: LogDirectory,
+        recovered: Recovered,
+        ballast: Arc<Ballast>,
+    ) -> Result<Self, Fault> {
+        let Recovered { full, active, contents } = recovered;
+        let (syncer, retirer) = (Syncer::start()?, Retirer::start(directory.clone())?);
+        Ok(Self { directory, full, active, contents, ballast, syncer, retirer, last_sync_us: 0 })
+    }
+
+    /// Removes every entry. The next one follows `base`, whose changes the store got by a transfer
+    /// of all rows. The hard state stays.
+    pub fn begin_anew(&mut self, base: LogPosition) -> Result<(), Fault> {
+        self.sync()?;
+        let hard_state = self.contents.hard_state.behind(base);
+        let number = self.active.header().number + 1;
+        let next = self.directory.create(header(number, base, hard_state, true))?;
+        self.full.push_back(std::mem::replace(&mut self.active, next));
+        self.contents = Contents::after(base, hard_state);
+        self.remove_oldest(self.full.len())?;
+        self.retirer.flush()
+    }
+
+    /// Rolls over to a new segment.
+    ///
+    /// The order matters. The full segment is marked as full only when the next one exists: then a
+    /// start notices when a segment is missing. The next one is used only when the full one is
+    /// durable: then only the newest segment can have a torn end.
+    fn begin_segment(&mut self) -> Result<(), Fault> {
+        let Contents { hard_state, terms, .. } = &self.contents;
+        let hard_state = *hard_state;
+        let number = self.active.header().number + 1;
+        let next = self.directory.create(header(number, terms.last(), hard_state, false))?;
+        self.active.append(&Record { is_last: true, hard_state, entries: Cow::default() })?;
+        self.sync()?;
+        self.full.push_back(std::mem::replace(&mut self.active, next));
+        Ok(())
+    }
+
+    /// Takes the result of a sync of the active segment.
+    fn take_sync(&mut self, done: Synced) -> Result<(), Fault> {
+        self.last_sync_us = done.took_us;
+        self.active.synced(done)
+    }
+
+    /// Whether to roll over to a new segment now. A rollover syncs, and would block the consensus
+    /// thread on a hung disk. So it is deferred while a sync hangs, up to 16 times the segment
+    /// size.
+    fn may_begin_segment(&mut self) -> Result<bool, Fault> {
+        let (is_ended, done) = self.syncer.poll_patiently()?;
+        if let Some(done) = done {
+            self.take_sync(done)?;
+        }
+        Ok(is_ended || self.active.end() >= GROWN * self.directory.segment_bytes)
+    }
+
+    fn append_record(&mut self, record: &Record<'_>) -> Result<(), Fault> {
+        if self.active.end() >= self.directory.segment_bytes && self.may_begin_segment()? {
+            self.begin_segment()?;
+        }
+        let offset = self.active.append(record)?;
+        let added = self.contents.add(self.active.header().number, offset, record);
+        added.map_err(|why| self.active.damaged(offset, &why))
+    }
+
+    /// The number of old segments that may go when the entries up to `index` are not needed: all
+    /// before the newest one that the log can begin with. It cannot begin with a segment when a
+    /// later record replaces entries from before that segment.
+    fn count_removable(&self, index: u64) -> usize {
+        let mut lowest = u64::MAX;
+        let mut newest_first = [&self.active].into_iter().chain(self.full.iter().rev());
+        let newer = newest_first.position(|segment| {
+            lowest = lowest.min(segment.lowest_entry());
+            let base = segment.header().base.index;
+            base <= index && base < lowest
+        });
+        newer.map_or(0, |newer| self.full.len() - newer)
+    }
+
+    /// Removes the oldest `count` segments in the background. A crash meanwhile leaves a log that
+    /// still has some of them.
+    fn remove_oldest(&mut self, count: usize) -> Result<(), Fault> {
+        self.retirer.retire(self.full.drain(..count).collect())
+    }
+
+    /// Reads entries from index `low` on and below `high`, up to the next point of the index: at
+    /// least one, and about 64 KiB or one large entry.
+    fn read_to_next_point(&self, low: u64, high: u64) -> Result<Vec<LogEntry>, Fault> {
+        let missing =
+            || damaged(format!("{}: entry {low} of the raft log is missing", self.location()));
+        let (point, end) = self.contents.index.find(low).ok_or_else(missing)?;
+        let mut segments = self.full.iter().chain([&self.active]);
+        let segment = segments.find(|it| it.header().number == point.segment);
+        let segment = segment.ok_or_else(missing)?;
+        let wanted = low..end.min(high);
+        let mut reader = segment.reader(point.offset)?;
+        let mut entries = Vec::new();
+        while low + (entries.len() as u64) < wanted.end {
+            let found = segment.read_next(&mut reader)?;
+            let torn = || segment.damaged(reader.offset(), "a record is damaged");
+            let read = found.ok_or_else(torn)?.record.entries.into_owned().into_iter();
+            entries.extend(read.filter(|entry| wanted.contains(&entry.index)));
+        }
+        Ok(entries)
+    }
+}
+
+impl LogStore for FileLog {
+    fn load(&mut self) -> Result<LogStart, Fault> {
+        let Contents { hard_state, terms, .. } = &self.contents;
+        Ok(LogStart { hard_state: *hard_state, terms: terms.clone() })
+    }
+
+    fn append(&mut self, write: &LogWrite) -> Result<(), Fault> {
+        self.ballast.before_write();
+        let hard_state = write.hard_state;
+        let mut left = write.entries.as_slice();
+        loop {
+            let (entries, later) = left.split_at(count_for_record(left));
+            self.append_record(&Record { is_last: false, hard_state, entries: entries.into() })?;
+            if later.is_empty() {
+                break;
+            }
+            left = later;
+        }
+        // A sync of a small write is much faster when the file already has its blocks. A new
+        // segment gets them here, a quarter at a time; a spare file has them all. Not for large
+        // writes: they come when many clients share a sync, and there the zeros would cost more
+        // than they save.
+        let quarter = self.directory.segment_bytes / 4;
+        if write.entries.iter().map(LogEntry::bytes).sum::<u64>() < quarter / 128 {
+            self.active.preallocate(quarter as usize);
+        }
+        Ok(())
+    }
+
+    fn start_sync(&mut self) -> Result<(), Fault> {
+        self.syncer.request(self.active.file(), self.active.end())
+    }
+
+    fn is_synced(&mut self) -> Result<bool, Fault> {
+        // There is no result if a rollover to a new segment has already taken it.
+        let (is_ended, done) = self.syncer.poll()?;
+        if let Some(done) = done {
+            self.take_sync(done)?;
+        }
+        Ok(is_ended)
+    }
+
+    fn sync(&mut self) -> Result<(), Fault> {
+        if let Some(done) = self.syncer.wait() {
+            self.take_sync(done)?;
+        }
+        // More may have been appended since the background sync began.
+        if !self.active.is_durable() {
+            let done = syncer::sync(self.active.file(), self.active.end());
+            self.take_sync(done)?;
+        }
+        Ok(())
+    }
+
+    fn location(&self) -> String {
+        self.directory.path().display().to_string()
+    }
+
+    fn bytes(&self) -> u64 {
+        self.full.iter().map(Segment::end).sum::<u64>() + self.active.end()
+    }
+
+    fn last_sync_us(&self) -> u64 {
+        self.last_sync_us
+    }
+
+    fn read(&self, low: u64, high: u64, bytes_max: u64) -> Result<Vec<LogEntry>, Fault> {
+        let mut read = Vec::new();
+        let mut bytes = 0;
+        while low + (read.len() as u64) < high {
+            for entry in self.read_to_next_point(low + read.len() as u64, high)? {
+                bytes += entry.bytes();
+                if bytes > bytes_max && !read.is_empty() {
+                    return Ok(read);
+                }
+                read.push(entry);
+            }
+        }
+        Ok(read)
+    }
+
+    fn truncate(&mut self, index: u64) -> Result<u64, Fault> {
+        self.remove_oldest(self.count_removable(index))?;
+        let first = self.full.front().unwrap_or(&self.active).header();
+        self.contents.index.truncate(first.number);
+        self.contents.terms.truncate(first.base.index);
+        Ok(self.contents.terms.base().index)
+    }
+}
+
+fn header(number: u64, base: LogPosition, hard_state: HardState, begins_anew: bool) -> Header {
+    Header { number, salt: rand::random(), base, hard_state, begins_anew }
+}
+
+/// The number of entries that the next record takes.
+fn count_for_record(entries: &[LogEntry]) -> usize {
+    let mut bytes = 0;
+    let last = entries.iter().position(|entry| {
+        bytes += entry.bytes();
+        bytes >= RECORD_BYTES
+    });
+    last.map_or(entries.len(), |last| last + 1)
+}
+
+#[cfg(test)]
+#[path = "file_log_tests.rs"]
+mod tests;
+
+#[cfg(test)]
+#[path = "crash_tests.rs"]
+mod crash_tests;

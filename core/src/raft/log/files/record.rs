@@ -1,0 +1,306 @@
+//! The bytes of a segment: a header, then records. Numbers are big endian, checksums are CRC-32C.
+//!
+//! A record begins behind the one before it, at a multiple of 8. It begins at the next page of 4096
+//! bytes instead when it touches fewer pages there: a sync writes whole pages, and most records are
+//! about as long as one.
+//!
+//! | header | bytes |
+//! |---|---|
+//! | `metalog` and the number of the format | 8 |
+//! | number of the segment · salt | 8 + 8 |
+//! | base: index and term of the entry before the first one | 8 + 8 |
+//! | hard state when the segment was created: term, vote, commit | 8 + 8 + 8 |
+//! | 1 when the log begins anew here, 0 when it goes on | 4 |
+//! | checksum of all that | 4 |
+//!
+//! | record | bytes |
+//! |---|---|
+//! | checksum of all that follows, without the padding | 4 |
+//! | checksum of the record before it, or of the header | 4 |
+//! | salt of the segment | 8 |
+//! | offset before which the segment was durable when this was written | 8 |
+//! | length of what follows | 8 |
+//! | 1 in the last record of a full segment, else 0 | 1 |
+//! | hard state: term, vote, commit | 8 + 8 + 8 |
+//! | index of the first entry, 0 when there is none | 8 |
+//! | for each entry: term, kind (raft's `EntryType`), length, data | 8 + 1 + 8 + … |
+
+use std::borrow::Cow;
+
+use bytes::{Buf, BufMut, Bytes};
+
+use crate::raft::log::interface::{HardState, LogEntry};
+use crate::raft::log::terms::LogPosition;
+
+const MAGIC: u64 = u64::from_be_bytes(*b"metalog\x01");
+/// Records begin at multiples of 8, so that a search for them can skip the other offsets.
+pub const ALIGNMENT: u64 = 8;
+/// The smallest piece that the kernel writes to a disk.
+pub const PAGE_BYTES: u64 = 4096;
+/// The largest number of raft's `EntryType`.
+const KIND_MAX: u8 = 2;
+/// Bytes of an entry before its data.
+const ENTRY_BYTES: usize = 17;
+/// Bytes of a record's content before its entries.
+const CONTENT_BYTES: usize = 33;
+
+/// The offset at which a record of `length` bytes begins when the one before it ends at `end`.
+pub fn record_start(end: u64, length: u64) -> u64 {
+    let pages = |at: u64| (at + length).div_ceil(PAGE_BYTES) - at / PAGE_BYTES;
+    let next = end.next_multiple_of(PAGE_BYTES);
+    if pages(next) < pages(end) { next } else { end }
+}
+
+/// The first bytes of a segment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Header {
+    pub number: u64,
+    /// A random number, drawn each time a file is used. Records of an earlier use have another one.
+    pub salt: u64,
+    /// The entry before the first one.
+    pub base: LogPosition,
+    pub hard_state: HardState,
+    /// Segments before this one do not belong to the log any more.
+    pub begins_anew: bool,
+}
+
+impl Header {
+    pub const BYTES: usize = 72;
+
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(Self::BYTES);
+        for number in [MAGIC, self.number, self.salt, self.base.index, self.base.term] {
+            bytes.put_u64(number);
+        }
+        put_hard_state(self.hard_state, &mut bytes);
+        bytes.put_u32(self.begins_anew.into());
+        bytes.put_u32(crc32c::crc32c(&bytes));
+        bytes
+    }
+
+    /// `None` when [`Self::encode`] does not make these bytes.
+    pub fn decode(bytes: &[u8; Self::BYTES]) -> Option<Self> {
+        let (content, checksum) = bytes.split_last_chunk::<4>()?;
+        let mut rest = content;
+        let is_ours = rest.try_get_u64().ok()? == MAGIC;
+        let header = Self {
+            number: rest.try_get_u64().ok()?,
+            salt: rest.try_get_u64().ok()?,
+            base: LogPosition { index: rest.try_get_u64().ok()?, term: rest.try_get_u64().ok()? },
+            hard_state: take_hard_state(&mut rest)?,
+            begins_anew: flag(rest.try_get_u32().ok()?)?,
+        };
+        let is_whole = crc32c::crc32c(content).to_be_bytes() == *checksum;
+        (is_ours && is_whole).then_some(header)
+    }
+
+    /// The checksum of the header. The first record repeats it.
+    pub fn checksum(&self) -> u32 {
+        self.encode().last_chunk().copied().map_or(0, u32::from_be_bytes)
+    }
+}
+
+/// The first bytes of a record. They tie its content to its place in the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Head {
+    pub checksum: u32,
+    pub link: Link,
+    /// Length of the content.
+    pub length: u64,
+}
+
+/// What a record says of its segment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Link {
+    /// Checksum of the record before it. An old record behind a torn end therefore never follows a
+    /// new one.
+    pub previous: u32,
+    pub salt: u64,
+    /// The segment was durable before this offset when the record was written.
+    pub durable_end: u64,
+}
+
+impl Head {
+    pub const BYTES: usize = 32;
+    /// The offset of the salt in the head.
+    pub const SALT_AT: u64 = 8;
+
+    pub fn decode(bytes: &[u8; Self::BYTES]) -> Option<Self> {
+        let mut rest = bytes.as_slice();
+        let checksum = rest.try_get_u32().ok()?;
+        let link = Link {
+            previous: rest.try_get_u32().ok()?,
+            salt: rest.try_get_u64().ok()?,
+            durable_end: rest.try_get_u64().ok()?,
+        };
+        Some(Self { checksum, link, length: rest.try_get_u64().ok()? })
+    }
+
+    /// The offset behind the record and its padding, when the record begins at `offset`.
+    pub fn end(&self, offset: u64) -> u64 {
+        (offset + Self::BYTES as u64 + self.length).next_multiple_of(ALIGNMENT)
+    }
+
+    fn put(&self, out: &mut Vec<u8>) {
+        out.put_u32(self.checksum);
+        out.put_u32(self.link.previous);
+        for number in [self.link.salt, self.link.durable_end, self.length] {
+            out.put_u64(number);
+        }
+    }
+}
+
+/// What one append writes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Record<'a> {
+    /// The segment is full, and the log goes on in the next one.
+    pub is_last: bool,
+    pub hard_state: HardState,
+    /// In order and without gaps.
+    pub entries: Cow<'a, [LogEntry]>,
+}
+
+impl Record<'_> {
+    /// The bytes of the record with its padding.
+    pub fn encode(&self, link: Link) -> (Head, Vec<u8>) {
+        let data = self.entries.iter().map(|entry| ENTRY_BYTES + entry.data.len());
+        let length = CONTENT_BYTES + data.sum::<usize>();
+        let mut head = Head { checksum: 0, link, length: length as u64 };
+        let mut bytes = Vec::with_capacity(Head::BYTES + length + ALIGNMENT as usize);
+        head.put(&mut bytes);
+        bytes.put_u8(self.is_last.into());
+        put_hard_state(self.hard_state, &mut bytes);
+        bytes.put_u64(self.entries.first().map_or(0, |entry| entry.index));
+        for entry in self.entries.iter() {
+            bytes.put_u64(entry.term);
+            bytes.put_u8(entry.kind);
+            bytes.put_u64(entry.data.len() as u64);
+            bytes.put_slice(&entry.data);
+        }
+        if let Some((checksum, rest)) = bytes.split_first_chunk_mut() {
+            head.checksum = crc32c::crc32c(rest);
+            *checksum = head.checksum.to_be_bytes();
+        }
+        bytes.resize(bytes.len().next_multiple_of(ALIGNMENT as usize), 0);
+        (head, bytes)
+    }
+
+    /// Decodes a record without its padding. `None` when [`Self::encode`] does not make these
+    /// bytes.
+    pub fn decode(head: &[u8; Head::BYTES], content: Bytes) -> Option<Record<'static>> {
+        let (checksum, rest) = head.split_first_chunk::<4>()?;
+        let found = crc32c::crc32c_append(crc32c::crc32c(rest), &content);
+        if found.to_be_bytes() != *checksum {
+            return None;
+        }
+        let mut rest = content;
+        let is_last = flag(rest.try_get_u8().ok()?.into())?;
+        let hard_state = take_hard_state(&mut rest)?;
+        let first = rest.try_get_u64().ok()?;
+        let mut entries = Vec::new();
+        while rest.has_remaining() {
+            let index = first.checked_add(entries.len() as u64)?;
+            entries.push(take_entry(index, &mut rest)?);
+        }
+        let is_usual = entries.is_empty() == (first == 0);
+        is_usual.then_some(Record { is_last, hard_state, entries: entries.into() })
+    }
+}
+
+fn take_entry(index: u64, rest: &mut Bytes) -> Option<LogEntry> {
+    let term = rest.try_get_u64().ok()?;
+    let kind = rest.try_get_u8().ok().filter(|kind| *kind <= KIND_MAX)?;
+    let length = usize::try_from(rest.try_get_u64().ok()?).ok()?;
+    let data = (length <= rest.len()).then(|| rest.split_to(length))?;
+    Some(LogEntry { index, term, kind, data })
+}
+
+fn put_hard_state(state: HardState, out: &mut Vec<u8>) {
+    for number in [state.term, state.vote, state.commit] {
+        out.put_u64(number);
+    }
+}
+
+fn take_hard_state(rest: &mut impl Buf) -> Option<HardState> {
+    let term = rest.try_get_u64().ok()?;
+    let vote = rest.try_get_u64().ok()?;
+    Some(HardState { term, vote, commit: rest.try_get_u64().ok()? })
+}
+
+fn flag(number: u32) -> Option<bool> {
+    match number {
+        0 => Some(false),
+        1 => Some(true),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STATE: HardState = HardState { term: 7, vote: 8, commit: 9 };
+
+    fn header() -> Header {
+        let base = LogPosition { index: 3, term: 4 };
+        Header { number: 1, salt: 2, base, hard_state: STATE, begins_anew: true }
+    }
+
+    fn record(entries: Vec<LogEntry>) -> Record<'static> {
+        Record { is_last: false, hard_state: STATE, entries: entries.into() }
+    }
+
+    fn entry(index: u64, data: &'static str) -> LogEntry {
+        LogEntry { index, term: 7, kind: 0, data: Bytes::from_static(data.as_bytes()) }
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Record<'static>> {
+        let (bytes, content) = bytes.split_first_chunk()?;
+        let length = usize::try_from(Head::decode(bytes)?.length).ok()?;
+        Record::decode(bytes, Bytes::copy_from_slice(content.get(..length)?))
+    }
+
+    #[test]
+    fn a_record_touches_as_few_pages_as_it_can() {
+        for (end, length, begins) in [
+            (72, 400, 72),
+            (72, 4024, 72),
+            (72, 4032, 4096),
+            (4000, 400, 4096),
+            (4000, 4096, 4096),
+            (4000, 8096, 4096),
+            (8192, 5000, 8192),
+        ] {
+            assert_eq!(record_start(end, length), begins, "{length} bytes behind {end}");
+        }
+    }
+
+    #[test]
+    fn a_header_comes_back_and_each_changed_byte_is_noticed() {
+        let mut bytes: [u8; Header::BYTES] = header().encode().try_into().unwrap();
+        assert_eq!(Header::decode(&bytes), Some(header()));
+        assert!(bytes.ends_with(&header().checksum().to_be_bytes()));
+        for place in 0..bytes.len() {
+            bytes[place] ^= 4;
+            assert_eq!(Header::decode(&bytes), None, "byte {place}");
+            bytes[place] ^= 4;
+        }
+    }
+
+    #[test]
+    fn a_record_comes_back_and_each_changed_byte_is_noticed() {
+        let link = Link { previous: 1, salt: 2, durable_end: 3 };
+        let last = Record { is_last: true, ..record(vec![]) };
+        for record in [last, record(vec![]), record(vec![entry(5, "five"), entry(6, "")])] {
+            let (head, mut bytes) = record.encode(link);
+            assert_eq!(bytes.len() % 8, 0);
+            assert_eq!(Head::decode(bytes.first_chunk().unwrap()), Some(head));
+            assert_eq!(decode(&bytes), Some(record));
+            for place in 0..Head::BYTES + usize::try_from(head.length).unwrap() {
+                bytes[place] ^= 4;
+                assert_eq!(decode(&bytes), None, "byte {place}");
+                bytes[place] ^= 4;
+            }
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! The interface of the raft log. The log is the only write-ahead log of the whole store: a client
+//! has its answer after the entry of its write is durable here.
+
+use bytes::Bytes;
+
+use super::terms::{LogPosition, Terms};
+use crate::domain::Fault;
+
+/// What an entry is made of, before it has a place in the log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EntryData {
+    /// Whether the entry changes which members take part in consensus (`raft/members.rs`).
+    pub changes_members: bool,
+    pub payload: Bytes,
+}
+
+/// One entry of the log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogEntry {
+    pub index: u64,
+    pub term: u64,
+    /// raft's `EntryType`: 0 is a proposal, 1 and 2 change the members.
+    pub kind: u8,
+    pub data: Bytes,
+}
+
+impl LogEntry {
+    /// About the bytes that the entry takes on disk and in a message.
+    pub fn bytes(&self) -> u64 {
+        self.data.len() as u64 + 24
+    }
+}
+
+/// What a member must remember beside the entries, as raft defines it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct HardState {
+    /// The newest term that this member has seen.
+    pub term: u64,
+    /// The member that it voted for in that term; 0: none.
+    pub vote: u64,
+    /// The newest entry that it knows to be committed.
+    pub commit: u64,
+}
+
+impl HardState {
+    /// The hard state of a log that restarts after `base`. Term and vote stay, unless the term of
+    /// `base` is newer: then that term is adopted, without a vote.
+    pub fn behind(self, base: LogPosition) -> Self {
+        if self.term < base.term { Self { term: base.term, vote: 0, ..self } } else { self }
+    }
+}
+
+/// What one turn of consensus writes.
+#[derive(Debug, Clone, Default)]
+pub struct LogWrite {
+    /// In order and without gaps. They replace the entry with the index of the first one, and every
+    /// entry behind it.
+    pub entries: Vec<LogEntry>,
+    /// The newest state, also when it has not changed. A member that forgot what is committed could
+    /// campaign with a list of members that is two changes old.
+    pub hard_state: HardState,
+}
+
+/// What a log holds when it is opened. The entries are read later: they may not fit into memory.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LogStart {
+    pub hard_state: HardState,
+    pub terms: Terms,
+}
+
+/// Keeps the log of one member. One thread calls it.
+///
+/// After a crash the log holds at least what it held when [`Self::sync`] returned for the last
+/// time. Of what was appended since then it holds a prefix: of one [`LogWrite`], for example, the
+/// hard state and the first three entries. A crash never keeps a hard state without the first entry
+/// of the same write. Otherwise its commit could mean an older entry at that index.
+///
+/// An error is a [`Fault`]: the member stops, and the log is not used again before it is opened
+/// anew.
+pub trait LogStore: Send {
+    /// Returns what the log holds. Called once, before any other function.
+    fn load(&mut self) -> Result<LogStart, Fault>;
+
+    /// Appends entries. They are durable after the next [`Self::sync`].
+    fn append(&mut self, write: &LogWrite) -> Result<(), Fault>;
+
+    /// Starts to sync in the background. [`Self::is_synced`] and [`Self::sync`] take the result.
+    fn start_sync(&mut self) -> Result<(), Fault>;
+
+    /// Whether all is durable that was appended when [`Self::start_sync`] was called for the last time.
+    fn is_synced(&mut self) -> Result<bool, Fault>;
+
+    /// Returns when everything that was appended is durable.
+    fn sync(&mut self) -> Result<(), Fault>;
+
+    /// The name of the log in error messages: its directory.
+    fn location(&self) -> String {
+        "the raft log".to_owned()
+    }
+
+    /// About the bytes that the log takes on the disk.
+    fn bytes(&self) -> u64 {
+        0
+    }
+
+    /// How long the newest sync took, in microseconds.
+    fn last_sync_us(&self) -> u64 {
+        0
+    }
+
+    /// Returns entries from index `low` on and below `high`: at least one, and not more than
+    /// `bytes_max` bytes of them. All entries of that range must be in the log.
+    fn read(&self, low: u64, high: u64, bytes_max: u64) -> Result<Vec<LogEntry>, Fault>;
+
+    /// Says that the entries up to `index` are not needed any more: their changes are durable in
+    /// the store. The log may keep some of them. Returns the newest index that is gone.
+    fn truncate(&mut self, index: u64) -> Result<u64, Fault>;
+}

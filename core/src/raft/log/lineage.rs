@@ -1,0 +1,186 @@
+//! Which leaders wrote a log, so that two members can tell whether they have the same history.
+//!
+//! Raft takes two logs for equal if an entry has the same index and term in both. That fails when several volumes go back
+//! to old copies: the cluster then uses indexes and terms a second time. But the second entry of a term is never the
+//! same twice, because it has the random boot id of its proposer. So its checksum names the leadership, and a list of
+//! these names does what a checksum over all entries would do. Unlike that checksum, the list needs no common beginning,
+//! which the data of earlier releases does not have.
+//!
+//! The list is kept in the rows, too, because the log loses its old entries (`docs/storage-format.md`).
+
+use metastore_proto::peer::{self as wire, Tenure};
+
+use super::interface::LogStore;
+use super::terms::{LogPosition, Terms};
+use crate::disk::faults::damaged;
+use crate::domain::Fault;
+
+/// The newest terms that are kept. A copy that is older by more elections needs a snapshot in any case, unless the
+/// cluster has written next to nothing.
+pub(crate) const TENURES_MAX: usize = 64;
+/// The stored bytes of one tenure: term, first index, checksum.
+const TENURE_BYTES: usize = 20;
+
+/// The newest terms of a log, oldest first, without gaps.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub(crate) struct Lineage {
+    tenures: Vec<Tenure>,
+    /// The index of the second entry of the newest term, if that term is known from its first entry on.
+    second: Option<u64>,
+}
+
+impl Lineage {
+    /// Takes the terms before the start of the log from `stored`, and the others from the log.
+    pub(crate) fn open(stored: &[u8], terms: &Terms, log: &dyn LogStore) -> Result<Self, Fault> {
+        let base = terms.base();
+        let mut tenures = decode(stored)?;
+        tenures.retain(|it| it.first <= base.index);
+        if tenures.last().is_none_or(|newest| newest.term != base.term) {
+            // An earlier release has applied entries, and has not recorded their terms.
+            tenures = vec![Tenure { term: base.term, first: base.index, checksum: 0 }];
+        }
+        let mut lineage = Self { tenures, second: None };
+        let firsts = terms.firsts();
+        for first in firsts.iter().skip(firsts.len().saturating_sub(TENURES_MAX)) {
+            lineage.append(*first, &[]);
+            let index = first.index + 1;
+            if terms.of(index) == Some(first.term) {
+                for second in log.read(index, index + 1, 0)? {
+                    lineage.append(LogPosition { index, ..*first }, &second.data);
+                }
+            }
+        }
+        Ok(lineage)
+    }
+
+    /// Follows an entry that is appended. It replaces the entry with its index, and all behind that.
+    pub(crate) fn append(&mut self, entry: LogPosition, data: &[u8]) {
+        while self.tenures.pop_if(|it| it.first >= entry.index).is_some() {
+            self.second = None;
+        }
+        match self.tenures.last_mut() {
+            Some(newest) if newest.term == entry.term => {
+                if self.second == Some(entry.index) {
+                    let sum =
+                        crc32c::crc32c_append(crc32c::crc32c(data), &entry.index.to_be_bytes());
+                    newest.checksum = sum.max(1);
+                }
+            }
+            before => {
+                if let Some(before) = before.filter(|it| it.first + 1 == entry.index) {
+                    before.checksum = 0;
+                }
+                self.tenures.push(Tenure { term: entry.term, first: entry.index, checksum: 0 });
+                self.tenures.drain(..self.tenures.len().saturating_sub(TENURES_MAX));
+                self.second = Some(entry.index + 1);
+            }
+        }
+    }
+
+    pub(crate) fn to_wire(&self, commit: u64) -> wire::Lineage {
+        wire::Lineage { tenures: self.tenures.clone(), commit }
+    }
+
+    /// The stored form of the lineage up to the entry `applied`, if it differs from that up to the entry `before`.
+    pub(crate) fn changed(&self, before: u64, applied: u64) -> Option<Vec<u8>> {
+        let known = || self.tenures.iter().filter(|it| it.first <= applied);
+        known().next_back().filter(|newest| before <= newest.first)?;
+        let mut bytes = Vec::new();
+        for Tenure { term, first, checksum } in known() {
+            // An entry that is not applied may yet be replaced.
+            let checksum = if *first < applied { *checksum } else { 0 };
+            bytes.extend([term.to_be_bytes(), first.to_be_bytes()].as_flattened());
+            bytes.extend(checksum.to_be_bytes());
+        }
+        Some(bytes)
+    }
+
+    /// Whether a log with the tenures `other` belongs to another history than this one, in which the entries up to
+    /// `committed` are committed.
+    pub(crate) fn contradicts(&self, other: &[Tenure], committed: u64) -> bool {
+        // Up to here both logs must be equal.
+        let mut agreed = committed;
+        for own in &self.tenures {
+            let Some(same) = other.iter().find(|it| it.term == own.term) else { continue };
+            if own.checksum != same.checksum && own.checksum != 0 && same.checksum != 0 {
+                return true;
+            }
+            agreed = agreed.max(own.first.min(same.first));
+        }
+        let firsts = self.tenures.iter().chain(other).map(|it| it.first);
+        firsts.filter(|index| *index <= agreed).any(|index| {
+            let terms = term_at(&self.tenures, index).zip(term_at(other, index));
+            terms.is_some_and(|(own, other)| own != other)
+        })
+    }
+}
+
+fn term_at(tenures: &[Tenure], index: u64) -> Option<u64> {
+    tenures.iter().rfind(|it| it.first <= index).map(|it| it.term)
+}
+
+fn decode(bytes: &[u8]) -> Result<Vec<Tenure>, Fault> {
+    let tenure = |bytes: &[u8]| {
+        let (term, rest) = bytes.split_first_chunk()?;
+        let (first, checksum) = rest.split_first_chunk()?;
+        Some(Tenure {
+            term: u64::from_be_bytes(*term),
+            first: u64::from_be_bytes(*first),
+            checksum: u32::from_be_bytes(checksum.try_into().ok()?),
+        })
+    };
+    let tenures: Option<_> = bytes.chunks(TENURE_BYTES).map(tenure).collect();
+    tenures.ok_or_else(|| damaged("the stored list of terms does not decode"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::log::memory::MemoryLog;
+
+    /// The lineage of a log with these terms and data. The first entry has index 2.
+    fn of(entries: &[(u64, &str)]) -> Lineage {
+        let mut lineage = opened(&[], LogPosition { index: 1, term: 1 });
+        for (index, (term, data)) in (2..).zip(entries) {
+            lineage.append(LogPosition { index, term: *term }, data.as_bytes());
+        }
+        lineage
+    }
+
+    fn opened(stored: &[u8], base: LogPosition) -> Lineage {
+        Lineage::open(stored, &Terms::after(base), &MemoryLog::default()).unwrap()
+    }
+
+    #[test]
+    fn a_log_that_lags_or_has_a_stale_end_is_of_the_same_history() {
+        let leader = of(&[(2, ""), (2, "a"), (4, ""), (4, "b")]).tenures;
+        assert!(!of(&[(2, "")]).contradicts(&leader, 2));
+        assert!(!of(&[(2, ""), (2, "a"), (2, "stale"), (3, "")]).contradicts(&leader, 3));
+    }
+
+    #[test]
+    fn a_term_or_an_index_that_is_used_twice_is_another_history() {
+        let leader = of(&[(2, ""), (2, "a"), (3, ""), (3, "new")]).tenures;
+        let same_term = of(&[(2, ""), (2, "a"), (3, ""), (3, "old")]);
+        assert!(same_term.contradicts(&leader, 3), "also if the entry is not committed");
+        assert!(of(&[(2, ""), (2, "a"), (2, "old")]).contradicts(&leader, 4));
+        assert!(of(&[(2, ""), (2, "a"), (2, "old"), (3, "")]).contradicts(&leader, 3));
+    }
+
+    #[test]
+    fn a_second_entry_that_is_replaced_names_no_leadership() {
+        let mut lineage = of(&[(2, ""), (2, "lost")]);
+        lineage.append(LogPosition { index: 3, term: 3 }, &[]);
+        assert_eq!(lineage, of(&[(2, ""), (3, "")]));
+    }
+
+    #[test]
+    fn the_rows_keep_the_terms_that_the_log_has_lost() {
+        let lineage = of(&[(2, ""), (2, "a"), (2, "b"), (2, "c")]);
+        assert_eq!(lineage.changed(3, 5), None);
+        let stored = lineage.changed(2, 3).unwrap();
+        assert_eq!(opened(&stored, LogPosition { index: 5, term: 2 }).tenures, lineage.tenures);
+        let outdated = opened(&stored, LogPosition { index: 9, term: 4 });
+        assert_eq!(outdated.tenures, [Tenure { term: 4, first: 9, checksum: 0 }]);
+    }
+}

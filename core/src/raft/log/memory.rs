@@ -1,0 +1,204 @@
+//! A raft log in memory, for tests and for the simulator. A crash loses what was not synced.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::interface::{HardState, LogEntry, LogStart, LogStore, LogWrite};
+use super::terms::{LogPosition, Terms};
+use crate::domain::Fault;
+
+/// [`LogStore::truncate`] removes groups of four entries, as the log on disk removes whole files.
+const FILE_ENTRIES: u64 = 4;
+
+/// A handle on the log. The simulator keeps one and gives the driver another.
+#[derive(Debug, Clone, Default)]
+pub struct MemoryLog {
+    disk: Arc<Mutex<Disk>>,
+}
+
+#[derive(Debug, Default)]
+struct Disk {
+    newest: Contents,
+    synced: Contents,
+    /// What was written since the last sync, in order. A crash keeps the first of these writes.
+    unsynced: Vec<Write>,
+    /// Whether a sync does nothing.
+    skips_syncs: bool,
+    /// How many of the unsynced writes the sync in the background covers; `None`: none is under way.
+    covered: Option<usize>,
+    /// Whether a sync in the background does not end.
+    is_slow: bool,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Contents {
+    start: LogStart,
+    entries: Vec<LogEntry>,
+}
+
+/// The smallest change that is lost or kept as a whole.
+#[derive(Debug, Clone)]
+enum Write {
+    /// A hard state with the first entry of its write: its commit may count on that entry.
+    Head(HardState, Option<LogEntry>),
+    Entry(LogEntry),
+    Truncate {
+        index: u64,
+    },
+}
+
+impl MemoryLog {
+    /// An empty log, whose first entry will follow entry `index` of `term`.
+    pub fn starting_at(index: u64, term: u64) -> Self {
+        let hard_state = HardState { term, vote: 0, commit: index };
+        let start = LogStart { hard_state, terms: Terms::after(LogPosition { index, term }) };
+        let contents = Contents { start, entries: Vec::new() };
+        let disk = Disk { newest: contents.clone(), synced: contents, ..Disk::default() };
+        Self { disk: Arc::new(Mutex::new(disk)) }
+    }
+
+    /// Another log with what is durable in this one.
+    pub fn copy(&self) -> Self {
+        let synced = self.disk.lock().synced.clone();
+        let disk = Disk { newest: synced.clone(), synced, ..Disk::default() };
+        Self { disk: Arc::new(Mutex::new(disk)) }
+    }
+
+    /// Removes every entry, for good. The next one follows `base`.
+    pub fn begin_anew(&self, base: LogPosition) {
+        let mut disk = self.disk.lock();
+        let hard_state = disk.newest.start.hard_state.behind(base);
+        let start = LogStart { hard_state, terms: Terms::after(base) };
+        let contents = Contents { start, entries: Vec::new() };
+        *disk = Disk { newest: contents.clone(), synced: contents, ..std::mem::take(&mut *disk) };
+        disk.unsynced.clear();
+        disk.covered = None;
+    }
+
+    /// From now on [`LogStore::sync`] does nothing. This is a planted bug, which the simulation
+    /// must find.
+    pub fn skip_syncs(&self) {
+        self.disk.lock().skips_syncs = true;
+    }
+
+    /// Stalls background syncs if `is_slow` is set, and otherwise lets them finish.
+    pub fn hold_syncs(&self, is_slow: bool) {
+        self.disk.lock().is_slow = is_slow;
+    }
+
+    /// A power cut. Of the writes that were not synced, the first `kept` survive.
+    pub fn crash(&self, kept: usize) {
+        let mut disk = self.disk.lock();
+        disk.covered = None;
+        let unsynced = std::mem::take(&mut disk.unsynced);
+        let mut survived = disk.synced.clone();
+        for write in unsynced.into_iter().take(kept) {
+            survived.apply(write);
+        }
+        disk.newest = survived.clone();
+        disk.synced = survived;
+    }
+
+    /// The number of writes that a crash may lose. A hard state and its first entry are one write.
+    /// Each later entry is another write.
+    pub fn unsynced(&self) -> usize {
+        self.disk.lock().unsynced.len()
+    }
+
+    /// All entries of the log.
+    pub fn entries(&self) -> Vec<LogEntry> {
+        self.disk.lock().newest.entries.clone()
+    }
+}
+
+impl Disk {
+    fn write(&mut self, write: Write) {
+        self.newest.apply(write.clone());
+        self.unsynced.push(write);
+    }
+}
+
+impl Contents {
+    fn apply(&mut self, write: Write) {
+        match write {
+            Write::Head(state, first) => {
+                self.start.hard_state = state;
+                first.into_iter().for_each(|entry| self.apply(Write::Entry(entry)));
+            }
+            Write::Entry(entry) => {
+                self.start.terms.append(LogPosition { index: entry.index, term: entry.term });
+                self.entries.retain(|kept| kept.index < entry.index);
+                self.entries.push(entry);
+            }
+            Write::Truncate { index } => {
+                self.start.terms.truncate(index);
+                self.entries.retain(|entry| entry.index > index);
+            }
+        }
+    }
+}
+
+impl LogStore for MemoryLog {
+    fn load(&mut self) -> Result<LogStart, Fault> {
+        Ok(self.disk.lock().newest.start.clone())
+    }
+
+    fn append(&mut self, write: &LogWrite) -> Result<(), Fault> {
+        let mut disk = self.disk.lock();
+        let mut entries = write.entries.iter().cloned();
+        disk.write(Write::Head(write.hard_state, entries.next()));
+        entries.for_each(|entry| disk.write(Write::Entry(entry)));
+        Ok(())
+    }
+
+    fn start_sync(&mut self) -> Result<(), Fault> {
+        let mut disk = self.disk.lock();
+        disk.covered = disk.covered.or(Some(disk.unsynced.len()));
+        Ok(())
+    }
+
+    fn is_synced(&mut self) -> Result<bool, Fault> {
+        let mut disk = self.disk.lock();
+        let is_under_way = disk.is_slow && disk.covered.is_some();
+        if !is_under_way
+            && let Some(covered) = disk.covered.take()
+            && !disk.skips_syncs
+        {
+            let Disk { synced, unsynced, .. } = &mut *disk;
+            unsynced.drain(..covered).for_each(|write| synced.apply(write));
+        }
+        Ok(!is_under_way)
+    }
+
+    fn sync(&mut self) -> Result<(), Fault> {
+        let mut disk = self.disk.lock();
+        disk.covered = None;
+        if !disk.skips_syncs {
+            disk.synced = disk.newest.clone();
+            disk.unsynced.clear();
+        }
+        Ok(())
+    }
+
+    fn bytes(&self) -> u64 {
+        self.disk.lock().newest.entries.iter().map(LogEntry::bytes).sum()
+    }
+
+    fn read(&self, low: u64, high: u64, bytes_max: u64) -> Result<Vec<LogEntry>, Fault> {
+        let disk = self.disk.lock();
+        let wanted = disk.newest.entries.iter().filter(|entry| (low..high).contains(&entry.index));
+        let mut bytes = 0;
+        let fits = |entry: &&LogEntry| {
+            bytes += entry.bytes();
+            bytes <= bytes_max || entry.index == low
+        };
+        Ok(wanted.take_while(fits).cloned().collect())
+    }
+
+    fn truncate(&mut self, index: u64) -> Result<u64, Fault> {
+        let mut disk = self.disk.lock();
+        disk.write(Write::Truncate { index: index / FILE_ENTRIES * FILE_ENTRIES });
+        Ok(disk.newest.start.terms.base().index)
+    }
+}

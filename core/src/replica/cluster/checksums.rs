@@ -1,0 +1,422 @@
+//! Compares checksums of what the members have written, to find a member whose rows differ: a disk
+//! may return wrong bytes, and a bug may apply an entry in two ways.
+//!
+//! Each member adds up the checksums of the key changes that it applies. At the end of each
+//! *section* (a fixed number of log entries) it sends the sum to the leader. The majority's sum
+//! counts as correct. Members with another sum fetch all rows again (`server/cluster/resync.rs`), one at a
+//! time. If no majority agrees, the leader raises the alarm CORRUPT, which refuses all writes
+//! (`replica/step/consistency.rs`).
+//!
+//! A snapshot has the mistakes of its source. So a member whose rows are a snapshot shares one vote
+//! with their *origin* while the two agree, until a comparison of all rows has confirmed them.
+//!
+//! The members keep their newest sums, and send them again to a new leader: the previous leader may
+//! have failed before it had the sums of a majority.
+//!
+//! A change of a key is added with the version that it replaces. So a wrong row is found when it is written
+//! again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter::once;
+
+use metastore_proto::peer::SectionSum;
+
+use crate::domain::cluster::member::Member;
+use crate::domain::{Mutation, Revision, Version};
+use crate::raft::Follower;
+
+/// A member that lags by fewer than 1,000 entries counts as caught up with the leader.
+pub(crate) const CAUGHT_UP_LAG_MAX: u64 = 1000;
+/// The leader keeps the sums of the newest 16 sections, and each member keeps its own newest 16
+/// sums. A member that lags further is not compared.
+pub(crate) const SECTIONS_MAX: usize = 16;
+
+/// This member's running checksum of the current section, and its sums of the newest sections.
+#[derive(Debug, Default)]
+pub(crate) struct Summing {
+    /// Entries in a section.
+    length: u64,
+    sum: u64,
+    /// Whether `sum` has all entries of the section. It lacks some if core has started within the section.
+    is_whole: bool,
+    /// The newest sections that have ended.
+    ended: Vec<SectionSum>,
+    /// The number of sums at the end of `ended` that were not sent to the leader yet.
+    untold: usize,
+    /// The term and the id of the leader to which sums were sent last.
+    told_to: (u64, u64),
+}
+
+impl Summing {
+    /// Starts with the entry after `applied`. A section has `length` entries.
+    pub(crate) fn new(length: u64, applied: u64) -> Self {
+        Self { length, is_whole: applied.is_multiple_of(length), ..Self::default() }
+    }
+
+    /// Adds the checksum of a mutation. The sum does not depend on the order, because members may
+    /// divide a large change in different ways.
+    pub(crate) fn add(&mut self, mutation: &Mutation) {
+        self.sum = self.sum.wrapping_add(u64::from(checksum(mutation)));
+    }
+
+    /// Returns the sums that were not yet sent to this leader in this term, and marks them as sent.
+    pub(crate) fn take_unsent(&mut self, term: u64, leader: u64) -> Vec<SectionSum> {
+        let to = (term, leader);
+        if std::mem::replace(&mut self.told_to, to) != to {
+            self.untold = self.ended.len();
+        }
+        let told = self.ended.len() - std::mem::take(&mut self.untold);
+        self.ended.iter().skip(told).copied().collect()
+    }
+
+    /// Handles a reconnect to `peer`. If `peer` is the leader, all sums are sent again, because the
+    /// last ones may be lost.
+    pub(crate) fn connected(&mut self, peer: u64) {
+        if self.told_to.1 == peer {
+            self.told_to = (0, 0);
+        }
+    }
+
+    /// All changes of this entry were added.
+    pub(crate) fn entry_ended(&mut self, index: u64) {
+        if index.is_multiple_of(self.length) {
+            let sum = std::mem::take(&mut self.sum);
+            if std::mem::replace(&mut self.is_whole, true) {
+                if self.ended.len() == SECTIONS_MAX {
+                    self.ended.remove(0);
+                }
+                self.ended.push(SectionSum { index, sum });
+                self.untold = self.ended.len().min(self.untold + 1);
+            }
+        }
+    }
+}
+
+/// The checksum of a new version or of an event. Every other mutation gives 0, so leases, alarms
+/// and members are not compared.
+fn checksum(mutation: &Mutation) -> u32 {
+    let of_key = |kind: u8, at: Revision, key: &[u8]| {
+        let [main, sub] = [at.main, at.sub].map(i64::to_be_bytes);
+        [&main[..], &sub, key]
+            .iter()
+            .fold(crc32c::crc32c(&[kind]), |sum, bytes| crc32c::crc32c_append(sum, bytes))
+    };
+    match mutation {
+        Mutation::SetLive { key, version: Version { modified, fields } } => {
+            crc32c::crc32c_append(of_key(0, *modified, key), fields)
+        }
+        Mutation::LogEvent(event) => {
+            let sum = of_key(1 + u8::from(event.is_delete), event.at, &event.key);
+            let dead = [event.dead_rows, event.dead_bytes].map(i64::to_be_bytes).concat();
+            let ended = event.ended.as_ref().map_or(&[][..], |version| &version.fields);
+            crc32c::crc32c_append(crc32c::crc32c_append(sum, &dead), ended)
+        }
+        _ => 0,
+    }
+}
+
+/// What the leader knows of the newest sections: the sum of each member, by the section's last index.
+#[derive(Debug, Default)]
+pub(crate) struct Comparison {
+    sections: BTreeMap<u64, BTreeMap<u64, Vote>>,
+    /// Members with wrong rows, each with the newest entry at which they were found.
+    wrong: BTreeMap<u64, u64>,
+    /// Members that were told to replace their rows and have not caught up since. `remedy` does not
+    /// count them towards a quorum, although raft may see them as active.
+    told: BTreeSet<u64>,
+}
+
+/// The sum or the hash of one member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Vote {
+    pub sum: u64,
+    /// The member whose rows it has copied. 0: the rows are its own, or confirmed.
+    pub origin: u64,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Finding {
+    /// These members have other rows than a majority.
+    Differ(Vec<u64>),
+    /// Members differ, and no majority agrees.
+    Undecided,
+}
+
+/// What the leader does about a member with wrong rows.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Remedy {
+    /// Tell the member that its rows were wrong at entry `at`, so that it replaces them.
+    Tell { member: u64, at: u64 },
+    /// Raise the alarm CORRUPT: the member cannot stop for a repair, because every quorum needs it.
+    RefuseWrites { member: u64 },
+}
+
+impl Comparison {
+    /// Adds the sum of a member. A sum that comes again counts once.
+    pub(crate) fn add(
+        &mut self,
+        (member, origin): (u64, u64),
+        section: SectionSum,
+        members: &BTreeMap<u64, Member>,
+    ) -> Option<Finding> {
+        let sums = self.sections.entry(section.index).or_default();
+        sums.insert(member, Vote { sum: section.sum, origin });
+        // Drops the sums of members that have left the cluster.
+        sums.retain(|id, _| members.contains_key(id));
+        let found = judge(sums, members.len());
+        while self.sections.len() > SECTIONS_MAX {
+            self.sections.pop_first();
+        }
+        found
+    }
+
+    /// Records that the rows of `members` were wrong at entry `at`, and discards their sums.
+    pub(crate) fn found_wrong(&mut self, members: Vec<u64>, at: u64) {
+        for sums in self.sections.values_mut() {
+            sums.retain(|member, _| !members.contains(member));
+        }
+        self.wrong.extend(members.into_iter().map(|member| (member, at)));
+    }
+
+    /// The next step to repair a member with wrong rows; `last` is the last index of the log. A
+    /// member stops for its repair, so the other members must form a quorum.
+    pub(crate) fn remedy(
+        &mut self,
+        leader: u64,
+        followers: &[Follower],
+        last: u64,
+    ) -> Option<Remedy> {
+        // The leader is repaired first, because the other members copy its rows.
+        let leader = Follower { id: leader, votes: true, matched: last, is_active: true };
+        let members = || once(&leader).chain(followers);
+        self.wrong.retain(|id, _| members().any(|it| it.id == *id));
+        let (wrong, told) = (&mut self.wrong, &mut self.told);
+        let is_away =
+            |it: &Follower| wrong.contains_key(&it.id) || it.matched + CAUGHT_UP_LAG_MAX < last;
+        told.retain(|id| members().any(|it| it.id == *id && is_away(it)));
+        // Only one active member is repaired at a time.
+        if let Some(busy) = members().find(|it| it.is_active && told.contains(&it.id)) {
+            return wrong.get(&busy.id).map(|at| Remedy::Tell { member: busy.id, at: *at });
+        }
+        let voters = members().filter(|it| it.votes).count();
+        let can_spare = |id: u64| {
+            let here = members().filter(|it| it.votes && it.is_active && it.id != id);
+            here.filter(|it| !told.contains(&it.id)).count() > voters / 2
+        };
+        // An inactive member is not told yet: when it returns, the quorum may need it.
+        let next =
+            members().find(|it| it.is_active && wrong.contains_key(&it.id) && can_spare(it.id));
+        if let Some(member) = next.map(|it| it.id) {
+            told.insert(member);
+            return wrong.get(&member).map(|at| Remedy::Tell { member, at: *at });
+        }
+        let mut needed = members().filter(|it| it.votes && voters <= 2);
+        let member = needed.find(|it| wrong.contains_key(&it.id) && !told.contains(&it.id))?.id;
+        wrong.remove(&member);
+        Some(Remedy::RefuseWrites { member })
+    }
+
+    /// Records that `member` has replaced the rows that were wrong at entry `at`.
+    pub(crate) fn came_back(&mut self, member: u64, at: u64) {
+        // Keeps a finding at another entry: the new rows may have been found wrong, too.
+        self.wrong.retain(|id, found_at| (*id, *found_at) != (member, at));
+    }
+}
+
+/// Finds the members whose sum differs from the majority's. `sums` has the sums received so far, by
+/// member id; `members` is the size of the cluster. `None`: no difference is established.
+pub(crate) fn judge(sums: &BTreeMap<u64, Vote>, members: usize) -> Option<Finding> {
+    let votes = independent(sums);
+    let all = votes.len() + members.saturating_sub(sums.len());
+    let has_majority = |sum: &u64| votes.iter().filter(|(it, _)| it == sum).count() > all / 2;
+    let Some(right) = sums.values().map(|vote| vote.sum).find(has_majority) else {
+        return (sums.len() == members).then_some(Finding::Undecided);
+    };
+    let wrong: Vec<_> = sums.iter().filter(|(_, it)| it.sum != right).map(|(id, _)| *id).collect();
+    (!wrong.is_empty()).then_some(Finding::Differ(wrong))
+}
+
+/// Whether these hashes of all rows confirm the snapshots among them: all are equal, and they have
+/// several origins, or no member is missing.
+pub fn is_confirmed(hashes: &BTreeMap<u64, Vote>, members: usize) -> bool {
+    let votes = independent(hashes);
+    let are_equal = votes.first().map(|(sum, _)| sum) == votes.last().map(|(sum, _)| sum);
+    are_equal && (votes.len() > 1 || hashes.len() == members)
+}
+
+/// The votes that count, as pairs of sum and origin.
+fn independent(sums: &BTreeMap<u64, Vote>) -> BTreeSet<(u64, u64)> {
+    sums.iter().map(|(id, it)| (it.sum, if it.origin == 0 { *id } else { it.origin })).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The members 1, 2, … with these sums. The first ones have these origins.
+    fn votes(sums: &[u64], origins: &[u64]) -> BTreeMap<u64, Vote> {
+        let origins = origins.iter().copied().chain(std::iter::repeat(0));
+        (1..)
+            .zip(sums.iter().zip(origins).map(|(sum, origin)| Vote { sum: *sum, origin }))
+            .collect()
+    }
+
+    #[test]
+    fn a_copy_is_no_second_vote_for_its_origin() {
+        let judged = |sums: &[u64], origins: &[u64]| judge(&votes(sums, origins), sums.len());
+        assert_eq!(judged(&[7, 7, 8], &[0, 1]), Some(Finding::Undecided));
+        assert_eq!(judged(&[7, 7, 8], &[9, 9]), Some(Finding::Undecided), "9 was removed");
+        assert_eq!(judged(&[7, 7, 7], &[0, 1, 1]), None);
+        // One of the two has changed since the snapshot.
+        assert_eq!(judged(&[8, 7, 7], &[0, 1]), Some(Finding::Differ(vec![1])));
+        assert_eq!(judged(&[7, 8, 7], &[0, 1]), Some(Finding::Differ(vec![2])));
+        assert_eq!(judged(&[7, 7, 7, 8, 8], &[0, 1, 1]), Some(Finding::Differ(vec![1, 2, 3])));
+    }
+
+    #[test]
+    fn a_copy_is_confirmed_by_a_member_of_another_origin_or_by_all() {
+        assert!(is_confirmed(&votes(&[7, 7], &[3]), 3));
+        assert!(is_confirmed(&votes(&[7, 7, 7], &[0, 1, 1]), 3));
+        assert!(!is_confirmed(&votes(&[7, 7], &[0, 1]), 3), "the third member may differ");
+        assert!(!is_confirmed(&votes(&[7, 7, 8], &[0, 1]), 3));
+    }
+
+    #[test]
+    fn the_majority_is_right() {
+        let judged = |sums: &[u64], members| judge(&votes(sums, &[]), members);
+        assert_eq!(judged(&[7, 7, 7], 3), None);
+        assert_eq!(judged(&[7, 8, 7], 3), Some(Finding::Differ(vec![2])));
+        assert_eq!(judged(&[7, 8, 7, 9, 7], 5), Some(Finding::Differ(vec![2, 4])));
+        // The third member decides.
+        assert_eq!(judged(&[7, 8], 3), None);
+        assert_eq!(judged(&[7, 8, 9], 3), Some(Finding::Undecided));
+        assert_eq!(judged(&[7, 8], 2), Some(Finding::Undecided));
+        assert_eq!(judged(&[7], 1), None);
+    }
+
+    /// The members with these ids.
+    fn members(ids: &[u64]) -> BTreeMap<u64, Member> {
+        ids.iter().map(|id| (*id, Member { id: *id, ..Member::default() })).collect()
+    }
+
+    #[test]
+    fn a_section_that_began_before_the_start_is_not_compared() {
+        let mut sums = Summing::new(4, 6);
+        (7..=12).for_each(|index| sums.entry_ended(index));
+        assert_eq!(sums.take_unsent(1, 1), [SectionSum { index: 12, sum: 0 }]);
+        let mut sums = Summing::new(4, 8);
+        (9..=12).for_each(|index| sums.entry_ended(index));
+        assert_eq!(sums.take_unsent(1, 1), [SectionSum { index: 12, sum: 0 }]);
+    }
+
+    #[test]
+    fn a_difference_before_a_change_of_the_leader_is_found_after_it() {
+        // A section of four entries has ended at three members.
+        let mut summing = [7, 7, 8].map(|sum| {
+            let mut sums = Summing { sum, ..Summing::new(4, 4) };
+            (5..=8).for_each(|index| sums.entry_ended(index));
+            sums
+        });
+        // The leader of the term 1 has got all sums, and is lost.
+        for sums in &mut summing {
+            assert_eq!(sums.take_unsent(1, 1).len(), 1);
+            assert!(sums.take_unsent(1, 1).is_empty(), "it has got them");
+        }
+        let (mut comparison, mut found) = (Comparison::default(), Vec::new());
+        for (member, sums) in (1..).zip(&mut summing) {
+            for section in sums.take_unsent(2, 2) {
+                found.extend(comparison.add((member, 0), section, &members(&[1, 2, 3])));
+            }
+        }
+        assert_eq!(found, [Finding::Differ(vec![3])]);
+    }
+
+    #[test]
+    fn a_sum_that_comes_twice_counts_once() {
+        let mut comparison = Comparison::default();
+        for (member, sum) in [(1, 7), (1, 7), (2, 8)] {
+            let section = SectionSum { index: 4, sum };
+            assert_eq!(comparison.add((member, 0), section, &members(&[1, 2, 3])), None);
+        }
+    }
+
+    /// Voters with these ids. Those of `silent` do not answer.
+    fn followers(ids: &[u64], silent: &[u64]) -> Vec<Follower> {
+        let follower = |id: &u64| {
+            let is_active = !silent.contains(id);
+            Follower { id: *id, votes: true, matched: 0, is_active }
+        };
+        ids.iter().map(follower).collect()
+    }
+
+    #[test]
+    fn a_member_is_told_until_it_is_back_and_only_then_the_next_one() {
+        let (mut comparison, followers) = (Comparison::default(), followers(&[1, 2, 4, 5], &[5]));
+        comparison.found_wrong(vec![1, 2, 3], 8);
+        let tell = |member, at| Some(Remedy::Tell { member, at });
+        let mut remedy = |followers: &[Follower], last, back: Option<(u64, u64)>| {
+            back.iter().for_each(|(member, at)| comparison.came_back(*member, *at));
+            comparison.remedy(3, followers, last)
+        };
+        assert_eq!(remedy(&followers, 8, None), tell(3, 8), "the others get its rows");
+        assert_eq!(remedy(&followers, 8, Some((3, 8))), tell(1, 8));
+        assert_eq!(remedy(&followers, 8, None), tell(1, 8), "the first packet may be lost");
+        assert_eq!(remedy(&followers, 8, Some((1, 7))), tell(1, 8), "its new rows are wrong, too");
+        let behind = CAUGHT_UP_LAG_MAX + 1;
+        assert_eq!(remedy(&followers, behind, Some((1, 8))), None, "it lacks many entries");
+        assert_eq!(remedy(&followers, 8, None), tell(2, 8));
+        assert_eq!(remedy(&followers[2..], 8, None), None, "it was removed");
+    }
+
+    #[test]
+    fn a_member_is_told_only_if_the_others_are_a_quorum() {
+        let remedy = |ids: &[u64], silent: &[u64]| {
+            let mut comparison = Comparison::default();
+            comparison.found_wrong(vec![2], 8);
+            comparison.remedy(1, &followers(ids, silent), 8)
+        };
+        assert_eq!(remedy(&[2, 3], &[]), Some(Remedy::Tell { member: 2, at: 8 }));
+        assert_eq!(remedy(&[2, 3], &[3]), None);
+        assert_eq!(remedy(&[2, 3], &[2]), None, "it does not hear of it now");
+        assert_eq!(remedy(&[2], &[]), Some(Remedy::RefuseWrites { member: 2 }));
+    }
+
+    /// Raft takes all others for inactive for a moment after each election timeout.
+    #[test]
+    fn a_member_that_lacks_entries_protects_the_quorum_also_while_all_seem_inactive() {
+        let mut comparison = Comparison::default();
+        comparison.found_wrong(vec![2], 8);
+        comparison.found_wrong(vec![3], 16);
+        let [here, silent] = [&[][..], &[2, 3]].map(|silent| followers(&[2, 3], silent));
+        let tell = |member, at| Some(Remedy::Tell { member, at });
+        assert_eq!(comparison.remedy(1, &here, 16), tell(2, 8));
+        assert_eq!(comparison.remedy(1, &silent, 16), None);
+        comparison.came_back(2, 8);
+        let behind = CAUGHT_UP_LAG_MAX + 1;
+        for followers in [&here, &silent, &here] {
+            assert_eq!(comparison.remedy(1, followers, behind), None);
+        }
+        assert_eq!(comparison.remedy(1, &here, 16), tell(3, 16));
+    }
+
+    #[test]
+    fn a_member_that_never_comes_back_does_not_protect_another_one() {
+        let mut comparison = Comparison::default();
+        comparison.found_wrong(vec![2, 3], 8);
+        let ids = [2, 3, 4, 5];
+        let told = |member| Some(Remedy::Tell { member, at: 8 });
+        assert_eq!(comparison.remedy(1, &followers(&ids, &[]), 8), told(2));
+        assert_eq!(comparison.remedy(1, &followers(&ids, &[2]), 8), told(3));
+    }
+
+    #[test]
+    fn members_that_were_removed_do_not_count() {
+        let mut comparison = Comparison::default();
+        let mut add = |member, sum, ids: &[u64]| {
+            comparison.add((member, 0), SectionSum { index: 4, sum }, &members(ids))
+        };
+        let found = [(1, 7), (2, 8), (3, 8), (4, 7)].map(|(id, sum)| add(id, sum, &[1, 2, 3, 4]));
+        assert_eq!(found, [None, None, None, Some(Finding::Undecided)]);
+        assert_eq!(add(4, 7, &[1, 4]), None);
+    }
+}

@@ -1,0 +1,160 @@
+//! Which members the cluster can do without, so that one full disk does not stop it.
+//!
+//! Each member tells the leader whether it lacks space, and the leader tells each member whether it is *spare*. A member
+//! that lacks space acts on that:
+//!
+//! | | it |
+//! |---|---|
+//! | spare | gives up the lead and refuses clients; when half of its reserve is used, it takes no more entries |
+//! | not spare | serves, takes new entries, and raises the alarm NOSPACE, which leaves the reserve to deletes |
+//! | not spare, and what it has missed does not fit | refuses clients, and only votes |
+//!
+//! A leader of an earlier release says nothing, so no member is spare.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::raft::Follower;
+
+/// A voter keeps up if it has what the log had between 3 and 6 election timeouts ago.
+const LAG_TIMEOUTS: i64 = 3;
+
+#[derive(Debug, Default)]
+pub(crate) struct Spares {
+    election_timeout_ms: i64,
+    /// Whether each member lacks space, this one too. Members of earlier releases do not say it.
+    lacks_space: BTreeMap<u64, bool>,
+    /// The newest word of a leader, and its term.
+    told: (u64, bool),
+    /// When this member last had no space for entries although it is not spare.
+    dropped_at: Option<i64>,
+    leading: Leading,
+}
+
+/// What this member has found as the leader of `term`.
+#[derive(Debug, Default)]
+struct Leading {
+    term: u64,
+    since_ms: i64,
+    /// The entry that a voter must have, the one that it must have next, and when that one was the newest.
+    due: (u64, u64, i64),
+    spare: BTreeSet<u64>,
+    /// The voters that have space and keep up.
+    sound: Vec<Follower>,
+}
+
+impl Spares {
+    pub(crate) fn new(election_timeout_ms: i64) -> Self {
+        Self { election_timeout_ms, ..Self::default() }
+    }
+
+    pub(crate) fn record_space(&mut self, member: u64, lacks_space: bool) {
+        self.lacks_space.insert(member, lacks_space);
+    }
+
+    /// `None`: the member has not said it.
+    pub(crate) fn lacks_space(&self, member: u64) -> Option<bool> {
+        self.lacks_space.get(&member).copied()
+    }
+
+    /// The leader of `term` says whether this member is spare.
+    pub(crate) fn record_word(&mut self, term: u64, is_spare: bool) {
+        self.told = (term, is_spare);
+    }
+
+    /// Whether this member is spare. Without a leader, the word of the last one holds.
+    pub(crate) fn is_spare(&self, term: u64, leader: u64) -> bool {
+        self.told.1 && (self.told.0 == term || leader == 0)
+    }
+
+    /// This member is not spare, and has no space for entries. Returns whether that was so before.
+    pub(crate) fn record_drop(&mut self, now_ms: i64) -> bool {
+        let was_so = self.drops_entries(now_ms);
+        self.dropped_at = Some(now_ms);
+        was_so
+    }
+
+    /// Whether this member lacks entries for which it has no space. A leader sends them again with each heartbeat.
+    pub(crate) fn drops_entries(&self, now_ms: i64) -> bool {
+        self.dropped_at.is_some_and(|at| now_ms - at <= LAG_TIMEOUTS * self.election_timeout_ms)
+    }
+
+    /// On the leader of `term`: whether `member` is spare. `None`: it was not judged in this term.
+    pub(crate) fn word_for(&self, term: u64, member: u64) -> Option<bool> {
+        (self.leading.term == term).then(|| self.leading.spare.contains(&member))
+    }
+
+    /// On the leader: the voter that should lead in place of one that lacks space.
+    pub(crate) fn successor(&self) -> Option<u64> {
+        let active = self.leading.sound.iter().filter(|it| it.is_active);
+        active.max_by_key(|it| it.matched).map(|it| it.id)
+    }
+
+    /// On the leader of `term`: finds the spare members. `own` is the leader, with the newest entry of its log.
+    pub(crate) fn judge(&mut self, term: u64, now_ms: i64, own: Follower, followers: &[Follower]) {
+        let Self { leading, lacks_space, election_timeout_ms, .. } = self;
+        if leading.term != term {
+            *leading = Leading {
+                term,
+                since_ms: now_ms,
+                due: (0, own.matched, now_ms),
+                ..Leading::default()
+            };
+        }
+        if now_ms - leading.due.2 > LAG_TIMEOUTS * *election_timeout_ms {
+            leading.due = (leading.due.1, own.matched, now_ms);
+        }
+        let members = || followers.iter().chain([&own]);
+        lacks_space.retain(|id, _| members().any(|it| it.id == *id));
+        // A new leader has not heard from its followers yet.
+        let is_new = now_ms - leading.since_ms <= *election_timeout_ms;
+        let keeps_up = |it: &Follower| is_new || it.is_active && it.matched >= leading.due.0;
+        let is_sound = |it: &Follower| keeps_up(it) && lacks_space.get(&it.id) != Some(&true);
+        let voters = || members().filter(|it| it.votes);
+        let is_majority_without = |member: &Follower, is: &dyn Fn(&Follower) -> bool| {
+            voters().filter(|it| it.id != member.id && is(it)).count() > voters().count() / 2
+        };
+        // A member that lags is of no help to voters that lack space: catching up would fill its disk.
+        let is_spare = |it: &&Follower| {
+            !it.votes
+                || is_majority_without(it, &is_sound)
+                || !keeps_up(it) && is_majority_without(it, &keeps_up)
+        };
+        let spare = members().filter(is_spare).map(|it| it.id).collect();
+        let sound = voters().filter(|it| is_sound(it)).copied().collect();
+        (leading.spare, leading.sound) = (spare, sound);
+        self.told = (term, leading.spare.contains(&own.id));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The spare ones of the voters 1 to 3 after 10 s. Member 1 leads, and its log ends at 100.
+    fn spare(lack_space: &[u64], followers: [(u64, bool); 2]) -> Vec<u64> {
+        let mut spares = Spares::new(1000);
+        lack_space.iter().for_each(|id| spares.record_space(*id, true));
+        let voter = |id, (matched, is_active)| Follower { id, votes: true, matched, is_active };
+        for now_ms in [0, 5000, 10_000] {
+            spares.judge(
+                1,
+                now_ms,
+                voter(1, (100, true)),
+                &[voter(2, followers[0]), voter(3, followers[1])],
+            );
+        }
+        (1..=3).filter(|id| spares.word_for(1, *id) == Some(true)).collect()
+    }
+
+    #[test]
+    fn a_member_is_spare_while_the_others_are_a_sound_majority() {
+        let (well, lagging, down) = ((100, true), (50, true), (100, false));
+        assert_eq!(spare(&[], [well, well]), [1, 2, 3]);
+        assert_eq!(spare(&[1], [well, well]), [1]);
+        assert_eq!(spare(&[2], [lagging, well]), [2]);
+        assert_eq!(spare(&[2], [well, down]), [3]);
+        assert_eq!(spare(&[2], [well, lagging]), [3]);
+        assert!(spare(&[2, 3], [well, well]).is_empty());
+        assert_eq!(spare(&[2, 3], [lagging, well]), [2], "the quorum is the two that keep up");
+    }
+}

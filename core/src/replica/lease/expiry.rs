@@ -1,0 +1,147 @@
+//! Ends leases that have run out: which of them are revoked now, and which wait for space on the
+//! disk.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use super::keeper::LeaseKeeper;
+use crate::domain::lease::Leases;
+use crate::domain::{Command, Fault};
+use crate::replica::space::delete_cost;
+use crate::replica::status::reservations;
+use crate::replica::status::{Board, Operation};
+use crate::replica::write::proposer::{self, InternalCounters};
+use crate::store::Store;
+
+/// Leases that are revoked in one round. Two rounds a second revoke 1,000, as in etcd.
+const REVOKES_MAX: usize = 500;
+/// A round ends after 10 leases that found no disk space, because each attempt reads their keys.
+const DELAYED_MAX: usize = 10;
+/// How long a lease waits for a compaction to make space for all of its keys. After that they are
+/// deleted in parts.
+const PATIENCE_MS: i64 = 20_000;
+
+/// Proposes the revocation of expired leases. Runs on the leader.
+#[derive(Debug)]
+pub(crate) struct Expiry {
+    store: Store,
+    board: Arc<Board>,
+    leases: Arc<LeaseKeeper>,
+    /// Leases whose revocation is proposed and not applied yet, with the number of the proposal.
+    proposed: HashMap<i64, u64>,
+    /// Leases that have run out and found no space on the disk.
+    delayed: HashMap<i64, Delayed>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Delayed {
+    since_ms: i64,
+    /// The free space at the last attempt.
+    left: u64,
+}
+
+impl Delayed {
+    fn has_waited_long(&self, now_ms: i64) -> bool {
+        now_ms - self.since_ms > PATIENCE_MS
+    }
+}
+
+impl Expiry {
+    pub(crate) fn new(store: Store, board: Arc<Board>, leases: Arc<LeaseKeeper>) -> Self {
+        Self { store, board, leases, proposed: HashMap::new(), delayed: HashMap::new() }
+    }
+
+    /// The revocations to propose now, with their numbers. The lease that ran out first comes
+    /// first. A lease without disk space for its deletes waits, and does not block the others.
+    pub(crate) fn due(
+        &mut self,
+        now_ms: i64,
+        leases: &Leases,
+        counters: &mut InternalCounters,
+    ) -> Result<Vec<(u64, Command)>, Fault> {
+        let (mut due, mut delayed) = (Vec::new(), 0);
+        for id in self.leases.expired(now_ms, REVOKES_MAX) {
+            if delayed == DELAYED_MAX {
+                break;
+            }
+            if self.proposed.contains_key(&id) || self.must_wait(id, now_ms) {
+                continue;
+            }
+            let counter = counters.issue();
+            let has_begun = !leases.is_alive(id);
+            if let Some(limit) = self.reserve(id, counter, has_begun, now_ms)? {
+                self.delayed.remove(&id);
+                self.proposed.insert(id, counter);
+                due.push((counter, Command::LeaseRevoke { id, limit }));
+            } else {
+                let left = self.board.room.left_for_deletes().0;
+                self.delayed.entry(id).or_insert(Delayed { since_ms: now_ms, left }).left = left;
+                delayed += 1;
+            }
+        }
+        if !self.delayed.is_empty() {
+            if !self.board.room.has_refused_lately(now_ms) {
+                tracing::warn!(
+                    leases = self.delayed.len(),
+                    "leases that have run out are not ended, because the disk has no space to \
+                     delete their keys; compact history, or expand the volume"
+                );
+            }
+            self.board.room.note_refusal(now_ms);
+        }
+        Ok(due)
+    }
+
+    /// The proposal was applied, or was refused. If its lease is still there, the next round
+    /// proposes it again.
+    pub(crate) fn proposal_ended(&mut self, counter: u64) {
+        if proposer::is_internal(counter) {
+            self.proposed.retain(|_, proposed| *proposed != counter);
+        }
+    }
+
+    pub(crate) fn lease_ended(&mut self, id: i64) {
+        self.delayed.remove(&id);
+    }
+
+    /// Whether the lease found no space before, and should not try again yet: the space has grown
+    /// by at most a quarter, and [`PATIENCE_MS`] has not passed.
+    fn must_wait(&self, id: i64, now_ms: i64) -> bool {
+        let Some(delayed) = self.delayed.get(&id) else { return false };
+        let has_grown = self.board.room.left_for_deletes().0 / 5 * 4 > delayed.left;
+        !has_grown && !delayed.has_waited_long(now_ms)
+    }
+
+    /// Reserves the space to delete the keys of a lease. Answers how many of them may be deleted
+    /// now, 0 for all; `None` if the lease must wait. `has_begun`: some of its keys are deleted
+    /// already.
+    fn reserve(
+        &self,
+        id: i64,
+        counter: u64,
+        has_begun: bool,
+        now_ms: i64,
+    ) -> Result<Option<i64>, Fault> {
+        if self.board.has_room_to_delete_all() {
+            return Ok(Some(0));
+        }
+        let (left, is_enough) = self.board.room.left_for_deletes();
+        let has_waited = self.delayed.get(&id).is_some_and(|it| it.has_waited_long(now_ms));
+        // While space is scarce, only small leases may use it. A large lease first waits 20 s.
+        let most = if is_enough || has_waited { left } else { 0 }.max(reservations::SMALL_BYTES);
+        self.board.enter(Operation::StoreRead);
+        let fitting = delete_cost::of_lease(&self.store, id, most)?;
+        self.board.leave();
+        let may_be_divided = has_waited || is_enough && has_begun;
+        let limit = match fitting.keys {
+            _ if fitting.is_all => 0,
+            keys if keys > 0 && may_be_divided => keys,
+            _ => return Ok(None),
+        };
+        Ok(self.board.room.reserve_deletes(counter, fitting.bytes).then_some(limit))
+    }
+}
+
+#[cfg(test)]
+#[path = "expiry_tests.rs"]
+mod tests;

@@ -1,0 +1,154 @@
+//! The deadlines of leases, on the leader. A keep-alive moves a deadline here, and is not written
+//! to the log.
+
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+
+use crate::domain::Mutation;
+use crate::domain::lease::clock::LeaseClock;
+use crate::domain::lease::expiry::{Checkpointed, Deadlines};
+
+/// Leases in one checkpoint.
+const CHECKPOINTS_MAX: usize = 1000;
+
+/// Which member renews leases.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Renewals {
+    /// This member does not lead.
+    Elsewhere,
+    /// This member leads, but another one may have been elected.
+    Suspended,
+    Here,
+    /// No other member can lead.
+    AlwaysHere,
+}
+
+/// The replica grants and revokes leases here, and the serving threads renew them.
+#[derive(Debug, Default)]
+pub struct LeaseKeeper {
+    /// In the time of `clock`.
+    deadlines: Mutex<Deadlines>,
+    clock: Mutex<LeaseClock>,
+    /// This member leads, and may renew leases until then, on the monotonic clock. 0: it does not lead.
+    kept_until: AtomicI64,
+    /// Leases granted since the start.
+    pub grants: AtomicU64,
+    /// Leases revoked since the start, by clients or because they had run out.
+    pub revocations: AtomicU64,
+    /// A planted bug that the simulator's checks must find: a new leader keeps its old deadlines
+    /// instead of restarting them. Only the simulator sets this.
+    pub keeps_deadlines: bool,
+}
+
+impl LeaseKeeper {
+    /// Whether this member leads, so that its clock decides when leases end.
+    pub fn is_kept_here(&self) -> bool {
+        self.kept_until.load(Ordering::Acquire) != 0
+    }
+
+    /// Whether a lease may be renewed now. A leader that was stopped for a while does not know whether
+    /// another member leads.
+    pub fn may_renew(&self, now_ms: i64) -> bool {
+        self.kept_until.load(Ordering::Acquire) > now_ms
+    }
+
+    /// Renews a lease. Answers its time to live in seconds, or `None` if it has ended.
+    pub fn renew(&self, id: i64, now_ms: i64) -> Result<Option<i64>, Checkpointed> {
+        let now_ms = self.clock.lock().at(now_ms);
+        self.deadlines.lock().renew(id, now_ms)
+    }
+
+    /// The granted and the remaining seconds.
+    pub fn time_to_live(&self, id: i64, now_ms: i64) -> Option<(i64, i64)> {
+        let now_ms = self.clock.lock().at(now_ms);
+        self.deadlines.lock().time_to_live(id, now_ms)
+    }
+
+    /// All leases, in the order in which they end.
+    pub fn by_deadline(&self) -> Vec<i64> {
+        self.deadlines.lock().by_deadline()
+    }
+
+    pub(crate) fn granted(&self, id: i64, ttl: i64, now_ms: i64) {
+        let now_ms = self.clock.lock().at(now_ms);
+        self.deadlines.lock().start(id, ttl, now_ms);
+    }
+
+    pub(crate) fn checkpoint(&self, id: i64, left: i64, now_ms: i64) {
+        let now_ms = self.clock.lock().at(now_ms);
+        self.deadlines.lock().checkpoint(id, left, now_ms);
+    }
+
+    /// Long leases whose remaining time is to be written, with the seconds that each has left.
+    pub(crate) fn due_for_checkpoint(&self, now_ms: i64, interval_ms: i64) -> Vec<(i64, i64)> {
+        let now_ms = self.clock.lock().at(now_ms);
+        self.deadlines.lock().due_for_checkpoint(now_ms, interval_ms, CHECKPOINTS_MAX)
+    }
+
+    /// Updates deadlines and counters for a lease grant, checkpoint or revocation that is applied.
+    pub(crate) fn follow(&self, mutation: &Mutation, now_ms: i64) {
+        if let Mutation::SetLease { id, ttl } = mutation {
+            self.granted(*id, *ttl, now_ms);
+            // A time to live of 0 marks a lease whose keys are deleted by several entries.
+            self.grants.fetch_add(u64::from(*ttl > 0), Ordering::Relaxed);
+        } else if let Mutation::SetLeaseLeft { id, left, .. } = mutation {
+            self.checkpoint(*id, *left, now_ms);
+        } else if let Mutation::RemoveLease { id } = mutation {
+            self.deadlines.lock().stop(*id);
+            self.revocations.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Leases that have run out, at most `limit`, in the order in which they ended.
+    pub(super) fn expired(&self, now_ms: i64, limit: usize) -> Vec<i64> {
+        let now_ms = self.clock.lock().at(now_ms);
+        self.deadlines.lock().expired(now_ms, limit)
+    }
+
+    /// Sets the deadlines of all leases, because this member leads now. A lease gets the time of its last checkpoint,
+    /// or its full time. It also gets `grace_ms`, because the clients have to find the new leader, and because the
+    /// earlier leader may not know yet that it has lost the lead.
+    pub(crate) fn take_over(&self, now_ms: i64, grace_ms: i64) {
+        if !self.keeps_deadlines {
+            let now_ms = self.clock.lock().at(now_ms);
+            self.deadlines.lock().restart_all(now_ms, grace_ms);
+        }
+    }
+
+    /// Says who renews leases from `now_ms` on. It holds for `span_ms`, and the next turn says it again.
+    pub(crate) fn keep(&self, renewals: Renewals, now_ms: i64, span_ms: i64) {
+        let (until_ms, span_ms) = match renewals {
+            Renewals::Elsewhere => (0, span_ms),
+            Renewals::Suspended => (1, 0),
+            Renewals::Here => (now_ms + span_ms, span_ms),
+            Renewals::AlwaysHere => (i64::MAX, span_ms),
+        };
+        self.clock.lock().run(now_ms, span_ms);
+        self.kept_until.store(until_ms, Ordering::Release);
+    }
+
+    /// Says that the process runs. A sole voter renews leases also while its consensus thread is busy, so that time
+    /// counts; a pause of the whole process does not.
+    pub fn keep_running(&self, now_ms: i64, span_ms: i64) {
+        if self.kept_until.load(Ordering::Acquire) == i64::MAX {
+            self.clock.lock().run(now_ms, span_ms);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_revocation_in_several_entries_is_no_grant() {
+        let keeper = LeaseKeeper::default();
+        for ttl in [60, 0, 0] {
+            keeper.follow(&Mutation::SetLease { id: 7, ttl }, 0);
+        }
+        keeper.follow(&Mutation::RemoveLease { id: 7 }, 0);
+        let counted = [keeper.grants, keeper.revocations].map(AtomicU64::into_inner);
+        assert_eq!(counted, [1, 1]);
+    }
+}

@@ -1,0 +1,154 @@
+//! Reads events from the event log: whole revisions for lagging watchers, or one long revision in
+//! slices.
+
+use std::ops::ControlFlow;
+
+use super::event_log::{Logged, Pass, Wanted, visit_logged, whole_revisions};
+use super::reader::{Reader, Unreadable};
+use crate::domain::{Event, Fault, Rejection, Revision, View};
+use crate::store::Rows;
+use crate::store::codec::EventRow;
+
+/// Rows of the event log that are read for one slice of a long revision.
+const SLICE_ROWS: usize = 1000;
+
+impl Reader {
+    /// Events of whole revisions, from `from` to `until`, as many as `pass` allows. Answers also
+    /// the revision up to which nothing is missing: that is `from - 1` if `from` alone is too
+    /// large. If the events of `from` are compacted, this is the error `Rejected(Compacted)`.
+    pub fn events(
+        &self,
+        (from, until): (i64, i64),
+        pass: &Pass,
+        wanted: &mut dyn FnMut(&EventRow<'_>) -> Wanted,
+    ) -> Result<(Vec<Event>, i64), Unreadable> {
+        self.report(self.store.at_one_moment(|rows| {
+            let compacted = rows.state()?.compacted;
+            if from < compacted {
+                return Err(Rejection::Compacted { asked: from, compacted }.into());
+            }
+            let (logged, mut reached) = whole_revisions(rows, (from, until), pass, wanted)?;
+            let mut events: Vec<Event> = Vec::new();
+            let mut bytes = 0;
+            for event in logged {
+                let main = event.at.main;
+                if bytes >= pass.bytes && events.last().is_some_and(|last| last.at.main < main) {
+                    reached = main - 1;
+                    break;
+                }
+                let event = self.complete(rows, event, compacted)?;
+                bytes += event.as_ref().map_or(0, Event::weight);
+                events.extend(event);
+            }
+            self.recheck(from)?;
+            Ok((events, reached))
+        }))
+    }
+
+    /// About `bytes_max` bytes of the events of one revision, from the position `from` on, and the
+    /// position after them; `None` at the end of the revision. Events up to the revision
+    /// `compacted` have no previous versions.
+    pub(super) fn events_within(
+        &self,
+        from: Revision,
+        compacted: i64,
+        bytes_max: usize,
+        wanted: &mut dyn FnMut(&EventRow<'_>) -> Wanted,
+    ) -> Result<(Vec<Event>, Option<Revision>), Unreadable> {
+        self.report(self.store.at_one_moment(|rows| {
+            let (mut logged, mut next) = (Vec::new(), None);
+            let (mut bytes, mut seen, mut first) = (0, 0, None);
+            visit_logged(rows, from, wanted, &mut |at, event| {
+                if *first.get_or_insert(at) != from || at.main > from.main {
+                    return ControlFlow::Break(());
+                }
+                if bytes >= bytes_max || seen == SLICE_ROWS {
+                    next = Some(at);
+                    return ControlFlow::Break(());
+                }
+                seen += 1;
+                bytes += event.as_ref().map_or(0, Logged::weight);
+                logged.extend(event);
+                ControlFlow::Continue(())
+            })?;
+            if first != Some(from) {
+                // There is an event at each position, until the revision is compacted.
+                let compacted = self.board.compacted();
+                return Err(Rejection::Compacted { asked: from.main, compacted }.into());
+            }
+            let mut events = Vec::with_capacity(logged.len());
+            for event in logged {
+                events.extend(self.complete(rows, event, compacted)?);
+            }
+            Ok((events, next))
+        }))
+    }
+
+    /// The event with its versions. A missing version is damage, unless it is compacted.
+    fn complete(
+        &self,
+        rows: &Rows<'_>,
+        event: Logged,
+        compacted: i64,
+    ) -> Result<Option<Event>, Unreadable> {
+        let main = event.at.main;
+        event.complete(rows, compacted).map_err(|fault| self.unless_compacted(main, fault))
+    }
+
+    /// Versions that ended at `main` may be gone once that revision is compacted: then this is no
+    /// fault.
+    fn unless_compacted(&self, main: i64, fault: Fault) -> Unreadable {
+        let compacted = self.board.compacted();
+        if main <= compacted {
+            return Rejection::Compacted { asked: main, compacted }.into();
+        }
+        fault.into()
+    }
+
+    /// To be called after a read. A compaction removes rows from snapshots too, so the read is
+    /// complete only if the revision `at` is still not compacted.
+    fn recheck(&self, at: i64) -> Result<(), Rejection> {
+        let compacted = self.board.compacted();
+        if at < compacted { Err(Rejection::Compacted { asked: at, compacted }) } else { Ok(()) }
+    }
+
+    /// The events with the values of their previous versions. If such a value is compacted, the
+    /// event has no previous version, as in etcd. A value that is damaged stops the member.
+    pub fn with_previous_values(&self, events: &[&Event]) -> Vec<Event> {
+        let rows = self.store.newest();
+        let complete = |event: &&Event| {
+            let read = event.previous.clone().map(|version| rows.whole(version)).transpose();
+            let read = read.map_err(|fault| self.unless_compacted(event.at.main, fault));
+            Event { previous: self.report(read).ok().flatten(), ..(*event).clone() }
+        };
+        events.iter().map(complete).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::mpsc::sync_channel;
+
+    use super::*;
+    use crate::domain::Version;
+    use crate::replica::Board;
+    use crate::store::Store;
+    use crate::store::engine::memory::MemoryEngine;
+
+    #[test]
+    fn a_missing_previous_value_is_a_fault_unless_it_is_compacted() {
+        let (previous, _lost) = Version::encode(2, Revision::new(2, 0), 1, &[7; 100], 0).stored(50);
+        let (at, previous) = (Revision::new(3, 0), Some(previous));
+        let event = Event { at, key: "k".into(), version: None, previous };
+        for (compacted, is_fault) in [(2, true), (3, false)] {
+            let board = Arc::new(Board::new());
+            board.make_visible(3, compacted);
+            let (report, reported) = sync_channel(1);
+            let reader = Reader::new(Store::new(Arc::new(MemoryEngine::default())), board)
+                .with_fault_hook(move |_fault| report.send(()).unwrap());
+            assert_eq!(reader.with_previous_values(&[&event])[0].previous, None);
+            assert_eq!(reported.try_recv().is_ok(), is_fault, "compacted to {compacted}");
+        }
+    }
+}

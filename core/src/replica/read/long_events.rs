@@ -1,0 +1,62 @@
+//! Reads the events of a revision in slices, because they are too many for memory.
+
+use super::event_log::Wanted;
+use super::reader::{Reader, Unreadable};
+use crate::domain::{Event, Rejection, Revision};
+use crate::store::Kept;
+use crate::store::codec::EventRow;
+
+/// About the bytes of a slice.
+const SLICE_BYTES: usize = 256 << 10;
+
+/// A cursor in a revision with too many events for memory. Compactions keep the rows of these
+/// events for a minute, so that a second read returns the same events. After that time a read may
+/// fail.
+#[derive(Debug, Clone)]
+pub struct LongEvents {
+    reader: Reader,
+    revision: i64,
+    compacted: i64,
+    /// Where the next slice begins; `None` at the end.
+    next: Option<Revision>,
+    kept: Kept,
+}
+
+impl LongEvents {
+    pub fn new(reader: &Reader, revision: i64) -> Self {
+        let kept = reader.keep();
+        let (next, compacted) = (Some(Revision::start_of(revision)), reader.board.compacted());
+        Self { reader: reader.clone(), revision, compacted, next, kept }
+    }
+
+    /// The same events, from the first one on.
+    pub fn again(&self) -> Self {
+        Self { next: Some(Revision::start_of(self.revision)), ..self.clone() }
+    }
+
+    pub fn revision(&self) -> i64 {
+        self.revision
+    }
+
+    pub fn has_more(&self) -> bool {
+        self.next.is_some()
+    }
+
+    /// The next events that are `wanted`, in order. A slice may have none of them, and a later one
+    /// some.
+    pub fn read(
+        &mut self,
+        wanted: &mut dyn FnMut(&EventRow<'_>) -> Wanted,
+    ) -> Result<Vec<Event>, Unreadable> {
+        let Some(from) = self.next.take() else { return Ok(Vec::new()) };
+        let (events, next) =
+            self.reader.events_within(from, self.compacted, SLICE_BYTES, wanted)?;
+        let compacted = self.reader.board.compacted();
+        if self.kept.is_over() && self.revision < compacted {
+            // The client has stopped reading for long: rows may be missing.
+            return Err(Rejection::Compacted { asked: self.revision, compacted }.into());
+        }
+        self.next = next;
+        Ok(events)
+    }
+}

@@ -1,0 +1,10 @@
+//! Reads of keys and events. Nothing here runs on the consensus thread.
+
+pub(super) mod event_log;
+mod event_reads;
+pub(super) mod long_events;
+mod reader;
+pub(super) mod slices;
+pub mod watch_hub;
+
+pub use reader::{Reader, Unreadable};

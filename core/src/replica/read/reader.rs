@@ -1,0 +1,202 @@
+//! Reads rows for the serving threads: one key without a snapshot, everything else at one moment.
+//!
+//! A read never waits for writes. A linearizable read must first ask the board
+//! ([`Board::reads_are_linear`]) or wait for its read index.
+
+use std::ops::ControlFlow;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::domain::command::{Compare, Txn};
+use crate::domain::effects::TxnResponse;
+use crate::domain::kv::key::successor;
+use crate::domain::lease::Leases;
+use crate::domain::mvcc::range;
+use crate::domain::mvcc::{Writer, compact};
+use crate::domain::txn::{Context, compare, evaluate};
+use crate::domain::{Fault, Overlay, Rejection, Version, View};
+use crate::replica::status::Board;
+use crate::store::read::hash::{KvHash, hash_kv};
+use crate::store::{Kept, Rows, Store};
+
+/// Counting the keys of an older revision reads the births and deaths of keys since then. Up to
+/// 1,000 revisions that is quick.
+const NEW_REVISIONS: i64 = 1000;
+/// Keys of a lease that are in memory together.
+const LEASE_KEYS_AT_ONCE: usize = 1000;
+
+type FaultHook = Arc<dyn Fn(&Fault) + Send + Sync>;
+
+/// Reads the store from any thread. Cheap to clone.
+#[derive(Clone)]
+pub struct Reader {
+    pub(crate) store: Store,
+    pub(crate) board: Arc<Board>,
+    on_fault: Option<FaultHook>,
+}
+
+impl std::fmt::Debug for Reader {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Reader")
+    }
+}
+
+/// Why a read has no answer.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum Unreadable {
+    #[error(transparent)]
+    Rejected(#[from] Rejection),
+    #[error(transparent)]
+    Fault(#[from] Fault),
+    /// All rows are needed to know which is the first, and they are too many for memory.
+    #[error("the rows to sort take more than {} MiB", range::SORTED_BYTES_MAX >> 20)]
+    Unsortable,
+}
+
+/// An error that may be a fault.
+pub(super) trait AsFault {
+    fn as_fault(&self) -> Option<&Fault>;
+}
+
+impl AsFault for Fault {
+    fn as_fault(&self) -> Option<&Fault> {
+        Some(self)
+    }
+}
+
+impl AsFault for Unreadable {
+    fn as_fault(&self) -> Option<&Fault> {
+        match self {
+            Self::Fault(fault) => Some(fault),
+            Self::Rejected(_) | Self::Unsortable => None,
+        }
+    }
+}
+
+impl Reader {
+    /// Makes a directory with the files of the store at this moment.
+    pub fn checkpoint(&self, path: &Path) -> Result<(), Fault> {
+        self.store.engine().checkpoint(path)
+    }
+
+    /// Reads and checks every block of the store. Damage does not stop the member.
+    pub fn verify(&self) -> Result<(), Fault> {
+        self.store.engine().verify()
+    }
+
+    pub fn new(store: Store, board: Arc<Board>) -> Self {
+        Self { store, board, on_fault: None }
+    }
+
+    /// Calls `on_fault` when a read fails because of the disk or of damaged data. The member must
+    /// stop then.
+    pub fn with_fault_hook(self, on_fault: impl Fn(&Fault) + Send + Sync + 'static) -> Self {
+        Self { on_fault: Some(Arc::new(on_fault)), ..self }
+    }
+
+    /// Calls the fault hook if the result is a fault. Returns the result as it is.
+    pub(super) fn report<T, E>(&self, result: Result<T, E>) -> Result<T, E>
+    where
+        E: AsFault,
+    {
+        if let (Some(on_fault), Err(error)) = (&self.on_fault, &result)
+            && let Some(fault) = error.as_fault()
+        {
+            on_fault(fault);
+        }
+        result
+    }
+
+    /// The newest version of a key, and the store's revision at the time of the read.
+    pub fn get(&self, key: &[u8]) -> Result<(Option<Version>, i64), Fault> {
+        let revision = self.board.visible_revision();
+        let version = self.report(self.store.newest().live(key))?;
+        let lies_apart = version.as_ref().is_some_and(|version| version.fields().apart.is_some());
+        if !lies_apart && self.board.writing_revision() == revision {
+            // No newer revision was being written, so the version belongs to this one.
+            return Ok((version, revision));
+        }
+        // A compaction may remove a value that lies apart once its version is replaced.
+        let _kept = self.keep();
+        self.report(self.store.at_one_moment(|rows| {
+            let version = rows.live(key)?.map(|version| rows.whole(version)).transpose()?;
+            Ok((version, rows.state()?.revision))
+        }))
+    }
+
+    /// Whether keys at this revision can be counted quickly.
+    pub(crate) fn is_new(&self, revision: i64) -> bool {
+        self.board.visible_revision() - revision < NEW_REVISIONS
+    }
+
+    /// Runs a transaction that only reads. Answers also the newest revision.
+    pub fn txn(&self, txn: Txn) -> Result<(TxnResponse, i64), Unreadable> {
+        self.report(self.store.at_one_moment(|rows| {
+            let state = rows.state()?;
+            let (mut totals, leases) = (state.totals, Leases::default());
+            let mut pending = Overlay::new(rows);
+            let mut writer = Writer::new(&mut pending, &mut totals, state.revision + 1);
+            let context =
+                Context { leases: &leases, now: state.revision, compacted: state.compacted };
+            let response = evaluate::run(&mut writer, &context, txn)??;
+            Ok((response, state.revision))
+        }))
+    }
+
+    /// The number of rows that the conditions may read. Counting stops when it is more than `most`.
+    pub fn rows_compared(&self, compares: &[Compare], most: i64) -> Result<i64, Fault> {
+        self.report(self.store.at_one_moment(|rows| compare::rows(rows, compares, most)))
+    }
+
+    /// HashKV at `revision`; 0 is the newest.
+    pub fn hash_kv(&self, revision: i64) -> Result<(KvHash, i64), Unreadable> {
+        self.kept(&self.keep(), |rows| {
+            let state = rows.state()?;
+            if revision > 0 {
+                compact::readable(revision, state.compacted, state.revision)?;
+            }
+            let at = if revision > 0 { revision } else { state.revision };
+            Ok((hash_kv(rows, at, state.compacted)?, state.revision))
+        })
+    }
+
+    /// Visits the keys that a lease has now, from the key `from` on, until `visit` stops.
+    pub fn lease_keys(
+        &self,
+        lease: i64,
+        mut from: Bytes,
+        mut visit: impl FnMut(&Bytes) -> ControlFlow<()>,
+    ) -> Result<(), Fault> {
+        self.report(self.store.at_one_moment(|rows| {
+            loop {
+                let (keys, has_more) = rows.lease_keys(lease, &from, LEASE_KEYS_AT_ONCE)?;
+                let goes_on = keys.iter().try_for_each(&mut visit).is_continue() && has_more;
+                let Some(last) = keys.last().filter(|_| goes_on) else { return Ok(()) };
+                from = successor(last);
+            }
+        }))
+    }
+
+    /// Keeps everything readable that can be read now, until the guard is dropped. A compaction
+    /// waits at most a minute for the guard.
+    pub fn keep(&self) -> Kept {
+        self.store.keep()
+    }
+
+    /// Runs `read` on rows of one moment. All rows that `kept` protects are there.
+    pub(crate) fn kept<T>(
+        &self,
+        kept: &Kept,
+        read: impl FnOnce(&Rows<'_>) -> Result<T, Unreadable>,
+    ) -> Result<T, Unreadable> {
+        let result = self.store.at_one_moment(read);
+        if kept.is_over() {
+            // A compaction may have removed rows, so an error of `read` does not prove damage.
+            let compacted = self.board.compacted();
+            return Err(Rejection::Compacted { asked: compacted - 1, compacted }.into());
+        }
+        self.report(result)
+    }
+}

@@ -1,0 +1,295 @@
+//! Reads the rows of an answer in slices: they may be too many for memory.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::reader::{Reader, Unreadable};
+use crate::domain::command::Range;
+use crate::domain::effects::{Deleted, RangeAt};
+use crate::domain::kv::key::successor;
+use crate::domain::mvcc::compact;
+use crate::domain::mvcc::range::{self, Summary};
+use crate::domain::view::Detail;
+use crate::domain::{At, KeyRange, KeyValue, Order, Revision, RowRef};
+use crate::store::{Kept, Rows};
+
+/// Rows that are read in slices. A clone reads the same rows again: they are kept from compactions.
+pub trait Slices: Clone + Send + 'static {
+    fn has_more(&self) -> bool;
+
+    /// Reads the next rows, until `take` stops it.
+    fn read(&mut self, detail: Detail, take: Take<'_>) -> Result<(), Unreadable>;
+}
+
+/// Is called with each row.
+type Take<'t> = &'t mut dyn FnMut(RowRef<'_>) -> Taken;
+
+/// Whether the caller has taken a row, and whether it wants more.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Taken {
+    More,
+    Enough,
+    /// The row was not taken: the next read begins with it.
+    Refused,
+}
+
+impl Taken {
+    /// Counts the row if it was taken. Answers whether to go on.
+    fn count(self, taken: &mut i64) -> ControlFlow<()> {
+        *taken += i64::from(self != Self::Refused);
+        if self == Self::More { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    }
+}
+
+impl Reader {
+    /// The rows of a range, as they are when the first of them is read.
+    pub fn list(&self, query: Range) -> Listing {
+        Listing::new(self, query, None, self.keep())
+    }
+
+    /// The rows of a range of a transaction. `kept` was made before the transaction.
+    pub fn list_at(&self, range: RangeAt, kept: &Kept) -> Listing {
+        Listing::new(self, range.query, Some(range.before), kept.clone())
+    }
+
+    /// The deleted versions, if the request asked for them. `kept` was made before the delete.
+    pub fn removed(&self, deleted: Deleted, kept: &Kept) -> Removed {
+        Removed::new(self, deleted, kept.clone())
+    }
+
+    /// The version that a put has replaced. `kept` was made before the put.
+    pub fn replaced(&self, previous: KeyValue, kept: &Kept) -> Replaced {
+        Replaced { reader: self.clone(), previous: Some(previous), kept: kept.clone() }
+    }
+}
+
+/// The rows of a range at one moment.
+#[derive(Debug, Clone)]
+pub struct Listing {
+    reader: Reader,
+    query: Range,
+    /// The rows are read as they were before this position. The first read sets it, unless the
+    /// range is part of a transaction.
+    before: Option<Revision>,
+    /// The newest revision at the first read.
+    newest: i64,
+    /// The part of the range that is not read yet.
+    rest: KeyRange,
+    /// Rows that the limit still allows.
+    left: i64,
+    taken: i64,
+    has_more: bool,
+    /// All rows, if they are sorted by something else than the key.
+    sorted: Option<(Arc<Vec<KeyValue>>, Summary)>,
+    kept: Kept,
+}
+
+impl Listing {
+    /// `kept` must have been created before the write at position `before`.
+    fn new(reader: &Reader, query: Range, before: Option<Revision>, kept: Kept) -> Self {
+        Self {
+            reader: reader.clone(),
+            before,
+            newest: 0,
+            rest: query.range.clone(),
+            left: if query.limit > 0 { query.limit } else { i64::MAX },
+            taken: 0,
+            has_more: !query.count_only && !query.range.is_empty(),
+            sorted: None,
+            kept,
+            query,
+        }
+    }
+
+    /// Whether the first rows that are read are the first of the answer: there is no filter, and no
+    /// other order.
+    pub fn is_unfiltered_by_key(&self) -> bool {
+        range::is_by_key(&self.query) && !self.query.is_filtered()
+    }
+
+    /// Whether [`Self::summary`] is quick: all keys were read, or the revision is recent.
+    pub fn is_count_cheap(&self) -> bool {
+        let is_whole = !self.has_more && !self.query.count_only && !self.query.is_filtered();
+        is_whole || self.query.revision <= 0 || self.reader.is_new(self.query.revision)
+    }
+
+    /// What the answer has beside its rows, and the newest revision at the first read. To be called
+    /// after the last row.
+    pub fn summary(&mut self) -> Result<(Summary, i64), Unreadable> {
+        if let Some((_, summary)) = self.sorted {
+            return Ok((summary, self.newest));
+        }
+        let more = self.has_more;
+        let all = (!more && !self.query.count_only).then_some(self.taken);
+        let count =
+            self.read_rows(|listing, rows, at| Ok(range::count(rows, &listing.query, at, all)?))?;
+        Ok((Summary { more, count }, self.newest))
+    }
+
+    /// Runs `read` on a snapshot, and passes it the point in history that this listing reads.
+    fn read_rows<T>(
+        &mut self,
+        read: impl FnOnce(&mut Self, &Rows<'_>, At) -> Result<T, Unreadable>,
+    ) -> Result<T, Unreadable> {
+        let (reader, kept) = (self.reader.clone(), self.kept.clone());
+        reader.kept(&kept, |rows| {
+            let at = self.moment(rows)?;
+            read(self, rows, at)
+        })
+    }
+
+    fn moment(&mut self, rows: &Rows<'_>) -> Result<At, Unreadable> {
+        if let Some(before) = self.before {
+            return Ok(At::Before(before));
+        }
+        let state = rows.state()?;
+        let at = compact::readable(self.query.revision, state.compacted, state.revision)?;
+        self.newest = state.revision;
+        self.before = Some(match at {
+            At::Now => Revision::start_of(state.revision + 1),
+            At::Before(before) => before,
+        });
+        Ok(at)
+    }
+
+    fn read_by_key(&mut self, detail: Detail, take: Take<'_>) -> Result<(), Unreadable> {
+        let page = Range { range: self.rest.clone(), limit: self.left, ..self.query.clone() };
+        let (mut taken, mut last, mut is_refused) = (0, Bytes::new(), false);
+        let more = self.read_rows(|_, rows, at| {
+            let more = range::read_page(rows, &page, at, detail, &mut |row| {
+                let verdict = take(row);
+                is_refused = verdict == Taken::Refused;
+                let flow = verdict.count(&mut taken);
+                if flow.is_break() || taken == page.limit {
+                    last = Bytes::copy_from_slice(row.key);
+                }
+                flow
+            });
+            Ok(more?)
+        })?;
+        self.has_more = more || is_refused;
+        self.taken += taken;
+        self.left -= taken;
+        let order = range::order(&self.query);
+        // An ascending range begins behind the last row, and a descending one ends before it.
+        let bound =
+            if is_refused == (order == Order::Descending) { successor(&last) } else { last };
+        self.rest = match order {
+            Order::Ascending => self.rest.starting_at(bound),
+            Order::Descending => KeyRange::between(self.rest.start().clone(), Some(bound)),
+        };
+        Ok(())
+    }
+
+    fn read_sorted(&mut self, detail: Detail, take: Take<'_>) -> Result<(), Unreadable> {
+        let sorted = match &self.sorted {
+            Some((sorted, _)) => Arc::clone(sorted),
+            None => {
+                let (sorted, summary) = self.read_rows(|listing, rows, at| {
+                    range::arrange(rows, &listing.query, at)?.ok_or(Unreadable::Unsortable)
+                })?;
+                let sorted = Arc::new(sorted);
+                self.sorted = Some((Arc::clone(&sorted), summary));
+                sorted
+            }
+        };
+        let begun = usize::try_from(self.taken).unwrap_or(usize::MAX);
+        let mut taken = 0;
+        self.read_rows(|_, rows, _| {
+            let left = sorted.iter().skip(begun);
+            let shown = rows.visit_versions(left, detail, &mut |row| take(row).count(&mut taken));
+            Ok(shown?)
+        })?;
+        self.taken += taken;
+        self.has_more = (self.taken as usize) < sorted.len();
+        Ok(())
+    }
+}
+
+impl Slices for Listing {
+    fn has_more(&self) -> bool {
+        self.has_more && self.left > 0
+    }
+
+    fn read(&mut self, detail: Detail, take: Take<'_>) -> Result<(), Unreadable> {
+        if range::is_by_key(&self.query) {
+            self.read_by_key(detail, take)
+        } else {
+            self.read_sorted(detail, take)
+        }
+    }
+}
+
+/// The versions that a delete removed, in the order of their keys.
+#[derive(Debug, Clone)]
+pub struct Removed {
+    reader: Reader,
+    /// The position in the event log of the next deleted version.
+    next: Revision,
+    left: i64,
+    kept: Kept,
+}
+
+impl Removed {
+    /// `kept` was made before the delete.
+    fn new(reader: &Reader, deleted: Deleted, kept: Kept) -> Self {
+        let (next, left) = match deleted.previous {
+            Some(first) => (first, deleted.count),
+            None => (Revision::default(), 0),
+        };
+        Self { reader: reader.clone(), next, left, kept }
+    }
+}
+
+impl Slices for Removed {
+    fn has_more(&self) -> bool {
+        self.left > 0
+    }
+
+    fn read(&mut self, detail: Detail, take: Take<'_>) -> Result<(), Unreadable> {
+        let mut taken = 0;
+        self.reader.kept(&self.kept, |rows| {
+            let ended =
+                rows.ended(self.next, self.left, detail, &mut |row| take(row).count(&mut taken));
+            Ok(ended?)
+        })?;
+        self.next.sub += taken;
+        self.left -= taken;
+        Ok(())
+    }
+}
+
+/// One row: the version that a put has replaced.
+#[derive(Debug, Clone)]
+pub struct Replaced {
+    reader: Reader,
+    /// `None` after the row was read.
+    previous: Option<KeyValue>,
+    kept: Kept,
+}
+
+impl Slices for Replaced {
+    fn has_more(&self) -> bool {
+        self.previous.is_some()
+    }
+
+    fn read(&mut self, detail: Detail, take: Take<'_>) -> Result<(), Unreadable> {
+        let mut taken = 0;
+        let whole = self.previous.as_ref().map(KeyValue::as_row).filter(RowRef::is_whole);
+        if let Some(row) = whole {
+            let _only_row = take(row).count(&mut taken);
+        } else {
+            self.reader.kept(&self.kept, |rows| {
+                let shown = rows
+                    .visit_versions(&self.previous, detail, &mut |row| take(row).count(&mut taken));
+                Ok(shown?)
+            })?;
+        }
+        if taken > 0 {
+            self.previous = None;
+        }
+        Ok(())
+    }
+}

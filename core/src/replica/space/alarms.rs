@@ -1,0 +1,115 @@
+//! Decides when the disk needs an alarm, and logs each alarm that is raised or cleared.
+
+use crate::domain::Command;
+use crate::domain::alarm::{Alarm, AlarmCause, AlarmKind, Alarms};
+use crate::replica::status::reservations::Level;
+
+/// The command that raises or clears this member's alarm of the disk; `None` if nothing has to
+/// change.
+pub(crate) fn due_for_disk(member: u64, level: Level, alarms: &Alarms) -> Option<Command> {
+    let (kind, cause) = (AlarmKind::NoSpace, AlarmCause::Disk);
+    match (level, end_for_disk(member, alarms)) {
+        (Level::Low, None) => Some(Command::RaiseAlarm { member, kind, cause }),
+        (Level::Roomy, end) => end,
+        (Level::Low, Some(_)) | (Level::Between, _) => None,
+    }
+}
+
+/// The command that clears the alarm of a member's disk; `None` if it is not raised.
+pub(crate) fn end_for_disk(member: u64, alarms: &Alarms) -> Option<Command> {
+    let (kind, cause) = (AlarmKind::NoSpace, AlarmCause::Disk);
+    let is_raised = alarms.all().contains(&Alarm { member, kind, cause });
+    is_raised.then_some(Command::ClearAlarm { member, kind, cause })
+}
+
+/// Writes one line to the log for each alarm that is raised, and one when it is cleared.
+#[derive(Debug, Default)]
+pub(crate) struct AlarmLog {
+    logged: Vec<Alarm>,
+}
+
+impl AlarmLog {
+    /// To be called when the log is replayed, and after each change: a restart logs only the alarms
+    /// that are still raised.
+    pub(crate) fn follow(&mut self, alarms: &Alarms) {
+        let raised = alarms.all();
+        if self.logged == raised {
+            return;
+        }
+        for alarm in raised.iter().filter(|alarm| !self.logged.contains(alarm)) {
+            let member = format!("{:x}", alarm.member);
+            tracing::warn!(member, "the alarm {} is raised: {}", name(alarm), advice(alarm));
+        }
+        for alarm in self.logged.iter().filter(|alarm| !raised.contains(alarm)) {
+            let member = format!("{:x}", alarm.member);
+            let now = match raised {
+                [] => "writes are accepted again",
+                _ => "another alarm is still raised",
+            };
+            tracing::warn!(member, "the alarm {} is cleared: {now}", name(alarm));
+        }
+        self.logged = raised.to_vec();
+    }
+}
+
+fn name(alarm: &Alarm) -> &'static str {
+    match (alarm.kind, alarm.cause) {
+        (AlarmKind::Corrupt, _) => "CORRUPT",
+        (AlarmKind::NoSpace, AlarmCause::Disk) => "NOSPACE for the disk",
+        (AlarmKind::NoSpace, AlarmCause::Quota) => "NOSPACE for the quota",
+        (AlarmKind::NoSpace, AlarmCause::Operator | AlarmCause::Comparison) => {
+            "NOSPACE by a client"
+        }
+    }
+}
+
+/// Why the alarm is raised, and what to do.
+fn advice(alarm: &Alarm) -> &'static str {
+    match (alarm.kind, alarm.cause) {
+        (AlarmKind::Corrupt, AlarmCause::Comparison) => {
+            "the members have different rows, and all writes are refused; do not clear the alarm yet: choose \
+             the member to keep, as docs/operations.md#several-members says"
+        }
+        (AlarmKind::Corrupt, _) => {
+            "all writes are refused; compare the data with a backup, and run `etcdctl alarm \
+             disarm`"
+        }
+        (AlarmKind::NoSpace, AlarmCause::Disk) => {
+            "little space is free, and writes that need space are refused; expand the volume, or \
+             delete keys and compact history. Core clears this alarm when there is space again"
+        }
+        (AlarmKind::NoSpace, AlarmCause::Quota) => {
+            "the data has reached the quota, and writes that need space are refused; delete keys and \
+             compact history, or raise METASTORE_QUOTA_BACKEND_BYTES; then run `etcdctl alarm \
+             disarm`"
+        }
+        (AlarmKind::NoSpace, AlarmCause::Operator | AlarmCause::Comparison) => {
+            "writes that need space are refused until `etcdctl alarm disarm`"
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_alarm_of_the_disk_follows_its_level() {
+        let (member, kind, cause) = (7, AlarmKind::NoSpace, AlarmCause::Disk);
+        let raised = Alarms::new(vec![Alarm { member, kind, cause }]);
+        // An alarm of another cause does not count.
+        let other = Alarms::new(vec![Alarm { member, kind, cause: AlarmCause::Quota }]);
+        let raise = Some(Command::RaiseAlarm { member, kind, cause });
+        let clear = Some(Command::ClearAlarm { member, kind, cause });
+        for (level, alarms, due) in [
+            (Level::Low, &other, raise),
+            (Level::Low, &raised, None),
+            (Level::Between, &raised, None),
+            (Level::Between, &other, None),
+            (Level::Roomy, &raised, clear),
+            (Level::Roomy, &other, None),
+        ] {
+            assert_eq!(due_for_disk(member, level, alarms), due, "{level:?}");
+        }
+    }
+}

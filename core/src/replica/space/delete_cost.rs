@@ -1,0 +1,173 @@
+//! How much of the disk a command needs for the keys that it deletes. That is counted before it is
+//! proposed.
+
+use std::ops::ControlFlow;
+
+use crate::domain::command::{Command, Operation, Txn};
+use crate::domain::kv::key::successor;
+use crate::domain::mvcc::end_bytes;
+use crate::domain::view::Detail;
+use crate::domain::{Fault, KeyRange, View};
+use crate::store::Store;
+
+/// Keys of a lease that are read at once.
+const KEYS_AT_ONCE: usize = 1000;
+
+/// Bytes for all keys that a command deletes; of a transaction, for the branch that needs more.
+/// `None` if they are more than `most`: counting stops there.
+pub(super) fn of_command(
+    store: &Store,
+    command: &Command,
+    most: u64,
+) -> Result<Option<u64>, Fault> {
+    match command {
+        Command::DeleteRange(delete) => of_range(store, &delete.range, most),
+        Command::Txn(txn) => of_txn(store, txn, most),
+        Command::LeaseRevoke { id, .. } => {
+            let fitting = of_lease(store, *id, most)?;
+            Ok(Some(fitting.bytes).filter(|_| fitting.is_all))
+        }
+        Command::Put(_)
+        | Command::Compact { .. }
+        | Command::LeaseGrant { .. }
+        | Command::LeaseCheckpoint(_)
+        | Command::RaiseAlarm { .. }
+        | Command::ClearAlarm { .. }
+        | Command::PublishMember { .. }
+        | Command::ChangeMember(_) => Ok(Some(0)),
+    }
+}
+
+fn of_txn(store: &Store, txn: &Txn, most: u64) -> Result<Option<u64>, Fault> {
+    let mut larger = 0;
+    for branch in [&txn.success, &txn.failure] {
+        let mut bytes = 0;
+        for operation in branch {
+            let more = match operation {
+                Operation::DeleteRange(delete) => of_range(store, &delete.range, most - bytes)?,
+                Operation::Txn(txn) => of_txn(store, txn, most - bytes)?,
+                Operation::Range(_) | Operation::Put(_) => Some(0),
+            };
+            let Some(more) = more else { return Ok(None) };
+            bytes += more;
+        }
+        larger = bytes.max(larger);
+    }
+    Ok(Some(larger))
+}
+
+fn of_range(store: &Store, range: &KeyRange, most: u64) -> Result<Option<u64>, Fault> {
+    let mut bytes = 0;
+    store.newest().scan(range, Detail::Heads, &mut |row| {
+        bytes += end_bytes(row.key, row.fields);
+        if bytes > most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    Ok(Some(bytes).filter(|bytes| *bytes <= most))
+}
+
+/// How many keys of a lease the disk has space to delete, and the bytes that deleting them takes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Fitting {
+    pub keys: i64,
+    pub bytes: u64,
+    /// The lease has no other keys.
+    pub is_all: bool,
+}
+
+pub(crate) fn of_lease(store: &Store, id: i64, most: u64) -> Result<Fitting, Fault> {
+    let mut fitting = Fitting::default();
+    let (mut keys, mut has_more) = store.newest().lease_keys(id, &[], KEYS_AT_ONCE)?;
+    loop {
+        let last = keys.last().cloned();
+        let fetched = store.prefetch(keys.clone())?;
+        let rows = store.newest().with_prefetched(&fetched);
+        for key in keys {
+            let bytes = rows.live(&key)?.map_or(0, |version| end_bytes(&key, &version.fields));
+            if fitting.bytes + bytes > most {
+                return Ok(fitting);
+            }
+            fitting.keys += 1;
+            fitting.bytes += bytes;
+        }
+        let Some(last) = last.filter(|_| has_more) else {
+            return Ok(Fitting { is_all: true, ..fitting });
+        };
+        (keys, has_more) = store.newest().lease_keys(id, &successor(&last), KEYS_AT_ONCE)?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::domain::command::{DeleteRange, Put};
+    use crate::domain::{Mutation, Revision, Version};
+    use crate::store::engine::memory::MemoryEngine;
+    use crate::store::{Batch, Engine};
+
+    const KEYS: u64 = 10;
+    /// Bytes for a key of one byte with a value of 100.
+    const EACH: u64 = 5 + 108 + 200;
+
+    /// Keys 0 to 9, the first half of them with lease 7.
+    fn store() -> Store {
+        let engine = MemoryEngine::default();
+        let mut batch = Batch::default();
+        for key in (0..KEYS).map(|number| Bytes::copy_from_slice(&[number as u8])) {
+            let version = Version::encode(2, Revision::new(2, 0), 1, &[0; 100], 0);
+            batch.add(&Mutation::SetLive { key: key.clone(), version });
+            if key[0] < 5 {
+                batch.add(&Mutation::Attach { lease: 7, key });
+            }
+        }
+        engine.write(&batch).unwrap();
+        Store::new(Arc::new(engine))
+    }
+
+    fn delete(range: KeyRange) -> Operation {
+        Operation::DeleteRange(DeleteRange { range, prev_kv: false })
+    }
+
+    fn first(keys: u8) -> KeyRange {
+        KeyRange::between(Bytes::new(), Some(Bytes::copy_from_slice(&[keys])))
+    }
+
+    #[test]
+    fn deleted_keys_are_counted_until_the_limit() {
+        let put = Operation::Put(Put {
+            key: Bytes::new(),
+            value: Bytes::new(),
+            lease: 0,
+            prev_kv: false,
+            ignore_value: false,
+            ignore_lease: false,
+        });
+        let txn = |success, failure| Txn { compare: vec![], success, failure };
+        let nested = txn(vec![delete(first(2))], vec![delete(first(1))]);
+        let store = store();
+        for (command, keys) in [
+            (Command::DeleteRange(DeleteRange { range: KeyRange::all(), prev_kv: false }), KEYS),
+            (Command::Txn(txn(vec![put, delete(first(1))], vec![delete(first(3))])), 3),
+            (Command::Txn(txn(vec![delete(first(2)), Operation::Txn(nested)], vec![])), 4),
+            (Command::LeaseRevoke { id: 7, limit: 0 }, 5),
+            (Command::LeaseRevoke { id: 8, limit: 0 }, 0),
+            (Command::Compact { revision: 1 }, 0),
+        ] {
+            let counted = |most| of_command(&store, &command, most).unwrap();
+            assert_eq!(counted(keys * EACH), Some(keys * EACH));
+            if keys > 0 {
+                assert_eq!(counted(keys * EACH - 1), None, "{command:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn of_a_lease_the_first_keys_fit() {
+        let (store, most) = (store(), 3 * EACH + 1);
+        let fitting = Fitting { keys: 3, bytes: 3 * EACH, is_all: false };
+        assert_eq!(of_lease(&store, 7, most).unwrap(), fitting);
+    }
+}

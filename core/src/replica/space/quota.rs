@@ -1,0 +1,267 @@
+//! Whether the disk and the quota have space for a command. The check runs before the command is
+//! proposed, and never while an entry is applied.
+//!
+//! A write that makes the store grow is refused for one of two reasons. Each raises the alarm
+//! NOSPACE with a cause of its own:
+//!
+//! * The data has reached the quota (`Quota`). The alarm stays until it is disarmed, as in etcd, or
+//!   until a new quota has room for the data.
+//! * Little is free on the volume (`Disk`). Core clears this alarm when there is space again
+//!   (`alarms.rs`). A member that the cluster can do without steps aside instead (`replica/cluster/spares.rs`).
+//!
+//! # What happens while a volume fills, in this order
+//!
+//! 1. Too little is free for growth: NOSPACE is raised. Writes that make the store grow are refused.
+//!    Reads and deletes go on, and the space that is left is for deletes (`replica/status/reservations.rs`).
+//! 2. A delete writes history, so it needs space, too. Once not all keys could be deleted, the bytes of
+//!    each delete are counted and reserved (`delete_cost.rs`), and a delete without space is refused. A
+//!    lease that has run out waits, or ends in parts (`replica/lease/expiry.rs`).
+//! 3. Core tells the sidecar that a delete found no space. The sidecar compacts at once, and
+//!    `server/maintenance/reclaim.rs` gives the space back.
+//! 4. The volume is nearly full: the next write or flush deletes the ballast (`disk/ballast.rs`).
+//! 5. A flush fails, and a write waits for it: the member ends (`server/maintenance/stall.rs`). It starts again with
+//!    the space of the ballast.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use arc_swap::ArcSwap;
+use metastore_proto::free_space::{KEEP_FREE_MIN, rewriting_bytes};
+
+use super::delete_cost;
+use super::disk_share::{DiskShare, Inodes};
+use crate::disk::ballast::Ballast;
+use crate::disk::volume::{free_bytes, is_writable};
+use crate::domain::alarm::{Alarm, AlarmCause, AlarmKind};
+use crate::domain::{Command, Fault};
+use crate::replica::status::Board;
+use crate::replica::status::reservations::{Level, Measured, SMALL_BYTES};
+use crate::store::Store;
+
+/// The quota in force, and the free space of the disk.
+#[derive(Debug)]
+pub struct Quota {
+    member: u64,
+    board: Arc<Board>,
+    ballast: Arc<Ballast>,
+    store: Store,
+    share: ArcSwap<Share>,
+    physical: AtomicI64,
+    is_proposing_alarm: AtomicBool,
+}
+
+/// What follows from the settings. They may change while core runs.
+#[derive(Debug)]
+struct Share {
+    disk: DiskShare,
+    /// In bytes; negative: none.
+    quota: i64,
+    /// Free bytes below which the store must not grow.
+    keep_free_bytes: u64,
+}
+
+impl From<DiskShare> for Share {
+    fn from(disk: DiskShare) -> Self {
+        Self { quota: disk.quota(), keep_free_bytes: disk.keep_free_bytes(), disk }
+    }
+}
+
+/// While this lives, no other request proposes the alarm.
+#[derive(Debug)]
+pub struct Proposing<'q>(&'q AtomicBool);
+
+impl Drop for Proposing<'_> {
+    fn drop(&mut self) {
+        self.0.store(false, Ordering::Relaxed);
+    }
+}
+
+impl Quota {
+    pub fn new(
+        member: u64,
+        board: Arc<Board>,
+        ballast: Arc<Ballast>,
+        store: Store,
+        disk: DiskShare,
+    ) -> Self {
+        let share = Share::from(disk);
+        board.show_quota(share.quota);
+        Self {
+            member,
+            board,
+            ballast,
+            store,
+            share: ArcSwap::from_pointee(share),
+            physical: AtomicI64::new(0),
+            is_proposing_alarm: AtomicBool::new(false),
+        }
+    }
+
+    /// Puts other settings into force.
+    pub fn change(&self, quota_backend_bytes: i64, capacity_bytes: u64) {
+        let directory = self.share.load().disk.directory.clone();
+        let share = Share::from(DiskShare { directory, quota_backend_bytes, capacity_bytes });
+        self.board.show_quota(share.quota);
+        self.share.store(Arc::new(share));
+    }
+
+    /// The command that ends the alarm of the quota, if it is raised and the data is below the quota.
+    pub fn alarm_to_clear(&self) -> Option<Command> {
+        let (member, kind, cause) = (self.member, AlarmKind::NoSpace, AlarmCause::Quota);
+        let is_raised = self.board.alarms().contains(&Alarm { member, kind, cause });
+        let quota = self.share.load().quota;
+        let fits = quota < 0 || self.board.logical_bytes() < quota;
+        (is_raised && fits).then_some(Command::ClearAlarm { member, kind, cause })
+    }
+
+    /// Reserves the space that the puts of a command need. If the disk or the quota has too little,
+    /// this answers the cause of the alarm to raise.
+    pub fn reserve_growth(&self, command: &Command) -> Result<(), AlarmCause> {
+        if !command.grows() {
+            return Ok(());
+        }
+        let fits = || self.board.room.reserve_growth(command.disk_bytes());
+        if !fits() {
+            // The last measurement may be a second old, and the reserved bytes are an upper bound.
+            self.measure();
+            if !fits() {
+                self.board.room.note_full();
+                return Err(AlarmCause::Disk);
+            }
+        }
+        let bytes = i64::try_from(command.charged_bytes()).unwrap_or(i64::MAX);
+        let used = self.board.logical_bytes().saturating_add(bytes);
+        let quota = self.share.load().quota;
+        if quota < 0 || used <= quota { Ok(()) } else { Err(AlarmCause::Quota) }
+    }
+
+    /// Bytes of the disk that the deletes of a command take; `None` if there is less space. Reads
+    /// the row of each key.
+    pub fn bytes_to_delete(&self, command: &Command) -> Result<Option<u64>, Fault> {
+        let count = || {
+            let most = self.board.room.left_for_deletes().0.max(SMALL_BYTES);
+            delete_cost::of_command(&self.store, command, most)
+        };
+        if let Some(bytes) = count()? {
+            return Ok(Some(bytes));
+        }
+        self.measure();
+        count()
+    }
+
+    /// Reserves space for a proposal with deletes. Answers whether there was enough. The ballast counts
+    /// as space, so the next write deletes it if little else is left.
+    pub fn reserve_deletes(&self, proposal: u64, bytes: u64) -> bool {
+        let fits = self.board.room.reserve_deletes(proposal, bytes);
+        if fits && self.is_nearly_full(self.board.room.free().saturating_sub(self.ballast.bytes()))
+        {
+            self.ballast.set_due(true);
+        }
+        fits
+    }
+
+    fn is_nearly_full(&self, free: u64) -> bool {
+        free < self.share.load().keep_free_bytes.min(KEEP_FREE_MIN) / 2
+    }
+
+    /// The alarm to propose after a refusal; `None` if it is raised already, or if another request
+    /// proposes it. The caller keeps the `Proposing` guard until the proposal has ended.
+    pub fn alarm_to_raise(&self, cause: AlarmCause) -> Option<(Command, Proposing<'_>)> {
+        if self.board.has_alarm(AlarmKind::NoSpace) {
+            return None;
+        }
+        if self.is_proposing_alarm.swap(true, Ordering::Relaxed) {
+            return None;
+        }
+        let (member, kind) = (self.member, AlarmKind::NoSpace);
+        let alarm = Command::RaiseAlarm { member, kind, cause };
+        Some((alarm, Proposing(&self.is_proposing_alarm)))
+    }
+
+    /// Measures the disk, and makes the ballast if there is space for it. The thread `upkeep` calls
+    /// this each second.
+    pub fn check_disk(&self) {
+        let physical = self.store.engine().physical_bytes();
+        self.physical.store(i64::try_from(physical).unwrap_or(i64::MAX), Ordering::Relaxed);
+        let (inodes, free) = self.measure();
+        let share = self.share.load();
+        self.board.show_writable(is_writable(&share.disk.directory));
+        self.ballast.set_due(self.is_nearly_full(free) || inodes == Inodes::Gone);
+        if inodes == Inodes::Enough && self.has_room_for_ballast(free, physical) {
+            self.ballast.fill();
+        }
+        self.board.show_reserve(self.ballast.bytes(), share.keep_free_bytes);
+    }
+
+    /// Frees the ballast if little is free. To be called before a flush or a compaction: they need
+    /// space, and give back more.
+    pub fn make_room(&self) {
+        // Measure first: the volume may have filled a moment ago. After the ballast is freed, a
+        // measurement would find enough space, and the alarm would not be raised.
+        let (_inodes, free) = self.measure();
+        if free < self.share.load().keep_free_bytes.min(KEEP_FREE_MIN) * 2 {
+            self.ballast.set_due(true);
+        }
+        self.ballast.before_write();
+    }
+
+    /// Bytes of the store's files at the last [`Self::check_disk`].
+    pub fn physical_bytes(&self) -> i64 {
+        self.physical.load(Ordering::Relaxed)
+    }
+
+    /// Measures the free inodes and bytes, updates the board, and returns both. So the disk's alarm
+    /// level and the decision about the ballast use the same measurement.
+    fn measure(&self) -> (Inodes, u64) {
+        let share = self.share.load();
+        let (inodes, mut free) = (share.disk.inodes(), 0);
+        self.board.room.measure(|| {
+            // Rows in memory will need files. In this order, rows that are flushed meanwhile may count
+            // twice, but are never left out.
+            let unflushed = self.store.engine().unflushed_bytes();
+            free = free_bytes(&share.disk.directory);
+            self.divide(free.saturating_sub(unflushed), inodes)
+        });
+        (inodes, free)
+    }
+
+    /// Divides the free bytes between growth and deletes.
+    fn divide(&self, free: u64, inodes: Inodes) -> Measured {
+        let share = self.share.load();
+        let used = self.physical_bytes().cast_unsigned().saturating_add(self.ballast.bytes());
+        let left = match inodes {
+            Inodes::Enough => share.disk.left(free, used),
+            Inodes::Few | Inodes::Gone => 0,
+        };
+        let for_growth = left.saturating_sub(share.keep_free_bytes);
+        let level = match for_growth {
+            0 => Level::Low,
+            bytes if bytes > share.keep_free_bytes / 2 => Level::Roomy,
+            _ => Level::Between,
+        };
+        let for_deletes = free.saturating_add(self.ballast.bytes());
+        Measured {
+            level,
+            for_growth,
+            for_following: left.saturating_sub(share.keep_free_bytes / 2),
+            for_deletes,
+            for_rewriting: rewriting_bytes(share.keep_free_bytes),
+        }
+    }
+
+    /// Whether the disk still has much space when the ballast is made.
+    fn has_room_for_ballast(&self, free: u64, physical: u64) -> bool {
+        let missing = self.ballast.missing();
+        if missing == 0 || self.board.has_alarm(AlarmKind::NoSpace) {
+            return false;
+        }
+        let used = physical.saturating_add(self.ballast.bytes());
+        let share = self.share.load();
+        let left = share.disk.left(free, used).saturating_sub(missing);
+        left >= missing && left > share.keep_free_bytes * 2
+    }
+}
+
+#[cfg(test)]
+#[path = "quota_tests.rs"]
+mod tests;

@@ -1,0 +1,217 @@
+//! The raft state of this member: role, term, leader, indexes, and the progress of other members.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+
+use metastore_proto::peer::Progress;
+
+use super::Board;
+use crate::domain::cluster::admission::Roster;
+use crate::domain::vacancy::Vacancy;
+use crate::raft::{Follower, Role, Standing};
+use crate::replica::status::delays::Late;
+use crate::store::Applied;
+
+/// The board keeps the newest 32 periods in which the cluster waited for a slow member.
+const LATE_MAX: usize = 32;
+
+impl Board {
+    pub fn role(&self) -> Role {
+        match self.consensus.role.load(Ordering::Relaxed) {
+            1 => Role::Candidate,
+            2 => Role::Leader,
+            3 => Role::Learner,
+            _ => Role::Follower,
+        }
+    }
+
+    pub fn term(&self) -> u64 {
+        self.consensus.term.load(Ordering::Relaxed)
+    }
+
+    /// 0: unknown.
+    pub fn leader(&self) -> u64 {
+        self.consensus.leader.load(Ordering::Relaxed)
+    }
+
+    pub fn leader_changes(&self) -> u64 {
+        self.consensus.leader_changes.load(Ordering::Relaxed)
+    }
+
+    pub fn commit_index(&self) -> u64 {
+        self.consensus.commit_index.load(Ordering::Relaxed)
+    }
+
+    /// The newest committed entry of the leader, as far as it is known here.
+    pub fn leader_commit_index(&self) -> u64 {
+        self.consensus.leader_commit_index.load(Ordering::Relaxed).max(self.commit_index())
+    }
+
+    pub(in crate::replica) fn show_leader_commit(&self, index: u64) {
+        self.consensus.leader_commit_index.fetch_max(index, Ordering::Relaxed);
+    }
+
+    /// The commit index that the current leader has reported. `None` without a leader, and until
+    /// this member's log has an entry of the current term.
+    pub fn told_commit(&self) -> Option<u64> {
+        let (last_term, _) = self.log_end();
+        let has_told = self.leader() != 0 && last_term == self.term();
+        has_told.then(|| self.leader_commit_index())
+    }
+
+    pub fn applied_index(&self) -> u64 {
+        self.consensus.applied_index.load(Ordering::Relaxed)
+    }
+
+    /// Term and index of the newest entry in the log.
+    pub fn log_end(&self) -> (u64, u64) {
+        *self.consensus.log_end.lock()
+    }
+
+    /// To be called before that entry is acknowledged.
+    pub(in crate::replica) fn show_log_end(&self, term: u64, index: u64) {
+        *self.consensus.log_end.lock() = (term, index);
+    }
+
+    /// The replication progress of the other members. Only a leader updates the list, and the list
+    /// is not cleared when this member loses the leadership.
+    pub fn followers(&self) -> Vec<Follower> {
+        self.contents.lists.lock().followers.clone()
+    }
+
+    pub(in crate::replica) fn show_followers(&self, followers: Vec<Follower>) {
+        self.contents.lists.lock().followers = followers;
+    }
+
+    /// What a decision about members may rest on. `None` unless this member leads, and has applied all changes of members
+    /// that its log has: until then its list may be old. `own` is its id.
+    pub fn roster(&self, own: u64, is_connected: impl Fn(u64) -> bool) -> Option<Roster> {
+        if !self.consensus.has_roster.load(Ordering::Acquire) {
+            return None;
+        }
+        let members = self.members().to_vec();
+        Some(Roster {
+            leader: own,
+            connected: members.iter().map(|it| it.id).filter(|id| is_connected(*id)).collect(),
+            members,
+            matched: self.followers().iter().map(|it| (it.id, it.matched)).collect(),
+            commit: self.commit_index(),
+        })
+    }
+
+    pub(in crate::replica) fn show_has_roster(&self, has_roster: bool) {
+        self.consensus.has_roster.store(has_roster, Ordering::Release);
+    }
+
+    /// The place of an announced voter that this member may give away, if enough voters confirm it.
+    pub fn vacancy(&self) -> Option<Vacancy> {
+        self.contents.lists.lock().vacancy.clone()
+    }
+
+    pub(in crate::replica) fn show_vacancy(&self, vacancy: Option<Vacancy>) {
+        self.contents.lists.lock().vacancy = vacancy;
+    }
+
+    /// The replication progress of followers and learners, from the leader's last report.
+    pub fn progress(&self) -> Vec<Progress> {
+        self.contents.lists.lock().progress.clone()
+    }
+
+    pub(in crate::replica) fn show_progress(&self, progress: Vec<Progress>) {
+        self.contents.lists.lock().progress = progress;
+    }
+
+    /// The cluster has waited for these members until now.
+    pub(in crate::replica) fn show_late(&self, members: &[Late], now_ms: i64) {
+        let late = &mut self.contents.lists.lock().late;
+        for member in members {
+            let known = late
+                .iter_mut()
+                .find(|(known, until)| known.member == member.member && member.since_ms <= *until);
+            if let Some((_, until)) = known {
+                *until = now_ms;
+            } else {
+                late.truncate(LATE_MAX - 1);
+                late.push_front((*member, now_ms));
+            }
+        }
+    }
+
+    /// The names of the members for which the cluster waited between `from_ms` and `to_ms`.
+    pub fn late_members(&self, from_ms: i64, to_ms: i64) -> Vec<String> {
+        let lists = self.contents.lists.lock();
+        let ids =
+            lists.late.iter().filter(|(late, until)| late.since_ms <= to_ms && *until >= from_ms);
+        let ids: BTreeSet<_> = ids.map(|(late, _)| late.member).collect();
+        let name = |id: &u64| match lists.members.iter().find(|member| member.id == *id) {
+            Some(member) if !member.name.is_empty() => member.name.clone(),
+            _ => format!("{id:x}"),
+        };
+        ids.iter().map(name).collect()
+    }
+
+    /// Bytes of the entries that were applied since the start.
+    pub fn applied_bytes(&self) -> u64 {
+        self.consensus.applied_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(in crate::replica) fn add_applied_bytes(&self, bytes: usize) {
+        self.consensus.applied_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// Publishes the raft state. `is_caught_up`: this member has applied all committed entries at
+    /// least once since it became the leader.
+    pub(in crate::replica) fn show_standing(
+        &self,
+        standing: &Standing,
+        applied: Applied,
+        is_caught_up: bool,
+    ) {
+        let consensus = &self.consensus;
+        let role = match standing.role {
+            Role::Follower => 0,
+            Role::Candidate => 1,
+            Role::Leader => 2,
+            Role::Learner => 3,
+        };
+        consensus.role.store(role, Ordering::Relaxed);
+        consensus.term.store(standing.term, Ordering::Relaxed);
+        let before = consensus.leader.swap(standing.leader, Ordering::Relaxed);
+        if standing.leader != 0 && before != standing.leader {
+            consensus.leader_changes.fetch_add(1, Ordering::Relaxed);
+        }
+        consensus.commit_index.store(standing.commit, Ordering::Relaxed);
+        consensus.applied_index.store(applied.index, Ordering::Relaxed);
+        // A write is acknowledged after it is applied. So the rows of a sole voter have all
+        // acknowledged writes once it has applied those that were acknowledged before its start.
+        let is_linear = standing.is_sole_voter && standing.leads_with_commit && is_caught_up;
+        self.revisions.reads_are_linear.store(is_linear, Ordering::Release);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_leader_tells_what_is_committed_with_an_entry_of_its_term() {
+        let board = Board::new();
+        let show = |leader, term, index| {
+            let standing = Standing {
+                role: Role::Follower,
+                term: 7,
+                leader,
+                commit: index,
+                is_sole_voter: false,
+                leads_with_commit: false,
+            };
+            board.show_standing(&standing, Applied { index, term }, false);
+            board.show_log_end(term, index);
+            board.told_commit()
+        };
+        board.show_leader_commit(60);
+        assert_eq!(show(0, 7, 50), None, "there is no leader");
+        assert_eq!(show(2, 6, 50), None, "the leader of this term has said nothing yet");
+        assert_eq!(show(2, 7, 51), Some(60));
+    }
+}

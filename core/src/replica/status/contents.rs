@@ -1,0 +1,92 @@
+//! What is stored: numbers of keys and bytes, alarms, members and time marks.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::Board;
+use super::numbers::Contents;
+use crate::domain::Machine;
+use crate::domain::alarm::{Alarm, AlarmKind};
+use crate::domain::cluster::member::Member;
+
+/// The size of a store without keys, as clients see it.
+const EMPTY_BYTES: i64 = 4096;
+
+impl Board {
+    pub fn keys(&self) -> i64 {
+        self.contents.keys.load(Ordering::Relaxed)
+    }
+
+    /// Bytes of live rows and of history that can be read.
+    pub fn logical_bytes(&self) -> i64 {
+        self.contents.logical_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The size that clients are told. It is never 0, because etcdctl divides by it.
+    pub fn size_bytes(&self) -> i64 {
+        self.logical_bytes().max(EMPTY_BYTES)
+    }
+
+    /// Whether the disk has space to delete all keys. Then the space that one command needs is not
+    /// counted.
+    pub fn has_room_to_delete_all(&self) -> bool {
+        self.room.fits_all(self.contents.end_bytes.load(Ordering::Relaxed))
+    }
+
+    /// Bytes of history that can be read, and of all history that was ever compacted.
+    pub fn history_bytes(&self) -> (i64, i64) {
+        let Contents { kept_bytes, compacted_bytes, .. } = &self.contents;
+        (kept_bytes.load(Ordering::Relaxed), compacted_bytes.load(Ordering::Relaxed))
+    }
+
+    pub fn alarms(&self) -> Vec<Alarm> {
+        self.contents.lists.lock().alarms.clone()
+    }
+
+    /// Whether any alarm is raised. Takes no lock, because each write asks.
+    pub fn has_alarms(&self) -> bool {
+        self.contents.has_alarms.load(Ordering::Acquire)
+    }
+
+    pub fn has_alarm(&self, kind: AlarmKind) -> bool {
+        self.contents.lists.lock().alarms.iter().any(|alarm| alarm.kind == kind)
+    }
+
+    pub fn members(&self) -> Arc<Vec<Member>> {
+        Arc::clone(&self.contents.lists.lock().members)
+    }
+
+    /// The ids of members that were removed.
+    pub fn removed(&self) -> Arc<BTreeSet<u64>> {
+        Arc::clone(&self.contents.lists.lock().removed)
+    }
+
+    /// Time marks, oldest first: the steady time, and the newest revision then.
+    pub fn marks(&self) -> Arc<Vec<(i64, i64)>> {
+        Arc::clone(&self.contents.lists.lock().marks)
+    }
+
+    /// Publishes the totals, alarms, members and time marks of the state machine.
+    pub(in crate::replica) fn show_machine(&self, machine: &Machine) {
+        let (totals, contents) = (&machine.totals, &self.contents);
+        contents.keys.store(totals.live_rows, Ordering::Relaxed);
+        contents.logical_bytes.store(totals.logical_bytes(), Ordering::Relaxed);
+        contents.end_bytes.store(totals.end_bytes, Ordering::Relaxed);
+        contents.kept_bytes.store(totals.dead.bytes - totals.forgotten.bytes, Ordering::Relaxed);
+        contents.compacted_bytes.store(totals.forgotten.bytes, Ordering::Relaxed);
+        let mut lists = contents.lists.lock();
+        if lists.alarms != machine.alarms.all() {
+            lists.alarms = machine.alarms.all().to_vec();
+            contents.has_alarms.store(!lists.alarms.is_empty(), Ordering::Release);
+        }
+        let members = &machine.membership.members;
+        if !lists.members.iter().eq(members.values()) {
+            lists.members = Arc::new(members.values().cloned().collect());
+            lists.removed = Arc::new(machine.membership.removed.clone());
+        }
+        if lists.marks.as_slice() != machine.marks.points() {
+            lists.marks = Arc::new(machine.marks.points().to_vec());
+        }
+    }
+}

@@ -1,0 +1,189 @@
+//! Which members hold up the cluster, so that a slow call can name them.
+//!
+//! On each tick a member determines which members it waits for. The leader waits for the late
+//! voters when the other voters are no majority. It waits for itself when its own disk is slow,
+//! because new proposals wait for its sync. A follower waits for a silent leader, and also gets the
+//! leader's list of late members.
+
+use std::collections::BTreeMap;
+
+use crate::raft::{Role, Standing};
+
+/// A member is late after this many ticks. The leader sends a heartbeat in each tick.
+const LATE_TICKS: i64 = 2;
+
+/// A member that others wait for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Late {
+    pub member: u64,
+    /// On the monotonic clock of this member.
+    pub since_ms: i64,
+}
+
+/// What is known of one member.
+#[derive(Debug, Clone, Copy)]
+struct Seen {
+    heard_at: i64,
+    /// An index that the member has to reach, and the time at which the leader began to wait for
+    /// it.
+    lacked: (u64, i64),
+}
+
+#[derive(Debug)]
+pub(crate) struct Delays {
+    own: u64,
+    late_ms: i64,
+    ticked_at: i64,
+    members: BTreeMap<u64, Seen>,
+    /// The last known leader.
+    leader: u64,
+}
+
+impl Delays {
+    pub(crate) fn new(own: u64, heartbeat_ms: i64) -> Self {
+        let (late_ms, members) = (LATE_TICKS * heartbeat_ms, BTreeMap::new());
+        Self { own, late_ms, ticked_at: i64::MAX, members, leader: 0 }
+    }
+
+    /// A packet of another member has come.
+    pub(crate) fn heard(&mut self, member: u64, now_ms: i64) {
+        self.members.entry(member).or_insert(Seen { heard_at: 0, lacked: (0, now_ms) }).heard_at =
+            now_ms;
+    }
+
+    /// Returns the members for which this member waits. `voters` has the id and the newest durable
+    /// index of each voter, which only the leader knows. `last` is the last index of the local log.
+    pub(crate) fn tick(
+        &mut self,
+        now_ms: i64,
+        standing: &Standing,
+        voters: impl IntoIterator<Item = (u64, u64)>,
+        last: u64,
+    ) -> Vec<Late> {
+        let ticked_at = std::mem::replace(&mut self.ticked_at, now_ms);
+        if now_ms.saturating_sub(ticked_at) > self.late_ms {
+            // This process was paused, or its thread was busy. So this member is late, and not the others.
+            self.members.clear();
+            return vec![Late { member: self.own, since_ms: ticked_at }];
+        }
+        if standing.leader != 0 {
+            self.leader = standing.leader;
+        }
+        if standing.role != Role::Leader {
+            // Resets the progress: after an election, a follower's position is unknown until it
+            // answers.
+            self.members.values_mut().for_each(|seen| seen.lacked = (0, now_ms));
+            let leader = self.members.get(&self.leader).map(|leader| leader.heard_at);
+            let since = leader.filter(|heard_at| now_ms - heard_at > self.late_ms);
+            return since
+                .map(|since_ms| Late { member: self.leader, since_ms })
+                .into_iter()
+                .collect();
+        }
+        let (mut count, mut late) = (0, Vec::new());
+        for (member, durable) in voters {
+            count += 1;
+            let seen = self.members.entry(member);
+            let seen = seen.or_insert(Seen { heard_at: now_ms, lacked: (last, now_ms) });
+            if member == self.own {
+                seen.heard_at = now_ms;
+            }
+            if durable >= seen.lacked.0 {
+                seen.lacked = (last, now_ms);
+            }
+            let since_ms = seen.heard_at.min(seen.lacked.1);
+            if now_ms - since_ms > self.late_ms {
+                late.push(Late { member, since_ms });
+            }
+        }
+        if 2 * (count - late.len()) > count {
+            late.retain(|it| it.member == self.own);
+        }
+        late
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OWN: u64 = 1;
+
+    fn standing(leader: u64) -> Standing {
+        let role = if leader == OWN { Role::Leader } else { Role::Follower };
+        Standing { role, leader, ..Standing::default() }
+    }
+
+    /// Ticks each 100 ms. `each` is what the members of a leader have at each time.
+    fn run(
+        delays: &mut Delays,
+        leader: u64,
+        until_ms: i64,
+        mut each: impl FnMut(&mut Delays, i64) -> [u64; 3],
+    ) -> Vec<Late> {
+        let mut late = Vec::new();
+        for now_ms in (0..=until_ms).step_by(100) {
+            let durable = each(delays, now_ms);
+            late = delays.tick(now_ms, &standing(leader), (1..).zip(durable), 9);
+        }
+        late
+    }
+
+    #[test]
+    fn a_leader_waits_for_the_members_that_a_majority_needs() {
+        let late = |has: fn(i64) -> [u64; 3], silent: &[u64]| {
+            run(&mut Delays::new(OWN, 100), OWN, 1000, |delays, now_ms| {
+                let speaks = |member: &u64| now_ms < 500 || !silent.contains(member);
+                [2, 3].iter().filter(|id| speaks(id)).for_each(|id| delays.heard(*id, now_ms));
+                has(now_ms)
+            })
+        };
+        let all = |_| [9; 3];
+        assert_eq!(late(all, &[]), []);
+        assert_eq!(late(all, &[3]), [], "the others are a majority");
+        let both = [2, 3].map(|member| Late { member, since_ms: 400 });
+        assert_eq!(late(all, &[2, 3]), both);
+        let slow_disk = |_| [9, 9, 8];
+        assert_eq!(late(slow_disk, &[]), []);
+        assert_eq!(
+            late(slow_disk, &[2]).len(),
+            2,
+            "one is silent, and the other one's disk is slow"
+        );
+        assert_eq!(late(|_| [8, 9, 8], &[])[0].member, OWN, "its own disk is slow");
+        let own = [Late { member: OWN, since_ms: 0 }];
+        assert_eq!(late(|_| [8, 9, 9], &[]), own, "new proposals wait for its disk");
+    }
+
+    #[test]
+    fn others_wait_for_the_leader() {
+        let mut delays = Delays::new(OWN, 100);
+        let late = run(&mut delays, 2, 900, |delays, now_ms| {
+            if now_ms <= 300 {
+                delays.heard(2, now_ms);
+            }
+            [0; 3]
+        });
+        assert_eq!(late, [Late { member: 2, since_ms: 300 }]);
+        let unknown = delays.tick(1000, &standing(0), [], 9);
+        assert_eq!(unknown, late, "no other one leads yet");
+        delays.heard(3, 1100);
+        assert_eq!(delays.tick(1100, &standing(3), [], 9), []);
+    }
+
+    #[test]
+    fn a_member_that_was_paused_names_itself() {
+        let mut delays = Delays::new(OWN, 100);
+        run(&mut delays, 2, 500, |delays, now_ms| {
+            delays.heard(2, now_ms);
+            [0; 3]
+        });
+        let own = [Late { member: OWN, since_ms: 500 }];
+        assert_eq!(delays.tick(1500, &standing(2), [], 9), own);
+        assert_eq!(
+            delays.tick(1600, &standing(2), [], 9),
+            [],
+            "the leader's packets are still to be read"
+        );
+    }
+}

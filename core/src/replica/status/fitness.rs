@@ -1,0 +1,63 @@
+//! Whether this member can serve clients although it runs, and if not, why.
+
+use std::sync::atomic::Ordering;
+
+use super::{Board, Operation};
+use crate::clock;
+use crate::raft::Standing;
+
+/// A call of the disk that takes longer counts as hanging. Writes begin to time out soon after.
+const HANGS_MS: i64 = 5000;
+/// The same for reads. One entry may read millions of rows, at all members at once.
+const READ_HANGS_MS: i64 = 30_000;
+
+/// Why a member of a cluster sends its clients to the other members. The texts are in errors and probes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Unfit {
+    /// If it passed for healthy, the next member would be replaced too early.
+    #[error("this member replaces a lost one, and does not vote yet")]
+    Joining,
+    #[error("the disk of this member is full")]
+    DiskFull,
+    #[error("the disk of this member hangs")]
+    DiskHangs,
+}
+
+impl Board {
+    /// `None`: this member can serve, or no other one could. Takes no lock, because each call asks.
+    pub fn unfit(&self) -> Option<Unfit> {
+        let fitness = &self.fitness;
+        if !fitness.has_other_voters.load(Ordering::Relaxed) {
+            return None;
+        }
+        if fitness.is_joining.load(Ordering::Relaxed) {
+            return Some(Unfit::Joining);
+        }
+        if fitness.is_aside.load(Ordering::Relaxed) {
+            return Some(Unfit::DiskFull);
+        }
+        let (operation, since_us) = self.operation();
+        let limit_ms = match operation {
+            Operation::None => return None,
+            Operation::StoreRead => READ_HANGS_MS,
+            _ => HANGS_MS,
+        };
+        (clock::monotonic_ms() - since_us / 1000 > limit_ms).then_some(Unfit::DiskHangs)
+    }
+
+    /// Whether the cluster can do without this member (`replica/cluster/spares.rs`).
+    pub fn is_spare(&self) -> bool {
+        self.fitness.is_spare.load(Ordering::Relaxed)
+    }
+
+    /// `is_aside`: it refuses clients for lack of space. Returns whether that was so before.
+    pub(in crate::replica) fn show_spare(&self, is_spare: bool, is_aside: bool) -> bool {
+        self.fitness.is_spare.store(is_spare, Ordering::Relaxed);
+        self.fitness.is_aside.swap(is_aside, Ordering::Relaxed)
+    }
+
+    pub(in crate::replica) fn show_place(&self, standing: &Standing, is_joining: bool) {
+        self.fitness.is_joining.store(is_joining, Ordering::Relaxed);
+        self.fitness.has_other_voters.store(!standing.is_sole_voter, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,166 @@
+//! All numbers of the board. Each group is written and read by the functions of one file beside
+//! this one.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, AtomicUsize, Ordering};
+
+use metastore_proto::peer::Progress;
+use parking_lot::Mutex;
+
+use crate::domain::alarm::Alarm;
+use crate::domain::cluster::member::Member;
+use crate::domain::vacancy::Vacancy;
+use crate::raft::Follower;
+use crate::replica::status::delays::Late;
+use crate::replica::status::integrity::Integrity;
+use crate::replica::status::reservations::Room;
+use crate::replica::status::sent_snapshots::SentRows;
+
+/// The state of this member that threads share. Most numbers have one writer, and two numbers need
+/// not be from the same moment. Only the revisions are ordered: `writing` is never behind what a
+/// reader of rows can see, and `visible` is never ahead of it.
+#[derive(Debug, Default)]
+pub struct Board {
+    pub(super) revisions: Revisions,
+    pub(super) consensus: Consensus,
+    pub(super) contents: Contents,
+    pub(super) time: Time,
+    pub(super) process: Process,
+    pub(super) liveness: Liveness,
+    pub(super) disk: Disk,
+    pub(super) fitness: Fitness,
+
+    /// Space on the disk that proposals have reserved.
+    pub room: Room,
+    pub sent_rows: SentRows,
+    pub integrity: Integrity,
+    pub watch_streams: AtomicUsize,
+    pub watchers: AtomicUsize,
+    pub lagging_watchers: AtomicUsize,
+    pub connections: Arc<AtomicUsize>,
+    pub pending_proposals: AtomicUsize,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Revisions {
+    pub(super) visible: AtomicI64,
+    pub(super) writing: AtomicI64,
+    pub(super) compacted: AtomicI64,
+    pub(super) reads_are_linear: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Consensus {
+    pub(super) role: AtomicU8,
+    pub(super) has_roster: AtomicBool,
+    pub(super) term: AtomicU64,
+    pub(super) leader: AtomicU64,
+    pub(super) leader_changes: AtomicU64,
+    pub(super) commit_index: AtomicU64,
+    pub(super) leader_commit_index: AtomicU64,
+    pub(super) applied_index: AtomicU64,
+    /// The term and the index of the newest entry in the log.
+    pub(super) log_end: Mutex<(u64, u64)>,
+    /// Bytes of the entries that were applied since the start.
+    pub(super) applied_bytes: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Contents {
+    pub(super) keys: AtomicI64,
+    pub(super) logical_bytes: AtomicI64,
+    /// Bytes of the disk that deleting all keys would take.
+    pub(super) end_bytes: AtomicI64,
+    /// Bytes of history that can be read, and of all that was ever compacted.
+    pub(super) kept_bytes: AtomicI64,
+    pub(super) compacted_bytes: AtomicI64,
+    pub(super) has_alarms: AtomicBool,
+    pub(super) lists: Mutex<Lists>,
+}
+
+/// Lists that change rarely.
+#[derive(Debug, Default)]
+pub(super) struct Lists {
+    pub(super) alarms: Vec<Alarm>,
+    pub(super) members: Arc<Vec<Member>>,
+    pub(super) removed: Arc<BTreeSet<u64>>,
+    pub(super) vacancy: Option<Vacancy>,
+    /// The replication progress of the other members, from when this member last was the leader.
+    pub(super) followers: Vec<Follower>,
+    /// The replication progress of followers and learners, from the leader's last report.
+    pub(super) progress: Vec<Progress>,
+    /// Members for which the cluster waited, with the end of that time.
+    pub(super) late: VecDeque<(Late, i64)>,
+    pub(super) marks: Arc<Vec<(i64, i64)>>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Time {
+    pub(super) steady_ms: AtomicI64,
+    pub(super) settled_at: AtomicI64,
+    pub(super) settled: AtomicI64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Process {
+    pub(super) phase: AtomicU8,
+    pub(super) replay_done: AtomicU64,
+    pub(super) replay_total: AtomicU64,
+    /// On the monotonic clock, like all fields below whose names end with `_at` or `_since`.
+    pub(super) admin_called_at: AtomicI64,
+    pub(super) memory_limit: AtomicU64,
+    pub(super) fault: Mutex<String>,
+    pub(super) warnings: Mutex<Vec<String>>,
+    pub(super) waiting: Mutex<String>,
+    pub(super) is_removed: AtomicBool,
+    pub(super) is_behind: AtomicBool,
+    pub(super) is_different: AtomicBool,
+    pub(super) was_different: AtomicBool,
+    pub(super) has_diverged: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Liveness {
+    pub(super) ticked_at: AtomicI64,
+    pub(super) applied_at: AtomicI64,
+    pub(super) operation: AtomicU8,
+    pub(super) operation_since: AtomicI64,
+    /// When the background sync of the log began, in milliseconds. 0: no sync is under way.
+    pub(super) syncing_since: AtomicI64,
+    pub(super) local_read_ok: AtomicBool,
+    pub(super) local_read_at: AtomicI64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Disk {
+    pub(super) is_writable: AtomicBool,
+    pub(super) quota_bytes: AtomicI64,
+    pub(super) ballast_bytes: AtomicU64,
+    pub(super) keep_free_bytes: AtomicU64,
+    pub(super) probed_sync_us: AtomicU64,
+    pub(super) last_sync_us: AtomicU64,
+    pub(super) last_write_us: AtomicU64,
+    /// −1: no space is being reclaimed.
+    pub(super) reclaiming_since: AtomicI64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Fitness {
+    pub(super) has_other_voters: AtomicBool,
+    pub(super) is_joining: AtomicBool,
+    pub(super) is_spare: AtomicBool,
+    pub(super) is_aside: AtomicBool,
+}
+
+impl Board {
+    /// The board of a member that has not opened its store.
+    pub fn new() -> Self {
+        let board = Self::default();
+        board.revisions.visible.store(1, Ordering::Relaxed);
+        board.revisions.writing.store(1, Ordering::Relaxed);
+        board.revisions.compacted.store(-1, Ordering::Relaxed);
+        board.disk.reclaiming_since.store(-1, Ordering::Relaxed);
+        board
+    }
+}

@@ -1,0 +1,339 @@
+//! The free space of the disk, and the bytes that proposals have reserved of it.
+//!
+//! A deleted row is copied to the event log, and only a compaction gives space back. So deletes
+//! need space too. Writes that make the store grow are refused early, and the space that is left
+//! then is for deletes. Each proposal reserves its bytes before it is made, so that this member
+//! has the space to apply it.
+//!
+//! RocksDB needs space as well: it writes new files before it removes old ones, and if the disk fills
+//! meanwhile, a flush fails and the member ends. So deletes leave as much free as they take, up to
+//! [`Measured::for_rewriting`]. All deletes whose space is not reclaimed yet count together for that.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use parking_lot::Mutex;
+
+/// Deletes that take at most this much are let through without space: memory holds their rows until
+/// a compaction has made some.
+pub(crate) const SMALL_BYTES: u64 = 256 << 10;
+/// Small deletes pass without space only until all unreclaimed deletes together take 4 MiB.
+const ALL_SMALL_BYTES: u64 = 4 << 20;
+/// How long a refusal for lack of space counts as recent.
+const REFUSAL_MS: i64 = 30_000;
+
+/// How much is free, as far as it matters for the alarm of the disk. The order is from little to much.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Level {
+    /// The store must not grow: the alarm is raised.
+    Low,
+    /// Enough not to raise the alarm, and too little to clear it; or nothing was measured yet. After
+    /// [`Level::Low`] this counts as low.
+    Between,
+    /// The alarm is cleared.
+    Roomy,
+}
+
+/// The free space at one moment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Measured {
+    pub level: Level,
+    /// Bytes for writes that make the store grow.
+    pub for_growth: u64,
+    /// Bytes for the leader's entries, while the cluster can do without this member (`replica/cluster/spares.rs`).
+    pub for_following: u64,
+    /// Bytes for deletes: all free space, with `for_growth` and the ballast.
+    pub for_deletes: u64,
+    /// The part of `for_deletes` that one compaction of RocksDB may need.
+    pub for_rewriting: u64,
+}
+
+/// The measured space, without the bytes that were reserved since. Before the first measurement
+/// there is no limit.
+#[derive(Debug)]
+pub struct Room {
+    account: Mutex<Account>,
+    refused_at: AtomicI64,
+    is_alarm_held: AtomicBool,
+}
+
+#[derive(Debug)]
+struct Account {
+    measured: Measured,
+    /// Bytes that were reserved since the measurement, or before it and may not be in its figures.
+    taken: u64,
+    /// Bytes that proposals have reserved for deletes, by the number of the proposal. They are not
+    /// applied yet.
+    reserved: HashMap<u64, u64>,
+    /// The sum of all such bytes whose proposal has ended, since the start.
+    released: u64,
+    /// Bytes that deletes have reserved since the disk was roomy, and that are not reclaimed.
+    unreclaimed: u64,
+}
+
+impl Default for Room {
+    fn default() -> Self {
+        let measured = Measured {
+            level: Level::Between,
+            for_growth: u64::MAX,
+            for_following: u64::MAX,
+            for_deletes: u64::MAX,
+            for_rewriting: 0,
+        };
+        let account =
+            Account { measured, taken: 0, reserved: HashMap::new(), released: 0, unreclaimed: 0 };
+        Self {
+            account: Mutex::new(account),
+            refused_at: AtomicI64::new(-REFUSAL_MS),
+            is_alarm_held: AtomicBool::new(false),
+        }
+    }
+}
+
+impl Account {
+    fn free(&self) -> u64 {
+        self.measured.for_deletes.saturating_sub(self.taken)
+    }
+
+    /// The most that one more delete may take. Afterwards either `for_rewriting` is still free, or as
+    /// much as all deletes have taken: `free − bytes ≥ unreclaimed + bytes`.
+    fn left_for_deletes(&self) -> u64 {
+        let beside_rewriting = self.free().saturating_sub(self.measured.for_rewriting);
+        let leaving_as_much = self.free().saturating_sub(self.unreclaimed) / 2;
+        beside_rewriting.max(leaving_as_much)
+    }
+}
+
+impl Room {
+    /// Calls `measure` and stores its result. Holds no lock during the call, because a disk may
+    /// hang.
+    pub fn measure(&self, measure: impl FnOnce() -> Measured) {
+        let released = self.account.lock().released;
+        let measured = measure();
+        let mut account = self.account.lock();
+        // The measurement may lack rows that were written while it ran, so their bytes stay taken.
+        account.taken = account.reserved.values().sum::<u64>() + account.released - released;
+        let was_low = account.measured.level == Level::Low;
+        account.measured = measured;
+        if was_low && measured.level == Level::Between {
+            // The alarm may not be raised yet, and the ballast may have been freed since.
+            account.measured.level = Level::Low;
+        }
+        if measured.level == Level::Roomy {
+            account.unreclaimed = 0;
+        }
+    }
+
+    pub fn level(&self) -> Level {
+        let level = self.account.lock().measured.level;
+        if self.is_alarm_held.load(Ordering::Relaxed) { level.min(Level::Between) } else { level }
+    }
+
+    /// While it is held, the level does not clear an alarm of the disk: the admin API has raised it.
+    pub fn hold_alarm(&self, is_held: bool) {
+        self.is_alarm_held.store(is_held, Ordering::Relaxed);
+    }
+
+    /// Reserves bytes for a write that makes the store grow. Answers whether there were enough.
+    pub fn reserve_growth(&self, bytes: u64) -> bool {
+        let mut account = self.account.lock();
+        let taken = account.taken.saturating_add(bytes);
+        let fits = taken <= account.measured.for_growth;
+        if fits {
+            account.taken = taken;
+        }
+        fits
+    }
+
+    /// Reserves bytes for entries of the leader, until the next measurement. Answers whether there were enough.
+    pub fn reserve_following(&self, bytes: u64) -> bool {
+        let left = &mut self.account.lock().measured.for_following;
+        let fits = bytes < *left;
+        if fits {
+            *left -= bytes;
+        }
+        fits
+    }
+
+    /// Reserves bytes for entries that a member with a full disk has missed. Answers whether there were enough.
+    pub fn reserve_catching_up(&self, bytes: u64) -> bool {
+        let mut account = self.account.lock();
+        let fits =
+            bytes <= SMALL_BYTES || account.free() > bytes + account.measured.for_rewriting / 2;
+        if fits {
+            account.taken = account.taken.saturating_add(bytes);
+        }
+        fits
+    }
+
+    /// A write that makes the store grow has found no space. The disk counts as full until it has much space again: refused
+    /// writes would never bring it down to [`Level::Low`].
+    pub fn note_full(&self) {
+        self.account.lock().measured.level = Level::Low;
+    }
+
+    /// Whether the disk has space to delete all keys, which takes `bytes`.
+    pub fn fits_all(&self, bytes: i64) -> bool {
+        let bytes = u64::try_from(bytes).unwrap_or(0);
+        let account = self.account.lock();
+        account.free() >= bytes.saturating_add(account.measured.for_rewriting)
+    }
+
+    /// Bytes that the deletes of one more proposal may take, and whether that is enough to begin
+    /// large work: to delete the keys of a lease in parts, or to send all rows to another member.
+    pub fn left_for_deletes(&self) -> (u64, bool) {
+        let account = self.account.lock();
+        let left = account.left_for_deletes();
+        (left, left >= account.measured.for_rewriting / 2)
+    }
+
+    /// Bytes that are free when all rows are flushed, all reserved bytes are written, and the ballast
+    /// is deleted.
+    pub fn free(&self) -> u64 {
+        self.account.lock().free()
+    }
+
+    /// Reserves bytes for the deletes of a proposal, until [`Self::release`]. Answers whether there
+    /// were enough.
+    pub fn reserve_deletes(&self, proposal: u64, bytes: u64) -> bool {
+        let mut account = self.account.lock();
+        let unreclaimed = account.unreclaimed.saturating_add(bytes);
+        let is_small = bytes <= SMALL_BYTES && unreclaimed <= ALL_SMALL_BYTES;
+        let fits = is_small || bytes <= account.left_for_deletes();
+        if fits {
+            account.unreclaimed = unreclaimed;
+            account.taken = account.taken.saturating_add(bytes);
+            account.reserved.insert(proposal, bytes);
+        }
+        fits
+    }
+
+    /// These proposals are applied, or never will be. Their bytes count until the next measurement.
+    pub fn release(&self, proposals: impl Iterator<Item = u64>) {
+        let mut account = self.account.lock();
+        if account.reserved.is_empty() {
+            return;
+        }
+        for proposal in proposals {
+            account.released += account.reserved.remove(&proposal).unwrap_or_default();
+        }
+    }
+
+    /// History and the raft log can give back at most `bytes`. What earlier deletes have reserved
+    /// beyond that is free again, or was never written, and no longer counts against new deletes.
+    pub fn note_reclaimable(&self, bytes: u64) {
+        let mut account = self.account.lock();
+        account.unreclaimed = account.unreclaimed.min(bytes.saturating_add(account.taken));
+    }
+
+    /// A delete was refused because there was too little space. The sidecar then compacts, which
+    /// makes some.
+    pub fn note_refusal(&self, now_ms: i64) {
+        self.refused_at.store(now_ms, Ordering::Relaxed);
+    }
+
+    /// Whether a delete was refused in the last 30 seconds.
+    pub fn has_refused_lately(&self, now_ms: i64) -> bool {
+        now_ms - self.refused_at.load(Ordering::Relaxed) < REFUSAL_MS
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    fn measured(ends: u64) -> Measured {
+        Measured {
+            level: Level::Between,
+            for_growth: ends / 2,
+            for_following: 0,
+            for_deletes: ends,
+            for_rewriting: 32 * MIB,
+        }
+    }
+
+    fn room(ends: u64) -> Room {
+        let room = Room::default();
+        room.measure(|| measured(ends));
+        room
+    }
+
+    #[test]
+    fn a_disk_stays_low_until_it_is_roomy() {
+        use Level::{Between, Low, Roomy};
+        let room = Room::default();
+        for (found, level) in
+            [(Between, Between), (Low, Low), (Between, Low), (Roomy, Roomy), (Between, Between)]
+        {
+            room.measure(|| Measured { level: found, ..measured(0) });
+            assert_eq!(room.level(), level);
+        }
+    }
+
+    #[test]
+    fn growth_leaves_room_for_deletes() {
+        let room = room(200 * MIB);
+        assert!(room.reserve_growth(100 * MIB) && !room.reserve_growth(1));
+        assert!(room.reserve_deletes(1, 60 * MIB) && !room.reserve_deletes(2, 60 * MIB));
+        assert!(room.reserve_deletes(3, 4 * MIB), "32 MiB stay free to rewrite files");
+        assert!(
+            Room::default().reserve_deletes(1, u64::MAX),
+            "no limit before the first measurement"
+        );
+    }
+
+    #[test]
+    fn bytes_stay_reserved_until_their_proposal_is_applied() {
+        let room = room(200 * MIB);
+        assert!(room.reserve_deletes(1, 150 * MIB));
+        room.measure(|| measured(200 * MIB));
+        assert!(!room.reserve_deletes(2, 50 * MIB), "the delete is not written yet");
+        room.measure(|| {
+            room.release([1].into_iter());
+            measured(200 * MIB)
+        });
+        assert!(!room.reserve_deletes(2, 50 * MIB), "the figures may be older than the write");
+        room.measure(|| measured(200 * MIB));
+        assert!(room.reserve_deletes(2, 50 * MIB));
+    }
+
+    #[test]
+    fn a_few_keys_can_be_deleted_on_a_full_disk() {
+        let room = room(0);
+        assert!(room.reserve_deletes(1, SMALL_BYTES) && !room.reserve_deletes(2, SMALL_BYTES + 1));
+    }
+
+    #[test]
+    fn all_fits_only_with_room_to_rewrite_files() {
+        let room = room(100 * MIB);
+        assert!(room.fits_all(68 << 20) && !room.fits_all(69 << 20));
+        assert_eq!(room.left_for_deletes(), (68 * MIB, true));
+        assert!(room.reserve_deletes(1, 60 * MIB));
+        assert_eq!(room.left_for_deletes(), (8 * MIB, false));
+    }
+
+    #[test]
+    fn many_deletes_leave_as_much_free_as_one() {
+        for (free, each, all) in [
+            (100 * MIB, MIB, 68 * MIB),
+            (100 * MIB, SMALL_BYTES, 68 * MIB),
+            (40 * MIB, MIB, 20 * MIB),
+            (0, SMALL_BYTES, ALL_SMALL_BYTES),
+        ] {
+            let room = room(free);
+            let accepted =
+                (0..1000).filter(|proposal| room.reserve_deletes(*proposal, each)).count();
+            assert_eq!(accepted as u64 * each, all, "deletes of {each} in {free} bytes");
+            room.note_reclaimable(0);
+            assert!(!room.reserve_deletes(1000, each), "they are not applied yet");
+            room.release(0..1000);
+            room.measure(|| measured(free.saturating_sub(all)));
+            room.note_reclaimable(all);
+            assert!(!room.reserve_deletes(1000, each), "their history is still there");
+            room.note_reclaimable(0);
+            assert!(room.reserve_deletes(1000, each));
+        }
+    }
+}

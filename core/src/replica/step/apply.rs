@@ -1,0 +1,252 @@
+//! Applies committed entries: decides each of them, writes their changes together, and only then
+//! hands out events and answers.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::replica::Replica;
+use crate::domain::machine::lookups;
+use crate::domain::{Effects, Fault, Mutation, Overlay};
+use crate::raft::{Committed, Members, Proposal, ProposalId, TraceContext, payload};
+use crate::replica::config::ReplicaConfig;
+use crate::replica::outputs::{Answer, EventBatch, Outcome, Outputs, Unavailable};
+use crate::replica::status::Operation;
+use crate::replica::timing::write_times::WriteTimes;
+use crate::replica::write::store_writer::Parts;
+use crate::store::read::prefetch::KEYS_MAX;
+use crate::store::{Applied, Rows};
+
+/// Entries that are decided and written together.
+const GROUP_MAX: usize = 1000;
+/// A group is written early when its changes take four times
+/// [`PartSizes::bytes`](crate::replica::PartSizes): small entries may replace many versions.
+const GROUP_PARTS: usize = 4;
+
+/// A committed entry that is decoded.
+struct Decoded {
+    position: Applied,
+    /// `None` in the entry with which a leader begins its term.
+    proposal: Option<Proposal>,
+}
+
+impl TryFrom<Committed> for Decoded {
+    type Error = Fault;
+
+    fn try_from(entry: Committed) -> Result<Self, Fault> {
+        let position = Applied { index: entry.index, term: entry.term };
+        let is_empty = entry.payload.is_empty();
+        let proposal = if is_empty { None } else { Some(payload::decode(entry.payload)?) };
+        Ok(Self { position, proposal })
+    }
+}
+
+impl Decoded {
+    fn needs_own_write(&self) -> bool {
+        self.proposal.as_ref().is_some_and(|proposal| proposal.command.needs_own_write())
+    }
+}
+
+/// An entry with the changes that it makes.
+struct Decided {
+    id: ProposalId,
+    trace: Option<TraceContext>,
+    effects: Effects,
+}
+
+/// The keys that the group will look up one by one. Their rows are fetched in one read.
+fn keys_of(group: &[Decoded]) -> Vec<Bytes> {
+    let mut keys = Vec::with_capacity(group.len());
+    for proposal in group.iter().filter_map(|entry| entry.proposal.as_ref()) {
+        lookups::keys(&proposal.command, &mut |key| {
+            if keys.len() < KEYS_MAX {
+                keys.push(key.clone());
+            }
+        });
+    }
+    keys
+}
+
+impl Replica {
+    /// The second part of a turn: applies the committed entries in groups, and returns whether
+    /// there were any. An entry that must have a write of its own is a group by itself.
+    pub fn apply_committed(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
+        if self.committed.is_empty() {
+            return Ok(false);
+        }
+        let entries = std::mem::take(&mut self.committed);
+        let mut group = Vec::with_capacity(entries.len().min(GROUP_MAX));
+        for entry in entries {
+            self.board.add_applied_bytes(entry.payload.len());
+            let entry = Decoded::try_from(entry)?;
+            let needs_own_write = entry.needs_own_write();
+            if group.len() == GROUP_MAX || needs_own_write {
+                self.apply_group(std::mem::take(&mut group), outputs)?;
+            }
+            group.push(entry);
+            if needs_own_write {
+                self.apply_group(std::mem::take(&mut group), outputs)?;
+            }
+        }
+        self.apply_group(group, outputs)?;
+        Ok(true)
+    }
+
+    fn apply_group(&mut self, group: Vec<Decoded>, outputs: &mut Outputs) -> Result<(), Fault> {
+        let mut left = group.into_iter();
+        while left.len() > 0 {
+            let before = self.applied.index;
+            let decided = self.decide(&mut left)?;
+            if let Some(lineage) = self.driver.changed_lineage(before, self.applied.index) {
+                self.writer.set_lineage(&lineage);
+            }
+            self.write_group(&decided)?;
+            outputs.wrote = true;
+            self.answer_group(decided, outputs);
+        }
+        Ok(())
+    }
+
+    /// Decides one entry after the other, each on the state that the entries before it leave. Stops
+    /// when the changes are enough for one write.
+    fn decide(&mut self, left: &mut std::vec::IntoIter<Decoded>) -> Result<Vec<Decided>, Fault> {
+        // The board reports the whole function as a disk read. So the liveness probe would not
+        // notice a rule that never returns, but a restart would not help either: it applies the
+        // same entry again.
+        self.board.enter(Operation::StoreRead);
+        let Self { store, machine, writer, applied, .. } = self;
+        let fetched = store.prefetch(keys_of(left.as_slice()))?;
+        let newest = store.engine().newest();
+        let rows = Rows::counted(newest, store.counts(), newest).with_prefetched(&fetched);
+        let needs_own_write = left.as_slice().first().is_some_and(Decoded::needs_own_write);
+        let parts = Parts(RefCell::new(writer));
+        let sizes = self.config.sizes;
+        let mut pending = Overlay::new(&rows).with_values_apart(sizes.apart_bytes);
+        if needs_own_write {
+            pending = pending.with_spill(&parts);
+        }
+        let mut decided = Vec::with_capacity(left.len());
+        let mut bytes = 0;
+        for Decoded { position, proposal } in left.by_ref() {
+            if let Some(Proposal { id, proposed_at, trace, command }) = proposal {
+                let effects = machine.apply(&mut pending, proposed_at, command)?;
+                for mutation in &effects.mutations {
+                    parts.0.borrow_mut().add(mutation)?;
+                    bytes += mutation.weight();
+                }
+                decided.push(Decided { id, trace, effects });
+            }
+            *applied = position;
+            parts.0.borrow_mut().sums.entry_ended(position.index);
+            if bytes > GROUP_PARTS * sizes.bytes {
+                break;
+            }
+        }
+        Ok(decided)
+    }
+
+    /// Writes all changes of the group at once, with the applied index, and then makes the new
+    /// revision visible.
+    fn write_group(&mut self, decided: &[Decided]) -> Result<(), Fault> {
+        // Before the write: a client that finds the keys of a lease deleted must find the lease
+        // ended.
+        let mut changes_members = false;
+        for mutation in decided.iter().flat_map(|entry| &entry.effects.mutations) {
+            self.leases.follow(mutation, self.now_ms);
+            changes_members |=
+                matches!(mutation, Mutation::SetMember(_) | Mutation::RemoveMember { .. });
+        }
+        let members = changes_members.then(|| {
+            let (voters, learners) = self.machine.membership.roles();
+            Members { voters, learners }
+        });
+        if let Some(members) = &members {
+            self.board.enter(Operation::LogSync);
+            self.driver.sync_commit(self.applied.index)?;
+            self.writer.set_configuration(members);
+        }
+        self.writer.write(&self.machine, self.applied)?;
+        if let Some(members) = &members {
+            // Must follow the write: after a crash the raft library starts with the stored members.
+            self.driver.follow_members(members)?;
+        }
+        self.board.make_visible(self.machine.revision, self.machine.compacted);
+        self.board.show_apply(self.now_ms);
+        // Before the answers: a client that has its answer may ask for these numbers next.
+        self.board.show_machine(&self.machine);
+        Ok(())
+    }
+
+    /// Hands out the events and the answers of a group that is written.
+    fn answer_group(&mut self, decided: Vec<Decided>, outputs: &mut Outputs) {
+        let ReplicaConfig { member, boot, .. } = self.config;
+        let is_own = |id: &ProposalId| id.member == member && id.boot == boot;
+        let own = decided.iter().map(|entry| entry.id).filter(is_own);
+        self.board.room.release(own.map(|id| id.counter));
+        let times = WriteTimes { applied: (self.config.clock)(), ..self.stage_times };
+        let (mut events, mut is_spilled) = (Vec::new(), false);
+        for Decided { id, trace, effects } in decided {
+            for mutation in &effects.mutations {
+                self.follow_mutation(mutation, outputs);
+            }
+            // A replay applies old entries again. Their traces have ended.
+            let trace = trace.filter(|_| self.is_recovered());
+            if let Some(trace) = trace {
+                // The other members may commit an entry before this member has synced it.
+                let is_synced = times.synced > 0;
+                let traced =
+                    if is_synced { &mut outputs.traced } else { &mut self.unsynced_traces };
+                traced.push((trace, times));
+                if self.leads() && !self.is_alone() {
+                    self.replications.watch(self.applied.index, trace, times.appended);
+                }
+            }
+            events.extend(effects.events);
+            is_spilled |= effects.is_spilled;
+            if is_own(&id) {
+                self.expiry.proposal_ended(id.counter);
+                self.own.applied(id.counter);
+                let Effects { outcome: result, revision, .. } = effects;
+                let outcome = Outcome::Decided { result, revision, times };
+                outputs.answers.push(Answer { counter: id.counter, outcome });
+            }
+        }
+        // Must run after the loop above: own proposals of earlier terms that remain now are lost.
+        let since_ms = self.now_ms - self.patience_ms();
+        for counter in self.own.term_began(self.applied.term, since_ms) {
+            self.give_up(counter, Unavailable::LeaderFailed, outputs);
+        }
+        if is_spilled || !events.is_empty() {
+            let revision = self.machine.revision;
+            outputs.events.push(Arc::new(EventBatch { events, revision, is_spilled }));
+        }
+    }
+
+    /// Passes a written mutation on to lease expiry, to the outputs or to the steady time.
+    fn follow_mutation(&mut self, mutation: &Mutation, outputs: &mut Outputs) {
+        match mutation {
+            Mutation::RemoveLease { id } => self.expiry.lease_ended(*id),
+            Mutation::Compacted { revision } => outputs.compacted = Some(*revision),
+            Mutation::Mark { unix_ms, .. } => {
+                self.time.set_to_mark(*unix_ms);
+                self.show_time();
+            }
+            Mutation::SetLive { .. }
+            | Mutation::SetValue { .. }
+            | Mutation::RemoveLive { .. }
+            | Mutation::RemoveLiveRange { .. }
+            | Mutation::LogEvent(_)
+            | Mutation::LogBirth { .. }
+            | Mutation::Attach { .. }
+            | Mutation::Detach { .. }
+            | Mutation::DetachUntil { .. }
+            | Mutation::SetLease { .. }
+            | Mutation::SetLeaseLeft { .. }
+            | Mutation::SetAlarms(_)
+            | Mutation::SetMember(_)
+            | Mutation::RemoveMember { .. }
+            | Mutation::Unmark { .. } => {}
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! Sends the leader the sums of this member, and acts when the rows of the members differ.
+
+use std::collections::BTreeMap;
+
+use metastore_proto::peer::SectionSum;
+
+use super::replica::Replica;
+use crate::domain::Command;
+use crate::domain::alarm::{AlarmCause, AlarmKind};
+use crate::raft::{Role, Standing};
+use crate::replica::cluster::checksums::{Comparison, Finding, Remedy, Vote, judge};
+use crate::replica::outputs::Outputs;
+
+impl Replica {
+    /// Sends the leader the new section sums. Without a leader, the sums wait until one is elected.
+    pub(super) fn tell_sums(&mut self, standing: &Standing, outputs: &mut Outputs) {
+        if standing.role != Role::Leader {
+            self.comparison = Comparison::default();
+        }
+        if standing.leader == 0 {
+            return;
+        }
+        let origin = self.board.integrity.origin();
+        for section in self.writer.sums.take_unsent(standing.term, standing.leader) {
+            if standing.role == Role::Leader {
+                self.compare((self.config.member, origin), section, outputs);
+            } else {
+                let packet = outputs.packet_to(standing.leader);
+                packet.section_sums.push(section);
+                packet.origin = origin;
+            }
+        }
+    }
+
+    /// On the leader: compares a section sum with those of the other members. `from` is the id of
+    /// the member, and the origin of its rows.
+    pub(crate) fn compare(&mut self, from: (u64, u64), section: SectionSum, outputs: &mut Outputs) {
+        let at = section.index;
+        let finding = self.comparison.add(from, section, &self.machine.membership.members);
+        self.act_on(finding, at, outputs);
+    }
+
+    /// On the leader: compares the members' hashes of all rows. `hashes` is keyed by member id.
+    pub(super) fn compare_hashes(&mut self, hashes: &BTreeMap<u64, Vote>, outputs: &mut Outputs) {
+        let finding = judge(hashes, self.machine.membership.members.len());
+        self.act_on(finding, self.applied.index, outputs);
+    }
+
+    /// `at` is the newest entry that the compared rows may have.
+    fn act_on(&mut self, finding: Option<Finding>, at: u64, outputs: &mut Outputs) {
+        match finding {
+            None => {}
+            Some(Finding::Differ(wrong)) => {
+                let members: Vec<_> = wrong.iter().map(|id| self.named(*id)).collect();
+                tracing::error!(
+                    ?members,
+                    "the rows of these members differ from those of a majority, and are replaced; \
+                     check their disks and memory"
+                );
+                self.comparison.found_wrong(wrong, at);
+                self.tell_different(outputs);
+            }
+            Some(Finding::Undecided) => {
+                tracing::error!(
+                    "the members have different rows, and no majority agrees which are right; \
+                     see docs/operations.md#several-members"
+                );
+                self.refuse_writes();
+            }
+        }
+    }
+
+    /// Tells a member with wrong rows to replace them. Called on each tick: a packet may be lost.
+    pub(super) fn tell_different(&mut self, outputs: &mut Outputs) {
+        let own = self.config.member;
+        let last = self.driver.last_index();
+        match self.comparison.remedy(own, &self.driver.followers(), last) {
+            None => {}
+            Some(Remedy::Tell { member, .. }) if member == own => outputs.is_different = true,
+            Some(Remedy::Tell { member, at }) => outputs.packet_to(member).different_at = at,
+            Some(Remedy::RefuseWrites { member }) => {
+                tracing::error!(
+                    member = self.named(member),
+                    "a member has wrong rows and every quorum needs it, so writes are refused; \
+                     see docs/operations.md#several-members"
+                );
+                self.refuse_writes();
+            }
+        }
+    }
+
+    /// The leader says that the rows of this member were wrong at the entry `at`. It repeats that until it hears that
+    /// this member has started with new rows.
+    pub(super) fn hear_difference(&mut self, leader: u64, at: u64, outputs: &mut Outputs) {
+        if self.board.was_different() && at <= self.applied_at_open {
+            outputs.packet_to(leader).different_at = at;
+        } else {
+            outputs.is_different = true;
+        }
+    }
+
+    /// The name and the id of a member.
+    fn named(&self, id: u64) -> String {
+        let member = self.machine.membership.members.get(&id);
+        format!("{} ({id:x})", member.map_or("", |member| &member.name))
+    }
+
+    fn refuse_writes(&mut self) {
+        if !self.machine.alarms.is_raised(AlarmKind::Corrupt) {
+            let (member, kind) = (self.config.member, AlarmKind::Corrupt);
+            self.propose_internal(Command::RaiseAlarm {
+                member,
+                kind,
+                cause: AlarmCause::Comparison,
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use metastore_proto::peer::{Entry, Message, Packet};
+
+    use super::*;
+    use crate::domain::cluster::member::Member;
+    use crate::raft::log::memory::MemoryLog;
+    use crate::replica::{
+        Board, FIRST_BASE, Input, LeaseKeeper, PartSizes, ReplicaConfig, bootstrap,
+    };
+    use crate::store::Store;
+    use crate::store::engine::memory::MemoryEngine;
+
+    /// The number of raft-rs for a message with entries.
+    const APPEND: u32 = 3;
+    const SECTION: u64 = 4;
+
+    /// The first of three members.
+    fn member() -> Replica {
+        let store = Store::new(Arc::new(MemoryEngine::default()));
+        let members = (1..=3).map(|id| Member { id, ..Member::default() });
+        bootstrap(&store, members.collect()).unwrap();
+        let log = MemoryLog::starting_at(FIRST_BASE.index, FIRST_BASE.term);
+        let config = ReplicaConfig {
+            compared_entries: SECTION,
+            sizes: PartSizes { keys: 100, bytes: 1000, apart_bytes: 1000 },
+            ..ReplicaConfig::TEST
+        };
+        let (board, leases) = (Arc::new(Board::new()), Arc::new(LeaseKeeper::default()));
+        Replica::open(config, store, Box::new(log), board, leases).unwrap()
+    }
+
+    /// Has the member apply the entries behind `before` up to `last` in one turn, and returns the ends of the sections
+    /// that it tells `leader`.
+    fn told_after(
+        replica: &mut Replica,
+        (term, leader): (u64, u64),
+        (before, last): (u64, u64),
+    ) -> Vec<u64> {
+        let entry = |_index| Entry { term: FIRST_BASE.term, ..Entry::default() };
+        let append = Message {
+            kind: APPEND,
+            term,
+            index: before,
+            log_term: FIRST_BASE.term,
+            commit: last,
+            entries: (before..last).map(entry).collect(),
+            ..Message::default()
+        };
+        let packet = Packet { messages: vec![append], ..Packet::default() };
+        let mut outputs = Outputs::default();
+        replica.step(Input::Packet { from: leader, packet }, &mut outputs).unwrap();
+        // The first turn syncs the entries, and the second one applies them.
+        for _ in 0..2 {
+            replica.begin(&mut outputs).unwrap();
+            replica.apply_committed(&mut outputs).unwrap();
+            replica.finish(&mut outputs).unwrap();
+        }
+        assert_eq!(replica.applied().index, last);
+        outputs.packet_to(leader).section_sums.iter().map(|section| section.index).collect()
+    }
+
+    #[test]
+    fn a_member_tells_every_section_that_a_turn_has_ended() {
+        let (leader, before) = ((FIRST_BASE.term, 2), FIRST_BASE.index);
+        // The first section began before the start.
+        let told = told_after(&mut member(), leader, (before, 5 * SECTION));
+        assert_eq!(told, [2, 3, 4, 5].map(|number| number * SECTION));
+        // The leader keeps no more.
+        let newest: Vec<_> = (85..=100).map(|number| number * SECTION).collect();
+        assert_eq!(told_after(&mut member(), leader, (before, 100 * SECTION)), newest);
+    }
+
+    #[test]
+    fn a_member_that_has_new_rows_does_not_get_others_for_the_same_reason() {
+        let (mut replica, leader, last) = (member(), 2, FIRST_BASE.index);
+        told_after(&mut replica, (FIRST_BASE.term, leader), (last, last));
+        let hear = |replica: &mut Replica, different_at| {
+            let packet = Packet { different_at, ..Packet::default() };
+            let mut outputs = Outputs::default();
+            replica.step(Input::Packet { from: leader, packet }, &mut outputs).unwrap();
+            (outputs.is_different, outputs.packet_to(leader).different_at)
+        };
+        assert_eq!(hear(&mut replica, last), (true, 0), "it has started again with its own rows");
+        replica.board.show_was_different();
+        assert_eq!(hear(&mut replica, last), (false, last));
+        assert_eq!(hear(&mut replica, last + 1), (true, 0), "the new rows are wrong, too");
+    }
+
+    #[test]
+    fn a_member_tells_its_newest_sums_again_if_the_leader_may_lack_them() {
+        let (mut replica, first, next) = (member(), (FIRST_BASE.term, 2), (FIRST_BASE.term + 1, 3));
+        let (last, all) = (3 * SECTION, [2 * SECTION, 3 * SECTION]);
+        assert_eq!(told_after(&mut replica, first, (FIRST_BASE.index, last)), all);
+        assert!(told_after(&mut replica, first, (last, last)).is_empty());
+        assert_eq!(told_after(&mut replica, next, (last, last)), all, "another member leads");
+        assert!(told_after(&mut replica, next, (last, last)).is_empty());
+        replica.step(Input::Connected { peer: next.1 }, &mut Outputs::default()).unwrap();
+        assert_eq!(told_after(&mut replica, next, (last, last)), all, "the connection was broken");
+    }
+}

@@ -1,0 +1,10 @@
+//! [`Replica`](replica::Replica), which the consensus thread steps. `replica.rs` has its fields and the order of
+//! an iteration. Each other file has its methods for one subject.
+
+mod apply;
+mod consistency;
+mod full_disk;
+mod packets;
+pub(super) mod replica;
+mod submit;
+mod ticks;

@@ -1,0 +1,198 @@
+//! What a member does with the packets of other members.
+//!
+//! Every program that reaches the port for peers can claim to be a member. So this member checks the role of the
+//! sender: a follower obeys only the leader, and the leader takes proposals and questions only from members.
+
+use std::fmt::Display;
+
+use metastore_proto::peer::{Entry, Forwarded, LateMember, Packet, ReadIndex};
+
+use super::replica::Replica;
+use crate::disk::faults::{cause, damaged};
+use crate::domain::Fault;
+use crate::raft::wire::Refused;
+use crate::raft::{EntryData, Role, Standing, payload};
+use crate::replica::cluster::checksums::SECTIONS_MAX;
+use crate::replica::cluster::read_index::Asker;
+use crate::replica::outputs::Outputs;
+use crate::replica::status::delays::Late;
+
+impl Replica {
+    pub(super) fn take_packet(
+        &mut self,
+        from: u64,
+        mut packet: Packet,
+        outputs: &mut Outputs,
+    ) -> Result<(), Fault> {
+        // More packets may come until the connection of a refused sender is closed.
+        if outputs.refused.contains(&from) {
+            return Ok(());
+        }
+        self.delays.heard(from, self.now_ms);
+        let is_member = self.machine.membership.members.contains_key(&from);
+        if let Err(fault) = packet.messages.iter().flat_map(|it| &it.entries).try_for_each(read) {
+            refuse(from, "entry", cause(&fault), outputs);
+            return Ok(());
+        }
+        if let Some(lacks_space) = packet.lacks_space.filter(|_| is_member) {
+            self.spares.record_space(from, lacks_space);
+        }
+        for message in std::mem::take(&mut packet.messages) {
+            if !self.has_space_for(&message) {
+                continue;
+            }
+            match self.driver.step(from, message) {
+                Ok(()) => {}
+                Err(lost @ Refused::Lost { .. }) if is_member => return Err(damaged(lost)),
+                Err(Refused::OtherHistory { has_majority }) if is_member => {
+                    self.meet_other_history(from, has_majority, outputs);
+                    return Ok(());
+                }
+                Err(refused) => {
+                    refuse(from, "raft message", refused, outputs);
+                    return Ok(());
+                }
+            }
+        }
+        if let Some(ReadIndex { question, index }) = packet.read_index {
+            // This member asked as a follower, so only reads of its own wait for the answer.
+            self.questions.answered(question, index);
+        }
+        let standing = self.driver.standing();
+        if standing.role != Role::Leader {
+            if standing.leader == from {
+                if packet.different_at > 0 && is_member {
+                    self.hear_difference(from, packet.different_at, outputs);
+                }
+                if let Some(is_spare) = packet.is_spare {
+                    self.spares.record_word(standing.term, is_spare);
+                }
+                self.hear_leader(from, packet, outputs);
+            }
+        } else if is_member {
+            self.hear_follower(from, packet, &standing, outputs);
+        } else if !packet.forwarded.is_empty() {
+            // The sender's addition may not be applied here yet. It resends its proposals on reconnect.
+            refuse(from, "proposal", "the sender is not a member yet", outputs);
+        }
+        Ok(())
+    }
+
+    /// The volumes of several members were set back to copies of different moments, and `from` has another history.
+    /// If that is the history of a majority, this member must take it over.
+    fn meet_other_history(&mut self, from: u64, has_majority: bool, outputs: &mut Outputs) {
+        if has_majority {
+            self.board.show_diverged();
+            outputs.is_different = true;
+        }
+        if self.other_histories.insert(from) {
+            tracing::error!(
+                member = format!("{from:x}"),
+                "another member has a different history, as after a restore of copies from different moments; the \
+                 history of a majority wins, so start all members"
+            );
+        }
+    }
+
+    fn hear_leader(&mut self, leader: u64, packet: Packet, outputs: &mut Outputs) {
+        let Packet { keep_from, is_behind, late_members, commit, mut progress, .. } = packet;
+        self.board.show_leader_commit(commit);
+        if let Some(first) = packet.resend_from {
+            let lost = self.own.resend(first);
+            self.send_proposals(leader, lost, outputs);
+        }
+        if !progress.is_empty() {
+            progress.truncate(self.machine.membership.members.len());
+            self.board.show_progress(progress);
+        }
+        if !late_members.is_empty() {
+            let late = |it: LateMember| Late {
+                member: it.id,
+                since_ms: self.now_ms.saturating_sub_unsigned(it.for_ms),
+            };
+            let late: Vec<_> = late_members.into_iter().map(late).collect();
+            self.board.show_late(&late, self.now_ms);
+        }
+        if is_behind {
+            self.behind.record_report(self.now_ms);
+            // Perhaps the leader does not know what this member has.
+            outputs.packet_to(leader).messages.push(self.driver.acknowledge());
+        }
+        if keep_from > 0 {
+            self.keep_from = keep_from;
+        }
+    }
+
+    fn hear_follower(
+        &mut self,
+        from: u64,
+        packet: Packet,
+        standing: &Standing,
+        outputs: &mut Outputs,
+    ) {
+        if let Some(matched) = self.driver.matched(from) {
+            self.replications.answered(from, matched, (self.config.clock)());
+        }
+        let Packet {
+            forwarded,
+            forwarded_until,
+            question,
+            boot,
+            section_sums,
+            different_at,
+            origin,
+            ..
+        } = packet;
+        let data = |it: &Forwarded| EntryData {
+            changes_members: it.changes_members,
+            payload: it.payload.clone(),
+        };
+        if let Err(fault) = forwarded.iter().try_for_each(|it| payload::check(&data(it))) {
+            refuse(from, "proposal", cause(&fault), outputs);
+            return;
+        }
+        if !forwarded.is_empty() || forwarded_until.is_some() {
+            self.foreign.add((from, boot), forwarded, standing.term);
+        }
+        if let Some(first) = forwarded_until.and_then(|it| self.foreign.missing(from, it)) {
+            outputs.packet_to(from).resend_from = Some(first);
+        }
+        if question > 0 && standing.leads_with_commit && self.driver.is_majority_with(from) {
+            // When the follower asked, it had voted in no later term. The follower and this leader
+            // are a majority, so there was no later leader, and this member knows every entry that
+            // was committed until then.
+            outputs.packet_to(from).read_index =
+                Some(ReadIndex { question, index: standing.commit });
+        } else if question > 0 {
+            self.questions.add(Asker::Member { id: from, question });
+        }
+        if different_at > 0 {
+            self.comparison.came_back(from, different_at);
+        }
+        for section in section_sums.into_iter().take(SECTIONS_MAX) {
+            self.compare((from, origin), section, outputs);
+        }
+    }
+}
+
+/// Refuses an entry that does not decode. Accepts an empty entry: each term begins with one.
+fn read(entry: &Entry) -> Result<(), Fault> {
+    if entry.data.is_empty() {
+        return Ok(());
+    }
+    let (changes_members, payload) = (entry.kind != 0, entry.data.clone());
+    payload::read(&EntryData { changes_members, payload }).map(drop)
+}
+
+/// Logs why a packet is refused, and requests that the connection of its sender is closed.
+fn refuse(from: u64, part: &str, reason: impl Display, outputs: &mut Outputs) {
+    let member = format!("{from:x}");
+    tracing::error!(
+        member,
+        part,
+        %reason,
+        "a packet is refused, and the connection of its sender is closed; the data of this member is not \
+         affected; check the sender's version and log"
+    );
+    outputs.refused.push(from);
+}

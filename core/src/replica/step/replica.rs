@@ -1,0 +1,478 @@
+//! One member, step by step.
+//!
+//! Proposals and reads wait for the next turn; packets are taken at once. A turn has three parts:
+//! [`Replica::begin`] appends the proposals to the log, [`Replica::apply_committed`] applies what is committed, and
+//! [`Replica::finish`] takes the result of the log's sync. A member that is alone waits for the sync: it commits the
+//! proposals of the turn, and the following turn applies them. With other members nothing waits for the disk: a
+//! later turn takes the result.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use metastore_proto::peer::Progress;
+
+use crate::domain::vacancy::Vacancy;
+use crate::domain::{Fault, Machine};
+use crate::raft::{
+    Committed, Driver, DriverConfig, LogStore, Role, Standing, Stored, TraceContext,
+};
+use crate::replica::cluster::behind::Behind;
+use crate::replica::cluster::checksums::{Comparison, Summing};
+use crate::replica::cluster::read_index::{Asker, Questions};
+use crate::replica::cluster::spares::Spares;
+use crate::replica::cluster::vacancies::Scan;
+use crate::replica::config::ReplicaConfig;
+use crate::replica::inbox::Input;
+use crate::replica::lease::expiry::Expiry;
+use crate::replica::lease::keeper::{LeaseKeeper, Renewals};
+use crate::replica::outputs::Outputs;
+use crate::replica::space::alarms::AlarmLog;
+use crate::replica::status::delays::Delays;
+use crate::replica::status::reservations::Level;
+use crate::replica::status::{Board, Operation};
+use crate::replica::timing::replication_times::ReplicationTimes;
+use crate::replica::timing::steady_time::SteadyTime;
+use crate::replica::timing::write_times::{TurnTimes, WriteTimes};
+use crate::replica::write::proposals::{ForeignProposals, OwnProposals};
+use crate::replica::write::proposer::InternalCounters;
+use crate::replica::write::store_writer::StoreWriter;
+use crate::store::{Applied, Store};
+
+/// One member's state machine and its consensus.
+#[derive(Debug)]
+pub struct Replica {
+    pub(crate) config: ReplicaConfig,
+    pub(super) driver: Driver,
+    pub(crate) store: Store,
+    pub(crate) machine: Machine,
+    pub(crate) applied: Applied,
+    /// The newest entry that the rows had at the start.
+    pub(super) applied_at_open: u64,
+    pub(crate) writer: StoreWriter,
+    pub(super) comparison: Comparison,
+    /// The committed entries that the current turn has to apply.
+    pub(crate) committed: Vec<Committed>,
+    /// When the newest entry of `committed` passed each stage.
+    pub(super) stage_times: WriteTimes,
+    written: TurnTimes,
+    /// The traces of commands that this member has applied, but has not synced yet.
+    pub(super) unsynced_traces: Vec<(TraceContext, WriteTimes)>,
+    pub(super) replications: ReplicationTimes,
+    pub(crate) delays: Delays,
+    pub(crate) own: OwnProposals,
+    pub(super) foreign: ForeignProposals,
+    /// The term and the leader to which proposals were forwarded last. When the pair changes, all
+    /// unapplied proposals of the current term are sent again.
+    pub(super) forwards_to: (u64, u64),
+    pub(super) questions: Questions,
+    pub(crate) board: Arc<Board>,
+    pub(crate) leases: Arc<LeaseKeeper>,
+    pub(super) expiry: Expiry,
+    pub(super) internal_counters: InternalCounters,
+    /// When the replica last checked whether an internal proposal is due, such as a lease expiry.
+    pub(super) own_proposals_at: i64,
+    /// When the replica last looked for leases that need a checkpoint.
+    pub(super) checkpoints_at: i64,
+    alarm_log: AlarmLog,
+    /// The newest index that was known to be committed when the log was opened.
+    replay_until: u64,
+    /// Some member may still need the entries of the log from this index on. 0: not known yet.
+    pub(super) keep_from: u64,
+    pub(super) behind: Behind,
+    scan: Scan,
+    pub(super) spares: Spares,
+    /// The members that were logged to have another history.
+    pub(super) other_histories: BTreeSet<u64>,
+    /// On the leader: the followers' progress, to be sent with the next raft messages.
+    pub(super) untold_progress: Vec<Progress>,
+    /// The newest entry that the turn before knew to be committed.
+    last_commit: u64,
+    /// Whether this member has applied all entries that it knew to be committed, at least once
+    /// since its start.
+    pub(super) is_recovered: bool,
+    /// The term that this member leads in, once it has applied all committed entries; else 0.
+    pub(super) leads_in: u64,
+    /// When the current sync of the log began. `i64::MAX`: no sync is under way.
+    pub(crate) syncing_since: i64,
+    /// When the commit index last advanced. It is the current time while this member does not lead,
+    /// or has no uncommitted entries.
+    commit_moved_at: i64,
+    /// When the last turn ended.
+    followed_at: i64,
+    /// On the monotonic clock.
+    pub(crate) now_ms: i64,
+    pub(crate) time: SteadyTime,
+}
+
+impl Replica {
+    /// Opens the state machine and the log. The first turns replay the log.
+    pub fn open(
+        config: ReplicaConfig,
+        store: Store,
+        log: Box<dyn LogStore>,
+        board: Arc<Board>,
+        leases: Arc<LeaseKeeper>,
+    ) -> Result<Self, Fault> {
+        let recovered = store.recover()?;
+        let driver_config =
+            DriverConfig { member: config.member, election_ticks: config.election_ticks };
+        let applied = recovered.applied;
+        let (configuration, lineage) = (&recovered.configuration, &recovered.lineage);
+        let driver = Driver::open(
+            driver_config,
+            log,
+            Stored { applied: applied.index, configuration, lineage },
+        )?;
+        let machine = recovered.machine;
+        for (id, ttl) in machine.leases.iter() {
+            leases.granted(id, ttl, 0);
+            leases.checkpoint(id, machine.leases.left(id), 0);
+        }
+        board.begin_write(machine.revision);
+        board.make_visible(machine.revision, machine.compacted);
+        let newest_mark = machine.marks.points().last().map(|(at, _)| *at);
+        let replica = Self {
+            config,
+            replay_until: driver.committed_at_open(),
+            keep_from: 0,
+            behind: Behind::new(config.election_timeout_ms),
+            scan: Scan::default(),
+            spares: Spares::new(config.election_timeout_ms),
+            other_histories: BTreeSet::new(),
+            untold_progress: Vec::new(),
+            last_commit: 0,
+            driver,
+            writer: StoreWriter::new(
+                store.clone(),
+                Arc::clone(&board),
+                config.sizes,
+                Summing::new(config.compared_entries, applied.index),
+            ),
+            comparison: Comparison::default(),
+            expiry: Expiry::new(store.clone(), Arc::clone(&board), Arc::clone(&leases)),
+            store,
+            machine,
+            applied,
+            applied_at_open: applied.index,
+            committed: Vec::new(),
+            stage_times: WriteTimes::default(),
+            written: TurnTimes::default(),
+            unsynced_traces: Vec::new(),
+            replications: ReplicationTimes::default(),
+            delays: Delays::new(config.member, config.heartbeat_ms()),
+            own: OwnProposals::default(),
+            foreign: ForeignProposals::default(),
+            forwards_to: (0, 0),
+            questions: Questions::new(config.boot >> 1, config.election_timeout_ms / 2),
+            board,
+            leases,
+            internal_counters: InternalCounters::default(),
+            own_proposals_at: 0,
+            checkpoints_at: 0,
+            alarm_log: AlarmLog::default(),
+            is_recovered: false,
+            leads_in: 0,
+            syncing_since: i64::MAX,
+            commit_moved_at: i64::MAX,
+            followed_at: 0,
+            now_ms: 0,
+            // The loop runs several times per election timeout, so a longer gap is a pause.
+            time: SteadyTime::open(newest_mark, config.unix_ms, config.election_timeout_ms),
+        };
+        replica.show(&replica.driver.standing());
+        replica.show_time();
+        Ok(replica)
+    }
+
+    /// Takes one input.
+    pub fn step(&mut self, input: Input, outputs: &mut Outputs) -> Result<(), Fault> {
+        match input {
+            Input::Propose(proposal) => self.add_proposal(proposal),
+            Input::Read { round } => self.questions.add(Asker::Read(round)),
+            Input::Durable { index } => {
+                self.board.enter(Operation::LogTruncate);
+                self.driver
+                    .truncate(self.not_needed(index), self.config.snapshot_catchup_entries)?;
+                self.board.leave();
+            }
+            Input::Packet { from, packet } => self.take_packet(from, packet, outputs)?,
+            Input::Connected { peer } => {
+                if self.forwards_to.1 == peer {
+                    // The next turn forwards all unapplied proposals of this term again.
+                    self.forwards_to = (0, 0);
+                }
+                self.writer.sums.connected(peer);
+            }
+            Input::Unreachable { peer } => self.driver.unreachable(peer),
+            Input::Hashes(hashes) => self.compare_hashes(&hashes, outputs),
+            Input::Transfer { to } => self.driver.transfer(to),
+        }
+        Ok(())
+    }
+
+    /// Sets the monotonic clock. To be called before each run of steps.
+    pub fn set_now(&mut self, monotonic_ms: i64) {
+        self.now_ms = monotonic_ms;
+        // A time mark must not make a change look older than it is. So the steady time stops when
+        // the leader's pending entries have seen no commit for an election timeout.
+        let is_stuck = monotonic_ms - self.commit_moved_at > self.config.election_timeout_ms;
+        self.time.advance(monotonic_ms, is_stuck);
+        self.show_time();
+    }
+
+    /// The first part of a turn: appends to the log what was proposed, and starts to sync it if there is
+    /// something to do meanwhile. Answers whether there was anything to do.
+    pub fn begin(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
+        let standing = self.driver.standing();
+        self.submit_proposals(&standing, outputs);
+        self.request_read_index(&standing, outputs);
+        let taken = (self.config.clock)();
+        self.board.enter(Operation::LogAppend);
+        let turn = self.driver.begin()?;
+        let Some(turn) = turn else {
+            // Entries that were appended during the previous sync still need a sync.
+            if !self.driver.is_alone() {
+                self.driver.start_sync()?;
+            }
+            self.board.leave();
+            return Ok(false);
+        };
+        if !self.driver.is_alone() || !turn.committed.is_empty() {
+            self.driver.start_sync()?;
+        }
+        self.board.leave();
+        self.written.appended(self.driver.last_index(), taken, (self.config.clock)());
+        for (number, index) in turn.reads {
+            for (member, read_index) in self.questions.answered(number, index) {
+                outputs.packet_to(member).read_index = Some(read_index);
+            }
+        }
+        if let Some(last) = turn.committed.last() {
+            self.stage_times =
+                WriteTimes { committed: (self.config.clock)(), ..self.written.of(last.index) };
+        }
+        self.committed = turn.committed;
+        if !turn.messages.is_empty() {
+            // Publish the role before the messages leave. They may let another member lead, and
+            // then no reader may still treat this member as the sole voter.
+            self.show(&self.driver.standing());
+        }
+        if self.leads_in > 0 && !turn.messages.is_empty() {
+            self.keep_from = self.driver.durable_everywhere() + 1;
+        }
+        for member in self.driver.take_behind() {
+            outputs.packet_to(member).is_behind = true;
+        }
+        let progress = match turn.messages.is_empty() {
+            true => Vec::new(),
+            false => std::mem::take(&mut self.untold_progress),
+        };
+        for (to, message) in turn.messages {
+            let packet = outputs.packet_to(to);
+            // The packet may still have the progress of an earlier turn.
+            if !progress.is_empty() {
+                packet.progress.clone_from(&progress);
+            }
+            packet.messages.push(message);
+            self.tell_space(&standing, to, packet);
+            if self.leads_in > 0 {
+                (packet.keep_from, packet.commit) = (self.keep_from, self.last_commit);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Entries up to `index` are durable in the store. Returns the index up to which no member needs them any more. A
+    /// member that was down gets the entries that it lacks from the log of the leader, and any member may lead next.
+    fn not_needed(&self, index: u64) -> u64 {
+        // Two voters are a quorum only together, so each keeps every entry that the other one may lack.
+        let (voters, learners) = self.machine.membership.roles();
+        let is_pair = voters.len() == 2 && learners.is_empty();
+        let is_too_long = self.driver.log_bytes() > self.config.log_bytes_max && !is_pair;
+        if self.driver.is_alone() {
+            return index;
+        }
+        if is_too_long {
+            let is_roomy = self.board.room.level() == Level::Roomy;
+            let sent = &self.board.sent_rows;
+            return if is_roomy { sent.not_needed(index, self.now_ms) } else { index };
+        }
+        index.min(self.keep_from.saturating_sub(1))
+    }
+
+    /// Says that the entries of this turn are applied, before [`Self::apply_committed`] applies
+    /// them. Only the simulator calls it, as a planted bug that its checks must find.
+    pub fn count_as_applied(&mut self) {
+        if let Some(last) = self.committed.last() {
+            self.driver.applied_to(last.index);
+        }
+    }
+
+    /// The third part: takes the result of the log's sync, and publishes the new state. Answers
+    /// whether something has become durable, so that there may be more to do.
+    pub fn finish(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
+        let (board, wait) = (Arc::clone(&self.board), self.driver.is_alone());
+        let synced = self.driver.finish(wait, &mut |is_syncing| {
+            if is_syncing { board.enter(Operation::LogSync) } else { board.leave() }
+        })?;
+        if let Some(took_us) = synced {
+            self.board.show_sync(took_us);
+            let synced = (self.config.clock)();
+            self.written.synced(synced);
+            let late = self.unsynced_traces.drain(..);
+            outputs
+                .traced
+                .extend(late.map(|(trace, times)| (trace, WriteTimes { synced, ..times })));
+            outputs.synced = true;
+        }
+        if !self.driver.is_syncing() {
+            self.syncing_since = i64::MAX;
+        } else if synced.is_some() || self.syncing_since == i64::MAX {
+            self.syncing_since = self.now_ms;
+        }
+        self.board.show_syncing(self.syncing_since);
+        self.driver.applied_to(self.applied.index);
+        let standing = self.driver.standing();
+        self.follow_turn(&standing);
+        self.show_vacancy(&standing)?;
+        self.tell_sums(&standing, outputs);
+        if !self.replications.is_empty() {
+            let (followers, now) = (self.driver.followers(), (self.config.clock)());
+            self.replications.follow(&followers, now, &mut outputs.replicated);
+        }
+        self.show(&standing);
+        self.questions.take_ready(self.applied.index, &mut outputs.reads);
+        Ok(synced.is_some())
+    }
+
+    /// Whether this member leads, and has applied the entries of earlier terms.
+    pub(crate) fn leads(&self) -> bool {
+        self.leads_in > 0
+    }
+
+    /// Whether the cluster has no other member.
+    pub fn is_alone(&self) -> bool {
+        self.driver.is_alone()
+    }
+
+    /// The applied index, and the index that must be applied before anything is served.
+    pub fn replay_progress(&self) -> (u64, u64) {
+        let commit = self.driver.standing().commit;
+        (self.applied.index, self.replay_until.max(commit))
+    }
+
+    /// Whether the replay of the log has ended. A sole voter has then applied every write that was
+    /// acknowledged before its start; another member has applied all that it knew to be committed.
+    pub fn is_recovered(&self) -> bool {
+        self.is_recovered
+    }
+
+    pub fn machine(&self) -> &Machine {
+        &self.machine
+    }
+
+    pub fn applied(&self) -> Applied {
+        self.applied
+    }
+
+    /// Requests a read index for the waiting reads: from raft on the leader, else from the leader.
+    fn request_read_index(&mut self, standing: &Standing, outputs: &mut Outputs) {
+        let is_leader = standing.role == Role::Leader;
+        if !is_leader {
+            self.questions.forget_members();
+        }
+        // The raft library drops a question that comes before the first commit of the term.
+        if standing.leader == 0 || is_leader && !standing.leads_with_commit {
+            return;
+        }
+        let Some(question) = self.questions.next(standing.term, self.now_ms) else { return };
+        if is_leader {
+            self.driver.read_index(question);
+        } else {
+            outputs.packet_to(standing.leader).question = question;
+        }
+    }
+
+    /// Updates leadership, recovery and the right to renew leases, from the role and the applied
+    /// index after a turn.
+    fn follow_turn(&mut self, standing: &Standing) {
+        let leads = standing.leads_with_commit;
+        let has_all = self.applied.index >= self.replay_until.max(standing.commit);
+        if !leads {
+            self.leads_in = 0;
+        } else if has_all && self.leads_in != standing.term {
+            self.leads_in = standing.term;
+            // A membership change or a leadership transfer may need the followers before the next tick.
+            self.board.show_followers(self.driver.followers());
+        }
+        if !leads
+            || self.driver.last_index() == standing.commit
+            || self.last_commit < standing.commit
+        {
+            self.commit_moved_at = self.now_ms;
+        }
+        self.last_commit = standing.commit;
+        self.is_recovered |= has_all && (leads || !standing.is_sole_voter);
+        // A new leader does not know how much time each lease has left. So it restarts all
+        // deadlines as soon as clients can renew their leases.
+        if self.leads_in > 0 && !self.leases.is_kept_here() {
+            self.leases.take_over(self.now_ms, self.config.election_timeout_ms);
+        }
+        let step_ms = self.config.election_timeout_ms / 3;
+        let has_slept = self.now_ms - self.followed_at > step_ms;
+        self.followed_at = self.now_ms;
+        if leads && has_slept {
+            // After a pause another member may lead. No lease is renewed until a quorum confirms
+            // the lead.
+            self.questions.doubt();
+        }
+        let renewals = match self.leads_in {
+            0 => Renewals::Elsewhere,
+            _ if standing.is_sole_voter => Renewals::AlwaysHere,
+            _ if self.questions.has_doubt() || self.driver.is_transferring() => Renewals::Suspended,
+            _ => Renewals::Here,
+        };
+        self.leases.keep(renewals, self.now_ms, step_ms);
+        if self.is_recovered {
+            self.alarm_log.follow(&self.machine.alarms);
+        }
+    }
+
+    /// Publishes the place of an announced voter that this member may give away. To be called in each turn, before an entry
+    /// of that turn is acknowledged.
+    fn show_vacancy(&mut self, standing: &Standing) -> Result<(), Fault> {
+        let has_applied_all = self.is_recovered && self.applied.index >= standing.commit;
+        // A leader binds the id with an entry, unless no entry can be committed without the vacant voter.
+        let is_needed =
+            |it: &Vacancy| has_applied_all && (standing.leader == 0 || it.voters.len() == 2);
+        let log_end = (self.driver.last_term(), self.driver.last_index());
+        let vacancy = match Vacancy::of(self.machine.membership.members.values(), log_end)
+            .filter(is_needed)
+        {
+            Some(it) if self.scan.contests(&it, &mut self.driver, self.applied)? => None,
+            uncontested => uncontested,
+        };
+        self.board.show_vacancy(vacancy);
+        Ok(())
+    }
+
+    fn show(&self, standing: &Standing) {
+        self.board.show_standing(standing, self.applied, self.leads_in > 0);
+        self.board.show_behind(self.behind.is_confirmed(self.now_ms));
+        self.board.show_machine(&self.machine);
+        self.board.show_log_end(self.driver.last_term(), self.driver.last_index());
+        let leads =
+            self.leads_in > 0 && self.leads_in == standing.term && standing.role == Role::Leader;
+        self.board.show_has_roster(leads && !self.driver.is_changing_members());
+        let own = self.machine.membership.members.get(&self.config.member);
+        self.board.show_place(standing, own.is_some_and(|member| member.is_joining));
+    }
+
+    pub(crate) fn show_time(&self) {
+        self.board.show_time(self.time.now_ms(), self.machine.revision);
+    }
+}
+
+#[cfg(test)]
+#[path = "replica_tests.rs"]
+mod tests;

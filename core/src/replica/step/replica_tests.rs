@@ -1,0 +1,239 @@
+//! What holds during each call of the disk.
+//!
+//! Liveness takes a consensus loop that does not move for a hang, unless the board says that it is
+//! inside a call of the disk. So each call has to be declared there.
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::*;
+use crate::domain::cluster::member::Member;
+use crate::domain::command::Put;
+use crate::domain::{Command, Order};
+use crate::raft::log::memory::MemoryLog;
+use crate::raft::{LogEntry, LogStart, LogWrite};
+use crate::replica::{FIRST_BASE, Proposer, bootstrap};
+use crate::store::engine::memory::MemoryEngine;
+use crate::store::{Batch, Column, Cursor, Engine, Reads, TableFile};
+
+/// Notes at each call which one the board shows.
+#[derive(Clone)]
+struct Witness {
+    board: Arc<Board>,
+    calls: Arc<Mutex<Vec<(&'static str, Operation)>>>,
+    leases: Arc<LeaseKeeper>,
+    /// The leases at each write.
+    leases_then: Arc<Mutex<Vec<Vec<i64>>>>,
+}
+
+impl Witness {
+    fn saw(&self, call: &'static str) {
+        self.calls.lock().push((call, self.board.operation().0));
+    }
+}
+
+struct Disk {
+    engine: MemoryEngine,
+    witness: Witness,
+}
+
+impl Engine for Disk {
+    fn write(&self, batch: &Batch) -> Result<(), Fault> {
+        self.witness.saw("write");
+        self.witness.leases_then.lock().push(self.witness.leases.by_deadline());
+        self.engine.write(batch)
+    }
+
+    fn flush(&self) -> Result<(), Fault> {
+        self.engine.flush()
+    }
+
+    fn durable(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        self.engine.durable(column, key)
+    }
+
+    fn newest(&self) -> &dyn Reads {
+        self
+    }
+
+    fn snapshot(&self) -> Box<dyn Reads + '_> {
+        self.witness.saw("snapshot");
+        self.engine.snapshot()
+    }
+
+    fn release_history(&self, revision: i64) {
+        self.engine.release_history(revision);
+    }
+
+    fn drop_released_history(&self) -> Result<(), Fault> {
+        self.engine.drop_released_history()
+    }
+
+    fn drop_until(&self, column: Column, last: &[u8]) -> Result<(), Fault> {
+        self.engine.drop_until(column, last)
+    }
+
+    fn files(&self, column: Column) -> Result<Vec<TableFile>, Fault> {
+        self.engine.files(column)
+    }
+
+    fn drop_rows(&self, column: Column, file: &TableFile, keys: Vec<Bytes>) -> Result<bool, Fault> {
+        self.engine.drop_rows(column, file, keys)
+    }
+
+    fn physical_bytes(&self) -> u64 {
+        self.engine.physical_bytes()
+    }
+}
+
+impl Reads for Disk {
+    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        self.witness.saw("get");
+        self.engine.newest().get(column, key)
+    }
+
+    fn cursor_in<'r>(
+        &'r self,
+        order: Order,
+        column: Column,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> Result<Box<dyn Cursor + 'r>, Fault> {
+        self.witness.saw("cursor");
+        self.engine.newest().cursor_in(order, column, from, to)
+    }
+}
+
+struct Log {
+    log: MemoryLog,
+    witness: Witness,
+}
+
+impl LogStore for Log {
+    fn load(&mut self) -> Result<LogStart, Fault> {
+        self.log.load()
+    }
+
+    fn append(&mut self, write: &LogWrite) -> Result<(), Fault> {
+        self.witness.saw("append");
+        self.log.append(write)
+    }
+
+    fn start_sync(&mut self) -> Result<(), Fault> {
+        self.witness.saw("start_sync");
+        self.log.start_sync()
+    }
+
+    fn is_synced(&mut self) -> Result<bool, Fault> {
+        self.log.is_synced()
+    }
+
+    fn sync(&mut self) -> Result<(), Fault> {
+        self.witness.saw("sync");
+        self.log.sync()
+    }
+
+    fn read(&self, low: u64, high: u64, bytes_max: u64) -> Result<Vec<LogEntry>, Fault> {
+        self.witness.saw("read");
+        self.log.read(low, high, bytes_max)
+    }
+
+    fn truncate(&mut self, index: u64) -> Result<u64, Fault> {
+        self.witness.saw("truncate");
+        self.log.truncate(index)
+    }
+}
+
+/// A sole voter on such disks. It leads.
+fn member() -> (Replica, Witness) {
+    let witness = Witness {
+        board: Arc::new(Board::new()),
+        calls: Arc::default(),
+        leases: Arc::default(),
+        leases_then: Arc::default(),
+    };
+    let disk = Disk { engine: MemoryEngine::default(), witness: witness.clone() };
+    let store = Store::new(Arc::new(disk));
+    bootstrap(&store, vec![Member { id: 1, ..Member::default() }]).unwrap();
+    let log = MemoryLog::starting_at(FIRST_BASE.index, FIRST_BASE.term);
+    let config = ReplicaConfig::TEST;
+    let log = Box::new(Log { log, witness: witness.clone() });
+    let (board, leases) = (Arc::clone(&witness.board), Arc::clone(&witness.leases));
+    let mut replica = Replica::open(config, store, log, board, leases).unwrap();
+    turns(&mut replica);
+    witness.calls.lock().clear();
+    witness.leases_then.lock().clear();
+    (replica, witness)
+}
+
+/// Whether there was anything to do.
+fn turn(replica: &mut Replica) -> bool {
+    let mut outputs = Outputs::default();
+    let has_begun = replica.begin(&mut outputs).unwrap();
+    let has_applied = replica.apply_committed(&mut outputs).unwrap();
+    let has_synced = replica.finish(&mut outputs).unwrap();
+    has_begun || has_applied || has_synced
+}
+
+fn turns(replica: &mut Replica) {
+    while turn(replica) {}
+}
+
+fn put(key: &str) -> Command {
+    Command::Put(Put {
+        key: Bytes::copy_from_slice(key.as_bytes()),
+        value: Bytes::from_static(b"v"),
+        lease: 0,
+        prev_kv: false,
+        ignore_value: false,
+        ignore_lease: false,
+    })
+}
+
+#[test]
+fn every_call_of_a_disk_is_declared() {
+    let (mut replica, witness) = member();
+    let proposer = Proposer { member: 1, boot: 1 };
+    // One command, a group, one that reads history, and then a truncation.
+    let commands = [
+        vec![put("a")],
+        vec![put("a"), put("b"), put("c")],
+        vec![Command::Compact { revision: 3 }],
+    ];
+    let mut counter = 0;
+    for group in commands {
+        for command in group {
+            counter += 1;
+            let proposal = proposer.proposal(counter, command);
+            replica.step(Input::Propose(proposal), &mut Outputs::default()).unwrap();
+        }
+        // The next group is appended while this one is not applied yet: their turns overlap.
+        turn(&mut replica);
+    }
+    turns(&mut replica);
+    let index = replica.applied().index;
+    replica.step(Input::Durable { index }, &mut Outputs::default()).unwrap();
+
+    let calls = witness.calls.lock();
+    let silent: Vec<_> = calls.iter().filter(|(_, inside)| *inside == Operation::None).collect();
+    assert!(silent.is_empty(), "not declared: {silent:?}");
+    for call in ["append", "start_sync", "sync", "get", "write", "truncate"] {
+        assert!(calls.iter().any(|(name, _)| *name == call), "{call} was not tried");
+    }
+    assert_eq!(witness.board.operation().0, Operation::None, "and each ends");
+}
+
+#[test]
+fn a_lease_is_gone_before_its_keys_are() {
+    let (mut replica, witness) = member();
+    let proposer = Proposer { member: 1, boot: 1 };
+    let grant = Command::LeaseGrant { id: 7, ttl: 60 };
+    for (counter, command) in
+        [grant, Command::LeaseRevoke { id: 7, limit: 0 }].into_iter().enumerate()
+    {
+        let proposal = proposer.proposal(counter as u64, command);
+        replica.step(Input::Propose(proposal), &mut Outputs::default()).unwrap();
+        turns(&mut replica);
+    }
+    assert_eq!(*witness.leases_then.lock(), [vec![7], vec![]]);
+}

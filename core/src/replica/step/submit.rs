@@ -1,0 +1,148 @@
+//! How proposals get into the log: into that of this member if it leads, and otherwise to the leader.
+
+use metastore_proto::peer::Forwarded;
+
+use super::replica::Replica;
+use crate::domain::Command;
+use crate::raft::{EntryData, NotAppended, Proposal, Role, Standing, payload};
+use crate::replica::outputs::{Answer, Outcome, Outputs, Unavailable};
+use crate::replica::write::proposals::{Arrival, Own};
+use crate::replica::write::proposer::Proposer;
+
+/// A proposal waits for a leader for 5 seconds plus 1.5 election timeouts. That is less than the
+/// timeout of a request, so its client learns that nothing was proposed.
+const PATIENCE_MS: i64 = 5000;
+/// The leader appends forwarded proposals in batches of at most 500.
+const PART_ENTRIES: usize = 500;
+
+impl Replica {
+    /// How long a proposal may wait for a leader.
+    pub(super) fn patience_ms(&self) -> i64 {
+        PATIENCE_MS + 3 * self.config.election_timeout_ms / 2
+    }
+
+    /// Puts the proposals that wait into the log if this member leads, or sends them to the leader.
+    pub(super) fn submit_proposals(&mut self, standing: &Standing, outputs: &mut Outputs) {
+        let led = if standing.role == Role::Leader { standing.term } else { 0 };
+        for counter in self.own.forget_outdated(led) {
+            self.give_up(counter, Unavailable::LeaderFailed, outputs);
+        }
+        if standing.role == Role::Leader {
+            self.name_leadership();
+            // Proposals wait while the log syncs, so that they share the next sync. A new leader
+            // first applies the entries of earlier terms, so that its clock continues from the
+            // newest time mark.
+            if self.leads_in == standing.term
+                && !self.driver.is_syncing()
+                && !self.driver.is_transferring()
+                && self.is_worth_a_group(standing)
+            {
+                self.append_proposals(standing);
+            }
+            return;
+        }
+        let to = (standing.term, standing.leader);
+        let has_all_before = std::mem::replace(&mut self.forwards_to, to) == to;
+        if standing.leader == 0 {
+            return;
+        }
+        let forwarded = match has_all_before {
+            true => self.own.forward(standing.term),
+            false => self.own.forward_again(standing.term),
+        };
+        self.send_proposals(standing.leader, forwarded, outputs);
+    }
+
+    pub(super) fn send_proposals(&self, leader: u64, sent: Vec<Forwarded>, outputs: &mut Outputs) {
+        if !sent.is_empty() {
+            let packet = outputs.packet_to(leader);
+            packet.boot = self.config.boot;
+            packet.forwarded.extend(sent);
+        }
+    }
+
+    /// On a follower: asks the leader whether it lacks proposals, if one has waited for two heartbeats.
+    pub(super) fn ask_for_overdue(&mut self, standing: &Standing, outputs: &mut Outputs) {
+        let since_ms = self.now_ms - 2 * self.config.heartbeat_ms();
+        if standing.leader != 0
+            && let Some(newest) = self.own.overdue(standing.term, since_ms)
+        {
+            let packet = outputs.packet_to(standing.leader);
+            (packet.boot, packet.forwarded_until) = (self.config.boot, Some(newest));
+        }
+    }
+
+    /// Appends a command without effect as the second entry of a term, so that the first message of the term can name
+    /// this leadership (`raft/log/lineage.rs`).
+    fn name_leadership(&mut self) {
+        if !self.driver.is_alone() && self.driver.lacks_second_entry() {
+            let proposer = Proposer { member: self.config.member, boot: self.config.boot };
+            let nothing = Command::LeaseCheckpoint(Vec::new());
+            let entry = payload::entry(&proposer.proposal(self.internal_counters.issue(), nothing));
+            // If the entry is refused, the next turn tries again.
+            let _tried = self.driver.propose(vec![entry]);
+        }
+    }
+
+    /// Whether the proposals that wait are worth a group of their own: each group costs every
+    /// member a sync, a write and several messages. So they wait for the answers to earlier groups,
+    /// unless they are at least half as many as the entries that wait for a quorum. (This resembles
+    /// Nagle's algorithm, RFC 896.)
+    fn is_worth_a_group(&self, standing: &Standing) -> bool {
+        let uncommitted = self.driver.last_index().saturating_sub(standing.commit);
+        let waiting = self.own.waiting() + self.foreign.waiting();
+        2 * waiting as u64 >= uncommitted
+    }
+
+    fn append_proposals(&mut self, standing: &Standing) {
+        let proposed_at = self.time.now_ms();
+        let stamped = |data: &EntryData| match data.changes_members {
+            // A change of members makes no revision, so it needs no time.
+            true => data.clone(),
+            false => {
+                EntryData { payload: payload::stamp(&data.payload, proposed_at), ..data.clone() }
+            }
+        };
+        // The log takes one change of members at a time.
+        let mut may_change = !self.driver.is_changing_members();
+        let own = self.own.take_waiting(&mut may_change);
+        if !own.is_empty() {
+            // Most proposals got the leader's timestamp when they arrived.
+            let entry = |own: &Own| {
+                if own.is_stamped_in(standing.term) { own.data.clone() } else { stamped(&own.data) }
+            };
+            match self.driver.propose(own.iter().map(entry).collect()) {
+                // A sole voter never loses an entry to another leader, so it keeps no copy to
+                // resend.
+                Ok(()) if standing.is_sole_voter => {}
+                Ok(()) => self.own.given(own, standing.term),
+                Err(NotAppended) => self.own.put_back(own),
+            }
+        }
+        let mut foreign = self.foreign.take(standing.term, &mut may_change);
+        // Appends the forwarded proposals in parts, because the log may never have room for all of
+        // them at once.
+        while !foreign.is_empty() {
+            let rest = foreign.split_off(foreign.len().min(PART_ENTRIES));
+            if self.driver.propose(foreign.iter().map(stamped).collect()) == Err(NotAppended) {
+                foreign.extend(rest);
+                self.foreign.put_back(foreign);
+                break;
+            }
+            foreign = rest;
+        }
+    }
+
+    /// Answers the proposal with `why`, and releases the disk space that it has reserved.
+    pub(super) fn give_up(&mut self, counter: u64, why: Unavailable, outputs: &mut Outputs) {
+        self.expiry.proposal_ended(counter);
+        self.board.room.release([counter].into_iter());
+        outputs.answers.push(Answer { counter, outcome: Outcome::Unavailable(why) });
+    }
+
+    pub(super) fn add_proposal(&mut self, mut proposal: Proposal) {
+        proposal.proposed_at = self.time.now_ms();
+        let arrival = Arrival { at_ms: self.now_ms, stamped_in: self.leads_in };
+        self.own.add(proposal.id.counter, payload::entry(&proposal), arrival);
+    }
+}

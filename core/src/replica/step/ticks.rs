@@ -1,0 +1,175 @@
+//! What a member does on each tick: it revokes expired leases, promotes joining members, transfers
+//! the leadership if its disk hangs, and publishes the members for which the cluster waits.
+
+use metastore_proto::peer::{LateMember, Progress};
+
+use super::replica::Replica;
+use crate::domain::cluster::member::Member;
+use crate::domain::cluster::membership::MemberChange;
+use crate::domain::{Command, Fault};
+use crate::raft::{Follower, Role, Standing};
+use crate::replica::cluster::checksums::CAUGHT_UP_LAG_MAX;
+use crate::replica::outputs::{Outputs, Unavailable};
+use crate::replica::write::proposer::Proposer;
+
+/// Every 500 ms a member checks its disk's alarm. The leader also checks for expired leases, and
+/// reports the followers' progress.
+const OWN_PROPOSALS_MS: i64 = 500;
+/// How often the leader checks, between two checkpoints of a lease, whether the next one is due.
+const POLLS_PER_CHECKPOINT: i64 = 30;
+
+impl Replica {
+    /// One tick of the consensus clock.
+    pub fn tick(&mut self, outputs: &mut Outputs) -> Result<(), Fault> {
+        self.driver.tick();
+        self.board.show_tick(self.now_ms);
+        // Expires proposals before their requests time out, so that each client learns that nothing
+        // was proposed.
+        for counter in self.own.expire(self.now_ms - self.patience_ms()) {
+            self.give_up(counter, Unavailable::NoLeader, outputs);
+        }
+        let standing = self.driver.standing();
+        let followers = self.driver.followers();
+        self.show_late(&standing, &followers, outputs);
+        self.follow_space(&standing, &followers);
+        let is_due = self.now_ms >= self.own_proposals_at + OWN_PROPOSALS_MS;
+        if is_due {
+            self.propose_disk_alarms(&standing, &followers);
+        }
+        if standing.role == Role::Leader {
+            self.leave_the_lead_if_stuck(&followers);
+            if is_due {
+                self.show_progress(&standing, &followers);
+            }
+            self.board.show_followers(followers);
+            self.tell_different(outputs);
+        } else {
+            self.ask_for_overdue(&standing, outputs);
+        }
+        if is_due {
+            self.own_proposals_at = self.now_ms;
+            self.propose_by_itself()?;
+        }
+        Ok(())
+    }
+
+    /// Transfers the leadership to the most advanced voter if a sync of the log takes longer than
+    /// an election timeout. A leader appends no proposals while it syncs.
+    fn leave_the_lead_if_stuck(&mut self, followers: &[Follower]) {
+        let is_stuck =
+            self.now_ms.saturating_sub(self.syncing_since) > self.config.election_timeout_ms;
+        let durable = self.driver.durable();
+        let able = followers.iter().filter(|it| it.votes && it.is_active && it.matched > durable);
+        if let Some(next) = able.max_by_key(|it| it.matched)
+            && is_stuck
+            && !self.driver.is_transferring()
+        {
+            tracing::warn!(
+                "a sync of the log takes longer than an election timeout, so another member is asked to lead"
+            );
+            self.driver.transfer(next.id);
+        }
+    }
+
+    /// Publishes the members for which the cluster waits. The leader sends the list to its followers.
+    fn show_late(&mut self, standing: &Standing, followers: &[Follower], outputs: &mut Outputs) {
+        if self.driver.is_alone() {
+            return;
+        }
+        let voters = followers.iter().filter(|it| it.votes).map(|it| (it.id, it.matched));
+        let voters = voters.chain([(self.config.member, self.driver.durable())]);
+        let late = self.delays.tick(self.now_ms, standing, voters, self.driver.last_index());
+        if late.is_empty() {
+            return;
+        }
+        if standing.role == Role::Leader {
+            let told = late.iter().map(|late| LateMember {
+                id: late.member,
+                for_ms: (self.now_ms - late.since_ms).unsigned_abs(),
+            });
+            for follower in followers {
+                outputs.packet_to(follower.id).late_members = told.clone().collect();
+            }
+        }
+        self.board.show_late(&late, self.now_ms);
+    }
+
+    /// Publishes the followers' progress, and sends it with this tick's heartbeat, so that an
+    /// operator sees it at any member.
+    fn show_progress(&mut self, standing: &Standing, followers: &[Follower]) {
+        let first = self.driver.first_index();
+        // A follower's position is unknown until its first answer.
+        let known = followers.iter().filter(|it| it.matched > 0);
+        let progress = known.map(|it| Progress {
+            id: it.id,
+            lag: standing.commit.saturating_sub(it.matched),
+            is_behind: it.matched + 1 < first,
+        });
+        let progress: Vec<_> = progress.collect();
+        self.untold_progress.clone_from(&progress);
+        self.board.show_progress(progress);
+    }
+
+    /// On the leader: proposes the steps of a join, lease checkpoints, and the revocation of expired leases.
+    fn propose_by_itself(&mut self) -> Result<(), Fault> {
+        if !self.leases.is_kept_here() {
+            return Ok(());
+        }
+        if let Some(change) = self.due_for_joining() {
+            self.propose_internal(Command::ChangeMember(change));
+        }
+        // Under the alarm CORRUPT each revocation would be refused, and proposed again.
+        if self.machine.alarms.refuse_everything().is_err() {
+            return Ok(());
+        }
+        let interval_ms = self.config.lease_checkpoint_ms;
+        if self.now_ms >= self.checkpoints_at + interval_ms / POLLS_PER_CHECKPOINT {
+            self.checkpoints_at = self.now_ms;
+            let due = self.leases.due_for_checkpoint(self.now_ms, interval_ms);
+            if !due.is_empty() {
+                self.propose_internal(Command::LeaseCheckpoint(due));
+            }
+        }
+        let leases = &self.machine.leases;
+        for (counter, command) in
+            self.expiry.due(self.now_ms, leases, &mut self.internal_counters)?
+        {
+            self.propose_numbered(counter, command);
+        }
+        Ok(())
+    }
+
+    /// A member that has lost its volume joins as a learner with the same URL. Returns the next
+    /// step: first remove the old member at that URL, then promote the learner when it has caught
+    /// up.
+    fn due_for_joining(&self) -> Option<MemberChange> {
+        let members = &self.machine.membership.members;
+        let joining = || members.values().filter(|member| member.is_joining);
+        if joining().next().is_none() || self.driver.is_changing_members() {
+            return None;
+        }
+        let predecessor =
+            |new: &Member| members.values().find(|it| !it.is_joining && it.is_at(&new.peer_urls));
+        if let Some(old) = joining().find_map(predecessor) {
+            return Some(MemberChange::Remove { id: old.id });
+        }
+        let last = self.driver.last_index();
+        let followers = self.driver.followers();
+        let mut in_step = followers
+            .iter()
+            .filter(|it| it.is_active && it.matched > 0 && it.matched + CAUGHT_UP_LAG_MAX > last);
+        let next = in_step.find(|it| joining().any(|member| member.id == it.id))?;
+        Some(MemberChange::Promote { id: next.id })
+    }
+
+    /// Proposes a command of this member. Nothing waits for its answer.
+    pub(super) fn propose_internal(&mut self, command: Command) {
+        let counter = self.internal_counters.issue();
+        self.propose_numbered(counter, command);
+    }
+
+    fn propose_numbered(&mut self, counter: u64, command: Command) {
+        let proposer = Proposer { member: self.config.member, boot: self.config.boot };
+        self.add_proposal(proposer.proposal(counter, command));
+    }
+}

@@ -1,0 +1,5 @@
+//! The two ends of a write: the proposal, and the changes that go to the store.
+
+pub(super) mod proposals;
+pub mod proposer;
+pub(super) mod store_writer;

@@ -1,0 +1,143 @@
+//! Writes the changes of a group of entries to the store.
+//!
+//! All changes of a group are in one write, together with the applied index. A large change would
+//! not fit into memory. Some of its rows are *spilled*: written earlier, in batches of their own.
+//! Readers do not look at these rows before their revision is visible, and after a crash the entry
+//! is applied again.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use crate::domain::effects::Spill;
+use crate::domain::{Fault, Machine, Mutation};
+use crate::raft::members::{self, Members};
+use crate::replica::cluster::checksums::Summing;
+use crate::replica::status::{Board, Operation};
+use crate::store::read::counts::ChunkChanges;
+use crate::store::{Applied, Batch, Store};
+
+/// How a change is divided, so that neither memory nor one write has to hold a large one.
+#[derive(Debug, Clone, Copy)]
+pub struct PartSizes {
+    /// Keys that a delete reads at once.
+    pub keys: usize,
+    /// Bytes of rows that are spilled at once.
+    pub bytes: usize,
+    /// Values of this length and more are stored in the column `values`, not in their rows.
+    pub apart_bytes: usize,
+}
+
+#[derive(Debug)]
+pub(crate) struct StoreWriter {
+    store: Store,
+    board: Arc<Board>,
+    sizes: PartSizes,
+    /// The rows of the next write.
+    batch: Batch,
+    births: ChunkChanges,
+    /// Rows of a large change that wait to be spilled.
+    to_spill: Batch,
+    pub(crate) sums: Summing,
+}
+
+impl StoreWriter {
+    pub(crate) fn new(store: Store, board: Arc<Board>, sizes: PartSizes, sums: Summing) -> Self {
+        let (batch, births, to_spill) =
+            (Batch::default(), ChunkChanges::default(), Batch::default());
+        Self { store, board, sizes, batch, births, to_spill, sums }
+    }
+
+    /// Adds a mutation to the next write.
+    pub(crate) fn add(&mut self, mutation: &Mutation) -> Result<(), Fault> {
+        self.count(mutation)?;
+        self.batch.add(mutation);
+        Ok(())
+    }
+
+    /// Adds the list of members that take part in consensus to the next write.
+    pub(crate) fn set_configuration(&mut self, members: &Members) {
+        self.batch.set_configuration(&members::encode(members));
+    }
+
+    /// Adds the newest terms of the log to the next write.
+    pub(crate) fn set_lineage(&mut self, lineage: &[u8]) {
+        self.batch.set_lineage(lineage);
+    }
+
+    /// Writes all mutations that were added, with the new state of the machine. Readers see them on
+    /// return.
+    pub(crate) fn write(&mut self, machine: &Machine, applied: Applied) -> Result<(), Fault> {
+        let Self { store, board, batch, births, .. } = self;
+        store.counts().put_changes(births, batch);
+        batch.set_state(machine, applied);
+        batch.sort();
+        board.begin_write(machine.revision);
+        board.enter(Operation::StoreWrite);
+        store.engine().write(batch)?;
+        board.leave();
+        batch.clear();
+        store.counts().apply_changes(&std::mem::take(births), machine.revision);
+        Ok(())
+    }
+
+    fn count(&mut self, mutation: &Mutation) -> Result<(), Fault> {
+        let Self { store, batch, births, sums, .. } = self;
+        sums.add(mutation);
+        store.counts().track(births, mutation, store.engine().newest(), batch)
+    }
+
+    /// Adds a part of a large change: spills its rows where that is possible, and adds the
+    /// others to the next write.
+    fn add_part(&mut self, part: &[Mutation]) -> Result<(), Fault> {
+        for mutation in part {
+            if !mutation.can_be_spilled() {
+                self.add(mutation)?;
+                continue;
+            }
+            self.count(mutation)?;
+            self.to_spill.add(mutation);
+            let is_logged = matches!(mutation, Mutation::LogEvent(_) | Mutation::LogBirth { .. });
+            if is_logged && self.to_spill.encoded_bytes() > self.sizes.bytes {
+                self.spill()?;
+            }
+        }
+        self.spill()
+    }
+
+    /// Writes the batch `to_spill`. Batches are spilled whole and in order. After a crash the first
+    /// batches may be on the disk already, and are not written twice: the disk may have no space
+    /// for that. Each batch ends with a row of `events`, `births` or `garbage`, which is written
+    /// once and which the same change never removes. If that row exists, the batch and all earlier
+    /// batches exist.
+    fn spill(&mut self) -> Result<(), Fault> {
+        if let Some((column, key)) = self.to_spill.last_put()
+            && self.store.engine().newest().get(column, key)?.is_some()
+        {
+            self.to_spill.clear();
+            return Ok(());
+        }
+        self.to_spill.sort();
+        self.board.enter(Operation::StoreWrite);
+        self.store.engine().write(&self.to_spill)?;
+        self.board.enter(Operation::StoreRead);
+        self.to_spill.clear();
+        Ok(())
+    }
+}
+
+/// Takes the parts of a large change while it is decided.
+pub(crate) struct Parts<'s>(pub(crate) RefCell<&'s mut StoreWriter>);
+
+impl Spill for Parts<'_> {
+    fn keys_per_part(&self) -> usize {
+        self.0.borrow().sizes.keys
+    }
+
+    fn take(&self, part: Vec<Mutation>) -> Result<(), Fault> {
+        self.0.borrow_mut().add_part(&part)
+    }
+}
+
+#[cfg(test)]
+#[path = "store_writer_tests.rs"]
+mod tests;

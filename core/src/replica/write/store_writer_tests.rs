@@ -1,0 +1,135 @@
+//! However a long change is cut into pieces, and wherever a crash comes, it leaves the same rows.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::*;
+use crate::domain::KeyRange;
+use crate::domain::cluster::member::Member;
+use crate::domain::command::{self, Command, DeleteRange, Put, Txn};
+use crate::raft::log::memory::MemoryLog;
+use crate::replica::{
+    FIRST_BASE, Input, LeaseKeeper, Outputs, Proposer, Replica, ReplicaConfig, bootstrap,
+};
+use crate::store::engine::memory::MemoryEngine;
+use crate::store::{Column, Engine};
+
+struct Scene {
+    engine: Arc<MemoryEngine>,
+    log: MemoryLog,
+    sizes: PartSizes,
+    replica: Replica,
+    proposals: u64,
+}
+
+fn open(engine: &Arc<MemoryEngine>, log: &MemoryLog, sizes: PartSizes) -> Replica {
+    let config = ReplicaConfig { sizes, ..ReplicaConfig::TEST };
+    let store = Store::new(Arc::clone(engine) as _);
+    let (board, leases) = (Arc::new(Board::new()), Arc::new(LeaseKeeper::default()));
+    let mut replica = Replica::open(config, store, Box::new(log.clone()), board, leases).unwrap();
+    turns(&mut replica);
+    replica
+}
+
+fn turns(replica: &mut Replica) {
+    let mut outputs = Outputs::default();
+    loop {
+        let has_begun = replica.begin(&mut outputs).unwrap();
+        let has_applied = replica.apply_committed(&mut outputs).unwrap();
+        let has_synced = replica.finish(&mut outputs).unwrap();
+        if !has_begun && !has_applied && !has_synced {
+            return;
+        }
+    }
+}
+
+impl Scene {
+    /// Twelve keys; every second one has the lease 7.
+    fn new(sizes: PartSizes) -> Self {
+        let engine = Arc::new(MemoryEngine::default());
+        let store = Store::new(Arc::clone(&engine) as _);
+        bootstrap(&store, vec![Member { id: 1, ..Member::default() }]).unwrap();
+        let log = MemoryLog::starting_at(FIRST_BASE.index, FIRST_BASE.term);
+        let replica = open(&engine, &log, sizes);
+        let mut scene = Self { engine, log, sizes, replica, proposals: 0 };
+        scene.ask(Command::LeaseGrant { id: 7, ttl: 60 });
+        scene.ask(Command::LeaseGrant { id: 8, ttl: 60 });
+        let keys = (0..6).flat_map(|number| [("a", number), ("z", number)]);
+        scene.ask(txn(keys.map(|(key, number)| put(key, number, 7 * (number % 2))).collect()));
+        scene.engine.flush().unwrap();
+        scene
+    }
+
+    fn ask(&mut self, command: Command) {
+        self.proposals += 1;
+        let proposal = Proposer { member: 1, boot: 1 }.proposal(self.proposals << 8, command);
+        self.replica.step(Input::Propose(proposal), &mut Outputs::default()).unwrap();
+        turns(&mut self.replica);
+    }
+
+    /// The process ends, and of the writes since the last flush the first `kept` are on the disk.
+    fn crash(&mut self, kept: usize) {
+        self.engine.crash(kept);
+        self.replica = open(&self.engine, &self.log, self.sizes);
+    }
+
+    /// All rows but the applied index, which moves at each start.
+    fn rows(&self) -> BTreeMap<(&'static str, Bytes), Bytes> {
+        let mut rows = BTreeMap::new();
+        for column in Column::ALL.into_iter().filter(|column| *column != Column::Meta) {
+            let mut cursor = self.engine.newest().cursor(column, &[], None).unwrap();
+            while let Some((key, row)) = cursor.row() {
+                let place = (column.name(), Bytes::copy_from_slice(key));
+                rows.insert(place, Bytes::copy_from_slice(row));
+                cursor.advance().unwrap();
+            }
+        }
+        rows
+    }
+}
+
+fn txn(success: Vec<command::Operation>) -> Command {
+    Command::Txn(Txn { compare: vec![], success, failure: vec![] })
+}
+
+fn put(key: &str, number: i64, lease: i64) -> command::Operation {
+    let (key, value) = (Bytes::from(format!("{key}{number}")), Bytes::from_static(b"v"));
+    let (prev_kv, ignore_value, ignore_lease) = (false, false, false);
+    command::Operation::Put(Put { key, value, lease, prev_kv, ignore_value, ignore_lease })
+}
+
+fn delete(from: &'static str, to: Option<&'static str>) -> command::Operation {
+    let range = KeyRange::between(Bytes::from(from), to.map(Bytes::from));
+    command::Operation::DeleteRange(DeleteRange { range, prev_kv: false })
+}
+
+#[test]
+fn a_long_change_leaves_the_same_rows_however_it_is_cut() {
+    let whole = PartSizes { keys: 1000, bytes: 1 << 20, apart_bytes: 100 };
+    for operations in [
+        // A key is deleted, and comes again with the lease that it had.
+        vec![delete("m", None), put("z", 1, 7), delete("a", Some("m"))],
+        // A key gets another lease, and is deleted.
+        vec![delete("a", Some("m")), put("z", 1, 8), delete("m", None)],
+    ] {
+        let mut expected = Scene::new(whole);
+        expected.ask(txn(operations.clone()));
+        for bytes in [0, 50, 100, 161, 250] {
+            let mut kept = 0;
+            loop {
+                let mut scene = Scene::new(PartSizes { keys: 5, bytes, apart_bytes: 100 });
+                scene.ask(txn(operations.clone()));
+                let writes = scene.engine.unflushed();
+                assert_eq!(scene.rows(), expected.rows(), "pieces of {bytes} bytes");
+                scene.crash(kept);
+                let said = format!("pieces of {bytes} bytes, a crash after {kept} of {writes}");
+                assert_eq!(scene.rows(), expected.rows(), "{said}");
+                kept += 1;
+                if kept > writes {
+                    break;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Every `METASTORE_CORRUPT_CHECK_TIME` each member reads all blocks of its files, also a member that
+//! is alone. It does so at once when another member reports that its snapshot was damaged.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+
+use crate::api::Context;
+use crate::disk::faults::cause;
+use crate::domain::Fault;
+use crate::replica::Level;
+use crate::server::threads::spawn;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The pause after a check that could not read the files.
+const RETRY: Duration = Duration::from_secs(60);
+/// The pause after a check is at least this many times as long as the check.
+const PAUSE_FACTOR: u32 = 9;
+
+/// Never returns. If `every` is 0, only requested checks run.
+pub(crate) async fn run(context: Arc<Context>, every: Duration) {
+    let integrity = &context.board.integrity;
+    // The first check comes early: members that start again each night are checked, too.
+    let (mut interval, mut pause, mut ended) = (every / 24, Duration::ZERO, Instant::now());
+    loop {
+        sleep(POLL_INTERVAL).await;
+        // Until a check ends, it keeps the tables that a compaction replaces.
+        let has_space = context.board.room.level() != Level::Low;
+        let is_due = !every.is_zero() && ended.elapsed() >= interval && has_space;
+        if ended.elapsed() < pause || !is_due && !integrity.is_check_requested() {
+            continue;
+        }
+        let began = Instant::now();
+        interval = if check(&context).await { every } else { RETRY.min(every) };
+        integrity.end_check();
+        (pause, ended) = (PAUSE_FACTOR * began.elapsed(), Instant::now());
+    }
+}
+
+/// Returns whether the check has a result.
+async fn check(context: &Context) -> bool {
+    let (reader, began) = (context.reader.clone(), Instant::now());
+    let damage = match on_thread(move || reader.verify()).await {
+        Ok(()) => {
+            let (bytes, took_ms) = (context.quota.physical_bytes(), began.elapsed().as_millis());
+            tracing::info!(bytes, took_ms, "this member has verified every block of its files");
+            None
+        }
+        Err(fault) if fault.is_damaged_rows() => {
+            let remedy = match context.board.members().len() {
+                0 | 1 => "it has no other member to copy from; restore a backup",
+                _ => "it replaces them with those of a sound member; check the disk",
+            };
+            tracing::error!(
+                damage = cause(&fault),
+                "the files of this member are damaged, and {remedy}: docs/operations.md, \"Damaged data\""
+            );
+            Some(cause(&fault).to_owned())
+        }
+        Err(fault) => {
+            tracing::error!("cannot verify the files of this member, core tries again: {fault}");
+            return false;
+        }
+    };
+    context.board.integrity.show_damage(damage);
+    true
+}
+
+/// Runs a verification. It may take minutes, so it gets no thread of a pool: a stop needs those.
+pub(super) async fn on_thread(
+    verify: impl FnOnce() -> Result<(), Fault> + Send + 'static,
+) -> Result<(), Fault> {
+    let (result, verified) = oneshot::channel();
+    spawn("verify".to_owned(), move || drop(result.send(verify())))?;
+    verified.await.unwrap_or_else(|_gone| Err(Fault::system("the thread verify has ended")))
+}

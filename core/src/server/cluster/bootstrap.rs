@@ -1,0 +1,235 @@
+//! The first start with several members: they find each other, agree on the list of first members, and each
+//! makes the same data. `domain/cluster/bootstrap.rs` has the rules.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use metastore_proto::config::{ClusterState, ListedMember, Settings};
+use metastore_proto::peer::{FirstMember, Introduction};
+use sha2::{Digest, Sha256};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::join::join;
+use crate::api::peer::PeerService;
+use crate::api::transport;
+use crate::disk::ballast::Ballast;
+use crate::domain::Fault;
+use crate::domain::cluster::bootstrap::{self, Founder, Reason, Step};
+use crate::replica::Board;
+use crate::server::open;
+use crate::store::directory::{Directory, Environment, Volume};
+
+/// The pause before a member asks the others again.
+const ROUND: Duration = Duration::from_millis(250);
+/// Once a member with data has answered, the others get this time: a dead one must not delay a join.
+const REST_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The answers of one round.
+#[derive(Default)]
+struct Answers {
+    by_name: BTreeMap<String, Introduction>,
+    /// The URLs at which members with data have answered.
+    with_data: Vec<String>,
+    /// Each URL without an answer, with the reason.
+    failures: Vec<String>,
+}
+
+/// The volume numbers of the first members, in the order of their names. Waits until the listed
+/// members may begin. Empty: the directory has data.
+pub(crate) async fn first_members(
+    settings: &Settings,
+    directory: &Arc<Directory>,
+    service: &PeerService,
+    board: &Board,
+    ballast: &Arc<Ballast>,
+) -> Result<Vec<u64>, Fault> {
+    if directory.identity()?.is_some() {
+        return Ok(Vec::new());
+    }
+    if open::as_agreed(settings, &directory.volume()?).member.cluster.len() > 1 {
+        return meet(settings, directory, service, board, ballast).await;
+    }
+    if settings.member.initial_cluster_state == ClusterState::Existing {
+        return Err(Fault::corrupt(format!(
+            "{}: it is empty, and METASTORE_INITIAL_CLUSTER_STATE=existing allows no new cluster; is the volume \
+             mounted? To begin with an empty store, set it to new",
+            directory.path().display()
+        )));
+    }
+    Ok(vec![directory.volume()?.number])
+}
+
+async fn meet(
+    settings: &Settings,
+    directory: &Arc<Directory>,
+    service: &PeerService,
+    board: &Board,
+    ballast: &Arc<Ballast>,
+) -> Result<Vec<u64>, Fault> {
+    let mut volume = directory.volume()?;
+    let mut said = String::new();
+    loop {
+        let (listed, place) = first_list(settings, &volume);
+        let me = introduction(settings, &volume);
+        service.introduce(me.clone());
+        let others = listed.iter().enumerate().filter(|(at, _)| *at != place);
+        let others: Vec<_> = others.map(|(_, member)| member).collect();
+        let Answers { by_name: heard, with_data, failures } = ask_all(&others, &me).await;
+        let members: Vec<_> = (0..)
+            .zip(&listed)
+            .map(|(at, member)| {
+                let newest = if at == place { Some(&me) } else { heard.get(&member.name) };
+                (member.name.clone(), newest.map(founder))
+            })
+            .collect();
+        let has_cluster = heard.values().any(|answer| answer.cluster_id != 0);
+        let may_begin = has_cluster || settings.member.initial_cluster_state == ClusterState::New;
+        let waits = match bootstrap::next(place, &members) {
+            Step::Agree(_) | Step::Begin(_) if !may_begin => {
+                "no listed member has a cluster, and METASTORE_INITIAL_CLUSTER_STATE=existing allows no new one"
+                    .to_owned()
+            }
+            Step::Agree(list) => {
+                let other = heard.values().find(|answer| answer.agreed == list);
+                volume.environment = Some(other.map_or_else(|| environment(settings), agreed));
+                volume.agreed = list;
+                directory.write_volume(&volume)?;
+                continue;
+            }
+            Step::Begin(list) => {
+                board.show_waiting("");
+                return Ok(list);
+            }
+            Step::Join => {
+                match join(settings, directory, volume.number, &with_data, board, ballast).await {
+                    Ok(()) => {
+                        board.show_waiting("");
+                        return Ok(Vec::new());
+                    }
+                    Err(why) => format!("this member cannot join the cluster: {why}"),
+                }
+            }
+            Step::Wait(Reason::Silent(names)) => format!(
+                "no answer yet from {names}: {}; each must run, and be reached at its URL in \
+                 METASTORE_INITIAL_CLUSTER",
+                failures.join("; ")
+            ),
+            Step::Wait(reason) => reason.to_string(),
+        };
+        // Set in every round, because an attempt to join overwrites the text.
+        board.show_waiting(&waits);
+        if waits != said {
+            tracing::info!(reason = waits, "the first start waits");
+            said = waits;
+        }
+        sleep(ROUND).await;
+    }
+}
+
+/// The first members, and the index of this member among them. The names are those that the members
+/// have agreed on, if they have. The URLs are those of the present settings.
+fn first_list(settings: &Settings, volume: &Volume) -> (Vec<ListedMember>, usize) {
+    let agreed = open::as_agreed(settings, volume).member;
+    let now = |member: ListedMember| {
+        let now = settings.member.cluster.iter().find(|now| now.name == member.name);
+        now.cloned().unwrap_or(member)
+    };
+    let listed: Vec<_> = agreed.cluster.into_iter().map(now).collect();
+    let place = listed.iter().position(|member| member.name == agreed.name).unwrap_or_default();
+    (listed, place)
+}
+
+/// What a member without data says of itself.
+pub(crate) fn introduction(settings: &Settings, volume: &Volume) -> Introduction {
+    let Environment { token, members } = volume.environment.clone().unwrap_or_default();
+    let listed = |(name, peer_urls)| FirstMember { name, peer_urls };
+    Introduction {
+        environment: hash(&environment(&open::as_agreed(settings, volume))),
+        name: settings.member.name.clone(),
+        volume: volume.number,
+        agreed: volume.agreed.clone(),
+        cluster_id: 0,
+        agreed_token: token,
+        agreed_members: members.into_iter().map(listed).collect(),
+        ..Introduction::default()
+    }
+}
+
+/// Asks the other listed members, each at all of its URLs.
+async fn ask_all(others: &[&ListedMember], me: &Introduction) -> Answers {
+    let mut asked = JoinSet::new();
+    for ListedMember { name, peer_urls } in others {
+        for url in peer_urls {
+            let (name, url, me) = (name.clone(), url.clone(), me.clone());
+            asked.spawn(async move { (ask(&url, me).await, name, url) });
+        }
+    }
+    let (mut answers, mut until) = (Answers::default(), None);
+    while answers.by_name.len() < others.len() {
+        let next = match until {
+            Some(until) => timeout_at(until, asked.join_next()).await.ok().flatten(),
+            None => asked.join_next().await,
+        };
+        let Some(Ok((answer, name, url))) = next else { break };
+        match answer {
+            Ok(answer) => {
+                if answer.cluster_id != 0 {
+                    until.get_or_insert_with(|| Instant::now() + REST_TIMEOUT);
+                    answers.with_data.push(url);
+                }
+                answers.by_name.insert(name, answer);
+            }
+            Err(why) => answers.failures.push(format!("{url}: {why}")),
+        }
+    }
+    // The same order in each round, so that the log has one line for one state.
+    answers.failures.sort();
+    answers.with_data.sort();
+    answers
+}
+
+async fn ask(url: &str, me: Introduction) -> Result<Introduction, String> {
+    let answer = transport::meet(url, me).await?;
+    // Ignores incomplete answers: a member that has just begun to listen has no volume number yet,
+    // and an older version does not send `agreed_members`.
+    let is_whole = answer.cluster_id != 0 || answer.agreed.len() == answer.agreed_members.len();
+    if answer.volume != 0 && is_whole {
+        Ok(answer)
+    } else {
+        Err("the member is starting".to_owned())
+    }
+}
+
+fn founder(introduction: &Introduction) -> Founder {
+    let Introduction { environment, name, volume, agreed, cluster_id, .. } = introduction.clone();
+    Founder { environment, name, volume, agreed, cluster_id }
+}
+
+/// What the other member has agreed to.
+fn agreed(introduction: &Introduction) -> Environment {
+    let members = introduction.agreed_members.iter().cloned();
+    Environment {
+        token: introduction.agreed_token.clone(),
+        members: members.map(|it| (it.name, it.peer_urls)).collect(),
+    }
+}
+
+/// What must be the same at all members.
+fn environment(settings: &Settings) -> Environment {
+    let member = &settings.member;
+    let members = member.cluster.iter().map(|it| (it.name.clone(), it.peer_urls.clone()));
+    Environment { token: member.initial_cluster_token.clone(), members: members.collect() }
+}
+
+/// A hash of the environment. The members compare their hashes.
+fn hash(environment: &Environment) -> String {
+    let mut hash = Sha256::new();
+    hash.update(&environment.token);
+    for (name, peer_urls) in &environment.members {
+        hash.update(format!("\0{name}\0{}", peer_urls.join(",")));
+    }
+    let digest = hash.finalize();
+    digest.iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+}

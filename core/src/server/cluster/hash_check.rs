@@ -1,0 +1,216 @@
+//! Every `METASTORE_CORRUPT_CHECK_TIME` the leader compares a hash of all rows at one revision with those of the other
+//! members: so rows that no write touches are compared, too. `replica/cluster/checksums.rs` decides what follows from it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use metastore_proto::peer::{HashRequest, HashResponse};
+use tokio::time::{Instant, sleep};
+use tonic::Status;
+
+use crate::api::peer::hash_at;
+use crate::api::transport::answered;
+use crate::api::{Context, Edge};
+use crate::clock;
+use crate::replica::{Input, Role, Vote, is_confirmed};
+
+/// How often a member checks, between two comparisons, whether the next one is due.
+const POLLS_PER_COMPARISON: u32 = 100;
+/// The pause before the next attempt, if a member could not be compared: it was starting, or has compacted a moment
+/// later.
+const RETRY: Duration = Duration::from_secs(60);
+/// A comparison reads all rows of all members. So the pause after it is at least this many times as long.
+const PAUSE_FACTOR: i64 = 9;
+/// Another member gets a minute for its hash, and ten times as long as this member has taken.
+const HASH_WITHIN: Duration = Duration::from_secs(60);
+const SLOWER_MAX: u32 = 10;
+
+/// When each other member is to be compared with this one, on the monotonic clock. A new leader has a schedule of its
+/// own, so a change of the leader may bring a comparison early, and never skips one.
+#[derive(Debug)]
+struct Schedule {
+    every_ms: i64,
+    retry_ms: i64,
+    due_at: BTreeMap<u64, i64>,
+    /// No comparison begins before this time.
+    pause_until: i64,
+    /// Comparisons since all members were compared.
+    misses: u32,
+    /// The members whose rows are snapshots that no comparison has confirmed.
+    copies: BTreeSet<u64>,
+}
+
+impl Schedule {
+    fn new(every: Duration) -> Self {
+        let ms = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
+        let (every_ms, retry_ms) = (ms(every), ms(RETRY.min(every)));
+        let (due_at, copies) = Default::default();
+        Self { every_ms, retry_ms, due_at, pause_until: 0, misses: 0, copies }
+    }
+
+    /// Follows the list of the other members. The first comparison comes early: members that start again each night
+    /// are compared, too.
+    fn follow(&mut self, members: impl Iterator<Item = u64>, now_ms: i64) {
+        let first_at = now_ms.saturating_add(self.every_ms / 24);
+        let due_at = |id: u64| (id, self.due_at.get(&id).copied().unwrap_or(first_at));
+        self.due_at = members.map(due_at).collect();
+    }
+
+    /// All members are due when one has got a snapshot: until a comparison it has no vote of its own.
+    fn follow_copies(&mut self, copies: BTreeSet<u64>, now_ms: i64) {
+        if !copies.is_subset(&self.copies) {
+            self.due_at.values_mut().for_each(|due_at| *due_at = now_ms.min(*due_at));
+        }
+        self.copies = copies;
+    }
+
+    /// Whether a connected member is due. A member that is down triggers no comparison.
+    fn is_due(&self, now_ms: i64, is_connected: impl Fn(u64) -> bool) -> bool {
+        let mut due = self.due_at.iter().filter(|(_, due_at)| now_ms >= **due_at);
+        now_ms >= self.pause_until && due.any(|(id, _)| is_connected(*id))
+    }
+
+    /// A comparison has ended. `equal` are the members with the same rows. Each other one is compared again after the
+    /// pause.
+    fn compared(&mut self, equal: &[u64], began_ms: i64, now_ms: i64) {
+        for id in equal {
+            if let Some(due_at) = self.due_at.get_mut(id) {
+                *due_at = now_ms.saturating_add(self.every_ms);
+            }
+        }
+        // All members read all rows again, so the pause becomes longer each time.
+        let is_complete = self.due_at.values().all(|due_at| *due_at > now_ms);
+        self.misses = if is_complete { 0 } else { self.misses + 1 };
+        let retry_ms = self.retry_ms << self.misses.saturating_sub(1).min(20);
+        let pause_ms = retry_ms.min(self.every_ms).max(PAUSE_FACTOR * (now_ms - began_ms));
+        self.pause_until = now_ms + pause_ms;
+    }
+}
+
+/// Never returns, unless `every` is 0.
+pub(crate) async fn run(edge: Arc<Edge>, every: Duration) {
+    let (context, mut schedule) = (&edge.context, Schedule::new(every));
+    let own = context.identity.member_id;
+    while !every.is_zero() {
+        sleep(RETRY.min(every / POLLS_PER_COMPARISON)).await;
+        let (members, now_ms) = (context.board.members(), clock::monotonic_ms());
+        schedule.follow(members.iter().map(|member| member.id).filter(|id| *id != own), now_ms);
+        let origin = |id| context.peers.get(id).map_or(0, |peer| peer.origin());
+        let copies = members.iter().map(|member| member.id).filter(|id| origin(*id) != 0);
+        let own_copy = (context.board.integrity.origin() != 0).then_some(own);
+        schedule.follow_copies(copies.chain(own_copy).collect(), now_ms);
+        let leads = context.board.role() == Role::Leader;
+        if !leads || !schedule.is_due(now_ms, |id| context.is_connected(id)) {
+            continue;
+        }
+        let mut equal = Vec::new();
+        match hashes(&edge).await {
+            Ok(sums) => {
+                let own = sums.get(&own).map(|vote| vote.sum);
+                equal.extend(sums.iter().filter(|(_, it)| Some(it.sum) == own).map(|(id, _)| *id));
+                if is_confirmed(&sums, members.len()) {
+                    confirm(context, &sums).await;
+                }
+                tracing::info!(
+                    members = sums.len(),
+                    "this member has compared all rows with those of the other members"
+                );
+                let _stopping = context.inbox.put(Input::Hashes(sums));
+            }
+            Err(status) => {
+                tracing::warn!(error = status.message(), "cannot compare the rows of the members");
+            }
+        }
+        schedule.compared(&equal, now_ms, clock::monotonic_ms());
+    }
+}
+
+/// Tells the members whose rows are snapshots that these are confirmed. A member that does not hear
+/// it is told after the next comparison.
+async fn confirm(context: &Context, hashes: &BTreeMap<u64, Vote>) {
+    context.board.integrity.show_origin(0);
+    for (id, vote) in hashes.iter().filter(|(_, vote)| vote.origin != 0) {
+        let Some(mut client) = context.peers.client(*id) else { continue };
+        let request = HashRequest { revision: 0, confirmed_origin: vote.origin };
+        drop(answered(context.request_timeout(), client.hash(request)).await);
+    }
+}
+
+/// The hash of this member, and of each other one that answers in time and has compacted as much.
+async fn hashes(edge: &Arc<Edge>) -> Result<BTreeMap<u64, Vote>, Status> {
+    let (context, began) = (&edge.context, Instant::now());
+    let own = hash_at(context, context.board.visible_revision()).await?;
+    let limit = HASH_WITHIN + SLOWER_MAX * began.elapsed();
+    let vote = |answer: HashResponse| Vote { sum: answer.hash.into(), origin: answer.origin };
+    let mut hashes = BTreeMap::from([(context.identity.member_id, vote(own))]);
+    for member in context.board.members().iter() {
+        let Some(mut client) = context.peers.client(member.id) else { continue };
+        let request = HashRequest { revision: own.revision, confirmed_origin: 0 };
+        // A member whose disk hangs never answers, but its connection stays alive.
+        match answered(limit, client.hash(request)).await {
+            Ok(answer) if answer.compacted == own.compacted => {
+                hashes.insert(member.id, vote(answer));
+            }
+            Ok(_compacted_meanwhile) => {}
+            Err(status) => tracing::warn!(
+                member = member.name,
+                error = status.message(),
+                "another member has sent no hash, and is compared later"
+            ),
+        }
+    }
+    Ok(hashes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: i64 = 3_600_000;
+    const MINUTE: i64 = 60_000;
+
+    /// This member has the id 1, and there are two others.
+    fn schedule() -> Schedule {
+        let mut schedule = Schedule::new(Duration::from_secs(24 * 3600));
+        schedule.follow([2, 3].into_iter(), 0);
+        schedule
+    }
+
+    #[test]
+    fn all_members_are_compared_each_day() {
+        let mut schedule = schedule();
+        assert!(!schedule.is_due(HOUR - 1, |_| true) && schedule.is_due(HOUR, |_| true));
+        schedule.compared(&[1, 2, 3], HOUR, HOUR);
+        assert!(!schedule.is_due(25 * HOUR - 1, |_| true) && schedule.is_due(25 * HOUR, |_| true));
+        schedule.follow([3, 4].into_iter(), 2 * HOUR);
+        assert!(schedule.is_due(3 * HOUR, |id| id == 4), "a new member does not wait for a day");
+    }
+
+    #[test]
+    fn a_member_that_was_missed_is_compared_soon() {
+        let mut schedule = schedule();
+        schedule.compared(&[1, 2], HOUR, HOUR);
+        let next = HOUR + MINUTE;
+        assert!(!schedule.is_due(next - 1, |_| true) && schedule.is_due(next, |_| true));
+        assert!(!schedule.is_due(20 * HOUR, |id| id == 2), "the missed one is down");
+        assert!(schedule.is_due(20 * HOUR, |id| id == 3), "it is back");
+    }
+
+    #[test]
+    fn a_snapshot_is_compared_at_once_and_only_once() {
+        let mut schedule = schedule();
+        for is_due in [true, false] {
+            schedule.follow_copies(BTreeSet::from([2]), 5 * MINUTE);
+            assert_eq!(schedule.is_due(5 * MINUTE, |_| true), is_due);
+            schedule.compared(&[1, 2, 3], MINUTE, MINUTE);
+        }
+    }
+
+    #[test]
+    fn comparisons_of_large_stores_take_a_tenth_of_the_time() {
+        let mut schedule = schedule();
+        schedule.compared(&[], HOUR, 2 * HOUR);
+        assert!(!schedule.is_due(11 * HOUR - 1, |_| true) && schedule.is_due(11 * HOUR, |_| true));
+    }
+}

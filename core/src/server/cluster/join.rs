@@ -1,0 +1,98 @@
+//! A member without data joins a cluster: the leader gives it an id and all rows.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use metastore_proto::config::Settings;
+use metastore_proto::peer::members_request::Kind;
+use metastore_proto::peer::{MembersRequest, MembersResponse};
+use tonic::Status;
+
+use super::resync::{BESIDE_ROWS, Incoming, Space};
+use crate::api::status;
+use crate::api::transport::{answered, dial};
+use crate::disk::ballast::Ballast;
+use crate::replica::Board;
+use crate::server::open;
+use crate::store::columns::FORMAT;
+use crate::store::directory::{Directory, Identity};
+
+/// What the log and the page say while this member copies the data.
+const COPIES: &str = "this member joins the cluster, and gets its data from the leader";
+
+/// The member that is asked may wait for a leader, and the leader for several commits.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Tries to join at one of `urls`, which are those of members with data. `Err` says what is missing; the caller tries again.
+pub(crate) async fn join(
+    settings: &Settings,
+    directory: &Arc<Directory>,
+    volume: u64,
+    urls: &[String],
+    board: &Board,
+    ballast: &Arc<Ballast>,
+) -> Result<(), String> {
+    let request = MembersRequest {
+        kind: Kind::Join.into(),
+        peer_urls: settings.member.advertise_peer_urls.clone(),
+        volume,
+        ..MembersRequest::default()
+    };
+    let mut reasons = Vec::new();
+    for url in urls {
+        let asked = async {
+            let mut client = dial(url).await.map_err(Status::unavailable)?;
+            answered(JOIN_TIMEOUT, client.members(request.clone())).await
+        };
+        match asked.await {
+            Ok(joined) => return receive(settings, directory, joined, board, ballast).await,
+            Err(status) => reasons.push(reason(url, &status)),
+        }
+    }
+    reasons.dedup();
+    Err(reasons.join("; "))
+}
+
+/// Why the member at `url` has not let this one join.
+fn reason(url: &str, refusal: &Status) -> String {
+    let text = refusal.message();
+    if [status::NO_LEADER.text, status::UNHEALTHY.text].contains(&text) {
+        return format!(
+            "{text}; start the other members, because a majority must be connected; if their volumes are lost: \
+             docs/operations.md, \"When a majority is lost\""
+        );
+    }
+    format!("{text} (at {url})")
+}
+
+/// Makes the data of this member from that of the leader. If this fails, or if the process ends, complete files stay,
+/// and the next attempt gets the rest.
+async fn receive(
+    settings: &Settings,
+    directory: &Arc<Directory>,
+    joined: MembersResponse,
+    board: &Board,
+    ballast: &Arc<Ballast>,
+) -> Result<(), String> {
+    let MembersResponse { id, cluster_id, leader_urls, is_needed } = joined;
+    directory.restart().map_err(|fault| fault.to_string())?;
+    let incoming = Incoming::of(directory.path());
+    incoming.make().map_err(|fault| fault.to_string())?;
+    let share = open::disk_share(settings);
+    // Keeps enough free space to avoid the alarm NOSPACE, which stops the writes of the whole
+    // cluster. A running member keeps twice that reserve, but here a volume of the leader's size
+    // must suffice. A missing second voter (`is_needed`) skips the reserve: without it nothing
+    // commits.
+    let kept = if is_needed { BESIDE_ROWS } else { share.keep_free_bytes() + BESIDE_ROWS };
+    let space = Space { free: share.left(incoming.free_bytes(), 0), kept };
+    let begins = || {
+        tracing::info!(member = format!("{id:x}"), "{COPIES}");
+        board.show_waiting(COPIES);
+    };
+    incoming.get(&leader_urls, (cluster_id, id), space, begins).await?;
+    let peeked = incoming.open(settings).await?;
+    let name = settings.member.name.clone();
+    let identity = Identity { format: FORMAT, cluster_id, member_id: id, name };
+    let adopted = open::adopt(directory, &incoming.state(), peeked, &identity, ballast);
+    adopted.map_err(|fault| fault.to_string())
+}

@@ -1,0 +1,91 @@
+//! When a serving member stops or restarts by itself, and how it transfers the leadership.
+
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::{repair, resync};
+use crate::api::Context;
+use crate::api::leader::members;
+use crate::domain::Fault;
+use crate::replica::{Board, Role};
+
+/// What Linux adds to the path of a program whose file was replaced while it ran, as in an upgrade.
+const REPLACED: &str = " (deleted)";
+/// How often core checks whether it was removed from the cluster.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How the process goes on after an orderly stop.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum End {
+    Stopped,
+    /// The process restarts itself to replace its rows with the leader's (`resync.rs`).
+    StartsAgain,
+}
+
+/// Returns when the member must end by itself.
+pub(crate) async fn due(context: &Arc<Context>) -> Result<End, Fault> {
+    tokio::select! {
+        () = snapshot_complete(context) => Ok(End::StartsAgain),
+        marked = resync::when_different(context) => marked.map(|()| End::StartsAgain),
+        () = removed(&context.board) => Err(Fault::corrupt(format!(
+            "this member was removed from the cluster; if METASTORE_FORCE_NEW_CLUSTER at another member did that by mistake, \
+             keep this directory, which may have newer writes; to join the cluster again, empty METASTORE_DATA_DIR and run: \
+             etcdctl member add {} --peer-urls={}",
+            context.settings().member.name,
+            context.settings().member.advertise_peer_urls.join(",")
+        ))),
+    }
+}
+
+/// Returns when this member has needed a snapshot, and has got it. One loop serves both reasons,
+/// because their files go to the same place.
+async fn snapshot_complete(context: &Arc<Context>) {
+    loop {
+        tokio::select! {
+            () = resync::when_behind(context) => return,
+            () = repair::found(&context.board) => {}
+        }
+        if repair::while_serving(context).await {
+            return;
+        }
+    }
+}
+
+/// Returns when another member says that this member was removed from the cluster. Until then the
+/// cluster may need this member's vote.
+async fn removed(board: &Board) {
+    while !board.is_removed() {
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Transfers the leadership if this member leads. Clients then wait a few milliseconds for a new
+/// leader instead of an election timeout.
+pub(crate) async fn hand_over(context: &Context) {
+    let is_alone = context.board.members().len() < 2;
+    if is_alone || context.board.role() != Role::Leader {
+        return;
+    }
+    if let Err(status) = members::hand_over(context).await {
+        tracing::warn!(
+            error = status.message(),
+            "the leadership transfer failed, so the other members hold an election"
+        );
+    }
+}
+
+/// Replaces this process by a new one. Returns only if that fails.
+pub(crate) fn start_again() -> Fault {
+    let program =
+        std::env::current_exe().map(|path| match path.to_string_lossy().strip_suffix(REPLACED) {
+            Some(path) => path.into(),
+            None => path,
+        });
+    let started = program.map(|path| Command::new(path).args(std::env::args_os().skip(1)).exec());
+    let error = started.unwrap_or_else(|error| error);
+    Fault::system(format!("core cannot start itself again: {error}; start it"))
+}

@@ -1,0 +1,150 @@
+//! What a member does between its replay and its first client: it waits for a leader, and tells the cluster its name
+//! and its URLs.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use metastore_proto::config::Settings;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+use crate::api::Edge;
+use crate::api::status;
+use crate::domain::cluster::membership::MemberChange;
+use crate::domain::{Command, Fault};
+use crate::replica::{Board, Unfit};
+use crate::server::running::Running;
+use crate::store::directory::{Directory, Volume};
+
+/// The first pause between two checks for a leader. Each further pause is longer by this time, up
+/// to 1 s.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// How often a member that replaces a lost one checks whether it votes.
+const PROMOTION_POLL: Duration = Duration::from_millis(50);
+/// The pause before a member tries again to publish its name and its URLs.
+const PUBLISH_RETRY: Duration = Duration::from_secs(1);
+/// The pause between attempts to publish new peer URLs while another member is listed at them.
+const TAKEN_RETRY: Duration = Duration::from_secs(60);
+
+/// Waits until the log is replayed. Then publishes the name and the client URLs of this member, if they are new.
+///
+/// As in etcd, the member waits for a leader before it serves: etcd's clients give up a watch that
+/// begins without a leader. After the request timeout the member serves anyway, for the reads that
+/// need no leader.
+pub(crate) async fn prepare_to_serve(
+    running: &Running,
+    settings: &Settings,
+    edge: &Arc<Edge>,
+    board: &Arc<Board>,
+    directory: &Arc<Directory>,
+) -> Result<(), Fault> {
+    let mut is_recovered = running.is_recovered.clone();
+    // This fails only when the consensus thread has ended, which reports its fault itself.
+    if is_recovered.wait_for(|it| *it).await.is_ok() {
+        (edge.context.hooks.replayed)(board.visible_revision());
+    }
+    let id = edge.context.identity.member_id;
+    let (name, client_urls) =
+        (settings.member.name.clone(), settings.member.advertise_client_urls.clone());
+    let is_published = board
+        .members()
+        .iter()
+        .any(|member| member.id == id && member.name == name && member.client_urls == client_urls);
+    let command = (!is_published).then_some(Command::PublishMember { id, name, client_urls });
+    if board.members().len() > 1 {
+        follow_peer_urls(edge, directory).await?;
+        let published = tokio::spawn(publish_when_led(Arc::clone(edge), command));
+        board.show_waiting("it has its data, and no leader yet");
+        // When the time is over, the task goes on.
+        drop(timeout(edge.context.request_timeout(), published).await);
+        board.show_waiting("");
+        return Ok(());
+    }
+    let Some(command) = command else { return Ok(()) };
+    let published = edge.propose(None, command).await;
+    published.map(drop).map_err(|status| {
+        Fault::unusable(format!(
+            "cannot publish this member's name and client URLs: {}; start core again",
+            status.message()
+        ))
+    })
+}
+
+/// Waits for a leader, and proposes the command again and again until it is applied. A member that replaces a lost one
+/// then waits until it votes.
+async fn publish_when_led(edge: Arc<Edge>, command: Option<Command>) {
+    let mut pause = POLL_INTERVAL;
+    while edge.context.board.leader() == 0 {
+        sleep(pause).await;
+        pause = (pause + POLL_INTERVAL).min(PUBLISH_RETRY);
+    }
+    while let Some(command) = command.clone()
+        && let Err(status) = edge.propose(None, command).await
+    {
+        tracing::debug!(error = status.message(), "the member's client URLs are not published yet");
+        sleep(PUBLISH_RETRY).await;
+    }
+    while edge.context.board.unfit() == Some(Unfit::Joining) {
+        sleep(PROMOTION_POLL).await;
+    }
+}
+
+/// Updates the member list if the configured peer URLs have changed since the last start: a new
+/// data directory can replace this member only at a listed URL. Unchanged settings leave the list
+/// alone, because an operator may have edited it with `etcdctl member update`.
+async fn follow_peer_urls(edge: &Arc<Edge>, directory: &Arc<Directory>) -> Result<(), Fault> {
+    let volume = directory.volume()?;
+    let now = &edge.context.settings().member.advertise_peer_urls;
+    if volume.advertised.is_empty() {
+        keep_peer_urls(Arc::clone(directory), volume, now.clone()).await;
+    } else if volume.advertised != *now {
+        tokio::spawn(publish_peer_urls(
+            Arc::clone(edge),
+            Arc::clone(directory),
+            volume,
+            now.clone(),
+        ));
+    }
+    Ok(())
+}
+
+async fn publish_peer_urls(
+    edge: Arc<Edge>,
+    directory: Arc<Directory>,
+    volume: Volume,
+    peer_urls: Vec<String>,
+) {
+    let id = edge.context.identity.member_id;
+    let urls = |urls: &[String]| BTreeSet::from_iter(urls.to_vec());
+    let is_listed = || {
+        let members = edge.context.board.members();
+        members.iter().any(|it| it.id == id && urls(&it.peer_urls) == urls(&peer_urls))
+    };
+    let update = MemberChange::Update { id, peer_urls: peer_urls.clone() };
+    let mut is_told = false;
+    while !is_listed() {
+        let asked = edge.propose(None, Command::ChangeMember(update.clone())).await;
+        let is_taken = asked.is_err_and(|status| status.message() == status::PEER_URL_EXISTS.text);
+        if is_taken && !std::mem::replace(&mut is_told, true) {
+            tracing::warn!(
+                urls = peer_urls.join(","),
+                "this member has moved, and the list has another member at its URL: run etcdctl member update"
+            );
+        }
+        sleep(if is_taken { TAKEN_RETRY } else { PUBLISH_RETRY }).await;
+    }
+    keep_peer_urls(directory, volume, peer_urls).await;
+}
+
+/// Writes the URLs for the next start. This member can serve without that.
+async fn keep_peer_urls(directory: Arc<Directory>, volume: Volume, advertised: Vec<String>) {
+    let kept =
+        spawn_blocking(move || directory.write_volume(&Volume { advertised, ..volume })).await;
+    // The thread itself fails only when the process ends.
+    if let Ok(Err(fault)) = kept {
+        tracing::warn!(
+            "cannot store the peer URLs of this member, the next start tries again: {fault}"
+        );
+    }
+}

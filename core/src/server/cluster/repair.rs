@@ -1,0 +1,230 @@
+//! A member of a cluster replaces damaged rows with a snapshot of a sound member. Its raft log, term
+//! and vote stay, so it keeps its id.
+//!
+//! | the damage is found by | the member |
+//! |---|---|
+//! | `block_check.rs` | gives up the lead, gets the snapshot while it serves and votes, and starts again |
+//! | a read, a write, a compaction or the start | starts again, and gets the snapshot before it opens its rows |
+//!
+//! Several members may be damaged, each in another block. So a member that gets no snapshot goes on
+//! with its own rows if they open, and keeps trying. `incoming/DAMAGED` tells the next start of the
+//! damage, and has the URLs of the other members, because the rows may not open. The snapshot is
+//! installed as in `resync.rs`.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::sync::Arc;
+use std::time::Duration;
+
+use metastore_proto::config::Settings;
+use rand::seq::IteratorRandom;
+use tokio::time::{Instant, sleep};
+
+use super::force;
+use super::resync::{self, BESIDE_ROWS, Incoming, Wanted};
+use crate::api::Context;
+use crate::api::leader::members;
+use crate::disk::ballast::Ballast;
+use crate::disk::faults::{cause, io_fault};
+use crate::domain::Fault;
+use crate::domain::cluster::member::Member;
+use crate::replica::{Board, Role};
+use crate::server::open;
+use crate::store::directory::{Directory, make_mark};
+
+const DAMAGED: &str = "DAMAGED";
+const RETRY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// After this time without a snapshot, a start goes on with damaged rows that open.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+const NO_SNAPSHOT: &str = "the files of this member are damaged, and no sound member sends a snapshot; core \
+     tries again; if no member is sound: docs/operations.md, \"Damaged data\"";
+
+/// Returns when this member's files are damaged, and there are other members.
+pub(crate) async fn found(board: &Board) {
+    while !is_repairable(board) {
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn is_repairable(board: &Board) -> bool {
+    board.integrity.is_damaged() && board.members().len() > 1
+}
+
+/// Gets a snapshot while the member serves. Returns `true` when it is complete: then the process is
+/// to start again. `false`: a later check found no damage, or the other members were removed.
+pub(super) async fn while_serving(context: &Arc<Context>) -> bool {
+    let incoming = Incoming::of(&context.settings().member.data_dir);
+    let others = urls_of_others(&context.board.members(), context.identity.member_id);
+    if let Err(fault) = mark(&incoming, &others) {
+        tracing::warn!("cannot record the damage for the next start: {fault}");
+    }
+    tokio::select! {
+        () = keep_trying(context, &incoming) => return true,
+        () = give_up_lead(context) => {}
+    }
+    context.board.integrity.hold_log(false);
+    // If the file stays, the next start gets a snapshot that it does not need.
+    drop(incoming.unmark(DAMAGED));
+    false
+}
+
+async fn keep_trying(context: &Context, incoming: &Incoming) {
+    let mut said = String::new();
+    loop {
+        context.board.integrity.hold_log(true);
+        let Err(why) = get(context, incoming).await else { return };
+        context.board.integrity.hold_log(false);
+        if why != said {
+            tracing::error!(reason = why, "{NO_SNAPSHOT}");
+            said = why;
+        }
+        sleep(RETRY).await;
+    }
+}
+
+async fn get(context: &Context, incoming: &Incoming) -> Result<(), String> {
+    let (board, settings) = (&context.board, context.settings().clone());
+    let members = board.members();
+    let mut peers: Vec<_> = members.iter().filter_map(|it| context.peers.get(it.id)).collect();
+    // The leader has the newest rows.
+    peers.sort_by_key(|peer| (!peer.is_linked(), peer.id != board.leader()));
+    let urls: Vec<_> = peers.iter().flat_map(|peer| peer.urls.clone()).collect();
+    let wanted = Wanted {
+        identity: (context.identity.cluster_id, context.identity.member_id),
+        applied_min: board.applied_index(),
+        kept_bytes: resync::free_bytes_to_keep(board),
+        from_any_member: true,
+    };
+    incoming.make().map_err(|fault| fault.to_string())?;
+    resync::get_newer(&settings, incoming, &urls, wanted).await?;
+    incoming.complete().map_err(|fault| fault.to_string())
+}
+
+/// Hands the lead to a sound voter whenever this member has it: new members get their snapshots from
+/// the leader. Returns when there is nothing to repair any more.
+async fn give_up_lead(context: &Context) {
+    while is_repairable(&context.board) {
+        let is_sound = |id: &u64| context.peers.get(*id).is_some_and(|peer| !peer.is_damaged());
+        let voters = context.board.followers().into_iter().filter(|it| it.votes).map(|it| it.id);
+        // Any of them: one that cannot take over must not be asked each time.
+        let next =
+            voters.filter(|id| is_sound(id) && context.is_connected(*id)).choose(&mut rand::rng());
+        if let Some(next) = next.filter(|_| context.board.role() == Role::Leader) {
+            tracing::warn!(
+                member = format!("{next:x}"),
+                "the files of this member are damaged, so another member is asked to lead"
+            );
+            // The next round tries again.
+            drop(members::transfer(context, next).await);
+        }
+        sleep(RETRY).await;
+    }
+}
+
+/// Decides what follows from a fault that stops the member. `Ok`: the rows are damaged and other
+/// members may have sound ones, so the process is to start again.
+pub(crate) fn after(
+    fault: Fault,
+    settings: &Settings,
+    directory: &Directory,
+    board: &Board,
+) -> Result<(), Fault> {
+    // The last survivor has no other member to ask.
+    let is_due = fault.is_damaged_rows() && !force::is_pending(settings, directory);
+    let Some(identity) = is_due.then(|| directory.identity().ok().flatten()).flatten() else {
+        return Err(fault);
+    };
+    let others = match board.members() {
+        members if members.is_empty() => inspect(settings, directory, identity.member_id).urls,
+        members => urls_of_others(&members, identity.member_id),
+    };
+    let incoming = Incoming::of(directory.path());
+    // A snapshot that waits to be installed may be what is damaged.
+    if others.is_empty() || incoming.reopen().and_then(|()| mark(&incoming, &others)).is_err() {
+        return Err(fault);
+    }
+    tracing::error!(
+        damage = cause(&fault),
+        "the files of this member are damaged; it starts again and replaces them with those of a sound member; \
+         check the disk"
+    );
+    Ok(())
+}
+
+/// To be called before the data is opened: if the rows are known to be damaged, gets a snapshot.
+pub(crate) async fn before_opening(
+    settings: &Settings,
+    directory: &Directory,
+    board: &Board,
+    ballast: &Arc<Ballast>,
+) -> Result<(), Fault> {
+    let incoming = Incoming::of(directory.path());
+    let identity = directory.identity()?.filter(|_| incoming.has(DAMAGED));
+    let Some(identity) = identity else { return Ok(()) };
+    // Whichever rows the member goes on with, a check says whether they are sound.
+    board.integrity.request_check();
+    if !incoming.is_complete() && !force::is_pending(settings, directory) {
+        let Remains { urls, opens } = inspect(settings, directory, identity.member_id);
+        let wanted = Wanted {
+            identity: (identity.cluster_id, identity.member_id),
+            // The log has the rest. Without this member the others may not be able to apply more.
+            applied_min: resync::log_base(directory, ballast)?,
+            kept_bytes: BESIDE_ROWS,
+            from_any_member: true,
+        };
+        board.show_waiting("the files of this member are damaged; it gets those of a sound member");
+        let (until, mut said) = (Instant::now() + START_TIMEOUT, String::new());
+        while !urls.is_empty() && (!opens || Instant::now() < until) {
+            let Err(why) = resync::get_newer(settings, &incoming, &urls, wanted).await else {
+                incoming.complete()?;
+                break;
+            };
+            if why != said {
+                tracing::error!(reason = why, "{NO_SNAPSHOT}");
+                said = why;
+            }
+            sleep(RETRY).await;
+        }
+        board.show_waiting("");
+    }
+    if incoming.is_complete() {
+        board.show_was_different();
+    }
+    Ok(())
+}
+
+/// What a start can learn in spite of damaged rows.
+struct Remains {
+    /// The peer URLs of the other members. Empty: this member is alone.
+    urls: Vec<String>,
+    opens: bool,
+}
+
+fn inspect(settings: &Settings, directory: &Directory, own: u64) -> Remains {
+    let marked = fs::read_to_string(Incoming::of(directory.path()).path(DAMAGED));
+    let mut urls: Vec<_> = marked.unwrap_or_default().lines().map(str::to_owned).collect();
+    let peeked = open::peek(settings, &directory.state());
+    if let Ok((_, members)) = &peeked {
+        urls.extend(urls_of_others(members, own));
+    }
+    // The settings of a member that is alone by now may still list the others.
+    if peeked.is_err() || !urls.is_empty() {
+        let listed = settings.member.cluster.iter().filter(|it| it.name != settings.member.name);
+        urls.extend(listed.flat_map(|member| member.peer_urls.clone()));
+    }
+    let opens = !peeked.is_err_and(|fault| fault.is_damaged_rows());
+    Remains { urls: BTreeSet::from_iter(urls).into_iter().collect(), opens }
+}
+
+fn urls_of_others(members: &[Member], own: u64) -> Vec<String> {
+    members.iter().filter(|it| it.id != own).flat_map(|it| it.peer_urls.clone()).collect()
+}
+
+/// The file is durable on return. Its content need not be: the settings have the URLs, too.
+fn mark(incoming: &Incoming, urls: &[String]) -> Result<(), Fault> {
+    incoming.make()?;
+    make_mark(&incoming.path(""), DAMAGED)?;
+    let path = incoming.path(DAMAGED);
+    fs::write(&path, urls.join("\n")).map_err(|error| io_fault(&path, "write", &error))
+}

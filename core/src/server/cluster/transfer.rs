@@ -1,0 +1,269 @@
+//! Gets the files of the leader's store. When the connection breaks, the transfer goes on where it stopped.
+//!
+//! A file gets its name when it is complete and durable. After a crash, or when the leader has ended the transfer, the
+//! next one keeps the tables that are here with their names, if the leader still has them (`api/peer/tables.rs`).
+//! Only the files that were on their way come again.
+
+use std::collections::HashSet;
+use std::fs::File;
+use std::io::Write;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use metastore_proto::peer::{FilePart, FilesRequest, Received, Table};
+use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{Code, Status, Streaming};
+
+use crate::api::peer::{FILES_KEPT, keep_tables};
+use crate::api::transport::{answered, dial};
+use crate::disk::faults::io_fault;
+
+/// The pause before the leader is asked again after a broken connection.
+const RETRY: Duration = Duration::from_millis(200);
+/// The longest wait for a part of at most 1 MiB. The first one comes after a flush of the sender's rows.
+const PART_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The member that has sent the files.
+pub(crate) struct Sender {
+    pub url: String,
+    /// The origin of its rows (`origin.rs`).
+    pub origin: u64,
+}
+
+/// The files that have come so far.
+struct Files<'d> {
+    directory: &'d Path,
+    has: Received,
+    origin: u64,
+    /// The file that is being received.
+    file: Option<Arc<File>>,
+    /// The name of the previous file, and its sync, which runs while the next file is received.
+    syncing: Option<(String, JoinHandle<std::io::Result<()>>)>,
+}
+
+/// The name of a file until it is complete and durable.
+fn unfinished(name: &str) -> String {
+    format!("{name}.part")
+}
+
+/// Gets the files into a directory, which may have some of them already. They are durable on return. Calls `begins` when
+/// the leader has agreed to send them.
+pub(super) async fn fetch(
+    urls: &[String],
+    request: FilesRequest,
+    directory: &Path,
+    begins: impl FnOnce(),
+) -> Result<Sender, String> {
+    let text = |status: Status| status.message().to_owned();
+    let request = FilesRequest { wants_tables: directory.exists(), ..request };
+    let (mut url, mut parts) = ask(urls, &request).await.map_err(text)?;
+    begins();
+    let has = Received::default();
+    let mut files = Files { directory, has, origin: 0, file: None, syncing: None };
+    std::fs::create_dir_all(directory).map_err(|error| files.fault("create", &error))?;
+    let (mut had, mut until) = (Received::default(), Instant::now() + FILES_KEPT);
+    while !files.take(&mut parts).await.map_err(|why| format!("{url}: {why}"))? {
+        if files.has == had {
+            if Instant::now() > until {
+                return Err(format!("{url}: each connection ends before any data has come"));
+            }
+            sleep(RETRY).await;
+        } else {
+            (had, until) = (files.has.clone(), Instant::now() + FILES_KEPT);
+        }
+        let rest = FilesRequest { has: Some(files.has.clone()), ..request.clone() };
+        (url, parts) = ask_again(urls, &rest, until).await.map_err(text)?;
+    }
+    let synced = File::open(directory).and_then(|it| it.sync_all());
+    synced.map_err(|error| files.fault("sync", &error))?;
+    Ok(Sender { url, origin: files.origin })
+}
+
+/// Tells the sender that the files of `request` were damaged. If it does not hear that, the next
+/// transfer ends in the same way.
+pub(super) async fn report_damage(url: &str, request: FilesRequest) {
+    let report = FilesRequest { reports_damage: true, has: Some(Received::default()), ..request };
+    drop(call(url, report).await);
+}
+
+async fn call(url: &str, request: FilesRequest) -> Result<Streaming<FilePart>, Status> {
+    let mut client = dial(url).await.map_err(Status::unavailable)?;
+    answered(PART_TIMEOUT, client.files(request)).await
+}
+
+/// Asks at each URL: another member may have one of them now. Returns the URL that has answered. The
+/// error has the reason of each URL.
+async fn ask(
+    urls: &[String],
+    request: &FilesRequest,
+) -> Result<(String, Streaming<FilePart>), Status> {
+    let (mut code, mut reasons) = (Code::Unavailable, Vec::new());
+    let mut asked = HashSet::new();
+    for url in urls.iter().filter(|url| asked.insert(*url)) {
+        match call(url, request.clone()).await {
+            Ok(parts) => return Ok((url.clone(), parts)),
+            Err(status) => {
+                if is_final(&status) {
+                    code = status.code();
+                }
+                reasons.push(format!("{} (at {url})", status.message()));
+            }
+        }
+    }
+    Err(Status::new(code, reasons.join("; ")))
+}
+
+/// Asks for the rest while the sender keeps it.
+async fn ask_again(
+    urls: &[String],
+    request: &FilesRequest,
+    until: Instant,
+) -> Result<(String, Streaming<FilePart>), Status> {
+    loop {
+        match ask(urls, request).await {
+            Err(status) if !is_final(&status) && Instant::now() < until => sleep(RETRY).await,
+            asked => return asked,
+        }
+    }
+}
+
+/// Whether the sender has refused to resume. Other errors may come from a broken connection.
+fn is_final(status: &Status) -> bool {
+    matches!(status.code(), Code::NotFound | Code::PermissionDenied)
+}
+
+impl Files<'_> {
+    /// Writes what comes. Answers `false` if the leader is to be asked for the rest.
+    async fn take(&mut self, parts: &mut Streaming<FilePart>) -> Result<bool, String> {
+        loop {
+            let next = timeout(PART_TIMEOUT, parts.message()).await.map_err(|_late| {
+                format!("the member sends no data: timeout after {PART_TIMEOUT:?}; check its disk and the network")
+            })?;
+            let mut part = match next {
+                Ok(Some(part)) => part,
+                Ok(None) => return Ok(false),
+                Err(status) => {
+                    tracing::info!(
+                        error = status.message(),
+                        "the connection to the leader broke while its data came, and is made again"
+                    );
+                    return Ok(false);
+                }
+            };
+            if part.is_end {
+                self.origin = part.origin;
+                self.end_file().await?;
+                self.wait_for_sync().await?;
+                return Ok(true);
+            }
+            if self.has.transfer == 0 {
+                self.begin(part.transfer, std::mem::take(&mut part.tables)).await?;
+            }
+            if part.name.is_empty() {
+                return Ok(false);
+            }
+            self.write(part).await?;
+        }
+    }
+
+    /// A transfer begins. Keeps the first of its tables if they are here already, and removes all other files.
+    async fn begin(&mut self, transfer: u64, tables: Vec<Table>) -> Result<(), String> {
+        let directory = self.directory.to_owned();
+        let kept = spawn_blocking(move || keep_tables(&directory, tables)).await;
+        let kept = kept.map_err(|error| error.to_string())?;
+        let kept = kept.map_err(|error| self.fault("compare", &error))?;
+        self.has.transfer = transfer;
+        if let Some(newest) = kept.last() {
+            (self.has.name, self.has.bytes) = (newest.name.clone(), newest.bytes);
+            tracing::info!(
+                files = kept.len(),
+                bytes = kept.iter().map(|table| table.bytes).sum::<u64>(),
+                "a part of the leader's data is here already, and only the rest is copied"
+            );
+        }
+        Ok(())
+    }
+
+    async fn write(&mut self, part: FilePart) -> Result<(), String> {
+        if part.name != self.has.name {
+            self.end_file().await?;
+            self.begin_file(part.name)?;
+        }
+        self.has.bytes += part.data.len() as u64;
+        // No file is open for the last table that was kept. That table is complete, so its only
+        // part is empty.
+        let Some(file) = self.file.clone() else { return Ok(()) };
+        // On a thread of its own: while a disk hangs, the connection has to answer pings.
+        let written = spawn_blocking(move || (&*file).write_all(&part.data)).await;
+        let written = written.map_err(|error| error.to_string())?;
+        written.map_err(|error| self.fault("write", &error))
+    }
+
+    fn begin_file(&mut self, name: String) -> Result<(), String> {
+        if name.contains('/') || name.starts_with('.') {
+            return Err(format!("the leader has sent a file with the name {name:?}"));
+        }
+        let file = File::create(self.directory.join(unfinished(&name)));
+        self.file = Some(Arc::new(file.map_err(|error| self.fault("write", &error))?));
+        (self.has.name, self.has.bytes) = (name, 0);
+        Ok(())
+    }
+
+    async fn end_file(&mut self) -> Result<(), String> {
+        self.wait_for_sync().await?;
+        if let Some(file) = self.file.take() {
+            let syncing = spawn_blocking(move || file.sync_all());
+            self.syncing = Some((self.has.name.clone(), syncing));
+        }
+        Ok(())
+    }
+
+    async fn wait_for_sync(&mut self) -> Result<(), String> {
+        let Some((name, syncing)) = self.syncing.take() else { return Ok(()) };
+        let synced = syncing.await.map_err(|error| error.to_string())?;
+        synced.map_err(|error| self.fault("sync", &error))?;
+        let (from, to) = (self.directory.join(unfinished(&name)), self.directory.join(&name));
+        std::fs::rename(from, to).map_err(|error| self.fault("rename", &error))
+    }
+
+    fn fault(&self, verb: &'static str, error: &std::io::Error) -> String {
+        io_fault(self.directory, verb, error).to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::peer::list_tables;
+    use crate::store::columns::Column;
+    use crate::store::engine::rocks::RocksEngine;
+    use crate::store::{Batch, Engine};
+
+    /// Writes a row, and makes a checkpoint with it.
+    fn checkpoint(engine: &RocksEngine, key: &str, path: &Path) {
+        let mut batch = Batch::default();
+        batch.put(Column::Values, &[key.as_bytes()], &[b"row"]);
+        engine.write(&batch).unwrap();
+        engine.checkpoint(path).unwrap();
+    }
+
+    #[test]
+    fn a_later_state_of_the_same_store_has_the_same_tables_and_another_store_has_not() {
+        let place = tempfile::tempdir().unwrap();
+        let path = |name: &str| place.path().join(name);
+        let open = |name: &str| RocksEngine::open(&path(name), true, 1 << 20).unwrap();
+        let (leader, other) = (open("leader"), open("other"));
+        checkpoint(&leader, "a", &path("first"));
+        checkpoint(&leader, "b", &path("second"));
+        checkpoint(&other, "a", &path("foreign"));
+        let first = list_tables(&path("first")).unwrap();
+        let foreign = list_tables(&path("foreign")).unwrap();
+        assert_eq!(first[0].name, foreign[0].name, "the same rows, and the same name");
+        let listed = list_tables(&path("second")).unwrap();
+        assert!(listed.len() > first.len());
+        assert_eq!(keep_tables(&path("first"), listed.clone()).unwrap(), first);
+        assert!(keep_tables(&path("foreign"), listed).unwrap().is_empty());
+    }
+}

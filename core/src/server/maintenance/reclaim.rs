@@ -1,0 +1,218 @@
+//! Gives back the disk space of compacted history. The thread `upkeep` decides when that is due,
+//! and the thread `reclaim` does it, because it may take long.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+
+use tokio::sync::{mpsc, watch};
+
+use crate::api::{Context, Freed};
+use crate::clock;
+use crate::domain::Fault;
+use crate::domain::alarm::AlarmKind;
+use crate::replica::Board;
+use crate::replica::Unfit;
+use crate::server::threads::spawn;
+use crate::store::{Store, Thoroughness};
+
+/// Less compacted history than this is not worth reclaiming, because reclaiming rewrites files.
+const WORTH_BYTES: i64 = 16 << 20;
+/// While space is short, everything that was deleted is reclaimed at most this often.
+const THOROUGH_MS: i64 = 5_000;
+/// The key of a deleted version is in up to 5 rows.
+const HISTORY_COPIES: u64 = 5;
+
+/// What the thread `reclaim` is to do.
+#[derive(Debug)]
+struct Task {
+    /// The space of history up to this revision.
+    revision: AtomicI64,
+    /// The bytes of all compacted history when the task was given.
+    compacted_bytes: AtomicI64,
+    /// The `compacted_bytes` of the last finished task.
+    reclaimed_bytes: AtomicI64,
+    /// Also reclaim the space of deleted rows, and space that takes much work to free.
+    is_thorough: AtomicBool,
+    /// There was no space on the disk to do it: it is to be done again.
+    is_to_repeat: AtomicBool,
+}
+
+/// Decides when space is reclaimed.
+pub(super) struct Reclamation {
+    context: Arc<Context>,
+    task: Arc<Task>,
+    wake: SyncSender<()>,
+    freed: watch::Sender<Freed>,
+    /// The applied index when all deleted rows were last reclaimed, and when that was, on the
+    /// monotonic clock.
+    thorough_index: u64,
+    thorough_at: i64,
+}
+
+/// Starts the thread.
+pub(crate) fn start(
+    context: &Arc<Context>,
+    store: Store,
+    freed: watch::Sender<Freed>,
+    faults: mpsc::Sender<Fault>,
+) -> Result<Reclamation, Fault> {
+    let (_kept, compacted_bytes) = context.board.history_bytes();
+    let task = Arc::new(Task {
+        revision: AtomicI64::new(-1),
+        compacted_bytes: AtomicI64::new(compacted_bytes),
+        reclaimed_bytes: AtomicI64::new(compacted_bytes),
+        is_thorough: AtomicBool::new(false),
+        is_to_repeat: AtomicBool::new(false),
+    });
+    // One call that waits is enough: the thread then takes the newest revision.
+    let (wake, called) = sync_channel(1);
+    let thread = Thread {
+        store,
+        board: Arc::clone(&context.board),
+        task: Arc::clone(&task),
+        freed: freed.clone(),
+    };
+    spawn("reclaim".to_owned(), move || {
+        if let Err(fault) = thread.run(&called) {
+            drop(faults.blocking_send(fault));
+        }
+    })?;
+    Ok(Reclamation {
+        context: Arc::clone(context),
+        task,
+        wake,
+        freed,
+        thorough_index: 0,
+        thorough_at: clock::monotonic_ms(),
+    })
+}
+
+impl Reclamation {
+    /// Whether to reclaim space now: enough history was compacted, a client waits for it, space is
+    /// short, or the last attempt failed. To be asked once in each round.
+    pub(super) fn is_due(&mut self) -> bool {
+        let reclaim = &self.context.reclaim;
+        let is_waited_for = reclaim.wanted.load(Ordering::Acquire) > reclaim.done.borrow().revision;
+        let (kept, compacted) = self.context.board.history_bytes();
+        let is_worth_it = compacted - self.task.compacted_bytes.load(Ordering::Acquire)
+            > WORTH_BYTES.max(kept / 4);
+        let is_short = self.is_space_short();
+        if is_short {
+            self.thorough_index = self.context.board.applied_index();
+            self.thorough_at = clock::monotonic_ms();
+        }
+        if is_short || is_waited_for {
+            self.task.is_thorough.store(true, Ordering::Release);
+        }
+        let is_to_repeat = self.task.is_to_repeat.swap(false, Ordering::AcqRel);
+        is_waited_for || is_worth_it || is_short || is_to_repeat
+    }
+
+    /// Wakes the thread. The record of the compaction to `compacted` must be durable.
+    pub(crate) fn begin(&self, compacted: i64) {
+        self.task.revision.fetch_max(compacted, Ordering::AcqRel);
+        self.task.compacted_bytes.store(self.context.board.history_bytes().1, Ordering::Release);
+        let _is_awake = self.wake.try_send(());
+    }
+
+    /// About the most that history takes on the disk, with compacted history that is not reclaimed.
+    pub(super) fn history_disk_bytes(&self) -> u64 {
+        let (kept, compacted) = self.context.board.history_bytes();
+        let unreclaimed = compacted - self.task.reclaimed_bytes.load(Ordering::Acquire);
+        u64::try_from(kept + unreclaimed).unwrap_or(0) * HISTORY_COPIES
+    }
+
+    /// Records that the disk had room for a flush, which must come before space is reclaimed.
+    pub(super) fn note_room(&self) {
+        self.freed.send_if_modified(|it| std::mem::take(&mut it.lacks_room));
+    }
+
+    /// Records that the disk has no room for a flush. The next round tries again.
+    pub(super) fn note_no_room(&self) {
+        self.task.note_no_room(&self.freed);
+    }
+
+    /// Whether space is short, and there are deleted rows to reclaim.
+    ///
+    /// Under the alarm NOSPACE the store does not grow, so RocksDB rewrites no files by itself, and
+    /// deleted rows would keep their space. The same holds while deletes are refused for lack of
+    /// space. Returns `true` at most every 5 s, and only if entries were applied since the last
+    /// time.
+    fn is_space_short(&self) -> bool {
+        let (board, now) = (&self.context.board, clock::monotonic_ms());
+        let kept = board.logical_bytes();
+        let deleted = self.context.quota.physical_bytes() - kept;
+        let lacks_space =
+            board.has_alarm(AlarmKind::NoSpace) || board.unfit() == Some(Unfit::DiskFull);
+        let is_full = lacks_space && deleted > WORTH_BYTES.max(kept / 4);
+        let is_compacted =
+            board.history_bytes().1 > self.task.compacted_bytes.load(Ordering::Acquire);
+        (is_full || is_compacted && board.room.has_refused_lately(now))
+            && board.applied_index() > self.thorough_index
+            && now - self.thorough_at > THOROUGH_MS
+    }
+}
+
+impl Task {
+    /// Requests that wait are answered, and the next round tries again.
+    fn note_no_room(&self, freed: &watch::Sender<Freed>) {
+        self.is_to_repeat.store(true, Ordering::Release);
+        freed.send_modify(|it| it.lacks_room = true);
+    }
+}
+
+struct Thread {
+    store: Store,
+    board: Arc<Board>,
+    task: Arc<Task>,
+    freed: watch::Sender<Freed>,
+}
+
+impl Thread {
+    fn run(&self, called: &Receiver<()>) -> Result<(), Fault> {
+        while called.recv().is_ok() {
+            let compacted_bytes = self.task.compacted_bytes.load(Ordering::Acquire);
+            let revision = self.task.revision.load(Ordering::Acquire);
+            let since = clock::monotonic_ms();
+            self.board.show_reclaiming(Some(since));
+            let outcome = self.reclaim(revision);
+            self.board.show_reclaiming(None);
+            match outcome {
+                Ok(()) => {
+                    self.task.reclaimed_bytes.store(compacted_bytes, Ordering::Release);
+                    self.freed.send_modify(|it| it.revision = revision);
+                    let took_ms = clock::monotonic_ms() - since;
+                    tracing::info!(
+                        revision,
+                        took_ms,
+                        "the space of compacted history is reclaimed"
+                    );
+                }
+                // No write of a client has failed. If RocksDB cannot go on by itself, the next
+                // write says so.
+                Err(fault) if fault.is_disk_full() => {
+                    tracing::warn!(
+                        "no space to reclaim compacted history, core tries again: {fault}"
+                    );
+                    self.task.note_no_room(&self.freed);
+                }
+                Err(fault) => return Err(fault),
+            }
+        }
+        Ok(())
+    }
+
+    fn reclaim(&self, revision: i64) -> Result<(), Fault> {
+        // A request for a thorough run that comes after this swap applies to the next run.
+        let is_thorough = self.task.is_thorough.swap(false, Ordering::AcqRel);
+        let how = if is_thorough { Thoroughness::Thorough } else { Thoroughness::Thrifty };
+        let reclaimed = self.store.reclaim(revision, how).and_then(|()| match how {
+            Thoroughness::Thorough => self.store.engine().reclaim_deleted(),
+            Thoroughness::Thrifty => Ok(()),
+        });
+        reclaimed.inspect_err(|_fault| {
+            self.task.is_thorough.fetch_or(is_thorough, Ordering::AcqRel);
+        })
+    }
+}

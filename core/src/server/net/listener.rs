@@ -1,0 +1,171 @@
+//! The client port. It is bound at the start, so that a second process fails at once, and accepts
+//! connections when the store is ready to serve.
+
+use std::net::{SocketAddr, TcpListener as StdListener};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use metastore_proto::config::ListenUrl;
+use socket2::{Domain, Socket, TcpKeepalive, Type};
+use tokio::net::TcpListener;
+use tokio::task::{JoinHandle, JoinSet};
+
+use super::serving::{Open, ServingThreads};
+use crate::domain::Fault;
+use crate::replica::Board;
+
+/// Connections that may wait in the kernel to be accepted. Further clients have to retry.
+const BACKLOG: i32 = 1024;
+/// Time until accepting is tried again.
+const RETRY: Duration = Duration::from_millis(50);
+/// The connection of a client that has acknowledged nothing for this time is closed: the client has lost
+/// its power or its network. TCP sends probes from half of this time on.
+const GONE: Duration = Duration::from_secs(120);
+
+/// Binds all URLs. `variable` is the setting that has them.
+pub(crate) fn bind(urls: &[ListenUrl], variable: &str) -> Result<Vec<Socket>, Fault> {
+    let mut bound = Vec::new();
+    for url in urls {
+        let mut failed = None;
+        let before = bound.len();
+        for address in url.addresses() {
+            match bind_one(address) {
+                Ok(socket) => bound.push(socket),
+                Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
+                    return Err(Fault::taken(format!(
+                        "{}: another process listens on {address}; stop it, or set {variable} to \
+                         another port",
+                        url.text
+                    )));
+                }
+                Err(error) => failed = Some((address, error)),
+            }
+        }
+        // One of localhost's two addresses may not exist on this machine.
+        if let (Some((address, error)), true) = (failed, bound.len() == before) {
+            let why = match error.kind() {
+                std::io::ErrorKind::PermissionDenied => {
+                    format!("core is not allowed to listen on port {}", address.port())
+                }
+                _ => format!("cannot listen on {address}: {error}"),
+            };
+            return Err(Fault::taken(format!(
+                "{}: {why}; set {variable} to another address or port",
+                url.text
+            )));
+        }
+    }
+    Ok(bound)
+}
+
+fn bind_one(address: SocketAddr) -> std::io::Result<Socket> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    socket.set_reuse_address(true)?;
+    if address.is_ipv6() {
+        // `[::]` means both families, as for etcd.
+        socket.set_only_v6(!address.ip().is_unspecified())?;
+    }
+    // Accepted sockets inherit these.
+    let asking = TcpKeepalive::new().with_time(GONE / 2).with_interval(GONE / 8);
+    socket.set_tcp_keepalive(&asking)?;
+    socket.set_tcp_user_timeout(Some(GONE))?;
+    socket.bind(&address.into())?;
+    Ok(socket)
+}
+
+/// The tasks that accept connections.
+pub(crate) struct Acceptor {
+    tasks: Vec<JoinHandle<()>>,
+}
+
+impl Acceptor {
+    pub(crate) fn stop(self) {
+        for task in self.tasks {
+            task.abort();
+        }
+    }
+}
+
+pub(crate) fn listen(
+    sockets: Vec<Socket>,
+    threads: &ServingThreads,
+    board: &Arc<Board>,
+    connections_max: usize,
+) -> Result<Acceptor, Fault> {
+    let mut tasks = Vec::new();
+    for socket in sockets {
+        let listener = begin(socket).map_err(|error| match error.kind() {
+            std::io::ErrorKind::AddrInUse => Fault::taken(
+                "another process listens on the client port; stop it, or set \
+                 METASTORE_LISTEN_CLIENT_URLS to another port",
+            ),
+            _ => Fault::taken(format!("cannot listen for clients: {error}")),
+        })?;
+        let (threads, board) = (threads.clone(), Arc::clone(board));
+        tasks.push(tokio::spawn(accept(listener, threads, board, connections_max)));
+    }
+    Ok(Acceptor { tasks })
+}
+
+pub(crate) fn begin(socket: Socket) -> std::io::Result<TcpListener> {
+    socket.listen(BACKLOG)?;
+    socket.set_nonblocking(true)?;
+    TcpListener::from_std(StdListener::from(socket))
+}
+
+/// Gives each connection to a serving thread. While `connections_max` are open, others wait to be accepted: the store
+/// needs the remaining file descriptors.
+async fn accept(
+    listener: TcpListener,
+    threads: ServingThreads,
+    board: Arc<Board>,
+    connections_max: usize,
+) {
+    let mut has_warned = false;
+    // Connections without a first byte. They are closed when core stops, because this is dropped.
+    let mut silent = JoinSet::new();
+    loop {
+        while silent.try_join_next().is_some() {}
+        if board.connections.load(Ordering::Relaxed) >= connections_max {
+            if !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(
+                    connections_max,
+                    "new clients have to wait; allow more open files (ulimit -n)"
+                );
+            }
+            tokio::time::sleep(RETRY).await;
+            continue;
+        }
+        let stream = match listener.accept().await {
+            Ok((stream, _peer)) => stream,
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a connection");
+                tokio::time::sleep(RETRY).await;
+                continue;
+            }
+        };
+        drop(stream.set_nodelay(true));
+        silent.spawn(threads.clone().take(stream, Open::count(&board.connections)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use socket2::SockRef;
+
+    use super::*;
+
+    #[test]
+    fn the_connection_of_a_client_without_power_is_closed() {
+        let socket = bind_one(([127, 0, 0, 1], 0).into()).unwrap();
+        socket.listen(1).unwrap();
+        let address = socket.local_addr().unwrap().as_socket().unwrap();
+        let _client = std::net::TcpStream::connect(address).unwrap();
+        let (accepted, _peer) = StdListener::from(socket).accept().unwrap();
+        let accepted = SockRef::from(&accepted);
+        assert!(accepted.keepalive().unwrap());
+        assert_eq!(accepted.tcp_keepalive_time().unwrap(), GONE / 2);
+        assert_eq!(accepted.tcp_user_timeout().unwrap(), Some(GONE));
+    }
+}

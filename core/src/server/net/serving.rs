@@ -1,0 +1,373 @@
+//! The serving threads. Each has a runtime of its own, and a connection stays on its thread until it ends.
+
+use std::error::Error;
+use std::net::TcpStream as StdStream;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use tokio::net::TcpStream;
+use tokio::runtime::Runtime;
+use tokio::sync::{mpsc, oneshot, watch};
+
+use super::yielding::in_turns;
+use crate::api::{Context, Edge, Mailbox, router};
+use crate::domain::Fault;
+use crate::replica::Outputs;
+use crate::replica::write::proposer::{THREADS_MAX, thread_of};
+use crate::server::threads::spawn_serving;
+
+/// Accepted connections that may wait for a thread. With more, core accepts no other until one is taken.
+const QUEUE: usize = 256;
+/// Streams that a client may reset before they are accepted. A client that cancels all its watches
+/// at once stays below this limit.
+const PENDING_RESETS_MAX: usize = 20_000;
+/// Bytes of a connection that may have arrived without being read.
+const CONNECTION_WINDOW: u32 = 8 << 20;
+/// Bytes of a stream that may have arrived without being read. The HTTP/2 library counts each small frame as 256
+/// bytes, and closes a connection whose unread frames take half of its window. A stream full of the smallest
+/// requests, of 7 bytes, takes a quarter of the window.
+const STREAM_WINDOW: u32 = CONNECTION_WINDOW / 4 / 256 * 7;
+/// Most bytes of a request's metadata. Tokens and tracing baggage can exceed HTTP/2's usual 16 KiB.
+const HEADER_BYTES_MAX: u32 = 256 << 10;
+/// A client is pinged after 60 s of silence, and has 60 s to answer. TCP keepalive is not enough:
+/// the client's kernel answers it even when the client's process hangs.
+const PING_AFTER: Duration = Duration::from_secs(60);
+const PONG_WITHIN: Duration = Duration::from_secs(60);
+/// A thread that stops checks at this interval whether calls are under way. It ends when its
+/// connections are closed, after `QUIET_ROUNDS` rounds if it saw no call, or `SENDING_ROUNDS`
+/// rounds after the last call.
+const ROUND: Duration = Duration::from_millis(10);
+const QUIET_ROUNDS: usize = 20;
+/// Rounds after the last call in which its connection may still be sending the answer.
+const SENDING_ROUNDS: usize = 200;
+/// A connection that had answers to send stays open for this time after the last of them.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// The mailboxes by the numbers of their threads: those for gRPC, and then those of `http`, `admin` and `peers`.
+#[derive(Clone)]
+pub(crate) struct Mailboxes {
+    all: Vec<Arc<Mailbox>>,
+    /// The number of threads for gRPC. Only these have watchers and get events, because a delivery wakes the thread.
+    grpc: usize,
+}
+
+/// All serving threads.
+pub(crate) struct Edges {
+    pub threads: ServingThreads,
+    pub mailboxes: Mailboxes,
+    /// The edge of the admin API. It has no client connections.
+    pub admin: Arc<Edge>,
+    /// The edge of the thread `peers`.
+    pub peers: Arc<Edge>,
+    ended: Vec<oneshot::Receiver<()>>,
+    stop: watch::Sender<bool>,
+}
+
+/// The serving threads, for the tasks that accept connections.
+#[derive(Clone)]
+pub(crate) struct ServingThreads {
+    grpc: Vec<Serving>,
+    http: Serving,
+}
+
+#[derive(Clone)]
+struct Serving {
+    connections: Arc<AtomicUsize>,
+    sender: mpsc::Sender<Accepted>,
+}
+
+/// An accepted connection, and the counters of open connections.
+struct Accepted {
+    stream: StdStream,
+    counted: [Open; 2],
+}
+
+/// Counts a connection until it is dropped.
+pub(crate) struct Open(Arc<AtomicUsize>);
+
+impl Open {
+    pub(super) fn count(counter: &Arc<AtomicUsize>) -> Self {
+        counter.fetch_add(1, Ordering::Relaxed);
+        Self(Arc::clone(counter))
+    }
+}
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl ServingThreads {
+    /// Hands a connection to a thread, chosen by its first byte. "P" (HTTP/2 begins with "PRI")
+    /// goes to the gRPC thread with the fewest connections. All else goes to the thread `http`, so
+    /// that probes and metrics do not wait behind thousands of gRPC calls.
+    pub(crate) async fn take(self, stream: TcpStream, open: Open) {
+        let mut first = [0];
+        // Without a first byte the client has disconnected, and the connection is dropped.
+        if let Ok(1) = stream.peek(&mut first).await
+            && let Ok(stream) = stream.into_std()
+        {
+            let least = self.grpc.iter().min_by_key(|it| it.connections.load(Ordering::Relaxed));
+            let thread = least.filter(|_| first == *b"P").unwrap_or(&self.http);
+            let counted = [open, Open::count(&thread.connections)];
+            // Sending fails only if the thread has ended. The connection is then closed.
+            drop(thread.sender.send(Accepted { stream, counted }).await);
+        }
+    }
+}
+
+/// The number of threads that serve gRPC. `asked` is the setting; 0 means that core chooses.
+pub(crate) fn threads(asked: usize) -> usize {
+    if asked == 0 { default_threads() } else { asked }.min(THREADS_MAX - 3)
+}
+
+pub(crate) fn start(asked: usize, context: &Arc<Context>) -> Result<Edges, Fault> {
+    let count = threads(asked);
+    let (stop, stopping) = watch::channel(false);
+    let mut mailboxes = Vec::new();
+    let mut next_edge = || {
+        let mailbox = Arc::new(Mailbox::default());
+        mailboxes.push(Arc::clone(&mailbox));
+        Edge::new(mailboxes.len() - 1, Arc::clone(context), mailbox)
+    };
+    let mut ended = Vec::new();
+    let mut start = |name: String, edge| {
+        let (sender, receiver) = mpsc::channel(QUEUE);
+        let (end, ending) = oneshot::channel();
+        let connections = Arc::default();
+        let thread =
+            Thread { edge, connections: Arc::clone(&connections), stopping: stopping.clone() };
+        spawn_serving(name, context.lines.threads, move |runtime| {
+            thread.run(runtime, receiver, end);
+        })?;
+        ended.push(ending);
+        Ok(Serving { connections, sender })
+    };
+    let grpc: Result<_, Fault> =
+        (0..count).map(|number| start(format!("serve-{number}"), next_edge())).collect();
+    let threads = ServingThreads { grpc: grpc?, http: start("http".to_owned(), next_edge())? };
+    let (admin, peers) = (next_edge(), next_edge());
+    let mailboxes = Mailboxes { all: mailboxes, grpc: count };
+    Ok(Edges { threads, mailboxes, admin, peers, ended, stop })
+}
+
+/// Half of the cores: the others are for consensus and the disk. With two or three cores there are two
+/// threads, so that a long answer on one does not delay all others.
+fn default_threads() -> usize {
+    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    (cores / 2).max(cores.min(2))
+}
+
+impl Edges {
+    /// Closes all connections. Calls under way have at most `grace` to finish.
+    pub(crate) async fn stop(self, grace: Duration) {
+        self.stop.send_replace(true);
+        drop(self.threads);
+        let all = async {
+            for ended in self.ended {
+                // An error means that the thread is gone: it has ended too.
+                drop(ended.await);
+            }
+        };
+        if tokio::time::timeout(grace, all).await.is_err() {
+            tracing::warn!(?grace, "some requests did not finish before the shutdown");
+        }
+    }
+}
+
+struct Thread {
+    edge: Arc<Edge>,
+    connections: Arc<AtomicUsize>,
+    stopping: watch::Receiver<bool>,
+}
+
+impl Thread {
+    fn run(self, runtime: Runtime, receiver: mpsc::Receiver<Accepted>, end: oneshot::Sender<()>) {
+        runtime.block_on(self.serve(receiver));
+        runtime.shutdown_timeout(Duration::from_millis(100));
+        // The receiver is gone if the grace period is over.
+        let _late = end.send(());
+    }
+
+    async fn serve(self, mut receiver: mpsc::Receiver<Accepted>) {
+        let interval = self.edge.context.settings().watch.progress_notify_interval;
+        tokio::spawn(Arc::clone(&self.edge).hand_out());
+        tokio::spawn(catch_up(Arc::clone(&self.edge)));
+        tokio::spawn(notify_progress(Arc::clone(&self.edge), interval));
+        while let Some(accepted) = receiver.recv().await {
+            tokio::spawn(connection(Arc::clone(&self.edge), accepted, self.stopping.clone()));
+        }
+        self.drain().await;
+    }
+
+    /// Ends the watch streams, and waits for the finite calls. Then the remaining connections are
+    /// closed: idle ones, and those with keep-alive streams, whose clients continue at another
+    /// member.
+    async fn drain(&self) {
+        self.edge.watching.end();
+        let mut left = QUIET_ROUNDS;
+        while self.connections.load(Ordering::Relaxed) > 0 && left > 0 {
+            tokio::time::sleep(ROUND).await;
+            let is_busy = self.edge.finite_calls.load(Ordering::Relaxed) > 0;
+            left = if is_busy { SENDING_ROUNDS } else { left - 1 };
+        }
+    }
+}
+
+/// Catches up lagging watchers. Requests are served between two passes.
+async fn catch_up(edge: Arc<Edge>) {
+    loop {
+        edge.watching.lagging.notified().await;
+        while edge.watching.catch_up() {
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+async fn notify_progress(edge: Arc<Edge>, interval: Duration) {
+    let mut ticks = tokio::time::interval(interval);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        edge.watching.notify_progress();
+    }
+}
+
+async fn connection(edge: Arc<Edge>, accepted: Accepted, mut stopping: watch::Receiver<bool>) {
+    let Accepted { stream, counted: _counted } = accepted;
+    // Without an address the client has already disconnected.
+    if let Ok(client) = stream.peer_addr()
+        && let Ok(stream) = TcpStream::from_std(stream)
+    {
+        let builder = protocol(edge.context.settings().listen.max_concurrent_streams);
+        let connection = Arc::new(edge.context.rates.connect(client));
+        let service = service_fn(|request| {
+            router::serve(Arc::clone(&edge), Arc::clone(&connection), request)
+        });
+        let serving = builder.serve_connection(TokioIo::new(in_turns(stream)), service);
+        tokio::pin!(serving);
+        tokio::select! {
+            ended = serving.as_mut() => {
+                if let Err(error) = ended && is_misuse(&*error) {
+                    edge.context.abuse.log(client, "its connection broke a limit of HTTP/2");
+                }
+            }
+            () = async { drop(stopping.wait_for(|it| *it).await) } => {
+                let since = tokio::time::Instant::now();
+                serving.as_mut().graceful_shutdown();
+                drop(serving.as_mut().await);
+                // While the client reads its last answers it may still send. If the connection were
+                // closed now, it would be reset, and the client would lose what it has not read.
+                if since.elapsed() > ROUND {
+                    tokio::time::sleep(LINGER).await;
+                }
+            }
+        }
+    }
+}
+
+/// Whether the HTTP/2 library has closed the connection because of what the client sent.
+fn is_misuse(error: &(dyn Error + 'static)) -> bool {
+    let mut cause = Some(error);
+    while let Some(error) = cause {
+        if let Some(found) = error.downcast_ref::<h2::Error>() {
+            return found.is_library() && found.reason() == Some(h2::Reason::ENHANCE_YOUR_CALM);
+        }
+        cause = error.source();
+    }
+    false
+}
+
+/// HTTP/2 for gRPC, and HTTP/1.1 for curl and probes, on one port.
+fn protocol(streams_max: u32) -> auto::Builder<TokioExecutor> {
+    let mut builder = auto::Builder::new(TokioExecutor::new());
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .max_concurrent_streams(streams_max)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .max_header_list_size(HEADER_BYTES_MAX)
+        .keep_alive_interval(PING_AFTER)
+        .keep_alive_timeout(PONG_WITHIN)
+        .max_pending_accept_reset_streams(PENDING_RESETS_MAX);
+    builder.http1().timer(TokioTimer::new());
+    builder
+}
+
+/// Puts the outputs of consensus into the mailboxes of the serving threads.
+pub(crate) fn deliver(context: &Context, mailboxes: &Mailboxes, outputs: &mut Outputs) {
+    let mut answers: Vec<Vec<_>> = mailboxes.all.iter().map(|_| Vec::new()).collect();
+    let mut rounds = vec![None; mailboxes.all.len()];
+    for answer in outputs.answers.drain(..) {
+        if let Some(of_thread) = answers.get_mut(thread_of(answer.counter)) {
+            of_thread.push(answer);
+        }
+    }
+    for round in outputs.reads.drain(..) {
+        for thread in context.reads.end(&context.inbox) {
+            if let Some(of_thread) = rounds.get_mut(thread) {
+                *of_thread = Some(round);
+            }
+        }
+    }
+    let all = mailboxes.all.iter().zip(answers).zip(rounds).enumerate();
+    for (number, ((mailbox, answers), round)) in all {
+        let events = if number < mailboxes.grpc { outputs.events.as_slice() } else { &[] };
+        if !(answers.is_empty() && round.is_none() && events.is_empty()) {
+            mailbox.deliver(answers, round, events);
+        }
+    }
+    outputs.events.clear();
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use bytes::Bytes;
+    use http::Response;
+    use http_body_util::Empty;
+    use tokio::io::DuplexStream;
+    use tokio::time::Instant;
+
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    /// The time after which a connection without requests is closed.
+    async fn lasts<C>(client: impl FnOnce(DuplexStream) -> C) -> Duration
+    where
+        C: Future<Output = ()> + Send + 'static,
+    {
+        let (ours, theirs) = tokio::io::duplex(64 << 10);
+        tokio::spawn(client(theirs));
+        let service =
+            service_fn(async |_request| Ok::<_, Infallible>(Response::new(Empty::<Bytes>::new())));
+        let builder = protocol(8);
+        let since = Instant::now();
+        let served = builder.serve_connection(TokioIo::new(ours), service);
+        drop(tokio::time::timeout(HOUR, served).await);
+        since.elapsed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_idle_connection_lasts_while_its_client_answers_pings() {
+        let answering = async |stream| {
+            let (_sender, connection) = h2::client::handshake(stream).await.unwrap();
+            connection.await.unwrap();
+        };
+        assert!(lasts(answering).await >= HOUR);
+        let silent = async |stream| {
+            let _connection = h2::client::handshake(stream).await.unwrap();
+            std::future::pending::<()>().await;
+        };
+        let lasted = lasts(silent).await;
+        assert!(lasted <= PING_AFTER + PONG_WITHIN + Duration::from_secs(1), "{lasted:?}");
+    }
+}

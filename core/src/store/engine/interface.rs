@@ -1,0 +1,136 @@
+//! The interface of the storage engine: sorted rows in columns, written in atomic batches.
+//!
+//! An engine has no write-ahead log, because the raft log serves as one. So a write goes to memory
+//! and becomes durable with the next flush; what a crash loses is applied again from the raft log.
+
+use std::path::Path;
+
+use bytes::Bytes;
+
+use crate::domain::{Fault, Order};
+use crate::store::batch::Batch;
+use crate::store::columns::Column;
+
+/// Sorted rows. An error is a [`Fault`]: the member stops.
+///
+/// Functions whose names begin with `drop` remove rows from the disk for good, also from snapshots,
+/// and no crash brings them back. So the record of the compaction that allows it must be durable
+/// before.
+pub trait Engine: Send + Sync {
+    /// Writes the whole batch or nothing. Readers see it on return. It becomes durable when all
+    /// columns are flushed, which the engine may do by itself, and never before an earlier batch.
+    fn write(&self, batch: &Batch) -> Result<(), Fault>;
+
+    /// Returns when everything that was written before the call is durable.
+    fn flush(&self) -> Result<(), Fault>;
+
+    /// Reads a row as a crash at this moment would leave it.
+    fn durable(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault>;
+
+    /// Reads of the newest rows. Two reads may see different moments.
+    fn newest(&self) -> &dyn Reads;
+
+    /// Reads that all see the rows of this moment.
+    fn snapshot(&self) -> Box<dyn Reads + '_>;
+
+    /// Allows the engine to drop rows of `history` whose versions ended at or before `revision`.
+    fn release_history(&self, revision: i64);
+
+    /// Drops all rows that [`Self::release_history`] allows. Returns when they are gone. Works with
+    /// low priority, one file after the other.
+    fn drop_released_history(&self) -> Result<(), Fault>;
+
+    /// Drops rows up to and including the key `last`, as far as that needs no rewriting: whole
+    /// files.
+    fn drop_until(&self, column: Column, last: &[u8]) -> Result<(), Fault>;
+
+    /// The files of a column.
+    fn files(&self, column: Column) -> Result<Vec<TableFile>, Fault>;
+
+    /// Writes a file again without the rows of `keys`, which ascend. Returns `false` when that was
+    /// not possible now: on a full disk, for example.
+    fn drop_rows(&self, column: Column, file: &TableFile, keys: Vec<Bytes>) -> Result<bool, Fault>;
+
+    /// Rewrites the files that have deleted rows, in all columns, to free their space. An engine
+    /// without files has nothing to do.
+    fn reclaim_deleted(&self) -> Result<(), Fault> {
+        Ok(())
+    }
+
+    /// Reads every block of every column from the disk, and checks it. Damage is a fault of the kind
+    /// `DamagedRows`. Takes as long as reading all files does; reads and writes go on meanwhile. An
+    /// engine whose rows cannot be damaged has nothing to do.
+    fn verify(&self) -> Result<(), Fault> {
+        Ok(())
+    }
+
+    /// Bytes in files and in memory.
+    fn physical_bytes(&self) -> u64;
+
+    /// Makes a directory with the files of this moment. They are links to those of the store.
+    fn checkpoint(&self, _path: &Path) -> Result<(), Fault> {
+        Err(Fault::system("this store has no files"))
+    }
+
+    /// Bytes that are only in memory.
+    fn unflushed_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Whether writes wait for the disk, and how many errors of background work there were since
+    /// the start.
+    fn stall(&self) -> (bool, u64) {
+        (false, 0)
+    }
+}
+
+/// A file with neighbouring rows of one column.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TableFile {
+    /// The lowest key.
+    pub first: Bytes,
+    /// The highest key.
+    pub last: Bytes,
+    pub rows: u64,
+}
+
+/// Reads of rows.
+pub trait Reads {
+    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault>;
+
+    /// The rows of `keys`, in the same order. The keys must ascend, without repetitions.
+    fn get_many(&self, column: Column, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, Fault> {
+        keys.iter().map(|key| self.get(column, key)).collect()
+    }
+
+    /// A cursor over the keys from `from` on and below `to`. It is on the first of them.
+    fn cursor<'r>(
+        &'r self,
+        column: Column,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> Result<Box<dyn Cursor + 'r>, Fault> {
+        self.cursor_in(Order::Ascending, column, from, to)
+    }
+
+    /// A cursor over the same keys in either order. It is on the first key in that order.
+    fn cursor_in<'r>(
+        &'r self,
+        order: Order,
+        column: Column,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> Result<Box<dyn Cursor + 'r>, Fault>;
+}
+
+/// A place in a column. "Next" and "after" are meant in the order of the cursor.
+pub trait Cursor {
+    /// The row under the cursor. `None` behind the last one.
+    fn row(&self) -> Option<(&[u8], &[u8])>;
+
+    /// Moves to the next row.
+    fn advance(&mut self) -> Result<(), Fault>;
+
+    /// Moves to the first row at or after `key`.
+    fn seek(&mut self, key: &[u8]) -> Result<(), Fault>;
+}

@@ -1,0 +1,343 @@
+//! An engine in memory, for tests and for the simulator. A crash may lose what was not flushed, the
+//! newest batches first.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::interface::{Cursor, Engine, Reads, TableFile};
+use crate::disk::faults::damaged;
+use crate::domain::{Fault, Order};
+use crate::store::batch::{Batch, WriteRef};
+use crate::store::codec;
+use crate::store::columns::Column;
+
+type Rows = BTreeMap<Vec<u8>, Bytes>;
+
+/// All columns at one moment.
+#[derive(Debug, Clone, Default)]
+struct Columns([Arc<Rows>; COLUMNS], Damage);
+
+/// The rows that cannot be read: the number of the column, and the key.
+type Damage = Arc<BTreeSet<(usize, Vec<u8>)>>;
+
+fn check(damage: &Damage, column: Column, key: &[u8]) -> Result<(), Fault> {
+    if !damage.is_empty() && damage.contains(&(column as usize, key.to_vec())) {
+        return Err(
+            damaged(format!("a block of the column {} is damaged", column.name())).of_rows()
+        );
+    }
+    Ok(())
+}
+
+const COLUMNS: usize = Column::ALL.len();
+/// Four neighbouring rows play the part of a file.
+const FILE_ROWS: usize = 4;
+
+#[derive(Debug, Default)]
+struct State {
+    newest: Columns,
+    flushed: Columns,
+    /// The batches since the last flush, in order.
+    unflushed: Vec<Batch>,
+}
+
+#[derive(Debug, Default)]
+pub struct MemoryEngine {
+    state: Mutex<State>,
+}
+
+impl MemoryEngine {
+    /// A crash. Of the batches since the last flush, the first `kept` survive, as if the engine had
+    /// flushed them by itself.
+    pub fn crash(&self, kept: usize) {
+        let mut state = self.state.lock();
+        let mut survived = state.flushed.clone();
+        for batch in state.unflushed.iter().take(kept) {
+            survived.apply(batch);
+        }
+        *state = State { newest: survived.clone(), flushed: survived, unflushed: Vec::new() };
+    }
+
+    /// A crash with a planted bug: the column `torn` was not flushed together with the others, and
+    /// has only the first `kept_of_torn` batches.
+    pub fn crash_unevenly(&self, kept: usize, torn: Column, kept_of_torn: usize) {
+        let flushed = {
+            let state = self.state.lock();
+            let mut survived = state.flushed.clone();
+            state.unflushed.iter().take(kept_of_torn).for_each(|batch| survived.apply(batch));
+            Arc::clone(survived.rows(torn))
+        };
+        self.crash(kept);
+        let mut state = self.state.lock();
+        let State { newest, flushed: other, .. } = &mut *state;
+        for columns in [newest, other] {
+            *columns.rows_mut(torn) = Rows::clone(&flushed);
+        }
+    }
+
+    /// Damages a row, as a flipped bit in a table does: a read of it fails, and so does
+    /// [`Engine::verify`], also after a crash and in a copy. Nothing else notices.
+    pub fn damage(&self, column: Column, key: &[u8]) {
+        let mut state = self.state.lock();
+        let State { newest, flushed, .. } = &mut *state;
+        for columns in [newest, flushed] {
+            Arc::make_mut(&mut columns.1).insert((column as usize, key.to_vec()));
+        }
+    }
+
+    /// Another engine with the same rows, all of them flushed.
+    pub fn copy(&self) -> Self {
+        let newest = self.state.lock().newest.clone();
+        let state = State { flushed: newest.clone(), newest, unflushed: Vec::new() };
+        Self { state: Mutex::new(state) }
+    }
+
+    /// The number of batches that a crash may lose.
+    pub fn unflushed(&self) -> usize {
+        self.state.lock().unflushed.len()
+    }
+
+    /// Removes rows for good: a crash does not bring them back.
+    fn remove(&self, column: Column, is_dropped: impl Fn(&[u8]) -> bool) {
+        let mut state = self.state.lock();
+        let State { newest, flushed, .. } = &mut *state;
+        for columns in [newest, flushed] {
+            columns.rows_mut(column).retain(|key, _| !is_dropped(key));
+        }
+    }
+}
+
+impl Columns {
+    #[expect(clippy::indexing_slicing, reason = "the array has a place for every column")]
+    fn rows(&self, column: Column) -> &Arc<Rows> {
+        &self.0[column as usize]
+    }
+
+    #[expect(clippy::indexing_slicing, reason = "the array has a place for every column")]
+    fn rows_mut(&mut self, column: Column) -> &mut Rows {
+        Arc::make_mut(&mut self.0[column as usize])
+    }
+
+    fn apply(&mut self, batch: &Batch) {
+        for (column, write) in batch.iter() {
+            let rows = self.rows_mut(column);
+            match write {
+                WriteRef::Put { key, value } => {
+                    rows.insert(key.to_vec(), Bytes::copy_from_slice(value));
+                }
+                WriteRef::Delete { key } => {
+                    rows.remove(key);
+                }
+                WriteRef::DeleteRange { from, to } => {
+                    rows.retain(|key, _| key.as_slice() < from || key.as_slice() >= to);
+                }
+            }
+        }
+    }
+}
+
+impl Engine for MemoryEngine {
+    fn write(&self, batch: &Batch) -> Result<(), Fault> {
+        let mut state = self.state.lock();
+        state.newest.apply(batch);
+        state.unflushed.push(batch.clone());
+        Ok(())
+    }
+
+    fn flush(&self) -> Result<(), Fault> {
+        let mut state = self.state.lock();
+        state.flushed = state.newest.clone();
+        state.unflushed.clear();
+        Ok(())
+    }
+
+    fn durable(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        self.state.lock().flushed.get(column, key)
+    }
+
+    fn newest(&self) -> &dyn Reads {
+        self
+    }
+
+    fn snapshot(&self) -> Box<dyn Reads + '_> {
+        Box::new(self.state.lock().newest.clone())
+    }
+
+    fn release_history(&self, revision: i64) {
+        self.remove(Column::History, |key| {
+            codec::split_history_key(key).is_some_and(|(_, ended_at)| ended_at.main <= revision)
+        });
+    }
+
+    /// Does nothing: [`Self::release_history`] has removed the rows already.
+    fn drop_released_history(&self) -> Result<(), Fault> {
+        Ok(())
+    }
+
+    fn drop_until(&self, column: Column, last: &[u8]) -> Result<(), Fault> {
+        self.remove(column, |row| row <= last);
+        Ok(())
+    }
+
+    fn files(&self, column: Column) -> Result<Vec<TableFile>, Fault> {
+        let rows = Arc::clone(self.state.lock().flushed.rows(column));
+        let keys: Vec<_> = rows.keys().map(|key| Bytes::copy_from_slice(key)).collect();
+        let file = |keys: &[Bytes]| {
+            let (first, last) = (keys.first()?.clone(), keys.last()?.clone());
+            Some(TableFile { first, last, rows: keys.len() as u64 })
+        };
+        Ok(keys.chunks(FILE_ROWS).filter_map(file).collect())
+    }
+
+    fn drop_rows(
+        &self,
+        column: Column,
+        _file: &TableFile,
+        keys: Vec<Bytes>,
+    ) -> Result<bool, Fault> {
+        self.remove(column, |row| keys.binary_search_by(|key| key[..].cmp(row)).is_ok());
+        Ok(true)
+    }
+
+    fn verify(&self) -> Result<(), Fault> {
+        let damage = Arc::clone(&self.state.lock().newest.1);
+        let Some((_, key)) = damage.first() else { return Ok(()) };
+        Column::ALL.iter().try_for_each(|column| check(&damage, *column, key))
+    }
+
+    fn physical_bytes(&self) -> u64 {
+        let state = self.state.lock();
+        let rows = state.newest.0.iter().flat_map(|rows| rows.iter());
+        rows.map(|(key, value)| (key.len() + value.len()) as u64).sum()
+    }
+}
+
+impl Reads for MemoryEngine {
+    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        self.state.lock().newest.get(column, key)
+    }
+
+    fn get_many(&self, column: Column, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, Fault> {
+        self.state.lock().newest.get_many(column, keys)
+    }
+
+    fn cursor_in<'r>(
+        &'r self,
+        order: Order,
+        column: Column,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> Result<Box<dyn Cursor + 'r>, Fault> {
+        Ok(Box::new(MemoryCursor::new(&self.state.lock().newest, column, order, from, to)?))
+    }
+}
+
+impl Reads for Columns {
+    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        check(&self.1, column, key)?;
+        Ok(self.rows(column).get(key).cloned())
+    }
+
+    fn get_many(&self, column: Column, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, Fault> {
+        // RocksDB returns wrong rows for keys that are out of order, without an error.
+        assert!(keys.is_sorted_by(|key, next| key < next), "{} keys out of order", keys.len());
+        keys.iter().map(|key| self.get(column, key)).collect()
+    }
+
+    fn cursor_in<'r>(
+        &'r self,
+        order: Order,
+        column: Column,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> Result<Box<dyn Cursor + 'r>, Fault> {
+        Ok(Box::new(MemoryCursor::new(self, column, order, from, to)?))
+    }
+}
+
+struct MemoryCursor {
+    rows: Arc<Rows>,
+    column: Column,
+    damage: Damage,
+    order: Order,
+    from: Vec<u8>,
+    to: Option<Vec<u8>>,
+    current: Option<(Vec<u8>, Bytes)>,
+}
+
+impl MemoryCursor {
+    fn new(
+        columns: &Columns,
+        column: Column,
+        order: Order,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> Result<Self, Fault> {
+        let (rows, damage) = (Arc::clone(columns.rows(column)), Arc::clone(&columns.1));
+        let bounds = (from.to_vec(), to.map(<[u8]>::to_vec));
+        let mut cursor =
+            Self { rows, column, damage, order, from: bounds.0, to: bounds.1, current: None };
+        cursor.move_to(match order {
+            Order::Ascending => Bound::Included(from),
+            Order::Descending => to.map_or(Bound::Unbounded, Bound::Excluded),
+        })?;
+        Ok(cursor)
+    }
+
+    /// Moves to the first row at or after `start`.
+    fn move_to(&mut self, start: Bound<&[u8]>) -> Result<(), Fault> {
+        let next = match self.order {
+            Order::Ascending => self.rows.range::<[u8], _>((start, Bound::Unbounded)).next(),
+            Order::Descending => self.rows.range::<[u8], _>((Bound::Unbounded, start)).next_back(),
+        };
+        let is_inside =
+            |key: &Vec<u8>| *key >= self.from && self.to.as_ref().is_none_or(|to| key < to);
+        let inside = next.filter(|(key, _)| is_inside(key));
+        self.current = inside.map(|(key, value)| (key.clone(), value.clone()));
+        self.current.as_ref().map_or(Ok(()), |(key, _)| check(&self.damage, self.column, key))
+    }
+}
+
+impl Cursor for MemoryCursor {
+    fn row(&self) -> Option<(&[u8], &[u8])> {
+        self.current.as_ref().map(|(key, value)| (key.as_slice(), value.as_ref()))
+    }
+
+    fn advance(&mut self) -> Result<(), Fault> {
+        if let Some((key, _)) = self.current.take() {
+            self.move_to(Bound::Excluded(&key))?;
+        }
+        Ok(())
+    }
+
+    fn seek(&mut self, key: &[u8]) -> Result<(), Fault> {
+        self.move_to(Bound::Included(key))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_row_is_noticed_only_by_its_readers_and_by_a_verification() {
+        let (engine, mut batch) = (MemoryEngine::default(), Batch::default());
+        for key in [b"a", b"b"] {
+            batch.put(Column::Values, &[key], &[b"row"]);
+        }
+        engine.write(&batch).unwrap();
+        engine.verify().unwrap();
+        engine.damage(Column::Values, b"b");
+        engine.crash(1);
+        for engine in [engine.copy(), engine] {
+            assert!(engine.get(Column::Values, b"a").unwrap().is_some());
+            assert!(engine.get(Column::Values, b"b").unwrap_err().is_damaged_rows());
+            assert!(engine.cursor(Column::Values, b"", None).unwrap().advance().is_err());
+            assert!(engine.verify().unwrap_err().is_damaged_rows());
+        }
+    }
+}

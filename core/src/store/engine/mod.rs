@@ -1,0 +1,10 @@
+//! The storage engine: its interface, RocksDB for production, and memory for tests.
+
+pub mod interface;
+pub mod leftovers;
+pub mod memory;
+pub mod rocks;
+mod rocks_options;
+mod rocks_verify;
+
+pub use interface::{Cursor, Engine, Reads, TableFile};

@@ -1,0 +1,440 @@
+//! The engine of production: RocksDB, with a column family for each [`Column`].
+//!
+//! Its write-ahead log is off. All columns are flushed in one step, so the files always show one
+//! moment, and the raft log has all that came later.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use rocksdb::checkpoint::Checkpoint;
+use rocksdb::properties::{
+    BACKGROUND_ERRORS, CUR_SIZE_ALL_MEM_TABLES, IS_WRITE_STOPPED, PropName, TOTAL_SST_FILES_SIZE,
+};
+use rocksdb::{
+    BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB,
+    DBAccess, DBRawIteratorWithThreadMode, FlushOptions, LiveFile, Options, ReadOptions, ReadTier,
+    SnapshotWithThreadMode, WriteBatch, WriteOptions,
+};
+
+use super::interface::{Cursor, Engine, Reads, TableFile};
+use super::rocks_options::{Removals, of_column, of_database};
+use super::rocks_verify::{read_files, read_open};
+use crate::disk::faults::{damaged, disk_fault, newer};
+use crate::disk::volume::volume_bytes;
+use crate::domain::{Fault, Order};
+use crate::store::batch::{Batch, WriteRef};
+use crate::store::columns::Column;
+
+/// Every directory of this format has the first 12 columns. A column that a later version adds may
+/// be missing.
+const FIRST_COLUMNS: usize = 12;
+/// RocksDB creates this column family in each database. It stays empty.
+const DEFAULT_COLUMN: &str = "default";
+
+pub struct RocksEngine {
+    db: DB,
+    removals: Removals,
+}
+
+impl std::fmt::Debug for RocksEngine {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RocksEngine").field("path", &self.db.path()).finish()
+    }
+}
+
+impl RocksEngine {
+    /// Opens the database at `path`, or creates it when the data directory is new.
+    pub fn open(path: &Path, is_new: bool, cache_bytes: usize) -> Result<Self, Fault> {
+        let removals = Removals::default();
+        let cache = Cache::new_hyper_clock_cache(cache_bytes, 0);
+        let columns = Column::ALL.iter();
+        // The directory itself may not exist yet.
+        let volume = path.parent().map_or(0, volume_bytes);
+        let columns = columns.map(|it| Ok((it.name(), of_column(*it, &cache, &removals, volume)?)));
+        let columns: Result<Vec<_>, rocksdb::Error> = columns.collect();
+        let db = open_columns(path, is_new, columns.map_err(|error| fault(path, &error))?)?;
+        Ok(Self { db, removals })
+    }
+
+    /// The rows of a database that was opened for reading. It may lack columns that are not read.
+    pub(crate) fn read_only(db: DB) -> Self {
+        Self { db, removals: Removals::default() }
+    }
+
+    fn family(&self, column: Column) -> Result<&ColumnFamily, Fault> {
+        self.db.cf_handle(column.name()).ok_or_else(|| {
+            let (path, name) = (self.db.path().display(), column.name());
+            damaged(format!("{path}: the column {name} is missing")).of_rows()
+        })
+    }
+
+    /// Writes the rows of a file again. The filter of the column decides about each of them.
+    fn rewrite(&self, column: Column, file: &TableFile) -> Result<(), Fault> {
+        let mut options = CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
+        let (first, last) = (Some(&file.first), Some(&file.last));
+        self.db.compact_range_cf_opt(self.family(column)?, first, last, &options);
+        Ok(())
+    }
+
+    /// Whether any of `keys`, which ascend, has a row. One seek skips a whole run of missing keys.
+    fn has_any(&self, column: Column, keys: &[Bytes]) -> Result<bool, Fault> {
+        let mut options = ReadOptions::default();
+        options.fill_cache(false);
+        let mut rows = self.db.raw_iterator_cf_opt(self.family(column)?, options);
+        let mut left = keys;
+        while let Some(next) = left.first() {
+            rows.seek(next);
+            let Some(found) = rows.key() else { break };
+            if found == next {
+                return Ok(true);
+            }
+            left = left.get(left.partition_point(|key| key[..] < *found)..).unwrap_or_default();
+        }
+        rows.status().map_err(|error| self.fault(&error))?;
+        Ok(false)
+    }
+
+    /// The column families of all columns, each at the number of its column.
+    fn families(&self) -> Result<Vec<&ColumnFamily>, Fault> {
+        Column::ALL.iter().map(|column| self.family(*column)).collect()
+    }
+
+    fn get_many_opt(
+        &self,
+        column: Column,
+        keys: &[&[u8]],
+        options: &ReadOptions,
+    ) -> Result<Vec<Option<Bytes>>, Fault> {
+        const ARE_SORTED: bool = true;
+        let (family, keys) = (self.family(column)?, keys.iter().copied());
+        let found = self.db.batched_multi_get_cf_opt(family, keys, ARE_SORTED, options);
+        let copied = found.into_iter().map(|row| match row {
+            Ok(row) => Ok(row.map(|row| Bytes::copy_from_slice(&row))),
+            Err(error) => Err(self.fault(&error)),
+        });
+        copied.collect()
+    }
+
+    /// The sum of a property over all columns.
+    fn sum(&self, name: &PropName) -> u64 {
+        let families = Column::ALL.iter().filter_map(|column| self.db.cf_handle(column.name()));
+        let numbers = families.map(|family| self.db.property_int_value_cf(family, name));
+        numbers.filter_map(|number| number.ok().flatten()).sum()
+    }
+
+    fn fault(&self, error: &rocksdb::Error) -> Fault {
+        fault(self.db.path(), error)
+    }
+}
+
+#[expect(clippy::indexing_slicing, reason = "there is a family for every column")]
+fn of<'f>(families: &[&'f ColumnFamily], column: Column) -> &'f ColumnFamily {
+    families[column as usize]
+}
+
+/// As [`Engine::verify`], for a database that no process writes to. Changes none of its files.
+pub fn verify_closed(path: &Path) -> Result<(), Fault> {
+    read_files(path).map_err(|error| fault(path, &error))
+}
+
+/// Opens a database. `known` are the columns of this program, in the order of their numbers.
+fn open_columns(
+    path: &Path,
+    is_new: bool,
+    known: Vec<(&'static str, Options)>,
+) -> Result<DB, Fault> {
+    let options = of_database(is_new);
+    if !is_new {
+        let found = DB::list_cf(&options, path).map_err(|error| fault(path, &error))?;
+        let names: Vec<_> = known.iter().map(|(name, _)| *name).collect();
+        check_columns(path, &found, &names)?;
+    }
+    let families =
+        known.into_iter().map(|(name, options)| ColumnFamilyDescriptor::new(name, options));
+    DB::open_cf_descriptors(&options, path, families).map_err(|error| fault(path, &error))
+}
+
+/// Refuses a database with the wrong columns.
+///
+/// A column that came later may be missing: RocksDB creates it. A column of the first version must
+/// be there: if it was lost, it must not come back empty. An unknown column belongs to a newer
+/// version, and this one would not keep it up to date.
+fn check_columns(path: &Path, found: &[String], known: &[&str]) -> Result<(), Fault> {
+    let path = path.display();
+    let is_known = |name: &String| name == DEFAULT_COLUMN || known.contains(&name.as_str());
+    if let Some(unknown) = found.iter().find(|name| !is_known(name)) {
+        return Err(newer(format!("{path}: the column {unknown} is unknown")));
+    }
+    match known.iter().take(FIRST_COLUMNS).find(|name| !found.iter().any(|it| it == *name)) {
+        Some(lost) => Err(damaged(format!("{path}: the column {lost} is missing")).of_rows()),
+        None => Ok(()),
+    }
+}
+
+/// RocksDB returns errors of the operating system as text.
+const IO_ERRORS: [(&str, ErrorKind); 5] = [
+    // RocksDB needs a file that does not exist. That is damage: the disk works.
+    ("No such file or directory", ErrorKind::NotFound),
+    ("Permission denied", ErrorKind::PermissionDenied),
+    ("Read-only file system", ErrorKind::ReadOnlyFilesystem),
+    ("No space left on device", ErrorKind::StorageFull),
+    ("Disk quota exceeded", ErrorKind::QuotaExceeded),
+];
+
+/// The kinds of RocksDB's errors that mean damage. The text of an error begins with its kind.
+const DAMAGE: [&str; 3] = ["Corruption:", "Invalid argument:", "NotFound:"];
+
+/// Turns an error of RocksDB into a fault. `path` is the directory of the database.
+pub(crate) fn fault(path: &Path, error: &impl AsRef<str>) -> Fault {
+    let error = error.as_ref();
+    let what = format!("{}: {error}", path.display());
+    if DAMAGE.iter().any(|kind| error.starts_with(kind)) {
+        return damaged(what).of_rows();
+    }
+    let known = IO_ERRORS.iter().find(|(text, _)| what.contains(text));
+    disk_fault(what, known.map_or(ErrorKind::Other, |(_, kind)| *kind)).of_rows()
+}
+
+impl Engine for RocksEngine {
+    fn write(&self, batch: &Batch) -> Result<(), Fault> {
+        let families = self.families()?;
+        let mut writes = WriteBatch::with_capacity_bytes(batch.encoded_bytes());
+        for (column, write) in batch.iter() {
+            let family = of(&families, column);
+            match write {
+                WriteRef::Put { key, value } => writes.put_cf(family, key, value),
+                WriteRef::Delete { key } => writes.delete_cf(family, key),
+                WriteRef::DeleteRange { from, to } => writes.delete_range_cf(family, from, to),
+            }
+        }
+        let mut options = WriteOptions::default();
+        options.disable_wal(true);
+        self.db.write_opt(writes, &options).map_err(|error| self.fault(&error))
+    }
+
+    fn flush(&self) -> Result<(), Fault> {
+        let flushed = self.db.flush_cfs_opt(&self.families()?, &FlushOptions::default());
+        flushed.map_err(|error| self.fault(&error))
+    }
+
+    fn durable(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        let mut options = ReadOptions::default();
+        options.set_read_tier(ReadTier::Persisted);
+        let found = self.db.get_pinned_cf_opt(self.family(column)?, key, &options);
+        Ok(found.map_err(|error| self.fault(&error))?.map(|row| Bytes::copy_from_slice(&row)))
+    }
+
+    fn newest(&self) -> &dyn Reads {
+        self
+    }
+
+    fn snapshot(&self) -> Box<dyn Reads + '_> {
+        Box::new(RocksSnapshot { engine: self, snapshot: self.db.snapshot() })
+    }
+
+    fn release_history(&self, revision: i64) {
+        self.removals.history_until.fetch_max(revision, Ordering::Relaxed);
+    }
+
+    fn drop_released_history(&self) -> Result<(), Fault> {
+        self.flush()?;
+        // One file at a time, so that other work of the disk has its turn in between.
+        for file in self.files(Column::History)? {
+            self.rewrite(Column::History, &file)?;
+        }
+        Ok(())
+    }
+
+    fn drop_until(&self, column: Column, last: &[u8]) -> Result<(), Fault> {
+        let family = self.family(column)?;
+        // RocksDB's deletion of whole files skips level 0. This compaction moves those files down
+        // without writing them again.
+        let mut options = CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        self.db.compact_range_cf_opt(family, Some(&[][..]), Some(last), &options);
+        let dropped = self.db.delete_file_in_range_cf(family, &[][..], last);
+        dropped.map_err(|error| self.fault(&error))
+    }
+
+    fn files(&self, column: Column) -> Result<Vec<TableFile>, Fault> {
+        let files = self.db.live_files().map_err(|error| self.fault(&error))?;
+        let files = files.into_iter().filter(|file| file.column_family_name == column.name());
+        let file = |file: LiveFile| {
+            let (first, last) = (file.start_key?.into(), file.end_key?.into());
+            Some(TableFile { first, last, rows: file.num_entries })
+        };
+        Ok(files.filter_map(file).collect())
+    }
+
+    fn drop_rows(&self, column: Column, file: &TableFile, keys: Vec<Bytes>) -> Result<bool, Fault> {
+        self.removals.values.write().clone_from(&keys);
+        self.rewrite(column, file)?;
+        self.removals.values.write().clear();
+        // RocksDB does not return errors of a compaction. A new file name proves nothing either: a
+        // background compaction may have replaced the file, with all its rows, before this
+        // compaction failed. So check that the rows are gone.
+        Ok(!self.has_any(column, &keys)?)
+    }
+
+    fn reclaim_deleted(&self) -> Result<(), Fault> {
+        self.flush()?;
+        let mut options = CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        for file in self.db.live_files().map_err(|error| self.fault(&error))? {
+            let family = self.db.cf_handle(&file.column_family_name);
+            if let Some(family) = family.filter(|_| file.num_deletions > 0) {
+                self.db.compact_range_cf_opt(family, file.start_key, file.end_key, &options);
+            }
+        }
+        Ok(())
+    }
+
+    fn checkpoint(&self, path: &Path) -> Result<(), Fault> {
+        let checkpoint = Checkpoint::new(&self.db).map_err(|error| self.fault(&error))?;
+        checkpoint.create_checkpoint(path).map_err(|error| self.fault(&error))
+    }
+
+    fn verify(&self) -> Result<(), Fault> {
+        read_open(&self.db).map_err(|error| fault(self.db.path(), &error))
+    }
+
+    fn physical_bytes(&self) -> u64 {
+        self.sum(TOTAL_SST_FILES_SIZE) + self.unflushed_bytes()
+    }
+
+    fn unflushed_bytes(&self) -> u64 {
+        self.sum(CUR_SIZE_ALL_MEM_TABLES)
+    }
+
+    fn stall(&self) -> (bool, u64) {
+        let number = |name| self.db.property_int_value(name).ok().flatten().unwrap_or_default();
+        (number(IS_WRITE_STOPPED) > 0, number(BACKGROUND_ERRORS))
+    }
+}
+
+impl Reads for RocksEngine {
+    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        let found = self.db.get_pinned_cf(self.family(column)?, key);
+        Ok(found.map_err(|error| self.fault(&error))?.map(|row| Bytes::copy_from_slice(&row)))
+    }
+
+    fn get_many(&self, column: Column, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, Fault> {
+        self.get_many_opt(column, keys, &ReadOptions::default())
+    }
+
+    fn cursor_in<'r>(
+        &'r self,
+        order: Order,
+        column: Column,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> Result<Box<dyn Cursor + 'r>, Fault> {
+        let iterator = self.db.raw_iterator_cf_opt(self.family(column)?, bounded(order, from, to));
+        Ok(Box::new(RocksCursor::new(self, iterator, order, from)?))
+    }
+}
+
+struct RocksSnapshot<'e> {
+    engine: &'e RocksEngine,
+    snapshot: SnapshotWithThreadMode<'e, DB>,
+}
+
+impl Reads for RocksSnapshot<'_> {
+    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        let found = self.snapshot.get_pinned_cf(self.engine.family(column)?, key);
+        let found = found.map_err(|error| self.engine.fault(&error))?;
+        Ok(found.map(|row| Bytes::copy_from_slice(&row)))
+    }
+
+    fn get_many(&self, column: Column, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, Fault> {
+        let mut options = ReadOptions::default();
+        options.set_snapshot(&self.snapshot);
+        self.engine.get_many_opt(column, keys, &options)
+    }
+
+    fn cursor_in<'r>(
+        &'r self,
+        order: Order,
+        column: Column,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> Result<Box<dyn Cursor + 'r>, Fault> {
+        let family = self.engine.family(column)?;
+        let iterator = self.snapshot.raw_iterator_cf_opt(family, bounded(order, from, to));
+        Ok(Box::new(RocksCursor::new(self.engine, iterator, order, from)?))
+    }
+}
+
+fn bounded(order: Order, from: &[u8], to: Option<&[u8]>) -> ReadOptions {
+    let mut options = ReadOptions::default();
+    if order == Order::Descending {
+        options.set_iterate_lower_bound(from);
+    }
+    if let Some(to) = to {
+        options.set_iterate_upper_bound(to);
+    }
+    options
+}
+
+struct RocksCursor<'r, D: DBAccess> {
+    engine: &'r RocksEngine,
+    iterator: DBRawIteratorWithThreadMode<'r, D>,
+    order: Order,
+}
+
+impl<'r, D: DBAccess> RocksCursor<'r, D> {
+    /// `iterator` was made with the bounds of the cursor.
+    fn new(
+        engine: &'r RocksEngine,
+        mut iterator: DBRawIteratorWithThreadMode<'r, D>,
+        order: Order,
+        from: &[u8],
+    ) -> Result<Self, Fault> {
+        match order {
+            Order::Ascending => iterator.seek(from),
+            Order::Descending => iterator.seek_to_last(),
+        }
+        let cursor = Self { engine, iterator, order };
+        cursor.check()?;
+        Ok(cursor)
+    }
+
+    /// An iterator becomes invalid at the end and at an error. Only its status tells which of the
+    /// two.
+    fn check(&self) -> Result<(), Fault> {
+        if self.iterator.valid() {
+            return Ok(());
+        }
+        self.iterator.status().map_err(|error| self.engine.fault(&error))
+    }
+}
+
+impl<D: DBAccess> Cursor for RocksCursor<'_, D> {
+    fn row(&self) -> Option<(&[u8], &[u8])> {
+        self.iterator.item()
+    }
+
+    fn advance(&mut self) -> Result<(), Fault> {
+        match self.order {
+            Order::Ascending => self.iterator.next(),
+            Order::Descending => self.iterator.prev(),
+        }
+        self.check()
+    }
+
+    fn seek(&mut self, key: &[u8]) -> Result<(), Fault> {
+        match self.order {
+            Order::Ascending => self.iterator.seek(key),
+            Order::Descending => self.iterator.seek_for_prev(key),
+        }
+        self.check()
+    }
+}
+
+#[cfg(test)]
+#[path = "rocks_tests.rs"]
+mod tests;

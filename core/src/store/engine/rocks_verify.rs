@@ -1,0 +1,130 @@
+//! Reads every block of RocksDB's files, and checks its checksum. Errors are RocksDB's texts.
+//!
+//! RocksDB checks a block only when it reads it: neither an open nor a checkpoint does. A scan of
+//! the rows is not enough either, because it skips filters, deleted ranges and cached blocks.
+//!
+//! All rows are in tables: no column has blob files (`rocks_options.rs`), which this check would
+//! not read.
+
+use std::ffi::CStr;
+use std::fs;
+use std::path::Path;
+
+use metastore_proto::data_dir::CHECKPOINTS;
+use rocksdb::checkpoint::Checkpoint;
+use rocksdb::{AsRawPtr, BlockBasedOptions, DB, Options};
+
+/// Each open table keeps its index in memory. RocksDB accepts no lower number.
+const OPEN_FILES: i32 = 20;
+
+/// Verifies a database that is in use, by a checkpoint: the open database would take the index of a
+/// table from its cache, and would not read its manifest again.
+pub(super) fn read_open(db: &DB) -> Result<(), String> {
+    let (path, name) = (db.path(), format!("verify-{:x}", rand::random::<u64>()));
+    let links = path.with_file_name(CHECKPOINTS).join(name);
+    let verified = if link_files(db, &links) {
+        let [links, path] = [links.as_path(), path].map(Path::to_string_lossy);
+        read_files(Path::new(&*links)).map_err(|error| error.replace(&*links, &path))
+    } else {
+        read_blocks(db)
+    };
+    // The next start removes what is left.
+    drop(fs::remove_dir_all(&links));
+    verified
+}
+
+/// Makes a checkpoint without a flush. Returns `false` if the disk is full, a file is missing, or
+/// the file system has no hard links: there RocksDB would copy all files.
+fn link_files(db: &DB, links: &Path) -> bool {
+    const NEVER_FLUSH: u64 = u64::MAX;
+    links.parent().is_some_and(|parent| fs::create_dir_all(parent).is_ok())
+        && fs::hard_link(db.path().join("CURRENT"), links).is_ok()
+        && fs::remove_file(links).is_ok()
+        && Checkpoint::new(db)
+            .and_then(|it| it.create_checkpoint_with_log_size(links, NEVER_FLUSH))
+            .is_ok()
+}
+
+/// Opens the files for reading and without a cache, and reads all of them.
+pub(super) fn read_files(path: &Path) -> Result<(), String> {
+    let mut table = BlockBasedOptions::default();
+    table.disable_cache();
+    let mut options = Options::default();
+    options.set_block_based_table_factory(&table);
+    options.set_max_open_files(OPEN_FILES);
+    let columns = DB::list_cf(&options, path)?.into_iter().map(|name| (name, options.clone()));
+    read_blocks(&DB::open_cf_with_opts_for_read_only(&options, path, columns, false)?)
+}
+
+/// Reads the tables of all columns, one after the other.
+#[expect(unsafe_code, reason = "the crate rocksdb has no function for this call of RocksDB")]
+fn read_blocks(db: &DB) -> Result<(), String> {
+    let mut error = std::ptr::null_mut();
+    // SAFETY: `db` is open during the call, and RocksDB allows it beside other calls.
+    unsafe { librocksdb_sys::rocksdb_verify_checksum(db.as_raw_ptr(), &raw mut error) };
+    if error.is_null() {
+        return Ok(());
+    }
+    // SAFETY: RocksDB has allocated a C string for the caller. It is copied before it is freed.
+    unsafe {
+        let text = CStr::from_ptr(error).to_string_lossy().into_owned();
+        librocksdb_sys::rocksdb_free(error.cast());
+        Err(text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::FileExt;
+
+    use super::*;
+    use crate::store::engine::rocks::{RocksEngine, verify_closed};
+    use crate::store::{Batch, Column, Engine};
+
+    /// Flips a bit in place, as a disk would.
+    fn flip(path: &Path, at: u64) {
+        let file = fs::File::options().read(true).write(true).open(path).unwrap();
+        let mut byte = [0];
+        file.read_exact_at(&mut byte, at).unwrap();
+        file.write_all_at(&[byte[0] ^ 4], at).unwrap();
+    }
+
+    #[test]
+    fn a_flipped_bit_is_found_in_every_column_although_all_blocks_are_cached() {
+        /// The footer of a table has padding, which nothing reads.
+        const FOOTER_BYTES: u64 = 53;
+        let place = tempfile::tempdir().unwrap();
+        let state = place.path().join("state");
+        let engine = RocksEngine::open(&state, true, 8 << 20).unwrap();
+        let mut batch = Batch::default();
+        for column in Column::ALL {
+            batch.put(column, &[b"key"], &[b"row"]);
+        }
+        engine.write(&batch).unwrap();
+        engine.flush().unwrap();
+        for column in Column::ALL {
+            assert!(engine.newest().get(column, b"key").unwrap().is_some());
+        }
+        let files = fs::read_dir(&state).unwrap().map(|file| file.unwrap().path());
+        let tables: Vec<_> =
+            files.filter(|path| path.extension().is_some_and(|it| it == "sst")).collect();
+        assert_eq!(tables.len(), Column::ALL.len());
+        for table in &tables {
+            let end = fs::metadata(table).unwrap().len() - FOOTER_BYTES;
+            // Data, filter and index come first, and are small.
+            for at in (0..160).step_by(13).chain([end / 2, end - 1]) {
+                flip(table, at);
+                let fault = engine.verify().expect_err(&format!("{table:?} at {at}"));
+                assert!(fault.is_damaged_rows(), "{fault}");
+                assert!(!fault.detail.contains("verify-"), "it names the store's file: {fault}");
+                flip(table, at);
+            }
+        }
+        engine.verify().unwrap();
+        assert_eq!(fs::read_dir(place.path().join(CHECKPOINTS)).unwrap().count(), 0);
+        fs::remove_file(&tables[0]).unwrap();
+        assert!(engine.verify().unwrap_err().is_damaged_rows());
+        drop(engine);
+        assert!(verify_closed(&state).unwrap_err().is_damaged_rows());
+    }
+}

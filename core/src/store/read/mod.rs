@@ -1,0 +1,11 @@
+//! Reads of the rows: keys at any revision, counts of ranges, and hashes.
+
+mod births;
+pub mod counts;
+mod crc;
+mod fenwick;
+mod fetch;
+pub mod hash;
+mod past;
+pub mod prefetch;
+pub mod rows;

@@ -1,0 +1,325 @@
+//! The rows as the rules and the readers want them: versions of keys, ranges, counts and events.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use super::births::born_from;
+use super::counts::Counts;
+use super::fetch::{Fetcher, fetch_values};
+use super::past::scan_before;
+use super::prefetch::Prefetched;
+use crate::domain::mvcc::DeadTotals;
+use crate::domain::view::{Detail, Visit};
+use crate::domain::{
+    At, Fault, KeyRange, KeyValue, Order, Revision, RowRef, Timeline, Version, View,
+};
+use crate::store::codec::{self, EventRow, encode_position, row_of_latest};
+use crate::store::columns::Column;
+use crate::store::engine::Reads;
+use crate::store::state::StateRow;
+
+/// One call of `lease_keys` returns at most about 4 MiB of keys.
+const KEY_BYTES_MAX: usize = 4 << 20;
+/// A count at an older revision may read 1,000 rows of `births`, even if the range has fewer keys.
+const BIRTHS_MIN: i64 = 1000;
+
+/// Reads of rows. With a snapshot behind them, all reads see one moment. Otherwise each read sees
+/// the newest rows.
+#[derive(Clone, Copy)]
+pub struct Rows<'r> {
+    reads: &'r dyn Reads,
+    /// The key counts by chunk, and access to the newest rows. If the counts are newer than
+    /// `reads`, the newest rows say which keys were created or deleted in between.
+    counts: Option<(&'r Counts, &'r dyn Reads)>,
+    prefetched: Option<&'r Prefetched>,
+}
+
+impl std::fmt::Debug for Rows<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Rows")
+    }
+}
+
+impl<'r> Rows<'r> {
+    pub fn new(reads: &'r dyn Reads) -> Self {
+        Self { reads, counts: None, prefetched: None }
+    }
+
+    /// Rows that count the keys of a range by chunks, without reading each key.
+    pub fn counted(reads: &'r dyn Reads, counts: &'r Counts, newest: &'r dyn Reads) -> Self {
+        Self { counts: Some((counts, newest)), ..Self::new(reads) }
+    }
+
+    /// The same rows. Live versions that are in `prefetched` are not read again, so the result is
+    /// valid until the next write.
+    pub fn with_prefetched(self, prefetched: &'r Prefetched) -> Self {
+        Self { prefetched: Some(prefetched), ..self }
+    }
+
+    pub fn reads(&self) -> &'r dyn Reads {
+        self.reads
+    }
+
+    /// Revisions, totals and applied entry that belong to these rows.
+    pub fn state(&self) -> Result<StateRow, Fault> {
+        StateRow::read(self.reads)
+    }
+
+    /// The version that `key` had before the change at `before`.
+    pub fn version_before(&self, key: &[u8], before: Revision) -> Result<Option<Version>, Fault> {
+        if let Some(live) = self.live(key)?.filter(|version| version.modified < before) {
+            return Ok(Some(live));
+        }
+        match self.first_ended(key, before)? {
+            Some((made_at, ended_at)) if made_at < before => self.ended_by(ended_at),
+            _ => Ok(None),
+        }
+    }
+
+    /// The version that the change at `at` ended.
+    pub fn ended_by(&self, at: Revision) -> Result<Option<Version>, Fault> {
+        let key = encode_position(at);
+        let Some(row) = self.reads.get(Column::Events, &key)? else {
+            return Ok(None);
+        };
+        let event = codec::decode_event(&key, &row);
+        event.ok_or_else(|| codec::damaged_row(Column::Events, &key))?.ended()
+    }
+
+    /// The version of `key` that the change at `at` wrote.
+    pub fn written_at(&self, key: &[u8], at: Revision) -> Result<Option<Version>, Fault> {
+        if let Some(live) = self.live(key)?.filter(|version| version.modified == at) {
+            return Ok(Some(live));
+        }
+        match self.first_ended(key, Revision::new(at.main, at.sub + 1))? {
+            Some((made_at, ended_at)) if made_at == at => self.ended_by(ended_at),
+            _ => Ok(None),
+        }
+    }
+
+    /// The first version of `key` that ended at the position `from` or later: where it was written,
+    /// and where it ended.
+    fn first_ended(
+        &self,
+        key: &[u8],
+        from: Revision,
+    ) -> Result<Option<(Revision, Revision)>, Fault> {
+        let mut start = codec::escape_key(key);
+        let key_len = start.len();
+        start.extend_from_slice(&encode_position(from));
+        let cursor = self.reads.cursor(Column::History, &start, None)?;
+        let Some((found, row)) = cursor.row() else {
+            return Ok(None);
+        };
+        if found.get(..key_len) != start.get(..key_len) || found.len() != start.len() {
+            // It belongs to the next key.
+            return Ok(None);
+        }
+        let ended_at = found.get(key_len..).and_then(codec::decode_position);
+        let ended = codec::decode_position(row).zip(ended_at);
+        ended.map(Some).ok_or_else(|| codec::damaged_row(Column::History, found))
+    }
+
+    /// Visits the versions that `count` changes ended, from the one at `first` on.
+    pub fn ended(
+        &self,
+        first: Revision,
+        count: i64,
+        detail: Detail,
+        visit: Visit<'_>,
+    ) -> Result<(), Fault> {
+        let mut fetcher = Fetcher::new(self.reads, detail, visit);
+        let mut cursor = self.reads.cursor(Column::Events, &encode_position(first), None)?;
+        for seen in 0..count {
+            let at = encode_position(Revision::new(first.main, first.sub + seen));
+            let damaged = || codec::damaged_row(Column::Events, &at);
+            let (key, row) = cursor.row().filter(|(key, _)| *key == at).ok_or_else(damaged)?;
+            let event = codec::decode_event(key, row).ok_or_else(damaged)?;
+            let ended = codec::decode_row(event.key, event.ended).ok_or_else(damaged)?;
+            if fetcher.add(ended).is_break() {
+                break;
+            }
+            cursor.advance()?;
+        }
+        fetcher.finish()
+    }
+
+    /// Visits versions that are known already, with their values if `detail` asks for them.
+    pub fn visit_versions<'k>(
+        &self,
+        kvs: impl IntoIterator<Item = &'k KeyValue>,
+        detail: Detail,
+        visit: Visit<'_>,
+    ) -> Result<(), Fault> {
+        let mut fetcher = Fetcher::new(self.reads, detail, visit);
+        for kv in kvs {
+            if fetcher.add(kv.as_row()).is_break() {
+                break;
+            }
+        }
+        fetcher.finish()
+    }
+
+    /// Visits the events from the position `from` up to the newest revision.
+    pub fn events(
+        &self,
+        from: Revision,
+        visit: &mut dyn FnMut(EventRow<'_>) -> ControlFlow<()>,
+    ) -> Result<(), Fault> {
+        let start = encode_position(from);
+        // Stop at the visible revision: a large delete writes its events before it is visible.
+        let end = encode_position(Revision::start_of(self.state()?.revision + 1));
+        let mut cursor = self.reads.cursor(Column::Events, &start, Some(&end))?;
+        while let Some((key, row)) = cursor.row() {
+            let event = codec::decode_event(key, row);
+            let event = event.ok_or_else(|| codec::damaged_row(Column::Events, key))?;
+            if visit(event).is_break() {
+                break;
+            }
+            cursor.advance()?;
+        }
+        Ok(())
+    }
+
+    /// Counts the keys of a range by reading each of them.
+    pub fn scan_count(&self, range: &KeyRange, at: At) -> Result<i64, Fault> {
+        let mut count = 0;
+        self.scan_at(Order::Ascending, range, at, Detail::Heads, &mut |_row| {
+            count += 1;
+            ControlFlow::Continue(())
+        })?;
+        Ok(count)
+    }
+
+    fn scan_newest(
+        &self,
+        order: Order,
+        range: &KeyRange,
+        fetcher: &mut Fetcher<'_>,
+    ) -> Result<(), Fault> {
+        let end = range.end().map(AsRef::as_ref);
+        let mut cursor = self.reads.cursor_in(order, Column::Latest, range.start(), end)?;
+        while let Some((key, row)) = cursor.row() {
+            if fetcher.add(row_of_latest(key, row)?).is_break() {
+                break;
+            }
+            cursor.advance()?;
+        }
+        Ok(())
+    }
+}
+
+impl View for Rows<'_> {
+    fn live(&self, key: &[u8]) -> Result<Option<Version>, Fault> {
+        if let Some(row) = self.prefetched.and_then(|prefetched| prefetched.find(key)) {
+            return Ok(row.version.clone());
+        }
+        let Some(row) = self.reads.get(Column::Latest, key)? else {
+            return Ok(None);
+        };
+        let version = codec::decode_version(row);
+        version.map(Some).ok_or_else(|| codec::damaged_row(Column::Latest, key))
+    }
+
+    fn whole(&self, mut version: Version) -> Result<Version, Fault> {
+        fetch_values(self.reads, vec![&mut version])?;
+        Ok(version)
+    }
+
+    fn scan(&self, range: &KeyRange, detail: Detail, visit: Visit<'_>) -> Result<(), Fault> {
+        self.scan_at(Order::Ascending, range, At::Now, detail, visit)
+    }
+
+    fn lease_keys(
+        &self,
+        lease: i64,
+        from: &[u8],
+        most: usize,
+    ) -> Result<(Vec<Bytes>, bool), Fault> {
+        let lease = codec::encode_number(lease);
+        let (mut keys, mut bytes) = (Vec::new(), 0);
+        let start = [&lease[..], from].concat();
+        let mut cursor = self.reads.cursor(Column::LeaseKeys, &start, None)?;
+        while let Some(key) = cursor.row().and_then(|(key, _)| key.strip_prefix(&lease)) {
+            if keys.len() == most || bytes > KEY_BYTES_MAX {
+                return Ok((keys, true));
+            }
+            bytes += key.len();
+            keys.push(Bytes::copy_from_slice(key));
+            cursor.advance()?;
+        }
+        Ok((keys, false))
+    }
+
+    fn dead_until(&self, revision: i64) -> Result<DeadTotals, Fault> {
+        let end = encode_position(Revision::start_of(revision + 1));
+        let last = self.reads.cursor_in(Order::Descending, Column::Events, &[], Some(&end))?;
+        let Some((key, row)) = last.row() else {
+            return Ok(DeadTotals::default());
+        };
+        let event = codec::decode_event(key, row);
+        Ok(event.ok_or_else(|| codec::damaged_row(Column::Events, key))?.dead)
+    }
+}
+
+impl Timeline for Rows<'_> {
+    fn scan_at(
+        &self,
+        order: Order,
+        range: &KeyRange,
+        at: At,
+        detail: Detail,
+        visit: Visit<'_>,
+    ) -> Result<(), Fault> {
+        if range.is_empty() {
+            return Ok(());
+        }
+        let mut fetcher = Fetcher::new(self.reads, detail, visit);
+        match (range.as_single(), at) {
+            (Some(key), _) => {
+                let version = match at {
+                    At::Now => self.live(key)?,
+                    At::Before(position) => self.version_before(key, position)?,
+                };
+                if let Some(Version { modified, fields }) = version {
+                    // There is no further row that a `Break` could stop.
+                    let _flow = fetcher.add(RowRef { key, modified, fields: &fields });
+                }
+            }
+            (None, At::Now) => self.scan_newest(order, range, &mut fetcher)?,
+            (None, At::Before(position)) => {
+                let newest = self.state()?.revision;
+                if position.main > newest {
+                    self.scan_newest(order, range, &mut fetcher)?;
+                } else {
+                    scan_before(self.reads, order, range, (position, newest), &mut fetcher)?;
+                }
+            }
+        }
+        fetcher.finish()
+    }
+
+    fn count(&self, range: &KeyRange, at: At) -> Result<i64, Fault> {
+        let Some((counts, newest)) = self.counts.filter(|_| range.as_single().is_none()) else {
+            return self.scan_count(range, at);
+        };
+        if range.is_empty() {
+            return Ok(0);
+        }
+        let revision = self.state()?.revision;
+        let now = counts.count(range, self.reads, revision, newest)?;
+        let At::Before(from) = at else { return Ok(now) };
+        // Correct the current count by the keys created and deleted since `from`. If that needs
+        // more rows than the range has keys, scanning the range is cheaper. The number of revisions
+        // does not predict the cost: most revisions overwrite a key.
+        match born_from(self.reads, range, from, revision, now.max(BIRTHS_MIN))? {
+            Some(born) => Ok(now - born),
+            None => self.scan_count(range, at),
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "rows_tests.rs"]
+mod tests;

@@ -1,0 +1,124 @@
+//! New settings for a process that runs.
+
+use super::effective::{Effective, Source};
+use super::finding::Warning;
+use super::read::fields;
+use super::settings::Settings;
+use super::value::urls;
+
+/// The result of a reload: which new values apply now, and which need a restart.
+#[derive(Debug)]
+pub struct Change {
+    /// In force from now on: the old settings, with the new values that need no restart.
+    pub settings: Settings,
+    /// Variables that have a new value now.
+    pub now: Vec<&'static str>,
+    /// Variables whose new value takes effect at the next start.
+    pub later: Vec<&'static str>,
+    /// The old and the new value of each variable that the file has lost.
+    pub lost: Vec<Warning>,
+}
+
+/// The variables that set this member's peer URLs. If neither is set, the member keeps the URLs of
+/// its last start.
+const PEERS: [&str; 2] = ["METASTORE_INITIAL_CLUSTER", "METASTORE_INITIAL_ADVERTISE_PEER_URLS"];
+
+impl Settings {
+    /// These settings with `last`, the peer URLs of the last start, unless a variable sets the peer
+    /// URLs. As with etcd, a member that has data needs no METASTORE_INITIAL_CLUSTER.
+    pub fn with_peer_urls(&self, last: &[String]) -> Self {
+        let is_empty =
+            |name| self.effective.iter().any(|it| it.variable.name == name && it.text.is_empty());
+        if last.is_empty() || !PEERS.into_iter().all(is_empty) {
+            return self.clone();
+        }
+        let client_urls = urls::without_wildcards(self.member.advertise_client_urls.clone(), last);
+        let kept = [(PEERS[1], last), ("METASTORE_ADVERTISE_CLIENT_URLS", &client_urls)];
+        let mut effective = self.effective.clone();
+        for it in effective.iter_mut().filter(|it| it.text.is_empty()) {
+            if let Some((_, urls)) = kept.iter().find(|(name, _)| *name == it.variable.name) {
+                (it.text, it.source) = (urls.join(","), Source::Data);
+            }
+        }
+        Self::of(effective)
+    }
+
+    /// Parses values that were validated before, and so reports no mistakes.
+    fn of(effective: Vec<Effective>) -> Self {
+        let given = effective.iter().filter(|it| it.source != Source::Default);
+        let texts = given.map(|it| (it.variable.name.to_owned(), it.text.clone()));
+        let fields = fields(texts);
+        Self::parse(&fields, effective, &mut Vec::new())
+    }
+
+    /// Takes from `fresh` what may change while a process runs.
+    pub fn change_to(&self, fresh: &Self) -> Change {
+        let (mut now, mut later) = (Vec::new(), Vec::new());
+        // Both lists have all variables in the same order.
+        let pairs = self.effective.iter().zip(&fresh.effective);
+        let taken = pairs.map(|(old, new)| {
+            let is_taken = new.variable.is_at_run_time();
+            if old != new && old.source != Source::Data {
+                let names = if is_taken { &mut now } else { &mut later };
+                names.push(new.variable.name);
+            }
+            if is_taken { new } else { old }.clone()
+        });
+        let settings = Self::of(taken.collect());
+        let lost = self.effective.iter().zip(&fresh.effective).filter_map(lost).collect();
+        Change { settings, now, later, lost }
+    }
+}
+
+/// A template that failed leaves a file without some lines, and without a mistake.
+fn lost((old, new): (&Effective, &Effective)) -> Option<Warning> {
+    let is_lost =
+        (old.source, new.source) == (Source::File, Source::Default) && old.text != new.text;
+    is_lost.then(|| {
+        let [was, is] = [old, new].map(|it| it.redacted().unwrap_or_else(|| "empty".to_owned()));
+        let when = if new.variable.is_at_run_time() { "now" } else { "from the next start on" };
+        let reason =
+            format!("the settings file no longer sets it: it was {was}, and is {is} {when}");
+        Warning::of_name(new.variable.name, reason, "restore the line if that was not meant")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::{Settings, read_with};
+
+    fn settings(lines: &[(&str, &str)]) -> Settings {
+        let lines = lines.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned()));
+        read_with([], lines).unwrap().0
+    }
+
+    #[test]
+    fn a_value_that_needs_a_restart_waits_for_it() {
+        let old = settings(&[("METASTORE_NAME", "a"), ("METASTORE_MAX_TXN_OPS", "5")]);
+        let lines = [("METASTORE_NAME", "b"), ("METASTORE_RATE_LIMITS", "Put=1")];
+        let change = old.change_to(&settings(&lines));
+        assert_eq!(change.later, ["METASTORE_NAME"]);
+        assert_eq!(change.now, ["METASTORE_MAX_TXN_OPS", "METASTORE_RATE_LIMITS"]);
+        assert_eq!(change.settings.member.name, "a");
+        assert_eq!(change.settings.limits.max_txn_ops, 128);
+        assert_eq!(change.settings.rates.limits.len(), 1);
+        let back = change.settings.change_to(&old);
+        assert_eq!((back.later, back.settings.limits.max_txn_ops), (vec![], 5));
+    }
+
+    #[test]
+    fn a_member_that_is_told_no_peer_urls_keeps_them() {
+        let last = ["http://a:2380".to_owned()];
+        let listen = ("METASTORE_LISTEN_CLIENT_URLS", "http://0.0.0.0:2379");
+        let kept = settings(&[listen]).with_peer_urls(&last);
+        let changed = kept.change_to(&settings(&[listen, ("METASTORE_MAX_TXN_OPS", "5")]));
+        assert_eq!(changed.later, Vec::<&str>::new());
+        for Settings { member, listen, .. } in [&kept, &changed.settings] {
+            assert_eq!(member.advertise_peer_urls, last);
+            assert_eq!(member.advertise_client_urls, ["http://a:2379"]);
+            assert_eq!(listen.peer_urls[0].text, "http://[::]:2380");
+        }
+        let told = settings(&[("METASTORE_INITIAL_ADVERTISE_PEER_URLS", "http://b:1")]);
+        assert_eq!(told.with_peer_urls(&last).member.advertise_peer_urls, ["http://b:1"]);
+    }
+}

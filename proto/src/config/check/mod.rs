@@ -1,0 +1,6 @@
+//! Rules over the parsed settings: errors, warnings, and guards against starting on the wrong store.
+
+pub(super) mod advice;
+pub(super) mod rules;
+pub(super) mod stores;
+pub(super) mod suspects;

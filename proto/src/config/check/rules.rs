@@ -1,0 +1,253 @@
+//! Rules that concern several variables. A value that breaks one keeps both processes from starting.
+//!
+//! A rule is skipped if one of its variables is a mistake by itself: its value is only the default then.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
+
+use crate::config::finding::Mistake;
+use crate::config::settings::Settings;
+use crate::config::table::{Field, Fields};
+use crate::config::value::ListenUrl;
+use crate::config::value::parse::shown;
+use crate::config::value::urls;
+
+/// The longest path of a Unix socket in bytes, without the terminating NUL.
+const SOCKET_PATH_MAX: usize = 107;
+pub(super) const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(50);
+
+type Rule = fn(&Fields, &Settings) -> Vec<Mistake>;
+
+/// The mistakes that concern several variables. `known` names the variables that are mistakes.
+pub(crate) fn mistakes(f: &Fields, settings: &Settings, known: &[String]) -> Vec<Mistake> {
+    // The variables that a rule uses, and the rule.
+    let rules: [(&[&Field], Rule); 9] = [
+        (&[&f.initial_cluster, &f.name, &f.initial_advertise_peer_urls], initial_cluster),
+        (&[&f.admin_socket, &f.data_dir], socket_path),
+        (&[&f.initial_cluster, &f.initial_advertise_peer_urls], advertised_peers),
+        (&[&f.initial_cluster, &f.listen_peer_urls], tls_for_peers),
+        (
+            &[&f.listen_client_urls, &f.sidecar_listen, &f.listen_peer_urls, &f.initial_cluster],
+            one_listener_a_port,
+        ),
+        (&[&f.heartbeat_interval, &f.election_timeout], pace),
+        (&[&f.ballast_bytes, &f.disk_capacity_bytes], ballast_and_capacity),
+        (&[&f.observe_interval, &f.observation_max_age], observation_age),
+        (&[&f.observation_max_age, &f.liveness_window], liveness_window),
+    ];
+    let is_mistaken = |field: &&Field| known.iter().any(|it| it == field.variable.name);
+    let applicable = rules.iter().filter(|(used, _)| !used.iter().any(is_mistaken));
+    applicable.flat_map(|(_, rule)| rule(f, settings)).collect()
+}
+
+/// A list with the mistake if `is_mistake`, and otherwise an empty list.
+fn when(is_mistake: bool, mistake: impl FnOnce() -> Mistake) -> Vec<Mistake> {
+    is_mistake.then(mistake).into_iter().collect()
+}
+
+fn pace(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
+    let heartbeat = settings.raft.heartbeat_interval;
+    let election = settings.raft.election_timeout;
+    if heartbeat < Duration::from_millis(1) {
+        return vec![fields.heartbeat_interval.finding("too short", "write at least 1ms")];
+    }
+    let mistake = |reason: &str, remedy| vec![fields.election_timeout.finding(reason, remedy)];
+    if heartbeat * 5 > ELECTION_TIMEOUT_MAX {
+        let remedy = format!("write at most {}", shown(ELECTION_TIMEOUT_MAX / 5));
+        return vec![
+            fields
+                .heartbeat_interval
+                .finding("more than a fifth of the longest election timeout", remedy),
+        ];
+    }
+    if election < heartbeat * 5 {
+        let reason = "shorter than five times METASTORE_HEARTBEAT_INTERVAL";
+        return mistake(reason, format!("write at least {}", shown(heartbeat * 5)));
+    }
+    if election > ELECTION_TIMEOUT_MAX {
+        return mistake("too long", format!("write at most {}", shown(ELECTION_TIMEOUT_MAX)));
+    }
+    Vec::new()
+}
+
+fn socket_path(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
+    let len = settings.admin.socket.as_os_str().as_bytes().len();
+    if len <= SOCKET_PATH_MAX {
+        return Vec::new();
+    }
+    let limit = format!("a path of at most {SOCKET_PATH_MAX} bytes");
+    vec![if fields.admin_socket.is_given() {
+        let reason = format!("{len} bytes are too many for the path of a socket");
+        fields.admin_socket.finding(reason, format!("write {limit}"))
+    } else {
+        let reason = format!("the path of the admin socket in it would have {len} bytes");
+        fields.data_dir.finding(reason, format!("set METASTORE_ADMIN_SOCKET to {limit}"))
+    }]
+}
+
+/// Other members must be able to connect to this one.
+fn advertised_peers(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
+    if settings.member.cluster.len() == 1 {
+        return Vec::new();
+    }
+    let unreachable =
+        settings.member.advertise_peer_urls.iter().find_map(|it| urls::unreachable(it));
+    let remedy = "write a name or an address of this host, as in http://10.0.0.1:2380";
+    let given = &fields.initial_advertise_peer_urls;
+    let field = if given.is_given() { given } else { &fields.initial_cluster };
+    unreachable.map(|reason| field.finding(reason, remedy)).into_iter().collect()
+}
+
+/// If there are no other members, `advice.rs` warns of such a URL.
+fn tls_for_peers(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
+    let has_peers = settings.member.cluster.len() > 1;
+    let has_tls = settings.listen.peer_urls.iter().any(ListenUrl::has_tls);
+    when(has_peers && has_tls, || no_tls_between_members(&fields.listen_peer_urls))
+}
+
+fn no_tls_between_members(field: &Field) -> Mistake {
+    field.finding("TLS between members is not supported yet", "write http://host:port")
+}
+
+/// A place to listen on, and the variable that names it.
+struct Listener<'f> {
+    field: &'f Field,
+    text: String,
+    address: SocketAddr,
+}
+
+impl<'f> Listener<'f> {
+    fn all(field: &'f Field, url: &ListenUrl) -> Vec<Self> {
+        let listener = |address| Listener { field, text: url.text.clone(), address };
+        url.addresses().into_iter().map(listener).collect()
+    }
+}
+
+fn one_listener_a_port(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
+    let listen = &settings.listen;
+    let clients = listen.client_urls.iter();
+    let mut urls: Vec<_> =
+        clients.map(|url| Listener::all(&fields.listen_client_urls, url)).collect();
+    let address = settings.sidecar.listen;
+    let sidecar = Listener { field: &fields.sidecar_listen, text: address.to_string(), address };
+    urls.push(vec![sidecar]);
+    if settings.member.cluster.len() > 1 {
+        let given = &fields.listen_peer_urls;
+        let field = if given.is_given() { given } else { &fields.initial_cluster };
+        // Peer URLs may overlap each other: a host name may mean any address of this host.
+        urls.push(listen.peer_urls.iter().flat_map(|url| Listener::all(field, url)).collect());
+    }
+    let mut found = Vec::new();
+    for (at, later) in urls.iter().enumerate() {
+        let before = urls.iter().take(at).flatten();
+        let taken = before.flat_map(|other| later.iter().map(move |it| (other, it)));
+        if let Some((other, it)) = taken.into_iter().find(|(a, b)| overlap(a.address, b.address)) {
+            let reason = format!("{} and {} would listen on the same port", other.text, it.text);
+            found.push(it.field.finding(reason, "write another port"));
+        }
+    }
+    found
+}
+
+/// Whether only one of the two addresses can be bound. `[::]` means both families; port 0 is any free
+/// one.
+fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
+    let covers = |wide: IpAddr, narrow: IpAddr| match wide {
+        IpAddr::V6(_) => wide.is_unspecified(),
+        IpAddr::V4(any) => any == Ipv4Addr::UNSPECIFIED && narrow.is_ipv4(),
+    };
+    let (one, other) = (a.ip(), b.ip());
+    a.port() != 0
+        && a.port() == b.port()
+        && (one == other || covers(one, other) || covers(other, one))
+}
+
+fn ballast_and_capacity(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
+    let capacity = settings.store.disk_capacity_bytes;
+    when(capacity > 0 && settings.store.ballast_bytes >= capacity, || {
+        let reason = "not less than METASTORE_DISK_CAPACITY_BYTES: the store has no space";
+        fields.ballast_bytes.finding(reason, format!("write less than {}", capacity / 10))
+    })
+}
+
+fn observation_age(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
+    let interval = settings.sidecar.observe_interval;
+    when(settings.sidecar.health.observation_max_age < interval * 2, || {
+        let reason = "shorter than twice METASTORE_OBSERVE_INTERVAL: one late answer of core would \
+                      make it unready";
+        let remedy = format!("write at least {}", shown(interval * 2));
+        fields.observation_max_age.finding(reason, remedy)
+    })
+}
+
+fn liveness_window(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
+    let health = &settings.sidecar.health;
+    when(health.liveness_window <= health.observation_max_age, || {
+        let reason = "not longer than METASTORE_OBSERVATION_MAX_AGE: an old answer would have core \
+                      restarted";
+        let remedy = format!("write more than {}", shown(health.observation_max_age));
+        fields.liveness_window.finding(reason, remedy)
+    })
+}
+
+/// METASTORE_INITIAL_CLUSTER must list this member, or the member would begin a separate cluster.
+fn initial_cluster(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
+    let field = &fields.initial_cluster;
+    if !field.is_given() {
+        return Vec::new();
+    }
+    if let Err(refusal) = urls::members(field.text()) {
+        return vec![field.finding(refusal.reason, refusal.remedy)];
+    }
+    let (me, cluster) = (&settings.member, &settings.member.cluster);
+    let mut seen = BTreeSet::new();
+    let taken = cluster.iter().flat_map(|member| &member.peer_urls).find(|url| !seen.insert(*url));
+    if let Some(url) = taken {
+        let reason = format!("two members have the URL {url}");
+        return vec![field.finding(reason, "write for each member the URL at which it is reached")];
+    }
+    let mut peer_urls = cluster.iter().flat_map(|member| &member.peer_urls);
+    if cluster.len() > 1 && peer_urls.any(|url| url.starts_with("https://")) {
+        return vec![no_tls_between_members(field)];
+    }
+    if let Some(mistake) = shared_name(fields, settings) {
+        return vec![mistake];
+    }
+    let urls = &me.advertise_peer_urls;
+    let is_listed = cluster.iter().any(|it| it.name == me.name && it.peer_urls == *urls);
+    when(!is_listed, || {
+        let pairs: Vec<_> = urls.iter().map(|url| format!("{}={url}", me.name)).collect();
+        field.finding(
+            "it does not have this member with its name and its peer URLs",
+            format!("add {}, or correct METASTORE_NAME", pairs.join(",")),
+        )
+    })
+}
+
+/// Several members with the same name look like one member with several URLs, and each would begin
+/// its own cluster. So METASTORE_INITIAL_ADVERTISE_PEER_URLS must confirm that all these URLs
+/// belong to this member, as in etcd. Each member checks only its own name.
+fn shared_name(fields: &Fields, settings: &Settings) -> Option<Mistake> {
+    let (me, advertised) = (&settings.member, &fields.initial_advertise_peer_urls);
+    let listed = me.cluster.iter().find(|it| it.name == me.name && it.peer_urls.len() > 1)?;
+    let is_one_member = advertised.is_given() && me.advertise_peer_urls == listed.peer_urls;
+    (!is_one_member).then(|| {
+        let reason = format!(
+            "{} URLs have the name {}: members with the same name would not form one cluster",
+            listed.peer_urls.len(),
+            me.name
+        );
+        let remedy = format!(
+            "give each member a name of its own; if they are one member, set {}={}",
+            advertised.variable.name,
+            listed.peer_urls.join(",")
+        );
+        fields.initial_cluster.finding(reason, remedy)
+    })
+}
+
+#[cfg(test)]
+#[path = "rules_tests.rs"]
+mod tests;

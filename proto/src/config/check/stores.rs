@@ -1,0 +1,109 @@
+//! Would core begin an empty store, or open another one, where the operator means the store that
+//! exists? Compares the doubts about the settings with the disk, and writes nothing.
+
+use std::collections::VecDeque;
+use std::path::{Path, PathBuf};
+
+use crate::config::file::earlier;
+use crate::config::file::syntax::word;
+use crate::config::finding::Mistake;
+use crate::config::settings::Settings;
+use crate::config::table::DATA_DIR;
+use crate::data_dir::IDENTITY;
+
+/// The search for a misread directory reads at most 10,000 names of each directory, and 200
+/// directories. It finds nothing beyond them.
+const NAMES_MAX: usize = 10_000;
+const DIRECTORIES_MAX: usize = 200;
+
+/// The reasons not to start that depend on what the data directory has. May wait for the disk.
+pub fn wrong_store(settings: &Settings) -> Vec<Mistake> {
+    let doubts = &settings.doubts;
+    let working = std::env::current_dir().unwrap_or_default();
+    let meant = settings.member.absolute_data_dir();
+    let earlier = doubts.earlier_data_dir.as_ref().map(|path| absolute(path));
+    let earlier = earlier.filter(|path| has_store(path));
+    if doubts.is_data_dir_unknown {
+        return earlier.map(|found| left_behind(&found, None)).into_iter().collect();
+    }
+    // A user that may not look into the directory leaves the decision to core.
+    let is_empty = meant.join(IDENTITY).try_exists().is_ok_and(|exists| !exists);
+    let found = earlier
+        .filter(|path| !is_same(path, &meant))
+        .or_else(|| is_empty.then(|| misread_store(&working, &meant)).flatten());
+    let empty = doubts.findings.iter().filter(|_| is_empty).map(|doubt| Mistake {
+        reason: format!(
+            "{}, and core would begin an empty store in {}",
+            doubt.reason,
+            shown(&meant)
+        ),
+        ..doubt.clone()
+    });
+    found.map(|found| left_behind(&found, Some(&meant))).into_iter().chain(empty).collect()
+}
+
+fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
+}
+
+fn has_store(directory: &Path) -> bool {
+    directory.join(IDENTITY).exists()
+}
+
+/// One of the two may be a link to the other.
+fn is_same(one: &Path, other: &Path) -> bool {
+    one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|other| one == other))
+}
+
+/// A store that was meant to be at `meant`, from a line that has been corrected since.
+fn misread_store(working: &Path, meant: &Path) -> Option<PathBuf> {
+    let is_misread = |path: &PathBuf| {
+        path.file_name().is_some_and(|name| earlier::is_misread(&name.to_string_lossy()))
+    };
+    let places = meant.ancestors().filter(|it| *it != working).chain([working]);
+    let mut next: VecDeque<_> =
+        places.flat_map(directories).filter(is_misread).take(DIRECTORIES_MAX).collect();
+    for _ in 0..DIRECTORIES_MAX {
+        let path = next.pop_front()?;
+        if !has_store(&path) {
+            // Each slash of the path or of the comment made one more level.
+            next.extend(directories(&path).take(DIRECTORIES_MAX.saturating_sub(next.len())));
+            continue;
+        }
+        let text = path.strip_prefix(working).unwrap_or(&path).to_string_lossy();
+        if earlier::may_mean(&text, working, meant) {
+            return Some(path);
+        }
+    }
+    None
+}
+
+fn directories(parent: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let entries = parent.read_dir().into_iter().flatten().take(NAMES_MAX).flatten();
+    entries.filter(|it| it.file_type().is_ok_and(|kind| kind.is_dir())).map(|it| it.path())
+}
+
+/// `meant` is `None` if the line that names it is a mistake.
+fn left_behind(found: &Path, meant: Option<&Path>) -> Mistake {
+    let reason =
+        format!("an earlier version misread the settings, and made a store in {}", shown(found));
+    let keep = format!("to use it where it is, write {DATA_DIR}={}", shown(found));
+    let (reason, remedy) = match meant {
+        None => {
+            (reason, format!("move it to the directory that you mean, and write that path; {keep}"))
+        }
+        Some(meant) if has_store(meant) => (
+            format!("{reason}; they mean {}, which has another store", shown(meant)),
+            format!("{keep}; to use the other one, move the first away"),
+        ),
+        Some(meant) => (
+            format!("{reason}; they mean {}, where core would begin an empty one", shown(meant)),
+            format!("move the store there; {keep}"),
+        ),
+    };
+    Mistake::of_name(DATA_DIR, reason, remedy)
+}
+
+fn shown(path: &Path) -> String {
+    word(&crate::config::shown::without_url_users(&path.to_string_lossy()))
+}

@@ -1,0 +1,80 @@
+//! Settings that are probably a slip, and with which released versions started. Each is a warning
+//! for a member that has data, and a mistake where core would begin an empty store (`stores.rs`).
+
+use crate::config::effective::{Effective, Source};
+use crate::config::file::syntax;
+use crate::config::finding::Finding;
+use crate::config::settings::Settings;
+use crate::config::table::{DATA_DIR, PREFIX};
+use crate::config::variable::Variable;
+
+/// A variable that is not read, and may say where the data is.
+pub(crate) fn of_unread(name: &str, has_data_dir: bool) -> Option<Finding> {
+    let (reason, remedy) = match name {
+        "ETCD_DATA_DIR" if !has_data_dir => {
+            ("variables of etcd are not read", format!("set {DATA_DIR}"))
+        }
+        "ETCD_CONFIG_FILE" | "METASTORE_CONFIG_FILE" => (
+            "etcd's YAML file is not read, so its data directory and its TLS are not in force",
+            "write its settings as METASTORE_ variables, for example in METASTORE_ENV_FILE, and \
+             remove this one"
+                .to_owned(),
+        ),
+        _ => return None,
+    };
+    Some(Finding::of_name(name, reason, remedy))
+}
+
+/// A variable of the process that is one of ours but for its case or its hyphens.
+pub(crate) fn of_spelling(name: &str) -> Option<Finding> {
+    let ours = Variable::find(&name.to_ascii_uppercase().replace(['-', '.'], "_"))?;
+    let reason = "it is not read: names have capital letters and underscores";
+    (!name.starts_with(PREFIX))
+        .then(|| Finding::of_name(name, reason, format!("set {}", ours.name)))
+}
+
+/// The values that say which store this is. Nothing else would refuse a slip in them.
+pub(crate) fn of_values(settings: &Settings) -> Vec<Finding> {
+    let names = [DATA_DIR, "METASTORE_NAME", "METASTORE_INITIAL_CLUSTER_TOKEN"];
+    let values = settings.effective.iter().filter(|it| names.contains(&it.variable.name));
+    let own = values.filter_map(|it| {
+        let (reason, remedy) = slip(it)?;
+        Some(settings.finding(it.variable.name, reason, remedy))
+    });
+    let member = &settings.member;
+    let mut others = member.cluster.iter().filter(|it| it.name != member.name);
+    let listed = others.any(|it| it.name.contains(is_invisible)).then(|| {
+        let reason = "a name has a control character, or an invisible one";
+        settings.finding("METASTORE_INITIAL_CLUSTER", reason, "remove that character")
+    });
+    own.chain(listed).collect()
+}
+
+fn slip(value: &Effective) -> Option<(&'static str, &'static str)> {
+    let (text, is_path) = (value.text(), value.variable.name == DATA_DIR);
+    // `docker run --env-file` and systemd pass on what the settings file would drop or refuse.
+    let has_syntax = text.starts_with(['"', '\''])
+        || syntax::has_expansion(text)
+        || syntax::without_comment(text) != text;
+    if text.contains(is_invisible) {
+        Some(("it has a control character, or an invisible one", "remove that character"))
+    } else if is_path && text.starts_with(['~', '$', '%']) {
+        Some(("nothing is expanded here", "write the whole path, or ./ before such a name"))
+    } else if is_path && text.contains("://") {
+        Some(("it is a URL", "write the path of a directory"))
+    } else if value.source == Source::Process && has_syntax {
+        Some((
+            "it has quotes, a comment or a variable, and they count as a part of the value",
+            "write the value alone; if they belong to it, write it in quotes in METASTORE_ENV_FILE",
+        ))
+    } else {
+        None
+    }
+}
+
+/// Control characters, and those without width that change the direction or break the line.
+fn is_invisible(letter: char) -> bool {
+    letter.is_control()
+        || matches!(letter, '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}')
+        || matches!(letter, '\u{2060}'..='\u{2069}' | '\u{feff}')
+}

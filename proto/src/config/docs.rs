@@ -1,0 +1,235 @@
+//! The table as people read it: `docs/configuration.md` and `--help`.
+
+use std::fmt::Write;
+
+use super::table::TABLE;
+use super::table::etcd::{self, Fate};
+use super::table::retired::RETIRED;
+use super::variable::{Kind, Process, Variable};
+
+const INTRODUCTION: &str = "\
+# Configuration
+
+<!-- Generated from proto/src/environment/table.rs by `cargo run -p metastore-proto --example configuration`. -->
+
+All settings are environment variables, and all of them are optional. Core and the sidecar accept the
+whole table. Both refuse to start, with exit code 64 and a list of the mistakes (the first 20, and a
+count), if they cannot read a value or do not know a `METASTORE_` variable. A wrong `METASTORE_METRICS`, a
+wrong setting of traces while tracing is off, and wrong `METASTORE_LISTEN_PEER_URLS` of a member that is
+alone, are only warnings.
+
+* `METASTORE_ENV_FILE` names a [file](#the-settings-file) with more variables. The process environment
+  overrides the file.
+* An empty value counts as not set.
+* Durations have units: `500ms`, `10s`, `1h30m`, `1h 30m`, `0.5h`, `7d`. Sizes are bytes, or have units:
+  `64MiB` and `1.5Gi` count in powers of 1024, `2GB` and `2G` in powers of 1000.
+* As in etcd, a number without a unit may be written `4_096` or `0x1000`, and a leading 0 makes it octal.
+  Only the retention is always decimal.
+* A setting that etcd has, too, has the name of etcd's flag behind the prefix, and takes the same values.
+  The exception are URLs: core takes no Unix socket and no IPv6 zone.
+  [Below](#settings-of-etcd-that-metastore-does-not-have) are the settings that metastore does not have.
+* Variables that begin with `ETCD_` are not read. Each is a warning that names ours, or an error
+  where it [could begin an empty store](#slips-that-would-begin-an-empty-store).
+* Kubernetes sets variables such as `METASTORE_PORT` for a Service named `metastore`. They are ignored.
+* ↻: core and the sidecar take a new value over while they run. The sidecar reads the file again when
+  it has changed, and gives core its part. On SIGHUP each of the two reads the file itself. A
+  variable that is gone from the file has its default again, and a warning names both values.
+";
+
+const FILE: &str = r#"
+## The settings file
+
+The file is UTF-8 text of at most 1 MiB. Its syntax is what shells, systemd and `.env` tools agree on.
+
+```sh
+# A comment line begins with # or ;
+export METASTORE_NAME=a                # export is optional
+METASTORE_DATA_DIR="/srv/my store"     # behind a value, a comment begins with a space and #
+METASTORE_INITIAL_CLUSTER_TOKEN='$x#y' # single quotes keep each character
+```
+
+* LF, CRLF and CR end a line. In double quotes, a backslash escapes `"`, `\`, `$` and `` ` ``.
+* Of two lines for one variable the last counts, with a warning.
+* A variable of another program, such as `TZ=UTC`, has no effect and is a warning.
+
+Any other line is an error that names its number:
+
+| line | why |
+|---|---|
+| `~/store`, `$HOME/store`, `"${HOSTNAME}"`, `{{ name }}` as a value | nothing is expanded |
+| a list that goes on in the next line, with or without `\` or quotes | a value must be on one line |
+| `"a`, `"a"b`, `it's`, `a\ b`, `a; b`, `<name>` as a value | tools read it differently: put the value in quotes |
+| `metastore_name=a`, `NAME=a`, `--name=a`, `name: a`, `Environment="…"` | it is not understood |
+
+## Slips that would begin an empty store
+
+These are errors while the data directory has no store, and warnings when it has one:
+
+* `ETCD_CONFIG_FILE`, and `ETCD_DATA_DIR` without `METASTORE_DATA_DIR`.
+* `METASTORE_DATA_DIR` is not set, and the file sets nothing, leaves it empty, or has a line without effect.
+* One of our variables in small letters in the process environment.
+* A control character in the name, the data directory or the token. In the process environment also quotes,
+  a comment or a `$VARIABLE` there: systemd and `docker run --env-file` pass these on.
+* A data directory that begins with `~`, `$` or `%`.
+
+Earlier versions kept comments, `~` and `$` in a value, and so may have made a store in a directory such as
+`/srv/store  # on the SSD` or `./~/store`. Core does not start beside such a store. It names both directories:
+move the store, or write its path in single quotes.
+
+Core's first log line has the absolute data directory, the member's name, the settings file and the revision.
+If the data is not open within 2 s, that line has no revision, and the line `the data is open` has all four.
+"#;
+
+const OF_RELEASES: &str = "
+## Variables without effect
+
+Earlier versions read these. Each is a warning.
+
+| variable | what holds instead |
+|---|---|
+";
+
+const VALIDATION: &str = "
+## Check the settings
+
+`metastore-sidecar validate` reads the same environment, looks at the machine, and prints all errors
+and warnings at once. Each has the variable, its value, the reason, and what to do. It exits with 0, or
+with 64 if there is an error. The sidecar does the same when it starts. In a pod it starts first, so core
+does not start with wrong settings.
+
+* `--explain` also prints every variable, its value, and where that comes from (`default`, `environment`
+  or `file`), what each size and duration means, and how large the quota is if its variable is 0.
+  Values of unknown variables are not printed.
+* `--format json` prints one object: `valid`, `errors` and `warnings` (lists of `variable`, `value`,
+  `reason`, `remedy`), `core` (its `state`: `absent`, `silent`, `answers`, or `unknown` if this user may
+  not use its socket; and its own `warnings`), and with `--explain` the list `settings` (`variable`,
+  `value`, `source`, `at_run_time`, and for sizes and durations their `meaning`). A value that is empty, or must not
+  be printed, is `null`. Later versions may add keys, and remove none.
+* URLs with a user or a password are refused, and printed as `http://…@host:port`. Control characters
+  are printed as `\\u{1b}`.
+
+A wrong setting is always an error. A problem of the machine (for example a directory that core cannot
+write, or that has the data of another program, or a port that is taken) is an error only while core does
+not run. Core checks the limits of its own container when it starts, and warns about too few open files,
+too little memory for `METASTORE_BLOCK_CACHE_BYTES`, less than one processor, and a disk that needs more
+than 10ms to sync a write. With fewer than about 760 open files it does not start (exit code 71).
+";
+
+const OF_ETCD: &str = "
+## Settings of etcd that metastore does not have
+
+Each is a warning with this reason, with either prefix. Those marked **error** are errors, unless they
+are set to `false`: it would be unsafe to go on without them.
+
+| setting | reason |
+|---|---|
+";
+
+/// The text of `docs/configuration.md`.
+pub fn markdown() -> String {
+    let sections = [
+        (Process::Both, "Core and sidecar"),
+        (Process::Core, "Core"),
+        (Process::Sidecar, "Sidecar"),
+    ];
+    let mut text = INTRODUCTION.to_owned();
+    for (process, title) in sections {
+        text += &format!(
+            "\n## {title}\n\n| variable | type | default | meaning |\n|---|---|---|---|\n"
+        );
+        text.extend(TABLE.iter().filter(|row| row.process == process).map(markdown_row));
+    }
+    let retired = RETIRED.iter().map(|(name, instead)| format!("| `{name}` | {instead} |\n"));
+    text + FILE
+        + VALIDATION
+        + OF_RELEASES
+        + &retired.collect::<String>()
+        + OF_ETCD
+        + &etcd::SETTINGS.iter().map(markdown_row_of_etcd).collect::<String>()
+}
+
+fn markdown_row_of_etcd((fate, names): &(Fate, &str)) -> String {
+    let reason = match fate {
+        Fate::Ignored(reason) => (*reason).to_owned(),
+        Fate::Moved(to, reason) => format!("set `{to}` instead: {reason}"),
+        Fate::Refused(reason) => format!("**error**: {reason}"),
+        Fate::Missing(reason, remedy) => format!("**error**: {reason}; {remedy}"),
+        Fate::RefusedWithPeers(reason) => {
+            format!("**error** if `METASTORE_INITIAL_CLUSTER` lists other members: {reason}")
+        }
+    };
+    format!("| `{}` | {reason} |\n", names.replace(' ', "`, `"))
+}
+
+fn markdown_row(row: &Variable) -> String {
+    let default = if row.default.is_empty() { String::new() } else { format!("`{}`", row.default) };
+    let mark = if row.is_at_run_time() { " ↻" } else { "" };
+    format!("| `{}`{mark} | {} | {default} | {} |\n", row.name, row.kind.words(), row.sentence)
+}
+
+/// The variables of a process, as `--help` shows them.
+pub fn help(process: Process) -> String {
+    let mut text = "Environment variables (all optional):\n".to_owned();
+    for row in TABLE.iter().filter(|row| row.process.concerns(process)) {
+        let (name, default) = (row.name, row.default);
+        let (words, sentence) = (row.kind.words(), row.sentence.replace('`', ""));
+        writeln!(text, "\n  {name}={default}\n      {sentence} ({words})")
+            .expect("writing to a string cannot fail");
+    }
+    text
+}
+
+impl Kind {
+    /// How a value is written, in a few words.
+    fn words(self) -> String {
+        match self {
+            Self::Text => "text".to_owned(),
+            Self::Path => "path".to_owned(),
+            Self::Urls => "URLs, separated by commas".to_owned(),
+            Self::Members => "name=URL pairs, separated by commas".to_owned(),
+            Self::Address => "IP address:port".to_owned(),
+            Self::Endpoint => "host:port, or URL".to_owned(),
+            Self::Rates => "limits, separated by commas".to_owned(),
+            Self::Networks => "IP addresses and networks, separated by commas".to_owned(),
+            Self::Part => "number in a million, percentage or fraction".to_owned(),
+            Self::Bytes => "size".to_owned(),
+            Self::Share => "percentage or size".to_owned(),
+            Self::Duration => "duration".to_owned(),
+            Self::Milliseconds => "duration, or milliseconds".to_owned(),
+            Self::Count(what) => format!("number of {what}"),
+            Self::Bool => "true or false".to_owned(),
+            Self::Choice(names) => names.join(", "),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_committed_page_is_the_table() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/configuration.md");
+        let page = std::fs::read_to_string(path).unwrap();
+        assert!(
+            page == markdown(),
+            "run: cargo run -p metastore-proto --example configuration > docs/configuration.md"
+        );
+    }
+
+    #[test]
+    fn help_shows_what_concerns_the_process() {
+        let core = help(Process::Core);
+        assert!(core.contains("METASTORE_NAME=default\n"));
+        assert!(core.contains("METASTORE_ELECTION_TIMEOUT=1000ms\n"));
+        assert!(!core.contains("METASTORE_KEEP_REVISIONS"));
+        assert!(help(Process::Sidecar).contains("METASTORE_KEEP_REVISIONS=100000\n"));
+    }
+
+    #[test]
+    fn help_is_plain_text() {
+        let text = help(Process::Both);
+        assert!(!text.contains('`') && !text.contains("]("), "{text}");
+        assert!(text.contains("docs/operations.md#limits has more. (limits"), "{text}");
+    }
+}

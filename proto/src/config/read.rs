@@ -1,0 +1,223 @@
+//! From the variables of a process to settings, or to every mistake in them.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::check::advice;
+use super::check::rules;
+use super::check::suspects;
+use super::effective::{Effective, Source};
+use super::file::lines::{self, Lines};
+use super::finding::{Finding, Findings, Mistake, Warning};
+use super::settings::{Doubts, Settings};
+use super::table::unknown::{self, ETCD_PREFIX, Verdict};
+use super::table::{DATA_DIR, ENV_FILE, Fields, PREFIX, TABLE, Texts};
+use super::value::urls;
+use super::variable::Variable;
+
+/// Settings, mistakes and warnings of an environment.
+#[derive(Debug)]
+pub struct Review {
+    /// In force if there is no mistake. A variable that is a mistake has its default here.
+    pub settings: Settings,
+    pub mistakes: Vec<Mistake>,
+    pub warnings: Vec<Warning>,
+}
+
+/// The settings and their warnings, or the mistakes. The arguments are those of [`review`].
+pub fn read(
+    vars: impl IntoIterator<Item = (OsString, OsString)>,
+    file: impl Fn(&Path) -> io::Result<String>,
+) -> Result<(Settings, Vec<Warning>), Vec<Mistake>> {
+    let Review { settings, mistakes, warnings } = review(vars, file);
+    if mistakes.is_empty() { Ok((settings, warnings)) } else { Err(mistakes) }
+}
+
+/// Reads the environment of either process.
+///
+/// `vars` is the process environment. `file` reads the file that METASTORE_ENV_FILE names; the process
+/// environment overrides it. An empty value counts as not set. Passwords and the values of unknown
+/// variables are never part of a finding.
+pub fn review(
+    vars: impl IntoIterator<Item = (OsString, OsString)>,
+    file: impl Fn(&Path) -> io::Result<String>,
+) -> Review {
+    let mut environment = Environment::of_process(vars);
+    if let Some((Some(path), _)) = environment.given.get(ENV_FILE) {
+        let path = Path::new(path);
+        environment.file = lines::read(path, file(path), &mut environment.findings);
+        let variables = std::mem::take(&mut environment.file.variables);
+        environment.add_lines(variables.into_iter().map(|(name, (_, text))| (name, text)));
+    }
+    environment.judge()
+}
+
+/// Like [`read`], but `lines` replaces the file. Core uses it for the variables that the sidecar
+/// sends.
+pub fn read_with(
+    vars: impl IntoIterator<Item = (OsString, OsString)>,
+    lines: impl IntoIterator<Item = (String, String)>,
+) -> Result<(Settings, Vec<Warning>), Vec<Mistake>> {
+    let mut environment = Environment::of_process(vars);
+    environment.add_lines(lines);
+    let Review { settings, mistakes, warnings } = environment.judge();
+    if mistakes.is_empty() { Ok((settings, warnings)) } else { Err(mistakes) }
+}
+
+/// Assigns each name and value to its field of [`Fields`], with the crate `envy`.
+pub(super) fn fields(texts: impl Iterator<Item = (String, String)>) -> Fields {
+    let texts: Texts =
+        envy::prefixed(PREFIX).from_iter(texts).expect("a struct of optional texts takes any");
+    Fields::from(texts)
+}
+
+/// The value and the source of each given variable; the value is `None` if it is not UTF-8.
+type AllGiven = BTreeMap<String, (Option<String>, Source)>;
+
+/// The texts of variables of the table.
+type Known = BTreeMap<&'static str, (String, Source)>;
+
+/// What has been read so far.
+#[derive(Default)]
+struct Environment {
+    given: AllGiven,
+    file: Lines,
+    findings: Findings,
+    doubts: Vec<Finding>,
+}
+
+impl Environment {
+    /// Takes the variables whose names begin with `METASTORE_` or `ETCD_`.
+    fn of_process(vars: impl IntoIterator<Item = (OsString, OsString)>) -> Self {
+        let mut environment = Self::default();
+        for (name, text) in vars {
+            let name = name.to_string_lossy().into_owned();
+            environment.doubts.extend(suspects::of_spelling(&name));
+            add(&mut environment.given, name, text.into_string().ok(), Source::Process);
+        }
+        environment
+    }
+
+    fn add_lines(&mut self, lines: impl IntoIterator<Item = (String, String)>) {
+        for (name, text) in lines {
+            add(&mut self.given, name, Some(text), Source::File);
+        }
+    }
+
+    /// The settings, and what is wrong with them.
+    fn judge(mut self) -> Review {
+        let known = self.known();
+        let effective = TABLE.iter().map(|row| Effective::new(row, known.get(row.name))).collect();
+        let texts = known.into_iter().map(|(name, (text, _))| (name.to_owned(), text));
+        let fields = fields(texts);
+        let mut of_values = Vec::new();
+        let mut settings = Settings::parse(&fields, effective, &mut of_values);
+        // A mistaken variable has its default here, about which another finding would mislead.
+        let mut mistaken: Vec<_> = self.file.refused.iter().map(|&it| it.to_owned()).collect();
+        mistaken.extend(of_values.iter().map(|it| it.variable.clone()));
+        of_values.extend(rules::mistakes(&fields, &settings, &mistaken));
+        mistaken.extend(of_values.iter().map(|it| it.variable.clone()));
+        let is_right = |it: &Warning| {
+            !mistaken.iter().any(|name| it.variable == *name || it.reason.contains(name))
+        };
+        self.doubts.extend(suspects::of_values(&settings));
+        settings.doubts = self.doubts(&settings, is_right);
+        let harmless: Vec<_> =
+            of_values.extract_if(.., |it| is_unused(&it.variable, &settings)).collect();
+        of_values.into_iter().for_each(|mistake| self.findings.mistake(|| mistake));
+        let (mistakes, mut warnings) = self.findings.finish();
+        warnings.extend(settings.doubts.findings.iter().cloned());
+        warnings.extend(advice::warnings(&fields, &settings).into_iter().filter(is_right));
+        let without_effect =
+            |it: Mistake| Warning { reason: it.reason + ", so it has no effect", ..it };
+        warnings.extend(harmless.into_iter().map(without_effect));
+        Review { settings, mistakes, warnings }
+    }
+
+    fn doubts(&mut self, settings: &Settings, is_right: impl Fn(&Finding) -> bool) -> Doubts {
+        let source = self.given.get(DATA_DIR).map(|(_, source)| *source);
+        let lack = self.file.lacks_data_dir.take().filter(|_| source.is_none());
+        let findings = self.doubts.drain(..).chain(lack).filter(is_right).collect();
+        if source == Some(Source::Process) {
+            return Doubts { findings, ..Doubts::default() };
+        }
+        let is_data_dir_unknown = self.file.refused.contains(&DATA_DIR);
+        let default = Variable::find(DATA_DIR).map_or("", |row| row.default);
+        let earlier = self.file.earlier_data_dir.as_deref();
+        let earlier =
+            earlier.map(|text| PathBuf::from(if text.is_empty() { default } else { text }));
+        let earlier_data_dir =
+            earlier.filter(|it| is_data_dir_unknown || *it != settings.member.data_dir);
+        Doubts { findings, earlier_data_dir, is_data_dir_unknown }
+    }
+
+    fn known(&mut self) -> Known {
+        let mut known = Known::new();
+        let Self { given, findings, doubts, .. } = self;
+        let has_peers = has_peers(given);
+        for (name, (text, source)) in &*given {
+            match (Variable::find(name), text) {
+                (Some(row), Some(text)) => _ = known.insert(row.name, (text.clone(), *source)),
+                (Some(row), None) => {
+                    let reason = "the value is not valid UTF-8";
+                    findings.mistake(|| Finding::of_name(row.name, reason, "write it in UTF-8"));
+                    self.file.refused.push(row.name);
+                }
+                (None, text) => {
+                    if let Some(doubt) = suspects::of_unread(name, given.contains_key(DATA_DIR)) {
+                        doubts.push(doubt);
+                        continue;
+                    }
+                    let text = text.as_deref().unwrap_or_default();
+                    let unsafe_to_drop =
+                        unknown::other_store(name, text, |it| given.contains_key(it));
+                    match unsafe_to_drop
+                        .map_or_else(|| unknown::judge(name, text, has_peers), Verdict::Mistake)
+                    {
+                        Verdict::Silence => {}
+                        Verdict::Warning(warning) => findings.warning(warning),
+                        Verdict::Mistake(mistake) => findings.mistake(|| mistake),
+                    }
+                }
+            }
+        }
+        known
+    }
+}
+
+/// Whether etcd, or a released version, starts with any value of this variable. A wrong value is then
+/// only a warning.
+fn is_unused(variable: &str, settings: &Settings) -> bool {
+    match variable {
+        "METASTORE_METRICS" => true,
+        "METASTORE_LISTEN_PEER_URLS" => settings.member.cluster.len() == 1,
+        _ => {
+            variable.starts_with("METASTORE_DISTRIBUTED_TRACING_")
+                && !settings.traces.enable_distributed_tracing
+        }
+    }
+}
+
+/// Whether METASTORE_INITIAL_CLUSTER lists other members.
+fn has_peers(given: &AllGiven) -> bool {
+    let list = given.get("METASTORE_INITIAL_CLUSTER").and_then(|(text, _)| text.as_deref());
+    list.is_some_and(|list| urls::cluster(list).is_ok_and(|members| members.len() > 1))
+}
+
+/// Adds a variable unless it is another program's, empty, or set already.
+fn add(given: &mut AllGiven, name: String, text: Option<String>, source: Source) {
+    let text = text.map(|text| text.trim().to_owned());
+    if has_prefix(&name) && text.as_deref() != Some("") {
+        given.entry(name).or_insert((text, source));
+    }
+}
+
+fn has_prefix(name: &str) -> bool {
+    name.starts_with(PREFIX) || name.starts_with(ETCD_PREFIX)
+}
+
+#[cfg(test)]
+#[path = "read_tests.rs"]
+mod tests;

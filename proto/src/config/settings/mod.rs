@@ -1,0 +1,14 @@
+//! The parsed settings that the programs get.
+
+mod meaning;
+pub(super) mod rates;
+mod sections;
+pub(super) mod sidecar;
+pub(super) mod traces;
+
+pub(crate) use sections::TXN_OPS_MAX;
+pub use sections::{
+    AdminSettings, DEFAULT_QUOTA, Doubts, LimitSettings, ListenSettings, LogSettings,
+    MemberSettings, RaftSettings, RateSettings, Settings, StoreSettings, WarningSettings,
+    WatchSettings,
+};

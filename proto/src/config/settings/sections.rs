@@ -1,0 +1,397 @@
+//! The parsed settings: one small struct for each component that needs settings.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use ipnet::IpNet;
+
+use super::rates::{self, RateRule};
+use super::sidecar::SidecarSettings;
+use super::traces::TraceSettings;
+use crate::config::effective::{Effective, Source};
+use crate::config::finding::{Finding, Mistake};
+use crate::config::shown::shortened;
+use crate::config::table::Fields;
+use crate::config::value::parse;
+use crate::config::value::urls;
+use crate::config::value::{
+    ClusterState, ListedMember, ListenUrl, LogFormat, LogLevel, MetricsDetail, Share,
+};
+
+/// The default peer URL, as in etcd.
+const PEER_URL: &str = "http://localhost:2380";
+/// What 0 means for METASTORE_QUOTA_BACKEND_BYTES: this part of the volume, or of what the member may use of it.
+pub const DEFAULT_QUOTA: Share = Share::Part(8000);
+/// A larger request, or transaction, would not fit in memory.
+const REQUEST_BYTES_MAX: usize = 1 << 30;
+pub(crate) const TXN_OPS_MAX: usize = 1_000_000;
+/// What 0 means for METASTORE_SNAPSHOT_CATCHUP_ENTRIES, as in etcd.
+const CATCHUP_ENTRIES: u64 = 5000;
+/// What 0 means for METASTORE_WARNING_UNARY_REQUEST_DURATION, as in etcd.
+const SLOW_REQUEST: Duration = Duration::from_millis(300);
+/// What 0 means for METASTORE_WATCH_PROGRESS_NOTIFY_INTERVAL, as in etcd, and its least value.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
+const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+/// Everything that the environment says.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub member: MemberSettings,
+    pub listen: ListenSettings,
+    pub raft: RaftSettings,
+    pub store: StoreSettings,
+    pub limits: LimitSettings,
+    pub rates: RateSettings,
+    pub warnings: WarningSettings,
+    pub traces: TraceSettings,
+    pub watch: WatchSettings,
+    pub metrics: MetricsDetail,
+    pub log: LogSettings,
+    pub admin: AdminSettings,
+    pub sidecar: SidecarSettings,
+    /// The file of METASTORE_ENV_FILE, for a process that watches it for changes.
+    pub env_file: Option<PathBuf>,
+    /// Every variable with the text in force and where it comes from, in the table's order.
+    pub effective: Vec<Effective>,
+    pub doubts: Doubts,
+}
+
+/// What `check/stores.rs` compares with the disk before core starts.
+#[derive(Clone, Debug, Default)]
+pub struct Doubts {
+    /// From `check/suspects.rs`. They are among the warnings, too.
+    pub(crate) findings: Vec<Finding>,
+    /// The data directory of earlier versions with the same settings file, if it is another one now.
+    pub(crate) earlier_data_dir: Option<PathBuf>,
+    /// The line that was to set the data directory is a mistake.
+    pub(crate) is_data_dir_unknown: bool,
+}
+
+/// The name, the ids and the addresses of this member.
+#[derive(Clone, Debug)]
+pub struct MemberSettings {
+    pub name: String,
+    pub data_dir: PathBuf,
+    /// Normalised, sorted, at least one.
+    pub advertise_client_urls: Vec<String>,
+    /// Normalised, sorted, at least one. Part of the member's and the cluster's id.
+    pub advertise_peer_urls: Vec<String>,
+    /// The first members of the cluster, by name: this one, and those that METASTORE_INITIAL_CLUSTER lists.
+    pub cluster: Vec<ListedMember>,
+    /// Gives clusters with the same URLs different ids.
+    pub initial_cluster_token: String,
+    pub initial_cluster_state: ClusterState,
+    /// Makes this member the only one of its cluster, after a majority was lost for good.
+    pub force_new_cluster: bool,
+}
+
+/// How clients are served.
+#[derive(Clone, Debug)]
+pub struct ListenSettings {
+    /// At least one.
+    pub client_urls: Vec<ListenUrl>,
+    /// For other members. At least one.
+    pub peer_urls: Vec<ListenUrl>,
+    /// Threads; 0: choose from the cores.
+    pub serving_threads: usize,
+    /// HTTP/2 streams on one connection; at least 1.
+    pub max_concurrent_streams: u32,
+    /// How long requests in flight may take to finish after SIGTERM.
+    pub shutdown_grace: Duration,
+}
+
+/// Raft's timeouts, the log that it keeps, and the interval of the corruption check.
+#[derive(Clone, Debug)]
+pub struct RaftSettings {
+    /// At least 1 ms.
+    pub heartbeat_interval: Duration,
+    /// At least five heartbeats, at most 50 s.
+    pub election_timeout: Duration,
+    /// Log entries kept behind the applied index; at least 1.
+    pub snapshot_catchup_entries: u64,
+    /// How often all rows are compared; 0: never.
+    pub corrupt_check_time: Duration,
+}
+
+/// How the store uses disk and memory.
+#[derive(Clone, Debug)]
+pub struct StoreSettings {
+    /// Bytes of the file system that this member may use; 0: all.
+    pub disk_capacity_bytes: u64,
+    /// Bytes; 0: [`DEFAULT_QUOTA`]; negative: no quota.
+    pub quota_backend_bytes: i64,
+    /// At least 1: RocksDB aborts with a cache of 0.
+    pub block_cache_bytes: u64,
+    /// 0: no ballast.
+    pub ballast_bytes: u64,
+}
+
+/// The largest request.
+#[derive(Clone, Debug)]
+pub struct LimitSettings {
+    /// From 1 byte to 1 GiB.
+    pub max_request_bytes: usize,
+    /// With 0, as in etcd, every transaction with an operation is refused.
+    pub max_txn_ops: usize,
+}
+
+/// Rate limits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RateSettings {
+    pub limits: Vec<RateRule>,
+    /// Limits that count calls and refuse none.
+    pub trial: Vec<RateRule>,
+    /// How long a call waits for its turn.
+    pub wait: Duration,
+    /// Clients for which no rule holds.
+    pub exempt: Vec<IpNet>,
+}
+
+/// The durations above which core warns of slow work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WarningSettings {
+    pub unary_request_duration: Duration,
+    /// For a group of writes.
+    pub apply_duration: Duration,
+}
+
+#[derive(Clone, Debug)]
+pub struct WatchSettings {
+    /// At least 100 ms.
+    pub progress_notify_interval: Duration,
+}
+
+#[derive(Clone, Debug)]
+pub struct LogSettings {
+    pub level: LogLevel,
+    pub format: LogFormat,
+}
+
+/// The socket between core and the sidecar.
+#[derive(Clone, Debug)]
+pub struct AdminSettings {
+    /// At most 107 bytes long.
+    pub socket: PathBuf,
+}
+
+impl Settings {
+    /// A finding about a variable of the table, with the value in force.
+    pub fn finding(
+        &self,
+        variable: &str,
+        reason: impl Into<String>,
+        remedy: impl Into<String>,
+    ) -> Finding {
+        let effective = self.effective.iter().find(|it| it.variable.name == variable);
+        let value = effective.and_then(Effective::redacted).as_deref().map(shortened);
+        Finding { value, ..Finding::of_name(variable, reason, remedy) }
+    }
+
+    /// Parses each variable separately. An invalid value is added to `mistakes`, and replaced by
+    /// its default.
+    pub(crate) fn parse(
+        fields: &Fields,
+        effective: Vec<Effective>,
+        mistakes: &mut Vec<Mistake>,
+    ) -> Self {
+        let mut listen = ListenSettings::parse(fields, mistakes);
+        let capacity_bytes = fields.disk_capacity_bytes.take(mistakes, parse::bytes);
+        let member = MemberSettings::parse(fields, &listen, mistakes);
+        if listen.peer_urls.is_empty() {
+            listen.peer_urls = urls::listened_for_peers(&member.advertise_peer_urls);
+        }
+        let settings = Self {
+            member,
+            listen,
+            raft: RaftSettings::parse(fields, mistakes),
+            store: StoreSettings::parse(fields, capacity_bytes, mistakes),
+            limits: LimitSettings::parse(fields, mistakes),
+            rates: RateSettings::parse(fields, mistakes),
+            warnings: WarningSettings::parse(fields, mistakes),
+            traces: TraceSettings::parse(fields, mistakes),
+            watch: WatchSettings::parse(fields, mistakes),
+            metrics: fields.metrics.take(mistakes, MetricsDetail::parse),
+            log: LogSettings::parse(fields, mistakes),
+            admin: AdminSettings::parse(fields, mistakes),
+            sidecar: SidecarSettings::parse(fields, capacity_bytes, mistakes),
+            env_file: fields.env_file.take_optional(mistakes, parse::text).map(PathBuf::from),
+            effective,
+            doubts: Doubts::default(),
+        };
+        settings.with_computed_defaults()
+    }
+
+    /// Shows the value in force of variables whose default depends on others.
+    fn with_computed_defaults(mut self) -> Self {
+        let compaction = &self.sidecar.compaction;
+        let computed = [
+            ("METASTORE_ADMIN_SOCKET", self.admin.socket.display().to_string()),
+            ("METASTORE_CHECK_INTERVAL", parse::shown(compaction.check_interval)),
+            ("METASTORE_KEEP_REVISIONS", compaction.keep_revisions.to_string()),
+        ];
+        let defaults = self.effective.iter_mut().filter(|it| it.source == Source::Default);
+        for effective in defaults {
+            if let Some((_, text)) = computed.iter().find(|it| it.0 == effective.variable.name) {
+                effective.text.clone_from(text);
+            }
+        }
+        self
+    }
+}
+
+impl MemberSettings {
+    /// The data directory as logs and reports name it.
+    pub fn absolute_data_dir(&self) -> PathBuf {
+        std::path::absolute(&self.data_dir).unwrap_or_else(|_| self.data_dir.clone())
+    }
+
+    fn parse(fields: &Fields, listen: &ListenSettings, mistakes: &mut Vec<Mistake>) -> Self {
+        let listened = || {
+            let mut urls: Vec<_> = listen.client_urls.iter().map(|url| url.text.clone()).collect();
+            urls.sort();
+            urls
+        };
+        let name = fields.name.take(mistakes, parse::name);
+        // `check/rules.rs` reports an invalid list, so the error is ignored here.
+        let listed = urls::cluster(fields.initial_cluster.text()).unwrap_or_default();
+        let mine = listed.iter().find(|member| member.name == name);
+        let advertise_peer_urls = fields
+            .initial_advertise_peer_urls
+            .take_optional(mistakes, urls::advertised_urls)
+            .or_else(|| mine.map(|member| member.peer_urls.clone()))
+            .unwrap_or_else(|| vec![PEER_URL.to_owned()]);
+        let me = || ListedMember { name: name.clone(), peer_urls: advertise_peer_urls.clone() };
+        let told = fields
+            .advertise_client_urls
+            .take_optional(mistakes, urls::advertised_urls)
+            .unwrap_or_else(listened);
+        Self {
+            // Clients of other members must reach this one, too.
+            advertise_client_urls: match listed.len() {
+                0 | 1 => told,
+                _ => urls::without_wildcards(told, &advertise_peer_urls),
+            },
+            cluster: if listed.is_empty() { vec![me()] } else { listed },
+            name: name.clone(),
+            data_dir: fields.data_dir.take(mistakes, parse::text).into(),
+            advertise_peer_urls,
+            initial_cluster_token: fields.initial_cluster_token.take(mistakes, parse::text),
+            initial_cluster_state: fields.initial_cluster_state.take(mistakes, ClusterState::parse),
+            force_new_cluster: fields.force_new_cluster.take(mistakes, parse::boolean),
+        }
+    }
+}
+
+impl ListenSettings {
+    fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
+        Self {
+            client_urls: fields.listen_client_urls.take(mistakes, urls::listen_urls),
+            peer_urls: fields
+                .listen_peer_urls
+                .take_optional(mistakes, urls::peer_listen_urls)
+                .unwrap_or_default(),
+            serving_threads: fields.serving_threads.take(mistakes, parse::count(0..=1024)),
+            max_concurrent_streams: match fields
+                .max_concurrent_streams
+                .take(mistakes, parse::count(0..=u32::MAX))
+            {
+                0 => u32::MAX,
+                streams => streams,
+            },
+            shutdown_grace: fields.shutdown_grace.take(mistakes, parse::duration),
+        }
+    }
+}
+
+impl RaftSettings {
+    fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
+        Self {
+            heartbeat_interval: fields.heartbeat_interval.take(mistakes, parse::milliseconds),
+            election_timeout: fields.election_timeout.take(mistakes, parse::milliseconds),
+            corrupt_check_time: fields.corrupt_check_time.take(mistakes, parse::signed_duration),
+            snapshot_catchup_entries: match fields
+                .snapshot_catchup_entries
+                .take(mistakes, parse::count(0..=u64::MAX))
+            {
+                0 => CATCHUP_ENTRIES,
+                entries => entries,
+            },
+        }
+    }
+}
+
+impl StoreSettings {
+    fn parse(fields: &Fields, capacity_bytes: u64, mistakes: &mut Vec<Mistake>) -> Self {
+        Self {
+            disk_capacity_bytes: capacity_bytes,
+            quota_backend_bytes: fields.quota_backend_bytes.take(mistakes, parse::signed_bytes),
+            block_cache_bytes: fields.block_cache_bytes.take(mistakes, parse::bytes).max(1),
+            ballast_bytes: fields.ballast_bytes.take(mistakes, parse::bytes),
+        }
+    }
+}
+
+impl LimitSettings {
+    fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
+        let request_bytes = fields.max_request_bytes.take(mistakes, parse::positive_bytes);
+        let txn_ops = fields.max_txn_ops.take(mistakes, parse::count(0..=usize::MAX));
+        Self {
+            max_request_bytes: usize::try_from(request_bytes)
+                .unwrap_or(usize::MAX)
+                .min(REQUEST_BYTES_MAX),
+            max_txn_ops: txn_ops.min(TXN_OPS_MAX),
+        }
+    }
+}
+
+impl RateSettings {
+    fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
+        Self {
+            limits: rates::rules(&fields.rate_limits, mistakes),
+            trial: rates::rules(&fields.rate_limits_trial, mistakes),
+            wait: fields.rate_limit_wait.take(mistakes, parse::duration),
+            exempt: rates::networks(&fields.rate_limit_exempt, mistakes),
+        }
+    }
+}
+
+impl WarningSettings {
+    fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
+        let unary = fields.warning_unary_request_duration.take(mistakes, parse::signed_duration);
+        Self {
+            unary_request_duration: if unary.is_zero() { SLOW_REQUEST } else { unary },
+            apply_duration: fields.warning_apply_duration.take(mistakes, parse::signed_duration),
+        }
+    }
+}
+
+impl WatchSettings {
+    fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
+        let interval = fields.watch_progress_notify_interval.take(mistakes, parse::signed_duration);
+        Self {
+            progress_notify_interval: match interval {
+                Duration::ZERO => PROGRESS_INTERVAL,
+                interval => interval.max(PROGRESS_INTERVAL_MIN),
+            },
+        }
+    }
+}
+
+impl LogSettings {
+    fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
+        Self {
+            level: fields.log_level.take(mistakes, LogLevel::parse),
+            format: fields.log_format.take(mistakes, LogFormat::parse),
+        }
+    }
+}
+
+impl AdminSettings {
+    fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
+        let given = fields.admin_socket.take_optional(mistakes, parse::text).map(PathBuf::from);
+        Self {
+            socket: given
+                .unwrap_or_else(|| PathBuf::from(fields.data_dir.text()).join("admin.sock")),
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Makes texts from the environment safe to print: without control characters for the terminal, and
+//! without passwords. Everything that prints a variable, its value or a finding uses this.
+
+use serde::{Serialize, Serializer};
+
+use super::value::urls;
+use super::variable::{Kind, Variable};
+
+/// The text with control characters and other invisible ones escaped as in Rust: `\u{1b}`. A line stays
+/// one line.
+pub fn harmless(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for letter in text.chars() {
+        if shows(letter) {
+            shown.push(letter);
+        } else {
+            shown.extend(letter.escape_debug());
+        }
+    }
+    shown
+}
+
+/// A JSON document with the same values, in which invisible characters are escaped as JSON allows it:
+/// `\u009b`.
+pub fn harmless_json(document: &str) -> String {
+    let mut shown = String::with_capacity(document.len());
+    for letter in document.chars() {
+        match letter {
+            // JSON allows these only between texts.
+            '\n' => shown.push('\n'),
+            '\r' | '\t' => shown.push(' '),
+            letter if shows(letter) => shown.push(letter),
+            letter => {
+                for unit in letter.encode_utf16(&mut [0; 2]) {
+                    shown.push_str(&format!("\\u{unit:04x}"));
+                }
+            }
+        }
+    }
+    shown
+}
+
+/// Whether a character is visible, and controls nothing.
+fn shows(letter: char) -> bool {
+    matches!(letter, '"' | '\'' | '\\') || letter.escape_debug().len() == 1
+}
+
+/// Serializes a text after [`harmless`]. JSON's own escaping is not enough: it leaves some control
+/// characters as they are, and a tool such as `jq -r` unescapes the others.
+pub(super) fn serialize<S: Serializer>(
+    text: impl AsRef<str>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&harmless(text.as_ref()))
+}
+
+pub(super) fn serialize_optional<S: Serializer>(
+    text: &Option<String>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    text.as_deref().map(harmless).serialize(serializer)
+}
+
+/// The beginning of a value that is too long for a message.
+pub(super) fn shortened(text: &str) -> String {
+    const LETTERS_MAX: usize = 1000;
+    match text.char_indices().nth(LETTERS_MAX).and_then(|(end, _)| text.get(..end)) {
+        Some(beginning) => format!("{beginning}…"),
+        None => text.to_owned(),
+    }
+}
+
+/// The text of a variable without the users, passwords and queries of its URLs, as
+/// `http://…@host:2379`. A URL may be malformed, or in a variable that takes none: so all before the
+/// last `@` is left out, unless the `@` is known to be part of a name.
+pub(super) fn without_users(variable: &Variable, text: &str) -> String {
+    let has_only_names =
+        |members: Vec<(String, String)>| members.iter().all(|(name, _)| !name.contains(':'));
+    match variable.kind {
+        Kind::Text | Kind::Path => without_url_users(text),
+        Kind::Members if urls::members(text).is_ok_and(has_only_names) => text.to_owned(),
+        _ => without_secrets(text),
+    }
+}
+
+/// The same for a name or a path, in which an `@` is usual. It counts only behind a colon.
+pub(super) fn without_url_users(text: &str) -> String {
+    let has_password = text.rsplit_once('@').is_some_and(|(before, _)| before.contains(':'));
+    if has_password || text.contains("://") { without_secrets(text) } else { text.to_owned() }
+}
+
+fn without_secrets(text: &str) -> String {
+    let text = match text.rsplit_once('@') {
+        Some((before, after)) => format!("{}…@{after}", scheme(before)),
+        None => text.to_owned(),
+    };
+    match text.split_once('?') {
+        Some((before, query)) if query.contains('=') => format!("{before}?…"),
+        Some(_) | None => text,
+    }
+}
+
+/// The leading `http://` or `https://`, or nothing. Everything after it may belong to a password,
+/// which may hold commas and slashes, too.
+fn scheme(text: &str) -> &'static str {
+    let begins = |scheme: &&str| {
+        text.get(..scheme.len()).is_some_and(|begin| begin.eq_ignore_ascii_case(scheme))
+    };
+    ["http://", "https://"].into_iter().find(begins).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn control_characters_are_escaped_and_the_rest_is_not() {
+        for (text, expected) in [
+            ("METASTORE_\u{1b}[2J", "METASTORE_\\u{1b}[2J"),
+            ("one\nerror: two\r\t\u{7f}", "one\\nerror: two\\r\\t\\u{7f}"),
+            ("\u{9b}2J", "\\u{9b}2J"),
+            ("a\u{202e}b\u{200b}\u{2028}", "a\\u{202e}b\\u{200b}\\u{2028}"),
+            ("it's \"C:\\x\" – ä 🦀", "it's \"C:\\x\" – ä 🦀"),
+        ] {
+            assert_eq!(harmless(text), expected);
+        }
+    }
+
+    #[test]
+    fn a_json_document_keeps_its_values() {
+        for (document, expected) in [
+            ("{\r\n\t\"a\": \"\\u001b\\n\"}\n", "{ \n \"a\": \"\\u001b\\n\"}\n"),
+            ("[\"\u{7f}\u{9b}\u{202e}\"]", "[\"\\u007f\\u009b\\u202e\"]"),
+            ("[\"\u{e0001} – ä 🦀\"]", "[\"\\udb40\\udc01 – ä 🦀\"]"),
+        ] {
+            assert_eq!(harmless_json(document), expected);
+        }
+    }
+
+    #[test]
+    fn no_part_of_a_password_is_left() {
+        let urls = "METASTORE_LISTEN_CLIENT_URLS";
+        let members = "METASTORE_INITIAL_CLUSTER";
+        for (name, text, expected) in [
+            (urls, "http://user:secret@0.0.0.0:2379", "http://…@0.0.0.0:2379"),
+            (urls, "HTTPS://user:secret@a:1", "https://…@a:1"),
+            (urls, "user:secret@a:1", "…@a:1"),
+            (urls, "http://u:se,cr@e/t@a:1", "http://…@a:1"),
+            (urls, "http://u:secret@a:1,http://u:secret@b:2", "http://…@b:2"),
+            (urls, "u:secret@a:1,http://b:2", "…@a:1,http://b:2"),
+            (urls, "http://a:1,http://b:2", "http://a:1,http://b:2"),
+            ("METASTORE_SIDECAR_LISTEN", "u:secret@[::]:2381", "…@[::]:2381"),
+            ("METASTORE_DISTRIBUTED_TRACING_ADDRESS", "https://u:secret@h:1", "https://…@h:1"),
+            (members, "a=http://u:secret@b:1", "…@b:1"),
+            (members, "a=http://u:se,cret@b:1", "…@b:1"),
+            (members, "http://u:secret@h:1/?a=b", "http://…@h:1/?…"),
+            (members, "a=http://h:1,http://u:secret@h:2/?t=5s", "…@h:2/?…"),
+            (members, "u:secret@h:1=a", "…@h:1=a"),
+            (members, "u:secret@h=http://h:1", "…@h=http://h:1"),
+            (members, "a=http://u:se,cret@h:1?a", "…@h:1?a"),
+            (urls, "http://h:1/?password=secret", "http://h:1/?…"),
+            ("METASTORE_MAX_TXN_OPS", "http://u:secret@h", "http://…@h"),
+            ("METASTORE_ENV_FILE", "https://u:secret@h/a", "https://…@h/a"),
+            (members, "a@b=http://c:1,a@b=http://c:2", "a@b=http://c:1,a@b=http://c:2"),
+            ("METASTORE_DATA_DIR", "/data@home", "/data@home"),
+        ] {
+            let variable = Variable::find(name).unwrap();
+            assert_eq!(without_users(variable, text), expected);
+        }
+    }
+}

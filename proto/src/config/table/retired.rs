@@ -1,0 +1,30 @@
+//! Variables of released versions that have no effect any more. Each is a warning, never a mistake.
+
+/// Each name, and what holds instead.
+pub(crate) const RETIRED: &[(&str, &str)] = &[
+    (
+        "METASTORE_DISK_GUARD",
+        "core itself always raises the alarm NOSPACE when the disk is low, and clears it later",
+    ),
+    (
+        "METASTORE_DISK_LOW_FREE",
+        "core refuses writes when less than a tenth of the volume is free (at least 128MiB or 40 %, at \
+         most 1GiB); METASTORE_QUOTA_BACKEND_BYTES and METASTORE_DISK_CAPACITY_BYTES limit the store \
+         earlier",
+    ),
+    (
+        "METASTORE_DISK_CLEAR_FREE",
+        "core clears the alarm NOSPACE when one and a half times the space that it keeps free is free",
+    ),
+    ("METASTORE_DISK_CLEAR_AFTER", "core clears the alarm NOSPACE as soon as there is space again"),
+    (
+        "METASTORE_DISK_FLOOR_FREE",
+        "core keeps the space for deletes free by itself, and frees METASTORE_BALLAST_BYTES when the \
+         disk is full",
+    ),
+];
+
+/// What holds instead of this variable, if it is a retired one.
+pub(crate) fn instead(name: &str) -> Option<&'static str> {
+    RETIRED.iter().find(|(retired, _)| *retired == name).map(|(_, instead)| *instead)
+}

@@ -1,0 +1,137 @@
+//! What to say of a variable with our prefix, or with etcd's, that is not in the table.
+
+use super::etcd::{self, Fate};
+use super::retired;
+use super::variables::{PREFIX, TABLE};
+use crate::config::finding::{Finding, Mistake, Warning};
+use crate::config::value::parse;
+use crate::config::value::urls;
+use crate::config::variable::Variable;
+
+/// The beginning of all of etcd's variables.
+pub(crate) const ETCD_PREFIX: &str = "ETCD_";
+/// The prefix of etcd's former experimental flags.
+const EXPERIMENTAL: &str = "EXPERIMENTAL_";
+
+/// The longest name of a Service, and of one of its ports (DNS labels).
+const LABEL_MAX: usize = 63;
+const PORT_OF_SERVICE: &str = "_SERVICE_PORT_";
+/// The longest name that Kubernetes sets: `<Service>_SERVICE_PORT_<port>`. A longer name is not compared
+/// with the table. In characters.
+const NAME_MAX: usize = LABEL_MAX + PORT_OF_SERVICE.len() + LABEL_MAX;
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// No message: Kubernetes set the variable for a Service.
+    Silence,
+    Warning(Warning),
+    Mistake(Mistake),
+}
+
+/// Decides whether a variable that is not in the table is an error, a warning, or ignored. No
+/// message contains the value, which may be a secret. `has_peers`: there are other members.
+pub(crate) fn judge(name: &str, text: &str, has_peers: bool) -> Verdict {
+    let unknown = "there is no such variable";
+    if name.chars().count() > NAME_MAX {
+        let beginning: String = name.chars().take(NAME_MAX).collect();
+        return Verdict::Mistake(Finding::of_name(format!("{beginning}…"), unknown, "remove it"));
+    }
+    if is_service_link(name, text) {
+        return Verdict::Silence;
+    }
+    if let Some(instead) = retired::instead(name) {
+        let reason = format!("it has no effect any more: {instead}");
+        return Verdict::Warning(Finding::of_name(name, reason, "remove it"));
+    }
+    let of_etcd = name.strip_prefix(ETCD_PREFIX);
+    let setting = match of_etcd {
+        Some(setting) => setting.strip_prefix(EXPERIMENTAL).unwrap_or(setting),
+        None => name.strip_prefix(PREFIX).unwrap_or(name),
+    };
+    if let Some(ours) = of_etcd.and_then(|_| Variable::find(&format!("{PREFIX}{setting}"))) {
+        let reason = "variables of etcd are not read";
+        return Verdict::Warning(Finding::of_name(name, reason, format!("set {}", ours.name)));
+    }
+    let (reason, remedy) = match etcd::fate(setting) {
+        Some(Fate::Ignored(reason)) => (reason, "remove it".to_owned()),
+        Some(Fate::Moved(to, reason)) => (reason, format!("set {to} instead")),
+        Some(_) if parse::boolean(text) == Ok(false) && !setting.contains("PASSWORD") => {
+            ("this is off in any case", "remove it".to_owned())
+        }
+        Some(Fate::RefusedWithPeers(reason)) if !has_peers => (reason, "remove it".to_owned()),
+        Some(Fate::Refused(reason) | Fate::RefusedWithPeers(reason)) => {
+            let remedy = "remove it if that is acceptable, and restrict access to the ports";
+            return Verdict::Mistake(Finding::of_name(name, reason, remedy));
+        }
+        Some(Fate::Missing(reason, remedy)) => {
+            return Verdict::Mistake(Finding::of_name(name, reason, remedy));
+        }
+        None if of_etcd.is_some() => ("metastore has no such setting", "remove it".to_owned()),
+        None => {
+            let remedy = nearest(name).map(|nearest| format!("did you mean {nearest}?"));
+            let remedy = remedy.unwrap_or_else(|| "remove it".to_owned());
+            return Verdict::Mistake(Finding::of_name(name, unknown, remedy));
+        }
+    };
+    Verdict::Warning(Finding::of_name(name, reason, remedy))
+}
+
+/// A variable of etcd which says that there is data elsewhere. Core would begin an empty store beside
+/// that data, so this is an error until `is_set` holds for metastore's variable of the same meaning.
+pub(crate) fn other_store(
+    name: &str,
+    text: &str,
+    is_set: impl Fn(&str) -> bool,
+) -> Option<Mistake> {
+    let setting = name.strip_prefix(ETCD_PREFIX)?;
+    let is_elsewhere = match setting {
+        "INITIAL_CLUSTER_STATE" => text == "existing",
+        "INITIAL_CLUSTER" => urls::cluster(text).is_ok_and(|members| members.len() > 1),
+        _ => false,
+    };
+    let ours = format!("{PREFIX}{setting}");
+    let reason = "variables of etcd are not read, so core could begin an empty store of its own";
+    (is_elsewhere && !is_set(&ours)).then(|| Finding::of_name(name, reason, format!("set {ours}")))
+}
+
+/// Whether Kubernetes set the variable for a Service whose name begins with `metastore` or `etcd`.
+///
+/// For a Service `metastore`: METASTORE_SERVICE_HOST, METASTORE_SERVICE_PORT,
+/// METASTORE_SERVICE_PORT_CLIENT, METASTORE_PORT, METASTORE_PORT_2379_TCP and
+/// METASTORE_PORT_2379_TCP_ADDR (_PORT, _PROTO); for `metastore-client` the same, longer.
+fn is_service_link(name: &str, text: &str) -> bool {
+    let is_url = ["tcp://", "udp://", "sctp://"].iter().any(|scheme| text.starts_with(scheme));
+    name.ends_with("_SERVICE_HOST")
+        || name.ends_with("_SERVICE_PORT")
+        || name.contains(PORT_OF_SERVICE)
+        || (name.ends_with("_PORT") && is_url)
+        || name.match_indices("_PORT_").any(|(at, found)| {
+            let tail = name.get(at + found.len()..).unwrap_or_default();
+            is_numbered_port(tail)
+        })
+}
+
+/// `2379_TCP`, `2379_TCP_ADDR`, ….
+fn is_numbered_port(tail: &str) -> bool {
+    let mut words = tail.split('_');
+    let number = words.next().unwrap_or_default();
+    let protocol = words.next().unwrap_or_default();
+    parse::is_whole_number(number)
+        && ["TCP", "UDP", "SCTP"].contains(&protocol)
+        && words.next().is_none_or(|detail| ["PROTO", "PORT", "ADDR"].contains(&detail))
+        && words.next().is_none()
+}
+
+/// The variable that differs least from a misspelt name, by at most a quarter of its letters.
+pub(crate) fn nearest(name: &str) -> Option<&'static str> {
+    let typed = name.to_uppercase().replace(EXPERIMENTAL, "");
+    let most = (typed.len().saturating_sub(PREFIX.len()) / 4).max(1);
+    // Comparing the lengths first keeps a file of many unknown names quick to judge.
+    let similar = TABLE.iter().filter(|row| row.name.len().abs_diff(typed.len()) <= most);
+    let distances = similar.map(|row| (strsim::damerau_levenshtein(&typed, row.name), row.name));
+    distances.filter(|(distance, _)| *distance <= most).min().map(|(_, nearest)| nearest)
+}
+
+#[cfg(test)]
+#[path = "unknown_tests.rs"]
+mod tests;

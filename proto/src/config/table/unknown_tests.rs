@@ -1,0 +1,156 @@
+use super::*;
+
+fn said(name: &str, text: &str) -> String {
+    match judge(name, text, false) {
+        Verdict::Silence => String::new(),
+        Verdict::Warning(found) => format!("warning: {found}"),
+        Verdict::Mistake(found) => format!("error: {found}"),
+    }
+}
+
+/// All that Kubernetes sets for a Service with two ports, of which one has a name.
+fn links_of(service: &str) -> Vec<(String, String)> {
+    let prefix = service.to_uppercase().replace('-', "_");
+    let mut links = vec![
+        (format!("{prefix}_SERVICE_HOST"), "10.0.0.1".to_owned()),
+        (format!("{prefix}_SERVICE_PORT"), "2379".to_owned()),
+        (format!("{prefix}_SERVICE_PORT_CLIENT"), "2379".to_owned()),
+        (format!("{prefix}_SERVICE_PORT_PROBE_2"), "2381".to_owned()),
+        (format!("{prefix}_PORT"), "tcp://10.0.0.1:2379".to_owned()),
+    ];
+    for (port, protocol) in [(2379, "TCP"), (2381, "TCP"), (53, "UDP"), (54, "SCTP")] {
+        let url = format!("{}://10.0.0.1:{port}", protocol.to_lowercase());
+        let name = format!("{prefix}_PORT_{port}_{protocol}");
+        links.push((format!("{name}_PROTO"), protocol.to_lowercase()));
+        links.push((format!("{name}_PORT"), port.to_string()));
+        links.push((format!("{name}_ADDR"), "10.0.0.1".to_owned()));
+        links.push((name, url));
+    }
+    links
+}
+
+#[test]
+fn links_to_services_are_no_mistake() {
+    let longest = format!("metastore-{}", "s".repeat(LABEL_MAX - "metastore-".len()));
+    for service in ["metastore", "metastore-headless", "metastore-0", "etcd", &longest] {
+        for (name, text) in links_of(service) {
+            assert_eq!(judge(&name, &text, false), Verdict::Silence, "{name}={text}");
+        }
+    }
+    let service = longest.to_uppercase().replace('-', "_");
+    let longest = format!("{service}_SERVICE_PORT_{}", "P".repeat(LABEL_MAX));
+    assert_eq!((longest.len(), judge(&longest, "2379", false)), (140, Verdict::Silence));
+}
+
+#[test]
+fn a_name_that_is_too_long_for_kubernetes_is_cut() {
+    let name = format!("METASTORE_SERVICE_PORT_{}", "P".repeat(NAME_MAX));
+    let Verdict::Mistake(mistake) = judge(&name, "", false) else { panic!("{name}") };
+    assert_eq!(mistake.variable.chars().count(), NAME_MAX + 1);
+    assert!(mistake.variable.ends_with("P…") && mistake.remedy == "remove it");
+}
+
+#[test]
+fn the_links_of_other_releases_are_not_looked_at() {
+    use std::ffi::OsString;
+
+    let others = ["my-metastore", "my-metastore-headless", "postgres"];
+    let vars = others.into_iter().flat_map(links_of);
+    let vars = vars.map(|(name, text)| (OsString::from(name), OsString::from(text)));
+    let review = crate::config::review(vars, |_| unreachable!("no file is named"));
+    assert!(review.mistakes.is_empty() && review.warnings.is_empty(), "{review:?}");
+}
+
+#[test]
+fn what_only_resembles_a_service_link_is_unknown() {
+    for (name, text) in [
+        ("METASTORE_PORT", "2379"),
+        ("METASTORE_PORT_X_TCP", "1"),
+        ("METASTORE_PORT_2379_TCP_ADDR_X", "1"),
+        ("METASTORE_PORT_2379_SSH", "1"),
+        ("METASTORE_PORT_2379", "1"),
+        ("METASTORE_SERVICE", "1"),
+    ] {
+        assert!(matches!(judge(name, text, false), Verdict::Mistake(_)), "{name}");
+    }
+}
+
+#[test]
+fn a_misspelt_name_has_a_proposal_if_it_resembles_any() {
+    for (name, remedy) in [
+        ("METASTORE_KEEP_REVISION", "did you mean METASTORE_KEEP_REVISIONS?"),
+        ("METASTORE_ELECTION_TIMOUT", "did you mean METASTORE_ELECTION_TIMEOUT?"),
+        ("METASTORE_Name", "did you mean METASTORE_NAME?"),
+        ("METASTORE_DREAMS_PER_NIGHT", "remove it"),
+        ("METASTORE_", "remove it"),
+    ] {
+        let expected = format!("error: {name}: there is no such variable; {remedy}");
+        assert_eq!(said(name, "hunter2"), expected, "the value may be a secret");
+    }
+}
+
+#[test]
+fn both_prefixes_have_the_same_answer() {
+    let remove = "remove it if that is acceptable, and restrict access to the ports";
+    for (setting, text, answer) in [
+        ("WAL_DIR", "/wal", "warning: the log is in the data directory; remove it".to_owned()),
+        (
+            "LISTEN_METRICS_URLS",
+            "http://localhost:2381",
+            "warning: the sidecar serves metrics and health checks; set METASTORE_SIDECAR_LISTEN \
+             instead"
+                .to_owned(),
+        ),
+        ("AUTO_TLS", "false", "warning: this is off in any case; remove it".to_owned()),
+        (
+            "AUTO_TLS",
+            "true",
+            format!(
+                "error: TLS is not supported yet: clients would be served in plain text; {remove}"
+            ),
+        ),
+        (
+            "ROOT_PASSWORD",
+            "hunter2",
+            format!(
+                "error: passwords are not supported yet: every client could read and write all \
+                 keys; {remove}"
+            ),
+        ),
+    ] {
+        let (kind, rest) = answer.split_once(' ').unwrap();
+        for prefix in [PREFIX, ETCD_PREFIX] {
+            let name = format!("{prefix}{setting}");
+            assert_eq!(said(&name, text), format!("{kind} {name}: {rest}"));
+        }
+    }
+}
+
+#[test]
+fn a_variable_of_etcd_is_a_warning_that_names_ours() {
+    for (name, expected) in [
+        ("ETCD_NAME", "variables of etcd are not read; set METASTORE_NAME"),
+        (
+            "ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL",
+            "variables of etcd are not read; set METASTORE_WATCH_PROGRESS_NOTIFY_INTERVAL",
+        ),
+        ("ETCD_DREAMS", "metastore has no such setting; remove it"),
+    ] {
+        assert_eq!(said(name, "hunter2"), format!("warning: {name}: {expected}"));
+    }
+}
+
+#[test]
+fn a_password_is_not_off_because_of_its_text() {
+    assert!(said("ETCD_ROOT_PASSWORD", "no").starts_with("error: "));
+}
+
+#[test]
+fn the_cluster_of_etcd_is_an_error_until_ours_is_set() {
+    let listed = "a=http://a:2380,b=http://b:2380";
+    for (setting, text) in [("INITIAL_CLUSTER", listed), ("INITIAL_CLUSTER_STATE", "existing")] {
+        let (name, ours) = (format!("{ETCD_PREFIX}{setting}"), format!("{PREFIX}{setting}"));
+        assert_eq!(other_store(&name, text, |_| false).unwrap().remedy, format!("set {ours}"));
+        assert_eq!(other_store(&name, text, |name| name == ours), None);
+    }
+}

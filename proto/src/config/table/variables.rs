@@ -1,0 +1,386 @@
+//! Every variable, once: the table, and the struct that envy fills from it.
+//!
+//! Names after the prefix are etcd's flag names where etcd has the same setting.
+
+use serde::Deserialize;
+
+use crate::config::finding::{Finding, Mistake};
+use crate::config::shown::{shortened, without_users};
+use crate::config::value::parse::{Parsed, Refusal};
+use crate::config::value::{
+    ClusterState, CompactionMode, LogFormat, LogLevel, MetricsDetail, ReadinessMode,
+};
+use crate::config::variable::{Kind, Process, Variable};
+
+/// The beginning of all our variables.
+pub(crate) const PREFIX: &str = "METASTORE_";
+pub(crate) const DATA_DIR: &str = "METASTORE_DATA_DIR";
+pub(crate) const ENV_FILE: &str = "METASTORE_ENV_FILE";
+
+/// The variables that a process takes over while it runs: when METASTORE_ENV_FILE has changed, or on SIGHUP.
+pub(super) const AT_RUN_TIME: &[&str] = &[
+    "METASTORE_LOG_LEVEL",
+    "METASTORE_DISK_CAPACITY_BYTES",
+    "METASTORE_QUOTA_BACKEND_BYTES",
+    "METASTORE_MAX_REQUEST_BYTES",
+    "METASTORE_MAX_TXN_OPS",
+    "METASTORE_RATE_LIMITS",
+    "METASTORE_RATE_LIMITS_TRIAL",
+    "METASTORE_RATE_LIMIT_WAIT",
+    "METASTORE_RATE_LIMIT_EXEMPT",
+    "METASTORE_WARNING_UNARY_REQUEST_DURATION",
+    "METASTORE_WARNING_APPLY_DURATION",
+    "METASTORE_ENABLE_DISTRIBUTED_TRACING",
+    "METASTORE_DISTRIBUTED_TRACING_ADDRESS",
+    "METASTORE_DISTRIBUTED_TRACING_SERVICE_NAME",
+    "METASTORE_DISTRIBUTED_TRACING_INSTANCE_ID",
+    "METASTORE_DISTRIBUTED_TRACING_SAMPLING_RATE",
+    "METASTORE_AUTO_COMPACT",
+    "METASTORE_KEEP_REVISIONS",
+    "METASTORE_KEEP_DURATION",
+    "METASTORE_AUTO_COMPACTION_MODE",
+    "METASTORE_AUTO_COMPACTION_RETENTION",
+    "METASTORE_CHECK_INTERVAL",
+    "METASTORE_OBSERVATION_MAX_AGE",
+    "METASTORE_LIVENESS_WINDOW",
+    "METASTORE_READINESS_MODE",
+    "METASTORE_PROBE_FAILURES",
+    "METASTORE_PROBE_SUCCESSES",
+    "METASTORE_DISK_WARN_FREE",
+];
+
+impl Variable {
+    /// Whether a new value is taken over without a restart.
+    pub fn is_at_run_time(&self) -> bool {
+        AT_RUN_TIME.contains(&self.name)
+    }
+
+    /// The variable of this name, in upper case and with the prefix.
+    pub fn find(name: &str) -> Option<&'static Self> {
+        TABLE.iter().find(|variable| variable.name == name)
+    }
+}
+
+/// A variable with the text that was given for it.
+#[derive(Debug)]
+pub(crate) struct Field {
+    pub(crate) variable: Variable,
+    text: Option<String>,
+}
+
+impl Field {
+    /// The given text or the default.
+    pub(crate) fn text(&self) -> &str {
+        self.text.as_deref().unwrap_or(self.variable.default)
+    }
+
+    /// Whether it was set.
+    pub(crate) fn is_given(&self) -> bool {
+        self.text.is_some()
+    }
+
+    /// Parses the value. If it is invalid, records the mistake and returns the default, so that the
+    /// remaining variables are checked too.
+    pub(crate) fn take<T>(
+        &self,
+        mistakes: &mut Vec<Mistake>,
+        parse: impl Fn(&str) -> Parsed<T>,
+    ) -> T {
+        parse(self.text()).unwrap_or_else(|refusal| {
+            mistakes.push(self.refused(refusal));
+            parse(self.variable.default).expect("the defaults of the table are valid (tested)")
+        })
+    }
+
+    /// The value, or `None` where the text is empty or a mistake.
+    pub(crate) fn take_optional<T>(
+        &self,
+        mistakes: &mut Vec<Mistake>,
+        parse: impl Fn(&str) -> Parsed<T>,
+    ) -> Option<T> {
+        if self.text().is_empty() {
+            return None;
+        }
+        parse(self.text()).map_err(|refusal| mistakes.push(self.refused(refusal))).ok()
+    }
+
+    fn refused(&self, refusal: Refusal) -> Mistake {
+        self.finding(refusal.reason, refusal.remedy)
+    }
+
+    /// A mistake or a warning about this variable, with the value in force.
+    pub(crate) fn finding(&self, reason: impl Into<String>, remedy: impl Into<String>) -> Finding {
+        Finding {
+            variable: self.variable.name.to_owned(),
+            value: Some(shortened(&without_users(&self.variable, self.text()))),
+            reason: reason.into(),
+            remedy: remedy.into(),
+        }
+    }
+}
+
+/// Makes [`TABLE`], [`Texts`] and [`Fields`] from one row per variable. A field's name is the
+/// variable's name in lower case, without the prefix: `envy` matches them that way.
+macro_rules! variables {
+    ( $(
+        $field:ident $name:literal $process:ident $kind:ident $(($about:expr))? = $default:literal
+        $sentence:literal
+    )+ ) => {
+        /// Every variable, in the order of the documentation.
+        pub static TABLE: &[Variable] = &[ $( Fields::$field($name), )+ ];
+
+        /// The struct that `envy` fills. The fields are strings, because with typed fields `envy`
+        /// would stop at the first invalid value.
+        #[derive(Debug, Default, Deserialize)]
+        pub(crate) struct Texts { $( $field: Option<String>, )+ }
+
+        /// All variables with their texts.
+        #[derive(Debug)]
+        pub(crate) struct Fields { $( pub(crate) $field: Field, )+ }
+
+        impl Fields {
+            $( const fn $field(name: &'static str) -> Variable {
+                Variable {
+                    name,
+                    process: Process::$process,
+                    kind: Kind::$kind $(($about))?,
+                    default: $default,
+                    sentence: $sentence,
+                }
+            } )+
+        }
+
+        impl From<Texts> for Fields {
+            fn from(texts: Texts) -> Self {
+                Self { $( $field: Field { variable: Self::$field($name), text: texts.$field }, )+ }
+            }
+        }
+    };
+}
+
+variables! {
+    name "METASTORE_NAME" Both Text = "default"
+    "The name of the member, as clients list it. It has no `,`, `=` or control character."
+
+    data_dir "METASTORE_DATA_DIR" Both Path = "./data"
+    "The directory of the data. Core writes it, the sidecar only reads it."
+
+    env_file "METASTORE_ENV_FILE" Both Path = ""
+    "A file of `NAME=VALUE` lines with more variables, of at most 1MiB. The process environment overrides it."
+
+    admin_socket "METASTORE_ADMIN_SOCKET" Both Path = ""
+    "The Unix socket between core and the sidecar; its path has at most 107 bytes. Empty: \
+    `admin.sock` in the data directory."
+
+    disk_capacity_bytes "METASTORE_DISK_CAPACITY_BYTES" Both Bytes = "0"
+    "How much of the file system this member may use, if other programs use it too (a directory of \
+    the node, a network share). 0: all of it."
+
+    log_level "METASTORE_LOG_LEVEL" Both Choice(LogLevel::NAMES) = "info"
+    "The least severe messages that are logged. etcd's `panic` and `fatal` mean `error`."
+
+    log_format "METASTORE_LOG_FORMAT" Both Choice(LogFormat::NAMES) = "text"
+    "How a log line is written. etcd's `console` means `text`."
+
+    listen_client_urls "METASTORE_LISTEN_CLIENT_URLS" Core Urls = "http://localhost:2379"
+    "Where core serves clients, over gRPC and HTTP: IP addresses, or `localhost`, which means both \
+    127.0.0.1 and ::1."
+
+    advertise_client_urls "METASTORE_ADVERTISE_CLIENT_URLS" Core Urls = ""
+    "The URLs that core tells its clients to use; `https` if a proxy with TLS is in front. Empty: the \
+    listen URLs. If one of them means every address, core tells each client the address that it used."
+
+    listen_peer_urls "METASTORE_LISTEN_PEER_URLS" Core Urls = ""
+    "Where core serves the other members: IP addresses, or `localhost`. Empty: the peer URLs of this \
+    member, or every address if one of them has a host name. Core listens when there are other members."
+
+    initial_advertise_peer_urls "METASTORE_INITIAL_ADVERTISE_PEER_URLS" Core Urls = ""
+    "Where other members reach this one. Empty: the URL that METASTORE_INITIAL_CLUSTER has for its name, \
+    or `http://localhost:2380`. A member that is listed with several URLs must name them here, too."
+
+    initial_cluster "METASTORE_INITIAL_CLUSTER" Core Members = ""
+    "All members with their peer URLs: `a=http://host-a:2380,b=http://host-b:2380,…`. Keep the list equal at every \
+    member: core needs it when its data directory is empty. Empty: this member alone."
+
+    initial_cluster_token "METASTORE_INITIAL_CLUSTER_TOKEN" Core Text = "metastore-cluster"
+    "Gives clusters with the same URLs different ids."
+
+    initial_cluster_state "METASTORE_INITIAL_CLUSTER_STATE" Core Choice(ClusterState::NAMES) = "new"
+    "What core does if the data directory is empty: with `new` it finds out by itself whether the listed \
+    members begin a cluster or have one. With `existing` it never begins one."
+
+    force_new_cluster "METASTORE_FORCE_NEW_CLUSTER" Core Bool = "false"
+    "For one start, when a majority of the members is lost for good: this member becomes the only one, with the data \
+    that it has. Read docs/operations.md#when-a-majority-is-lost first, and remove the variable afterwards."
+
+    heartbeat_interval "METASTORE_HEARTBEAT_INTERVAL" Core Milliseconds = "100ms"
+    "How often a leader sends heartbeats to the other members."
+
+    election_timeout "METASTORE_ELECTION_TIMEOUT" Core Milliseconds = "1000ms"
+    "How long members wait for a heartbeat before they elect a leader; at least five heartbeats, at \
+    most 50s."
+
+    snapshot_catchup_entries "METASTORE_SNAPSHOT_CATCHUP_ENTRIES" Core Count("entries") = "5000"
+    "Raft log entries that are kept after they were applied. 0: 5000."
+
+    corrupt_check_time "METASTORE_CORRUPT_CHECK_TIME" Core Duration = "24h"
+    "How often each member verifies its files, and the leader compares the rows of all members. 0: never."
+
+    quota_backend_bytes "METASTORE_QUOTA_BACKEND_BYTES" Core Bytes = "0"
+    "The size of the store at which core refuses writes. 0: 80 % of the data volume; negative: no \
+    limit."
+
+    block_cache_bytes "METASTORE_BLOCK_CACHE_BYTES" Core Bytes = "64MiB"
+    "Memory for blocks of the store that were read."
+
+    ballast_bytes "METASTORE_BALLAST_BYTES" Core Bytes = "128MiB"
+    "Disk space that core reserves and frees when the disk is full, so that deletes still work. \
+    0: none."
+
+    max_request_bytes "METASTORE_MAX_REQUEST_BYTES" Core Bytes = "1572864"
+    "The size of the largest request that core accepts. Values above 1GiB mean 1GiB."
+
+    max_txn_ops "METASTORE_MAX_TXN_OPS" Core Count("operations") = "128"
+    "The most operations in one transaction. Values above 1000000 mean 1000000."
+
+    max_concurrent_streams "METASTORE_MAX_CONCURRENT_STREAMS" Core Count("streams") = "4294967295"
+    "The most requests and streams that one connection may have open. 0: no limit."
+
+    serving_threads "METASTORE_SERVING_THREADS" Core Count("threads") = "0"
+    "Threads that serve clients. 0: chosen from the number of processors."
+
+    watch_progress_notify_interval "METASTORE_WATCH_PROGRESS_NOTIFY_INTERVAL" Core Duration = "10m"
+    "How often core sends the newest revision to a watch without events, if the client asked for that. \
+    0: 10m; otherwise at least 100ms."
+
+    metrics "METASTORE_METRICS" Core Choice(MetricsDetail::NAMES) = "basic"
+    "How much core measures: `extensive` adds latency histograms of requests."
+
+    shutdown_grace "METASTORE_SHUTDOWN_GRACE" Core Duration = "10s"
+    "How long requests may take to finish after SIGTERM."
+
+    rate_limits "METASTORE_RATE_LIMITS" Core Rates = ""
+    "How many calls, or bytes of requests and answers, core accepts in a second: \
+    `Put=5000/10000,client:write=500,client:read=64MiB`. The second number is what may come at once \
+    after a pause (twice the rate, if it is missing). `client:` holds for each client by itself. \
+    docs/operations.md#limits has more."
+
+    rate_limits_trial "METASTORE_RATE_LIMITS_TRIAL" Core Rates = ""
+    "Limits that only count what they would delay and refuse."
+
+    rate_limit_wait "METASTORE_RATE_LIMIT_WAIT" Core Duration = "1s"
+    "How long a call over its limit waits for its turn. A call that would wait longer is refused at \
+    once; new watches wait as long as it takes."
+
+    rate_limit_exempt "METASTORE_RATE_LIMIT_EXEMPT" Core Networks = ""
+    "Clients for which no limit holds."
+
+    warning_unary_request_duration "METASTORE_WARNING_UNARY_REQUEST_DURATION" Core Duration = "300ms"
+    "Core logs a call that takes longer, with the time that each stage took. 0: 300ms."
+
+    warning_apply_duration "METASTORE_WARNING_APPLY_DURATION" Core Duration = "100ms"
+    "Core counts and logs a group of writes whose application takes longer."
+
+    enable_distributed_tracing "METASTORE_ENABLE_DISTRIBUTED_TRACING" Core Bool = "false"
+    "Whether core sends traces to an OpenTelemetry collector. `OTEL_RESOURCE_ATTRIBUTES`, \
+    `OTEL_EXPORTER_OTLP_HEADERS` and `OTEL_EXPORTER_OTLP_CERTIFICATE` have their usual meaning."
+
+    distributed_tracing_address "METASTORE_DISTRIBUTED_TRACING_ADDRESS" Core Endpoint = "localhost:4317"
+    "The collector's port for OTLP over gRPC: `HOST:PORT`, or `https://HOST:PORT` for TLS."
+
+    distributed_tracing_service_name "METASTORE_DISTRIBUTED_TRACING_SERVICE_NAME" Core Text = "metastore"
+    "The name under which traces show this store. All its members have the same."
+
+    distributed_tracing_instance_id "METASTORE_DISTRIBUTED_TRACING_INSTANCE_ID" Core Text = ""
+    "The name under which traces show this member. Empty: `METASTORE_NAME`."
+
+    distributed_tracing_sampling_rate "METASTORE_DISTRIBUTED_TRACING_SAMPLING_RATE" Core Part = "0"
+    "How many calls are traced of those whose client does not say whether it traces them: a number in a \
+    million, as in etcd, or `1%`, or `0.01`."
+
+    sidecar_listen "METASTORE_SIDECAR_LISTEN" Sidecar Address = "[::]:2381"
+    "Where the sidecar serves health checks, metrics and its page. `:2381` means every address, and \
+    `localhost:2381` means 127.0.0.1."
+
+    auto_compact "METASTORE_AUTO_COMPACT" Sidecar Bool = "true"
+    "Whether the sidecar compacts history."
+
+    keep_revisions "METASTORE_KEEP_REVISIONS" Sidecar Count("revisions") = "100000"
+    "How many of the newest revisions stay readable after a compaction; at least 1."
+
+    keep_duration "METASTORE_KEEP_DURATION" Sidecar Duration = "10m"
+    "How much of the newest history stays readable after a compaction, even if it has more revisions \
+    than that. 0: no time."
+
+    auto_compaction_mode "METASTORE_AUTO_COMPACTION_MODE" Sidecar Choice(CompactionMode::NAMES) = "periodic"
+    "What `METASTORE_AUTO_COMPACTION_RETENTION` counts, as in etcd: time (`periodic`) or revisions."
+
+    auto_compaction_retention "METASTORE_AUTO_COMPACTION_RETENTION" Sidecar Text = ""
+    "History that stays readable after a compaction, written as for etcd: hours or a duration, or a \
+    number of revisions. It replaces the default of `METASTORE_KEEP_REVISIONS`; if both are set, the \
+    one that keeps more counts. Empty or 0: not used."
+
+    check_interval "METASTORE_CHECK_INTERVAL" Sidecar Duration = "1h"
+    "How often the sidecar checks whether to compact, with up to a tenth added at random. The default \
+    is shorter with `METASTORE_AUTO_COMPACTION_RETENTION`: that time, or 5m for revisions."
+
+    observe_interval "METASTORE_OBSERVE_INTERVAL" Sidecar Duration = "1s"
+    "How often the sidecar asks core for its state."
+
+    observation_max_age "METASTORE_OBSERVATION_MAX_AGE" Sidecar Duration = "2500ms"
+    "How old core's last answer may be before readiness fails; at least twice the observe interval."
+
+    liveness_window "METASTORE_LIVENESS_WINDOW" Sidecar Duration = "60s"
+    "How long core may make no progress, other than waiting for the disk, before liveness fails."
+
+    readiness_mode "METASTORE_READINESS_MODE" Sidecar Choice(ReadinessMode::NAMES) = "quorum"
+    "Whether a member without a leader is ready: `quorum` says no, `local` says yes."
+
+    probe_failures "METASTORE_PROBE_FAILURES" Sidecar Count("answers") = "3"
+    "How many answers of core in a row must report no leader, or a failed read, before a probe fails."
+
+    probe_successes "METASTORE_PROBE_SUCCESSES" Sidecar Count("answers") = "2"
+    "How many answers of core in a row must be good again before the probe succeeds."
+
+    disk_warn_free "METASTORE_DISK_WARN_FREE" Sidecar Share = "20%"
+    "The sidecar warns when less than this part of the volume is free, in bytes or inodes."
+
+    sidecar_shutdown_grace "METASTORE_SIDECAR_SHUTDOWN_GRACE" Sidecar Duration = "25s"
+    "How long the sidecar keeps answering after SIGTERM while core runs; less than the grace period of \
+    the pod."
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_variable_is_found_by_envy_under_its_own_name() {
+        for row in TABLE {
+            let texts: Texts = envy::prefixed(PREFIX)
+                .from_iter([(row.name.to_owned(), "a marker".to_owned())])
+                .unwrap();
+            let debug = format!("{:?}", Fields::from(texts));
+            let field = row.name.trim_start_matches(PREFIX).to_lowercase();
+            let expected =
+                format!("{field}: Field {{ variable: {row:?}, text: Some(\"a marker\") }}");
+            assert!(debug.contains(&expected), "{field}");
+        }
+    }
+
+    #[test]
+    fn names_are_unique_and_upper_case() {
+        for (at, row) in TABLE.iter().enumerate() {
+            assert_eq!(row.name, row.name.to_uppercase());
+            assert!(row.name.starts_with(PREFIX));
+            assert!(!TABLE[..at].iter().any(|other| other.name == row.name), "{}", row.name);
+        }
+    }
+
+    #[test]
+    fn what_may_change_at_run_time_exists() {
+        for name in AT_RUN_TIME {
+            assert!(Variable::find(name).is_some(), "{name}");
+        }
+    }
+}

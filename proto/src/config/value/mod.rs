@@ -1,0 +1,8 @@
+//! From text to values: numbers, sizes, durations and URLs.
+
+pub(super) mod parse;
+mod types;
+pub(super) mod urls;
+
+pub use types::{ClusterState, CompactionMode, LogFormat, LogLevel, MetricsDetail, ReadinessMode};
+pub use types::{ListedMember, ListenHost, ListenUrl, Share};

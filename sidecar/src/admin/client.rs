@@ -1,0 +1,197 @@
+//! How the sidecar calls core: the calls as a trait, and the client of core's admin socket behind
+//! it.
+//!
+//! Each call has a deadline. The socket may be missing at the start, and core may restart: the next
+//! call connects again. The kernel closes the sockets of a process that ends, so the sidecar learns
+//! of the end of core without a call.
+
+use std::error::Error;
+use std::future::{Future, pending};
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper_util::rt::TokioIo;
+use metastore_proto::admin::admin_client::AdminClient;
+use metastore_proto::admin::{
+    CompactRequest, ConfigureRequest, ConfigureResponse, MetricsRequest, ObserveRequest,
+    ObserveResponse, Setting,
+};
+use metastore_proto::cause::{nothing_listens, root};
+use metastore_proto::config::harmless;
+use thiserror::Error as ThisError;
+use tokio::io::{AsyncWriteExt, DuplexStream, copy, duplex, split};
+use tokio::net::UnixStream;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+use tonic::transport::{Channel, Endpoint, Uri};
+use tonic::{Code, Response, Status};
+use tower::service_fn;
+
+/// 1 s is enough, because core answers `Observe` from memory.
+const OBSERVE_DEADLINE: Duration = Duration::from_secs(1);
+const METRICS_DEADLINE: Duration = Duration::from_secs(2);
+/// A compaction goes through consensus, and core applies it before it answers.
+const COMPACT_DEADLINE: Duration = Duration::from_secs(30);
+/// A new quota may end an alarm, which goes through consensus.
+const CONFIGURE_DEADLINE: Duration = Duration::from_secs(10);
+/// A connection without an answer to a ping is closed and made again: another process may listen on
+/// the socket by then. Both durations together are far shorter than a liveness window.
+const PING_INTERVAL: Duration = Duration::from_secs(3);
+const PING_TIMEOUT: Duration = Duration::from_secs(3);
+/// The largest answer in bytes; metrics are the largest.
+const ANSWER_MAX: usize = 16 << 20;
+/// The largest observation in bytes: three times the size of all time marks. The limit is low
+/// because answers to probes quote texts of the observation.
+const OBSERVATION_MAX: usize = 256 << 10;
+/// The text of an error is cut after 1,000 characters.
+const TEXT_MAX: usize = 1000;
+/// The size of the buffer between the socket and the gRPC client, in bytes.
+const PIPE: usize = 64 << 10;
+
+/// The calls that the sidecar makes.
+pub trait CoreClient: Send + Sync + 'static {
+    /// Core's present state.
+    fn observe(&self) -> impl Future<Output = Result<ObserveResponse, CoreError>> + Send;
+    /// Makes history before this revision unreadable. Returns the compacted revision afterwards.
+    fn compact(&self, revision: i64) -> impl Future<Output = Result<i64, CoreError>> + Send;
+    /// Asks core to take these settings over. The answer says whether it did.
+    fn configure(
+        &self,
+        settings: Vec<Setting>,
+    ) -> impl Future<Output = Result<ConfigureResponse, CoreError>> + Send;
+    /// Core's metrics in the Prometheus text format.
+    fn metrics(&self) -> impl Future<Output = Result<String, CoreError>> + Send;
+    /// Returns when a connection has ended since this method last returned.
+    fn disconnected(&self) -> impl Future<Output = ()> + Send;
+}
+
+/// Why a call has no answer.
+#[derive(Clone, Debug, PartialEq, Eq, ThisError)]
+pub enum CoreError {
+    #[error("core is not running: nothing listens on the admin socket")]
+    Absent,
+    #[error("no answer within {0:?}")]
+    Silent(Duration),
+    /// The connection failed.
+    #[error("admin socket: {0}")]
+    Broken(String),
+    /// Core answered with an error.
+    #[error("core refused: {message} ({code:?})")]
+    Refused { code: Code, message: String },
+}
+
+/// The client of core's admin socket.
+pub struct SocketCore {
+    client: AdminClient<Channel>,
+    disconnected: Arc<Notify>,
+}
+
+impl SocketCore {
+    /// The first call connects. Must be called inside a tokio runtime.
+    pub fn new(socket: PathBuf) -> Self {
+        let socket = Arc::new(socket);
+        let disconnected = Arc::new(Notify::new());
+        let ended = Arc::clone(&disconnected);
+        let connect = service_fn(move |_: Uri| {
+            let (socket, ended) = (Arc::clone(&socket), Arc::clone(&ended));
+            async move {
+                let stream = UnixStream::connect(&*socket).await?;
+                let (near, far) = duplex(PIPE);
+                tokio::spawn(relay(stream, far, ended));
+                Ok::<_, io::Error>(TokioIo::new(near))
+            }
+        });
+        // HTTP/2 needs a host name. Nothing resolves this one.
+        let endpoint = Endpoint::from_static("http://core.invalid")
+            .http2_keep_alive_interval(PING_INTERVAL)
+            .keep_alive_timeout(PING_TIMEOUT)
+            .keep_alive_while_idle(true);
+        let channel = endpoint.connect_with_connector_lazy(connect);
+        let client = AdminClient::new(channel).max_decoding_message_size(ANSWER_MAX);
+        Self { client, disconnected }
+    }
+}
+
+/// Copies bytes between core's socket and the gRPC client, and notifies `ended` when the connection
+/// closes. tonic's client does not report a closed connection.
+async fn relay(core: UnixStream, client: DuplexStream, ended: Arc<Notify>) {
+    let (mut from_core, mut to_core) = core.into_split();
+    let (mut from_client, mut to_client) = split(client);
+    // When core has gone, the client has to close its end first: its next call would go to the old
+    // connection otherwise.
+    let to_the_client = async {
+        drop(copy(&mut from_core, &mut to_client).await);
+        drop(to_client.shutdown().await);
+        pending::<()>().await;
+    };
+    tokio::select! {
+        () = to_the_client => {}
+        _ = copy(&mut from_client, &mut to_core) => {}
+    }
+    ended.notify_one();
+}
+
+impl CoreClient for SocketCore {
+    async fn observe(&self) -> Result<ObserveResponse, CoreError> {
+        let mut client = self.client.clone().max_decoding_message_size(OBSERVATION_MAX);
+        within(OBSERVE_DEADLINE, client.observe(ObserveRequest {})).await
+    }
+
+    async fn compact(&self, revision: i64) -> Result<i64, CoreError> {
+        let mut client = self.client.clone();
+        let request = CompactRequest { revision, physical: false };
+        let answer = within(COMPACT_DEADLINE, client.compact(request)).await?;
+        Ok(answer.compacted_revision)
+    }
+
+    async fn configure(&self, settings: Vec<Setting>) -> Result<ConfigureResponse, CoreError> {
+        let mut client = self.client.clone();
+        let sidecar_version = env!("CARGO_PKG_VERSION").to_owned();
+        let request = ConfigureRequest { settings, sidecar_version };
+        within(CONFIGURE_DEADLINE, client.configure(request)).await
+    }
+
+    async fn metrics(&self) -> Result<String, CoreError> {
+        let mut client = self.client.clone();
+        Ok(within(METRICS_DEADLINE, client.metrics(MetricsRequest {})).await?.text)
+    }
+
+    async fn disconnected(&self) {
+        self.disconnected.notified().await;
+    }
+}
+
+async fn within<T>(
+    deadline: Duration,
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T, CoreError> {
+    match timeout(deadline, call).await {
+        Ok(Ok(answer)) => Ok(answer.into_inner()),
+        Ok(Err(status)) => Err(status.into()),
+        Err(_) => Err(CoreError::Silent(deadline)),
+    }
+}
+
+impl From<Status> for CoreError {
+    /// A status that core sent has no source error; a status from a transport failure has a source.
+    fn from(status: Status) -> Self {
+        let Some(source) = status.source() else {
+            return Self::Refused { code: status.code(), message: printable(status.message()) };
+        };
+        match nothing_listens(source) {
+            Some(_) => Self::Absent,
+            None => Self::Broken(printable(&root(source).to_string())),
+        }
+    }
+}
+
+/// A text that is safe in a log, on the page and in the reason of a probe.
+fn printable(text: &str) -> String {
+    harmless(text).chars().take(TEXT_MAX).collect()
+}
+
+#[cfg(test)]
+#[path = "client_tests.rs"]
+mod tests;

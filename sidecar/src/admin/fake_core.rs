@@ -1,0 +1,137 @@
+//! A core that gives scripted answers, for tests.
+
+use std::collections::VecDeque;
+use std::future::pending;
+use std::sync::{Arc, Mutex};
+
+use metastore_proto::admin::{
+    ConfigureResponse, Consensus, Disk, History, Liveness, ObserveResponse, Phase, Process, Role,
+    Setting, TimeMark,
+};
+use tokio::sync::{Notify, mpsc};
+
+use crate::admin::client::{CoreClient, CoreError};
+
+/// Calls that a test may leave unread.
+const QUESTIONS: usize = 64;
+
+type Script<T> = Mutex<VecDeque<Result<T, CoreError>>>;
+
+/// Gives the answers of its scripts, and none afterwards.
+#[derive(Default)]
+pub(crate) struct FakeCore {
+    observations: Script<ObserveResponse>,
+    compactions: Script<i64>,
+    metrics: Script<String>,
+    asked_to_compact: Mutex<Option<mpsc::Sender<i64>>>,
+    configurations: Script<ConfigureResponse>,
+    asked_to_configure: Mutex<Option<mpsc::Sender<Vec<Setting>>>>,
+    disconnected: Notify,
+}
+
+impl FakeCore {
+    pub(crate) fn will_observe(
+        &self,
+        answers: impl IntoIterator<Item = Result<ObserveResponse, CoreError>>,
+    ) {
+        self.observations.lock().unwrap().extend(answers);
+    }
+
+    pub(crate) fn will_return_metrics(
+        &self,
+        answers: impl IntoIterator<Item = Result<String, CoreError>>,
+    ) {
+        self.metrics.lock().unwrap().extend(answers);
+    }
+
+    /// Ends the connection.
+    pub(crate) fn disconnect(&self) {
+        self.disconnected.notify_one();
+    }
+
+    /// Returns a receiver of the revisions that the sidecar asks it to compact to.
+    pub(crate) fn will_compact(
+        &self,
+        answers: impl IntoIterator<Item = Result<i64, CoreError>>,
+    ) -> mpsc::Receiver<i64> {
+        self.compactions.lock().unwrap().extend(answers);
+        let (asked, questions) = mpsc::channel(QUESTIONS);
+        *self.asked_to_compact.lock().unwrap() = Some(asked);
+        questions
+    }
+
+    /// Returns a receiver of the settings that the sidecar hands over.
+    pub(crate) fn will_configure(
+        &self,
+        answers: impl IntoIterator<Item = Result<ConfigureResponse, CoreError>>,
+    ) -> mpsc::Receiver<Vec<Setting>> {
+        self.configurations.lock().unwrap().extend(answers);
+        let (asked, questions) = mpsc::channel(QUESTIONS);
+        *self.asked_to_configure.lock().unwrap() = Some(asked);
+        questions
+    }
+}
+
+async fn next<T>(script: &Script<T>) -> Result<T, CoreError> {
+    let answer = script.lock().unwrap().pop_front();
+    match answer {
+        Some(answer) => answer,
+        None => pending().await,
+    }
+}
+
+impl CoreClient for Arc<FakeCore> {
+    async fn observe(&self) -> Result<ObserveResponse, CoreError> {
+        next(&self.observations).await
+    }
+
+    async fn compact(&self, revision: i64) -> Result<i64, CoreError> {
+        if let Some(asked) = &*self.asked_to_compact.lock().unwrap() {
+            asked.try_send(revision).unwrap();
+        }
+        next(&self.compactions).await
+    }
+
+    async fn configure(&self, settings: Vec<Setting>) -> Result<ConfigureResponse, CoreError> {
+        if let Some(asked) = &*self.asked_to_configure.lock().unwrap() {
+            asked.try_send(settings).unwrap();
+        }
+        next(&self.configurations).await
+    }
+
+    async fn metrics(&self) -> Result<String, CoreError> {
+        next(&self.metrics).await
+    }
+
+    async fn disconnected(&self) {
+        self.disconnected.notified().await;
+    }
+}
+
+/// The response of a healthy leader: 5000 revisions, none compacted, one time mark.
+pub(crate) fn serving() -> ObserveResponse {
+    ObserveResponse {
+        process: Some(Process {
+            boot_id: 1,
+            version: "0.1.0".to_owned(),
+            phase: Phase::Serving.into(),
+            ..Process::default()
+        }),
+        consensus: Some(Consensus {
+            member_id: 7,
+            role: Role::Leader.into(),
+            leader_id: 7,
+            ..Consensus::default()
+        }),
+        history: Some(History {
+            revision: 5000,
+            compacted_revision: 0,
+            marks: vec![TimeMark { unix_ms: 1_000, revision: 3000 }],
+            keys: 10,
+            now_ms: 61_000,
+        }),
+        disk: Some(Disk { writable: true, ..Disk::default() }),
+        liveness: Some(Liveness { local_read_ok: true, ..Liveness::default() }),
+        ..ObserveResponse::default()
+    }
+}

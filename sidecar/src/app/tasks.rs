@@ -1,0 +1,320 @@
+//! Starts the tasks of the sidecar, and stops the sidecar after core has stopped.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use axum::body::Bytes;
+use metastore_proto::config::Settings;
+use prometheus::core::Collector;
+use tokio::net::TcpListener;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{error, info};
+
+use crate::admin::client::SocketCore;
+use crate::app::telemetry::Verbosity;
+use crate::app_state::AppState;
+use crate::compaction::{CompactionMetrics, CompactionState, Scheduler};
+use crate::disk::{DiskMetrics, DiskState, DiskWatch};
+use crate::health::{Observation, Observer};
+use crate::metrics::{CoreMetrics, Metrics, ProcessMetrics};
+use crate::reload::core_settings::{CoreSettings, CoreSettingsMetrics, ForCore};
+use crate::reload::{ReadEnvironment, ReloadMetrics, Reloader, Warnings};
+use crate::report::{Historian, LastHour};
+use crate::server::guard::Guard;
+use crate::server::router::router;
+use crate::server::serve::{CONNECTIONS_MAX, serve};
+use crate::tunable::Tunable;
+use crate::wall_clock::WallClock;
+
+/// The pause before a task that panicked starts again.
+const RESTART: Duration = Duration::from_secs(1);
+
+/// What `main` has prepared.
+pub struct Start {
+    pub settings: Settings,
+    pub warnings: Warnings,
+    pub listener: TcpListener,
+    pub verbosity: Verbosity,
+    /// The receiver of SIGHUP. It is installed early, because an unhandled SIGHUP ends the process.
+    pub hangup: Signal,
+    pub read: ReadEnvironment,
+}
+
+/// Runs until SIGTERM or SIGINT, and then until core has ended, the grace period has passed, or a
+/// second signal arrives. Fails only if the process cannot receive signals.
+pub async fn run(start: Start) -> io::Result<()> {
+    let mut stop = Stop::new()?;
+    let grace = start.settings.sidecar.shutdown_grace;
+    let (publish, observed) = watch::channel(Observation::default());
+    let _tasks = spawn(start, publish, &observed);
+    stop.signalled().await;
+    linger(observed, grace, &mut stop).await;
+    Ok(())
+}
+
+/// Starts all tasks. Dropping the returned set ends them.
+fn spawn(
+    start: Start,
+    publish: watch::Sender<Observation>,
+    observed: &watch::Receiver<Observation>,
+) -> JoinSet<()> {
+    let Start { settings, warnings: at_start, listener, verbosity, hangup, read } = start;
+    let (tune, tunable) = watch::channel(Tunable::from(&settings));
+    let (warn, warnings) = watch::channel(at_start.texts().collect());
+    let mut parts = Parts {
+        tasks: JoinSet::new(),
+        families: Vec::new(),
+        socket: settings.admin.socket.clone(),
+        tunable,
+        observed: observed.clone(),
+    };
+    parts.observe(settings.sidecar.observe_interval, publish);
+    let disk = parts.watch_disk(&settings.member.data_dir);
+    let hour = parts.sample(&disk);
+    let core_metrics = parts.fetch_metrics();
+    let compaction = parts.compact();
+    let (for_core, wanted) = watch::channel(None);
+    let core_settings = parts.configure(&wanted);
+    parts.measure_itself();
+
+    let reloads = ReloadMetrics::default();
+    parts.families.extend(reloads.families());
+    let log_level = Box::new(move |level| verbosity.set(level));
+    let reloader = Reloader {
+        in_force: settings,
+        read,
+        hangup,
+        tune,
+        log_level,
+        warnings: at_start,
+        warn,
+        for_core,
+        metrics: reloads,
+    };
+    // The reloader owns the receiver of SIGHUP, so `spawn_supervised` cannot restart it.
+    parts.tasks.spawn(reloader.run());
+
+    let Parts { mut tasks, families, tunable, observed, .. } = parts;
+    let metrics = Arc::new(Metrics::new(families));
+    let clock = CLOCK;
+    let state = AppState {
+        observed,
+        tunable,
+        disk,
+        compaction,
+        warnings,
+        core_settings,
+        core_metrics,
+        hour,
+        metrics,
+        clock,
+    };
+    if let Ok(address) = listener.local_addr() {
+        info!(%address, "the sidecar serves probes, metrics and its page");
+    }
+    let guard = Guard::default();
+    let (listener, router) = (Arc::new(listener), router(state, &guard));
+    spawn_supervised(&mut tasks, "guard", move || guard.clone().tidy());
+    spawn_supervised(&mut tasks, "http", move || {
+        serve(Arc::clone(&listener), router.clone(), CONNECTIONS_MAX)
+    });
+    tasks
+}
+
+const CLOCK: WallClock = SystemTime::now;
+
+/// What several tasks need.
+struct Parts {
+    tasks: JoinSet<()>,
+    /// The metrics of all tasks.
+    families: Vec<Box<dyn Collector>>,
+    socket: PathBuf,
+    tunable: watch::Receiver<Tunable>,
+    observed: watch::Receiver<Observation>,
+}
+
+impl Parts {
+    fn observe(&mut self, interval: Duration, publish: watch::Sender<Observation>) {
+        let (socket, tunable) = (self.socket.clone(), self.tunable.clone());
+        spawn_supervised(&mut self.tasks, "observer", move || {
+            let (core, tunable) = (SocketCore::new(socket.clone()), tunable.clone());
+            Observer { core, interval, tunable, publish: publish.clone() }.run()
+        });
+    }
+
+    fn watch_disk(&mut self, directory: &Path) -> watch::Receiver<DiskState> {
+        let (publish, disk) = watch::channel(DiskState::default());
+        let directory = directory.to_owned();
+        let (observed, tunable) = (self.observed.clone(), self.tunable.clone());
+        let metrics = DiskMetrics::default();
+        self.families.extend(metrics.families());
+        spawn_supervised(&mut self.tasks, "disk", move || {
+            DiskWatch {
+                directory: directory.clone(),
+                observed: observed.clone(),
+                tunable: tunable.clone(),
+                clock: CLOCK,
+                metrics: metrics.clone(),
+                publish: publish.clone(),
+            }
+            .run()
+        });
+        disk
+    }
+
+    fn sample(&mut self, disk: &watch::Receiver<DiskState>) -> watch::Receiver<LastHour> {
+        let (publish, hour) = watch::channel(LastHour::starting(Instant::now()));
+        let (observed, disk) = (self.observed.clone(), disk.clone());
+        spawn_supervised(&mut self.tasks, "history", move || {
+            let (observed, disk) = (observed.clone(), disk.clone());
+            Historian { observed, disk, publish: publish.clone() }.run()
+        });
+        hour
+    }
+
+    fn fetch_metrics(&mut self) -> watch::Receiver<Bytes> {
+        let (publish, core_metrics) = watch::channel(Bytes::new());
+        let socket = self.socket.clone();
+        spawn_supervised(&mut self.tasks, "core metrics", move || {
+            let core = SocketCore::new(socket.clone());
+            CoreMetrics { core, publish: publish.clone() }.run()
+        });
+        core_metrics
+    }
+
+    fn configure(
+        &mut self,
+        wanted: &watch::Receiver<Option<ForCore>>,
+    ) -> watch::Receiver<Arc<[String]>> {
+        let (publish, findings) = watch::channel(Arc::from([]));
+        let (socket, observed, wanted) =
+            (self.socket.clone(), self.observed.clone(), wanted.clone());
+        let metrics = CoreSettingsMetrics::default();
+        self.families.extend(metrics.families());
+        spawn_supervised(&mut self.tasks, "core settings", move || {
+            CoreSettings {
+                core: SocketCore::new(socket.clone()),
+                observed: observed.clone(),
+                wanted: wanted.clone(),
+                publish: publish.clone(),
+                metrics: metrics.clone(),
+            }
+            .run()
+        });
+        findings
+    }
+
+    fn measure_itself(&mut self) {
+        let metrics = ProcessMetrics::default();
+        self.families.extend(metrics.families());
+        spawn_supervised(&mut self.tasks, "own memory", move || metrics.clone().run());
+    }
+
+    fn compact(&mut self) -> watch::Receiver<CompactionState> {
+        let (publish, compaction) = watch::channel(CompactionState::default());
+        let socket = self.socket.clone();
+        let (observed, tunable) = (self.observed.clone(), self.tunable.clone());
+        let metrics = CompactionMetrics::default();
+        self.families.extend(metrics.families());
+        spawn_supervised(&mut self.tasks, "compaction", move || {
+            Scheduler {
+                core: SocketCore::new(socket.clone()),
+                observed: observed.clone(),
+                tunable: tunable.clone(),
+                clock: CLOCK,
+                metrics: metrics.clone(),
+                publish: publish.clone(),
+            }
+            .run()
+        });
+        compaction
+    }
+}
+
+/// Starts a task, and starts it again when it panics: a defect in one task must not stop the
+/// probes.
+fn spawn_supervised<F>(
+    tasks: &mut JoinSet<()>,
+    name: &'static str,
+    make: impl Fn() -> F + Send + 'static,
+) where
+    F: Future<Output = ()> + Send + 'static,
+{
+    tasks.spawn(async move {
+        loop {
+            let mut alone = JoinSet::new();
+            alone.spawn(make());
+            let ended = alone.join_next().await;
+            error!(
+                task = name,
+                ?ended,
+                "a task of the sidecar has failed and starts again; please report this bug"
+            );
+            sleep(RESTART).await;
+        }
+    });
+}
+
+/// Answers probes while core stops.
+async fn linger(mut observed: watch::Receiver<Observation>, grace: Duration, stop: &mut Stop) {
+    info!("the sidecar stops when core has stopped");
+    let absent = timeout(grace, observed.wait_for(Observation::is_core_absent));
+    tokio::select! {
+        absent = absent => match absent {
+            Ok(_) => info!("core has stopped"),
+            Err(_) => info!(?grace, "core has not stopped within the grace period"),
+        },
+        () = stop.signalled() => info!("the sidecar stops before core: second signal"),
+    }
+}
+
+/// The signals that end the process.
+struct Stop {
+    terminate: Signal,
+    interrupt: Signal,
+}
+
+impl Stop {
+    fn new() -> io::Result<Self> {
+        Ok(Self {
+            terminate: signal(SignalKind::terminate())?,
+            interrupt: signal(SignalKind::interrupt())?,
+        })
+    }
+
+    async fn signalled(&mut self) {
+        tokio::select! {
+            _ = self.terminate.recv() => {}
+            _ = self.interrupt.recv() => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_task_that_panics_is_started_again() {
+        static STARTS: AtomicU32 = AtomicU32::new(0);
+        let mut tasks = JoinSet::new();
+        let (up, mut is_up) = watch::channel(false);
+        spawn_supervised(&mut tasks, "test", move || {
+            let up = up.clone();
+            async move {
+                assert!(STARTS.fetch_add(1, Ordering::Relaxed) > 1, "it panics twice");
+                up.send_replace(true);
+                std::future::pending::<()>().await;
+            }
+        });
+        is_up.wait_for(|up| *up).await.unwrap();
+        assert_eq!(STARTS.load(Ordering::Relaxed), 3);
+    }
+}

@@ -1,0 +1,4 @@
+//! The commands of `metastore-sidecar`.
+
+pub mod arguments;
+pub mod status;

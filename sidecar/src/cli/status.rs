@@ -1,0 +1,209 @@
+//! `metastore-sidecar status`: shows the report of the running sidecar in a terminal.
+//!
+//! It asks over HTTP, and so works through `kubectl exec` in an image without a shell. Of the
+//! environment it reads only METASTORE_SIDECAR_LISTEN and METASTORE_ENV_FILE, so that it also works
+//! with a mistake in another variable.
+
+use std::ffi::OsString;
+use std::io::{self, IsTerminal, Write};
+use std::net::SocketAddr;
+use std::thread;
+use std::time::Duration;
+
+use metastore_proto::config::{self, harmless, harmless_json};
+use metastore_proto::http::{self, Answer};
+
+use crate::cli::arguments::Format;
+use crate::report::Report;
+use crate::report::text::{Colour, render};
+
+/// The timeout of a request. The sidecar answers from memory.
+const LIMIT: Duration = Duration::from_secs(5);
+/// A hundred times the size of a report.
+const ANSWER_MAX: usize = 4 << 20;
+/// The time between two looks with `--watch`.
+const PERIOD: Duration = Duration::from_secs(2);
+
+const LISTEN: &str = "METASTORE_SIDECAR_LISTEN";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Found {
+    Healthy,
+    Unhealthy,
+    NoSidecar,
+}
+
+/// The address of a sidecar with this environment. Mistakes in other variables do not change it.
+pub fn address(variables: impl IntoIterator<Item = (OsString, OsString)>) -> SocketAddr {
+    http::local(config::review(variables, config::read_file).settings.sidecar.listen)
+}
+
+/// Shows the status once, or with `watch` until its output is closed.
+pub fn show(address: SocketAddr, watch: bool, format: Format) -> io::Result<Found> {
+    let mut out = io::stdout().lock();
+    let is_terminal = out.is_terminal();
+    let colour = colour(is_terminal, std::env::var_os("NO_COLOR"));
+    loop {
+        let (found, text) = fetch_and_render(address, format, colour);
+        if watch && is_terminal && format == Format::Text {
+            out.write_all(overwriting(&text).as_bytes())?;
+        } else if found == Found::NoSidecar {
+            drop(io::stderr().write_all(text.as_bytes()));
+        } else {
+            out.write_all(text.as_bytes())?;
+        }
+        out.flush()?;
+        if !watch {
+            return Ok(found);
+        }
+        thread::sleep(PERIOD);
+    }
+}
+
+fn colour(is_terminal: bool, no_color: Option<OsString>) -> Colour {
+    // https://no-color.org: the variable counts when it is not empty.
+    let is_unwanted = no_color.is_some_and(|value| !value.is_empty());
+    if is_terminal && !is_unwanted { Colour::On } else { Colour::Off }
+}
+
+/// Writes each line over the old one, so that the screen does not flicker.
+fn overwriting(text: &str) -> String {
+    let lines: String = text.lines().map(|line| format!("{line}\x1b[K\n")).collect();
+    format!("\x1b[H{lines}\x1b[J")
+}
+
+fn fetch_and_render(address: SocketAddr, format: Format, colour: Colour) -> (Found, String) {
+    let (body, report) = match ask(address) {
+        Ok(answer) => answer,
+        // The error may quote another program.
+        Err(error) => {
+            return (Found::NoSidecar, format!("metastore-sidecar status: {}\n", harmless(&error)));
+        }
+    };
+    let found = if report.healthy { Found::Healthy } else { Found::Unhealthy };
+    match format {
+        Format::Text => (found, render(&report, colour)),
+        Format::Json => (found, format!("{}\n", harmless_json(&body))),
+    }
+}
+
+fn ask(address: SocketAddr) -> Result<(String, Report), String> {
+    let another = |what: String| {
+        format!("another program, or a sidecar of another version, answers on {address}: {what}")
+    };
+    match http::get(address, "/report.json", LIMIT, ANSWER_MAX) {
+        Ok(Answer { status: 200, body }) => match serde_json::from_str(&body) {
+            Ok(report) => Ok((body, report)),
+            Err(error) => Err(another(error.to_string())),
+        },
+        Ok(Answer { status: 429, .. }) => {
+            Err(format!("the sidecar on {address} gets too many requests from here; try again"))
+        }
+        Ok(Answer { status, .. }) => Err(another(format!("status {status}"))),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            Err(another("its answer is not HTTP".to_owned()))
+        }
+        Err(error) => Err(format!(
+            "no sidecar answers on {address}: {error}; set {LISTEN} to the sidecar's value"
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::io::Read;
+    use std::net::TcpListener;
+
+    use super::*;
+    use crate::report::samples::hostile;
+
+    #[test]
+    fn the_address_is_found_in_spite_of_mistakes() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("env");
+        let found = |listen: &str, text: &str| {
+            fs::write(&file, text).unwrap();
+            let vars = [
+                (LISTEN, listen),
+                ("METASTORE_ENV_FILE", file.to_str().unwrap()),
+                ("METASTORE_X", "1"),
+            ];
+            address(vars.map(|(name, value)| (name.into(), value.into()))).to_string()
+        };
+        for (listen, text, expected) in [
+            ("", "", "127.0.0.1:2381"),
+            ("127.0.0.9:1", "", "127.0.0.9:1"),
+            ("", "METASTORE_SIDECAR_LISTEN=0.0.0.0:7\n", "127.0.0.1:7"),
+            ("[::]:8", "METASTORE_NO_SUCH=1\n", "127.0.0.1:8"),
+            ("", "METASTORE_SIDECAR_LISTEN=0.0.0.0:7\nMETASTORE_NO_SUCH=1\n", "127.0.0.1:7"),
+            ("nowhere", "", "127.0.0.1:2381"),
+        ] {
+            assert_eq!(found(listen, text), expected, "{listen} {text}");
+        }
+    }
+
+    #[test]
+    fn colour_is_for_terminals_only() {
+        for (is_terminal, no_color, expected) in [
+            (true, None, Colour::On),
+            (true, Some(""), Colour::On),
+            (true, Some("1"), Colour::Off),
+            (false, None, Colour::Off),
+        ] {
+            assert_eq!(colour(is_terminal, no_color.map(OsString::from)), expected);
+        }
+    }
+
+    /// A server that gives one answer.
+    fn server(answer: String) -> SocketAddr {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            assert!(stream.read(&mut [0; 1024]).unwrap() > 0);
+            stream.write_all(answer.as_bytes()).unwrap();
+        });
+        address
+    }
+
+    #[test]
+    fn another_program_on_the_port_is_named() {
+        for (answer, expected) in [
+            ("HTTP/1.0 404 Not Found\r\n\r\n", "status 404"),
+            ("HTTP/1.0 200 OK\r\n\r\n{}", "missing field"),
+            ("SSH-2.0", "not HTTP"),
+        ] {
+            let error = ask(server(answer.to_owned())).unwrap_err();
+            assert!(error.contains("another program") && error.contains(expected), "{error}");
+        }
+        let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let (found, text) = fetch_and_render(free, Format::Text, Colour::Off);
+        assert_eq!(found, Found::NoSidecar);
+        assert!(text.contains("no sidecar answers on 127.0.0.1:"), "{text}");
+    }
+
+    #[test]
+    fn no_answer_steers_the_terminal() {
+        let report = serde_json::to_string(&hostile().report()).unwrap();
+        let name = serde_json::from_str::<Report>(&report).unwrap().member.unwrap().name;
+        let answer = format!("HTTP/1.0 200 OK\r\n\r\n{report}");
+        let (found, json) = fetch_and_render(server(answer.clone()), Format::Json, Colour::Off);
+        let read: Report = serde_json::from_str(&json).unwrap();
+        assert_eq!((found, read.member.unwrap().name), (Found::Unhealthy, name));
+        let unreadable = "HTTP/1.0 200 \u{1b}[2J\u{9b}\r\n\r\n{\"\u{1b}".to_owned();
+        for (answer, format) in
+            [(answer.clone(), Format::Json), (answer, Format::Text), (unreadable, Format::Text)]
+        {
+            let (_, text) = fetch_and_render(server(answer), format, Colour::Off);
+            for line in text.lines() {
+                assert_eq!(harmless(line), line);
+            }
+        }
+    }
+
+    #[test]
+    fn a_frame_overwrites_the_last_one() {
+        assert_eq!(overwriting("a\nb\n"), "\x1b[Ha\x1b[K\nb\x1b[K\n\x1b[J");
+    }
+}

@@ -1,0 +1,187 @@
+//! Sends core its variables from METASTORE_ENV_FILE, after each start of core and each change of
+//! the file. Core accepts all of them or none. The sidecar warns of settings that are not in force.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use metastore_proto::admin::{ConfigureResponse, Setting};
+use metastore_proto::config::{self, Process, Source, harmless};
+use prometheus::IntGauge;
+use prometheus::core::Collector;
+use tokio::select;
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tonic::Code;
+use tracing::{info, warn};
+
+use crate::admin::client::{CoreClient, CoreError};
+use crate::health::Observation;
+use crate::metrics::families::{VALID, opts};
+
+/// The pause before core is asked again. It is short, because core applies no rate limits until it
+/// has its settings.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// The variables of core in the file.
+pub type ForCore = Arc<[Setting]>;
+
+/// Extracts core's variables from the file's content. Ignores the sidecar's environment: core
+/// applies its own environment, which may set a different log level.
+pub fn of_core(content: &str) -> ForCore {
+    let only_the_file = [("METASTORE_ENV_FILE".into(), "the file".into())];
+    let review = config::review(only_the_file, |_| Ok(content.to_owned()));
+    let all = review.settings.effective.iter();
+    let given = all.filter(|it| it.source == Source::File);
+    let of_core = given.filter(|it| it.variable.process.concerns(Process::Core));
+    of_core
+        .map(|it| Setting { name: it.variable.name.to_owned(), text: it.text().to_owned() })
+        .collect()
+}
+
+/// The only task that changes the settings of core.
+pub struct CoreSettings<C> {
+    pub core: C,
+    pub observed: watch::Receiver<Observation>,
+    /// `None`: the sidecar has no file, and core keeps the settings that it has.
+    pub wanted: watch::Receiver<Option<ForCore>>,
+    /// What is not in force in core, one sentence each.
+    pub publish: watch::Sender<Arc<[String]>>,
+    pub metrics: CoreSettingsMetrics,
+}
+
+/// Settings for one process of core.
+#[derive(Clone, PartialEq)]
+struct Due {
+    boot_id: u64,
+    settings: ForCore,
+}
+
+impl<C: CoreClient> CoreSettings<C> {
+    /// Runs until dropped.
+    pub async fn run(mut self) {
+        let mut done = None;
+        loop {
+            let due = self.next(done.as_ref()).await;
+            match self.core.configure(due.settings.to_vec()).await {
+                Ok(answer) => {
+                    self.show(answer.mistakes.is_empty(), &findings(&due.settings, &answer));
+                    done = Some(due);
+                }
+                Err(CoreError::Refused { code: Code::Unimplemented, .. }) => {
+                    let names = names(&due.settings);
+                    self.show(names.is_empty(), &of_an_older_core(&names));
+                    done = Some(due);
+                }
+                Err(error) => {
+                    self.warn_not_taken_over(&error);
+                    sleep(RETRY).await;
+                }
+            }
+        }
+    }
+
+    /// Returns when a core runs that has not got the newest settings.
+    async fn next(&mut self, done: Option<&Due>) -> Due {
+        loop {
+            if let Some(due) = self.due().filter(|due| Some(due) != done) {
+                return due;
+            }
+            select! {
+                Ok(()) = self.observed.changed() => {}
+                Ok(()) = self.wanted.changed() => {}
+                // Both senders are dropped: the sidecar is stopping.
+                else => pending::<()>().await,
+            }
+        }
+    }
+
+    /// The settings for the running core. `None` without a file, or until core has read its data
+    /// directory and so has a boot id.
+    fn due(&mut self) -> Option<Due> {
+        let observation = self.observed.borrow_and_update();
+        let process = observation.response().and_then(|response| response.process.as_ref());
+        let boot_id = process.map(|process| process.boot_id).filter(|id| *id != 0)?;
+        let settings = self.wanted.borrow_and_update().clone()?;
+        (!observation.is_core_absent()).then_some(Due { boot_id, settings })
+    }
+
+    fn show(&self, is_in_force: bool, findings: &[String]) {
+        self.metrics.0.set(is_in_force.into());
+        if is_in_force {
+            info!("core has its settings of METASTORE_ENV_FILE");
+        }
+        findings.iter().for_each(|finding| warn!("{finding}"));
+        self.publish.send_replace(findings.into());
+    }
+
+    /// Warns that a call of `Configure` failed, unless core is absent or starting: core refuses the
+    /// settings until its store is open.
+    fn warn_not_taken_over(&self, error: &CoreError) {
+        if let CoreError::Absent | CoreError::Refused { code: Code::Unavailable, .. } = error {
+            return;
+        }
+        let finding = format!("core has not taken over its settings yet: {error}");
+        if self.publish.borrow().first() != Some(&finding) {
+            self.show(false, &[finding]);
+        }
+    }
+}
+
+fn names(settings: &[Setting]) -> Vec<&str> {
+    settings.iter().map(|setting| setting.name.as_str()).collect()
+}
+
+fn of_an_older_core(names: &[&str]) -> Vec<String> {
+    let sentence = format!(
+        "core is older than the sidecar and takes over no settings while it runs; perhaps not in \
+         force: {}; use images of the same version",
+        names.join(", ")
+    );
+    if names.is_empty() { Vec::new() } else { vec![sentence] }
+}
+
+/// What core says of these settings, in sentences.
+fn findings(settings: &[Setting], answer: &ConfigureResponse) -> Vec<String> {
+    let mistakes = answer.mistakes.iter();
+    let mistakes = mistakes.map(|it| format!("core keeps its old settings: {}", harmless(it)));
+    let later = answer.at_next_start.iter().map(|name| {
+        format!("{} has changed: the new value takes effect at core's next start", harmless(name))
+    });
+    let is_overridden = |given: &&Setting| {
+        let in_force = answer.in_force.iter().find(|it| it.name == given.name);
+        answer.mistakes.is_empty() && in_force.is_some_and(|it| it.text != given.text)
+    };
+    let overridden = settings.iter().filter(is_overridden).map(|it| {
+        format!("{} of METASTORE_ENV_FILE has no effect: core's own environment sets it", it.name)
+    });
+    let warnings = answer.warnings.iter().map(|it| harmless(it));
+    mistakes.chain(later).chain(overridden).chain(warnings).collect()
+}
+
+/// Whether core has the settings. Clones share the value.
+#[derive(Clone)]
+pub struct CoreSettingsMetrics(IntGauge);
+
+impl Default for CoreSettingsMetrics {
+    fn default() -> Self {
+        let taken = opts(
+            "config_taken_by_core",
+            "Whether core has taken over its settings of METASTORE_ENV_FILE; 1 without such a file.",
+        );
+        let taken = IntGauge::with_opts(taken).expect(VALID);
+        taken.set(1);
+        Self(taken)
+    }
+}
+
+impl CoreSettingsMetrics {
+    /// The collector, for the caller to register once.
+    pub fn families(&self) -> [Box<dyn Collector>; 1] {
+        [Box::new(self.0.clone())]
+    }
+}
+
+#[cfg(test)]
+#[path = "core_settings_tests.rs"]
+mod tests;

@@ -1,0 +1,416 @@
+//! Takes over changed settings while the sidecar runs: on SIGHUP, and when the file
+//! METASTORE_ENV_FILE has changed. `core_settings.rs` sends core its variables.
+//!
+//! If the new settings have a mistake, all old settings stay in both processes. A setting that cannot
+//! change at run time is reported, and takes effect at the next start.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use metastore_proto::config::{
+    Change, LogLevel, Mistake, Process, Settings, Variable, Warning, read_file,
+};
+use prometheus::core::Collector;
+use prometheus::{IntCounterVec, IntGauge};
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tracing::{error, info, warn};
+
+use crate::metrics::families::{VALID, opts};
+use crate::reload::core_settings::{ForCore, of_core};
+use crate::tunable::Tunable;
+use crate::validate::report::concerns_the_sidecar;
+
+/// How often the file is polled. Kubernetes itself takes a minute or two to update a mounted
+/// ConfigMap.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The text of the file, or why its bytes are refused.
+type Content = Result<String, String>;
+
+/// Reads the environment and its file.
+pub type ReadEnvironment = fn() -> Result<(Settings, Vec<Warning>), Vec<Mistake>>;
+
+/// The only task that changes settings.
+pub struct Reloader<H> {
+    pub in_force: Settings,
+    pub read: ReadEnvironment,
+    pub hangup: H,
+    pub tune: watch::Sender<Tunable>,
+    pub log_level: Box<dyn Fn(LogLevel) + Send>,
+    pub warnings: Warnings,
+    pub warn: watch::Sender<Arc<[String]>>,
+    pub for_core: watch::Sender<Option<ForCore>>,
+    pub metrics: ReloadMetrics,
+}
+
+/// The warnings that stay while new settings are refused.
+pub struct Warnings {
+    /// About the settings that were last read without a mistake.
+    pub of_settings: Vec<Warning>,
+    /// The machine is checked only at the start. A warning stays until its variable changes.
+    pub of_machine: Vec<Warning>,
+}
+
+impl Warnings {
+    /// The warnings that the sidecar shows, a sentence each.
+    pub fn texts(&self) -> impl Iterator<Item = String> {
+        let own = self.of_settings.iter().filter(|it| concerns_the_sidecar(it));
+        own.chain(&self.of_machine).map(Warning::to_string)
+    }
+}
+
+/// The source of SIGHUP. Tests pass a fake.
+pub trait Hangup: Send + 'static {
+    /// Returns at the next signal.
+    fn next(&mut self) -> impl Future<Output = ()> + Send;
+}
+
+impl Hangup for tokio::signal::unix::Signal {
+    async fn next(&mut self) {
+        // `None`: no further signal can arrive.
+        if self.recv().await.is_none() {
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+impl<H: Hangup> Reloader<H> {
+    /// Runs until dropped.
+    pub async fn run(mut self) {
+        let file = self.in_force.env_file.clone();
+        let mut seen = content(file.as_deref()).await;
+        // The file may have changed while the sidecar checked the machine. Then it counts as unseen.
+        if seen.is_some() && !self.is_current().await {
+            seen = None;
+        }
+        self.hand_on(seen.as_ref());
+        loop {
+            let cause = tokio::select! {
+                () = self.hangup.next() => {
+                    seen = content(file.as_deref()).await.or(seen);
+                    "SIGHUP"
+                }
+                changed = another_content(file.as_deref(), &seen) => {
+                    seen = changed;
+                    "a change of METASTORE_ENV_FILE"
+                }
+            };
+            // A network file system may hang, and a large file takes time; probes need this thread.
+            match tokio::task::spawn_blocking(self.read).await {
+                Ok(Ok((fresh, warnings))) => {
+                    let is_blank = matches!(&seen, Some(Ok(text)) if text.trim().is_empty());
+                    self.take(cause, &fresh, warnings, is_blank);
+                    self.hand_on(seen.as_ref());
+                }
+                Ok(Err(mistakes)) => self.refuse(cause, &mistakes),
+                Err(error) => error!(cause, %error, "the sidecar cannot read its settings again"),
+            }
+        }
+    }
+
+    /// Whether the environment and its file still give the settings in force.
+    async fn is_current(&mut self) -> bool {
+        let read = tokio::task::spawn_blocking(self.read).await;
+        matches!(read, Ok(Ok((fresh, _))) if fresh.effective == self.in_force.effective)
+    }
+
+    /// Applies the new values of the sidecar's variables, and warns of those that need a restart.
+    /// Core reports the same for its own variables. A value that the file has lost is a warning in the
+    /// log; if the whole file `is_blank`, that is hardly meant, and the page shows it too.
+    fn take(&mut self, cause: &str, fresh: &Settings, warnings: Vec<Warning>, is_blank: bool) {
+        let Change { settings, mut now, mut later, lost } = self.in_force.change_to(fresh);
+        self.warnings.of_settings = warnings;
+        self.warnings.of_machine.retain(|it| !now.contains(&it.variable.as_str()));
+        now.retain(|name| is_of_the_sidecar(name));
+        later.retain(|name| is_of_the_sidecar(name));
+        info!(cause, ?now, at_next_start = ?later, "settings were read again");
+        (self.log_level)(settings.log.level);
+        lost.iter().for_each(|warning| warn!("{warning}"));
+        self.tune.send_replace(Tunable::from(&settings));
+        self.in_force = settings;
+        self.metrics.taken();
+        let later = later.iter().map(|name| {
+            format!("{name} has changed: the new value takes effect at the next start")
+        });
+        self.show(later.chain(lost.iter().filter(|_| is_blank).map(Warning::to_string)));
+    }
+
+    fn hand_on(&self, file: Option<&Content>) {
+        if let Some(Ok(content)) = file {
+            self.for_core.send_replace(Some(of_core(content)));
+        }
+    }
+
+    fn refuse(&mut self, cause: &str, mistakes: &[Mistake]) {
+        error!(cause, "the new settings have mistakes: the old ones stay in force");
+        self.metrics.refused();
+        for mistake in mistakes {
+            warn!("{mistake}");
+        }
+        self.show(mistakes.iter().map(|mistake| format!("not taken over: {mistake}")));
+    }
+
+    fn show(&self, found: impl IntoIterator<Item = String>) {
+        self.warn.send_replace(self.warnings.texts().chain(found).collect());
+    }
+}
+
+fn is_of_the_sidecar(name: &str) -> bool {
+    Variable::find(name).is_some_and(|it| it.process.concerns(Process::Sidecar))
+}
+
+/// `None` without a readable file: it is missing for a moment while it is replaced.
+async fn content(file: Option<&Path>) -> Option<Content> {
+    let file = file?.to_owned();
+    // A network file system may hang: then only this task waits.
+    match tokio::task::spawn_blocking(move || read_file(&file)).await.ok()? {
+        Ok(text) => Some(Ok(text)),
+        Err(error) if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::InvalidInput) => {
+            Some(Err(error.to_string()))
+        }
+        Err(_) => None,
+    }
+}
+
+/// Returns the next content that is different.
+async fn another_content(file: Option<&Path>, seen: &Option<Content>) -> Option<Content> {
+    if file.is_none() {
+        return std::future::pending().await;
+    }
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let found = content(file).await;
+        if found.is_some() && found != *seen {
+            return found;
+        }
+    }
+}
+
+/// The results of reading settings again. Clones share their values.
+#[derive(Clone)]
+pub struct ReloadMetrics {
+    reloads: IntCounterVec,
+    last_ok: IntGauge,
+}
+
+impl Default for ReloadMetrics {
+    fn default() -> Self {
+        let reloads = opts(
+            "config_reloads_total",
+            "How often the sidecar has read its settings again, by result.",
+        );
+        let reloads = IntCounterVec::new(reloads, &["result"]).expect(VALID);
+        for result in ["taken", "refused"] {
+            reloads.with_label_values(&[result]);
+        }
+        let last_ok = opts(
+            "config_last_reload_successful",
+            "Whether the newest settings are in force; 1 before the first change.",
+        );
+        let last_ok = IntGauge::with_opts(last_ok).expect(VALID);
+        last_ok.set(1);
+        Self { reloads, last_ok }
+    }
+}
+
+impl ReloadMetrics {
+    fn taken(&self) {
+        self.reloads.with_label_values(&["taken"]).inc();
+        self.last_ok.set(1);
+    }
+
+    fn refused(&self) {
+        self.reloads.with_label_values(&["refused"]).inc();
+        self.last_ok.set(0);
+    }
+
+    /// The collectors, for the caller to register once.
+    pub fn families(&self) -> [Box<dyn Collector>; 2] {
+        [Box::new(self.reloads.clone()), Box::new(self.last_ok.clone())]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::ffi::OsString;
+    use std::fs;
+    use std::path::PathBuf;
+    use std::sync::Mutex;
+
+    use metastore_proto::config;
+    use tokio::sync::mpsc;
+
+    use super::*;
+
+    impl Hangup for mpsc::Receiver<()> {
+        async fn next(&mut self) {
+            if self.recv().await.is_none() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// The variables that `read` returns. Tests of this module run one at a time.
+    static VARIABLES: Mutex<BTreeMap<&str, &str>> = Mutex::new(BTreeMap::new());
+    static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
+    fn read() -> Result<(Settings, Vec<Warning>), Vec<Mistake>> {
+        let variables = VARIABLES.lock().unwrap().clone();
+        let variables = variables.into_iter().map(|(k, v)| (OsString::from(k), OsString::from(v)));
+        config::read(variables, |_| Err(ErrorKind::NotFound.into()))
+    }
+
+    fn set(name: &'static str, value: &'static str) {
+        VARIABLES.lock().unwrap().insert(name, value);
+    }
+
+    const OF_MACHINE: &str = "METASTORE_DISK_WARN_FREE: high; lower it";
+
+    struct Bench {
+        hangup: mpsc::Sender<()>,
+        tunable: watch::Receiver<Tunable>,
+        warnings: watch::Receiver<Arc<[String]>>,
+        for_core: watch::Receiver<Option<ForCore>>,
+        metrics: ReloadMetrics,
+    }
+
+    fn start() -> Bench {
+        start_with(None)
+    }
+
+    fn start_with(env_file: Option<PathBuf>) -> Bench {
+        VARIABLES.lock().unwrap().clear();
+        let in_force = Settings { env_file, ..read().unwrap().0 };
+        let (hangup, signals) = mpsc::channel(1);
+        let (tune, tunable) = watch::channel(Tunable::from(&in_force));
+        let (warn, warnings) = watch::channel(Arc::from([]));
+        let (hand_on, for_core) = watch::channel(None);
+        let metrics = ReloadMetrics::default();
+        let reloader = Reloader {
+            in_force,
+            read,
+            hangup: signals,
+            tune,
+            log_level: Box::new(|_| {}),
+            warnings: Warnings {
+                of_settings: vec![Warning::of_name(
+                    "METASTORE_LIVENESS_WINDOW",
+                    "short",
+                    "raise it",
+                )],
+                of_machine: vec![Warning::of_name("METASTORE_DISK_WARN_FREE", "high", "lower it")],
+            },
+            warn,
+            for_core: hand_on,
+            metrics: metrics.clone(),
+        };
+        tokio::spawn(reloader.run());
+        Bench { hangup, tunable, warnings, for_core, metrics }
+    }
+
+    impl Bench {
+        async fn reload(&mut self) -> Vec<String> {
+            self.hangup.send(()).await.unwrap();
+            self.warnings.changed().await.unwrap();
+            self.warnings.borrow_and_update().to_vec()
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_setting_of_run_time_is_taken_over() {
+        let _alone = ONE_AT_A_TIME.lock().await;
+        let mut bench = start();
+        set("METASTORE_KEEP_REVISIONS", "7");
+        assert_eq!(bench.reload().await, [OF_MACHINE]);
+        assert_eq!(bench.tunable.borrow().compaction.keep_revisions, 7);
+        assert_eq!(bench.metrics.reloads.with_label_values(&["taken"]).get(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_setting_of_the_start_is_reported_until_it_has_its_old_value() {
+        let _alone = ONE_AT_A_TIME.lock().await;
+        let mut bench = start();
+        set("METASTORE_NAME", "other");
+        for _ in 0..2 {
+            let said = bench.reload().await;
+            assert!(said.get(1).is_some_and(|it| it.starts_with("METASTORE_NAME has")), "{said:?}");
+        }
+        set("METASTORE_NAME", "");
+        assert_eq!(bench.reload().await, [OF_MACHINE]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_warning_ends_when_its_variable_is_corrected() {
+        let _alone = ONE_AT_A_TIME.lock().await;
+        let mut bench = start();
+        set("METASTORE_DISK_WARN_FREE", "15%");
+        assert_eq!(bench.reload().await, [""; 0]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_change_during_the_start_is_taken_over() {
+        let _alone = ONE_AT_A_TIME.lock().await;
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut bench = start_with(Some(file.path().to_owned()));
+        set("METASTORE_KEEP_REVISIONS", "7");
+        let taken = bench.tunable.wait_for(|it| it.compaction.keep_revisions == 7);
+        tokio::time::timeout(2 * POLL_INTERVAL, taken).await.unwrap().unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn with_a_mistake_all_old_settings_stay() {
+        let _alone = ONE_AT_A_TIME.lock().await;
+        let mut bench = start();
+        set("METASTORE_KEEP_REVISIONS", "7");
+        set("METASTORE_LIVENESS_WINDOW", "soon");
+        let said = bench.reload().await;
+        assert!(said.iter().any(|it| it.contains("METASTORE_LIVENESS_WINDOW")), "{said:?}");
+        assert_eq!(bench.tunable.borrow().compaction.keep_revisions, 100_000);
+        assert_eq!(bench.metrics.last_ok.get(), 0);
+        set("METASTORE_LIVENESS_WINDOW", "90s");
+        assert_eq!(bench.reload().await, [OF_MACHINE]);
+        assert_eq!(bench.tunable.borrow().compaction.keep_revisions, 7);
+        assert_eq!(bench.metrics.last_ok.get(), 1);
+    }
+
+    #[tokio::test]
+    async fn core_gets_its_part_of_the_file_unless_that_has_mistakes() {
+        let _alone = ONE_AT_A_TIME.lock().await;
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("settings");
+        fs::write(&file, "METASTORE_RATE_LIMITS=Put=5").unwrap();
+        let mut bench = start_with(Some(file.clone()));
+        let mut text = async || {
+            bench.for_core.changed().await.unwrap();
+            bench.for_core.borrow_and_update().as_ref().unwrap()[0].text.clone()
+        };
+        assert_eq!(text().await, "Put=5");
+        set("METASTORE_LIVENESS_WINDOW", "soon");
+        fs::write(&file, "METASTORE_RATE_LIMITS=Put=6").unwrap();
+        bench.hangup.send(()).await.unwrap();
+        bench.warnings.changed().await.unwrap();
+        set("METASTORE_LIVENESS_WINDOW", "90s");
+        fs::write(&file, "METASTORE_RATE_LIMITS=Put=7").unwrap();
+        bench.hangup.send(()).await.unwrap();
+        assert_eq!(text().await, "Put=7");
+    }
+
+    #[tokio::test]
+    async fn a_change_of_the_file_is_noticed() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("settings");
+        fs::write(&file, "A=1").unwrap();
+        let seen = content(Some(&file)).await;
+        assert_eq!(seen, Some(Ok("A=1".to_owned())));
+        // The file is missing for a moment when Kubernetes replaces it.
+        fs::remove_file(&file).unwrap();
+        assert_eq!(content(Some(&file)).await, None);
+        fs::write(&file, "A=2").unwrap();
+        let found = another_content(Some(&file), &seen).await;
+        assert_eq!(found, Some(Ok("A=2".to_owned())));
+    }
+}

@@ -1,0 +1,93 @@
+//! The handlers of the page.
+
+use std::sync::{Arc, LazyLock};
+
+use axum::body::Bytes;
+use axum::extract::{Query, State};
+use axum::http::header::{
+    ACCEPT, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, REFERRER_POLICY, VARY,
+};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Extension, Router};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use metastore_proto::config;
+use sha2::{Digest, Sha256};
+use tokio::time::Instant;
+
+use super::cache::Cache;
+use super::form::Form;
+use super::html;
+use crate::app_state::AppState;
+use crate::report::text::{Colour, render};
+use crate::server::json;
+
+pub fn routes() -> Router<AppState> {
+    Router::new()
+        .route("/", get(page))
+        .route("/report.json", get(report_json))
+        .layer(Extension(Arc::<Cache>::default()))
+        .route("/configuration", get(configuration))
+        .route("/favicon.ico", get(StatusCode::NO_CONTENT))
+}
+
+async fn page(
+    State(state): State<AppState>,
+    Extension(cache): Extension<Arc<Cache>>,
+    Query(pairs): Query<Vec<(String, String)>>,
+    headers: HeaderMap,
+) -> Response {
+    let format = pairs.iter().find(|(name, _)| name == "format").map(|(_, value)| value.as_str());
+    let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    match Form::of(format, accept) {
+        Some(form) => answer(form, &state, &cache),
+        None => (StatusCode::BAD_REQUEST, "format: use one of html, text, json\n").into_response(),
+    }
+}
+
+async fn report_json(
+    State(state): State<AppState>,
+    Extension(cache): Extension<Arc<Cache>>,
+) -> Response {
+    answer(Form::Json, &state, &cache)
+}
+
+fn answer(form: Form, state: &AppState, cache: &Cache) -> Response {
+    let body = cache.get(form, || {
+        let report = state.report(Instant::now());
+        match form {
+            Form::Html => html::render(&report).into(),
+            Form::Text => render(&report, Colour::Off).into(),
+            Form::Json => json::text(&report).into(),
+        }
+    });
+    let headers = |kind| [(CONTENT_TYPE, kind), (VARY, "Accept")];
+    match form {
+        Form::Html => {
+            let security: [(HeaderName, &str); 2] =
+                [(REFERRER_POLICY, "no-referrer"), (CONTENT_SECURITY_POLICY, POLICY.as_str())];
+            (headers("text/html; charset=utf-8"), security, body).into_response()
+        }
+        Form::Text => (headers("text/plain; charset=utf-8"), body).into_response(),
+        Form::Json => (headers("application/json"), body).into_response(),
+    }
+}
+
+/// The Content-Security-Policy: the browser may fetch only the page itself, and runs only the style
+/// and the script whose hashes are listed.
+pub(super) static POLICY: LazyLock<String> = LazyLock::new(|| {
+    let hash = |text: &str| BASE64_STANDARD.encode(Sha256::digest(text));
+    format!(
+        "default-src 'none'; style-src 'sha256-{}'; script-src 'sha256-{}'; connect-src 'self'; \
+         img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
+        hash(html::STYLE),
+        hash(html::SCRIPT),
+    )
+});
+
+async fn configuration() -> impl IntoResponse {
+    static TEXT: LazyLock<Bytes> = LazyLock::new(|| config::markdown().into());
+    ([(CONTENT_TYPE, "text/plain; charset=utf-8")], TEXT.clone())
+}

@@ -1,0 +1,230 @@
+//! From checks to status codes and bodies, in the form that clients of etcd know.
+
+use std::fmt::Write;
+use std::time::SystemTime;
+
+use axum::body::{Body, Bytes};
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use metastore_proto::config::harmless;
+use serde::Serialize;
+
+use super::parameters::Parameters;
+use super::pieces::Pieces;
+use crate::disk::space::Space;
+use crate::health::verdict::{Check, Part, Probe, Status};
+use crate::server::json;
+use crate::wall_clock::rfc3339;
+
+fn code(passes: bool) -> StatusCode {
+    if passes { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }
+}
+
+fn as_json(code: StatusCode, body: &impl Serialize) -> Response {
+    (code, [(CONTENT_TYPE, "application/json")], json::text(body)).into_response()
+}
+
+/// `ok`, or 503 with the list of checks. JSON where the query asks for it.
+pub(super) fn probe(
+    probe: Probe,
+    checks: &[&Check],
+    parameters: &Parameters,
+    unmatched: Vec<&str>,
+    now: SystemTime,
+) -> Response {
+    let failure = checks.iter().find_map(|check| check.failure());
+    let passes = failure.is_none();
+    if parameters.json {
+        let body = ProbeJson {
+            probe: probe.name(),
+            status: if passes { "ok" } else { "failed" },
+            reason: failure.unwrap_or_default(),
+            timestamp: rfc3339(now),
+            checks: checks.iter().map(|check| Detail::of(check)).collect(),
+            unmatched_exclude: unmatched,
+        };
+        return as_json(code(passes), &body);
+    }
+    let mut text = if passes && !parameters.verbose { String::new() } else { list(checks) };
+    if passes {
+        text.push_str("ok\n");
+    }
+    (code(passes), text).into_response()
+}
+
+fn list(checks: &[&Check]) -> String {
+    let mut list = String::new();
+    for Check { name, status, .. } in checks {
+        match status {
+            Status::Ok => writeln!(list, "[+]{name} ok"),
+            Status::Failed(reason) => writeln!(list, "[-]{name} failed: {}", harmless(reason)),
+            Status::Unknown => writeln!(list, "[?]{name} unknown"),
+        }
+        .expect("writing to a string cannot fail");
+    }
+    list
+}
+
+#[derive(Serialize)]
+struct ProbeJson<'a> {
+    probe: &'static str,
+    status: &'static str,
+    reason: &'a str,
+    timestamp: String,
+    checks: Vec<Detail<'a>>,
+    /// Excluded names that no check has.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unmatched_exclude: Vec<&'a str>,
+}
+
+/// A check with its reading.
+#[derive(Serialize)]
+struct Detail<'a> {
+    name: &'static str,
+    status: &'static str,
+    reason: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    threshold: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unit: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    age_seconds: Option<f64>,
+}
+
+impl<'a> Detail<'a> {
+    fn of(check: &'a Check) -> Self {
+        let reading = check.reading;
+        Self {
+            name: check.name,
+            status: match check.status {
+                Status::Ok => "ok",
+                Status::Failed(_) => "failed",
+                Status::Unknown => "unknown",
+            },
+            reason: check.failure().unwrap_or_default(),
+            value: reading.map(|reading| rounded(reading.value)),
+            threshold: reading.map(|reading| rounded(reading.threshold)),
+            unit: reading.map(|reading| reading.unit),
+            age_seconds: check.age.map(|age| rounded(age.as_secs_f64())),
+        }
+    }
+}
+
+/// Rounds to three decimals.
+fn rounded(value: f64) -> f64 {
+    (value * 1000.0).round() / 1000.0
+}
+
+/// The first two fields are etcd's. `health` is a string there.
+#[derive(Serialize)]
+struct Health<'a> {
+    health: &'static str,
+    reason: &'a str,
+    status: &'static str,
+    timestamp: String,
+    checks: Parts,
+    details: Vec<Detail<'a>>,
+    warnings: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Parts {
+    store: String,
+    raft: String,
+    disk: String,
+    /// Missing if core's answer is stale, or an older core does not report its memory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    memory: Option<String>,
+}
+
+/// What `/health` says of the parts besides their checks.
+pub(super) struct Remarks {
+    pub role: Option<String>,
+    pub disk: Option<Space>,
+    /// Core's memory use in words, and whether it has reached 90 % of the limit.
+    pub memory: Option<(String, bool)>,
+}
+
+pub(super) fn health(
+    checks: &[&Check],
+    remarks: Remarks,
+    warnings: Vec<String>,
+    now: SystemTime,
+) -> Response {
+    let failure = checks.iter().find_map(|check| check.failure());
+    let healthy = failure.is_none();
+    let used = remarks.disk.map(|space| format!("{}% used", space.used_percent()));
+    let body = Health {
+        health: if healthy { "true" } else { "false" },
+        reason: failure.unwrap_or_default(),
+        status: if healthy { "healthy" } else { "unhealthy" },
+        timestamp: rfc3339(now),
+        checks: Parts {
+            store: part(checks, Part::Store, None),
+            raft: part(checks, Part::Raft, remarks.role.as_deref()),
+            disk: part(checks, Part::Disk, used.as_deref()),
+            // Low memory fails no probe: a restart would end all calls, and memory may be free
+            // soon.
+            memory: remarks.memory.map(|(used, is_short)| {
+                let word = if is_short { "warning" } else { "ok" };
+                format!("{word} ({used})")
+            }),
+        },
+        details: checks.iter().map(|check| Detail::of(check)).collect(),
+        warnings,
+    };
+    as_json(code(healthy), &body)
+}
+
+/// The first failure of a part, or `ok`, with a remark.
+fn part(checks: &[&Check], part: Part, remark: Option<&str>) -> String {
+    let of_part = || checks.iter().filter(|check| check.part == part);
+    let failure = of_part().find_map(|check| check.failure());
+    let word = match failure {
+        Some(reason) => format!("failed: {reason}"),
+        None if of_part().any(|check| check.status == Status::Ok) => "ok".to_owned(),
+        None => return "unknown".to_owned(),
+    };
+    match remark {
+        Some(remark) => format!("{word} ({remark})"),
+        None => word,
+    }
+}
+
+/// The sidecar answers, which is all that `/sidecar/livez` asks.
+pub(super) fn itself(parameters: &Parameters) -> Response {
+    if parameters.json {
+        as_json(StatusCode::OK, &Itself { status: "ok" })
+    } else {
+        "ok\n".into_response()
+    }
+}
+
+#[derive(Serialize)]
+struct Itself {
+    status: &'static str,
+}
+
+pub(super) fn not_found() -> Response {
+    (StatusCode::NOT_FOUND, "404 page not found\n").into_response()
+}
+
+#[derive(Serialize)]
+struct Version {
+    sidecar: &'static str,
+    /// `null` before core has answered.
+    core: Option<String>,
+}
+
+pub(super) fn version(core: Option<String>) -> Response {
+    as_json(StatusCode::OK, &Version { sidecar: env!("CARGO_PKG_VERSION"), core })
+}
+
+/// The sidecar's metrics, then core's.
+pub(super) fn metrics(own: String, core: Bytes) -> Response {
+    let kind = [(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
+    (kind, Body::new(Pieces([own.into(), core].into()))).into_response()
+}

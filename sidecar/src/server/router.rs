@@ -1,0 +1,63 @@
+//! The HTTP endpoints. All answers come from memory; no handler waits.
+//!
+//! | path | answer |
+//! |---|---|
+//! | `/health` | one JSON object with all parts; 503 when a check fails |
+//! | `/readiness`, `/readyz` | whether clients should be sent to the member |
+//! | `/liveness`, `/livez` | 503 only when a restart of core would help |
+//! | `/startup` | whether core has opened its store |
+//! | `/sidecar/livez` | whether the sidecar itself answers |
+//! | `/version` | JSON with the versions of both processes |
+//! | `/metrics` | the metrics of the sidecar and of core |
+//! | `/`, `/report.json`, `/configuration` | for people; see `page` |
+//!
+//! All take GET and HEAD. `/metrics` and the paths for people answer with 429 if a client asks too
+//! often (`guard.rs`).
+
+use axum::Router;
+use axum::extract::Request;
+use axum::http::header::{ALLOW, CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS};
+use axum::http::{HeaderValue, StatusCode};
+use axum::middleware::{Next, from_fn, map_response};
+use axum::response::{IntoResponse, Response};
+
+use crate::app_state::AppState;
+use crate::server::guard::Guard;
+use crate::server::{page, probes};
+
+/// Path and query may have 2 KiB and 64 parameters, about four times what excluding all checks
+/// needs. Thousands of parameters would keep the thread busy.
+pub(crate) const TARGET_MAX: usize = 2 << 10;
+pub(crate) const PARAMETERS_MAX: usize = 64;
+
+pub fn router(state: AppState, guard: &Guard) -> Router {
+    let guarded = guard.protect(page::routes().merge(probes::metrics_route()));
+    probes::routes()
+        .merge(guarded)
+        .fallback(async || (StatusCode::NOT_FOUND, "404 page not found\n"))
+        .layer(from_fn(bound))
+        .layer(map_response(add_headers))
+        .with_state(state)
+}
+
+/// Answers 414 to a path and query that are too long, before the query is parsed.
+async fn bound(request: Request, next: Next) -> Response {
+    let target = request.uri().path_and_query().map_or("", |target| target.as_str());
+    let parameters = target.matches('&').count() + 1;
+    if target.len() > TARGET_MAX || parameters > PARAMETERS_MAX {
+        return (StatusCode::URI_TOO_LONG, "414 path and query too long\n").into_response();
+    }
+    next.run(request).await
+}
+
+/// Keeps proxies from storing an answer, and browsers from guessing its type.
+async fn add_headers(mut response: Response) -> Response {
+    let is_refused = response.status() == StatusCode::METHOD_NOT_ALLOWED;
+    let headers = response.headers_mut();
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    if is_refused {
+        headers.insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
+    }
+    response
+}

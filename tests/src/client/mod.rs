@@ -1,0 +1,10 @@
+//! Clients for tests: etcd's API, raw gRPC frames and plain HTTP.
+
+pub mod etcd;
+pub mod http;
+pub mod raw;
+pub mod requests;
+pub mod response;
+pub mod watching;
+
+pub use etcd::{Answer, Client, PATIENCE, assert_refused, keys, numbered, revision};

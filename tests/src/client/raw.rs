@@ -1,0 +1,142 @@
+//! A gRPC client that sends raw frames: a test chooses the bytes of each frame, and may leave a message
+//! unfinished.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use h2::client::{ResponseFuture, SendRequest};
+use h2::{RecvStream, SendStream};
+use http::Request;
+use metastore_core::api::wire::framing::Framing;
+use tokio::net::TcpStream;
+use tonic::Status;
+
+use crate::client::etcd::Answer;
+
+/// A message behind its prefix.
+pub fn framed(message: impl AsRef<[u8]>) -> Bytes {
+    begun(message.as_ref().len(), message)
+}
+
+/// The beginning of a message: the prefix announces `len` bytes, and only `message` follows.
+pub fn begun(len: usize, message: impl AsRef<[u8]>) -> Bytes {
+    let mut framed = BytesMut::new();
+    framed.put_u8(0);
+    framed.put_u32(u32::try_from(len).expect("a length that a prefix can hold"));
+    framed.put_slice(message.as_ref());
+    framed.freeze()
+}
+
+/// A connection.
+#[derive(Clone, Debug)]
+pub struct Raw {
+    sender: SendRequest<Bytes>,
+    address: String,
+}
+
+impl Raw {
+    pub async fn connect(address: &str) -> Answer<Self> {
+        Self::connect_with(address, 65_535).await
+    }
+
+    /// The server may send `window` bytes of each answer before they are read.
+    pub async fn connect_with(address: &str, window: u32) -> Answer<Self> {
+        let socket = TcpStream::connect(address).await?;
+        // A large window: h2 closes a connection that has too many small unread answers.
+        let connecting = h2::client::Builder::new()
+            .initial_connection_window_size(1 << 30)
+            .initial_window_size(window)
+            .handshake(socket);
+        let (sender, connection) = connecting.await.map_err(broken)?;
+        // Ignore the connection's error: every call on the connection fails with it.
+        tokio::spawn(async { connection.await.ok() });
+        Ok(Self { sender, address: address.to_owned() })
+    }
+
+    /// Begins a call of `/service/Method`.
+    pub async fn call(&self, path: &str) -> Answer<RawCall> {
+        let mut sender = self.sender.clone().ready().await.map_err(broken)?;
+        let request = Request::post(format!("http://{}{path}", self.address))
+            .header("content-type", "application/grpc")
+            .header("te", "trailers")
+            .body(())
+            .expect("a request");
+        let (answer, body) = sender.send_request(request, false).map_err(broken)?;
+        Ok(RawCall { answer, body })
+    }
+}
+
+/// A call on which the client may still send.
+#[derive(Debug)]
+pub struct RawCall {
+    answer: ResponseFuture,
+    body: SendStream<Bytes>,
+}
+
+impl RawCall {
+    /// Sends a frame of its own as soon as the server takes it; several if it is long.
+    pub fn send(&mut self, bytes: Bytes) -> Answer<()> {
+        self.body.send_data(bytes, false).map_err(broken)
+    }
+
+    /// Sends the bytes and ends the request stream. Some servers answer only after that end.
+    pub fn send_last(&mut self, bytes: Bytes) -> Answer<()> {
+        self.body.send_data(bytes, true).map_err(broken)
+    }
+
+    /// The status with which the call ends. Answers are dropped.
+    pub async fn status(self) -> Status {
+        let mut answers = match self.answers().await {
+            Ok(answers) => answers,
+            Err(status) => return status,
+        };
+        loop {
+            if let Err(status) = answers.next().await {
+                return status;
+            }
+        }
+    }
+
+    /// The stream of answers, or the status if the call ended without a message (trailers-only).
+    pub async fn answers(self) -> Answer<Answers> {
+        let (head, body) = self.answer.await.map_err(broken)?.into_parts();
+        match Status::from_header_map(&head.headers) {
+            Some(status) => Err(status),
+            None => Ok(Answers { body, framing: Framing::new(usize::MAX), _requests: self.body }),
+        }
+    }
+}
+
+/// The answers to a call.
+#[derive(Debug)]
+pub struct Answers {
+    body: RecvStream,
+    framing: Framing,
+    _requests: SendStream<Bytes>,
+}
+
+impl Answers {
+    /// The next message, or how the call ended.
+    pub async fn next(&mut self) -> Answer<Bytes> {
+        loop {
+            if let Some(message) = self.framing.take_message()? {
+                return Ok(message);
+            }
+            let bytes = self.bytes().await?;
+            self.framing.push(&bytes);
+        }
+    }
+
+    /// Some bytes of a message, or how the call ended.
+    pub async fn bytes(&mut self) -> Answer<Bytes> {
+        let Some(bytes) = self.body.data().await else {
+            let trailers = self.body.trailers().await.map_err(broken)?.unwrap_or_default();
+            return Err(Status::from_header_map(&trailers).expect("trailers have a status"));
+        };
+        let bytes = bytes.map_err(broken)?;
+        self.body.flow_control().release_capacity(bytes.len()).map_err(broken)?;
+        Ok(bytes)
+    }
+}
+
+fn broken(error: h2::Error) -> Status {
+    Status::unavailable(error.to_string())
+}

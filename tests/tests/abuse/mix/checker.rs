@@ -1,0 +1,116 @@
+//! The properties that core must keep under every attack.
+
+use std::time::Duration;
+
+use metastore_core::disk::volume::free_bytes;
+use metastore_proto::etcdserverpb::alarm_request::AlarmAction;
+use metastore_proto::etcdserverpb::{AlarmRequest, AlarmType, StatusRequest};
+use metastore_tests::client::requests::put;
+use metastore_tests::client::{Answer, Client};
+use metastore_tests::eventually::eventually;
+use metastore_tests::member::Core;
+
+use super::plan::VOLUME_MIB;
+use super::quiet::Quiet;
+
+/// The memory limit of the default pod: with more, core would be killed.
+const MEMORY_MAX: u64 = 512 << 20;
+/// etcdctl gives up after 5 s. A debug build on two processors with a load of 8 had a p99 of 1 s, and of
+/// 2 s in the worst round.
+const P99_MAX: Duration = Duration::from_secs(5);
+/// The exit code of a core that found no room on the disk, and what it says then.
+const DISK_FULL: (i32, &str) = (74, "full disk: ");
+/// A core that ends drops its connections first.
+const ENDING: Duration = Duration::from_secs(5);
+
+/// With half of the volume free, and less than that in the store, core must take puts within the limit.
+const ROOMY_BYTES: u64 = VOLUME_MIB << 19;
+const ROOM_LIMIT: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+pub(crate) struct Judge {
+    /// How often in a row core ended by itself.
+    ends: usize,
+    waits: Vec<Duration>,
+}
+
+impl Judge {
+    /// Judges what the attacks of a round did. If core has ended, and may have, it serves again.
+    pub(crate) async fn judge(&mut self, core: &mut Core, quiet: &mut Quiet) {
+        quiet.assert_content();
+        peak_mib(core);
+        if let Some(failure) = quiet.failure() {
+            let ended = tokio::time::timeout(ENDING, core.process().ended()).await;
+            assert!(ended.is_ok(), "a quiet client was harmed: {failure}");
+        }
+        let ends = self.ends;
+        self.serves_again(core, quiet).await;
+        if self.ends == ends {
+            self.ends = 0;
+        }
+    }
+
+    /// Waits until core serves, as long as any start may take. It may end by itself once, for lack of space.
+    pub(crate) async fn serves_again(&mut self, core: &mut Core, quiet: &Quiet) {
+        while let Some(status) = core.settled().await {
+            quiet.expect_silence();
+            self.ends += 1;
+            let is_full = core.output().lines().rev().take(20).any(|it| it.contains(DISK_FULL.1));
+            assert!(status.code() == Some(DISK_FULL.0) && is_full, "core ended: {status}");
+            assert_eq!(self.ends, 1, "core ended by itself again and again: {status}");
+            eprintln!("core found the disk full and ended; it must serve after its next start");
+            core.launch_again();
+        }
+        quiet.expect_answers();
+    }
+
+    /// Core takes puts where there is room, at the latest when an operator has cleared the alarm.
+    pub(crate) async fn takes_puts(&self, core: &mut Core) {
+        let client = core.client();
+        eventually("puts are taken with half of the volume free", ROOM_LIMIT, async || {
+            // The next round judges a core that has ended.
+            let is_done = core.process().has_ended().is_some()
+                || free_bytes(core.data()) < ROOMY_BYTES
+                || put_or_clear(&client).await.unwrap_or(false);
+            is_done.then_some(())
+        })
+        .await;
+    }
+
+    /// The 99th percentile of the quiet clients' waits since this was asked before.
+    pub(crate) fn p99(&mut self, quiet: &Quiet) -> Duration {
+        let mut waits = quiet.take_waits();
+        self.waits.extend(&waits);
+        p99(&mut waits)
+    }
+
+    /// The last word, when all quiet clients are done.
+    pub(crate) fn assert_quick(mut self) {
+        let p99 = p99(&mut self.waits);
+        assert!(p99 < P99_MAX, "one of a hundred answers to quiet clients took {p99:?} or more");
+    }
+}
+
+/// Whether core took a put, or has too much in it. If not, clears the alarm.
+async fn put_or_clear(client: &Client) -> Answer<bool> {
+    let status = client.status(StatusRequest {}).await?;
+    if status.db_size.cast_unsigned() > ROOMY_BYTES || client.put(put("room", "1")).await.is_ok() {
+        return Ok(true);
+    }
+    let (action, alarm) = (AlarmAction::Deactivate as i32, AlarmType::Nospace as i32);
+    let member_id = status.header.unwrap_or_default().member_id;
+    client.alarm(AlarmRequest { action, member_id, alarm }).await?;
+    Ok(false)
+}
+
+/// The most memory that core ever had since its start, if it runs. Panics if that is too much.
+pub(crate) fn peak_mib(core: &mut Core) -> u64 {
+    let peak = core.process().peak_if_running().unwrap_or_default();
+    assert!(peak < MEMORY_MAX, "core took {} MiB: a pod would be killed", peak >> 20);
+    peak >> 20
+}
+
+fn p99(waits: &mut [Duration]) -> Duration {
+    waits.sort_unstable();
+    waits.get(waits.len() * 99 / 100).copied().unwrap_or_default()
+}

@@ -1,0 +1,107 @@
+//! A client that has a key with a lease. It renews the lease for a while, and then the key must end with it, and not
+//! before.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use metastore_proto::etcdserverpb as pb;
+use metastore_tests::client::requests::{key, put};
+use metastore_tests::cluster::LIMIT;
+use metastore_tests::eventually::pause;
+use rand::Rng;
+use rand::rngs::StdRng;
+use tokio::time::{Instant, sleep};
+use tonic::Code;
+
+use super::session::{Session, Shared, Write, in_time};
+
+/// In seconds; the shortest that core grants.
+const TTL: i64 = 2;
+/// Between two renewals.
+const INTERVAL: Duration = Duration::from_millis(300);
+const KEY: &str = "leased";
+
+pub(super) async fn lease(shared: Arc<Shared>, mut dice: StdRng) {
+    let mut session = Session::new(&shared, 0);
+    while !shared.is_over() {
+        let Some(id) = session.grant().await else { continue };
+        session.write(Write::Put(pb::PutRequest { lease: id, ..put(KEY, id.to_string()) })).await;
+        for _ in 0..dice.random_range(0..15) {
+            if shared.is_over() {
+                break;
+            }
+            sleep(INTERVAL).await;
+            session.renew(id).await;
+        }
+        let is_revoked = dice.random_bool(0.3) && session.revoke(id).await;
+        session.await_end(id, is_revoked).await;
+    }
+}
+
+impl Session {
+    async fn grant(&mut self) -> Option<i64> {
+        let since_ms = self.shared.history().now_ms();
+        match in_time(self.client.grant(pb::LeaseGrantRequest { ttl: TTL, id: 0 })).await {
+            Ok(pb::LeaseGrantResponse { id, ttl, .. }) => {
+                self.shared.history().leases.granted(id, ttl, since_ms);
+                Some(id)
+            }
+            Err(status) => {
+                self.failed(&status).await;
+                None
+            }
+        }
+    }
+
+    async fn renew(&mut self, id: i64) {
+        let since_ms = self.shared.history().now_ms();
+        let ids = [id];
+        match in_time(self.client.keep_alive(&ids)).await {
+            Ok(answers) => match answers.first() {
+                Some(answer) if answer.ttl > 0 => {
+                    self.shared.history().leases.renewed(id, since_ms);
+                }
+                Some(_ended) => {
+                    let verdict = self.shared.history().expired(id);
+                    self.judge(verdict);
+                }
+                None => {}
+            },
+            Err(status) => self.failed(&status).await,
+        }
+    }
+
+    /// Returns whether the revocation was acknowledged.
+    async fn revoke(&mut self, id: i64) -> bool {
+        self.shared.history().leases.revoked(id);
+        let revoked = in_time(self.client.revoke(pb::LeaseRevokeRequest { id })).await;
+        if let Err(status) = &revoked
+            && status.code() != Code::NotFound
+        {
+            self.failed(status).await;
+        }
+        revoked.is_ok()
+    }
+
+    /// Waits until the key does not have the lease any more. After an acknowledged revocation no read shows it.
+    async fn await_end(&mut self, id: i64, is_revoked: bool) {
+        let (mut until, mut term) = (Instant::now() + LIMIT, 0);
+        loop {
+            // The last read begins after the deadline: an earlier one may have waited for a paused member.
+            let is_last = Instant::now() >= until;
+            if let Some(found) = self.read(key(KEY)).await {
+                if found.kvs.iter().all(|kv| kv.lease != id) {
+                    return;
+                }
+                assert!(!is_revoked, "lease {id} was revoked, and its key is still there");
+                // A new leader gives each lease its whole time again.
+                if self.term > term {
+                    (until, term) = (Instant::now() + LIMIT, self.term);
+                    continue;
+                }
+            }
+            assert!(!is_last, "lease {id} does not end within {LIMIT:?}");
+            pause().await;
+        }
+    }
+}

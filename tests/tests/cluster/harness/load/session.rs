@@ -1,0 +1,232 @@
+//! A client of one member at a time. It reports what it asks and what it is told.
+
+use std::error::Error as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use metastore_core::api::etcd::convert;
+use metastore_core::api::status;
+use metastore_core::domain::{Command, Rejection};
+use metastore_proto::cause::nothing_listens;
+use metastore_proto::etcdserverpb as pb;
+use metastore_tests::checkers::clients::ClientHistory;
+use metastore_tests::checkers::finding::{Finding, Verdict};
+use metastore_tests::checkers::reads::Seen;
+use metastore_tests::client::response::{Found, Reply};
+use metastore_tests::client::{Answer, Client, revision};
+use metastore_tests::eventually::pause;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::time::{Instant, timeout};
+use tonic::{Code, Status};
+
+/// How long a client waits for an answer. A paused member sends none.
+const PATIENCE: Duration = Duration::from_secs(7);
+/// While the disk of one member is full, all of them refuse writes.
+const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
+const LEASE_NOT_FOUND: &str = "etcdserver: requested lease not found";
+
+/// What all clients share.
+pub(super) struct Shared {
+    pub(super) urls: Vec<String>,
+    history: Mutex<ClientHistory>,
+    began: Instant,
+    pub(super) is_over: AtomicBool,
+    /// Acknowledged commands, answered reads, and events.
+    pub(super) written: AtomicU64,
+    pub(super) read: AtomicU64,
+    pub(super) events: AtomicU64,
+    /// The longest time between two acknowledged commands of one client.
+    pub(super) longest_pause_ms: AtomicU64,
+}
+
+impl Shared {
+    pub(super) fn new(urls: Vec<String>) -> Self {
+        Self {
+            urls,
+            history: Mutex::default(),
+            began: Instant::now(),
+            is_over: AtomicBool::default(),
+            written: AtomicU64::default(),
+            read: AtomicU64::default(),
+            events: AtomicU64::default(),
+            longest_pause_ms: AtomicU64::default(),
+        }
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.is_over.load(Ordering::SeqCst)
+    }
+
+    /// What all clients have seen.
+    pub(super) fn history(&self) -> MutexGuard<'_, ClientHistory> {
+        let mut history = self.history.lock();
+        history.set_now(i64::try_from(self.began.elapsed().as_millis()).unwrap());
+        history
+    }
+
+    /// Panics if the client of the member at `place` has seen something wrong.
+    pub(super) fn judge(&self, place: usize, verdict: Verdict) {
+        if let Err(Finding(what)) = verdict {
+            panic!("a client of {} finds: {what}", self.urls[place]);
+        }
+    }
+}
+
+/// The answer to a call, or an error if it takes too long.
+pub(super) async fn in_time<T>(call: impl Future<Output = Answer<T>>) -> Answer<T> {
+    let answer = timeout(PATIENCE, call).await;
+    answer.unwrap_or_else(|_late| Err(Status::deadline_exceeded("the member does not answer")))
+}
+
+/// Panics if a call has failed for another reason than that a member is down, has no leader, or has a full disk.
+fn assert_temporary(status: &Status) {
+    let is_full = status.code() == Code::ResourceExhausted && status.message() == NO_SPACE;
+    let is_temporary = matches!(
+        status.code(),
+        Code::Unavailable
+            | Code::Unknown
+            | Code::Cancelled
+            | Code::DeadlineExceeded
+            | Code::Internal
+    );
+    // Its code is that of a broken connection.
+    let is_bug = status.message() == status::unexpected().message();
+    assert!((is_temporary || is_full) && !is_bug, "{status:?}");
+}
+
+/// Whether the member did not run, so that it did not get the request.
+fn is_unsent(status: &Status) -> bool {
+    status.source().is_some_and(|cause| nothing_listens(cause).is_some())
+}
+
+/// Why the store will never do a command. `None`: the error does not say that.
+fn refusal(status: &Status, command: &Command) -> Option<Rejection> {
+    match (command, status.message()) {
+        (_, NO_SPACE) => Some(Rejection::NoSpace),
+        (Command::Put(put), LEASE_NOT_FOUND) => Some(Rejection::LeaseNotFound(put.lease)),
+        _ => None,
+    }
+}
+
+/// A request that may change keys.
+#[derive(Debug, Clone)]
+pub(super) enum Write {
+    Put(pb::PutRequest),
+    Delete(pb::DeleteRangeRequest),
+    Txn(pb::TxnRequest),
+}
+
+impl Write {
+    fn command(&self) -> Command {
+        match self.clone() {
+            Self::Put(request) => Command::Put(convert::put(request)),
+            Self::Delete(request) => Command::DeleteRange(convert::delete(request)),
+            Self::Txn(request) => Command::Txn(convert::txn(request)),
+        }
+    }
+
+    /// The answer, and its revision.
+    async fn send(self, client: &Client) -> Answer<(i64, Reply)> {
+        Ok(match self {
+            Self::Put(request) => {
+                let response = client.put(request).await?;
+                (revision(&response.header), response.into())
+            }
+            Self::Delete(request) => {
+                let response = client.delete(request).await?;
+                (revision(&response.header), response.into())
+            }
+            Self::Txn(request) => {
+                let response = client.txn(request).await?;
+                (revision(&response.header), response.into())
+            }
+        })
+    }
+}
+
+pub(super) struct Session {
+    pub(super) shared: Arc<Shared>,
+    place: usize,
+    pub(super) client: Client,
+    /// The term of the last answer to a read.
+    pub(super) term: u64,
+}
+
+impl Session {
+    /// A client of the member at `place`, counted round and round.
+    pub(super) fn new(shared: &Arc<Shared>, place: usize) -> Self {
+        let place = place % shared.urls.len();
+        Self {
+            shared: Arc::clone(shared),
+            place,
+            client: Client::new(&shared.urls[place]),
+            term: 0,
+        }
+    }
+
+    /// Takes the next member.
+    pub(super) fn move_on(&mut self) {
+        *self = Self::new(&self.shared, self.place + 1);
+    }
+
+    /// A call has failed. The next one goes to another member.
+    pub(super) async fn failed(&mut self, status: &Status) {
+        assert_temporary(status);
+        self.move_on();
+        pause().await;
+    }
+
+    pub(super) fn judge(&self, verdict: Verdict) {
+        self.shared.judge(self.place, verdict);
+    }
+
+    /// Sends a command once. Returns whether it was acknowledged.
+    pub(super) async fn write(&mut self, write: Write) -> bool {
+        let command = write.command();
+        let number = self.shared.history().sends(command.clone());
+        let status = match in_time(write.send(&self.client)).await {
+            Ok((revision, reply)) => {
+                let verdict = self.shared.history().answered(number, reply, revision);
+                self.judge(verdict);
+                self.shared.written.fetch_add(1, Ordering::SeqCst);
+                return true;
+            }
+            Err(status) => status,
+        };
+        let verdict = match refusal(&status, &command) {
+            Some(why) => self.shared.history().refused(number, why),
+            None if is_unsent(&status) => self.shared.history().unsent(number),
+            None => {
+                assert_temporary(&status);
+                self.shared.history().lost(number)
+            }
+        };
+        self.judge(verdict);
+        self.move_on();
+        pause().await;
+        false
+    }
+
+    /// What was found. `None`: the call has failed.
+    pub(super) async fn read(&mut self, request: pb::RangeRequest) -> Option<Found> {
+        let floor = if request.serializable { 0 } else { self.shared.history().newest() };
+        let query = convert::range(request.clone());
+        match in_time(self.client.range(request)).await {
+            Ok(response) => {
+                let revision = revision(&response.header);
+                self.term = response.header.as_ref().map_or(0, |header| header.raft_term);
+                let found = Found::from(response);
+                let seen = Seen { revision, query, found: found.clone() };
+                let verdict = self.shared.history().reads(floor, seen);
+                self.judge(verdict);
+                self.shared.read.fetch_add(1, Ordering::Relaxed);
+                Some(found)
+            }
+            Err(status) => {
+                self.failed(&status).await;
+                None
+            }
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! A client that watches all keys. When its stream ends it goes on at the next member, from the first revision that
+//! it lacks.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use metastore_proto::etcdserverpb as pb;
+use metastore_tests::checkers::finding::require;
+use metastore_tests::client::requests::{watch_create, watch_everything, watch_progress};
+use metastore_tests::client::watching::Watching;
+use metastore_tests::client::{Answer, Client, revision};
+use metastore_tests::eventually::pause;
+
+use super::session::{Shared, in_time};
+
+/// Responses of one stream.
+const RESPONSES_MAX: usize = 2000;
+/// Responses until the client asks for the progress again.
+const INTERVAL: usize = 50;
+
+/// `watch`: its number in the history. Begins at the member at `place`, and never returns.
+pub(super) async fn watch(shared: Arc<Shared>, watch: usize, place: usize) {
+    for place in place.. {
+        // An error ends this stream only.
+        follow(&shared, watch, place % shared.urls.len()).await.ok();
+        pause().await;
+    }
+}
+
+async fn follow(shared: &Shared, watch: usize, place: usize) -> Answer<()> {
+    let client = Client::new(&shared.urls[place]);
+    let start_revision = shared.history().next_of(watch);
+    let create = pb::WatchCreateRequest { start_revision, prev_kv: true, ..watch_everything() };
+    let mut stream = in_time(Watching::open(&client, [watch_create(create)])).await?;
+    // For each question for the progress, the newest revision that a client had seen before it. Some questions get no
+    // answer, so an answer belongs to the oldest question or to a later one.
+    let mut asked = VecDeque::new();
+    for number in 0..RESPONSES_MAX {
+        let Some(response) = in_time(stream.wait()).await? else { break };
+        if response.canceled {
+            let compacted = response.compact_revision;
+            let verdict = require(compacted == 0, || {
+                format!("a watch from {start_revision} on lacks events before {compacted}")
+            });
+            shared.judge(place, verdict);
+            break;
+        }
+        let verdict = if response.created {
+            Ok(())
+        } else if response.events.is_empty() {
+            let floor = asked.pop_front().unwrap_or(0);
+            shared.history().progressed(watch, revision(&response.header), floor)
+        } else {
+            shared.events.fetch_add(response.events.len() as u64, Ordering::Relaxed);
+            shared.history().shown(watch, &response.events)
+        };
+        shared.judge(place, verdict);
+        // The first question comes right after the creation, when the member may still read old events.
+        if number % INTERVAL == 0 {
+            asked.push_back(shared.history().newest());
+            stream.try_send(watch_progress()).await;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,78 @@
+//! The library of `harness/preload.rs`; no module of the tests. It wraps functions of libc:
+//!
+//! | function | effect |
+//! |---|---|
+//! | `getaddrinfo` | `slow-N.test` is 127.0.0.1 after N ms. Other names do not exist. No name server is asked |
+//! | `unlink`, `rename` | for a file of the raft log: makes the file `held`, and waits while the file `hold` exists |
+//! | `fsync` | adds the path to the file `synced` |
+
+use std::ffi::{CStr, c_char, c_int, c_void};
+use std::io::Write;
+use std::path::PathBuf;
+use std::time::Duration;
+
+const RTLD_NEXT: isize = -1;
+const EAI_NONAME: c_int = -2;
+
+unsafe extern "C" {
+    fn dlsym(handle: isize, name: *const c_char) -> *const c_void;
+}
+
+/// The function of libc with this name, which must have the type `F`.
+unsafe fn real<F>(name: &CStr) -> F {
+    unsafe { std::mem::transmute_copy(&dlsym(RTLD_NEXT, name.as_ptr())) }
+}
+
+fn file(name: &str) -> PathBuf {
+    PathBuf::from(std::env::var_os("PRELOAD_DIRECTORY").unwrap()).join(name)
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn getaddrinfo(
+    name: *const c_char,
+    service: usize,
+    hints: usize,
+    found: usize,
+) -> c_int {
+    let name = unsafe { CStr::from_ptr(name) }.to_string_lossy();
+    let delay = name.strip_prefix("slow-").and_then(|it| it.strip_suffix(".test")?.parse().ok());
+    let Some(delay_ms) = delay else { return EAI_NONAME };
+    std::thread::sleep(Duration::from_millis(delay_ms));
+    type Real = unsafe extern "C" fn(*const c_char, usize, usize, usize) -> c_int;
+    unsafe { real::<Real>(c"getaddrinfo")(c"127.0.0.1".as_ptr(), service, hints, found) }
+}
+
+unsafe fn hold(path: *const c_char) {
+    let path = unsafe { CStr::from_ptr(path) }.to_string_lossy();
+    while path.contains("/log/") && path.ends_with(".log") && file("hold").exists() {
+        std::fs::write(file("held"), "").ok();
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn unlink(path: *const c_char) -> c_int {
+    unsafe {
+        hold(path);
+        real::<unsafe extern "C" fn(*const c_char) -> c_int>(c"unlink")(path)
+    }
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn rename(from: *const c_char, to: usize) -> c_int {
+    unsafe {
+        hold(from);
+        real::<unsafe extern "C" fn(*const c_char, usize) -> c_int>(c"rename")(from, to)
+    }
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn fsync(descriptor: c_int) -> c_int {
+    let synced = std::fs::File::options().create(true).append(true).open(file("synced"));
+    if let (Ok(path), Ok(mut synced)) =
+        (std::fs::read_link(format!("/proc/self/fd/{descriptor}")), synced)
+    {
+        synced.write_all(format!("{}\n", path.display()).as_bytes()).ok();
+    }
+    unsafe { real::<unsafe extern "C" fn(c_int) -> c_int>(c"fsync")(descriptor) }
+}

@@ -1,0 +1,37 @@
+//! A cluster whose network and disk the tests control.
+
+use metastore_tests::cluster::{Members, launch, launch_on};
+use metastore_tests::member::free_port;
+use metastore_tests::volume::Volume;
+
+use crate::harness::relay::Relays;
+
+pub(crate) struct World {
+    pub(crate) members: Members,
+    pub(crate) relays: Relays,
+    /// The last member has its data here. The last field, so that it is unmounted when no process uses it.
+    pub(crate) volume: Option<Volume>,
+}
+
+impl World {
+    pub(crate) async fn start(count: usize, volume: Option<Volume>) -> Self {
+        let ports: Vec<_> = (0..count).map(|_| free_port()).collect();
+        let relays = Relays::start(&ports);
+        let urls = relays.urls.iter().enumerate();
+        let list: Vec<_> = urls.map(|(place, url)| format!("m{place}={url}")).collect();
+        let start = |(place, port): (usize, &u16)| {
+            let listen = format!("http://127.0.0.1:{port}");
+            let more = [("METASTORE_LISTEN_PEER_URLS", listen.as_str())];
+            match &volume {
+                Some(volume) if place == count - 1 => {
+                    launch_on(&volume.path().join("data"), &list, place, &more)
+                }
+                _ => launch(&list, place, &more),
+            }
+        };
+        let cores = ports.iter().enumerate().map(start).collect();
+        let mut members = Members { list, cores };
+        members.ready().await;
+        Self { members, relays, volume }
+    }
+}

@@ -1,0 +1,6 @@
+//! Lost messages, slow names, strangers at the peer port, and hosts of their own.
+
+mod lost_messages;
+mod namespaces;
+pub(crate) mod strangers;
+mod waits;

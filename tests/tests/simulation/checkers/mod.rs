@@ -1,0 +1,11 @@
+//! One property in each file. A judge sees what a client can see, and the ledger of the log.
+
+pub(crate) mod answers;
+pub(crate) mod hash;
+pub(crate) mod history;
+pub(crate) mod leases;
+pub(crate) mod reads;
+pub(crate) mod stamps;
+pub(crate) mod state;
+
+pub(crate) use metastore_tests::checkers::watches;

@@ -30,7 +30,7 @@ pub(crate) fn usage(command: &str) -> ExitCode {
 
 /// Why there is no answer.
 #[derive(Debug)]
-pub(crate) enum NoAnswer {
+pub(crate) enum NoResponse {
     /// No process listens on the socket.
     NotRunning,
     /// There is another reason. Core may be running, and be slow.
@@ -42,30 +42,30 @@ pub(crate) fn call<T, F>(
     socket: &Path,
     deadline: Duration,
     call: impl FnOnce(AdminClient<Channel>) -> F,
-) -> Result<T, NoAnswer>
+) -> Result<T, NoResponse>
 where
     F: Future<Output = Result<Response<T>, Status>>,
 {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| NoAnswer::Unknown(format!("no runtime: {error}")))?;
+    let runtime = runtime.map_err(|error| NoResponse::Unknown(format!("no runtime: {error}")))?;
     let answer = runtime.block_on(async {
         tokio::time::timeout(deadline, async {
             let channel = connect(socket).await?;
             let answer = call(AdminClient::new(channel)).await;
-            answer.map_err(|status| NoAnswer::Unknown(status.message().to_owned()))
+            answer.map_err(|status| NoResponse::Unknown(status.message().to_owned()))
         })
         .await
     });
     match answer {
         Ok(answer) => Ok(answer?.into_inner()),
-        Err(_elapsed) => Err(NoAnswer::Unknown(format!("no answer within {deadline:?}"))),
+        Err(_elapsed) => Err(NoResponse::Unknown(format!("no answer within {deadline:?}"))),
     }
 }
 
-async fn connect(socket: &Path) -> Result<Channel, NoAnswer> {
+async fn connect(socket: &Path) -> Result<Channel, NoResponse> {
     let no_answer = |error: transport::Error| match nothing_listens(&error) {
-        Some(_kind) => NoAnswer::NotRunning,
-        None => NoAnswer::Unknown(root(&error).to_string()),
+        Some(_kind) => NoResponse::NotRunning,
+        None => NoResponse::Unknown(root(&error).to_string()),
     };
     let endpoint =
         Endpoint::from_shared(format!("unix:{}", socket.display())).map_err(no_answer)?;

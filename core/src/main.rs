@@ -14,7 +14,7 @@ use std::sync::OnceLock;
 
 use metastore_core::api::worker::context::{Hooks, Reading, Variables};
 use metastore_proto::config::{
-    self, LogFormat, LogLevel, LogSettings, Mistake, Process, Review, Settings, Warning,
+    self, ConfigError, LogFormat, LogLevel, LogSettings, Process, Review, Settings, Warning,
 };
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
@@ -51,23 +51,23 @@ fn main() -> ExitCode {
 
 fn start() -> ExitCode {
     copying::make_fast();
-    let Review { settings, mut mistakes, warnings } =
+    let Review { settings, mut errors, warnings } =
         config::review(std::env::vars_os(), config::read_file);
     init_log(&settings.log);
-    mistakes.extend(config::wrong_store(&settings));
-    if !mistakes.is_empty() {
-        return refuse_settings(settings.log.format, &mistakes);
+    errors.extend(config::wrong_store(&settings));
+    if !errors.is_empty() {
+        return refuse_settings(settings.log.format, &errors);
     }
     run(&settings, &warnings)
 }
 
 /// Reports the mistakes in the format of the log: a reader of JSON logs cannot parse plain lines.
-fn refuse_settings(format: LogFormat, mistakes: &[Mistake]) -> ExitCode {
+fn refuse_settings(format: LogFormat, errors: &[ConfigError]) -> ExitCode {
     if format == LogFormat::Text {
-        return refuse(mistakes);
+        return refuse(errors);
     }
-    for mistake in mistakes {
-        tracing::error!("{mistake}");
+    for error in errors {
+        tracing::error!("{error}");
     }
     ExitCode::from(EX_USAGE)
 }
@@ -110,9 +110,9 @@ fn exit_at_once(code: i32) -> ! {
 
 /// Reports all mistakes at once, so that they can be mended in one go.
 #[expect(clippy::print_stderr, reason = "plain lines for a person")]
-fn refuse(mistakes: &[impl Display]) -> ExitCode {
-    for mistake in mistakes {
-        eprintln!("metastore-core: {mistake}");
+fn refuse(errors: &[impl Display]) -> ExitCode {
+    for error in errors {
+        eprintln!("metastore-core: {error}");
     }
     ExitCode::from(EX_USAGE)
 }

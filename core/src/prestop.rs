@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use metastore_proto::admin::DrainRequest;
 
-use crate::admin_call::{self, NoAnswer, settings};
+use crate::admin_call::{self, NoResponse, settings};
 
 const PAUSE: Duration = Duration::from_secs(5);
 /// No pod needs longer than ten minutes to end.
@@ -53,8 +53,8 @@ fn drain() -> String {
     });
     match asked {
         Ok(_) => "core drains".to_owned(),
-        Err(NoAnswer::NotRunning) => "core does not run".to_owned(),
-        Err(NoAnswer::Unknown(why)) => format!("core could not be asked to drain: {why}"),
+        Err(NoResponse::NotRunning) => "core does not run".to_owned(),
+        Err(NoResponse::Unknown(why)) => format!("core could not be asked to drain: {why}"),
     }
 }
 

@@ -20,7 +20,7 @@ use metastore_proto::admin::{AlarmKind, ObserveRequest, ObserveResponse, Phase, 
 use metastore_proto::config::{ReadinessMode, Settings};
 use metastore_proto::http::{self, Answer};
 
-use crate::admin_call::{self, NoAnswer, settings, usage};
+use crate::admin_call::{self, NoResponse, settings, usage};
 
 /// The sidecar answers from memory, so it is quick.
 const SIDECAR_DEADLINE: Duration = Duration::from_millis(900);
@@ -120,12 +120,12 @@ fn of_sidecar(answer: &Answer) -> Option<Finding> {
 
 fn of_core(
     question: Question,
-    said: &Result<ObserveResponse, NoAnswer>,
+    said: &Result<ObserveResponse, NoResponse>,
     mode: ReadinessMode,
 ) -> Finding {
     let (passes, what) = match said {
-        Err(NoAnswer::NotRunning) => (false, "core does not run".to_owned()),
-        Err(NoAnswer::Unknown(why)) => {
+        Err(NoResponse::NotRunning) => (false, "core does not run".to_owned()),
+        Err(NoResponse::Unknown(why)) => {
             (question == Question::Live, format!("core does not answer: {why}"))
         }
         Ok(said) => match question {
@@ -222,8 +222,8 @@ mod tests {
         use Phase::{Draining, Opening, Replaying, Serving};
         use Role::{Candidate, Leader, Learner};
         let quorum = ReadinessMode::Quorum;
-        let gone = || Err(NoAnswer::NotRunning);
-        let slow = || Err(NoAnswer::Unknown("no answer".to_owned()));
+        let gone = || Err(NoResponse::NotRunning);
+        let slow = || Err(NoResponse::Unknown("no answer".to_owned()));
         let mut corrupt = said(Serving, Leader, 7);
         let kind = AlarmKind::Corrupt.into();
         corrupt.alarms.push(RaisedAlarm { kind, ..RaisedAlarm::default() });

@@ -5,7 +5,7 @@ use std::env;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use metastore_proto::config::{self, LogFormat, Mistake, Review, Settings, Warning};
+use metastore_proto::config::{self, ConfigError, LogFormat, Review, Settings, Warning};
 use metastore_sidecar::app::telemetry::{self, Verbosity};
 use metastore_sidecar::app::{Start, tasks};
 use metastore_sidecar::cli::arguments::{self, Command, Format};
@@ -35,7 +35,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn read_environment() -> Result<(Settings, Vec<Warning>), Vec<Mistake>> {
+fn read_environment() -> Result<(Settings, Vec<Warning>), Vec<ConfigError>> {
     config::read(env::vars_os(), config::read_file)
 }
 
@@ -68,24 +68,24 @@ fn show_status(watch: bool, format: Format) -> ExitCode {
 }
 
 fn start() -> ExitCode {
-    let Review { settings, mut mistakes, warnings } = review_environment();
+    let Review { settings, mut errors, warnings } = review_environment();
     let (verbosity, _writer) = telemetry::start(&settings.log);
-    if !mistakes.is_empty() {
+    if !errors.is_empty() {
         // In a pod core does not start after this, and so cannot name a store that is elsewhere.
-        mistakes.extend(config::wrong_store(&settings));
-        return refuse_settings(settings.log.format, &mistakes);
+        errors.extend(config::wrong_store(&settings));
+        return refuse_settings(settings.log.format, &errors);
     }
     serve(settings, warnings, verbosity)
 }
 
 /// Reports wrong settings. With the log format JSON they are logged as JSON, because a log
 /// collector cannot parse plain text.
-fn refuse_settings(format: LogFormat, mistakes: &[Mistake]) -> ExitCode {
+fn refuse_settings(format: LogFormat, errors: &[ConfigError]) -> ExitCode {
     if format == LogFormat::Text {
-        return refuse(&mistakes.iter().map(|mistake| format!("{mistake}\n")).collect::<String>());
+        return refuse(&errors.iter().map(|error| format!("{error}\n")).collect::<String>());
     }
-    for mistake in mistakes {
-        error!("{mistake}");
+    for error in errors {
+        error!("{error}");
     }
     ExitCode::from(EXIT_CONFIGURATION)
 }

@@ -36,7 +36,7 @@ pub enum Asked {
 
 /// Serves the admin socket of a directory from within the test, in place of a core process.
 #[derive(Debug)]
-pub struct StandIn {
+pub struct FakeCore {
     state: Arc<Mutex<State>>,
     socket: PathBuf,
     /// A runtime of its own: when it ends, its connections end, as those of a process do.
@@ -53,7 +53,7 @@ struct State {
     observed: u64,
 }
 
-impl StandIn {
+impl FakeCore {
     /// Serves `admin.sock` in a directory, as a healthy core.
     pub fn start(directory: &Path) -> Self {
         let state = State {
@@ -135,7 +135,7 @@ impl StandIn {
     }
 }
 
-impl Drop for StandIn {
+impl Drop for FakeCore {
     fn drop(&mut self) {
         self.end();
     }

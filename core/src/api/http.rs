@@ -10,7 +10,7 @@ use tonic::body::Body;
 
 use super::limits::{Connection, TooMany};
 use super::version;
-use super::worker::state::Edge;
+use super::worker::state::Worker;
 use crate::domain::alarm::AlarmKind;
 use crate::replica::{Phase, Role};
 
@@ -19,7 +19,11 @@ const LINEARIZABLE_READ: &str = "linearizable_read";
 /// The name of a check, and the reason if it fails.
 type Check = (&'static str, Result<(), String>);
 
-pub(super) async fn serve(edge: &Edge, connection: &Connection, request: &Parts) -> Response<Body> {
+pub(super) async fn serve(
+    worker: &Worker,
+    connection: &Connection,
+    request: &Parts,
+) -> Response<Body> {
     let path = request.uri.path();
     let query = request.uri.query().unwrap_or_default();
     if path.starts_with("/v3/") {
@@ -39,18 +43,18 @@ pub(super) async fn serve(edge: &Edge, connection: &Connection, request: &Parts)
     // Health and probes are never limited. The other paths obey only the rate limits that apply to
     // all calls.
     if matches!(path, "/metrics" | "/version")
-        && let Err(refused) = edge.context.rates.http(&connection.client).await
+        && let Err(refused) = worker.context.admission.rates.http(&connection.client).await
     {
         return too_many(refused);
     }
     match path {
-        "/health" => health(edge, query).await,
-        "/metrics" => text(StatusCode::OK, edge.context.metrics_text()),
+        "/health" => health(worker, query).await,
+        "/metrics" => text(StatusCode::OK, worker.context.metrics_text()),
         "/version" => json(StatusCode::OK, &versions()),
-        _ if is_probe(path, "/livez") => probe(edge, path, "/livez", query, live(edge)),
+        _ if is_probe(path, "/livez") => probe(worker, path, "/livez", query, live(worker)),
         _ => {
             let reads = is_asked(path, "/readyz", query, LINEARIZABLE_READ);
-            probe(edge, path, "/readyz", query, ready(edge, reads).await)
+            probe(worker, path, "/readyz", query, ready(worker, reads).await)
         }
     }
 }
@@ -75,11 +79,11 @@ fn is_probe(path: &str, root: &str) -> bool {
     path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-async fn health(edge: &Edge, query: &str) -> Response<Body> {
+async fn health(worker: &Worker, query: &str) -> Response<Body> {
     let excluded: Vec<&str> = values(query, "exclude").collect();
     let is_local = values(query, "serializable").any(|value| value == "true");
-    let reason = unhealthy(edge, &excluded, is_local).await;
-    edge.context.metrics.health(reason.is_none());
+    let reason = unhealthy(worker, &excluded, is_local).await;
+    worker.context.telemetry.metrics.health(reason.is_none());
     let code = match reason {
         None => StatusCode::OK,
         Some(_) => StatusCode::SERVICE_UNAVAILABLE,
@@ -91,50 +95,53 @@ async fn health(edge: &Edge, query: &str) -> Response<Body> {
     json(code, &body)
 }
 
-async fn unhealthy(edge: &Edge, excluded: &[&str], is_local: bool) -> Option<String> {
-    let board = &edge.context.board;
+async fn unhealthy(worker: &Worker, excluded: &[&str], is_local: bool) -> Option<String> {
+    let status = &worker.context.replica.status;
     for (kind, name) in [(AlarmKind::NoSpace, "NOSPACE"), (AlarmKind::Corrupt, "CORRUPT")] {
-        if board.has_alarm(kind) && !excluded.contains(&name) {
+        if status.has_alarm(kind) && !excluded.contains(&name) {
             return Some(format!("ALARM {name}"));
         }
     }
-    if let Some(why) = board.unfit() {
+    if let Some(why) = status.unfit() {
         return Some(why.to_string());
     }
     if is_local {
-        return local_read(edge).err().map(|reason| format!("RANGE ERROR:{reason}"));
+        return local_read(worker).err().map(|reason| format!("RANGE ERROR:{reason}"));
     }
-    if board.leader() == 0 {
+    if status.leader() == 0 {
         return Some("RAFT NO LEADER".to_owned());
     }
-    let linear = edge.linearize().await.map_err(|status| status.message().to_owned());
-    linear.and_then(|()| local_read(edge)).err().map(|reason| format!("RANGE ERROR:{reason}"))
+    let linear = worker.linearize().await.map_err(|status| status.message().to_owned());
+    linear.and_then(|()| local_read(worker)).err().map(|reason| format!("RANGE ERROR:{reason}"))
 }
 
-fn local_read(edge: &Edge) -> Result<(), String> {
-    edge.context.reader.get(b"\0").map(|_found| ()).map_err(|fault| fault.to_string())
+fn local_read(worker: &Worker) -> Result<(), String> {
+    worker.context.replica.reader.get(b"\0").map(|_found| ()).map_err(|fault| fault.to_string())
 }
 
-fn live(edge: &Edge) -> Vec<Check> {
-    vec![("serializable_read", local_read(edge))]
+fn live(worker: &Worker) -> Vec<Check> {
+    vec![("serializable_read", local_read(worker))]
 }
 
 /// Without a quorum a linearizable read takes seconds, so it is made only if it is asked for.
-async fn ready(edge: &Edge, reads: bool) -> Vec<Check> {
-    let board = &edge.context.board;
-    let linear = if reads { edge.linearize().await } else { Ok(()) };
+async fn ready(worker: &Worker, reads: bool) -> Vec<Check> {
+    let status = &worker.context.replica.status;
+    let linear = if reads { worker.linearize().await } else { Ok(()) };
     let linear = linear.map_err(|status| status.message().to_owned());
     let fails = |is_bad: bool, reason: &str| if is_bad { Err(reason.to_owned()) } else { Ok(()) };
     let mut checks = vec![
-        ("data_corruption", fails(board.has_alarm(AlarmKind::Corrupt), "alarm activated: CORRUPT")),
-        ("serializable_read", local_read(edge)),
+        (
+            "data_corruption",
+            fails(status.has_alarm(AlarmKind::Corrupt), "alarm activated: CORRUPT"),
+        ),
+        ("serializable_read", local_read(worker)),
         (LINEARIZABLE_READ, linear),
-        ("non_learner", fails(board.role() == Role::Learner, "not supported for learner")),
+        ("non_learner", fails(status.role() == Role::Learner, "not supported for learner")),
     ];
-    if let Some(why) = board.unfit() {
+    if let Some(why) = status.unfit() {
         checks.push(("serving", Err(why.to_string())));
     }
-    if board.phase() == Phase::Draining {
+    if status.phase() == Phase::Draining {
         checks.push(("draining", Err("the member is stopping".to_owned())));
     }
     checks
@@ -151,7 +158,7 @@ fn is_asked(path: &str, root: &str, query: &str, check: &str) -> bool {
 /// Answers a probe with all checks, or with the one that the path names. The body lists them if one
 /// fails or the client asks for it. Each check is counted, as in etcd.
 fn probe(
-    edge: &Edge,
+    worker: &Worker,
     path: &str,
     root: &'static str,
     query: &str,
@@ -165,7 +172,7 @@ fn probe(
     let mut lines = String::new();
     for (name, result) in &asked {
         let kind = root.trim_start_matches('/');
-        edge.context.metrics.healthcheck(kind, name, result.is_ok());
+        worker.context.telemetry.metrics.healthcheck(kind, name, result.is_ok());
         // Writing to a string cannot fail.
         let _written = match result {
             Ok(()) => writeln!(lines, "[+]{name} ok"),

@@ -38,6 +38,7 @@ pub mod wire;
 pub mod worker;
 
 pub use worker::call::Call;
-pub use worker::context::{Context, Freed, Identity, Parts, Reclaim};
+pub use worker::context::{Context, Freed, Identity, Parts, Reclaim, ReplicaHandles, Telemetry};
 pub use worker::mailbox::Mailbox;
-pub use worker::state::Edge;
+pub use worker::read_rounds::ReadRounds;
+pub use worker::state::Worker;

@@ -22,35 +22,37 @@ use super::limits::Connection;
 use super::status;
 use super::telemetry::record::CallRecord;
 use super::worker::call::{Call, deadline};
-use super::worker::state::Edge;
+use super::worker::state::Worker;
 use crate::replica::Unfit;
 
 /// Serves one request on the client port.
 pub async fn serve(
-    edge: Arc<Edge>,
+    worker: Arc<Worker>,
     connection: Arc<Connection>,
     request: Request<Incoming>,
 ) -> Result<Response<CountedBody>, Infallible> {
     let (head, incoming) = request.into_parts();
     if !is_grpc(&head) {
-        let answer = Box::pin(plain::serve(&edge, &connection, &head)).await;
+        let answer = Box::pin(plain::serve(&worker, &connection, &head)).await;
         return Ok(answer.map(CountedBody::from));
     }
-    let body = RequestBody::new(&edge, &connection, incoming);
-    let Some(rpc) = edge.context.metrics.find(head.uri.path()) else {
+    let body = RequestBody::new(&worker, &connection, incoming);
+    let Some(rpc) = worker.context.telemetry.metrics.find(head.uri.path()) else {
         let text = format!("unknown method {}", head.uri.path());
         return Ok(Status::unimplemented(text).into_http());
     };
-    let trace = edge.context.traces.ids(&head.headers, rpc.rpc);
+    let trace = worker.context.telemetry.traces.ids(&head.headers, rpc.rpc);
     let record = CallRecord::new(rpc, connection, deadline(&head.headers), trace);
-    let call = Call { edge, record: Arc::new(record), metadata: head };
+    let call = Call { worker, record: Arc::new(record), metadata: head };
     let counted = Counted::start(&call);
-    let context = &call.edge.context;
+    let context = &call.worker.context;
     let response = if context.serves_as_learner() && !is_for_learners(rpc.rpc) {
         Status::from(status::NOT_FOR_LEARNER).into_http()
-    } else if call.needs_leader() && context.board.leader() == 0 {
+    } else if call.needs_leader() && context.replica.status.leader() == 0 {
         Status::from(status::NO_LEADER).into_http()
-    } else if let Some(refused) = context.board.unfit().and_then(|why| send_away(rpc.rpc, why)) {
+    } else if let Some(refused) =
+        context.replica.status.unfit().and_then(|why| send_away(rpc.rpc, why))
+    {
         refused.into_http()
     } else {
         dispatch(call, body).await

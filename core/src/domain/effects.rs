@@ -75,7 +75,7 @@ const SHORT_RESULTS: usize = 8;
 pub struct TxnResponse {
     /// Whether all compares held. If not, the failure branch ran, which is no error.
     pub succeeded: bool,
-    pub results: Vec<OperationAnswer>,
+    pub results: Vec<OperationOutcome>,
 }
 
 impl TxnResponse {
@@ -93,7 +93,7 @@ impl TxnResponse {
 
 /// The result of one operation of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OperationAnswer {
+pub struct OperationOutcome {
     /// The store's revision right after this operation. The transaction's first write increments
     /// it.
     pub revision: i64,

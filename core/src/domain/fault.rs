@@ -90,7 +90,7 @@ impl Fault {
         }
     }
 
-    pub fn is_damaged_rows(&self) -> bool {
+    pub fn is_damaged_store(&self) -> bool {
         self.kind == FaultKind::DamagedRows
     }
 

@@ -26,7 +26,7 @@ use crate::disk::faults::io_fault;
 use crate::domain::Fault;
 use crate::raft::LogPosition;
 use crate::raft::log::files::FileLog;
-use crate::replica::Board;
+use crate::replica::MemberStatus;
 use crate::store::columns::FORMAT;
 use crate::store::directory::{Directory, Identity, make_mark};
 use crate::store::engine::rocks::RocksEngine;
@@ -39,14 +39,18 @@ const CACHE_BYTES: usize = 8 << 20;
 
 /// Migrates the directory if it has format 1, or finishes a migration that a crash has interrupted.
 /// Does nothing to any other directory. Blocks for as long as copying the data takes.
-pub fn migrate(settings: &Settings, directory: &Directory, board: &Board) -> Result<(), Fault> {
+pub fn migrate(
+    settings: &Settings,
+    directory: &Directory,
+    status: &MemberStatus,
+) -> Result<(), Fault> {
     let Some(identity) = directory.identity_of_any_format()? else { return Ok(()) };
     let new = directory.path().join(NEW);
     if identity.format == rows::FORMAT {
         let began_ms = monotonic_ms();
         // The earlier release may have written to the old files since an interrupted attempt.
         remove(&new)?;
-        if let Err(fault) = write_new(settings, directory, &new, board) {
+        if let Err(fault) = write_new(settings, directory, &new, status) {
             // The earlier release needs the space. The next start tries again if this fails.
             drop(remove(&new));
             return Err(fault);
@@ -70,7 +74,7 @@ fn write_new(
     settings: &Settings,
     directory: &Directory,
     new: &Path,
-    board: &Board,
+    status: &MemberStatus,
 ) -> Result<(), Fault> {
     let state = databases::state(&directory.state())?;
     let rows = OldRows::open(state.newest())?;
@@ -93,7 +97,7 @@ fn write_new(
         free_bytes = space.free_bytes,
         "core migrates the data from storage format 1"
     );
-    let mut progress = Progress::begin(board, total);
+    let mut progress = Progress::begin(status, total);
     let write = || {
         fs::create_dir(new).map_err(|error| io_fault(new, "create", &error))?;
         let base = LogPosition { index: applied.index, term: applied.term };
@@ -108,7 +112,7 @@ fn write_new(
         })?;
         drop(engine);
         // Format 1 had no file `VOLUME`. This call makes it.
-        directory.volume()?;
+        directory.incarnation()?;
         make_mark(new, COMPLETE)?;
         directory.sync()
     };

@@ -79,7 +79,7 @@ fn member_change_to_wire(change: &MemberChange) -> wire::ChangeMember {
             peer_urls: member.peer_urls.clone(),
             is_learner: member.is_learner,
             is_joining: member.is_joining,
-            volume: member.volume,
+            volume: member.incarnation,
             ..of(1, member.id)
         },
         MemberChange::Promote { id } => of(2, *id),
@@ -87,25 +87,28 @@ fn member_change_to_wire(change: &MemberChange) -> wire::ChangeMember {
         MemberChange::Update { id, peer_urls } => {
             wire::ChangeMember { peer_urls: peer_urls.clone(), ..of(4, *id) }
         }
-        MemberChange::Take { id, volume } => wire::ChangeMember { volume: *volume, ..of(5, *id) },
+        MemberChange::Take { id, incarnation } => {
+            wire::ChangeMember { volume: *incarnation, ..of(5, *id) }
+        }
     }
 }
 
 fn member_change(change: wire::ChangeMember) -> Option<MemberChange> {
-    let wire::ChangeMember { kind, id, peer_urls, is_learner, is_joining, volume } = change;
+    let wire::ChangeMember { kind, id, peer_urls, is_learner, is_joining, volume: incarnation } =
+        change;
     Some(match kind {
         1 => MemberChange::Add(Member {
             id,
             peer_urls,
             is_learner,
             is_joining,
-            volume,
+            incarnation,
             ..Member::default()
         }),
         2 => MemberChange::Promote { id },
         3 => MemberChange::Remove { id },
         4 => MemberChange::Update { id, peer_urls },
-        5 => MemberChange::Take { id, volume },
+        5 => MemberChange::Take { id, incarnation },
         _ => return None,
     })
 }

@@ -65,7 +65,7 @@ pub struct Committed {
 
 /// What the first half of a turn returns.
 #[derive(Debug, Default)]
-pub struct Turn {
+pub struct Iteration {
     pub committed: Vec<Committed>,
     /// For each answered [`Driver::read_index`] its context, and the index that must be applied
     /// before the read may run.
@@ -96,7 +96,7 @@ pub struct Driver {
 
 impl std::fmt::Debug for Driver {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Driver").field("standing", &self.standing()).finish()
+        f.debug_struct("Driver").field("standing", &self.raft_status()).finish()
     }
 }
 
@@ -139,7 +139,7 @@ impl Driver {
         Ok(driver)
     }
 
-    /// Proposes entries, all or none. Each comes back in a [`Turn`] when it is committed, or never. To be
+    /// Proposes entries, all or none. Each comes back in a [`Iteration`] when it is committed, or never. To be
     /// called only on the leader.
     pub fn propose(&mut self, entries: Vec<EntryData>) -> Result<(), NotAppended> {
         let entry = |data: EntryData| {
@@ -221,16 +221,16 @@ impl Driver {
 
     /// The first half of a turn: appends new entries to the log, and returns what is committed. `None`:
     /// there is nothing to do.
-    pub fn begin(&mut self) -> Result<Option<Turn>, Fault> {
+    pub fn begin(&mut self) -> Result<Option<Iteration>, Fault> {
         self.node.mut_store().begin_turn();
         let released = self.unsynced.release();
         if !self.node.has_ready() {
-            let turn = Turn { messages: released, ..Turn::default() };
+            let turn = Iteration { messages: released, ..Iteration::default() };
             return Ok((!turn.messages.is_empty()).then_some(turn));
         }
         let mut ready = self.node.ready();
         let number = ready.number();
-        let mut turn = Turn { messages: released, ..Turn::default() };
+        let mut turn = Iteration { messages: released, ..Iteration::default() };
         for entry in ready.take_committed_entries() {
             turn.committed.push(committed(entry)?);
         }
@@ -411,12 +411,12 @@ mod tests {
     #[test]
     fn a_sole_voter_leads_when_it_has_applied_what_may_have_made_others_voters() {
         let mut driver = logged(HardState { term: 1, vote: 1, commit: 3 }, &[1, 1, 1]).unwrap();
-        assert_eq!(driver.standing().role, Role::Follower);
+        assert_eq!(driver.raft_status().role, Role::Follower);
         while let Some(turn) = driver.begin().unwrap() {
             driver.finish(true, &mut |_| {}).unwrap();
             turn.committed.last().into_iter().for_each(|last| driver.applied_to(last.index));
         }
-        assert_eq!(driver.standing().role, Role::Leader);
+        assert_eq!(driver.raft_status().role, Role::Leader);
     }
 
     /// Member 1 of the voters 1 and 2.
@@ -461,7 +461,7 @@ mod tests {
             driver.finish(true, &mut |_| {}).unwrap();
         }
         driver.applied_to(2);
-        assert_eq!(driver.standing().role, Role::Follower);
+        assert_eq!(driver.raft_status().role, Role::Follower);
     }
 
     #[test]

@@ -51,8 +51,8 @@ impl Driver {
     /// Elects this member at once when it is the only one that votes. Otherwise it would wait for an election timeout.
     /// First it applies all committed entries: one of them may have made other members voters.
     pub(super) fn campaign_if_alone(&mut self) {
-        let standing = self.standing();
-        if standing.is_sole_voter && standing.role == Role::Follower && self.is_settled() {
+        let raft_status = self.raft_status();
+        if raft_status.is_sole_voter && raft_status.role == Role::Follower && self.is_settled() {
             // This fails only if a campaign is already running.
             drop(self.node.campaign());
         }

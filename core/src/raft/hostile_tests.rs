@@ -23,7 +23,7 @@ enum Step {
     Message(u64, pb::Message),
     Tick,
     Propose,
-    Turn,
+    Iteration,
 }
 
 fn message() -> impl Strategy<Value = pb::Message> {
@@ -71,7 +71,7 @@ fn step() -> impl Strategy<Value = Step> {
         10 => (2..6u64, message()).prop_map(|(from, message)| Step::Message(from, message)),
         4 => Just(Step::Tick),
         1 => Just(Step::Propose),
-        4 => Just(Step::Turn),
+        4 => Just(Step::Iteration),
     ]
 }
 
@@ -89,7 +89,7 @@ proptest! {
                     let data = EntryData { changes_members: false, payload: bytes::Bytes::new() };
                     _ = driver.propose(vec![data]);
                 }
-                Step::Turn => {
+                Step::Iteration => {
                     let turn = driver.begin().unwrap().unwrap_or_default();
                     driver.start_sync().unwrap();
                     driver.finish(false, &mut |_| {}).unwrap();

@@ -8,7 +8,7 @@
 //!
 //! 1. Hand over what has arrived: [`Driver::tick`], [`Driver::step`], [`Driver::propose`],
 //!    [`Driver::read_index`].
-//! 2. [`Driver::begin`] appends the new entries to the log, and returns a [`Turn`]: messages for other
+//! 2. [`Driver::begin`] appends the new entries to the log, and returns a [`Iteration`]: messages for other
 //!    members, and the entries that are committed by now. [`Driver::start_sync`] begins to sync the log.
 //! 3. Send the messages, and apply the committed entries. The disks of all members sync meanwhile.
 //! 4. [`Driver::finish`] takes the result of the sync. A member that is alone waits for it: nothing can be
@@ -76,9 +76,9 @@ pub mod wire;
 #[cfg(test)]
 mod hostile_tests;
 
-pub use driver::{Committed, Driver, DriverConfig, NotAppended, Stored, Turn};
+pub use driver::{Committed, Driver, DriverConfig, Iteration, NotAppended, Stored};
 pub use log::terms::{Continuation, LogPosition, Terms};
 pub use log::{EntryData, HardState, LogEntry, LogStart, LogStore, LogWrite};
 pub use members::Members;
 pub use proposal::{Proposal, ProposalId, TraceContext};
-pub use status::{Follower, Role, Standing};
+pub use status::{Follower, RaftStatus, Role};

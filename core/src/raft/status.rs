@@ -17,7 +17,7 @@ pub enum Role {
 
 /// The role of this member, and what it knows of the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Standing {
+pub struct RaftStatus {
     pub role: Role,
     pub term: u64,
     /// The id of the leader; 0: unknown.
@@ -42,11 +42,11 @@ pub struct Follower {
 }
 
 impl Driver {
-    pub fn standing(&self) -> Standing {
+    pub fn raft_status(&self) -> RaftStatus {
         let raft = &self.node.raft;
         let configuration = &self.node.store().configuration;
         let leads = raft.state == StateRole::Leader;
-        Standing {
+        RaftStatus {
             role: match raft.state {
                 StateRole::Leader => Role::Leader,
                 StateRole::Candidate | StateRole::PreCandidate => Role::Candidate,

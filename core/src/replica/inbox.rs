@@ -111,13 +111,13 @@ impl Inbox {
         Ok(queue.is_consumer_waiting)
     }
 
-    /// Takes all inputs. If there are none, waits for one, at most for `patience`.
-    pub fn take(&self, into: &mut Vec<Input>, patience: Duration) {
+    /// Takes all inputs. If there are none, waits for one, at most for `timeout`.
+    pub fn take(&self, into: &mut Vec<Input>, timeout: Duration) {
         let mut queue = self.queue.lock();
         let is_woken = std::mem::take(&mut queue.is_woken);
-        if queue.inputs.is_empty() && !queue.closed && !is_woken && !patience.is_zero() {
+        if queue.inputs.is_empty() && !queue.closed && !is_woken && !timeout.is_zero() {
             queue.is_consumer_waiting = true;
-            self.arrived.wait_for(&mut queue, patience);
+            self.arrived.wait_for(&mut queue, timeout);
             queue.is_consumer_waiting = false;
         }
         (queue.bytes, queue.packet_bytes) = (0, 0);

@@ -2,7 +2,7 @@
 //!
 //! The thread `consensus` (`server/consensus.rs`) or the simulator calls [`Replica`] step by step.
 //! Nothing here waits for the network. Other threads read rows through [`Reader`], and numbers from
-//! the [`Board`].
+//! the [`MemberStatus`].
 //!
 //! `step/replica.rs` has the fields of [`Replica`] and the order of a turn. More files have its
 //! methods for one subject each: `step/submit.rs`, `step/apply.rs`, `step/packets.rs`, `step/ticks.rs`, `step/consistency.rs`,
@@ -52,7 +52,7 @@ pub use cluster::checksums::{Vote, is_confirmed};
 pub use config::ReplicaConfig;
 pub use inbox::{Inbox, Input};
 pub use lease::keeper::LeaseKeeper;
-pub use outputs::{Answer, EventBatch, Outcome, Outputs, Unavailable};
+pub use outputs::{EventBatch, Outcome, Outputs, ProposalOutcome, Unavailable};
 pub use read::event_log::{Pass, Wanted};
 pub use read::long_events::LongEvents;
 pub use read::slices::{Listing, Removed, Replaced, Slices, Taken};
@@ -61,8 +61,8 @@ pub use space::disk_share::DiskShare;
 pub use space::quota::Quota;
 pub use space::transfer_cost::TransferCost;
 pub use status::delays::Late;
-pub use status::reservations::{Level, Measured, Room};
-pub use status::{Board, Operation, Phase, Unfit};
+pub use status::reservations::{Level, Measured, SpaceReservations};
+pub use status::{MemberStatus, Operation, Phase, Unfit};
 pub use step::replica::Replica;
 pub use timing::replication_times::Replicated;
 pub use timing::write_times::WriteTimes;

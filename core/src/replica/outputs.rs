@@ -15,7 +15,7 @@ use crate::raft::TraceContext;
 /// What came out of one or more turns.
 #[derive(Debug, Default)]
 pub struct Outputs {
-    pub answers: Vec<Answer>,
+    pub answers: Vec<ProposalOutcome>,
     /// Changes of keys, in order. Readers can see them already.
     pub events: Vec<Arc<EventBatch>>,
     /// The numbers of the rounds of linearizable reads that may run now.
@@ -45,7 +45,7 @@ impl Outputs {
 
 /// The answer to a proposal of this member.
 #[derive(Debug)]
-pub struct Answer {
+pub struct ProposalOutcome {
     /// The number of the proposal ([`Proposer::proposal`](super::Proposer::proposal)).
     pub counter: u64,
     pub outcome: Outcome,

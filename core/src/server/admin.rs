@@ -12,10 +12,10 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::threads::spawn_serving;
-use crate::api::Edge;
+use crate::api::Worker;
 use crate::api::admin::AdminService;
 use crate::domain::Fault;
-use crate::replica::Board;
+use crate::replica::MemberStatus;
 
 /// The user of core and the group of the socket may use it.
 const MODE: u32 = 0o660;
@@ -25,28 +25,28 @@ const QUEUE: usize = 16;
 /// The service, and the channel through which its thread gets an edge.
 pub(super) struct AdminThread {
     pub service: AdminService,
-    edge: oneshot::Sender<Arc<Edge>>,
+    worker: oneshot::Sender<Arc<Worker>>,
 }
 
 impl AdminThread {
-    /// The store is open: `edge` takes the proposals of the admin service.
-    pub(super) fn connect(self, edge: Arc<Edge>) {
+    /// The store is open: `worker` takes the proposals of the admin service.
+    pub(super) fn connect(self, worker: Arc<Worker>) {
         // The thread lives as long as the process.
-        drop(self.edge.send(edge));
+        drop(self.worker.send(worker));
     }
 }
 
 /// Binds the socket and starts the thread. The data directory is locked, so a socket that is
 /// already there belongs to no running core, and is replaced.
-pub(super) fn start(path: &Path, board: Arc<Board>) -> Result<AdminThread, Fault> {
+pub(super) fn start(path: &Path, status: Arc<MemberStatus>) -> Result<AdminThread, Fault> {
     let listener = bind(path)?;
-    let service = AdminService::new(board);
-    let (edge, connected) = oneshot::channel();
+    let service = AdminService::new(status);
+    let (worker, connected) = oneshot::channel();
     let served = service.clone();
     spawn_serving("admin".to_owned(), 1, move |runtime| {
         runtime.block_on(serve(served, listener, connected));
     })?;
-    Ok(AdminThread { service, edge })
+    Ok(AdminThread { service, worker })
 }
 
 fn bind(path: &Path) -> Result<StdListener, Fault> {
@@ -80,13 +80,13 @@ fn bind(path: &Path) -> Result<StdListener, Fault> {
 async fn serve(
     service: AdminService,
     listener: StdListener,
-    connected: oneshot::Receiver<Arc<Edge>>,
+    connected: oneshot::Receiver<Arc<Worker>>,
 ) {
     let edged = service.clone();
     tokio::spawn(async move {
-        if let Ok(edge) = connected.await {
-            edged.connect(Arc::clone(&edge));
-            edge.hand_out().await;
+        if let Ok(worker) = connected.await {
+            edged.connect(Arc::clone(&worker));
+            worker.hand_out().await;
         }
     });
     let listener = match UnixListener::from_std(listener) {

@@ -11,6 +11,7 @@ use super::maintenance::upkeep::Upkeep;
 use super::net::serving::{self, Mailboxes};
 use super::threads::spawn;
 use crate::api::Context;
+use crate::api::Telemetry;
 use crate::clock;
 use crate::domain::Fault;
 use crate::replica::{Inbox, Outputs, Replica};
@@ -46,8 +47,8 @@ impl Consensus {
         let (mut next_tick, mut has_more) = (Instant::now(), false);
         loop {
             let until_tick = next_tick.saturating_duration_since(Instant::now());
-            let patience = if has_more { Duration::ZERO } else { until_tick };
-            self.inbox.take(&mut inputs, patience);
+            let timeout = if has_more { Duration::ZERO } else { until_tick };
+            self.inbox.take(&mut inputs, timeout);
             let is_last = self.inbox.is_closed();
             let mut outputs = Outputs::default();
             self.replica.set_now(clock::monotonic_ms());
@@ -80,7 +81,7 @@ impl Consensus {
         let since = Instant::now();
         let has_applied = self.replica.apply_committed(outputs)?;
         if has_applied {
-            self.context.metrics.durations.applied(since.elapsed());
+            self.context.telemetry.metrics.durations.applied(since.elapsed());
             self.deliver(outputs);
         }
         let has_synced = self.replica.finish(outputs)?;
@@ -88,18 +89,19 @@ impl Consensus {
     }
 
     fn deliver(&mut self, outputs: &mut Outputs) {
-        let Context { board, metrics, traces, peers, .. } = &*self.context;
+        let Context { replica, telemetry, peers, .. } = &*self.context;
+        let (status, Telemetry { metrics, traces, .. }) = (&replica.status, telemetry);
         if std::mem::take(&mut outputs.synced) {
-            metrics.log_sync.observe(board.last_sync_us() as f64 / 1e6);
+            metrics.log_sync.observe(status.last_sync_us() as f64 / 1e6);
         }
         if std::mem::take(&mut outputs.wrote) {
-            metrics.store_write.observe(board.last_write_us() as f64 / 1e6);
+            metrics.store_write.observe(status.last_write_us() as f64 / 1e6);
         }
         for (context, times) in outputs.traced.drain(..) {
             traces.written(context, times);
         }
         for replicated in outputs.replicated.drain(..) {
-            let members = board.members();
+            let members = status.members();
             let member = members.iter().find(|member| member.id == replicated.member);
             traces.replicated(replicated, member.map_or("", |member| &member.name));
         }
@@ -109,12 +111,12 @@ impl Consensus {
         peers.send(std::mem::take(&mut outputs.packets));
         outputs.refused.drain(..).for_each(|member| peers.refuse(member));
         if std::mem::take(&mut outputs.is_different) {
-            board.show_different();
+            status.set_different();
         }
         serving::deliver(&self.context, &self.mailboxes, outputs);
         if !*self.recovered.borrow() {
             let (done, total) = self.replica.replay_progress();
-            board.show_replay(done, total);
+            status.set_replay(done, total);
             if self.replica.is_recovered() {
                 self.recovered.send_replace(true);
             }

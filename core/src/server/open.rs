@@ -17,11 +17,11 @@ use crate::domain::kv::version::APART_BYTES;
 use crate::raft::log::files::FileLog;
 use crate::raft::{Continuation, LogPosition, LogStore};
 use crate::replica::{
-    Board, DiskShare, FIRST_BASE, Inbox, LeaseKeeper, PartSizes, Proposer, Quota, Replica,
+    DiskShare, FIRST_BASE, Inbox, LeaseKeeper, MemberStatus, PartSizes, Proposer, Quota, Replica,
     ReplicaConfig, bootstrap,
 };
 use crate::store::columns::FORMAT;
-use crate::store::directory::{Directory, Environment, Identity, Volume};
+use crate::store::directory::{Directory, Environment, Identity, Incarnation};
 use crate::store::engine::leftovers;
 use crate::store::engine::rocks::RocksEngine;
 use crate::store::{Applied, Store};
@@ -51,13 +51,13 @@ pub(super) struct Opened {
 pub(super) fn open(
     settings: &Settings,
     directory: &Directory,
-    volumes: &[u64],
-    board: &Arc<Board>,
+    incarnations: &[u64],
+    status: &Arc<MemberStatus>,
     ballast: &Arc<Ballast>,
 ) -> Result<Opened, Fault> {
     let (identity, store, log) = match directory.identity()? {
         Some(identity) => reopen(settings, directory, identity, ballast)?,
-        None => create(settings, directory, volumes, ballast)?,
+        None => create(settings, directory, incarnations, ballast)?,
     };
     directory.mark_used()?;
     let proposer = Proposer { member: identity.member_id, boot: rand::rng().random() };
@@ -84,12 +84,12 @@ pub(super) fn open(
         config,
         store.clone(),
         Box::new(log),
-        Arc::clone(board),
+        Arc::clone(status),
         Arc::clone(&leases),
     )?;
-    let (board, ballast) = (Arc::clone(board), Arc::clone(ballast));
+    let (status, ballast) = (Arc::clone(status), Arc::clone(ballast));
     let disk = disk_share(settings);
-    let quota = Quota::new(identity.member_id, board, ballast, store.clone(), disk);
+    let quota = Quota::new(identity.member_id, status, ballast, store.clone(), disk);
     Ok(Opened {
         identity: Ids { cluster_id: identity.cluster_id, member_id: identity.member_id },
         proposer,
@@ -130,7 +130,8 @@ fn reopen(
     ballast: &Arc<Ballast>,
 ) -> Result<Parts, Fault> {
     let open = || open_parts(settings, directory, false, ballast);
-    let retry = |fault: Fault, has_made_room: bool| if has_made_room { open() } else { Err(fault) };
+    let retry =
+        |fault: Fault, has_freed_space: bool| if has_freed_space { open() } else { Err(fault) };
     let opened = open().or_else(|fault| retry(fault.clone(), free_ballast(ballast, &fault)));
     let opened = opened.or_else(|fault| retry(fault.clone(), free_leftovers(directory, &fault)));
     let (store, log) = opened?;
@@ -184,9 +185,9 @@ fn free_leftovers(directory: &Directory, fault: &Fault) -> bool {
 
 /// The settings with the list of members that this data directory has agreed to. The configured
 /// list may have changed since.
-pub(super) fn as_agreed(settings: &Settings, volume: &Volume) -> Settings {
+pub(super) fn as_agreed(settings: &Settings, incarnation: &Incarnation) -> Settings {
     let mut settings = settings.clone();
-    let Some(Environment { token, members }) = &volume.environment else { return settings };
+    let Some(Environment { token, members }) = &incarnation.environment else { return settings };
     let member = &mut settings.member;
     member.initial_cluster_token.clone_from(token);
     let listed = |(name, peer_urls): &(String, Vec<String>)| ListedMember {
@@ -194,7 +195,7 @@ pub(super) fn as_agreed(settings: &Settings, volume: &Volume) -> Settings {
         peer_urls: peer_urls.clone(),
     };
     member.cluster = members.iter().map(listed).collect();
-    let place = volume.agreed.iter().position(|it| *it == volume.number);
+    let place = incarnation.agreed.iter().position(|it| *it == incarnation.number);
     if let Some(own) = place.and_then(|place| member.cluster.get(place)) {
         member.name.clone_from(&own.name);
     }
@@ -206,17 +207,18 @@ pub(super) fn as_agreed(settings: &Settings, volume: &Volume) -> Settings {
 fn create(
     settings: &Settings,
     directory: &Directory,
-    volumes: &[u64],
+    incarnations: &[u64],
     ballast: &Arc<Ballast>,
 ) -> Result<Parts, Fault> {
-    let settings = &as_agreed(settings, &directory.volume()?);
+    let settings = &as_agreed(settings, &directory.incarnation()?);
     let (token, name) = (&settings.member.initial_cluster_token, &settings.member.name);
-    let first = settings.member.cluster.iter().zip(volumes).map(|(listed, volume)| Member {
-        id: id(&["member", token, &listed.peer_urls.join(","), &volume.to_string()]),
-        name: listed.name.clone(),
-        peer_urls: listed.peer_urls.clone(),
-        ..Member::default()
-    });
+    let first =
+        settings.member.cluster.iter().zip(incarnations).map(|(listed, incarnation)| Member {
+            id: id(&["member", token, &listed.peer_urls.join(","), &incarnation.to_string()]),
+            name: listed.name.clone(),
+            peer_urls: listed.peer_urls.clone(),
+            ..Member::default()
+        });
     let first: Vec<_> = first.collect();
     let mut ids: Vec<_> = first.iter().map(|member| member.id.to_string()).collect();
     ids.sort();
@@ -265,7 +267,7 @@ pub(super) fn move_log_to(
         Continuation::TooOld => return Ok(false),
         // The process before this one may not have synced these entries, and the rows are durable.
         Continuation::Keep => log.sync()?,
-        Continuation::Reset => log.begin_anew(snapshot)?,
+        Continuation::Reset => log.reset(snapshot)?,
     }
     Ok(true)
 }
@@ -284,7 +286,7 @@ pub(super) fn adopt(
         return Err(Fault::corrupt("the data of the leader does not have this member yet"));
     }
     FileLog::create(&directory.log(), LogPosition { index, term }, Arc::clone(ballast))?;
-    directory.take_rows(new)?;
+    directory.install_state(new)?;
     directory.finish(identity)
 }
 

@@ -14,9 +14,9 @@ use tonic::transport::Server;
 use super::cluster::{block_check, hash_check, origin};
 use super::net::listener;
 use super::threads::spawn_serving;
-use crate::api::Edge;
+use crate::api::Worker;
 use crate::api::peer::{LimitedService, PeerService, keep_link};
-use crate::api::transport::{CallerStream, Guests, WINDOW};
+use crate::api::transport::{CallerStream, PendingConnections, WINDOW};
 use crate::domain::Fault;
 
 /// How often the thread checks whether the list of members has changed.
@@ -34,15 +34,15 @@ const PONG_WITHIN: Duration = Duration::from_secs(60);
 /// The service, and the channel through which its thread gets an edge.
 pub(super) struct PeerThread {
     pub service: PeerService,
-    edge: oneshot::Sender<Arc<Edge>>,
+    worker: oneshot::Sender<Arc<Worker>>,
 }
 
 impl PeerThread {
     /// The data is open.
-    pub(super) fn connect(self, edge: Arc<Edge>) {
-        self.service.connect(Arc::clone(&edge));
+    pub(super) fn connect(self, worker: Arc<Worker>) {
+        self.service.connect(Arc::clone(&worker));
         // The thread lives as long as the process.
-        drop(self.edge.send(edge));
+        drop(self.worker.send(worker));
     }
 }
 
@@ -50,7 +50,7 @@ impl PeerThread {
 /// the first one is added.
 pub(super) fn start(settings: &Settings, sockets: Vec<Socket>) -> Result<PeerThread, Fault> {
     let service = PeerService::default();
-    let (edge, connected) = oneshot::channel::<Arc<Edge>>();
+    let (worker, connected) = oneshot::channel::<Arc<Worker>>();
     let (served, settings) = (service.clone(), settings.clone());
     spawn_serving("peers".to_owned(), POOL, move |runtime| {
         runtime.block_on(async {
@@ -58,28 +58,28 @@ pub(super) fn start(settings: &Settings, sockets: Vec<Socket>) -> Result<PeerThr
                 tokio::spawn(serve(served.clone(), sockets));
             }
             // This fails only when the process ends.
-            if let Ok(edge) = connected.await {
-                tokio::spawn(Arc::clone(&edge).hand_out());
+            if let Ok(worker) = connected.await {
+                tokio::spawn(Arc::clone(&worker).hand_out());
                 let every = settings.raft.corrupt_check_time;
-                tokio::spawn(hash_check::run(Arc::clone(&edge), every));
-                tokio::spawn(block_check::run(Arc::clone(&edge.context), every));
-                tokio::spawn(origin::remove_when_confirmed(Arc::clone(&edge.context)));
-                follow(edge, served, settings).await;
+                tokio::spawn(hash_check::run(Arc::clone(&worker), every));
+                tokio::spawn(block_check::run(Arc::clone(&worker.context), every));
+                tokio::spawn(origin::remove_when_confirmed(Arc::clone(&worker.context)));
+                follow(worker, served, settings).await;
             }
         });
     })?;
-    Ok(PeerThread { service, edge })
+    Ok(PeerThread { service, worker })
 }
 
 /// Keeps a link to each other member. Never returns.
-async fn follow(edge: Arc<Edge>, service: PeerService, settings: Settings) {
-    let context = &edge.context;
+async fn follow(worker: Arc<Worker>, service: PeerService, settings: Settings) {
+    let context = &worker.context;
     let mut is_serving = settings.member.cluster.len() > 1;
     let mut known = Arc::default();
     loop {
-        let members = context.board.members();
+        let members = context.replica.status.members();
         if context.peers.take_due() || !Arc::ptr_eq(&members, &known) {
-            let (removed, own) = (context.board.removed(), context.identity.member_id);
+            let (removed, own) = (context.replica.status.removed(), context.identity.member_id);
             for peer in context.peers.follow(&members, &removed, own, &settings.member.cluster) {
                 tokio::spawn(keep_link(Arc::clone(context), peer));
             }
@@ -115,11 +115,11 @@ async fn bind_late(service: &PeerService, settings: &Settings) {
 
 async fn serve(service: PeerService, sockets: Vec<Socket>) {
     let (sender, accepted) = mpsc::channel(QUEUE);
-    let guests = Arc::<Guests>::default();
+    let pending = Arc::<PendingConnections>::default();
     for socket in sockets {
-        let (sender, guests) = (sender.clone(), Arc::clone(&guests));
+        let (sender, pending) = (sender.clone(), Arc::clone(&pending));
         match listener::begin(socket) {
-            Ok(listener) => drop(tokio::spawn(accept(listener, guests, sender))),
+            Ok(listener) => drop(tokio::spawn(accept(listener, pending, sender))),
             Err(error) => tracing::error!(%error, "cannot listen for other members"),
         }
     }
@@ -137,14 +137,14 @@ async fn serve(service: PeerService, sockets: Vec<Socket>) {
 
 async fn accept(
     listener: TcpListener,
-    guests: Arc<Guests>,
+    pending: Arc<PendingConnections>,
     sender: mpsc::Sender<std::io::Result<CallerStream>>,
 ) {
     loop {
         match listener.accept().await {
             Ok((stream, _peer)) => {
                 drop(stream.set_nodelay(true));
-                if sender.send(Ok(guests.accept(stream))).await.is_err() {
+                if sender.send(Ok(pending.accept(stream))).await.is_err() {
                     return;
                 }
             }

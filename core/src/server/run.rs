@@ -17,18 +17,18 @@ use super::open::{Opened, free_ballast};
 use super::running::Running;
 use super::signals::{Hangups, Signals};
 use super::{admin, limits, open, peers, threads};
-use crate::api::Edge;
+use crate::api::Worker;
 use crate::api::admin::observe::Process;
 use crate::api::peer::PeerService;
 use crate::api::worker::context::Hooks;
 use crate::disk::ballast::Ballast;
 use crate::disk::write_probe;
 use crate::domain::{Fault, FaultKind};
-use crate::replica::{Board, Phase};
+use crate::replica::{MemberStatus, Phase};
 use crate::store::directory::Directory;
 
 /// How long core waits for a port or a directory of another process, and how often it tries.
-const TAKEN_PATIENCE: Duration = Duration::from_secs(2);
+const TAKEN_TIMEOUT: Duration = Duration::from_secs(2);
 const TAKEN_RETRY: Duration = Duration::from_millis(50);
 /// Faults that threads may report at once. The first one ends the process.
 const FAULTS: usize = 4;
@@ -57,19 +57,19 @@ async fn serve(
     stop: &mut Signals,
 ) -> Result<End, Fault> {
     let hangups = Hangups::new()?;
-    let board = Arc::new(Board::new());
+    let status = Arc::new(MemberStatus::new());
     let limits = limits::Limits::take(settings)?;
     let connections_max =
         limits.connections_max(serving::threads(settings.listen.serving_threads))?;
-    warnings.iter().chain(&limits.warnings(settings)).for_each(|it| warn(&board, it));
-    board.show_memory_limit(limits.memory_bytes.unwrap_or(0));
+    warnings.iter().chain(&limits.warnings(settings)).for_each(|it| warn(&status, it));
+    status.set_memory_limit(limits.memory_bytes.unwrap_or(0));
     let bind = |urls, variable| take_patiently(move || listener::bind(urls, variable));
     let sockets = bind(&settings.listen.client_urls, "METASTORE_LISTEN_CLIENT_URLS").await?;
     let directory = take_patiently(|| Directory::take(&settings.member.data_dir)).await?;
     let directory = Arc::new(directory);
     let (faults, mut faulted) = mpsc::channel(FAULTS);
-    let admin = admin::start(&settings.admin.socket, Arc::clone(&board))?;
-    let Some(settings) = &migrated(settings, &directory, &board, stop.recv()).await? else {
+    let admin = admin::start(&settings.admin.socket, Arc::clone(&status))?;
+    let Some(settings) = &migrated(settings, &directory, &status, stop.recv()).await? else {
         return Ok(End::Stopped);
     };
 
@@ -81,9 +81,9 @@ async fn serve(
     let peers = peers::start(settings, peer_sockets)?;
 
     let ballast = Arc::new(Ballast::new(directory.path(), settings.store.ballast_bytes));
-    let failed = |fault| after_fault(fault, settings, &directory, &board, &ballast);
+    let failed = |fault| after_fault(fault, settings, &directory, &status, &ballast);
     let opened = tokio::select! {
-        opened = open_data(settings, &directory, &peers.service, &board, &ballast) => match opened {
+        opened = open_data(settings, &directory, &peers.service, &status, &ballast) => match opened {
             Ok(opened) => opened,
             Err(fault) => return failed(fault),
         },
@@ -93,23 +93,23 @@ async fn serve(
         }
     };
     admin.service.introduce(process(settings, &opened));
-    board.show_phase(Phase::Replaying);
-    let running = match Running::start(settings, hooks, opened, &board, faults) {
+    status.set_phase(Phase::Replaying);
+    let running = match Running::start(settings, hooks, opened, &status, faults) {
         Ok(running) => running,
         Err(fault) => return failed(fault),
     };
-    let admin_edge = running.edges.admin.clone();
-    admin.connect(admin_edge.clone());
-    peers.service.introduce(bootstrap::introduction(settings, &directory.volume()?));
-    peers.connect(Arc::clone(&running.edges.peers));
+    let admin_worker = running.workers.admin.clone();
+    admin.connect(admin_worker.clone());
+    peers.service.introduce(bootstrap::introduction(settings, &directory.incarnation()?));
+    peers.connect(Arc::clone(&running.workers.peers));
     tokio::spawn(force::renew_when_unset(settings.clone(), Arc::clone(&directory), hooks));
-    tokio::spawn(follow_hangups(hangups, admin_edge.clone()));
-    tokio::spawn(Arc::clone(&admin_edge.context).watch_for_leader());
-    tokio::spawn(Arc::clone(&admin_edge.context).count_seconds());
+    tokio::spawn(follow_hangups(hangups, admin_worker.clone()));
+    tokio::spawn(Arc::clone(&admin_worker.context).watch_for_leader());
+    tokio::spawn(Arc::clone(&admin_worker.context).count_seconds());
 
-    let listen = || listener::listen(sockets, &running.edges.threads, &board, connections_max);
+    let listen = || listener::listen(sockets, &running.workers.threads, &status, connections_max);
     let ended = tokio::select! {
-        fault = duplicate::found(&admin_edge.context, &directory) => Err(fault),
+        fault = duplicate::found(&admin_worker.context, &directory) => Err(fault),
         ended = prepare_and_serve(&running, settings, &directory, listen, stop, &mut faulted) => ended,
     };
     let end = match ended {
@@ -145,11 +145,11 @@ async fn prepare_and_serve(
     stop: &mut Signals,
     faulted: &mut mpsc::Receiver<Fault>,
 ) -> Result<End, Fault> {
-    let edge = &running.edges.admin;
+    let worker = &running.workers.admin;
     tokio::select! {
         fault = faulted.recv() => Err(or_silent(fault)),
         () = stop.recv() => Ok(End::Stopped),
-        published = prepare_to_serve(running, settings, edge, &edge.context.board, directory) => {
+        published = prepare_to_serve(running, settings, worker, &worker.context.replica.status, directory) => {
             published?;
             until_end(running, settings, listen()?, stop, faulted).await
         }
@@ -164,8 +164,8 @@ async fn until_end(
     stop: &mut Signals,
     faulted: &mut mpsc::Receiver<Fault>,
 ) -> Result<End, Fault> {
-    let context = &running.edges.admin.context;
-    context.board.show_phase(Phase::Serving);
+    let context = &running.workers.admin.context;
+    context.replica.status.set_phase(Phase::Serving);
     for url in &settings.listen.client_urls {
         tracing::info!(url = %url.text, "ready to serve client requests");
     }
@@ -174,7 +174,7 @@ async fn until_end(
         () = stop.recv() => End::Stopped,
         due = leaving::due(context) => due?,
     };
-    context.board.show_phase(Phase::Draining);
+    context.replica.status.set_phase(Phase::Draining);
     tracing::info!("core is stopping: it finishes the requests that it has");
     leaving::hand_over(context).await;
     acceptor.stop();
@@ -193,14 +193,15 @@ fn or_silent(fault: Option<Fault>) -> Fault {
 async fn migrated(
     settings: &Settings,
     directory: &Arc<Directory>,
-    board: &Arc<Board>,
+    status: &Arc<MemberStatus>,
     stop: impl Future<Output = ()>,
 ) -> Result<Option<Settings>, Fault> {
-    let (settings, directory, board) = (settings.clone(), Arc::clone(directory), Arc::clone(board));
+    let (settings, directory, status) =
+        (settings.clone(), Arc::clone(directory), Arc::clone(status));
     let migration = tokio::task::spawn_blocking(move || {
-        crate::format1::migrate(&settings, &directory, &board)?;
+        crate::format1::migrate(&settings, &directory, &status)?;
         Ok(Some(match directory.identity()? {
-            Some(_) => settings.with_peer_urls(&directory.volume()?.advertised),
+            Some(_) => settings.with_peer_urls(&directory.incarnation()?.advertised),
             None => settings,
         }))
     });
@@ -221,24 +222,25 @@ async fn open_data(
     settings: &Settings,
     directory: &Arc<Directory>,
     peers: &PeerService,
-    board: &Arc<Board>,
+    status: &Arc<MemberStatus>,
     ballast: &Arc<Ballast>,
 ) -> Result<Opened, Fault> {
     force::check(settings, directory)?;
-    force::renew_if_lost(settings, directory, board, ballast).await?;
+    force::renew_if_lost(settings, directory, status, ballast).await?;
     duplicate::check(directory, force::is_pending(settings, directory))?;
-    let volumes = bootstrap::first_members(settings, directory, peers, board, ballast).await?;
-    resync::replace_different(settings, directory, board, ballast).await?;
-    repair::before_opening(settings, directory, board, ballast).await?;
-    board.show_phase(Phase::Opening);
+    let incarnations =
+        bootstrap::first_members(settings, directory, peers, status, ballast).await?;
+    resync::replace_different(settings, directory, status, ballast).await?;
+    repair::before_opening(settings, directory, status, ballast).await?;
+    status.set_phase(Phase::Opening);
     let (settings, directory) = (settings.clone(), Arc::clone(directory));
-    let (board, ballast) = (Arc::clone(board), Arc::clone(ballast));
+    let (status, ballast) = (Arc::clone(status), Arc::clone(ballast));
     let opened = tokio::task::spawn_blocking(move || {
-        probe_disk(&settings, &directory, &board)?;
-        resync::take_over(&settings, &directory, &ballast)?;
-        board.integrity.show_origin(origin::read(&directory.state()));
+        probe_disk(&settings, &directory, &status)?;
+        resync::install(&settings, &directory, &ballast)?;
+        status.integrity.set_origin(origin::read(&directory.state()));
         force::new_cluster(&settings, &directory, &ballast)?;
-        open::open(&settings, &directory, &volumes, &board, &ballast)
+        open::open(&settings, &directory, &incarnations, &status, &ballast)
     });
     opened.await.unwrap_or_else(|error| {
         Err(Fault::system(format!("the data was not opened: {error}; start core again")))
@@ -260,20 +262,24 @@ async fn finish(
 }
 
 /// Writes the warning to the log, and keeps it for the admin API.
-fn warn(board: &Board, warning: &Finding) {
+fn warn(status: &MemberStatus, warning: &Finding) {
     tracing::warn!("{warning}");
-    board.warn(warning.to_string());
+    status.warn(warning.to_string());
 }
 
 /// Measures how fast the disk makes a small write durable.
-fn probe_disk(settings: &Settings, directory: &Directory, board: &Board) -> Result<(), Fault> {
+fn probe_disk(
+    settings: &Settings,
+    directory: &Directory,
+    status: &MemberStatus,
+) -> Result<(), Fault> {
     let Some(median) = write_probe::probe(directory.path())? else {
         tracing::warn!("the disk is too full to measure its speed");
         return Ok(());
     };
-    board.show_probed_sync(u64::try_from(median.as_micros()).unwrap_or(u64::MAX));
+    status.set_probed_sync(u64::try_from(median.as_micros()).unwrap_or(u64::MAX));
     if let Some(warning) = limits::slow_disk(settings, median) {
-        warn(board, &warning);
+        warn(status, &warning);
     }
     Ok(())
 }
@@ -281,7 +287,7 @@ fn probe_disk(settings: &Settings, directory: &Directory, board: &Board) -> Resu
 /// Tries for two seconds to take a port or a directory: a process that was killed a moment ago
 /// still has them.
 async fn take_patiently<T>(take: impl Fn() -> Result<T, Fault>) -> Result<T, Fault> {
-    let until = Instant::now() + TAKEN_PATIENCE;
+    let until = Instant::now() + TAKEN_TIMEOUT;
     loop {
         match take() {
             Err(fault) if fault.kind == FaultKind::Taken && Instant::now() < until => {
@@ -293,10 +299,10 @@ async fn take_patiently<T>(take: impl Fn() -> Result<T, Fault>) -> Result<T, Fau
 }
 
 /// Applies changed settings when a person or a script sends SIGHUP.
-async fn follow_hangups(mut hangups: Hangups, edge: Arc<Edge>) {
+async fn follow_hangups(mut hangups: Hangups, worker: Arc<Worker>) {
     while hangups.next().await {
         // The result is in the log already.
-        drop(edge.reload_settings(None).await);
+        drop(worker.reload_settings(None).await);
     }
 }
 
@@ -305,11 +311,11 @@ fn after_fault(
     fault: Fault,
     settings: &Settings,
     directory: &Directory,
-    board: &Board,
+    status: &MemberStatus,
     ballast: &Ballast,
 ) -> Result<End, Fault> {
-    board.show_fault(&fault.to_string());
+    status.set_fault(&fault.to_string());
     // Frees the ballast if the disk is full, so that the next start has space.
     free_ballast(ballast, &fault);
-    repair::after(fault, settings, directory, board).map(|()| End::StartsAgain)
+    repair::after(fault, settings, directory, status).map(|()| End::StartsAgain)
 }

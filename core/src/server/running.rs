@@ -17,13 +17,13 @@ use super::traces;
 use crate::api::telemetry::metrics::Metrics;
 use crate::api::telemetry::traces::{Exporter, Traces};
 use crate::api::worker::context::Hooks;
-use crate::api::{Context, Freed, Parts, Reclaim};
+use crate::api::{Context, Freed, Parts, ReadRounds, Reclaim, ReplicaHandles};
 use crate::domain::Fault;
-use crate::replica::{Board, Inbox, Reader};
+use crate::replica::{Inbox, MemberStatus, Reader};
 use crate::store::Store;
 
 pub(super) struct Running {
-    pub edges: serving::Edges,
+    pub workers: serving::Workers,
     /// Becomes true when the log is replayed.
     pub is_recovered: watch::Receiver<bool>,
     inbox: Arc<Inbox>,
@@ -37,56 +37,60 @@ impl Running {
         settings: &Settings,
         hooks: Hooks,
         opened: Opened,
-        board: &Arc<Board>,
+        status: &Arc<MemberStatus>,
         faults: mpsc::Sender<Fault>,
     ) -> Result<Self, Fault> {
         let store = opened.store.clone();
         let Opened { replica, inbox, .. } = opened;
         let compacted = replica.machine().compacted;
-        let freed = Freed { revision: compacted, lacks_room: false };
+        let freed = Freed { revision: compacted, lacks_space: false };
         let (freed_sender, freed) = watch::channel(freed);
         let is_extensive = settings.metrics == MetricsDetail::Extensive;
         let metrics = Metrics::new(is_extensive, opened.identity.member_id)
             .map_err(|error| Fault::unusable(format!("cannot register metrics: {error}")))?;
         let (traces, outgoing) = Traces::new(&settings.traces, metrics.spans.clone());
+        let handles = ReplicaHandles {
+            proposer: opened.proposer,
+            status: Arc::clone(status),
+            inbox: Arc::clone(&inbox),
+            leases: opened.leases,
+            quota: opened.quota,
+            reader: reader(&store, status, &faults),
+            reads: ReadRounds::default(),
+            reclaim: Reclaim { wanted: AtomicI64::new(-1), done: freed },
+        };
         let context = Arc::new(Context::new(Parts {
             identity: opened.identity,
             settings: settings.clone(),
             hooks,
-            proposer: opened.proposer,
-            board: Arc::clone(board),
-            inbox: Arc::clone(&inbox),
-            leases: opened.leases,
-            quota: opened.quota,
-            reader: reader(&store, board, &faults),
+            replica: handles,
             metrics,
             traces,
-            reclaim: Reclaim { wanted: AtomicI64::new(-1), done: freed },
         }));
         traces::start(&context, Exporter::new(outgoing, settings.member.name.clone()))?;
-        tokio::spawn(stall::watch(Arc::clone(board), store.clone(), faults.clone()));
+        tokio::spawn(stall::watch(Arc::clone(status), store.clone(), faults.clone()));
         tokio::spawn(Arc::clone(&context).run_lease_clock());
-        let edges = serving::start(settings.listen.serving_threads, &context)?;
+        let workers = serving::start(settings.listen.serving_threads, &context)?;
         let upkeep = upkeep::start(&context, store.clone(), freed_sender, faults.clone())?;
         let (recovered, is_recovered) = watch::channel(false);
         let consensus = consensus::start(Consensus {
             replica,
             inbox: Arc::clone(&inbox),
-            mailboxes: edges.mailboxes.clone(),
+            mailboxes: workers.mailboxes.clone(),
             upkeep: Arc::clone(&upkeep),
             context,
             heartbeat_interval: settings.raft.heartbeat_interval,
             recovered,
             faults,
         })?;
-        Ok(Self { edges, is_recovered, inbox, upkeep, consensus, store })
+        Ok(Self { workers, is_recovered, inbox, upkeep, consensus, store })
     }
 
     /// Waits for the requests under way, at most for `grace`. Then refuses new proposals, ends the
     /// threads, and flushes all rows and traces.
     pub(super) async fn stop(self, grace: Duration) {
-        let context = Arc::clone(&self.edges.admin.context);
-        self.edges.stop(grace).await;
+        let context = Arc::clone(&self.workers.admin.context);
+        self.workers.stop(grace).await;
         self.inbox.close();
         self.upkeep.stop();
         let ended = tokio::task::spawn_blocking(move || {
@@ -102,14 +106,14 @@ impl Running {
                 );
             }
         }
-        context.traces.flush().await;
+        context.telemetry.traces.flush().await;
     }
 }
 
 /// A reader that stops the member when a read fails.
-fn reader(store: &Store, board: &Arc<Board>, faults: &mpsc::Sender<Fault>) -> Reader {
+fn reader(store: &Store, status: &Arc<MemberStatus>, faults: &mpsc::Sender<Fault>) -> Reader {
     let faults = faults.clone();
-    Reader::new(store.clone(), Arc::clone(board)).with_fault_hook(move |fault| {
+    Reader::new(store.clone(), Arc::clone(status)).with_fault_hook(move |fault| {
         // If the channel is full, another fault stops the member.
         let _sent = faults.try_send(fault.clone());
     })

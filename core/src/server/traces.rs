@@ -17,6 +17,6 @@ pub(super) fn start(context: &Arc<Context>, exporter: Exporter) -> Result<(), Fa
     spawn_serving("traces".to_owned(), 1, move |runtime| {
         // On Linux this affects only the calling thread. On failure the priority stays as it is.
         let _same_priority = setpriority_process(None, NICE);
-        runtime.block_on(exporter.run(&context.traces));
+        runtime.block_on(exporter.run(&context.telemetry.traces));
     })
 }

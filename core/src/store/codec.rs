@@ -207,7 +207,7 @@ struct MemberRow {
     #[serde(default)]
     is_joining: bool,
     #[serde(default)]
-    volume: u64,
+    incarnation: u64,
 }
 
 pub fn encode_member(member: &Member) -> Vec<u8> {
@@ -217,7 +217,7 @@ pub fn encode_member(member: &Member) -> Vec<u8> {
         client_urls: member.client_urls.clone(),
         is_learner: member.is_learner,
         is_joining: member.is_joining,
-        volume: member.volume,
+        incarnation: member.incarnation,
     };
     serde_json::to_vec(&row).unwrap_or_default()
 }
@@ -231,7 +231,7 @@ pub fn decode_member(key: &[u8], bytes: &[u8]) -> Option<Member> {
         client_urls: row.client_urls,
         is_learner: row.is_learner,
         is_joining: row.is_joining,
-        volume: row.volume,
+        incarnation: row.incarnation,
     })
 }
 

@@ -48,7 +48,7 @@ struct Sealed {
 
 /// Identifies a data directory. A new directory at the same path is a different volume.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Volume {
+pub struct Incarnation {
     /// Random.
     pub number: u64,
     /// The volumes of the cluster's first members, in the order of their names. Empty: not agreed yet.
@@ -159,9 +159,9 @@ impl Directory {
     }
 
     /// The volume of this directory. Its number is drawn at the first call, and again if the data was lost.
-    pub fn volume(&self) -> Result<Volume, Fault> {
+    pub fn incarnation(&self) -> Result<Incarnation, Fault> {
         let path = self.path.join("VOLUME");
-        let known: Option<Volume> = match std::fs::read(&path) {
+        let known: Option<Incarnation> = match std::fs::read(&path) {
             Ok(text) => serde_json::from_slice(&text)
                 .map_err(|error| damaged(format!("{}: {error}", path.display())))?,
             Err(error) if error.kind() == ErrorKind::NotFound => None,
@@ -171,27 +171,31 @@ impl Directory {
         let has_data =
             identity.try_exists().map_err(|error| io_fault(&identity, "read", &error))?;
         // Earlier releases do not set `is_used`, but store the peer URLs once they have data.
-        if let Some(volume) = known.filter(|it| has_data || !it.is_used && it.advertised.is_empty())
+        if let Some(incarnation) =
+            known.filter(|it| has_data || !it.is_used && it.advertised.is_empty())
         {
-            return Ok(volume);
+            return Ok(incarnation);
         }
-        let volume =
-            Volume { number: rand::random::<u64>() | 1, is_used: has_data, ..Volume::default() };
-        self.write_volume(&volume)?;
-        Ok(volume)
+        let incarnation = Incarnation {
+            number: rand::random::<u64>() | 1,
+            is_used: has_data,
+            ..Incarnation::default()
+        };
+        self.write_incarnation(&incarnation)?;
+        Ok(incarnation)
     }
 
     /// Records that the directory has data. To be called before its member answers any other.
     pub fn mark_used(&self) -> Result<(), Fault> {
-        match self.volume()? {
-            volume if volume.is_used || !volume.advertised.is_empty() => Ok(()),
-            volume => self.write_volume(&Volume { is_used: true, ..volume }),
+        match self.incarnation()? {
+            incarnation if incarnation.is_used || !incarnation.advertised.is_empty() => Ok(()),
+            incarnation => self.write_incarnation(&Incarnation { is_used: true, ..incarnation }),
         }
     }
 
     /// Writes the file `VOLUME`. Durable on return.
-    pub fn write_volume(&self, volume: &Volume) -> Result<(), Fault> {
-        let text = serde_json::to_vec(volume)
+    pub fn write_incarnation(&self, incarnation: &Incarnation) -> Result<(), Fault> {
+        let text = serde_json::to_vec(incarnation)
             .map_err(|error| Fault::corrupt(format!("VOLUME: {error}")))?;
         self.replace("VOLUME", &text)
     }
@@ -260,7 +264,7 @@ impl Directory {
 
     /// Replaces `state/` with the directory `new`. Durable on return. A crash during the call may
     /// leave `state/` missing or incomplete, with the only complete rows in `new`.
-    pub fn take_rows(&self, new: &Path) -> Result<(), Fault> {
+    pub fn install_state(&self, new: &Path) -> Result<(), Fault> {
         let state = self.state();
         if state.exists() {
             std::fs::remove_dir_all(&state).map_err(|error| io_fault(&state, "remove", &error))?;

@@ -90,11 +90,11 @@ fn assert_harmless(line: &str) {
 proptest! {
     #[test]
     fn every_environment_is_read_or_refused(vars in environment()) {
-        let Review { settings, mistakes, warnings } = review(vars.clone(), |_| Ok(String::new()));
-        mistakes.iter().chain(&warnings).for_each(assert_complete);
+        let Review { settings, errors, warnings } = review(vars.clone(), |_| Ok(String::new()));
+        errors.iter().chain(&warnings).for_each(assert_complete);
         let outcome = read(vars, |_| Ok(String::new()));
-        prop_assert_eq!(outcome.is_ok(), mistakes.is_empty());
-        if mistakes.is_empty() {
+        prop_assert_eq!(outcome.is_ok(), errors.is_empty());
+        if errors.is_empty() {
             let health = &settings.sidecar.health;
             prop_assert!(settings.raft.election_timeout >= settings.raft.heartbeat_interval * 5);
             prop_assert!(settings.raft.election_timeout <= Duration::from_secs(50));
@@ -110,9 +110,9 @@ proptest! {
         let name = format!("{}{flag}", if is_etcd { "ETCD_" } else { "METASTORE_X" });
         let vars = [(OsString::from(&name), OsString::from(SECRET))];
         let found = review(vars, |_| Ok(String::new()));
-        let said = format!("{:?} {:?} {:?}", found.mistakes, found.warnings, found.settings);
+        let said = format!("{:?} {:?} {:?}", found.errors, found.warnings, found.settings);
         prop_assert!(!said.contains(SECRET), "{}", said);
-        let count = found.mistakes.len() + found.warnings.len();
+        let count = found.errors.len() + found.warnings.len();
         prop_assert!(count == 1 || name.contains("_SERVICE_"), "{}", name);
     }
 
@@ -123,8 +123,8 @@ proptest! {
         text in "(?s:.){0,10}",
     ) {
         let vars = [(OsString::from(unknown), OsString::from(&text)), (known, text.into())];
-        let Review { settings, mistakes, warnings } = review(vars, |_| Ok(String::new()));
-        for finding in mistakes.iter().chain(&warnings) {
+        let Review { settings, errors, warnings } = review(vars, |_| Ok(String::new()));
+        for finding in errors.iter().chain(&warnings) {
             assert_harmless(&finding.to_string());
         }
         settings.effective.iter().for_each(|line| assert_harmless(&line.to_string()));
@@ -134,6 +134,6 @@ proptest! {
     fn every_file_is_read_or_refused(content in "(\\PC{0,40}\n){0,8}") {
         let vars = [("METASTORE_ENV_FILE", "/file")];
         let vars = vars.map(|(name, text)| (OsStr::new(name).into(), OsStr::new(text).into()));
-        review(vars, |_| Ok(content.clone())).mistakes.iter().for_each(assert_complete);
+        review(vars, |_| Ok(content.clone())).errors.iter().for_each(assert_complete);
     }
 }

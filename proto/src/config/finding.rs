@@ -27,21 +27,21 @@ pub struct Finding {
 }
 
 /// A reason not to start.
-pub type Mistake = Finding;
+pub type ConfigError = Finding;
 
 /// Something that an operator should know, and that does not keep a process from starting.
 pub type Warning = Finding;
 
 /// At most 20 mistakes are reported, and 100 warnings about names. The others are only counted: a
 /// file of 1 MiB may have half a million.
-const MISTAKES_MAX: usize = 20;
+const ERRORS_MAX: usize = 20;
 const WARNINGS_MAX: usize = 100;
 
 /// The findings about an environment.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
-    mistakes: Vec<Mistake>,
-    more_mistakes: usize,
+    errors: Vec<ConfigError>,
+    more_errors: usize,
     warnings: Vec<Warning>,
     more_warnings: usize,
 }
@@ -49,14 +49,14 @@ pub(super) struct Findings {
 impl Findings {
     /// Whether one more mistake would be reported.
     pub(super) fn has_space(&self) -> bool {
-        self.mistakes.len() < MISTAKES_MAX
+        self.errors.len() < ERRORS_MAX
     }
 
-    pub(super) fn mistake(&mut self, make: impl FnOnce() -> Mistake) {
+    pub(super) fn error(&mut self, make: impl FnOnce() -> ConfigError) {
         if self.has_space() {
-            self.mistakes.push(make());
+            self.errors.push(make());
         } else {
-            self.more_mistakes += 1;
+            self.more_errors += 1;
         }
     }
 
@@ -69,7 +69,7 @@ impl Findings {
     }
 
     /// The mistakes and the warnings. The last of each counts those that are left out.
-    pub(super) fn finish(self) -> (Vec<Mistake>, Vec<Warning>) {
+    pub(super) fn finish(self) -> (Vec<ConfigError>, Vec<Warning>) {
         let with_count = |mut shown: Vec<Finding>, more: usize, what: &str| {
             let reason = format!("{more} more {what} are not shown");
             let remedy = format!("correct the first {}", shown.len());
@@ -77,7 +77,7 @@ impl Findings {
             shown
         };
         (
-            with_count(self.mistakes, self.more_mistakes, "mistakes"),
+            with_count(self.errors, self.more_errors, "mistakes"),
             with_count(self.warnings, self.more_warnings, "warnings"),
         )
     }

@@ -38,15 +38,14 @@ pub use check::stores::wrong_store;
 pub use docs::{help, markdown};
 pub use effective::{Effective, Source};
 pub use file::read_file;
-pub use finding::{Finding, Mistake, Warning};
+pub use finding::{ConfigError, Finding, Warning};
 pub use read::{Review, read, read_with, review};
 pub use settings::rates::{Limited, RateRule, Unit};
 pub use settings::sidecar::{CompactionSettings, DiskSettings, HealthSettings, SidecarSettings};
 pub use settings::traces::TraceSettings;
 pub use settings::{
-    AdminSettings, DEFAULT_QUOTA, Doubts, LimitSettings, ListenSettings, LogSettings,
-    MemberSettings, RaftSettings, RateSettings, Settings, StoreSettings, WarningSettings,
-    WatchSettings,
+    AdminSettings, DEFAULT_QUOTA, LimitSettings, ListenSettings, LogSettings, MemberSettings,
+    RaftSettings, RateSettings, Settings, StoreSettings, Suspects, WarningSettings, WatchSettings,
 };
 pub use shown::{harmless, harmless_json};
 pub use table::TABLE;

@@ -10,8 +10,8 @@ use super::check::rules;
 use super::check::suspects;
 use super::effective::{Effective, Source};
 use super::file::lines::{self, Lines};
-use super::finding::{Finding, Findings, Mistake, Warning};
-use super::settings::{Doubts, Settings};
+use super::finding::{ConfigError, Finding, Findings, Warning};
+use super::settings::{Settings, Suspects};
 use super::table::unknown::{self, ETCD_PREFIX, Verdict};
 use super::table::{DATA_DIR, ENV_FILE, Fields, PREFIX, TABLE, Texts};
 use super::value::urls;
@@ -22,7 +22,7 @@ use super::variable::Variable;
 pub struct Review {
     /// In force if there is no mistake. A variable that is a mistake has its default here.
     pub settings: Settings,
-    pub mistakes: Vec<Mistake>,
+    pub errors: Vec<ConfigError>,
     pub warnings: Vec<Warning>,
 }
 
@@ -30,9 +30,9 @@ pub struct Review {
 pub fn read(
     vars: impl IntoIterator<Item = (OsString, OsString)>,
     file: impl Fn(&Path) -> io::Result<String>,
-) -> Result<(Settings, Vec<Warning>), Vec<Mistake>> {
-    let Review { settings, mistakes, warnings } = review(vars, file);
-    if mistakes.is_empty() { Ok((settings, warnings)) } else { Err(mistakes) }
+) -> Result<(Settings, Vec<Warning>), Vec<ConfigError>> {
+    let Review { settings, errors, warnings } = review(vars, file);
+    if errors.is_empty() { Ok((settings, warnings)) } else { Err(errors) }
 }
 
 /// Reads the environment of either process.
@@ -59,11 +59,11 @@ pub fn review(
 pub fn read_with(
     vars: impl IntoIterator<Item = (OsString, OsString)>,
     lines: impl IntoIterator<Item = (String, String)>,
-) -> Result<(Settings, Vec<Warning>), Vec<Mistake>> {
+) -> Result<(Settings, Vec<Warning>), Vec<ConfigError>> {
     let mut environment = Environment::of_process(vars);
     environment.add_lines(lines);
-    let Review { settings, mistakes, warnings } = environment.judge();
-    if mistakes.is_empty() { Ok((settings, warnings)) } else { Err(mistakes) }
+    let Review { settings, errors, warnings } = environment.judge();
+    if errors.is_empty() { Ok((settings, warnings)) } else { Err(errors) }
 }
 
 /// Assigns each name and value to its field of [`Fields`], with the crate `envy`.
@@ -117,7 +117,7 @@ impl Environment {
         // A mistaken variable has its default here, about which another finding would mislead.
         let mut mistaken: Vec<_> = self.file.refused.iter().map(|&it| it.to_owned()).collect();
         mistaken.extend(of_values.iter().map(|it| it.variable.clone()));
-        of_values.extend(rules::mistakes(&fields, &settings, &mistaken));
+        of_values.extend(rules::errors(&fields, &settings, &mistaken));
         mistaken.extend(of_values.iter().map(|it| it.variable.clone()));
         let is_right = |it: &Warning| {
             !mistaken.iter().any(|name| it.variable == *name || it.reason.contains(name))
@@ -126,22 +126,22 @@ impl Environment {
         settings.doubts = self.doubts(&settings, is_right);
         let harmless: Vec<_> =
             of_values.extract_if(.., |it| is_unused(&it.variable, &settings)).collect();
-        of_values.into_iter().for_each(|mistake| self.findings.mistake(|| mistake));
-        let (mistakes, mut warnings) = self.findings.finish();
+        of_values.into_iter().for_each(|error| self.findings.error(|| error));
+        let (errors, mut warnings) = self.findings.finish();
         warnings.extend(settings.doubts.findings.iter().cloned());
         warnings.extend(advice::warnings(&fields, &settings).into_iter().filter(is_right));
         let without_effect =
-            |it: Mistake| Warning { reason: it.reason + ", so it has no effect", ..it };
+            |it: ConfigError| Warning { reason: it.reason + ", so it has no effect", ..it };
         warnings.extend(harmless.into_iter().map(without_effect));
-        Review { settings, mistakes, warnings }
+        Review { settings, errors, warnings }
     }
 
-    fn doubts(&mut self, settings: &Settings, is_right: impl Fn(&Finding) -> bool) -> Doubts {
+    fn doubts(&mut self, settings: &Settings, is_right: impl Fn(&Finding) -> bool) -> Suspects {
         let source = self.given.get(DATA_DIR).map(|(_, source)| *source);
         let lack = self.file.lacks_data_dir.take().filter(|_| source.is_none());
         let findings = self.doubts.drain(..).chain(lack).filter(is_right).collect();
         if source == Some(Source::Process) {
-            return Doubts { findings, ..Doubts::default() };
+            return Suspects { findings, ..Suspects::default() };
         }
         let is_data_dir_unknown = self.file.refused.contains(&DATA_DIR);
         let default = Variable::find(DATA_DIR).map_or("", |row| row.default);
@@ -150,7 +150,7 @@ impl Environment {
             earlier.map(|text| PathBuf::from(if text.is_empty() { default } else { text }));
         let earlier_data_dir =
             earlier.filter(|it| is_data_dir_unknown || *it != settings.member.data_dir);
-        Doubts { findings, earlier_data_dir, is_data_dir_unknown }
+        Suspects { findings, earlier_data_dir, is_data_dir_unknown }
     }
 
     fn known(&mut self) -> Known {
@@ -162,7 +162,7 @@ impl Environment {
                 (Some(row), Some(text)) => _ = known.insert(row.name, (text.clone(), *source)),
                 (Some(row), None) => {
                     let reason = "the value is not valid UTF-8";
-                    findings.mistake(|| Finding::of_name(row.name, reason, "write it in UTF-8"));
+                    findings.error(|| Finding::of_name(row.name, reason, "write it in UTF-8"));
                     self.file.refused.push(row.name);
                 }
                 (None, text) => {
@@ -174,11 +174,11 @@ impl Environment {
                     let unsafe_to_drop =
                         unknown::other_store(name, text, |it| given.contains_key(it));
                     match unsafe_to_drop
-                        .map_or_else(|| unknown::judge(name, text, has_peers), Verdict::Mistake)
+                        .map_or_else(|| unknown::judge(name, text, has_peers), Verdict::ConfigError)
                     {
                         Verdict::Silence => {}
                         Verdict::Warning(warning) => findings.warning(warning),
-                        Verdict::Mistake(mistake) => findings.mistake(|| mistake),
+                        Verdict::ConfigError(error) => findings.error(|| error),
                     }
                 }
             }

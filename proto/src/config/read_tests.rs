@@ -4,7 +4,7 @@ use std::time::Duration;
 use super::*;
 use crate::config::{Kind, LogLevel, MemberSettings, MetricsDetail, SidecarSettings};
 
-type Outcome = Result<(Settings, Vec<Warning>), Vec<Mistake>>;
+type Outcome = Result<(Settings, Vec<Warning>), Vec<ConfigError>>;
 
 fn with(vars: &[(&str, &str)]) -> Outcome {
     read(owned(vars), |_| Err(io::ErrorKind::NotFound.into()))
@@ -29,7 +29,7 @@ fn settings(vars: &[(&str, &str)]) -> Settings {
     settings
 }
 
-fn mistakes(vars: &[(&str, &str)]) -> Vec<String> {
+fn errors(vars: &[(&str, &str)]) -> Vec<String> {
     printed(with(vars))
 }
 
@@ -80,7 +80,7 @@ fn the_sidecar_compacts_by_default() {
 
 #[test]
 fn every_mistake_is_reported_at_once() {
-    let reported = mistakes(&[
+    let reported = errors(&[
         ("METASTORE_ELECTION_TIMEOUT", "soon"),
         ("METASTORE_AUTO_COMPACT", "maybe"),
         ("METASTORE_LOG_LEVEL", "loud"),
@@ -123,9 +123,9 @@ fn each_variable_is_checked() {
         };
         let reported = match row.name {
             "METASTORE_METRICS" | "METASTORE_LISTEN_PEER_URLS" => warnings(&[(row.name, bad)]),
-            _ => mistakes(&[(row.name, bad), ("METASTORE_ENABLE_DISTRIBUTED_TRACING", "true")]),
+            _ => errors(&[(row.name, bad), ("METASTORE_ENABLE_DISTRIBUTED_TRACING", "true")]),
         };
-        assert!(reported.iter().any(|mistake| mistake.starts_with(row.name)), "{}", row.name);
+        assert!(reported.iter().any(|error| error.starts_with(row.name)), "{}", row.name);
     }
 }
 
@@ -163,7 +163,7 @@ fn tls_between_members_is_refused_if_there_are_others() {
     let list = "a=http://localhost:1,b=http://localhost:2,c=http://localhost:3";
     let among_others = ("METASTORE_INITIAL_CLUSTER", list);
     assert_eq!(
-        mistakes(&[name, among_others, asked]),
+        errors(&[name, among_others, asked]),
         [
             "METASTORE_PEER_CLIENT_CERT_AUTH: TLS between members is not supported yet; remove it if that \
           is acceptable, and restrict access to the ports"
@@ -204,7 +204,7 @@ fn mistakes_in_the_file_name_the_line() {
 
 #[test]
 fn a_file_that_cannot_be_read_is_a_mistake() {
-    let reported = mistakes(&[("METASTORE_ENV_FILE", "/nowhere"), ("METASTORE_LOG_FORMAT", "x")]);
+    let reported = errors(&[("METASTORE_ENV_FILE", "/nowhere"), ("METASTORE_LOG_FORMAT", "x")]);
     assert!(reported[0].starts_with("METASTORE_ENV_FILE=\"/nowhere\": cannot be read: "));
     assert_eq!(reported.len(), 2);
 }
@@ -267,7 +267,7 @@ fn the_setting_that_keeps_most_counts() {
 fn with_mistakes_the_rest_is_reviewed_all_the_same() {
     let vars = [("METASTORE_NAME", "a=b"), ("METASTORE_METRICS", "extensive"), ("ETCD_NAME", "x")];
     let found = review(owned(&vars), |_| unreachable!("no file is named"));
-    assert_eq!((found.mistakes.len(), found.warnings.len()), (1, 1));
+    assert_eq!((found.errors.len(), found.warnings.len()), (1, 1));
     assert_eq!(found.settings.member.name, "default");
     assert_eq!(found.settings.metrics, MetricsDetail::Extensive);
     assert_eq!(found.settings.effective[0].to_string(), "METASTORE_NAME=a=b (environment)");
@@ -277,7 +277,7 @@ fn with_mistakes_the_rest_is_reviewed_all_the_same() {
 fn what_is_a_mistake_is_not_warned_of_too() {
     let vars = [("METASTORE_ELECTION_TIMEOUT", "100")];
     let found = review(owned(&vars), |_| unreachable!("no file is named"));
-    assert_eq!((found.mistakes.len(), found.warnings.len()), (1, 0));
+    assert_eq!((found.errors.len(), found.warnings.len()), (1, 0));
 }
 
 #[test]
@@ -305,12 +305,12 @@ fn the_password_of_a_url_is_never_said() {
         ("METASTORE_SIDECAR_LISTEN", "user:hunter2@0.0.0.0:2381"),
     ] {
         let found = review(owned(&[(name, text)]), |_| unreachable!("no file is named"));
-        let [mistake] = &found.mistakes[..] else { panic!("{name}: {:?}", found.mistakes) };
-        assert_eq!(mistake.variable, name);
-        assert!(mistake.to_string().contains("…@0.0.0.0:23"), "{mistake}");
+        let [error] = &found.errors[..] else { panic!("{name}: {:?}", found.errors) };
+        assert_eq!(error.variable, name);
+        assert!(error.to_string().contains("…@0.0.0.0:23"), "{error}");
         let lines: Vec<_> = found.settings.effective.iter().map(ToString::to_string).collect();
         let given: Vec<_> = found.settings.effective.iter().map(Effective::redacted).collect();
-        let said = format!("{mistake:?} {mistake} {lines:?} {given:?} {:?}", found.warnings);
+        let said = format!("{error:?} {error} {lines:?} {given:?} {:?}", found.warnings);
         assert!(!said.contains("hunter2"), "{said}");
     }
 }
@@ -319,7 +319,7 @@ fn the_password_of_a_url_is_never_said() {
 fn a_hostile_variable_stays_on_its_line() {
     let vars = [("METASTORE_\u{1b}[2J\nerror: x", "1"), ("METASTORE_NAME", "a,\u{1b}[2J\u{9b}2J")];
     assert_eq!(
-        mistakes(&vars),
+        errors(&vars),
         [
             "METASTORE_\\u{1b}[2J\\nerror: x: there is no such variable; remove it",
             "METASTORE_NAME=\"a,\\u{1b}[2J\\u{9b}2J\": names are written in lists of name=url; \

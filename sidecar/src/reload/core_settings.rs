@@ -143,8 +143,8 @@ fn of_an_older_core(names: &[&str]) -> Vec<String> {
 
 /// What core says of these settings, in sentences.
 fn findings(settings: &[Setting], answer: &ConfigureResponse) -> Vec<String> {
-    let mistakes = answer.mistakes.iter();
-    let mistakes = mistakes.map(|it| format!("core keeps its old settings: {}", harmless(it)));
+    let errors = answer.mistakes.iter();
+    let errors = errors.map(|it| format!("core keeps its old settings: {}", harmless(it)));
     let later = answer.at_next_start.iter().map(|name| {
         format!("{} has changed: the new value takes effect at core's next start", harmless(name))
     });
@@ -156,7 +156,7 @@ fn findings(settings: &[Setting], answer: &ConfigureResponse) -> Vec<String> {
         format!("{} of METASTORE_ENV_FILE has no effect: core's own environment sets it", it.name)
     });
     let warnings = answer.warnings.iter().map(|it| harmless(it));
-    mistakes.chain(later).chain(overridden).chain(warnings).collect()
+    errors.chain(later).chain(overridden).chain(warnings).collect()
 }
 
 /// Whether core has the settings. Clones share the value.

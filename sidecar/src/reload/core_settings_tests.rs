@@ -131,8 +131,8 @@ fn what_is_not_in_force_has_its_reason() {
             "METASTORE_LOG_LEVEL of METASTORE_ENV_FILE has no effect: core's own environment sets it",
         ]
     );
-    let mistakes = vec!["METASTORE_RATE_LIMITS=\"\u{1b}\": wrong".to_owned()];
-    let refused = ConfigureResponse { mistakes, in_force, ..ConfigureResponse::default() };
+    let errors = vec!["METASTORE_RATE_LIMITS=\"\u{1b}\": wrong".to_owned()];
+    let refused = ConfigureResponse { mistakes: errors, in_force, ..ConfigureResponse::default() };
     let expected = "core keeps its old settings: METASTORE_RATE_LIMITS=\"\\u{1b}\": wrong";
     assert_eq!(findings(&settings, &refused), [expected]);
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_proto::config::{
-    Change, LogLevel, Mistake, Process, Settings, Variable, Warning, read_file,
+    Change, ConfigError, LogLevel, Process, Settings, Variable, Warning, read_file,
 };
 use prometheus::core::Collector;
 use prometheus::{IntCounterVec, IntGauge};
@@ -31,7 +31,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 type Content = Result<String, String>;
 
 /// Reads the environment and its file.
-pub type ReadEnvironment = fn() -> Result<(Settings, Vec<Warning>), Vec<Mistake>>;
+pub type ReadEnvironment = fn() -> Result<(Settings, Vec<Warning>), Vec<ConfigError>>;
 
 /// The only task that changes settings.
 pub struct Reloader<H> {
@@ -105,7 +105,7 @@ impl<H: Hangup> Reloader<H> {
                     self.take(cause, &fresh, warnings, is_blank);
                     self.hand_on(seen.as_ref());
                 }
-                Ok(Err(mistakes)) => self.refuse(cause, &mistakes),
+                Ok(Err(errors)) => self.refuse(cause, &errors),
                 Err(error) => error!(cause, %error, "the sidecar cannot read its settings again"),
             }
         }
@@ -144,13 +144,13 @@ impl<H: Hangup> Reloader<H> {
         }
     }
 
-    fn refuse(&mut self, cause: &str, mistakes: &[Mistake]) {
+    fn refuse(&mut self, cause: &str, errors: &[ConfigError]) {
         error!(cause, "the new settings have mistakes: the old ones stay in force");
         self.metrics.refused();
-        for mistake in mistakes {
-            warn!("{mistake}");
+        for error in errors {
+            warn!("{error}");
         }
-        self.show(mistakes.iter().map(|mistake| format!("not taken over: {mistake}")));
+        self.show(errors.iter().map(|error| format!("not taken over: {error}")));
     }
 
     fn show(&self, found: impl IntoIterator<Item = String>) {
@@ -258,7 +258,7 @@ mod tests {
     static VARIABLES: Mutex<BTreeMap<&str, &str>> = Mutex::new(BTreeMap::new());
     static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
-    fn read() -> Result<(Settings, Vec<Warning>), Vec<Mistake>> {
+    fn read() -> Result<(Settings, Vec<Warning>), Vec<ConfigError>> {
         let variables = VARIABLES.lock().unwrap().clone();
         let variables = variables.into_iter().map(|(k, v)| (OsString::from(k), OsString::from(v)));
         config::read(variables, |_| Err(ErrorKind::NotFound.into()))

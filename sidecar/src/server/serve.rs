@@ -57,7 +57,7 @@ pub async fn serve(listener: Arc<TcpListener>, router: Router, connections_max: 
             Ok((stream, client)) => {
                 // Answers are small; without this option the kernel may delay them.
                 drop(stream.set_nodelay(true));
-                connections.make_room().await;
+                connections.make_space().await;
                 connections.add(stream, client, &router, &turns);
                 accepted += 1;
                 // Yield, so that the new connections read the requests that have already arrived.
@@ -98,7 +98,7 @@ impl Connections {
     }
 
     /// Returns when one more connection may be open.
-    async fn make_room(&mut self) {
+    async fn make_space(&mut self) {
         while self.are_full() {
             self.open.retain(|connection| !connection.task.is_finished());
             if !self.are_full() {

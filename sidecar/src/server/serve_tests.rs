@@ -120,7 +120,7 @@ impl Server {
     /// `buffer`: the bytes of an answer that the connection takes before the client reads.
     async fn connect(&mut self, buffer: usize) -> DuplexStream {
         let (near, far) = duplex(buffer);
-        self.connections.make_room().await;
+        self.connections.make_space().await;
         let client = SocketAddr::from(([127, 0, 0, 1], 1));
         self.connections.add(far, client, &self.router, &self.turns);
         near

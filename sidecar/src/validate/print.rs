@@ -52,8 +52,8 @@ fn meaning(effective: &Effective, report: &Report) -> Option<String> {
 }
 
 fn default_quota(effective: &Effective, report: &Report) -> Option<String> {
-    let is_mistaken = report.errors.iter().any(|error| error.variable == QUOTA);
-    let is_computed = report.settings.store.quota_backend_bytes == 0 && !is_mistaken;
+    let is_invalid = report.errors.iter().any(|error| error.variable == QUOTA);
+    let is_computed = report.settings.store.quota_backend_bytes == 0 && !is_invalid;
     (effective.variable.name == QUOTA && is_computed).then(|| match report.default_quota {
         Some(quota) => format!("{}, 80 % of what the member may use of the volume", bytes(quota)),
         None => "80 % of the volume, which cannot be measured".to_owned(),

@@ -30,11 +30,11 @@ pub async fn report(review: Review) -> Report {
 }
 
 pub(super) fn judge(review: Review, machine: Machine, core: CoreState) -> Report {
-    let Review { settings, mistakes, warnings } = review;
+    let Review { settings, errors, warnings } = review;
     // An invalid variable fell back to its default. Findings about that default would mislead.
-    let is_right = |it: &Finding| !mistakes.iter().any(|other| other.variable == it.variable);
+    let is_right = |it: &Finding| !errors.iter().any(|other| other.variable == it.variable);
     let of_machine = machine.errors.into_iter().filter(|it| !core.runs() && is_right(it));
-    let errors: Vec<_> = mistakes.iter().cloned().chain(of_machine).collect();
+    let errors: Vec<_> = errors.iter().cloned().chain(of_machine).collect();
     // A warning becomes an error where core would begin an empty store.
     let is_error = |it: &Finding| {
         errors

@@ -154,7 +154,7 @@ fn format1() -> Vec<Vec<u8>> {
 fn log_records() -> Vec<Vec<u8>> {
     let base = LogPosition { index: 1, term: 1 };
     let hard_state = HardState { term: 1, vote: 1, commit: 9 };
-    let header = Header { number: 1, salt: 2, base, hard_state, begins_anew: true };
+    let header = Header { number: 1, salt: 2, base, hard_state, resets: true };
     let entry = |index| LogEntry { index, term: 1, kind: 0, data: Bytes::from_static(b"data") };
     let record = |is_last, entries: Vec<LogEntry>| {
         let record = Record { is_last, hard_state, entries: entries.into() };

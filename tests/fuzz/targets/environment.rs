@@ -11,11 +11,11 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
-use metastore_proto::config::{self, Mistake, Settings, Warning};
+use metastore_proto::config::{self, ConfigError, Settings, Warning};
 
 const SECRET: &str = "hunter2";
 type Variables = Vec<(OsString, OsString)>;
-type Outcome = Result<(Settings, Vec<Warning>), Vec<Mistake>>;
+type Outcome = Result<(Settings, Vec<Warning>), Vec<ConfigError>>;
 
 fuzz_target!(|data: &[u8]| {
     let mut parts = data.splitn(2, |byte| *byte == 0);
@@ -27,7 +27,7 @@ fuzz_target!(|data: &[u8]| {
     };
     match config::read(variables.clone(), file) {
         Ok((settings, _warnings)) => reads_back(&settings),
-        Err(mistakes) => assert!(!mistakes.is_empty(), "refused without a reason"),
+        Err(errors) => assert!(!errors.is_empty(), "refused without a reason"),
     }
     if !String::from_utf8_lossy(data).contains(SECRET) {
         keeps_secrets(variables, file);
@@ -80,7 +80,7 @@ fn keeps_secrets(mut variables: Variables, file: impl Fn(&Path) -> io::Result<St
             let lines: Vec<_> = settings.effective.iter().map(ToString::to_string).collect();
             format!("{settings:?} {lines:?} {warnings:?} {}", joined(warnings))
         }
-        Err(mistakes) => format!("{mistakes:?} {}", joined(mistakes)),
+        Err(errors) => format!("{errors:?} {}", joined(errors)),
     };
     assert!(!said.contains(SECRET), "a secret is printed: {said}");
 }

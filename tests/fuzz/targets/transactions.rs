@@ -14,7 +14,7 @@ use metastore_core::api::limits::{Budget, Clients, Held};
 use metastore_core::domain::command::Command;
 use metastore_core::domain::effects::Response;
 use metastore_core::domain::{At, Fault, KeyRange, Machine, Overlay, Timeline};
-use metastore_core::replica::{Board, Reader};
+use metastore_core::replica::{MemberStatus, Reader};
 use metastore_core::store::engine::memory::MemoryEngine;
 use metastore_core::store::{Applied, Batch, Store};
 use metastore_fuzz::Input;
@@ -22,7 +22,7 @@ use metastore_proto::etcdserverpb::{ResponseHeader, TxnRequest, TxnResponse};
 use prost::Message;
 
 const OPERATIONS_MAX: usize = 128;
-const ANSWER_BYTES: usize = 1 << 20;
+const RESPONSE_BYTES: usize = 1 << 20;
 /// Short, so that both ways to keep a value are tried.
 const APART_BYTES: usize = 8;
 
@@ -65,14 +65,14 @@ fn apply(
     metastore_fuzz::write(store, &effects.mutations, machine, applied)?;
     match effects.outcome {
         Ok(Response::Txn(response)) => {
-            let reader = Reader::new(store.clone(), Arc::new(Board::new()));
+            let reader = Reader::new(store.clone(), Arc::new(MemberStatus::new()));
             let client = Clients::default().connect(([127, 0, 0, 1], 1).into(), drop);
-            let memory = Budget::new(ANSWER_BYTES, 0, Held::Answers).share(&client.client);
+            let memory = Budget::new(RESPONSE_BYTES, 0, Held::Answers).share(&client.client);
             let mut draft = Draft::new(memory);
             let place = (&reader, &reader.keep());
             let answer = responses::txn(&mut draft, place, response, ResponseHeader::default());
             answer.expect("what the answer names is there");
-            let reply = draft.into_reply();
+            let reply = draft.into_response();
             if reply.rest.is_empty() && reply.later.is_none() {
                 TxnResponse::decode(reply.body).expect("it is a message");
             }

@@ -22,7 +22,7 @@ use crate::client::requests::{bytes, delete_everything, key, put};
 const CONNECTION_WINDOW: u32 = 16 << 20;
 
 /// How long an answer may take before a test gives up.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// No call of a test lasts longer: a server that never answers fails one test, and does not stop them all.
 const LONGEST_CALL: Duration = Duration::from_secs(300);

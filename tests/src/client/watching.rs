@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status, Streaming};
 
-use crate::client::etcd::{Answer, Client, PATIENCE};
+use crate::client::etcd::{Answer, Client, TIMEOUT};
 use crate::client::requests::{watch_cancel, watch_create, watch_progress};
 
 /// Requests that may wait in a stream.
@@ -70,7 +70,7 @@ impl Watching {
 
     /// The next response, or how the stream ended; silence is a failure of the test.
     pub async fn try_next(&mut self) -> Result<pb::WatchResponse, Status> {
-        let response = tokio::time::timeout(PATIENCE, self.responses.message()).await;
+        let response = tokio::time::timeout(TIMEOUT, self.responses.message()).await;
         let response = response.expect("silence on the watch stream")?;
         response.ok_or_else(|| Status::cancelled("the watch stream ended"))
     }

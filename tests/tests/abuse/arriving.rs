@@ -2,7 +2,7 @@
 
 use metastore_tests::client::raw::{Raw, RawCall, begun};
 use metastore_tests::client::requests::put;
-use metastore_tests::client::{Answer, PATIENCE};
+use metastore_tests::client::{Answer, TIMEOUT};
 use metastore_tests::store::Store;
 use prost::Message;
 use tonic::Code;
@@ -67,7 +67,7 @@ async fn half_sent_requests_share_a_part_of_memory_and_the_oldest_go() {
     let before = core.peak_bytes();
     let raw = Raw::connect(&store.address).await.unwrap();
     let mut calls = half_sent(&raw, HALF_SENT).await.unwrap();
-    let refused = tokio::time::timeout(PATIENCE, calls.remove(0).status()).await;
+    let refused = tokio::time::timeout(TIMEOUT, calls.remove(0).status()).await;
     let refused = refused.expect("the oldest is refused");
     let text = "metastore: requests that have not fully arrived take more than 64 MiB, \
                 and this is the oldest; send it again";

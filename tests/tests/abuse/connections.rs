@@ -3,7 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 
-use metastore_tests::client::PATIENCE;
+use metastore_tests::client::TIMEOUT;
 use metastore_tests::client::http;
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, raise_file_limit};
@@ -85,7 +85,7 @@ async fn a_silent_client_is_probed() {
         return;
     }
     let client = TcpStream::connect(&store.address).await.unwrap();
-    eventually("there are probes", PATIENCE, async || {
+    eventually("there are probes", TIMEOUT, async || {
         timer(&client).filter(|timer| timer == PROBES)
     })
     .await;

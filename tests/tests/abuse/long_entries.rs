@@ -7,7 +7,7 @@ use metastore_proto::etcdserverpb::compare::{CompareResult, TargetUnion};
 use metastore_tests::client::requests::{
     Operation, branches, bytes, compare, delete, key, put, txn,
 };
-use metastore_tests::client::{Answer, Client, PATIENCE};
+use metastore_tests::client::{Answer, Client, TIMEOUT};
 use metastore_tests::eventually::eventually;
 use metastore_tests::filler::fill_at_once;
 use metastore_tests::member::Core;
@@ -81,7 +81,7 @@ async fn long_entries_do_not_fill_the_disk() {
                 );
             }
         }
-        eventually("the log gives its space back", PATIENCE, async || {
+        eventually("the log gives its space back", TIMEOUT, async || {
             Long::DeletedKey.send(&client).await.ok()
         })
         .await;

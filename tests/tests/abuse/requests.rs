@@ -6,7 +6,7 @@ use metastore_tests::client::requests::{
     Operation, bytes, compare, delete, delete_everything, key, prefix, put, txn, watch_everything,
 };
 use metastore_tests::client::watching::{Watching, brief};
-use metastore_tests::client::{Client, PATIENCE, assert_refused, numbered, revision};
+use metastore_tests::client::{Client, TIMEOUT, assert_refused, numbered, revision};
 use metastore_tests::store::Store;
 use pb::RangeRequest;
 use pb::compare::{CompareResult, TargetUnion};
@@ -124,7 +124,7 @@ async fn one_delete_of_a_million_keys_is_one_revision() {
     let mut stream = Watching::one(client, watch_everything()).await;
     let deleted = client.delete(delete_everything()).await.unwrap();
     assert_eq!((deleted.deleted, revision(&deleted.header)), (MANY as i64 + 1, before + 1));
-    let response = tokio::time::timeout(PATIENCE, stream.next()).await.unwrap();
+    let response = tokio::time::timeout(TIMEOUT, stream.next()).await.unwrap();
     assert_eq!((response.events.len(), response.fragment), (MANY + 1, false));
     assert_eq!(brief(&response.events[0]), "DELETE k/00000000");
     client.set("a", "1").await;

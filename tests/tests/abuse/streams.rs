@@ -5,7 +5,7 @@ use metastore_proto::etcdserverpb::watch_create_request::FilterType;
 use metastore_tests::client::http;
 use metastore_tests::client::requests::{delete, put, watch, watch_create, watch_everything};
 use metastore_tests::client::watching::{Watching, brief, briefs};
-use metastore_tests::client::{Client, PATIENCE, numbered};
+use metastore_tests::client::{Client, TIMEOUT, numbered};
 use metastore_tests::data::Values;
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
@@ -100,7 +100,7 @@ async fn a_half_closed_stream_still_hears() {
     }
     store.client.set("a", "1").await;
     for half in &mut halves {
-        let response = tokio::time::timeout(PATIENCE, half.message()).await.unwrap();
+        let response = tokio::time::timeout(TIMEOUT, half.message()).await.unwrap();
         assert_eq!(brief(&response.unwrap().unwrap().events[0]), "PUT a=1");
     }
     drop(halves);
@@ -110,7 +110,7 @@ async fn a_half_closed_stream_still_hears() {
 /// Waits until the server has `count` watches.
 async fn watchers_are(store: &Store, count: usize) {
     let line = format!("etcd_debugging_mvcc_watcher_total {count}");
-    eventually("what a client dropped is gone", PATIENCE, async || {
+    eventually("what a client dropped is gone", TIMEOUT, async || {
         let metrics = http::get(&store.address, "/metrics").await.unwrap().body;
         metrics.lines().any(|found| found == line).then_some(())
     })

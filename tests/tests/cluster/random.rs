@@ -82,14 +82,14 @@ const ALONE: [Fault; 4] = [Fault::Kill, Fault::Stop, Fault::Freeze, Fault::FillD
 const OF_THE_DISK: [Fault; 3] = [Fault::FillDisk, Fault::HangDisk, Fault::SlowDisk];
 
 /// What a fault of the network does to a member.
-fn network(fault: Fault, dice: &mut StdRng) -> Network {
+fn network(fault: Fault, rng: &mut StdRng) -> Network {
     match fault {
         Fault::Deafen => Network::DEAF,
         Fault::Mute => Network::MUTE,
         Fault::Cut => Network::CUT,
         _ => {
-            let late = Some(Duration::from_millis(dice.random_range(20..=300)));
-            match dice.random_range(0..3) {
+            let late = Some(Duration::from_millis(rng.random_range(20..=300)));
+            match rng.random_range(0..3) {
                 0 => Network { incoming: late, ..Network::WHOLE },
                 1 => Network { outgoing: late, ..Network::WHOLE },
                 _ => Network { incoming: late, outgoing: late, ..Network::WHOLE },
@@ -100,22 +100,22 @@ fn network(fault: Fault, dice: &mut StdRng) -> Network {
 
 impl World {
     /// Every fault that this machine can make, in a random order.
-    fn faults(&self, dice: &mut StdRng) -> Vec<Fault> {
+    fn faults(&self, rng: &mut StdRng) -> Vec<Fault> {
         let is_alone = self.members.cores.len() == 1;
         let mut faults = if is_alone { ALONE.to_vec() } else { FAULTS.to_vec() };
         faults.retain(|fault| self.volume.is_some() || !OF_THE_DISK.contains(fault));
-        faults.shuffle(dice);
+        faults.shuffle(rng);
         faults
     }
 
     /// Causes the fault, waits for a while, and ends it.
-    async fn suffer(&mut self, fault: Fault, dice: &mut StdRng) {
+    async fn suffer(&mut self, fault: Fault, rng: &mut StdRng) {
         let count = self.members.cores.len();
         let mut places: Vec<_> = (0..count).collect();
-        places.shuffle(dice);
-        let (one, minority) = (places[0], &places[..dice.random_range(1..=(count / 2).max(1))]);
+        places.shuffle(rng);
+        let (one, minority) = (places[0], &places[..rng.random_range(1..=(count / 2).max(1))]);
         // This is what the test is about: how long the fault lasts.
-        let lasts = Duration::from_millis(dice.random_range(0..3000));
+        let lasts = Duration::from_millis(rng.random_range(0..3000));
         let cores = &mut self.members.cores;
         match fault {
             Fault::Kill => {
@@ -143,7 +143,7 @@ impl World {
                 minority.iter().for_each(|place| cores[*place].resume());
             }
             Fault::Deafen | Fault::Mute | Fault::Cut | Fault::Delay => {
-                let network = network(fault, dice);
+                let network = network(fault, rng);
                 minority.iter().for_each(|place| self.relays.set(*place, network));
                 sleep(lasts).await;
                 minority.iter().for_each(|place| self.relays.set(*place, Network::WHOLE));
@@ -155,7 +155,7 @@ impl World {
             }
             Fault::MoveLeader => self.move_leader().await,
             // Core measures its disk once a second.
-            Fault::FillDisk => self.fill_disk(2 * lasts, dice.random_bool(0.5)).await,
+            Fault::FillDisk => self.fill_disk(2 * lasts, rng.random_bool(0.5)).await,
             Fault::HangDisk => {
                 let frozen = self.volume.as_ref().expect("a volume").freeze();
                 sleep(2 * lasts).await;
@@ -166,7 +166,7 @@ impl World {
                     (self.volume.as_ref().expect("a volume"), Instant::now() + 2 * lasts);
                 while Instant::now() < until {
                     let frozen = volume.freeze();
-                    sleep(Duration::from_millis(dice.random_range(10..200))).await;
+                    sleep(Duration::from_millis(rng.random_range(10..200))).await;
                     drop(frozen);
                 }
             }
@@ -214,20 +214,20 @@ impl World {
 }
 
 async fn random_faults(count: usize) {
-    let mut dice = seeded();
+    let mut rng = seeded();
     let what = format!("full and hanging disks in a cluster of {count}");
     let mut world = World::start(count, Volume::new(VOLUME_MIB, &what)).await;
     let urls = world.members.cores.iter().map(Core::url).collect();
-    let mut load = Load::start(urls, &mut dice);
+    let mut load = Load::start(urls, &mut rng);
     let (began, span) = (Instant::now(), span());
     let mut faults = Vec::new();
     for round in 1.. {
         if faults.is_empty() {
-            faults = world.faults(&mut dice);
+            faults = world.faults(&mut rng);
         }
         let fault = faults.pop().expect("there are faults");
         let since = Instant::now();
-        world.suffer(fault, &mut dice).await;
+        world.suffer(fault, &mut rng).await;
         world.heal(&load).await;
         load.check().await;
         load.compact().await;

@@ -66,14 +66,14 @@ impl Upgrade {
     }
 
     /// The member's id, and its term if it is the leader.
-    async fn standing(&self, place: usize) -> (u64, Option<u64>) {
+    async fn raft_status(&self, place: usize) -> (u64, Option<u64>) {
         let status = self.members.client(place).status(pb::StatusRequest {}).await.unwrap();
         let id = status.header.unwrap().member_id;
         (id, (status.leader == id).then_some(status.raft_term))
     }
 
     async fn make_leader(&self, place: usize) {
-        let (target_id, _) = self.standing(place).await;
+        let (target_id, _) = self.raft_status(place).await;
         eventually("the member leads", LIMIT, async || {
             let leader = self.members.leader().await;
             if leader != place {
@@ -88,13 +88,13 @@ impl Upgrade {
 
     /// Stops a member, and starts the new version on its data.
     async fn upgrade(&mut self, place: usize) {
-        let (id, _) = self.standing(place).await;
+        let (id, _) = self.raft_status(place).await;
         let core = &mut self.members.cores[place];
         assert!(core.stop().await.success());
         core.set_program(&Version::New.program());
         core.launch_again();
         self.settle(&format!("member {place} is upgraded")).await;
-        assert_eq!(self.standing(place).await.0, id, "the member keeps its id");
+        assert_eq!(self.raft_status(place).await.0, id, "the member keeps its id");
     }
 
     /// A member loses its data, and joins again as `version`. Only a join during which `leader`
@@ -102,15 +102,16 @@ impl Upgrade {
     async fn join(&mut self, place: usize, version: Version, leader: usize) {
         for _attempt in 0..3 {
             self.make_leader(leader).await;
-            let ((lost, _), (_, term)) = (self.standing(place).await, self.standing(leader).await);
+            let ((lost, _), (_, term)) =
+                (self.raft_status(place).await, self.raft_status(leader).await);
             let core = &mut self.members.cores[place];
             core.kill();
             std::fs::remove_dir_all(core.data()).unwrap();
             core.set_program(&version.program());
             core.launch_again();
             self.settle(&format!("member {place} has joined from {leader} as {version:?}")).await;
-            assert_ne!(self.standing(place).await.0, lost, "an empty volume gets a new id");
-            if term.is_some() && self.standing(leader).await.1 == term {
+            assert_ne!(self.raft_status(place).await.0, lost, "an empty volume gets a new id");
+            if term.is_some() && self.raft_status(leader).await.1 == term {
                 return;
             }
         }

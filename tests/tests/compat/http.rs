@@ -6,7 +6,7 @@ use metastore_proto::etcdserverpb as pb;
 use metastore_tests::client::http::{Answer, get, request};
 use metastore_tests::client::requests::{watch, watch_create};
 use metastore_tests::client::watching::Watching;
-use metastore_tests::client::{Client, PATIENCE};
+use metastore_tests::client::{Client, TIMEOUT};
 use metastore_tests::data::Values;
 use metastore_tests::eventually::eventually;
 use metastore_tests::store::Store;
@@ -240,7 +240,7 @@ async fn a_stream_is_handled_when_it_ends() {
     ];
     assert_eq!(counted(&store, "grpc_server_handled_total", labels).await, before);
     drop(streams);
-    eventually("both are handled", PATIENCE, async || {
+    eventually("both are handled", TIMEOUT, async || {
         let handled = counted(&store, "grpc_server_handled_total", labels).await;
         (handled == before + 2).then_some(())
     })
@@ -261,7 +261,7 @@ async fn a_call_that_ends_at_its_deadline_is_handled_as_such() {
     let deadline = Instant::now() + TIMEOUT;
     while let Ok(Ok(Some(_response))) = timeout_at(deadline, stream.message()).await {}
     drop(stream);
-    eventually("the call is handled", PATIENCE, async || {
+    eventually("the call is handled", TIMEOUT, async || {
         let handled = counted(&store, "grpc_server_handled_total", labels).await;
         (handled == before + 1).then_some(())
     })
@@ -290,12 +290,12 @@ async fn calls_that_their_client_gave_up_are_handled() {
         let client = store.client.clone();
         calls.spawn(async move { client.hash_kv(pb::HashKvRequest::default()).await });
     }
-    eventually("all have begun", PATIENCE, async || {
+    eventually("all have begun", TIMEOUT, async || {
         (started().await == before.0 + CALLS).then_some(())
     })
     .await;
     drop(calls);
-    eventually("all are handled", PATIENCE, async || {
+    eventually("all are handled", TIMEOUT, async || {
         (handled().await == before.1 + CALLS).then_some(())
     })
     .await;

@@ -197,12 +197,12 @@ async fn a_full_quota_raises_the_alarm_and_space_clears_it() {
     assert_eq!(client.alarms(Get, Every).await.len(), 1);
     // The put that was refused may have been applied all the same. All others are there.
     assert!(client.range(everything()).await.unwrap().count >= written as i64);
-    make_room(client).await;
+    make_space(client).await;
     client.alarms(Deactivate, Nospace).await;
     client.set("a", "1").await;
 }
 
-async fn make_room(client: &Client) {
+async fn make_space(client: &Client) {
     let deleted = revision(&client.delete(delete_everything()).await.unwrap().header);
     client.compact_to(deleted).await;
     client.defragment(pb::DefragmentRequest {}).await.unwrap();

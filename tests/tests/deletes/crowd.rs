@@ -5,7 +5,7 @@ use metastore_tests::client::requests::{
     delete_span, prefix, prefix_end, put, watch, watch_prefix,
 };
 use metastore_tests::client::watching::Watching;
-use metastore_tests::client::{Client, PATIENCE, numbered, revision};
+use metastore_tests::client::{Client, TIMEOUT, numbered, revision};
 use metastore_tests::data::{Values, count, in_the_middle};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
@@ -20,7 +20,7 @@ async fn delete_crowd(client: &Client) {
     let answer = client.delete(delete_span("k/", prefix_end(b"k/"))).await;
     // On a busy machine the answer may come too late. The keys are deleted all the same.
     if answer.is_err() {
-        eventually("they are deleted", PATIENCE, async || {
+        eventually("they are deleted", TIMEOUT, async || {
             (count(client, "k/").await == 0).then_some(())
         })
         .await;

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use metastore_proto::admin::Phase;
-use metastore_tests::fake_core::{Asked, Manner, StandIn};
+use metastore_tests::fake_core::{Asked, FakeCore, Manner};
 use metastore_tests::member::{Core, Sidecar, core_binary, free_port};
 
 use crate::{until, within};
@@ -142,7 +142,7 @@ async fn the_answer_of_another_program_does_not_count() {
 #[tokio::test]
 async fn without_a_sidecar_the_response_of_core_counts() {
     let place = tempfile::tempdir().unwrap();
-    let mut stand_in = StandIn::start(place.path());
+    let mut stand_in = FakeCore::start(place.path());
     let bench = Bench::alone(place.path());
     assert_eq!(bench.ask().await, [0, 0, 0]);
     for (phase, expected) in [
@@ -179,7 +179,7 @@ async fn a_wrong_command_is_64_and_a_wrong_environment_passes_liveness() {
 #[tokio::test]
 async fn help_behind_a_command_asks_nothing_of_core() {
     let place = tempfile::tempdir().unwrap();
-    let stand_in = StandIn::start(place.path());
+    let stand_in = FakeCore::start(place.path());
     let bench = Bench::alone(place.path());
     for arguments in [
         &["prestop", "--help"][..],
@@ -215,7 +215,7 @@ async fn prestop_never_fails() {
     let place = tempfile::tempdir().unwrap();
     let bench = Bench::alone(place.path());
     assert_eq!(bench.run(&["prestop", "0"]).await.0, Some(0), "without core");
-    let stand_in = StandIn::start(place.path());
+    let stand_in = FakeCore::start(place.path());
     assert_eq!(bench.run(&["prestop", "0"]).await.0, Some(0));
     assert_eq!(stand_in.asked(), [Asked::Drain]);
     stand_in.behaves(Manner::Hangs);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use metastore_proto::admin::{AlarmKind, ObserveResponse, Phase, RaisedAlarm, Role};
 use metastore_tests::eventually::{eventually, throughout};
-use metastore_tests::fake_core::{Manner, StandIn, healthy};
+use metastore_tests::fake_core::{FakeCore, Manner, healthy};
 use metastore_tests::member::{Core, Sidecar};
 use tempfile::TempDir;
 use tonic::Code;
@@ -22,7 +22,7 @@ const QUICK: &[(&str, &str)] = &[
 ];
 
 struct Pair {
-    stand_in: StandIn,
+    stand_in: FakeCore,
     sidecar: Sidecar,
     _place: TempDir,
 }
@@ -30,7 +30,7 @@ struct Pair {
 impl Pair {
     async fn start(more: &[(&str, &str)]) -> Self {
         let place = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
-        let stand_in = StandIn::start(place.path());
+        let stand_in = FakeCore::start(place.path());
         let given = |name: &str| more.iter().any(|(other, _)| *other == name);
         let quick = QUICK.iter().filter(|(name, _)| !given(name));
         let variables: Vec<_> = quick.chain(more).copied().collect();
@@ -121,8 +121,8 @@ async fn without_a_leader_a_member_may_stay_ready() {
 /// METASTORE_PROBE_SUCCESSES answers with one.
 #[tokio::test]
 async fn a_leader_that_flickers_changes_nothing() {
-    let patience = [("METASTORE_PROBE_FAILURES", "20"), ("METASTORE_PROBE_SUCCESSES", "10")];
-    let pair = Pair::start(&patience).await;
+    let timeout = [("METASTORE_PROBE_FAILURES", "20"), ("METASTORE_PROBE_SUCCESSES", "10")];
+    let pair = Pair::start(&timeout).await;
     let answers_until = async |status| {
         let begun = pair.stand_in.observed();
         until(&pair.sidecar, "/readiness", status).await;

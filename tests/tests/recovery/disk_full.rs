@@ -20,7 +20,7 @@ const VOLUME_MIB: u64 = 512;
 const VALUE_BYTES: usize = 100_000;
 /// 10 MB of values.
 const DELETED_AT_ONCE: usize = 100;
-const ROOM_LIMIT: Duration = Duration::from_secs(30);
+const SPACE_LIMIT: Duration = Duration::from_secs(30);
 
 /// Puts values of 100 kB until one is refused or core has ended. Returns how many were acknowledged.
 async fn fill(client: &Client) -> (usize, tonic::Status) {
@@ -66,7 +66,7 @@ async fn recover(client: &Client, count: usize) {
         let deleted = revision(&client.delete(piece).await.unwrap().header);
         client.compact_to(deleted).await;
     }
-    eventually("deletes make room", ROOM_LIMIT, async || {
+    eventually("deletes make room", SPACE_LIMIT, async || {
         client.alarms(Deactivate, pb::AlarmType::Nospace).await;
         client.put(put("again", "1")).await.ok()
     })
@@ -136,7 +136,7 @@ async fn the_ballast_is_also_for_rows_that_are_taken_over() {
     let mut core = Core::launch_on(&data, &[("METASTORE_BALLAST_BYTES", "16MiB")]);
     core.ready().await;
     core.client().set("a", "1").await;
-    eventually("there is a ballast", ROOM_LIMIT, async || {
+    eventually("there is a ballast", SPACE_LIMIT, async || {
         data.join("ballast/63").exists().then_some(())
     })
     .await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use metastore_proto::admin::{LongOperation, Memory, ObserveResponse, Phase, Process, Role};
 use metastore_tests::eventually::{eventually, pause};
-use metastore_tests::fake_core::{StandIn, healthy};
+use metastore_tests::fake_core::{FakeCore, healthy};
 use metastore_tests::member::Sidecar;
 use tempfile::TempDir;
 
@@ -14,7 +14,7 @@ const FAST: [(&str, &str); 2] =
     [("METASTORE_OBSERVE_INTERVAL", "100ms"), ("METASTORE_LIVENESS_WINDOW", "3s")];
 
 struct Pair {
-    stand_in: StandIn,
+    stand_in: FakeCore,
     sidecar: Sidecar,
     _place: TempDir,
 }
@@ -22,7 +22,7 @@ struct Pair {
 /// A sidecar beside a stand-in with this response.
 async fn beside(said: ObserveResponse, more: &[(&str, &str)]) -> Pair {
     let place = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
-    let stand_in = StandIn::start(place.path());
+    let stand_in = FakeCore::start(place.path());
     stand_in.says(said);
     let variables: Vec<_> = FAST.iter().chain(more).copied().collect();
     let sidecar = Sidecar::start_on(place.path(), &variables).await;
@@ -92,7 +92,7 @@ async fn a_leader_missed_once() {
     // The test sees the probes after each answer.
     let slow = [("METASTORE_OBSERVE_INTERVAL", "1s"), ("METASTORE_OBSERVATION_MAX_AGE", "9s")];
     let place = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
-    let stand_in = StandIn::start(place.path());
+    let stand_in = FakeCore::start(place.path());
     let sidecar = Sidecar::start_on(place.path(), &slow).await;
     reached("serving", &sidecar).await;
     stand_in.changes(|said| said.consensus.as_mut().unwrap().leader_id = 0);

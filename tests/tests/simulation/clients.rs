@@ -22,15 +22,15 @@ impl World {
         if self.member.is_none() {
             return self.start();
         }
-        match self.dice.below(100) {
+        match self.rng.below(100) {
             0..22 => self.propose(),
             22..36 => self.pump(),
             36..42 => {
-                let turns = 1 + self.dice.below(2);
+                let turns = 1 + self.rng.below(2);
                 self.pump_for(turns)
             }
             42..50 => {
-                let by_ms = self.dice.between(10, 3000);
+                let by_ms = self.rng.between(10, 3000);
                 self.tick(by_ms)
             }
             50..54 => self.settle(),
@@ -41,7 +41,7 @@ impl World {
             83..90 => self.publish(),
             90..95 => self.catch_up(),
             95..98 => {
-                let points = self.dice.below(16);
+                let points = self.rng.below(16);
                 self.machine.power.fail_in(points);
                 self.trace.line(format!("power fails in {points}"));
                 Ok(())
@@ -55,12 +55,12 @@ impl World {
     /// Some of the clients that wait for no answer send a request.
     fn propose(&mut self) -> Verdict {
         let known = self.known();
-        let aim = self.dice.percent(30).then(|| workload::glance(&mut self.dice, &known));
-        for _ in 0..=self.dice.below(4) {
+        let aim = self.rng.percent(30).then(|| workload::glance(&mut self.rng, &known));
+        for _ in 0..=self.rng.below(4) {
             if self.answers.waiting() >= CLIENTS {
                 break;
             }
-            let command = workload::command(&mut self.dice, &known);
+            let command = workload::command(&mut self.rng, &known);
             self.ask(command)?;
         }
         if let Some(member) = &self.member {
@@ -84,16 +84,16 @@ impl World {
 
     fn read(&mut self) -> Verdict {
         let known = self.known();
-        let query = workload::query(&mut self.dice, &known);
-        let revision = workload::revision(&mut self.dice, &known);
-        let key: Bytes = workload::key(&mut self.dice, &known);
-        let from = self.dice.between(1, known.revision + 1);
-        let (spec, max) = (workload::spec(&mut self.dice, &known), self.dice.below(5));
+        let query = workload::query(&mut self.rng, &known);
+        let revision = workload::revision(&mut self.rng, &known);
+        let key: Bytes = workload::key(&mut self.rng, &known);
+        let from = self.rng.between(1, known.revision + 1);
+        let (spec, max) = (workload::spec(&mut self.rng, &known), self.rng.below(5));
         let Some(member) = &self.member else { return Ok(()) };
         let model = &self.history.model;
         reads::check_range(&member.reader, &query, model)?;
         let shown = reads::check_get(&member.reader, &key, model)?;
-        if member.board.reads_are_linear() {
+        if member.status.reads_are_linear() {
             reads::check_fresh(shown, self.answers.newest())?;
         }
         reads::check_events(&member.reader, &spec, (from, max), model)?;
@@ -110,7 +110,7 @@ impl World {
     }
 
     fn renew_lease(&mut self) -> Verdict {
-        let lease = self.dice.between(1, 6);
+        let lease = self.rng.between(1, 6);
         let Some(member) = &self.member else { return Ok(()) };
         let now_ms = self.now_ms;
         let Ok(renewed) = member.leases.renew(lease, now_ms) else {

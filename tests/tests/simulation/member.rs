@@ -8,7 +8,7 @@ use metastore_core::domain::cluster::member::Member as ClusterMember;
 use metastore_core::raft::log::memory::MemoryLog;
 use metastore_core::replica::read::watch_hub::WatchHub;
 use metastore_core::replica::{
-    Board, EventBatch, FIRST_BASE, Inbox, LeaseKeeper, PartSizes, Pass, Reader, Replica,
+    EventBatch, FIRST_BASE, Inbox, LeaseKeeper, MemberStatus, PartSizes, Pass, Reader, Replica,
     ReplicaConfig, bootstrap,
 };
 use metastore_core::store::engine::memory::MemoryEngine;
@@ -48,7 +48,7 @@ impl Machine {
 pub(crate) struct Member {
     pub(crate) boot: u64,
     pub(crate) replica: Replica,
-    pub(crate) board: Arc<Board>,
+    pub(crate) status: Arc<MemberStatus>,
     pub(crate) leases: Arc<LeaseKeeper>,
     pub(crate) inbox: Inbox,
     pub(crate) reader: Reader,
@@ -87,7 +87,7 @@ impl Member {
     }
 
     pub(crate) fn open(machine: &Machine, config: ReplicaConfig) -> Result<Self, Fault> {
-        let board = Arc::new(Board::new());
+        let status = Arc::new(MemberStatus::new());
         let mut leases = LeaseKeeper::default();
         leases.keeps_deadlines = machine.plan == Plan::KeepDeadlines;
         let leases = Arc::new(leases);
@@ -98,7 +98,7 @@ impl Member {
             probe: Arc::clone(&probe),
             plan: machine.plan,
         }));
-        let reader = Reader::new(store.clone(), Arc::clone(&board));
+        let reader = Reader::new(store.clone(), Arc::clone(&status));
         probe.attach(reader.clone());
         let log = FragileLog {
             log: machine.log.clone(),
@@ -108,14 +108,14 @@ impl Member {
             term: 0,
             is_announced_early: false,
         };
-        let (its_board, its_leases) = (Arc::clone(&board), Arc::clone(&leases));
-        let replica = Replica::open(config, store.clone(), Box::new(log), its_board, its_leases)?;
+        let (its_status, its_leases) = (Arc::clone(&status), Arc::clone(&leases));
+        let replica = Replica::open(config, store.clone(), Box::new(log), its_status, its_leases)?;
         Ok(Self {
             boot: config.boot,
             announced: replica.machine().compacted,
             replica,
-            hub: WatchHub::new(Arc::clone(&board), PASS),
-            board,
+            hub: WatchHub::new(Arc::clone(&status), PASS),
+            status,
             leases,
             inbox: Inbox::default(),
             reader,

@@ -1,9 +1,9 @@
 //! Random numbers from a seed. SplitMix64 is written out here, because a new release of a library must not
 //! change what a seed does.
 
-pub(crate) struct Dice(u64);
+pub(crate) struct Rng(u64);
 
-impl Dice {
+impl Rng {
     pub(crate) fn new(seed: u64) -> Self {
         Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x6d65_7461_7374_6f72)
     }

@@ -50,12 +50,12 @@ impl World {
     /// A watch begins, or one ends.
     pub(crate) fn watch(&mut self) -> Verdict {
         let known = self.known();
-        let spec = workload::spec(&mut self.dice, &known);
-        let start = workload::revision(&mut self.dice, &known);
-        let is_full = self.streams.len() >= STREAMS_MAX || self.dice.percent(10);
+        let spec = workload::spec(&mut self.rng, &known);
+        let start = workload::revision(&mut self.rng, &known);
+        let is_full = self.streams.len() >= STREAMS_MAX || self.rng.percent(10);
         let Some(member) = &mut self.member else { return Ok(()) };
         if is_full && !self.streams.is_empty() {
-            let place = self.dice.below(self.streams.len());
+            let place = self.rng.below(self.streams.len());
             let id = *self.streams.keys().nth(place).unwrap();
             member.hub.cancel(WatcherId(id));
             self.streams.remove(&id);
@@ -77,10 +77,10 @@ impl World {
 
     /// The hub's thread takes some of the events that wait for it, or drops them.
     pub(crate) fn publish(&mut self) -> Verdict {
-        for _ in 0..=self.dice.below(3) {
+        for _ in 0..=self.rng.below(3) {
             let Some(member) = &mut self.member else { return Ok(()) };
             let Some(batch) = member.published.pop_front() else { return Ok(()) };
-            if self.has_faults && self.dice.percent(10) {
+            if self.has_faults && self.rng.percent(10) {
                 self.trace.line(format!("gap {}", batch.revision));
                 if self.plan != Plan::LoseEvents {
                     member.hub.gap(batch.revision);
@@ -94,7 +94,7 @@ impl World {
     }
 
     pub(crate) fn catch_up(&mut self) -> Verdict {
-        let asleep = self.dice.roll() % 4;
+        let asleep = self.rng.roll() % 4;
         let Some(member) = &mut self.member else { return Ok(()) };
         // Some clients do not read at the moment.
         let ready = |id: WatcherId| id.0 % 4 != asleep;
@@ -114,7 +114,7 @@ impl World {
     fn deliver(&mut self, parcels: Vec<Parcel>) -> Verdict {
         for Parcel { watcher, events, revision } in parcels {
             let Some(member) = &mut self.member else { return Ok(()) };
-            if self.has_faults && self.dice.percent(15) {
+            if self.has_faults && self.rng.percent(15) {
                 let first = events[0].kv.as_ref().map_or(0, |kv| kv.mod_revision);
                 member.hub.lag(WatcherId(watcher), first);
                 self.trace.line(format!("watch {watcher} has no room from {first}"));

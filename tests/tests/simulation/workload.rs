@@ -9,7 +9,7 @@ use metastore_core::domain::command::{
 };
 use metastore_core::domain::watch::Spec;
 
-use crate::rng::Dice;
+use crate::rng::Rng;
 
 /// Keys that only correct escaping keeps apart and in order.
 const KEYS: [&[u8]; 14] = [
@@ -51,36 +51,34 @@ pub(crate) struct Known {
     pub(crate) crowd: usize,
 }
 
-pub(crate) fn command(dice: &mut Dice, known: &Known) -> Command {
-    if known.is_alarmed && dice.percent(15) {
-        return clear_alarm(dice);
+pub(crate) fn command(rng: &mut Rng, known: &Known) -> Command {
+    if known.is_alarmed && rng.percent(15) {
+        return clear_alarm(rng);
     }
-    if known.crowd > 0 && dice.percent(15) {
-        return many_puts(dice, known);
+    if known.crowd > 0 && rng.percent(15) {
+        return many_puts(rng, known);
     }
-    match dice.below(100) {
-        0..45 => Command::Put(put(dice, known)),
-        45..60 => Command::DeleteRange(delete_range(dice, known)),
-        60..80 => Command::Txn(txn(dice, known, &mut Touched::default(), 3)),
-        80..86 => Command::Compact { revision: compact_revision(dice, known) },
-        86..93 => {
-            Command::LeaseGrant { id: dice.between(1, LEASES), ttl: dice.between(1, TTL_MAX) }
-        }
+    match rng.below(100) {
+        0..45 => Command::Put(put(rng, known)),
+        45..60 => Command::DeleteRange(delete_range(rng, known)),
+        60..80 => Command::Txn(txn(rng, known, &mut Touched::default(), 3)),
+        80..86 => Command::Compact { revision: compact_revision(rng, known) },
+        86..93 => Command::LeaseGrant { id: rng.between(1, LEASES), ttl: rng.between(1, TTL_MAX) },
         93..97 => {
             // Half of them end all keys.
-            let limit = dice.between(-2, 2).max(0);
-            Command::LeaseRevoke { id: dice.between(1, LEASES), limit }
+            let limit = rng.between(-2, 2).max(0);
+            Command::LeaseRevoke { id: rng.between(1, LEASES), limit }
         }
         97..98 => publish_member(known),
-        _ => raise_alarm(dice),
+        _ => raise_alarm(rng),
     }
 }
 
-pub(crate) fn key(dice: &mut Dice, known: &Known) -> Bytes {
-    if known.crowd > 0 && dice.percent(60) {
-        return crowd_key(dice.below(known.crowd));
+pub(crate) fn key(rng: &mut Rng, known: &Known) -> Bytes {
+    if known.crowd > 0 && rng.percent(60) {
+        return crowd_key(rng.below(known.crowd));
     }
-    Bytes::from_static(KEYS[dice.below(KEYS.len())])
+    Bytes::from_static(KEYS[rng.below(KEYS.len())])
 }
 
 fn crowd_key(number: usize) -> Bytes {
@@ -88,26 +86,26 @@ fn crowd_key(number: usize) -> Bytes {
 }
 
 /// Single keys, spans (now and then inverted), open ends, and everything.
-pub(crate) fn range(dice: &mut Dice, known: &Known) -> KeyRange {
-    match dice.below(10) {
-        0..4 => KeyRange::single(key(dice, known)),
-        4..8 => KeyRange::from_wire(key(dice, known), key(dice, known)),
-        8 => KeyRange::from_wire(key(dice, known), Bytes::from_static(b"\0")),
+pub(crate) fn range(rng: &mut Rng, known: &Known) -> KeyRange {
+    match rng.below(10) {
+        0..4 => KeyRange::single(key(rng, known)),
+        4..8 => KeyRange::from_wire(key(rng, known), key(rng, known)),
+        8 => KeyRange::from_wire(key(rng, known), Bytes::from_static(b"\0")),
         _ => KeyRange::all(),
     }
 }
 
 /// A read, in which each option is set now and then.
-pub(crate) fn query(dice: &mut Dice, known: &Known) -> Range {
-    let mut query = Range { revision: revision(dice, known), ..Range::of(range(dice, known)) };
-    if dice.percent(30) {
-        query.limit = dice.between(-1, 4);
+pub(crate) fn query(rng: &mut Rng, known: &Known) -> Range {
+    let mut query = Range { revision: revision(rng, known), ..Range::of(range(rng, known)) };
+    if rng.percent(30) {
+        query.limit = rng.between(-1, 4);
     }
-    if dice.percent(30) {
-        query.sort = Some(Sort { target: *dice.pick(&TARGETS), descending: dice.percent(50) });
+    if rng.percent(30) {
+        query.sort = Some(Sort { target: *rng.pick(&TARGETS), descending: rng.percent(50) });
     }
-    query.keys_only = dice.percent(20);
-    query.count_only = dice.percent(10);
+    query.keys_only = rng.percent(20);
+    query.count_only = rng.percent(10);
     let bounds = [
         &mut query.min_modified,
         &mut query.max_modified,
@@ -115,75 +113,74 @@ pub(crate) fn query(dice: &mut Dice, known: &Known) -> Range {
         &mut query.max_create,
     ];
     for bound in bounds {
-        if dice.percent(8) {
-            *bound = dice.between(0, known.revision);
+        if rng.percent(8) {
+            *bound = rng.between(0, known.revision);
         }
     }
     query
 }
 
 /// A read of the newest rows, or only of their number.
-pub(crate) fn glance(dice: &mut Dice, known: &Known) -> Range {
-    Range { count_only: dice.percent(40), ..Range::of(range(dice, known)) }
+pub(crate) fn glance(rng: &mut Rng, known: &Known) -> Range {
+    Range { count_only: rng.percent(40), ..Range::of(range(rng, known)) }
 }
 
-pub(crate) fn spec(dice: &mut Dice, known: &Known) -> Spec {
+pub(crate) fn spec(rng: &mut Rng, known: &Known) -> Spec {
     Spec {
-        range: range(dice, known),
-        skip_puts: dice.percent(10),
-        skip_deletes: dice.percent(10),
-        prev_kv: dice.percent(50),
+        range: range(rng, known),
+        skip_puts: rng.percent(10),
+        skip_deletes: rng.percent(10),
+        prev_kv: rng.percent(50),
     }
 }
 
 /// Now, the past, the compacted past, and sometimes the future.
-pub(crate) fn revision(dice: &mut Dice, known: &Known) -> i64 {
-    match dice.below(10) {
+pub(crate) fn revision(rng: &mut Rng, known: &Known) -> i64 {
+    match rng.below(10) {
         0..3 => 0,
-        3..9 => dice.between((known.compacted - 2).max(0), known.revision),
-        _ => dice.between(known.revision - 1, known.revision + 3),
+        3..9 => rng.between((known.compacted - 2).max(0), known.revision),
+        _ => rng.between(known.revision - 1, known.revision + 3),
     }
 }
 
-fn put(dice: &mut Dice, known: &Known) -> Put {
-    let value = match dice.below(10) {
+fn put(rng: &mut Rng, known: &Known) -> Put {
+    let value = match rng.below(10) {
         0..2 => Bytes::new(),
-        2 => Bytes::from(vec![0xff; dice.below(300)]),
+        2 => Bytes::from(vec![0xff; rng.below(300)]),
         _ => Bytes::from(format!("value {}", known.number)),
     };
     Put {
-        key: key(dice, known),
+        key: key(rng, known),
         value,
-        lease: if dice.percent(25) { dice.between(1, LEASES) } else { 0 },
-        prev_kv: dice.percent(40),
-        ignore_value: dice.percent(8),
-        ignore_lease: dice.percent(8),
+        lease: if rng.percent(25) { rng.between(1, LEASES) } else { 0 },
+        prev_kv: rng.percent(40),
+        ignore_value: rng.percent(8),
+        ignore_lease: rng.percent(8),
     }
 }
 
 /// Neighbours, in one transaction.
-fn many_puts(dice: &mut Dice, known: &Known) -> Command {
-    let first = dice.below(known.crowd);
+fn many_puts(rng: &mut Rng, known: &Known) -> Command {
+    let first = rng.below(known.crowd);
     let neighbours = (first..known.crowd).take(100);
-    let puts = neighbours.map(|number| Put { key: crowd_key(number), ..put(dice, known) });
+    let puts = neighbours.map(|number| Put { key: crowd_key(number), ..put(rng, known) });
     let puts = puts.map(|put| Put { lease: 0, ignore_value: false, ignore_lease: false, ..put });
     let success = puts.map(Operation::Put).collect();
     Command::Txn(Txn { compare: Vec::new(), success, failure: Vec::new() })
 }
 
-fn delete_range(dice: &mut Dice, known: &Known) -> DeleteRange {
+fn delete_range(rng: &mut Rng, known: &Known) -> DeleteRange {
     // A delete of everything is rare, so that the store keeps some keys.
-    let range =
-        if dice.percent(60) { KeyRange::single(key(dice, known)) } else { range(dice, known) };
-    DeleteRange { range, prev_kv: dice.percent(40) }
+    let range = if rng.percent(60) { KeyRange::single(key(rng, known)) } else { range(rng, known) };
+    DeleteRange { range, prev_kv: rng.percent(40) }
 }
 
 /// Mostly what can be compacted; sometimes what is compacted already, or not there yet.
-fn compact_revision(dice: &mut Dice, known: &Known) -> i64 {
-    if dice.percent(20) {
-        return dice.between(known.compacted - 1, known.revision + 2);
+fn compact_revision(rng: &mut Rng, known: &Known) -> i64 {
+    if rng.percent(20) {
+        return rng.between(known.compacted - 1, known.revision + 2);
     }
-    dice.between((known.compacted + 1).min(known.revision), known.revision)
+    rng.between((known.compacted + 1).min(known.revision), known.revision)
 }
 
 /// What a transaction writes so far: etcd refuses one that puts a key twice, or after deleting it.
@@ -193,26 +190,21 @@ struct Touched {
     deletes: Vec<KeyRange>,
 }
 
-fn txn(dice: &mut Dice, known: &Known, touched: &mut Touched, depth: usize) -> Txn {
-    let compares = dice.below(3);
+fn txn(rng: &mut Rng, known: &Known, touched: &mut Touched, depth: usize) -> Txn {
+    let compares = rng.below(3);
     Txn {
-        compare: (0..compares).map(|_| compare(dice, known)).collect(),
-        success: operations(dice, known, touched, depth),
-        failure: operations(dice, known, touched, depth),
+        compare: (0..compares).map(|_| compare(rng, known)).collect(),
+        success: operations(rng, known, touched, depth),
+        failure: operations(rng, known, touched, depth),
     }
 }
 
-fn operations(
-    dice: &mut Dice,
-    known: &Known,
-    touched: &mut Touched,
-    depth: usize,
-) -> Vec<Operation> {
+fn operations(rng: &mut Rng, known: &Known, touched: &mut Touched, depth: usize) -> Vec<Operation> {
     let mut operations = Vec::new();
-    for _ in 0..dice.below(4) {
-        match dice.below(10) {
+    for _ in 0..rng.below(4) {
+        match rng.below(10) {
             0..5 => {
-                let put = put(dice, known);
+                let put = put(rng, known);
                 // etcd does not look at deletes without an end.
                 let has_end = |it: &&KeyRange| it.as_single().is_some() || it.end().is_some();
                 let mut deletes = touched.deletes.iter().filter(has_end);
@@ -223,13 +215,13 @@ fn operations(
                 }
             }
             5..7 => {
-                let delete = delete_range(dice, known);
+                let delete = delete_range(rng, known);
                 touched.deletes.push(delete.range.clone());
                 operations.push(Operation::DeleteRange(delete));
             }
-            7..9 => operations.push(Operation::Range(query(dice, known))),
+            7..9 => operations.push(Operation::Range(query(rng, known))),
             _ if depth > 0 => {
-                operations.push(Operation::Txn(txn(dice, known, touched, depth - 1)));
+                operations.push(Operation::Txn(txn(rng, known, touched, depth - 1)));
             }
             _ => {}
         }
@@ -237,34 +229,33 @@ fn operations(
     operations
 }
 
-fn compare(dice: &mut Dice, known: &Known) -> Compare {
-    let range =
-        if dice.percent(70) { KeyRange::single(key(dice, known)) } else { range(dice, known) };
-    let operand = match dice.below(6) {
-        0 => Operand::Version(dice.between(0, 3)),
-        1 => Operand::Create(dice.between(0, known.revision)),
-        2 => Operand::Modified(dice.between(0, known.revision)),
+fn compare(rng: &mut Rng, known: &Known) -> Compare {
+    let range = if rng.percent(70) { KeyRange::single(key(rng, known)) } else { range(rng, known) };
+    let operand = match rng.below(6) {
+        0 => Operand::Version(rng.between(0, 3)),
+        1 => Operand::Create(rng.between(0, known.revision)),
+        2 => Operand::Modified(rng.between(0, known.revision)),
         3 => Operand::Value(Bytes::from(format!("value {}", known.number / 2))),
-        4 => Operand::Lease(dice.between(0, LEASES)),
+        4 => Operand::Lease(rng.between(0, LEASES)),
         _ => Operand::Unknown,
     };
-    Compare { range, relation: *dice.pick(&RELATIONS), operand }
+    Compare { range, relation: *rng.pick(&RELATIONS), operand }
 }
 
-fn raise_alarm(dice: &mut Dice) -> Command {
-    let kind = if dice.percent(70) { AlarmKind::NoSpace } else { AlarmKind::Corrupt };
-    let member = dice.between(1, 2).cast_unsigned();
-    Command::RaiseAlarm { member, kind, cause: cause(dice) }
+fn raise_alarm(rng: &mut Rng) -> Command {
+    let kind = if rng.percent(70) { AlarmKind::NoSpace } else { AlarmKind::Corrupt };
+    let member = rng.between(1, 2).cast_unsigned();
+    Command::RaiseAlarm { member, kind, cause: cause(rng) }
 }
 
-fn clear_alarm(dice: &mut Dice) -> Command {
+fn clear_alarm(rng: &mut Rng) -> Command {
     let kinds = [AlarmKind::NoSpace, AlarmKind::Corrupt];
-    let member = dice.between(0, 2).cast_unsigned();
-    Command::ClearAlarm { member, kind: *dice.pick(&kinds), cause: cause(dice) }
+    let member = rng.between(0, 2).cast_unsigned();
+    Command::ClearAlarm { member, kind: *rng.pick(&kinds), cause: cause(rng) }
 }
 
-fn cause(dice: &mut Dice) -> AlarmCause {
-    *dice.pick(&[AlarmCause::Quota, AlarmCause::Disk, AlarmCause::Operator])
+fn cause(rng: &mut Rng) -> AlarmCause {
+    *rng.pick(&[AlarmCause::Quota, AlarmCause::Disk, AlarmCause::Operator])
 }
 
 fn publish_member(known: &Known) -> Command {

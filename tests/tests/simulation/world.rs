@@ -20,7 +20,7 @@ use crate::checkers::watches::Stream;
 use crate::disk::{Ledger, Point};
 use crate::finding::{Finding, Verdict, require, same};
 use crate::member::{MEMBER, Machine, Member};
-use crate::rng::Dice;
+use crate::rng::Rng;
 use crate::run::Plan;
 use crate::trace::Trace;
 use crate::workload::Known;
@@ -34,7 +34,7 @@ pub(crate) type Crashes = BTreeMap<(Option<Point>, bool), usize>;
 
 pub(crate) struct World {
     apart_bytes: usize,
-    pub(crate) dice: Dice,
+    pub(crate) rng: Rng,
     pub(crate) trace: Trace,
     /// On the monotonic clock.
     pub(crate) now_ms: i64,
@@ -62,11 +62,11 @@ impl World {
     pub(crate) fn new(seed: u64, plan: Plan) -> Self {
         let first = ClusterMember { id: MEMBER, ..ClusterMember::default() };
         let ledger = Ledger::default();
-        let mut dice = Dice::new(seed);
+        let mut rng = Rng::new(seed);
         Self {
             // Often so little that most values lie apart. A directory keeps this number.
-            apart_bytes: 1 + dice.below(20),
-            dice,
+            apart_bytes: 1 + rng.below(20),
+            rng,
             trace: Trace::new(),
             now_ms: 1000,
             machine: Machine { ledger: Arc::clone(&ledger), ..Machine::new(&[first], plan) },
@@ -107,19 +107,19 @@ impl World {
 
     /// Starts the member and replays; if the power fails meanwhile, it is down again.
     pub(crate) fn start(&mut self) -> Verdict {
-        if self.has_faults && self.dice.percent(20) {
-            self.machine.power.fail_in(self.dice.below(8));
+        if self.has_faults && self.rng.percent(20) {
+            self.machine.power.fail_in(self.rng.below(8));
         }
-        let boot = self.dice.roll();
-        let snapshot_catchup_entries = self.dice.roll() % 20;
+        let boot = self.rng.roll();
+        let snapshot_catchup_entries = self.rng.roll() % 20;
         // Often so little that most deletes are long changes.
         let sizes = PartSizes {
-            keys: 1 + self.dice.below(4),
-            bytes: self.dice.below(100),
+            keys: 1 + self.rng.below(4),
+            bytes: self.rng.below(100),
             apart_bytes: self.apart_bytes,
         };
         // The member was down for a while, and the time of day has been changed meanwhile.
-        let shift = self.dice.between(-30_000, 30_000);
+        let shift = self.rng.between(-30_000, 30_000);
         self.now_ms += shift.abs();
         let unix_ms = 1_700_000_000_000 + 120 * shift;
         let config = Member::config(MEMBER, boot, snapshot_catchup_entries, sizes, unix_ms);
@@ -178,9 +178,8 @@ impl World {
 
     /// Flushes what is applied, most of the time, and deletes what is not needed any more.
     pub(crate) fn settle(&mut self) -> Verdict {
-        let flushes = self.dice.percent(70);
-        let how =
-            if self.dice.percent(50) { Thoroughness::Thorough } else { Thoroughness::Thrifty };
+        let flushes = self.rng.percent(70);
+        let how = if self.rng.percent(50) { Thoroughness::Thorough } else { Thoroughness::Thrifty };
         let Some(member) = &self.member else { return Ok(()) };
         let durable = match self.plan {
             Plan::SkipFlushes => Ok(member.applied()),
@@ -205,8 +204,8 @@ impl World {
         let point = self.machine.power.restore();
         *self.crashes.entry((point, !self.is_serving)).or_default() += 1;
         self.member = None;
-        let kept_log = self.dice.below(self.machine.log.unsynced() + 1);
-        let kept_rows = self.dice.below(self.machine.engine.unflushed() + 1);
+        let kept_log = self.rng.below(self.machine.log.unsynced() + 1);
+        let kept_rows = self.rng.below(self.machine.engine.unflushed() + 1);
         self.machine.log.crash(kept_log);
         if self.plan == Plan::TearFlushes && kept_rows > 0 {
             self.machine.engine.crash_unevenly(kept_rows, Column::Latest, kept_rows - 1);
@@ -241,7 +240,7 @@ impl World {
         let applied = member.replica.apply_committed(&mut outputs);
         let announced = outputs.compacted.take();
         // Answers from before a fault may have reached their clients already.
-        if applied.is_ok() || self.dice.percent(50) {
+        if applied.is_ok() || self.rng.percent(50) {
             self.take(outputs)?;
         }
         if applied.is_ok() {
@@ -280,7 +279,7 @@ impl World {
             self.trace.line(format!("{answer:?}"));
         }
         for context in outputs.reads {
-            self.linear.released(context, member.board.visible_revision())?;
+            self.linear.released(context, member.status.visible_revision())?;
             self.trace.line(format!("read {context}"));
         }
         member.published.extend(outputs.events);
@@ -292,8 +291,8 @@ impl World {
     /// while it replays.
     fn check_linear(&self) -> Verdict {
         let Some(member) = &self.member else { return Ok(()) };
-        if member.board.reads_are_linear() {
-            reads::check_fresh(member.board.visible_revision(), self.answers.newest())?;
+        if member.status.reads_are_linear() {
+            reads::check_fresh(member.status.visible_revision(), self.answers.newest())?;
         }
         Ok(())
     }
@@ -301,7 +300,7 @@ impl World {
     /// Checked only after the replay, because the member does not know all marks before.
     fn check_ages(&self) -> Verdict {
         let Some(member) = self.member.as_ref().filter(|_| self.is_serving) else { return Ok(()) };
-        self.stamps.check_ages(&self.history.marks, member.board.steady_ms(), self.now_ms)
+        self.stamps.check_ages(&self.history.marks, member.status.steady_ms(), self.now_ms)
     }
 
     /// Each compaction that is applied is announced.
@@ -341,7 +340,7 @@ impl World {
         same("the applied index after recovery", &applied, &self.history.applied)?;
         self.answers.check_kept(&self.history)?;
         let known = self.history.model.revision();
-        let sample = [self.dice.between(0, known), self.dice.between(0, known), known];
+        let sample = [self.rng.between(0, known), self.rng.between(0, known), known];
         state::check_machine(member.replica.machine(), &self.history)?;
         state::check_rows(&member.reader, &self.history, sample.into_iter())
     }

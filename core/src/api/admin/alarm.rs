@@ -10,10 +10,10 @@ use tokio::task::AbortHandle;
 use tonic::Status;
 
 use super::observe;
-use crate::api::worker::state::Edge;
+use crate::api::worker::state::Worker;
 use crate::domain::Command;
 use crate::domain::alarm::{AlarmCause, AlarmKind};
-use crate::replica::Board;
+use crate::replica::MemberStatus;
 
 /// Core would clear at once an alarm of the disk that was raised by a stricter mark than its own. It
 /// leaves it for this time; a caller that still wants it then raises it again.
@@ -26,7 +26,7 @@ pub(super) struct Alarms(Mutex<Option<AbortHandle>>);
 impl Alarms {
     pub(super) async fn change(
         &self,
-        edge: &Edge,
+        worker: &Worker,
         request: pb::AlarmRequest,
     ) -> Result<pb::AlarmResponse, Status> {
         let cause = match request.cause() {
@@ -38,30 +38,30 @@ impl Alarms {
                 return Err(Status::invalid_argument(text));
             }
         };
-        let board = &edge.context.board;
+        let status = &worker.context.replica.status;
         if cause == AlarmCause::Disk {
-            self.hold(board, request.raise);
+            self.hold(status, request.raise);
         }
-        let (member, kind) = (edge.context.identity.member_id, AlarmKind::NoSpace);
+        let (member, kind) = (worker.context.identity.member_id, AlarmKind::NoSpace);
         let command = match request.raise {
             true => Command::RaiseAlarm { member, kind, cause },
             false => Command::ClearAlarm { member, kind, cause },
         };
-        edge.propose(None, command).await?;
-        Ok(pb::AlarmResponse { alarms: board.alarms().into_iter().map(observe::alarm).collect() })
+        worker.propose(None, command).await?;
+        Ok(pb::AlarmResponse { alarms: status.alarms().into_iter().map(observe::alarm).collect() })
     }
 
-    fn hold(&self, board: &Arc<Board>, is_held: bool) {
+    fn hold(&self, status: &Arc<MemberStatus>, is_held: bool) {
         let mut timer = self.0.lock();
         if let Some(earlier) = timer.take() {
             earlier.abort();
         }
-        board.room.hold_alarm(is_held);
+        status.space.hold_alarm(is_held);
         if is_held {
-            let board = Arc::clone(board);
+            let status = Arc::clone(status);
             let task = tokio::spawn(async move {
                 tokio::time::sleep(HOLD).await;
-                board.room.hold_alarm(false);
+                status.space.hold_alarm(false);
             });
             *timer = Some(task.abort_handle());
         }

@@ -17,9 +17,10 @@ pub(super) fn add(context: &Context, report: &mut pb::ObserveResponse) {
         refused: rule.counts.refused,
         used: u32::try_from(rule.used).unwrap_or(u32::MAX),
     };
-    report.rate_rules = context.rates.uses().into_iter().map(rule).collect();
-    report.clients = context.busiest.clients().iter().map(client).collect();
-    report.slow_calls = context.slow.newest().iter().map(|call| slow_call(call)).collect();
+    report.rate_rules = context.admission.rates.uses().into_iter().map(rule).collect();
+    report.clients = context.admission.busiest.clients().iter().map(client).collect();
+    report.slow_calls =
+        context.telemetry.slow.newest().iter().map(|call| slow_call(call)).collect();
 }
 
 fn client(client: &ClientUse) -> pb::Client {

@@ -16,10 +16,10 @@ const BEHIND: &str =
 
 /// All members by name, this one too.
 pub(super) fn members(context: &Context) -> Vec<pb::ClusterMember> {
-    let (board, now_ms) = (&context.board, clock::monotonic_ms());
+    let (status, now_ms) = (&context.replica.status, clock::monotonic_ms());
     // An unreachable leader counts as no leader: its last progress report is stale.
-    let leader = if context.has_lost_leader() { 0 } else { board.leader() };
-    let progress = if leader == 0 { Vec::new() } else { board.progress() };
+    let leader = if context.has_lost_leader() { 0 } else { status.leader() };
+    let progress = if leader == 0 { Vec::new() } else { status.progress() };
     let member = |member: &Member| {
         let peer = context.peers.get(member.id);
         let progress = progress.iter().find(|it| it.id == member.id);
@@ -36,7 +36,7 @@ pub(super) fn members(context: &Context) -> Vec<pb::ClusterMember> {
             waits_for: waits_for(peer.as_deref(), progress),
         }
     };
-    let mut members: Vec<_> = board.members().iter().map(member).collect();
+    let mut members: Vec<_> = status.members().iter().map(member).collect();
     members.sort_by(|one, other| one.name.cmp(&other.name));
     members
 }

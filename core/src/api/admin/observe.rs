@@ -7,7 +7,7 @@ use metastore_proto::admin as pb;
 
 use crate::clock;
 use crate::domain::alarm::{Alarm, AlarmCause, AlarmKind};
-use crate::replica::{Board, Operation, Phase, Role};
+use crate::replica::{MemberStatus, Operation, Phase, Role};
 
 /// Identifies this process. Known before the store is open.
 #[derive(Debug, Clone)]
@@ -19,40 +19,40 @@ pub struct Process {
 }
 
 pub fn observe(
-    board: &Board,
+    status: &MemberStatus,
     process: &Process,
     physical: i64,
     waiting: usize,
 ) -> pb::ObserveResponse {
     pb::ObserveResponse {
-        process: Some(process_of(board, process)),
-        consensus: Some(consensus(board, process)),
-        history: Some(history(board)),
+        process: Some(process_of(status, process)),
+        consensus: Some(consensus(status, process)),
+        history: Some(history(status)),
         disk: Some(pb::Disk {
-            logical_bytes: board.logical_bytes(),
+            logical_bytes: status.logical_bytes(),
             physical_bytes: physical,
-            quota_bytes: board.quota_bytes(),
-            writable: board.is_writable(),
-            last_sync_us: board.last_sync_us(),
-            ballast_bytes: board.ballast_bytes(),
-            keep_free_bytes: board.keep_free_bytes(),
-            probed_sync_us: board.probed_sync_us(),
-            wants_room: board.room.has_refused_lately(clock::monotonic_ms()),
+            quota_bytes: status.quota_bytes(),
+            writable: status.is_writable(),
+            last_sync_us: status.last_sync_us(),
+            ballast_bytes: status.ballast_bytes(),
+            keep_free_bytes: status.keep_free_bytes(),
+            probed_sync_us: status.probed_sync_us(),
+            wants_room: status.space.has_refused_lately(clock::monotonic_ms()),
         }),
-        liveness: Some(liveness(board)),
+        liveness: Some(liveness(status)),
         queues: Some(pb::Queues {
             proposals_waiting: waiting as u64,
-            proposals_pending: board.pending_proposals.load(Ordering::Relaxed) as u64,
-            watchers: board.watchers.load(Ordering::Relaxed) as u64,
-            lagging_watchers: board.lagging_watchers.load(Ordering::Relaxed) as u64,
-            connections: board.connections.load(Ordering::Relaxed) as u64,
+            proposals_pending: status.pending_proposals.load(Ordering::Relaxed) as u64,
+            watchers: status.watchers.load(Ordering::Relaxed) as u64,
+            lagging_watchers: status.lagging_watchers.load(Ordering::Relaxed) as u64,
+            connections: status.connections.load(Ordering::Relaxed) as u64,
         }),
-        alarms: board.alarms().into_iter().map(alarm).collect(),
-        operations: operations(board),
-        warnings: board.warnings(),
+        alarms: status.alarms().into_iter().map(alarm).collect(),
+        operations: operations(status),
+        warnings: status.warnings(),
         memory: Some(pb::Memory {
             resident_bytes: resident_bytes(),
-            limit_bytes: board.memory_limit(),
+            limit_bytes: status.memory_limit(),
         }),
         // `service.rs` adds the rest when the store is open.
         rate_rules: Vec::new(),
@@ -72,8 +72,8 @@ fn resident_bytes() -> u64 {
     resident.saturating_sub(of_files) * rustix::param::page_size() as u64
 }
 
-fn process_of(board: &Board, process: &Process) -> pb::Process {
-    let phase = match board.phase() {
+fn process_of(status: &MemberStatus, process: &Process) -> pb::Process {
+    let phase = match status.phase() {
         Phase::Starting => pb::Phase::Starting,
         Phase::Opening => pb::Phase::Opening,
         Phase::Replaying => pb::Phase::Replaying,
@@ -82,62 +82,62 @@ fn process_of(board: &Board, process: &Process) -> pb::Process {
         Phase::Faulted => pb::Phase::Faulted,
         Phase::Migrating => pb::Phase::Migrating,
     };
-    let (done, total) = board.replay();
+    let (done, total) = status.replay();
     pb::Process {
         boot_id: process.boot,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         phase: phase.into(),
         progress_done: done,
         progress_total: total,
-        fault: board.fault(),
+        fault: status.fault(),
         uptime_ms: clock::monotonic_ms().cast_unsigned(),
         pid: std::process::id(),
     }
 }
 
-fn consensus(board: &Board, process: &Process) -> pb::Consensus {
-    let role = match board.role() {
+fn consensus(status: &MemberStatus, process: &Process) -> pb::Consensus {
+    let role = match status.role() {
         Role::Follower => pb::Role::Follower,
         Role::Candidate => pb::Role::Candidate,
         Role::Leader => pb::Role::Leader,
         Role::Learner => pb::Role::Learner,
     };
-    let members = board.members();
+    let members = status.members();
     let member = members.iter().find(|member| member.id == process.member_id);
     pb::Consensus {
         cluster_id: process.cluster_id,
         member_id: process.member_id,
         name: process.name.clone(),
         role: role.into(),
-        term: board.term(),
-        leader_id: board.leader(),
-        commit_index: board.commit_index(),
-        applied_index: board.applied_index(),
+        term: status.term(),
+        leader_id: status.leader(),
+        commit_index: status.commit_index(),
+        applied_index: status.applied_index(),
         client_urls: member.map(|member| member.client_urls.clone()).unwrap_or_default(),
         // `members.rs` lists them when the store is open.
         members: Vec::new(),
-        waits_for: board.waiting(),
-        leader_commit_index: board.leader_commit_index(),
-        unfit: board.unfit().map(|why| why.to_string()).unwrap_or_default(),
+        waits_for: status.waiting(),
+        leader_commit_index: status.leader_commit_index(),
+        unfit: status.unfit().map(|why| why.to_string()).unwrap_or_default(),
     }
 }
 
-fn history(board: &Board) -> pb::History {
+fn history(status: &MemberStatus) -> pb::History {
     pb::History {
-        revision: board.visible_revision(),
-        compacted_revision: board.compacted().max(0),
-        marks: marks(board),
-        keys: board.keys(),
+        revision: status.visible_revision(),
+        compacted_revision: status.compacted().max(0),
+        marks: marks(status),
+        keys: status.keys(),
         // Read after the marks, so that no mark lies in the future.
-        now_ms: board.steady_ms(),
+        now_ms: status.steady_ms(),
     }
 }
 
 /// The replicated marks, and one for the newest revision with the time since which it is the newest.
 /// Without it, revisions written shortly after the last mark would have none until the next write.
-fn marks(board: &Board) -> Vec<pb::TimeMark> {
-    let (at, settled) = board.settled();
-    let marks = board.marks();
+fn marks(status: &MemberStatus) -> Vec<pb::TimeMark> {
+    let (at, settled) = status.settled();
+    let marks = status.marks();
     // There is no mark before the store is open.
     let (last, marked) = marks.last().copied().unwrap_or_default();
     let is_new = at >= last && settled > marked;
@@ -147,21 +147,21 @@ fn marks(board: &Board) -> Vec<pb::TimeMark> {
 }
 
 /// Long operations under way.
-fn operations(board: &Board) -> Vec<pb::LongOperation> {
+fn operations(status: &MemberStatus) -> Vec<pb::LongOperation> {
     let age_ms = |since: i64| (clock::monotonic_ms() - since).max(0).cast_unsigned();
-    let reclaim = board
+    let reclaim = status
         .reclaiming_since()
         .map(|since| pb::LongOperation { name: "reclaim".to_owned(), age_ms: age_ms(since) });
     reclaim.into_iter().collect()
 }
 
-fn liveness(board: &Board) -> pb::Liveness {
+fn liveness(status: &MemberStatus) -> pb::Liveness {
     let now = clock::monotonic_ms();
     let age = |at: i64| (now - at).max(0).cast_unsigned();
-    let (ticked_at, applied_at) = board.moved_at();
-    let (local_read_ok, local_read_at) = board.local_read();
-    let (operation, since_us) = board.operation();
-    let has_work = board.commit_index() > board.applied_index();
+    let (ticked_at, applied_at) = status.moved_at();
+    let (local_read_ok, local_read_at) = status.local_read();
+    let (operation, since_us) = status.operation();
+    let has_work = status.commit_index() > status.applied_index();
     pb::Liveness {
         tick_age_ms: age(ticked_at),
         // Without entries to apply, the thread cannot be late.
@@ -200,20 +200,20 @@ mod tests {
 
     #[test]
     fn the_operation_reclaim_is_reported_while_it_lasts() {
-        let board = Board::new();
-        assert_eq!(operations(&board), []);
+        let status = MemberStatus::new();
+        assert_eq!(operations(&status), []);
         let now = clock::monotonic_ms();
-        board.show_reclaiming(Some(0));
-        let [reclaim] = operations(&board).try_into().unwrap();
+        status.set_reclaiming(Some(0));
+        let [reclaim] = operations(&status).try_into().unwrap();
         let is_as_old = reclaim.age_ms >= now.cast_unsigned();
         assert!(reclaim.name == "reclaim" && is_as_old, "{reclaim:?} at {now}");
-        board.show_reclaiming(None);
-        assert_eq!(operations(&board), []);
+        status.set_reclaiming(None);
+        assert_eq!(operations(&status), []);
     }
 
     #[test]
     fn before_the_store_is_open_there_is_neither_a_mark_nor_a_time() {
-        let history = history(&Board::new());
+        let history = history(&MemberStatus::new());
         assert_eq!((history.marks, history.now_ms), (vec![], 0));
     }
 }

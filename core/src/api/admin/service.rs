@@ -12,26 +12,26 @@ use super::clients;
 use super::members::members;
 use super::observe::{Process, observe};
 use super::requests::Requests;
-use crate::api::worker::state::Edge;
+use crate::api::worker::state::Worker;
 use crate::clock;
 use crate::domain::Command;
-use crate::replica::{Board, Phase};
+use crate::replica::{MemberStatus, Phase};
 
 /// Answers `observe` from the start of the process. Methods that need the store are refused until it is
 /// open.
 #[derive(Debug, Clone)]
 pub struct AdminService {
-    board: Arc<Board>,
+    status: Arc<MemberStatus>,
     process: Arc<OnceLock<Process>>,
-    edge: Arc<OnceLock<Arc<Edge>>>,
+    worker: Arc<OnceLock<Arc<Worker>>>,
     requests: Arc<Requests>,
     alarms: Arc<Alarms>,
 }
 
 impl AdminService {
-    pub fn new(board: Arc<Board>) -> Self {
-        let (process, edge, requests, alarms) = Default::default();
-        Self { board, process, edge, requests, alarms }
+    pub fn new(status: Arc<MemberStatus>) -> Self {
+        let (process, worker, requests, alarms) = Default::default();
+        Self { status, process, worker, requests, alarms }
     }
 
     /// Sets the identity of this process, once it has been read from the data directory.
@@ -41,13 +41,13 @@ impl AdminService {
     }
 
     /// Connects the service with the store, once that is open.
-    pub fn connect(&self, edge: Arc<Edge>) {
-        drop(self.edge.set(edge));
+    pub fn connect(&self, worker: Arc<Worker>) {
+        drop(self.worker.set(worker));
     }
 
-    fn edge(&self) -> Result<&Arc<Edge>, Status> {
+    fn worker(&self) -> Result<&Arc<Worker>, Status> {
         let text = "metastore: the store is not open yet; try again later";
-        self.edge.get().ok_or_else(|| Status::unavailable(text))
+        self.worker.get().ok_or_else(|| Status::unavailable(text))
     }
 }
 
@@ -75,17 +75,17 @@ impl Admin for AdminService {
         _request: Request<pb::ObserveRequest>,
     ) -> Result<Response<pb::ObserveResponse>, Status> {
         let now_ms = clock::monotonic_ms();
-        self.board.show_admin_call(now_ms);
+        self.status.set_admin_call(now_ms);
         let process = self.process.get().cloned().unwrap_or_else(unknown);
-        let context = self.edge.get().map(|edge| &edge.context);
-        let physical = context.map_or(0, |context| context.quota.physical_bytes());
-        let waiting = context.map_or(0, |context| context.inbox.waiting());
-        let mut report = observe(&self.board, &process, physical, waiting);
+        let context = self.worker.get().map(|worker| &worker.context);
+        let physical = context.map_or(0, |context| context.replica.quota.physical_bytes());
+        let waiting = context.map_or(0, |context| context.replica.inbox.waiting());
+        let mut report = observe(&self.status, &process, physical, waiting);
         if let Some(context) = context {
             clients::add(context, &mut report);
             let data_dir = context.settings().member.absolute_data_dir();
             report.data_dir = data_dir.to_string_lossy().into_owned();
-            report.requests = Some(self.requests.report(&context.metrics, now_ms));
+            report.requests = Some(self.requests.report(&context.telemetry.metrics, now_ms));
             if let Some(consensus) = &mut report.consensus {
                 consensus.members = members(context);
             }
@@ -98,12 +98,12 @@ impl Admin for AdminService {
         request: Request<pb::CompactRequest>,
     ) -> Result<Response<pb::CompactResponse>, Status> {
         let pb::CompactRequest { revision, physical } = request.into_inner();
-        let edge = self.edge()?;
-        edge.propose(None, Command::Compact { revision }).await?;
-        if physical && !edge.context.reclaim.wait(revision).await {
+        let worker = self.worker()?;
+        worker.propose(None, Command::Compact { revision }).await?;
+        if physical && !worker.context.replica.reclaim.wait(revision).await {
             return Err(Status::unavailable("metastore: core is stopping; try again later"));
         }
-        let compacted_revision = self.board.compacted();
+        let compacted_revision = self.status.compacted();
         Ok(Response::new(pb::CompactResponse { compacted_revision }))
     }
 
@@ -111,14 +111,14 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::AlarmRequest>,
     ) -> Result<Response<pb::AlarmResponse>, Status> {
-        self.alarms.change(self.edge()?, request.into_inner()).await.map(Response::new)
+        self.alarms.change(self.worker()?, request.into_inner()).await.map(Response::new)
     }
 
     async fn metrics(
         &self,
         _request: Request<pb::MetricsRequest>,
     ) -> Result<Response<pb::MetricsResponse>, Status> {
-        let text = self.edge()?.context.metrics_text();
+        let text = self.worker()?.context.metrics_text();
         Ok(Response::new(pb::MetricsResponse { text }))
     }
 
@@ -126,20 +126,20 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::ConfigureRequest>,
     ) -> Result<Response<pb::ConfigureResponse>, Status> {
-        let edge = self.edge()?;
+        let worker = self.worker()?;
         let pb::ConfigureRequest { settings, sidecar_version } = request.into_inner();
         let lines = settings.into_iter().map(|it| (it.name, it.text));
         let mut response = pb::ConfigureResponse::default();
         let sentences = |findings: &[Finding]| findings.iter().map(Finding::to_string).collect();
-        match edge.reload_settings(Some(lines.collect())).await {
+        match worker.reload_settings(Some(lines.collect())).await {
             Ok((change, warnings)) => {
                 response.warnings = sentences(&warnings);
                 response.warnings.extend(of_another_version(&sidecar_version));
                 response.at_next_start = change.later.into_iter().map(str::to_owned).collect();
             }
-            Err(mistakes) => response.mistakes = sentences(&mistakes),
+            Err(errors) => response.mistakes = sentences(&errors),
         }
-        let settings = edge.context.settings();
+        let settings = worker.context.settings();
         let in_force = settings.effective.iter().filter(|it| it.variable.is_at_run_time());
         let setting = |it: &Effective| pb::Setting {
             name: it.variable.name.to_owned(),
@@ -153,8 +153,8 @@ impl Admin for AdminService {
         &self,
         _request: Request<pb::DrainRequest>,
     ) -> Result<Response<pb::DrainResponse>, Status> {
-        if self.board.phase() == Phase::Serving {
-            self.board.show_phase(Phase::Draining);
+        if self.status.phase() == Phase::Serving {
+            self.status.set_phase(Phase::Draining);
         }
         Ok(Response::new(pb::DrainResponse {}))
     }

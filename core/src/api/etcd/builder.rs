@@ -11,7 +11,7 @@ use prost::Message;
 
 use crate::api::limits::Share;
 use crate::api::status;
-use crate::api::wire::response::{LATER_PART_BYTES, Later, Reply};
+use crate::api::wire::response::{EncodedResponse, LATER_PART_BYTES, Later};
 use crate::domain::RowRef;
 use crate::domain::kv::version::put_varint;
 use crate::domain::mvcc::range::{framed_len, put_framed};
@@ -28,7 +28,7 @@ const SLICE_ROWS: usize = 10_000;
 
 /// A message that is being made.
 #[derive(Debug)]
-pub struct Draft {
+pub struct ResponseBuilder {
     fields: Fields,
     /// Bytes of rows that are in memory.
     held: usize,
@@ -68,7 +68,7 @@ impl Part {
     }
 }
 
-impl Draft {
+impl ResponseBuilder {
     /// All rows need room in `memory`, also those of the first part.
     pub fn new(memory: Share) -> Self {
         Self { fields: Fields::default(), held: 0, memory, is_full: false }
@@ -106,7 +106,7 @@ impl Draft {
         let (mut count, before) = (0, self.fields.len);
         rows.read(Detail::Whole, &mut |row| {
             let len = framed_len(row);
-            if !self.has_room(len) {
+            if !self.has_space(len) {
                 self.is_full = true;
                 return Taken::Refused;
             }
@@ -141,14 +141,14 @@ impl Draft {
     }
 
     /// Takes memory for a row. A message that has waited for memory gets at least one row, however long it is.
-    fn has_room(&mut self, len: usize) -> bool {
+    fn has_space(&mut self, len: usize) -> bool {
         let counted = (self.held + len).saturating_sub(UNCOUNTED_BYTES);
         let is_first = self.held == 0 && !self.memory.is_empty();
-        let has_room = is_first || self.memory.reach(counted);
-        if has_room {
+        let has_space = is_first || self.memory.reach(counted);
+        if has_space {
             self.held += len;
         }
-        has_room
+        has_space
     }
 
     /// `len` is [`framed_len`] of the row.
@@ -161,7 +161,7 @@ impl Draft {
         self.fields.append(|open| put_framed(open, tag, row));
     }
 
-    pub fn into_reply(mut self) -> Reply {
+    pub fn into_response(mut self) -> EncodedResponse {
         self.fields.close();
         let (mut held, mut later) = (Vec::new(), VecDeque::new());
         for part in self.fields.parts {
@@ -171,12 +171,12 @@ impl Draft {
             }
         }
         let mut held = held.into_iter();
-        Reply {
+        EncodedResponse {
             body: held.next().unwrap_or_default(),
             rest: held.collect(),
             later: (!later.is_empty()).then(|| joined(later)),
             memory: Some(self.memory),
-            ..Reply::default()
+            ..EncodedResponse::default()
         }
     }
 }
@@ -247,6 +247,6 @@ fn joined(mut parts: VecDeque<Part>) -> Later {
     Later { len, longest, next: Box::new(next) }
 }
 
-fn go_on(has_room: bool) -> Taken {
-    if has_room { Taken::More } else { Taken::Enough }
+fn go_on(has_space: bool) -> Taken {
+    if has_space { Taken::More } else { Taken::Enough }
 }

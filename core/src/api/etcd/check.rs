@@ -62,8 +62,8 @@ fn has_at_most(left: &mut usize, txn: &[u8], depth: usize) -> bool {
     const NESTED: u32 = 4;
     let Some(depth) = depth.checked_sub(1) else { return false };
     fields(txn).filter(|(tag, _)| OPERATIONS.contains(tag)).all(|(_, operation)| {
-        let has_room = left.checked_sub(1).map(|rest| *left = rest).is_some();
-        has_room
+        let has_space = left.checked_sub(1).map(|rest| *left = rest).is_some();
+        has_space
             && fields(operation)
                 .filter(|(tag, _)| *tag == NESTED)
                 .all(|(_, nested)| has_at_most(left, nested, depth))

@@ -13,20 +13,23 @@ use tonic::Status;
 
 use crate::api::leader::members;
 use crate::api::status;
-use crate::api::wire::response::Reply;
+use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
 
-pub async fn member_list(call: Call, request: pb::MemberListRequest) -> Result<Reply, Status> {
+pub async fn member_list(
+    call: Call,
+    request: pb::MemberListRequest,
+) -> Result<EncodedResponse, Status> {
     if request.linearizable {
         call.linearize().await?;
     }
     let members = listed(&call);
-    Ok(Reply::of(&pb::MemberListResponse { header: Some(header(&call)), members }))
+    Ok(EncodedResponse::of(&pb::MemberListResponse { header: Some(header(&call)), members }))
 }
 
 fn listed(call: &Call) -> Vec<pb::Member> {
-    let context = &call.edge.context;
-    let members = context.board.members();
+    let context = &call.worker.context;
+    let members = context.replica.status.members();
     let members = members.iter().map(|member| {
         let is_this = member.id == context.identity.member_id;
         let used = call.metadata.uri.authority().filter(|_| is_this);
@@ -43,16 +46,19 @@ fn listed(call: &Call) -> Vec<pb::Member> {
 
 /// The headers of this service carry no revision.
 fn header(call: &Call) -> pb::ResponseHeader {
-    let context = &call.edge.context;
+    let context = &call.worker.context;
     pb::ResponseHeader {
         cluster_id: context.identity.cluster_id,
         member_id: context.identity.member_id,
         revision: 0,
-        raft_term: context.board.term(),
+        raft_term: context.replica.status.term(),
     }
 }
 
-pub async fn member_add(call: Call, request: pb::MemberAddRequest) -> Result<Reply, Status> {
+pub async fn member_add(
+    call: Call,
+    request: pb::MemberAddRequest,
+) -> Result<EncodedResponse, Status> {
     let peer_urls = checked(request.peer_ur_ls)?;
     let is_learner = request.is_learner;
     let id = change(&call, asked(Kind::Add, 0, peer_urls, is_learner)).await?;
@@ -60,29 +66,35 @@ pub async fn member_add(call: Call, request: pb::MemberAddRequest) -> Result<Rep
     // Clients read the new member from the answer, and this member may not have applied it in time.
     let member = members.iter().find(|member| member.id == id).ok_or(status::TIMED_OUT)?;
     let member = Some(member.clone());
-    Ok(Reply::of(&pb::MemberAddResponse { header: Some(header(&call)), member, members }))
+    Ok(EncodedResponse::of(&pb::MemberAddResponse { header: Some(header(&call)), member, members }))
 }
 
-pub async fn member_remove(call: Call, request: pb::MemberRemoveRequest) -> Result<Reply, Status> {
+pub async fn member_remove(
+    call: Call,
+    request: pb::MemberRemoveRequest,
+) -> Result<EncodedResponse, Status> {
     change(&call, asked(Kind::Remove, request.id, Vec::new(), false)).await?;
     let members = listed(&call);
-    Ok(Reply::of(&pb::MemberRemoveResponse { header: Some(header(&call)), members }))
+    Ok(EncodedResponse::of(&pb::MemberRemoveResponse { header: Some(header(&call)), members }))
 }
 
-pub async fn member_update(call: Call, request: pb::MemberUpdateRequest) -> Result<Reply, Status> {
+pub async fn member_update(
+    call: Call,
+    request: pb::MemberUpdateRequest,
+) -> Result<EncodedResponse, Status> {
     let peer_urls = checked(request.peer_ur_ls)?;
     change(&call, asked(Kind::Update, request.id, peer_urls, false)).await?;
     let members = listed(&call);
-    Ok(Reply::of(&pb::MemberUpdateResponse { header: Some(header(&call)), members }))
+    Ok(EncodedResponse::of(&pb::MemberUpdateResponse { header: Some(header(&call)), members }))
 }
 
 pub async fn member_promote(
     call: Call,
     request: pb::MemberPromoteRequest,
-) -> Result<Reply, Status> {
+) -> Result<EncodedResponse, Status> {
     change(&call, asked(Kind::Promote, request.id, Vec::new(), false)).await?;
     let members = listed(&call);
-    Ok(Reply::of(&pb::MemberPromoteResponse { header: Some(header(&call)), members }))
+    Ok(EncodedResponse::of(&pb::MemberPromoteResponse { header: Some(header(&call)), members }))
 }
 
 fn asked(kind: Kind, id: u64, peer_urls: Vec<String>, is_learner: bool) -> MembersRequest {
@@ -92,10 +104,10 @@ fn asked(kind: Kind, id: u64, peer_urls: Vec<String>, is_learner: bool) -> Membe
 /// Has the leader make the change, and waits until this member has applied it. Returns the id of the member.
 async fn change(call: &Call, request: MembersRequest) -> Result<u64, Status> {
     let (kind, asked_id) = (request.kind(), request.id);
-    let id = members::change(&call.edge, request).await?.id;
-    let until = Instant::now() + call.edge.context.request_timeout();
-    let board = &call.edge.context.board;
-    let is_there = |id| board.members().iter().any(|member| member.id == id);
+    let id = members::change(&call.worker, request).await?.id;
+    let until = Instant::now() + call.worker.context.request_timeout();
+    let status = &call.worker.context.replica.status;
+    let is_there = |id| status.members().iter().any(|member| member.id == id);
     let is_applied = || match kind {
         Kind::Add => is_there(id),
         Kind::Remove => !is_there(asked_id),

@@ -23,8 +23,15 @@ pub async fn check_cost(call: &Call, txn: &Txn) -> Result<(), Status> {
     if long.len() < COUNTED_MIN && long.iter().all(|compare| compare.range.as_single().is_some()) {
         return Ok(());
     }
-    let reader = call.edge.context.reader.clone();
+    let reader = call.worker.context.replica.reader.clone();
     let counting = move || Ok(reader.rows_compared(&long, ROWS_MAX)?);
-    let rows = call.edge.context.lines.compares.read(call.record.deadline, counting).await?;
+    let rows = call
+        .worker
+        .context
+        .admission
+        .read_pools
+        .compares
+        .read(call.record.deadline, counting)
+        .await?;
     if rows > ROWS_MAX { Err(status::TOO_MUCH_COMPARED.into()) } else { Ok(()) }
 }

@@ -9,27 +9,27 @@ use pb::health_check_response::ServingStatus;
 use tokio::time::sleep;
 use tonic::Status;
 
-use crate::api::wire::response::Reply;
-use crate::api::wire::response_body::Replies;
+use crate::api::wire::response::EncodedResponse;
+use crate::api::wire::response_body::ResponseStream;
 use crate::api::worker::call::Call;
-use crate::replica::Board;
+use crate::replica::MemberStatus;
 
 /// How often a stream looks for a change of the status.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub async fn check(call: Call, request: pb::HealthCheckRequest) -> Result<Reply, Status> {
+pub async fn check(call: Call, request: pb::HealthCheckRequest) -> Result<EncodedResponse, Status> {
     known(&request)?;
-    Ok(reply(status(&call.edge.context.board)))
+    Ok(response(status(&call.worker.context.replica.status)))
 }
 
 /// Sends the status, and then each change of it.
-pub async fn watch(call: Call, request: pb::HealthCheckRequest) -> Result<Replies, Status> {
+pub async fn watch(call: Call, request: pb::HealthCheckRequest) -> Result<ResponseStream, Status> {
     known(&request)?;
-    let changes = unfold((call.edge, None), |(edge, sent)| async move {
+    let changes = unfold((call.worker, None), |(worker, sent)| async move {
         loop {
-            match status(&edge.context.board) {
+            match status(&worker.context.replica.status) {
                 now if Some(now) == sent => sleep(POLL_INTERVAL).await,
-                now => return Some((Ok(reply(now)), (edge, Some(now)))),
+                now => return Some((Ok(response(now)), (worker, Some(now)))),
             }
         }
     });
@@ -40,10 +40,10 @@ fn known(request: &pb::HealthCheckRequest) -> Result<(), Status> {
     if request.service.is_empty() { Ok(()) } else { Err(Status::not_found("unknown service")) }
 }
 
-fn status(board: &Board) -> ServingStatus {
-    if board.unfit().is_none() { ServingStatus::Serving } else { ServingStatus::NotServing }
+fn status(status: &MemberStatus) -> ServingStatus {
+    if status.unfit().is_none() { ServingStatus::Serving } else { ServingStatus::NotServing }
 }
 
-fn reply(status: ServingStatus) -> Reply {
-    Reply::of(&pb::HealthCheckResponse { status: status as i32 })
+fn response(status: ServingStatus) -> EncodedResponse {
+    EncodedResponse::of(&pb::HealthCheckResponse { status: status as i32 })
 }

@@ -7,7 +7,7 @@ use metastore_proto::etcdserverpb as pb;
 use prost::Message;
 use tonic::Status;
 
-use super::builder::{Draft, UNCOUNTED_BYTES};
+use super::builder::{ResponseBuilder, UNCOUNTED_BYTES};
 use super::convert::RANGE_KVS_TAG;
 use super::responses;
 use super::{check, compares, convert};
@@ -15,7 +15,7 @@ use crate::api::grpc::request_body::{EncodedTxn, FromWire};
 use crate::api::status;
 use crate::api::telemetry::durations::Request;
 use crate::api::telemetry::record::Stage;
-use crate::api::wire::response::Reply;
+use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
 use crate::api::worker::header;
 use crate::domain::command::{Command, Range, Txn};
@@ -32,26 +32,26 @@ const PAYLOAD_OVERHEAD: usize = 20;
 const SHORT_ROWS: usize = 1000;
 const SHORT_BYTES: usize = 256 << 10;
 
-pub async fn range(call: Call, request: pb::RangeRequest) -> Result<Reply, Status> {
+pub async fn range(call: Call, request: pb::RangeRequest) -> Result<EncodedResponse, Status> {
     check::range(&request)?;
-    let context = &call.edge.context;
-    let timer = context.metrics.durations.start(Request::Range);
+    let context = &call.worker.context;
+    let timer = context.telemetry.metrics.durations.start(Request::Range);
     if !request.serializable {
         if context.serves_as_learner() {
             return Err(status::NOT_FOR_LEARNER.into());
         }
         call.linearize().await?;
     }
-    context.metrics.ranges.inc();
+    context.telemetry.metrics.ranges.inc();
     let query = convert::range(request);
     let one = if is_get(&query) { get(&call, &query)? } else { None };
-    let reply = match one {
-        Some(reply) => reply,
+    let response = match one {
+        Some(response) => response,
         None => list(&call, query).await?,
     };
     call.record.pass(Stage::Read);
     timer.succeeded();
-    Ok(reply)
+    Ok(response)
 }
 
 /// Whether the query is for the newest version of one key. Most reads are.
@@ -65,14 +65,14 @@ fn is_get(query: &Range) -> bool {
 
 /// Reads one key. Returns `None` if the budget for answers has no memory for the value: the caller
 /// then uses `list`, which reads the value while it is sent.
-fn get(call: &Call, query: &Range) -> Result<Option<Reply>, Status> {
-    let context = &call.edge.context;
-    let found = context.reader.get(query.range.start());
+fn get(call: &Call, query: &Range) -> Result<Option<EncodedResponse>, Status> {
+    let context = &call.worker.context;
+    let found = context.replica.reader.get(query.range.start());
     let (version, revision) = found.map_err(|fault| status::fault(&fault))?;
     let mut memory = None;
     let len = version.as_ref().map_or(0, Version::whole_len);
     if len > UNCOUNTED_BYTES {
-        memory = context.answers.take(&call.record.connection.client, len);
+        memory = context.admission.response_memory.take(&call.record.connection.client, len);
         if memory.is_none() {
             return Ok(None);
         }
@@ -88,75 +88,89 @@ fn get(call: &Call, query: &Range) -> Result<Option<Reply>, Status> {
         let kv = KeyValue { key: query.range.start().clone(), version };
         put_framed(&mut row, RANGE_KVS_TAG, kv.as_row());
     }
-    Ok(Some(Reply { memory, ..Reply::new(head.encode_to_vec().into(), row.freeze()) }))
+    Ok(Some(EncodedResponse {
+        memory,
+        ..EncodedResponse::new(head.encode_to_vec().into(), row.freeze())
+    }))
 }
 
-async fn list(call: &Call, query: Range) -> Result<Reply, Status> {
-    let context = Arc::clone(&call.edge.context);
-    let mut rows = context.reader.list(query);
-    let mut draft = empty_draft(call);
+async fn list(call: &Call, query: Range) -> Result<EncodedResponse, Status> {
+    let context = Arc::clone(&call.worker.context);
+    let mut rows = context.replica.reader.list(query);
+    let mut builder = empty_builder(call);
     if rows.is_unfiltered_by_key() {
         let is_enough = |rows, bytes| rows >= SHORT_ROWS || bytes >= SHORT_BYTES;
-        let read = draft.some_rows(RANGE_KVS_TAG, &mut rows, is_enough);
+        let read = builder.some_rows(RANGE_KVS_TAG, &mut rows, is_enough);
         read.map_err(|error| status::unreadable(&error))?;
     }
     let is_short = !rows.has_more() && rows.is_count_cheap();
     let make = move || {
-        responses::range(&mut draft, &mut rows, |newest| header::at(&context, newest))?;
-        Ok(draft.into_reply())
+        responses::range(&mut builder, &mut rows, |newest| header::at(&context, newest))?;
+        Ok(builder.into_response())
     };
-    call.edge.context.lines.lists.read_here_if(is_short, call.record.deadline, make).await
+    call.worker
+        .context
+        .admission
+        .read_pools
+        .lists
+        .read_here_if(is_short, call.record.deadline, make)
+        .await
 }
 
 /// An empty response whose memory is charged to the calling client.
-fn empty_draft(call: &Call) -> Draft {
-    Draft::new(call.edge.context.answers.share(&call.record.connection.client))
+fn empty_builder(call: &Call) -> ResponseBuilder {
+    ResponseBuilder::new(
+        call.worker.context.admission.response_memory.share(&call.record.connection.client),
+    )
 }
 
-pub async fn put(call: Call, request: pb::PutRequest) -> Result<Reply, Status> {
+pub async fn put(call: Call, request: pb::PutRequest) -> Result<EncodedResponse, Status> {
     check::put(&request)?;
-    let context = &call.edge.context;
+    let context = &call.worker.context;
     check_size(&call, &request)?;
-    let kept = request.prev_kv.then(|| context.reader.keep());
+    let kept = request.prev_kv.then(|| context.replica.reader.keep());
     let (response, revision) = call.propose(Command::Put(convert::put(request))).await?;
     let Response::Put { previous } = response else {
         return Err(status::unexpected());
     };
-    context.metrics.puts.inc();
+    context.telemetry.metrics.puts.inc();
     let header = header::at(context, revision);
     let Some(kept) = kept else {
-        return Ok(Reply::of(&pb::PutResponse { header: Some(header), prev_kv: None }));
+        return Ok(EncodedResponse::of(&pb::PutResponse { header: Some(header), prev_kv: None }));
     };
-    let mut draft = empty_draft(&call);
-    let made = responses::put(&mut draft, (&context.reader, &kept), previous, header);
+    let mut builder = empty_builder(&call);
+    let made = responses::put(&mut builder, (&context.replica.reader, &kept), previous, header);
     made.map_err(|error| status::unreadable(&error))?;
-    Ok(draft.into_reply())
+    Ok(builder.into_response())
 }
 
-pub async fn delete(call: Call, request: pb::DeleteRangeRequest) -> Result<Reply, Status> {
+pub async fn delete(
+    call: Call,
+    request: pb::DeleteRangeRequest,
+) -> Result<EncodedResponse, Status> {
     check::delete(&request)?;
     check_size(&call, &request)?;
-    let context = &call.edge.context;
-    let kept = context.reader.keep();
+    let context = &call.worker.context;
+    let kept = context.replica.reader.keep();
     let command = Command::DeleteRange(convert::delete(request));
     let (response, revision) = call.propose(command).await?;
     let Response::DeleteRange(deleted) = response else {
         return Err(status::unexpected());
     };
-    context.metrics.deletes.inc();
+    context.telemetry.metrics.deletes.inc();
     let header = header::at(context, revision);
-    let (reader, mut draft) = (context.reader.clone(), empty_draft(&call));
+    let (reader, mut builder) = (context.replica.reader.clone(), empty_builder(&call));
     let is_short = deleted.is_short();
     let make = move || {
-        responses::deleted(&mut draft, (&reader, &kept), deleted, header)?;
-        Ok(draft.into_reply())
+        responses::deleted(&mut builder, (&reader, &kept), deleted, header)?;
+        Ok(builder.into_response())
     };
-    context.lines.lists.read_here_if(is_short, call.record.deadline, make).await
+    context.admission.read_pools.lists.read_here_if(is_short, call.record.deadline, make).await
 }
 
 /// A transaction that only reads is not proposed.
-pub async fn txn(call: Call, encoded: EncodedTxn) -> Result<Reply, Status> {
-    let context = &call.edge.context;
+pub async fn txn(call: Call, encoded: EncodedTxn) -> Result<EncodedResponse, Status> {
+    let context = &call.worker.context;
     let max_txn_ops = context.settings().limits.max_txn_ops;
     check::encoded_txn(&encoded.0, max_txn_ops)?;
     let request = pb::TxnRequest::from_wire(encoded.0)?;
@@ -165,10 +179,10 @@ pub async fn txn(call: Call, encoded: EncodedTxn) -> Result<Reply, Status> {
     if !is_read {
         check_size(&call, &request)?;
     }
-    context.metrics.txns.inc();
+    context.telemetry.metrics.txns.inc();
     let txn = convert::txn(request);
     compares::check_cost(&call, &txn).await?;
-    let kept = context.reader.keep();
+    let kept = context.replica.reader.keep();
     let (response, revision) = if is_read {
         read_txn(&call, txn, is_serializable).await?
     } else {
@@ -178,13 +192,13 @@ pub async fn txn(call: Call, encoded: EncodedTxn) -> Result<Reply, Status> {
         }
     };
     let header = header::at(context, revision);
-    let (reader, mut draft) = (context.reader.clone(), empty_draft(&call));
+    let (reader, mut builder) = (context.replica.reader.clone(), empty_builder(&call));
     let is_short = response.is_short();
     let make = move || {
-        responses::txn(&mut draft, (&reader, &kept), response, header)?;
-        Ok(draft.into_reply())
+        responses::txn(&mut builder, (&reader, &kept), response, header)?;
+        Ok(builder.into_response())
     };
-    context.lines.txns.read_here_if(is_short, call.record.deadline, make).await
+    context.admission.read_pools.txns.read_here_if(is_short, call.record.deadline, make).await
 }
 
 async fn read_txn(
@@ -195,13 +209,18 @@ async fn read_txn(
     if !is_serializable {
         call.linearize().await?;
     }
-    let context = &call.edge.context;
-    let timer = context.metrics.durations.start(Request::ReadonlyTxn);
-    let reader = context.reader.clone();
+    let context = &call.worker.context;
+    let timer = context.telemetry.metrics.durations.start(Request::ReadonlyTxn);
+    let reader = context.replica.reader.clone();
     let response = if txn.compares_few_keys() {
         reader.txn(txn).map_err(|error| status::unreadable(&error))?
     } else {
-        context.lines.txns.read(call.record.deadline, move || reader.txn(txn)).await?
+        context
+            .admission
+            .read_pools
+            .txns
+            .read(call.record.deadline, move || reader.txn(txn))
+            .await?
     };
     call.record.pass(Stage::Read);
     timer.succeeded();
@@ -219,20 +238,23 @@ fn reads_only(request: &pb::TxnRequest) -> (bool, bool) {
     (is_read, operations().all(|it| range(it) == Some(true)))
 }
 
-pub async fn compact(call: Call, request: pb::CompactionRequest) -> Result<Reply, Status> {
+pub async fn compact(
+    call: Call,
+    request: pb::CompactionRequest,
+) -> Result<EncodedResponse, Status> {
     let revision = request.revision;
     let (_response, newest) = call.propose(Command::Compact { revision }).await?;
-    let context = &call.edge.context;
-    if request.physical && !context.reclaim.wait(revision).await {
+    let context = &call.worker.context;
+    if request.physical && !context.replica.reclaim.wait(revision).await {
         return Err(status::STOPPED.into());
     }
     let header = Some(header::at(context, newest));
-    Ok(Reply::of(&pb::CompactionResponse { header }))
+    Ok(EncodedResponse::of(&pb::CompactionResponse { header }))
 }
 
 fn check_size(call: &Call, request: &impl Message) -> Result<(), Status> {
     let bytes = request.encoded_len() + PAYLOAD_OVERHEAD;
-    if bytes > call.edge.context.settings().limits.max_request_bytes {
+    if bytes > call.worker.context.settings().limits.max_request_bytes {
         return Err(status::REQUEST_TOO_LARGE.into());
     }
     Ok(())

@@ -13,11 +13,11 @@ use super::lease_keys;
 use crate::api::grpc::request_body::Messages;
 use crate::api::leader::leases;
 use crate::api::status;
-use crate::api::wire::response::Reply;
-use crate::api::wire::response_body::Replies;
+use crate::api::wire::response::EncodedResponse;
+use crate::api::wire::response_body::ResponseStream;
 use crate::api::worker::call::Call;
 use crate::api::worker::header;
-use crate::api::worker::state::Edge;
+use crate::api::worker::state::Worker;
 use crate::domain::Command;
 use crate::domain::effects::Response;
 
@@ -26,26 +26,29 @@ const TTL_MAX: i64 = 9_000_000_000;
 
 /// As in etcd, a time to live that is too short is raised to the shortest one. The id 0 asks for a random
 /// id.
-pub async fn grant(call: Call, request: pb::LeaseGrantRequest) -> Result<Reply, Status> {
+pub async fn grant(call: Call, request: pb::LeaseGrantRequest) -> Result<EncodedResponse, Status> {
     if request.ttl > TTL_MAX {
         return Err(status::LEASE_TTL_TOO_LARGE.into());
     }
     let id = if request.id == 0 { rand::rng().random_range(1..=i64::MAX) } else { request.id };
-    let context = &call.edge.context;
+    let context = &call.worker.context;
     let ttl = request.ttl.max(context.min_lease_ttl());
     let (response, revision) = call.propose(Command::LeaseGrant { id, ttl }).await?;
     let Response::LeaseGrant { id, ttl } = response else {
         return Err(status::unexpected());
     };
     let header = Some(header::at(context, revision));
-    Ok(Reply::of(&pb::LeaseGrantResponse { header, id, ttl, error: String::new() }))
+    Ok(EncodedResponse::of(&pb::LeaseGrantResponse { header, id, ttl, error: String::new() }))
 }
 
-pub async fn revoke(call: Call, request: pb::LeaseRevokeRequest) -> Result<Reply, Status> {
+pub async fn revoke(
+    call: Call,
+    request: pb::LeaseRevokeRequest,
+) -> Result<EncodedResponse, Status> {
     let command = Command::LeaseRevoke { id: request.id, limit: 0 };
     let (_response, revision) = call.propose(command).await?;
-    let header = Some(header::at(&call.edge.context, revision));
-    Ok(Reply::of(&pb::LeaseRevokeResponse { header }))
+    let header = Some(header::at(&call.worker.context, revision));
+    Ok(EncodedResponse::of(&pb::LeaseRevokeResponse { header }))
 }
 
 /// For a lease that has ended the answer is a time to live of 0, and the stream continues.
@@ -55,12 +58,12 @@ pub async fn revoke(call: Call, request: pb::LeaseRevokeRequest) -> Result<Reply
 pub async fn keep_alive(
     call: Call,
     requests: Messages<pb::LeaseKeepAliveRequest>,
-) -> Result<Replies, Status> {
-    let (needs_leader, edge) = (call.needs_leader(), call.edge);
-    let context = Arc::clone(&edge.context);
+) -> Result<ResponseStream, Status> {
+    let (needs_leader, worker) = (call.needs_leader(), call.worker);
+    let context = Arc::clone(&worker.context);
     let answers = requests.then(move |request| {
-        let edge = Arc::clone(&edge);
-        async move { renew(&edge, request?.id).await }
+        let worker = Arc::clone(&worker);
+        async move { renew(&worker, request?.id).await }
     });
     let dismissal = tokio_stream::once(()).then(move |()| {
         let context = Arc::clone(&context);
@@ -71,27 +74,27 @@ pub async fn keep_alive(
     Ok(Box::pin(answers.merge(dismissal).map_while(identity)))
 }
 
-async fn renew(edge: &Edge, id: i64) -> Result<Reply, Status> {
+async fn renew(worker: &Worker, id: i64) -> Result<EncodedResponse, Status> {
     // Made first, so that its revision is not newer than the renewal.
-    let header = Some(header::now(&edge.context));
-    let renewed = leases::ask(edge, id, true).await?;
+    let header = Some(header::now(&worker.context));
+    let renewed = leases::ask(worker, id, true).await?;
     if renewed.is_some() {
-        edge.context.metrics.leases_renewed.inc();
+        worker.context.telemetry.metrics.leases_renewed.inc();
     }
     // A time to live of 0 tells the client that the lease has ended.
     let ttl = renewed.map_or(0, |(ttl, _)| ttl);
-    Ok(Reply::of(&pb::LeaseKeepAliveResponse { header, id, ttl }))
+    Ok(EncodedResponse::of(&pb::LeaseKeepAliveResponse { header, id, ttl }))
 }
 
 /// For a lease that does not exist the answer is a time to live of −1.
 pub async fn time_to_live(
     call: Call,
     request: pb::LeaseTimeToLiveRequest,
-) -> Result<Reply, Status> {
+) -> Result<EncodedResponse, Status> {
     call.linearize().await?;
-    let context = &call.edge.context;
+    let context = &call.worker.context;
     let id = request.id;
-    let found = leases::ask(&call.edge, id, false).await?;
+    let found = leases::ask(&call.worker, id, false).await?;
     let header = Some(header::now(context));
     let Some((granted_ttl, ttl)) = found else {
         let gone = pb::LeaseTimeToLiveResponse {
@@ -100,23 +103,28 @@ pub async fn time_to_live(
             ttl: -1,
             ..pb::LeaseTimeToLiveResponse::default()
         };
-        return Ok(Reply::of(&gone));
+        return Ok(EncodedResponse::of(&gone));
     };
     let keys = Vec::new();
-    let reply = Reply::of(&pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys });
+    let response =
+        EncodedResponse::of(&pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys });
     if !request.keys {
-        return Ok(reply);
+        return Ok(response);
     }
-    let is_short = lease_keys::are_few(&context.reader, id).map_err(|it| status::fault(&it))?;
-    let reader = context.reader.clone();
-    let memory = context.answers.share(&call.record.connection.client);
-    let read = move || Ok(lease_keys::append(reply, reader, id, memory)?);
-    context.lines.lists.read_here_if(is_short, call.record.deadline, read).await
+    let is_short =
+        lease_keys::are_few(&context.replica.reader, id).map_err(|it| status::fault(&it))?;
+    let reader = context.replica.reader.clone();
+    let memory = context.admission.response_memory.share(&call.record.connection.client);
+    let read = move || Ok(lease_keys::append(response, reader, id, memory)?);
+    context.admission.read_pools.lists.read_here_if(is_short, call.record.deadline, read).await
 }
 
-pub async fn leases(call: Call, _request: pb::LeaseLeasesRequest) -> Result<Reply, Status> {
-    let ids = call.edge.context.leases.by_deadline();
+pub async fn leases(
+    call: Call,
+    _request: pb::LeaseLeasesRequest,
+) -> Result<EncodedResponse, Status> {
+    let ids = call.worker.context.replica.leases.by_deadline();
     let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();
-    let header = Some(header::now(&call.edge.context));
-    Ok(Reply::of(&pb::LeaseLeasesResponse { header, leases }))
+    let header = Some(header::now(&call.worker.context));
+    Ok(EncodedResponse::of(&pb::LeaseLeasesResponse { header, leases }))
 }

@@ -13,7 +13,7 @@ use tonic::Status;
 use super::builder::UNCOUNTED_BYTES;
 use crate::api::limits::Share;
 use crate::api::status;
-use crate::api::wire::response::{LATER_PART_BYTES, Later, Reply};
+use crate::api::wire::response::{EncodedResponse, LATER_PART_BYTES, Later};
 use crate::domain::Fault;
 use crate::domain::kv::key::successor;
 use crate::replica::Reader;
@@ -47,13 +47,13 @@ pub(super) fn are_few(reader: &Reader, lease: i64) -> Result<bool, Fault> {
     Ok(len <= FEW_BYTES)
 }
 
-/// Adds the keys of a lease to `reply`. May wait for the disk.
+/// Adds the keys of a lease to `response`. May wait for the disk.
 pub(super) fn append(
-    reply: Reply,
+    response: EncodedResponse,
     reader: Reader,
     lease: i64,
     mut memory: Share,
-) -> Result<Reply, Fault> {
+) -> Result<EncodedResponse, Fault> {
     let (mut all, mut longest, mut fits) = (Digest::default(), 0, true);
     let (mut held, mut part) = (Vec::new(), BytesMut::new());
     reader.lease_keys(lease, Bytes::new(), |key| {
@@ -72,12 +72,17 @@ pub(super) fn append(
     })?;
     if fits {
         held.push(part.freeze());
-        return Ok(Reply { body: held.remove(0), rest: held, memory: Some(memory), ..reply });
+        return Ok(EncodedResponse {
+            body: held.remove(0),
+            rest: held,
+            memory: Some(memory),
+            ..response
+        });
     }
     let len = all.len;
     let mut parts = Parts { reader, lease, from: Bytes::new(), sent: Digest::default(), all };
     let later = Later { len, longest, next: Box::new(move || parts.read()) };
-    Ok(Reply { later: Some(later), memory: Some(memory.another()), ..reply })
+    Ok(EncodedResponse { later: Some(later), memory: Some(memory.another()), ..response })
 }
 
 /// The second read of the keys.
@@ -101,8 +106,8 @@ impl Parts {
             self.sent.add(key);
             field::encode(KEYS_FIELD, key, &mut part);
             last = key.clone();
-            let has_room = part.len() < LATER_PART_BYTES && self.sent.len < self.all.len;
-            if has_room { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            let has_space = part.len() < LATER_PART_BYTES && self.sent.len < self.all.len;
+            if has_space { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
         read.map_err(|fault| status::fault(&fault))?;
         if part.is_empty() || self.sent.len >= self.all.len && self.sent != self.all {

@@ -7,54 +7,54 @@ use tonic::Status;
 use super::convert;
 use super::convert::WireAlarm;
 use crate::api::leader::members;
-use crate::api::wire::response::Reply;
+use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
 use crate::api::worker::header;
-use crate::api::worker::state::Edge;
+use crate::api::worker::state::Worker;
 use crate::api::{status, version};
 use crate::domain::Command;
 use crate::domain::alarm::{Alarm, AlarmCause, AlarmKind, Alarms};
 use crate::domain::effects::Response;
 use crate::replica::{Role, Unfit};
 
-pub async fn status(call: Call, _request: pb::StatusRequest) -> Result<Reply, Status> {
-    let context = &call.edge.context;
-    let board = &context.board;
+pub async fn status(call: Call, _request: pb::StatusRequest) -> Result<EncodedResponse, Status> {
+    let context = &call.worker.context;
+    let status = &context.replica.status;
     let mut errors = Vec::new();
     // While its disk hangs, a leader does not learn that another member leads.
-    let is_stale = board.role() == Role::Leader && board.unfit() == Some(Unfit::DiskHangs);
-    let leader = if is_stale { 0 } else { board.leader() };
+    let is_stale = status.role() == Role::Leader && status.unfit() == Some(Unfit::DiskHangs);
+    let leader = if is_stale { 0 } else { status.leader() };
     if leader == 0 {
         errors.push(status::NO_LEADER.text.to_owned());
     }
-    errors.extend(board.unfit().map(|why| format!("metastore: {why}")));
-    for alarm in board.alarms() {
+    errors.extend(status.unfit().map(|why| format!("metastore: {why}")));
+    for alarm in status.alarms() {
         let kind = match alarm.kind {
             AlarmKind::NoSpace => "NOSPACE",
             AlarmKind::Corrupt => "CORRUPT",
         };
         errors.push(format!("memberID:{} alarm:{kind} ", alarm.member));
     }
-    let bytes = board.size_bytes();
-    Ok(Reply::of(&pb::StatusResponse {
+    let bytes = status.size_bytes();
+    Ok(EncodedResponse::of(&pb::StatusResponse {
         header: Some(header::now(context)),
         version: version::SERVER.to_owned(),
         db_size: bytes,
         leader,
-        raft_index: board.commit_index(),
-        raft_term: board.term(),
-        raft_applied_index: board.applied_index(),
+        raft_index: status.commit_index(),
+        raft_term: status.term(),
+        raft_applied_index: status.applied_index(),
         errors,
         db_size_in_use: bytes,
-        is_learner: board.role() == Role::Learner,
+        is_learner: status.role() == Role::Learner,
         storage_version: version::STORAGE.to_owned(),
-        db_size_quota: board.quota_bytes().max(0),
+        db_size_quota: status.quota_bytes().max(0),
         downgrade_info: Some(pb::DowngradeInfo::default()),
     }))
 }
 
-pub async fn alarm(call: Call, request: pb::AlarmRequest) -> Result<Reply, Status> {
-    let edge = &call.edge;
+pub async fn alarm(call: Call, request: pb::AlarmRequest) -> Result<EncodedResponse, Status> {
+    let worker = &call.worker;
     let kind = convert::alarm_kind(request.alarm);
     let member = request.member_id;
     let cause = AlarmCause::Operator;
@@ -62,7 +62,7 @@ pub async fn alarm(call: Call, request: pb::AlarmRequest) -> Result<Reply, Statu
         (Ok(AlarmAction::Get), kind) => {
             // etcdctl clears the alarms that it finds here.
             call.linearize().await?;
-            listed(edge, kind)
+            listed(worker, kind)
         }
         (Ok(AlarmAction::Activate), WireAlarm::One(kind)) => {
             propose(&call, Command::RaiseAlarm { member, kind, cause }).await?
@@ -73,14 +73,14 @@ pub async fn alarm(call: Call, request: pb::AlarmRequest) -> Result<Reply, Statu
         // As in etcd, an unknown action or alarm does nothing.
         _ => Vec::new(),
     };
-    Ok(Reply::of(&pb::AlarmResponse {
-        header: Some(header::now(&edge.context)),
+    Ok(EncodedResponse::of(&pb::AlarmResponse {
+        header: Some(header::now(&worker.context)),
         alarms: alarms.into_iter().map(convert::alarm).collect(),
     }))
 }
 
-fn listed(edge: &Edge, kind: WireAlarm) -> Vec<Alarm> {
-    let mut alarms = Alarms::new(edge.context.board.alarms()).listed();
+fn listed(worker: &Worker, kind: WireAlarm) -> Vec<Alarm> {
+    let mut alarms = Alarms::new(worker.context.replica.status.alarms()).listed();
     if let WireAlarm::One(kind) = kind {
         alarms.retain(|alarm| alarm.kind == kind);
     }
@@ -95,42 +95,53 @@ async fn propose(call: &Call, command: Command) -> Result<Vec<Alarm>, Status> {
 }
 
 /// Makes another member the leader. Only the present leader can do this.
-pub async fn move_leader(call: Call, request: pb::MoveLeaderRequest) -> Result<Reply, Status> {
-    let context = &call.edge.context;
-    if context.board.role() != Role::Leader {
+pub async fn move_leader(
+    call: Call,
+    request: pb::MoveLeaderRequest,
+) -> Result<EncodedResponse, Status> {
+    let context = &call.worker.context;
+    if context.replica.status.role() != Role::Leader {
         return Err(status::NOT_LEADER.into());
     }
     let to = request.target_id;
-    let members = context.board.members();
+    let members = context.replica.status.members();
     if !members.iter().any(|member| member.id == to && !member.is_learner) {
         return Err(status::BAD_TRANSFEREE.into());
     }
     if to != context.identity.member_id {
         members::transfer(context, to).await?;
     }
-    Ok(Reply::of(&pb::MoveLeaderResponse { header: Some(header::now(context)) }))
+    Ok(EncodedResponse::of(&pb::MoveLeaderResponse { header: Some(header::now(context)) }))
 }
 
 /// There is nothing to defragment: RocksDB frees space by itself.
-pub async fn defragment(_call: Call, _request: pb::DefragmentRequest) -> Result<Reply, Status> {
-    Ok(Reply::of(&pb::DefragmentResponse { header: None }))
+pub async fn defragment(
+    _call: Call,
+    _request: pb::DefragmentRequest,
+) -> Result<EncodedResponse, Status> {
+    Ok(EncodedResponse::of(&pb::DefragmentResponse { header: None }))
 }
 
-pub async fn hash(call: Call, _request: pb::HashRequest) -> Result<Reply, Status> {
-    let context = &call.edge.context;
-    let reader = context.reader.clone();
-    let hashing = context.lines.hashes.read(call.record.deadline, move || reader.hash_kv(0));
+pub async fn hash(call: Call, _request: pb::HashRequest) -> Result<EncodedResponse, Status> {
+    let context = &call.worker.context;
+    let reader = context.replica.reader.clone();
+    let hashing =
+        context.admission.read_pools.hashes.read(call.record.deadline, move || reader.hash_kv(0));
     let (hashed, revision) = hashing.await?;
     let header = Some(header::at(context, revision));
-    Ok(Reply::of(&pb::HashResponse { header, hash: hashed.hash }))
+    Ok(EncodedResponse::of(&pb::HashResponse { header, hash: hashed.hash }))
 }
 
-pub async fn hash_kv(call: Call, request: pb::HashKvRequest) -> Result<Reply, Status> {
-    let context = &call.edge.context;
-    let (reader, revision) = (context.reader.clone(), request.revision);
-    let hashing = context.lines.hashes.read(call.record.deadline, move || reader.hash_kv(revision));
+pub async fn hash_kv(call: Call, request: pb::HashKvRequest) -> Result<EncodedResponse, Status> {
+    let context = &call.worker.context;
+    let (reader, revision) = (context.replica.reader.clone(), request.revision);
+    let hashing = context
+        .admission
+        .read_pools
+        .hashes
+        .read(call.record.deadline, move || reader.hash_kv(revision));
     let (hashed, revision) = hashing.await?;
-    Ok(Reply::of(&pb::HashKvResponse {
+    Ok(EncodedResponse::of(&pb::HashKvResponse {
         header: Some(header::at(context, revision)),
         hash: hashed.hash,
         compact_revision: hashed.compacted,

@@ -14,14 +14,14 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::builder::Draft;
+use super::builder::ResponseBuilder;
 use super::convert::RANGE_KVS_TAG;
 use super::responses;
 use super::{check, convert};
 use crate::api::limits::{Client, Share};
 use crate::api::status;
-use crate::api::wire::response::{COUNTED_MAX, Reply};
-use crate::api::wire::response_body::Replies;
+use crate::api::wire::response::{COUNTED_MAX, EncodedResponse};
+use crate::api::wire::response_body::ResponseStream;
 use crate::api::worker::call::Call;
 use crate::api::worker::context::Context;
 use crate::api::worker::header;
@@ -34,7 +34,7 @@ const QUEUE: usize = 1;
 /// Field 1 of `RangeStreamResponse`, a message.
 const RANGE_RESPONSE_TAG: u8 = (1 << 3) | 2;
 
-pub async fn range_stream(call: Call, request: pb::RangeRequest) -> Result<Replies, Status> {
+pub async fn range_stream(call: Call, request: pb::RangeRequest) -> Result<ResponseStream, Status> {
     check::range(&request)?;
     if !request.serializable {
         call.linearize().await?;
@@ -48,10 +48,10 @@ pub async fn range_stream(call: Call, request: pb::RangeRequest) -> Result<Repli
     if query.is_filtered() {
         return Err(Status::unimplemented("RangeStream does not support revision filters"));
     }
-    let rows = call.edge.context.reader.list(query);
+    let rows = call.worker.context.replica.reader.list(query);
     let (sender, receiver) = mpsc::channel(QUEUE);
     let client = Arc::clone(&call.record.connection.client);
-    tokio::spawn(stream(Arc::clone(&call.edge.context), client, rows, sender));
+    tokio::spawn(stream(Arc::clone(&call.worker.context), client, rows, sender));
     Ok(Box::pin(ReceiverStream::new(receiver)))
 }
 
@@ -60,12 +60,12 @@ async fn stream(
     context: Arc<Context>,
     client: Arc<Client>,
     mut rows: Listing,
-    sender: mpsc::Sender<Result<Reply, Status>>,
+    sender: mpsc::Sender<Result<EncodedResponse, Status>>,
 ) {
     // Reserving fails when the client has cancelled the call.
     while let Ok(place) = sender.reserve().await {
         let (reading, mut left) = (Arc::clone(&context), rows);
-        let mut memory = context.answers.share(&client);
+        let mut memory = context.admission.response_memory.share(&client);
         let needed = context.settings().limits.max_request_bytes.min(COUNTED_MAX);
         let got = tokio::select! {
             got = memory.wait_for(needed) => got,
@@ -75,14 +75,14 @@ async fn stream(
             return place.send(Err(status::overloaded()));
         }
         let read = on_pool(move || {
-            let reply = message(&reading, memory, &mut left)?;
-            Ok((reply, left))
+            let response = message(&reading, memory, &mut left)?;
+            Ok((response, left))
         });
         match read.await {
-            Ok((reply, left)) => {
+            Ok((response, left)) => {
                 let is_last = !left.has_more();
                 rows = left;
-                place.send(Ok(reply));
+                place.send(Ok(response));
                 if is_last {
                     return;
                 }
@@ -92,15 +92,19 @@ async fn stream(
     }
 }
 
-fn message(context: &Context, memory: Share, rows: &mut Listing) -> Result<Reply, Unreadable> {
+fn message(
+    context: &Context,
+    memory: Share,
+    rows: &mut Listing,
+) -> Result<EncodedResponse, Unreadable> {
     let target = context.settings().limits.max_request_bytes;
-    let mut draft = Draft::new(memory);
-    draft.message(RANGE_RESPONSE_TAG, |draft| {
-        draft.some_rows(RANGE_KVS_TAG, rows, |_, bytes| bytes >= target)?;
+    let mut builder = ResponseBuilder::new(memory);
+    builder.message(RANGE_RESPONSE_TAG, |builder| {
+        builder.some_rows(RANGE_KVS_TAG, rows, |_, bytes| bytes >= target)?;
         if rows.has_more() {
             return Ok(());
         }
-        responses::range(draft, rows, |newest| header::at(context, newest))
+        responses::range(builder, rows, |newest| header::at(context, newest))
     })?;
-    Ok(draft.into_reply())
+    Ok(builder.into_response())
 }

@@ -3,10 +3,10 @@
 
 use metastore_proto::etcdserverpb as pb;
 
-use super::builder::Draft;
+use super::builder::ResponseBuilder;
 use super::convert::{DELETED_KVS_TAG, RANGE_KVS_TAG, REPLACED_KV_TAG};
 use crate::domain::KeyValue;
-use crate::domain::effects::{Deleted, OperationAnswer, OperationResponse, TxnResponse};
+use crate::domain::effects::{Deleted, OperationOutcome, OperationResponse, TxnResponse};
 use crate::replica::{Kept, Listing, Reader, Unreadable};
 
 /// Field 3 of `TxnResponse`, a message.
@@ -20,13 +20,13 @@ const TXN_TAG: u8 = (4 << 3) | 2;
 /// Adds the remaining rows of a range, then its other fields. `header` makes the header from the
 /// revision that was the newest at the first read.
 pub fn range(
-    draft: &mut Draft,
+    builder: &mut ResponseBuilder,
     rows: &mut Listing,
     header: impl FnOnce(i64) -> pb::ResponseHeader,
 ) -> Result<(), Unreadable> {
-    draft.rows(RANGE_KVS_TAG, rows)?;
+    builder.rows(RANGE_KVS_TAG, rows)?;
     let (summary, newest) = rows.summary()?;
-    draft.put(&pb::RangeResponse {
+    builder.put(&pb::RangeResponse {
         header: Some(header(newest)),
         kvs: Vec::new(),
         more: summary.more,
@@ -37,72 +37,72 @@ pub fn range(
 
 /// The response to a put. `kept` keeps the replaced version readable; it was made before the put.
 pub fn put(
-    draft: &mut Draft,
+    builder: &mut ResponseBuilder,
     (reader, kept): (&Reader, &Kept),
     previous: Option<KeyValue>,
     header: pb::ResponseHeader,
 ) -> Result<(), Unreadable> {
-    draft.put(&pb::PutResponse { header: Some(header), prev_kv: None });
+    builder.put(&pb::PutResponse { header: Some(header), prev_kv: None });
     match previous {
-        Some(previous) => draft.rows(REPLACED_KV_TAG, &mut reader.replaced(previous, kept)),
+        Some(previous) => builder.rows(REPLACED_KV_TAG, &mut reader.replaced(previous, kept)),
         None => Ok(()),
     }
 }
 
 /// The response to a delete. `kept` keeps the deleted rows readable; it was made before the delete.
 pub fn deleted(
-    draft: &mut Draft,
+    builder: &mut ResponseBuilder,
     (reader, kept): (&Reader, &Kept),
     deleted: Deleted,
     header: pb::ResponseHeader,
 ) -> Result<(), Unreadable> {
-    draft.put(&pb::DeleteRangeResponse {
+    builder.put(&pb::DeleteRangeResponse {
         header: Some(header),
         deleted: deleted.count,
         prev_kvs: Vec::new(),
     });
-    draft.rows(DELETED_KVS_TAG, &mut reader.removed(deleted, kept))
+    builder.rows(DELETED_KVS_TAG, &mut reader.removed(deleted, kept))
 }
 
 /// The response to a transaction. `kept` keeps replaced and deleted rows readable; it was made before the
 /// transaction.
 pub fn txn(
-    draft: &mut Draft,
+    builder: &mut ResponseBuilder,
     rows: (&Reader, &Kept),
     response: TxnResponse,
     header: pb::ResponseHeader,
 ) -> Result<(), Unreadable> {
     let TxnResponse { succeeded, results } = response;
-    draft.put(&pb::TxnResponse { header: Some(header), succeeded, responses: Vec::new() });
+    builder.put(&pb::TxnResponse { header: Some(header), succeeded, responses: Vec::new() });
     for answer in results {
-        draft.message(RESPONSES_TAG, |draft| operation(draft, rows, answer))?;
+        builder.message(RESPONSES_TAG, |builder| operation(builder, rows, answer))?;
     }
     Ok(())
 }
 
 /// The response to one operation of a transaction. Its header has only the revision.
 fn operation(
-    draft: &mut Draft,
+    builder: &mut ResponseBuilder,
     rows: (&Reader, &Kept),
-    answer: OperationAnswer,
+    answer: OperationOutcome,
 ) -> Result<(), Unreadable> {
     let (reader, kept) = rows;
     let header = pb::ResponseHeader { revision: answer.revision, ..Default::default() };
     match answer.response {
         OperationResponse::Range(at) => {
             let mut found = reader.list_at(at, kept);
-            draft.message(RANGE_TAG, |draft| range(draft, &mut found, |_newest| header))
+            builder.message(RANGE_TAG, |builder| range(builder, &mut found, |_newest| header))
         }
         OperationResponse::Put { previous } => {
-            draft.message(PUT_TAG, |draft| put(draft, rows, previous, header))
+            builder.message(PUT_TAG, |builder| put(builder, rows, previous, header))
         }
         OperationResponse::DeleteRange(it) => {
-            draft.message(DELETE_TAG, |draft| deleted(draft, rows, it, header))
+            builder.message(DELETE_TAG, |builder| deleted(builder, rows, it, header))
         }
         OperationResponse::Txn(nested) => {
             // As in etcd, the header of a nested transaction has no revision either.
             let header = pb::ResponseHeader::default();
-            draft.message(TXN_TAG, |draft| txn(draft, rows, nested, header))
+            builder.message(TXN_TAG, |builder| txn(builder, rows, nested, header))
         }
     }
 }

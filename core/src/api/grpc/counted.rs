@@ -17,7 +17,7 @@ use tonic::{Code, Status};
 use crate::api::telemetry::record::{CallRecord, Stage};
 use crate::api::telemetry::traces;
 use crate::api::worker::call::Call;
-use crate::api::worker::state::Edge;
+use crate::api::worker::state::Worker;
 
 /// A client that cancels a call within this time before the deadline does so because of the
 /// deadline. The client's timer started earlier than core's, by the time that the request took to
@@ -27,7 +27,7 @@ const EARLY: Duration = Duration::from_millis(20);
 /// A call that has started. It counts as handled when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Counted {
-    edge: Arc<Edge>,
+    worker: Arc<Worker>,
     record: Arc<CallRecord>,
     since: Option<Instant>,
     /// Stays `Cancelled` when the client gives up before the end.
@@ -36,13 +36,13 @@ pub(crate) struct Counted {
 
 impl Counted {
     pub(crate) fn start(call: &Call) -> Self {
-        let (edge, record) = (Arc::clone(&call.edge), Arc::clone(&call.record));
+        let (worker, record) = (Arc::clone(&call.worker), Arc::clone(&call.record));
         let since = record.rpc.started(&call.metadata.headers);
         record.connection.call_started();
         if record.rpc.rpc.is_finite() {
-            edge.finite_calls.fetch_add(1, Ordering::Relaxed);
+            worker.finite_calls.fetch_add(1, Ordering::Relaxed);
         }
-        Self { edge, record, since, code: Code::Cancelled }
+        Self { worker, record, since, code: Code::Cancelled }
     }
 
     /// A response that is only an error ends the call here. Every other one ends it with its last byte.
@@ -60,7 +60,7 @@ impl Drop for Counted {
             Code::Cancelled => cancelled(self.record.deadline),
             code => code,
         };
-        let Self { edge, record, .. } = self;
+        let Self { worker, record, .. } = self;
         match code {
             Code::Cancelled | Code::DeadlineExceeded => record.abandon(),
             // For a stream, the stage `Answered` ends with the last byte.
@@ -71,8 +71,8 @@ impl Drop for Counted {
         traces::log(record, code);
         record.connection.call_ended();
         if record.rpc.rpc.is_finite() {
-            edge.finite_calls.fetch_sub(1, Ordering::Relaxed);
-            edge.context.ended(record, code);
+            worker.finite_calls.fetch_sub(1, Ordering::Relaxed);
+            worker.context.ended(record, code);
         }
     }
 }

@@ -19,8 +19,8 @@ use crate::api::limits::{Connection, READING_TXN};
 use crate::api::status::{self, StaticStatus};
 use crate::api::telemetry::rpc_metrics::RpcMetrics;
 use crate::api::wire::framing::Framing;
-use crate::api::wire::partial_requests::Place;
-use crate::api::worker::state::Edge;
+use crate::api::wire::partial_requests::Permit;
+use crate::api::worker::state::Worker;
 
 /// A call may be answered before all of its body has arrived. The rest is then read and thrown away:
 /// frames for a stream that the server has forgotten count as misuse in HTTP/2, and after a thousand of
@@ -35,18 +35,18 @@ pub struct RequestBody {
 
 /// The part of the body that has not arrived yet.
 struct Rest {
-    edge: Arc<Edge>,
+    worker: Arc<Worker>,
     connection: Arc<Connection>,
     incoming: Incoming,
     /// Taken while the call waits for more bytes.
-    place: Option<Place>,
+    permit: Option<Permit>,
 }
 
 impl RequestBody {
-    pub fn new(edge: &Arc<Edge>, connection: &Arc<Connection>, incoming: Incoming) -> Self {
-        let framing = Framing::new(edge.context.max_message_bytes());
+    pub fn new(worker: &Arc<Worker>, connection: &Arc<Connection>, incoming: Incoming) -> Self {
+        let framing = Framing::new(worker.context.max_message_bytes());
         let connection = Arc::clone(connection);
-        let rest = Rest { edge: Arc::clone(edge), connection, incoming, place: None };
+        let rest = Rest { worker: Arc::clone(worker), connection, incoming, permit: None };
         Self { framing, rest: Some(rest), is_due: false }
     }
 
@@ -61,7 +61,7 @@ impl RequestBody {
         loop {
             if let Some(message) = self.framing.take_message()? {
                 if let Some(rest) = &mut self.rest {
-                    rest.place = None;
+                    rest.permit = None;
                 }
                 return Poll::Ready(Some(Ok(message)));
             }
@@ -71,7 +71,11 @@ impl RequestBody {
                 Some(Ok(bytes)) => self.framing.push(&bytes),
                 Some(Err(refused)) => {
                     if refused != status::CANCELLED {
-                        rest.edge.context.abuse.log(rest.connection.address, refused.text);
+                        rest.worker
+                            .context
+                            .telemetry
+                            .abuse
+                            .log(rest.connection.address, refused.text);
                     }
                     return Poll::Ready(Some(Err(refused.into())));
                 }
@@ -105,20 +109,20 @@ impl Rest {
     ) -> Poll<Option<Result<Bytes, StaticStatus>>> {
         let Poll::Ready(frame) = Pin::new(&mut self.incoming).poll_frame(cx) else {
             let Some(held) = due else { return Poll::Pending };
-            let context = &self.edge.context;
-            let place = self
-                .place
-                .get_or_insert_with(|| context.arrivals.place(context.max_message_bytes()));
-            return place.poll_refused(held, cx).map(|reason| Some(Err(reason)));
+            let context = &self.worker.context;
+            let permit = self.permit.get_or_insert_with(|| {
+                context.admission.partial_requests.permit(context.max_message_bytes())
+            });
+            return permit.poll_refused(held, cx).map(|reason| Some(Err(reason)));
         };
         let Some(frame) = frame else { return Poll::Ready(None) };
         let Ok(frame) = frame else { return Poll::Ready(Some(Err(status::CANCELLED))) };
         // Nothing follows trailers.
         let Ok(bytes) = frame.into_data() else { return Poll::Ready(None) };
-        self.edge.context.metrics.received_bytes.inc_by(bytes.len() as u64);
+        self.worker.context.telemetry.metrics.received_bytes.inc_by(bytes.len() as u64);
         self.connection.carried(bytes.len());
-        if let Some(place) = &mut self.place {
-            place.renew();
+        if let Some(permit) = &mut self.permit {
+            permit.renew();
         }
         Poll::Ready(Some(Ok(bytes)))
     }
@@ -127,7 +131,7 @@ impl Rest {
     fn discard(mut self) {
         // There is no runtime when the member stops.
         let Ok(runtime) = Handle::try_current() else { return };
-        self.place = None;
+        self.permit = None;
         let mut reading = poll_fn(move |cx| {
             while let Some(Ok(_unwanted)) = ready!(self.poll(cx, Some(0))) {}
             Poll::Ready(())

@@ -10,11 +10,11 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::request_body::{FromWire, Messages, RequestBody};
-use crate::api::limits::{Asked, Turn};
+use crate::api::limits::{Admission, Asked};
 use crate::api::status;
 use crate::api::telemetry::record::{CallRecord, Stage};
-use crate::api::wire::response::Reply;
-use crate::api::wire::response_body::{Replies, ReplyBody, StreamBody};
+use crate::api::wire::response::EncodedResponse;
+use crate::api::wire::response_body::{ResponseBody, ResponseStream, StreamBody};
 use crate::api::worker::call::Call;
 use crate::clock;
 
@@ -25,14 +25,14 @@ pub async fn unary<M, F, W>(call: Call, body: RequestBody, handler: F) -> Respon
 where
     M: FromWire,
     F: Fn(Call, M) -> W + Send,
-    W: Future<Output = Result<Reply, Status>> + Send + 'static,
+    W: Future<Output = Result<EncodedResponse, Status>> + Send + 'static,
 {
     let record = Arc::clone(&call.record);
     let answered = async {
         let (message, turn) = only_message(&call, body).await?;
-        let reply = handler(call, message).await?;
-        sent(&record, &turn, reply.len());
-        ReplyBody::of(reply)
+        let response = handler(call, message).await?;
+        sent(&record, &turn, response.len());
+        ResponseBody::of(response)
     };
     let answered = answered.await;
     record.pass(Stage::Answered);
@@ -44,13 +44,13 @@ pub async fn server_stream<M, F, W>(call: Call, body: RequestBody, handler: F) -
 where
     M: FromWire,
     F: Fn(Call, M) -> W + Send,
-    W: Future<Output = Result<Replies, Status>> + Send + 'static,
+    W: Future<Output = Result<ResponseStream, Status>> + Send + 'static,
 {
     let record = Arc::clone(&call.record);
     let answered = async {
         let (message, turn) = only_message(&call, body).await?;
-        let replies = handler(call, message).await?;
-        Ok(StreamBody::new(replies, Box::new(move |bytes| sent(&record, &turn, bytes))))
+        let responses = handler(call, message).await?;
+        Ok(StreamBody::new(responses, Box::new(move |bytes| sent(&record, &turn, bytes))))
     };
     answered.await.map_or_else(Status::into_http, |body| served(Body::new(body)))
 }
@@ -60,23 +60,23 @@ pub async fn streams<M, F, W>(call: Call, body: RequestBody, handler: F) -> Resp
 where
     M: FromWire,
     F: Fn(Call, Messages<M>) -> W + Send,
-    W: Future<Output = Result<Replies, Status>> + Send + 'static,
+    W: Future<Output = Result<ResponseStream, Status>> + Send + 'static,
 {
     let record = Arc::clone(&call.record);
     let answered = async {
         is_uncompressed(&call)?;
         let rpc = call.record.rpc;
-        let replies = handler(call, Messages::of(body, rpc)).await?;
+        let responses = handler(call, Messages::of(body, rpc)).await?;
         // Rate limits must not slow down a watch or keep-alive stream, so its bytes are not
         // charged.
-        let turn = Turn::default();
-        Ok(StreamBody::new(replies, Box::new(move |bytes| sent(&record, &turn, bytes))))
+        let turn = Admission::default();
+        Ok(StreamBody::new(responses, Box::new(move |bytes| sent(&record, &turn, bytes))))
     };
     answered.await.map_or_else(Status::into_http, |body| served(Body::new(body)))
 }
 
 /// Counts a message that goes out: in the metrics, for the client, and against its limits.
-fn sent(record: &CallRecord, turn: &Turn, bytes: usize) {
+fn sent(record: &CallRecord, turn: &Admission, bytes: usize) {
     record.rpc.sent(bytes);
     record.connection.carried(bytes);
     record.answer_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
@@ -92,7 +92,10 @@ fn served(body: Body) -> Response<Body> {
 
 /// Reads the request, waits for the rate limits, and only then decodes it: a decoded message takes
 /// more memory.
-async fn only_message<M: FromWire>(call: &Call, body: RequestBody) -> Result<(M, Turn), Status> {
+async fn only_message<M: FromWire>(
+    call: &Call,
+    body: RequestBody,
+) -> Result<(M, Admission), Status> {
     is_uncompressed(call)?;
     let bytes = body.only_message().await?;
     let (record, received_us) = (&call.record, clock::monotonic_us());
@@ -102,7 +105,8 @@ async fn only_message<M: FromWire>(call: &Call, body: RequestBody) -> Result<(M,
     let client = &record.connection.client;
     let asked = Asked { client, bytes: bytes.len(), deadline: record.deadline, received_us };
     let row = || M::row(&bytes, record.rpc);
-    let turn = call.edge.context.rates.turn(asked, row, || record.pass(Stage::Admitted)).await;
+    let turn =
+        call.worker.context.admission.rates.turn(asked, row, || record.pass(Stage::Admitted)).await;
     let turn = turn.map_err(status::too_many)?;
     Ok((M::from_wire(bytes)?, turn))
 }

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Status;
 
 use crate::api::status;
-use crate::api::worker::state::Edge;
+use crate::api::worker::state::Worker;
 use crate::clock;
 use crate::domain::Command;
 use crate::domain::lease::expiry::Checkpointed;
@@ -18,18 +18,18 @@ const RETRY: Duration = Duration::from_millis(50);
 
 /// The granted and the remaining seconds of a lease; `None`: there is no such lease. With `renew`,
 /// the lease gets its full time again.
-pub async fn ask(edge: &Edge, id: i64, renew: bool) -> Result<Option<(i64, i64)>, Status> {
-    let context = &edge.context;
+pub async fn ask(worker: &Worker, id: i64, renew: bool) -> Result<Option<(i64, i64)>, Status> {
+    let context = &worker.context;
     let until = Instant::now() + context.request_timeout();
     loop {
-        if context.leases.may_renew(clock::monotonic_ms()) {
-            let asked = ask_here(edge, id, renew).await;
+        if context.replica.leases.may_renew(clock::monotonic_ms()) {
+            let asked = ask_here(worker, id, renew).await;
             // If this member has lost the lead meanwhile, the new leader is asked below.
-            if asked.is_ok() || context.leases.may_renew(clock::monotonic_ms()) {
+            if asked.is_ok() || context.replica.leases.may_renew(clock::monotonic_ms()) {
                 return asked;
             }
         }
-        if let Some(mut leader) = context.peers.client(context.board.leader()) {
+        if let Some(mut leader) = context.peers.client(context.replica.status.leader()) {
             // A leader that has vanished does not answer, and soon there is another one.
             let limit = until.min(Instant::now() + context.settings().raft.election_timeout);
             let asked = timeout_at(limit, leader.lease(LeaseRequest { id, renew })).await;
@@ -46,20 +46,24 @@ pub async fn ask(edge: &Edge, id: i64, renew: bool) -> Result<Option<(i64, i64)>
 }
 
 /// Answers from the leases of this member, which must lead.
-pub async fn ask_here(edge: &Edge, id: i64, renew: bool) -> Result<Option<(i64, i64)>, Status> {
-    if let Some(found) = renew_or_read(edge, id, renew).await? {
+pub async fn ask_here(worker: &Worker, id: i64, renew: bool) -> Result<Option<(i64, i64)>, Status> {
+    if let Some(found) = renew_or_read(worker, id, renew).await? {
         return Ok(Some(found));
     }
     // The grant may be applied at another member, and not here yet.
-    edge.linearize().await?;
-    if !edge.context.leases.may_renew(clock::monotonic_ms()) {
+    worker.linearize().await?;
+    if !worker.context.replica.leases.may_renew(clock::monotonic_ms()) {
         return Err(status::NO_LEADER.into());
     }
-    renew_or_read(edge, id, renew).await
+    renew_or_read(worker, id, renew).await
 }
 
-async fn renew_or_read(edge: &Edge, id: i64, renew: bool) -> Result<Option<(i64, i64)>, Status> {
-    let leases = &edge.context.leases;
+async fn renew_or_read(
+    worker: &Worker,
+    id: i64,
+    renew: bool,
+) -> Result<Option<(i64, i64)>, Status> {
+    let leases = &worker.context.replica.leases;
     if !renew {
         return Ok(leases.time_to_live(id, clock::monotonic_ms()));
     }
@@ -67,7 +71,7 @@ async fn renew_or_read(edge: &Edge, id: i64, renew: bool) -> Result<Option<(i64,
         match leases.renew(id, clock::monotonic_ms()) {
             Ok(renewed) => return Ok(renewed.map(|ttl| (ttl, ttl))),
             Err(Checkpointed) => {
-                edge.propose(None, Command::LeaseCheckpoint(vec![(id, 0)])).await?;
+                worker.propose(None, Command::LeaseCheckpoint(vec![(id, 0)])).await?;
                 if !leases.may_renew(clock::monotonic_ms()) {
                     return Err(status::NO_LEADER.into());
                 }

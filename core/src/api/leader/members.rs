@@ -13,9 +13,9 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Status};
 
 use crate::api::status;
-use crate::api::transport::{ANSWER_TIMEOUT, answered, meet};
+use crate::api::transport::{RESPONSE_TIMEOUT, answered, meet};
 use crate::api::worker::context::Context;
-use crate::api::worker::state::Edge;
+use crate::api::worker::state::Worker;
 use crate::domain::Command;
 use crate::domain::cluster::admission::{Admitted, Applicant, Refusal, Request};
 use crate::replica::{Follower, Input, Role};
@@ -28,8 +28,11 @@ const URLS_MAX: usize = 4;
 const ID_BIT: u64 = 1 << 63;
 
 /// Asks the leader, whichever member that is.
-pub async fn change(edge: &Edge, mut request: MembersRequest) -> Result<MembersResponse, Status> {
-    let context = &edge.context;
+pub async fn change(
+    worker: &Worker,
+    mut request: MembersRequest,
+) -> Result<MembersResponse, Status> {
+    let context = &worker.context;
     if matches!(request.kind(), Kind::Add | Kind::Join) && request.id == 0 {
         // The id is chosen before the retries, so that they add only one member.
         request.id = rand::random::<u64>() | ID_BIT;
@@ -42,9 +45,9 @@ pub async fn change(edge: &Edge, mut request: MembersRequest) -> Result<MembersR
         {
             return Ok(MembersResponse { is_needed: true, ..answer(context, id) });
         }
-        let asked = if context.board.role() == Role::Leader {
-            change_as_leader(edge, request.clone()).await
-        } else if let Some(mut leader) = context.peers.client(context.board.leader()) {
+        let asked = if context.replica.status.role() == Role::Leader {
+            change_as_leader(worker, request.clone()).await
+        } else if let Some(mut leader) = context.peers.client(context.replica.status.leader()) {
             let asked = timeout_at(until, leader.members(request.clone())).await;
             asked.map_or_else(
                 |_late| Err(status::TIMED_OUT.into()),
@@ -87,10 +90,10 @@ fn may_pass_on_retry(refused: &Status) -> bool {
 
 /// Makes the change. This member must lead.
 pub async fn change_as_leader(
-    edge: &Edge,
+    worker: &Worker,
     request: MembersRequest,
 ) -> Result<MembersResponse, Status> {
-    let context = &edge.context;
+    let context = &worker.context;
     let is_present = request.kind() == Kind::Join && admit(context, &request).await?.replaces;
     if is_present {
         check_present(&request).await?;
@@ -110,7 +113,7 @@ pub async fn change_as_leader(
         );
     }
     for change in changes {
-        edge.propose(None, Command::ChangeMember(change)).await?;
+        worker.propose(None, Command::ChangeMember(change)).await?;
     }
     Ok(answer(context, id))
 }
@@ -128,8 +131,10 @@ async fn admit(context: &Context, request: &MembersRequest) -> Result<Admitted, 
     // The board has the followers' progress of the last tick, and a learner may have caught up since.
     let until = Instant::now() + 2 * context.settings().raft.heartbeat_interval;
     loop {
-        let roster =
-            context.board.roster(context.identity.member_id, |id| context.is_connected(id));
+        let roster = context
+            .replica
+            .status
+            .roster(context.identity.member_id, |id| context.is_connected(id));
         match roster.ok_or(status::NOT_LEADER)?.admit(asked.clone()) {
             Err(Refusal::LearnerBehind) if Instant::now() < until => sleep(RETRY).await,
             Err(refusal) => {
@@ -145,7 +150,7 @@ async fn admit(context: &Context, request: &MembersRequest) -> Result<Admitted, 
 }
 
 fn applicant(request: &MembersRequest) -> Applicant {
-    Applicant { id: request.id, peer_urls: request.peer_urls.clone(), volume: request.volume }
+    Applicant { id: request.id, peer_urls: request.peer_urls.clone(), incarnation: request.volume }
 }
 
 fn refused(refusal: Refusal, request: &MembersRequest) -> Status {
@@ -167,7 +172,7 @@ fn refused(refusal: Refusal, request: &MembersRequest) -> Status {
 
 fn answer(context: &Context, id: u64) -> MembersResponse {
     let own = context.identity.member_id;
-    let members = context.board.members();
+    let members = context.replica.status.members();
     let listed = members.iter().find(|member| member.id == own).map(|member| &member.peer_urls);
     // The list of members may still have the old URLs of this member, so its settings come first.
     let mut leader_urls = context.settings().member.advertise_peer_urls.clone();
@@ -177,16 +182,20 @@ fn answer(context: &Context, id: u64) -> MembersResponse {
 
 /// The id of the announced voter whose place the applicant gets without a leader, if enough voters confirm that.
 async fn fill_vacancy(context: &Context, applicant: &Applicant) -> Option<u64> {
-    let vacancy =
-        context.board.vacancy().filter(|it| it.is_for(applicant, &context.board.members()))?;
+    let vacancy = context
+        .replica
+        .status
+        .vacancy()
+        .filter(|it| it.is_for(applicant, &context.replica.status.members()))?;
     let mut asked = JoinSet::new();
     let others = vacancy.voters.iter().filter(|id| **id != vacancy.id);
     for mut voter in others.filter_map(|id| context.peers.client(*id)) {
-        asked.spawn(
-            async move { answered(ANSWER_TIMEOUT, voter.meet(Introduction::default())).await },
-        );
+        asked.spawn(async move {
+            answered(RESPONSE_TIMEOUT, voter.meet(Introduction::default())).await
+        });
     }
-    let mut log_ends = BTreeMap::from([(context.identity.member_id, context.board.log_end())]);
+    let mut log_ends =
+        BTreeMap::from([(context.identity.member_id, context.replica.status.log_end())]);
     while !vacancy.is_confirmed(&log_ends) {
         // Earlier releases say neither their id nor the end of their log.
         if let Ok(Ok(answer)) = asked.join_next().await? {
@@ -198,7 +207,7 @@ async fn fill_vacancy(context: &Context, applicant: &Applicant) -> Option<u64> {
 
 /// Makes the voter that has most entries the leader.
 pub async fn hand_over(context: &Context) -> Result<(), Status> {
-    let followers = context.board.followers();
+    let followers = context.replica.status.followers();
     let can_lead = |it: &&Follower| it.votes && context.is_connected(it.id);
     let next = followers.iter().filter(can_lead).max_by_key(|it| it.matched);
     transfer(context, next.ok_or(status::UNHEALTHY)?.id).await
@@ -207,8 +216,8 @@ pub async fn hand_over(context: &Context) -> Result<(), Status> {
 /// Asks a member to lead, and waits until it does.
 pub async fn transfer(context: &Context, to: u64) -> Result<(), Status> {
     let until = Instant::now() + context.settings().raft.election_timeout;
-    context.inbox.put(Input::Transfer { to }).map_err(status::unavailable)?;
-    while context.board.leader() != to {
+    context.replica.inbox.put(Input::Transfer { to }).map_err(status::unavailable)?;
+    while context.replica.status.leader() != to {
         if Instant::now() > until {
             return Err(status::TRANSFER_TOO_LONG.into());
         }

@@ -19,9 +19,9 @@ pub struct TooMany {
 /// An admitted call. Holds the rules about bytes to which its answer is charged: the enforced
 /// rules, then the trial rules.
 #[derive(Debug, Default)]
-pub struct Turn(pub(super) [Option<Arc<[Arc<Rate>]>>; 2]);
+pub struct Admission(pub(super) [Option<Arc<[Arc<Rate>]>>; 2]);
 
-impl Turn {
+impl Admission {
     /// Charges bytes of the answer.
     pub fn charge(&self, client: &Client, bytes: usize) {
         for rates in self.0.iter().flatten() {

@@ -66,8 +66,8 @@ pub struct Client {
     /// Calls that were refused because the client asks too often.
     pub refused: AtomicU64,
     /// The places that this client holds in the queue to consensus, and how many of its calls wait
-    /// for a place ([`super::Places`]).
-    pub places: AtomicUsize,
+    /// for a place ([`super::Permits`]).
+    pub permits: AtomicUsize,
     pub in_line: AtomicUsize,
     held: [AtomicUsize; 3],
     /// Held by the one answer of this client that may ask for memory. Other answers queue for it.
@@ -102,7 +102,7 @@ impl Client {
             gone_seconds: AtomicU64::new(0),
             waiting: AtomicUsize::new(0),
             refused: AtomicU64::new(0),
-            places: AtomicUsize::new(0),
+            permits: AtomicUsize::new(0),
             in_line: AtomicUsize::new(0),
             held: Default::default(),
             turn: tokio::sync::Mutex::default(),

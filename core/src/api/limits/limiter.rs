@@ -342,8 +342,8 @@ mod tests {
         Rate::new(settings.rates.limits.into_iter().next().unwrap())
     }
 
-    fn take(rate: &Rate, number: usize, now: Duration, patience: Duration) -> Option<Duration> {
-        rate.take(number, now, &mut |wait| wait <= patience).ok()
+    fn take(rate: &Rate, number: usize, now: Duration, max_wait: Duration) -> Option<Duration> {
+        rate.take(number, now, &mut |wait| wait <= max_wait).ok()
     }
 
     #[test]

@@ -20,10 +20,10 @@ mod permits;
 mod rates;
 mod rules;
 
-pub use admission::{Reservation, TooMany, Turn};
+pub use admission::{Admission, Reservation, TooMany};
 pub use budget::{Budget, Share};
 pub use busiest::{Busiest, ClientUse};
 pub use clients::{Address, Client, Clients, Connection, Held};
-pub use permits::{Place, Places};
+pub use permits::{Permit, Permits};
 pub use rates::{Asked, Rates};
 pub use rules::{READING_TXN, RuleUse};

@@ -22,18 +22,18 @@ use super::clients::Client;
 use crate::replica::inbox::{BYTES_MAX, INPUTS_MAX};
 
 /// Places in the queue: one for each command that fits.
-const PLACES: usize = INPUTS_MAX;
+const PERMITS: usize = INPUTS_MAX;
 /// The most places of one client. More writes in one group commit would not raise the throughput.
-const CLIENT_MAX: usize = PLACES / 5;
+const CLIENT_MAX: usize = PERMITS / 5;
 /// A large command takes one more place for each part of this size. So all commands together never exceed the bytes
 /// of the queue.
-const BYTES_OF_PLACE: usize = BYTES_MAX as usize / PLACES;
+const PERMIT_BYTES: usize = BYTES_MAX as usize / PERMITS;
 /// The most lines that are checked when a place becomes free.
 const LOOKS_MAX: usize = 8;
 
 /// The places that are taken, and the calls that wait for one.
 #[derive(Debug, Default)]
-pub struct Places {
+pub struct Permits {
     taken: AtomicUsize,
     /// Calls in all lines.
     waiting: AtomicUsize,
@@ -43,7 +43,7 @@ pub struct Places {
     /// Calls that got a place in this second.
     served: AtomicUsize,
     /// A call got its place without waiting in this second, so the store could have served more.
-    had_room: AtomicBool,
+    had_space: AtomicBool,
     /// The calls that the store serves in a second; 0: not known.
     pace: AtomicUsize,
     lines: Mutex<VecDeque<Line>>,
@@ -59,7 +59,7 @@ struct Line {
 }
 
 /// Calls in their order, with the number of places that each needs.
-type Calls = VecDeque<(usize, oneshot::Sender<Place>)>;
+type Calls = VecDeque<(usize, oneshot::Sender<Permit>)>;
 
 impl Line {
     fn new(client: &Arc<Client>) -> Self {
@@ -94,30 +94,30 @@ impl Line {
 
 /// The places of one command. They are free again when this is dropped.
 #[derive(Debug)]
-pub struct Place {
-    places: Arc<Places>,
+pub struct Permit {
+    permits: Arc<Permits>,
     client: Arc<Client>,
     count: usize,
 }
 
-impl Places {
+impl Permits {
     /// Takes a place for a command that has this number of bytes, if the client may have one now. A call does not
     /// overtake the waiting calls of its client.
-    pub fn take(self: &Arc<Self>, client: &Arc<Client>, bytes: usize) -> Option<Place> {
+    pub fn take(self: &Arc<Self>, client: &Arc<Client>, bytes: usize) -> Option<Permit> {
         let is_next = client.in_line.load(Ordering::Relaxed) == 0;
         is_next.then(|| self.take_urgent(client, bytes)).flatten()
     }
 
     /// Like [`Self::take`], but an urgent call may overtake the waiting calls of its client.
-    pub fn take_urgent(self: &Arc<Self>, client: &Arc<Client>, bytes: usize) -> Option<Place> {
+    pub fn take_urgent(self: &Arc<Self>, client: &Arc<Client>, bytes: usize) -> Option<Permit> {
         if self.is_kept.load(Ordering::Relaxed) {
             return None;
         }
-        let place = self.try_take(client, count(bytes))?;
+        let permit = self.try_take(client, count(bytes))?;
         if self.waiting.load(Ordering::Relaxed) == 0 {
-            self.had_room.store(true, Ordering::Relaxed);
+            self.had_space.store(true, Ordering::Relaxed);
         }
-        Some(place)
+        Some(permit)
     }
 
     /// Waits for a place. A call that would wait too long is refused at once.
@@ -125,16 +125,16 @@ impl Places {
         self: &Arc<Self>,
         client: &Arc<Client>,
         bytes: usize,
-        patience: Duration,
-    ) -> Result<Place, TooMany> {
+        max_wait: Duration,
+    ) -> Result<Permit, TooMany> {
         let expected = self.expected(client);
-        if expected > patience {
+        if expected > max_wait {
             client.refused.fetch_add(1, Ordering::Relaxed);
-            return Err(TooMany { again_after: expected - patience });
+            return Err(TooMany { again_after: expected - max_wait });
         }
-        self.stand_in_line(client, bytes, false, patience).await.ok_or_else(|| {
+        self.stand_in_line(client, bytes, false, max_wait).await.ok_or_else(|| {
             client.refused.fetch_add(1, Ordering::Relaxed);
-            TooMany { again_after: patience }
+            TooMany { again_after: max_wait }
         })
     }
 
@@ -144,22 +144,22 @@ impl Places {
         client: &Arc<Client>,
         bytes: usize,
         is_urgent: bool,
-        patience: Duration,
-    ) -> Option<Place> {
-        let (sender, place) = oneshot::channel();
+        max_wait: Duration,
+    ) -> Option<Permit> {
+        let (sender, permit) = oneshot::channel();
         let _waiting = Waiting::in_line(client);
         self.add(client, is_urgent, (count(bytes), sender));
         // A place may have become free before the call stood in line.
         self.hand_out();
-        timeout(patience, place).await.ok().and_then(Result::ok)
+        timeout(max_wait, permit).await.ok().and_then(Result::ok)
     }
 
     /// Measures how many calls the store serves per second. After a second with spare capacity, the
     /// throughput counts as unknown. To be called each second.
     pub fn count_second(&self) {
         let served = self.served.swap(0, Ordering::Relaxed);
-        let had_room = self.had_room.swap(false, Ordering::Relaxed);
-        self.pace.store(if had_room { 0 } else { served }, Ordering::Relaxed);
+        let had_space = self.had_space.swap(false, Ordering::Relaxed);
+        self.pace.store(if had_space { 0 } else { served }, Ordering::Relaxed);
     }
 
     /// How long a call will probably wait. A call that gives up after a second of waiting has only cost
@@ -177,27 +177,27 @@ impl Places {
         }
     }
 
-    fn hold(self: &Arc<Self>, client: &Arc<Client>, count: usize) -> Place {
+    fn hold(self: &Arc<Self>, client: &Arc<Client>, count: usize) -> Permit {
         self.taken.fetch_add(count, Ordering::Relaxed);
-        client.places.fetch_add(count, Ordering::Relaxed);
-        Place { places: Arc::clone(self), client: Arc::clone(client), count }
+        client.permits.fetch_add(count, Ordering::Relaxed);
+        Permit { permits: Arc::clone(self), client: Arc::clone(client), count }
     }
 
-    fn try_take(self: &Arc<Self>, client: &Arc<Client>, count: usize) -> Option<Place> {
-        let place = self.hold(client, count);
+    fn try_take(self: &Arc<Self>, client: &Arc<Client>, count: usize) -> Option<Permit> {
+        let permit = self.hold(client, count);
         let (taken, held) =
-            (self.taken.load(Ordering::Relaxed), client.places.load(Ordering::Relaxed));
+            (self.taken.load(Ordering::Relaxed), client.permits.load(Ordering::Relaxed));
         // A command may be so large that it fits only into an empty queue.
-        let fits = held <= PLACES.saturating_sub(taken).min(CLIENT_MAX) || taken == count;
+        let fits = held <= PERMITS.saturating_sub(taken).min(CLIENT_MAX) || taken == count;
         if fits {
             self.served.fetch_add(1, Ordering::Relaxed);
-            return Some(place);
+            return Some(permit);
         }
-        place.undo();
+        permit.undo();
         None
     }
 
-    fn add(&self, client: &Arc<Client>, is_urgent: bool, call: (usize, oneshot::Sender<Place>)) {
+    fn add(&self, client: &Arc<Client>, is_urgent: bool, call: (usize, oneshot::Sender<Permit>)) {
         let mut lines = self.lines.lock();
         self.waiting.fetch_add(1, Ordering::Relaxed);
         let known = lines.iter().position(|line| Arc::ptr_eq(&line.client, client));
@@ -224,13 +224,13 @@ impl Places {
             let Some(mut line) = lines.pop_front() else { break };
             self.waiting.fetch_sub(line.skip_gone(), Ordering::Relaxed);
             let Some(count) = line.first().front().map(|(count, _)| *count) else { continue };
-            if let Some(place) = self.try_take(&line.client, count) {
+            if let Some(permit) = self.try_take(&line.client, count) {
                 if let Some((_, call)) = line.first().pop_front() {
                     self.waiting.fetch_sub(1, Ordering::Relaxed);
                     // The call may have given up a moment ago.
-                    unwanted.extend(call.send(place).err());
+                    unwanted.extend(call.send(permit).err());
                 }
-            } else if line.client.places.load(Ordering::Relaxed) == 0 {
+            } else if line.client.permits.load(Ordering::Relaxed) == 0 {
                 lines.push_front(line);
                 is_kept = true;
                 break;
@@ -247,10 +247,10 @@ impl Places {
 }
 
 fn count(bytes: usize) -> usize {
-    1 + bytes / BYTES_OF_PLACE
+    1 + bytes / PERMIT_BYTES
 }
 
-impl Place {
+impl Permit {
     /// Frees the places without handing them to waiting calls.
     fn undo(mut self) {
         self.free();
@@ -258,16 +258,16 @@ impl Place {
 
     fn free(&mut self) {
         let count = std::mem::take(&mut self.count);
-        self.places.taken.fetch_sub(count, Ordering::Relaxed);
-        self.client.places.fetch_sub(count, Ordering::Relaxed);
+        self.permits.taken.fetch_sub(count, Ordering::Relaxed);
+        self.client.permits.fetch_sub(count, Ordering::Relaxed);
     }
 }
 
-impl Drop for Place {
+impl Drop for Permit {
     fn drop(&mut self) {
         if self.count > 0 {
             self.free();
-            self.places.hand_out();
+            self.permits.hand_out();
         }
     }
 }
@@ -288,34 +288,34 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_client_that_comes_later_finds_room() {
-        let (clients, places) = (Clients::default(), Arc::new(Places::default()));
+        let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
         let [greedy, modest] = [1, 2].map(|last| client(&clients, last));
         let mut held = Vec::new();
-        while let Some(place) = places.take(&greedy, 0) {
-            held.push(place);
+        while let Some(permit) = permits.take(&greedy, 0) {
+            held.push(permit);
         }
         assert_eq!(held.len(), CLIENT_MAX);
-        assert!(places.take(&modest, 1 << 20).is_some());
-        let waiting = places.wait(&greedy, 0, SECOND);
+        assert!(permits.take(&modest, 1 << 20).is_some());
+        let waiting = permits.wait(&greedy, 0, SECOND);
         let freed = async { drop(held.pop()) };
         assert!(tokio::join!(waiting, freed).0.is_ok(), "a place has become free");
         drop(held);
-        assert!(places.take(&greedy, 1 << 30).is_some(), "nothing else is in the queue");
+        assert!(permits.take(&greedy, 1 << 30).is_some(), "nothing else is in the queue");
     }
 
     #[tokio::test(start_paused = true)]
     async fn places_that_become_free_go_to_all_clients_in_turn() {
-        let (clients, places) = (Clients::default(), Arc::new(Places::default()));
-        let full = places.hold(&client(&clients, 9), PLACES);
+        let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
+        let full = permits.hold(&client(&clients, 9), PERMITS);
         let [one, other] = [1, 2].map(|last| client(&clients, last));
         let served = Arc::new(Mutex::new(Vec::new()));
         let calls = [&one, &one, &one, &other].map(|client| {
-            let (places, client, served) =
-                (Arc::clone(&places), Arc::clone(client), Arc::clone(&served));
+            let (permits, client, served) =
+                (Arc::clone(&permits), Arc::clone(client), Arc::clone(&served));
             tokio::spawn(async move {
-                let place = places.wait(&client, 0, SECOND).await.unwrap();
+                let permit = permits.wait(&client, 0, SECOND).await.unwrap();
                 served.lock().push(client.address.to_string());
-                place
+                permit
             })
         });
         tokio::time::sleep(SECOND / 2).await;
@@ -324,39 +324,39 @@ mod tests {
             drop(call.await.unwrap());
         }
         assert_eq!(served.lock()[..2], ["10.0.0.1", "10.0.0.2"]);
-        assert_eq!(places.taken.load(Ordering::Relaxed), 0);
+        assert_eq!(permits.taken.load(Ordering::Relaxed), 0);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_large_command_gets_its_places_beside_many_small_ones() {
-        let (clients, places) = (Clients::default(), Arc::new(Places::default()));
+        let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
         let [busy, large] = [1, 2].map(|last| client(&clients, last));
-        let mut held: VecDeque<_> = (0..100).filter_map(|_| places.take(&busy, 0)).collect();
+        let mut held: VecDeque<_> = (0..100).filter_map(|_| permits.take(&busy, 0)).collect();
         let waiting = {
-            let places = Arc::clone(&places);
+            let permits = Arc::clone(&permits);
             tokio::spawn(
-                async move { places.wait(&large, BYTES_MAX as usize, SECOND).await.is_ok() },
+                async move { permits.wait(&large, BYTES_MAX as usize, SECOND).await.is_ok() },
             )
         };
         // The queue is never empty while the busy client gets a place for each that it gives back.
         while !waiting.is_finished() {
             tokio::time::sleep(SECOND / 1000).await;
-            held.extend(places.take(&busy, 0));
+            held.extend(permits.take(&busy, 0));
             held.pop_front();
         }
         assert!(waiting.await.unwrap());
-        assert!(places.take(&busy, 0).is_some(), "nothing is kept any more");
+        assert!(permits.take(&busy, 0).is_some(), "nothing is kept any more");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_client_is_not_refused_because_others_have_long_lines() {
-        let (clients, places) = (Clients::default(), Arc::new(Places::default()));
+        let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
         let [greedy, modest, other] = [1, 2, 3].map(|last| client(&clients, last));
-        places.pace.store(1, Ordering::Relaxed);
-        let full = places.hold(&other, PLACES);
-        let wait = |client: &Arc<Client>, patience| {
-            let (places, client) = (Arc::clone(&places), Arc::clone(client));
-            tokio::spawn(async move { places.wait(&client, 0, patience).await.is_ok() })
+        permits.pace.store(1, Ordering::Relaxed);
+        let full = permits.hold(&other, PERMITS);
+        let wait = |client: &Arc<Client>, max_wait| {
+            let (permits, client) = (Arc::clone(&permits), Arc::clone(client));
+            tokio::spawn(async move { permits.wait(&client, 0, max_wait).await.is_ok() })
         };
         let patient: Vec<_> = (0..100).map(|_| wait(&greedy, 200 * SECOND)).collect();
         tokio::time::sleep(SECOND).await;
@@ -371,24 +371,24 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn urgent_calls_keep_to_the_places_of_their_client() {
-        let (clients, places) = (Clients::default(), Arc::new(Places::default()));
+        let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
         let [greedy, modest] = [1, 2].map(|last| client(&clients, last));
-        let held: Vec<_> = std::iter::from_fn(|| places.take_urgent(&greedy, 0)).collect();
+        let held: Vec<_> = std::iter::from_fn(|| permits.take_urgent(&greedy, 0)).collect();
         assert_eq!(held.len(), CLIENT_MAX);
-        assert!(places.stand_in_line(&greedy, 0, true, SECOND).await.is_none());
+        assert!(permits.stand_in_line(&greedy, 0, true, SECOND).await.is_none());
         assert_eq!(greedy.refused.load(Ordering::Relaxed), 0);
-        assert!(places.take(&modest, 0).is_some());
+        assert!(permits.take(&modest, 0).is_some());
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_urgent_call_goes_before_the_waiting_writes_of_its_client() {
-        let (clients, places) = (Clients::default(), Arc::new(Places::default()));
+        let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
         let client = client(&clients, 1);
-        let mut held: Vec<_> = std::iter::from_fn(|| places.take(&client, 0)).collect();
+        let mut held: Vec<_> = std::iter::from_fn(|| permits.take(&client, 0)).collect();
         let wait = |is_urgent| {
-            let (places, client) = (Arc::clone(&places), Arc::clone(&client));
+            let (permits, client) = (Arc::clone(&permits), Arc::clone(&client));
             tokio::spawn(async move {
-                places.stand_in_line(&client, 0, is_urgent, 10 * SECOND).await.expect("a place")
+                permits.stand_in_line(&client, 0, is_urgent, 10 * SECOND).await.expect("a place")
             })
         };
         let writes: Vec<_> = (0..100).map(|_| wait(false)).collect();
@@ -397,53 +397,53 @@ mod tests {
         let urgent = wait(true);
         tokio::time::sleep(SECOND).await;
         held.pop();
-        let _place = urgent.await.unwrap();
+        let _permit = urgent.await.unwrap();
         assert!(!writes.iter().any(tokio::task::JoinHandle::is_finished));
     }
 
     #[tokio::test(start_paused = true)]
     async fn calls_that_give_up_behind_a_patient_one_are_removed() {
-        let (clients, places) = (Clients::default(), Arc::new(Places::default()));
+        let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
         let client = client(&clients, 1);
-        let _full = places.hold(&client, PLACES);
+        let _full = permits.hold(&client, PERMITS);
         let hasty = async {
             for _ in 0..100 {
-                assert!(places.stand_in_line(&client, 0, false, SECOND).await.is_none());
+                assert!(permits.stand_in_line(&client, 0, false, SECOND).await.is_none());
             }
         };
         tokio::select! {
             biased;
-            _ = places.stand_in_line(&client, 0, false, 1000 * SECOND) => panic!("it is full"),
+            _ = permits.stand_in_line(&client, 0, false, 1000 * SECOND) => panic!("it is full"),
             () = hasty => {}
         }
-        assert!(places.waiting.load(Ordering::Relaxed) < 10);
+        assert!(permits.waiting.load(Ordering::Relaxed) < 10);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_call_that_gives_up_leaves_nothing_behind() {
-        let (clients, places) = (Clients::default(), Arc::new(Places::default()));
+        let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
         let client = client(&clients, 1);
-        let full = places.hold(&client, PLACES);
-        let late = places.wait(&client, 0, SECOND).await;
+        let full = permits.hold(&client, PERMITS);
+        let late = permits.wait(&client, 0, SECOND).await;
         assert_eq!(late.unwrap_err(), TooMany { again_after: SECOND });
         drop(full);
-        assert_eq!(places.taken.load(Ordering::Relaxed), 0);
-        assert!(places.take(&client, 0).is_some());
+        assert_eq!(permits.taken.load(Ordering::Relaxed), 0);
+        assert!(permits.take(&client, 0).is_some());
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_call_that_would_wait_too_long_is_refused_at_once() {
-        let (clients, places) = (Clients::default(), Arc::new(Places::default()));
+        let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
         let client = client(&clients, 1);
-        places.pace.store(1, Ordering::Relaxed);
-        let full = places.hold(&client, PLACES);
+        permits.pace.store(1, Ordering::Relaxed);
+        let full = permits.hold(&client, PERMITS);
         let waits = || {
-            let (places, client) = (Arc::clone(&places), Arc::clone(&client));
-            tokio::spawn(async move { places.wait(&client, 0, 3 * SECOND).await.is_ok() })
+            let (permits, client) = (Arc::clone(&permits), Arc::clone(&client));
+            tokio::spawn(async move { permits.wait(&client, 0, 3 * SECOND).await.is_ok() })
         };
         let patient = [waits(), waits()];
         tokio::time::sleep(SECOND / 2).await;
-        let refused = places.wait(&client, 0, SECOND).await.unwrap_err();
+        let refused = permits.wait(&client, 0, SECOND).await.unwrap_err();
         assert_eq!(refused.again_after, SECOND, "two calls wait, and one is served in a second");
         drop(full);
         for call in patient {
@@ -453,19 +453,19 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_second_in_which_calls_wait_shows_the_pace_of_the_store() {
-        let (clients, places) = (Clients::default(), Arc::new(Places::default()));
+        let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
         let client = client(&clients, 1);
         let pace = || {
-            places.count_second();
-            places.pace.load(Ordering::Relaxed)
+            permits.count_second();
+            permits.pace.load(Ordering::Relaxed)
         };
-        drop(places.take(&client, 0));
+        drop(permits.take(&client, 0));
         assert_eq!(pace(), 0, "a quiet second");
-        let mut held: Vec<_> = std::iter::from_fn(|| places.take(&client, 0)).collect();
+        let mut held: Vec<_> = std::iter::from_fn(|| permits.take(&client, 0)).collect();
         let waiting: Vec<_> = (0..100)
             .map(|_| {
-                let (places, client) = (Arc::clone(&places), Arc::clone(&client));
-                tokio::spawn(async move { places.wait(&client, 0, 9 * SECOND).await.is_ok() })
+                let (permits, client) = (Arc::clone(&permits), Arc::clone(&client));
+                tokio::spawn(async move { permits.wait(&client, 0, 9 * SECOND).await.is_ok() })
             })
             .collect();
         tokio::time::sleep(SECOND).await;

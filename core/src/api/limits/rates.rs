@@ -10,7 +10,7 @@ use arc_swap::ArcSwap;
 use metastore_proto::config::RateSettings;
 use tokio::time::{Instant, sleep_until};
 
-use super::admission::{Reservation, TooMany, Turn};
+use super::admission::{Admission, Reservation, TooMany};
 use super::budget::{Budget, Share};
 use super::clients::{Client, Clients, Connection, Held};
 use super::limiter;
@@ -69,8 +69,8 @@ impl Rates {
     }
 
     /// How long the settings let a call wait.
-    pub fn patience(&self) -> Duration {
-        self.rules.load().patience(Duration::ZERO, None)
+    pub fn max_wait(&self) -> Duration {
+        self.rules.load().max_wait(Duration::ZERO, None)
     }
 
     /// Waits until it is the call's turn. `row` finds the RPC in the table, or [`super::READING_TXN`]; it is called
@@ -80,7 +80,7 @@ impl Rates {
         asked: Asked<'_>,
         row: impl Fn() -> usize,
         delayed: impl FnOnce(),
-    ) -> Result<Turn, TooMany> {
+    ) -> Result<Admission, TooMany> {
         let Asked { client, bytes, deadline, received_us } = asked;
         let received = limiter::at(received_us);
         // Taken when a rule delays the call, and kept until its turn. Without memory the call must not wait.
@@ -91,7 +91,7 @@ impl Rates {
                 let rules = self.rules.load();
                 rules.decide(client, &row, bytes, now, |wait| {
                     let has_waited = now.saturating_sub(received);
-                    let is_patient = wait <= rules.patience(has_waited, deadline);
+                    let is_patient = wait <= rules.max_wait(has_waited, deadline);
                     if is_patient && memory.is_none() {
                         memory = self.waiting.take(client, bytes);
                     }
@@ -211,7 +211,7 @@ mod tests {
         (rates, client): &(Rates, Arc<Client>),
         method: &str,
         bytes: usize,
-    ) -> Result<Turn, TooMany> {
+    ) -> Result<Admission, TooMany> {
         let asked = Asked { client, bytes, deadline: None, received_us: clock::monotonic_us() };
         rates.turn(asked, || row(method), || ()).await
     }

@@ -8,7 +8,7 @@ use metastore_proto::config::{Limited, RateRule, RateSettings};
 use metastore_proto::rpcs::{Class, RPCS};
 use tokio::time::Instant;
 
-use super::admission::{Reservation, TooMany, Turn};
+use super::admission::{Admission, Reservation, TooMany};
 use super::clients::Client;
 use super::limiter::{Counts, Rate};
 
@@ -141,10 +141,10 @@ impl Rules {
 
     /// How much longer a call may wait: the configured wait minus `has_waited`, and not beyond the
     /// call's deadline.
-    pub(super) fn patience(&self, has_waited: Duration, deadline: Option<Instant>) -> Duration {
-        let patience = self.wait.saturating_sub(has_waited);
+    pub(super) fn max_wait(&self, has_waited: Duration, deadline: Option<Instant>) -> Duration {
+        let max_wait = self.wait.saturating_sub(has_waited);
         let left = |deadline: Instant| deadline.duration_since(Instant::now());
-        deadline.map_or(patience, |deadline| patience.min(left(deadline)))
+        deadline.map_or(max_wait, |deadline| max_wait.min(left(deadline)))
     }
 
     /// Admits, delays or refuses a call at the time `now`. Calls `row` only if there are rules, and
@@ -157,7 +157,7 @@ impl Rules {
         bytes: usize,
         now: Duration,
         mut may_wait: impl FnMut(Duration) -> bool,
-    ) -> Result<(Turn, Option<Reservation>), TooMany> {
+    ) -> Result<(Admission, Option<Reservation>), TooMany> {
         if self.rows.is_empty() || client.is_exempt.load(Ordering::Relaxed) {
             return Ok(Default::default());
         }
@@ -170,7 +170,7 @@ impl Rules {
             TooMany { again_after }
         })?;
         let of_trial = tried.ok().and_then(|_wait| trial.of_bytes.clone());
-        let turn = Turn([limits.of_bytes.clone(), of_trial]);
+        let turn = Admission([limits.of_bytes.clone(), of_trial]);
         for rate in turn.0.iter().flatten().flat_map(|rates| rates.iter()) {
             rate.charge_request(client.number, bytes);
         }

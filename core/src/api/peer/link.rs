@@ -10,7 +10,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::api::transport::delivery::Delivery;
-use crate::api::transport::dial::{ANSWER_TIMEOUT, answered, dial, with_cause};
+use crate::api::transport::dial::{RESPONSE_TIMEOUT, answered, dial, with_cause};
 use crate::api::transport::outbox::Frames;
 use crate::api::transport::peers::Peer;
 use crate::api::transport::protocol::{DUPLICATE, PROTOCOL, REMOVED};
@@ -41,11 +41,11 @@ pub async fn keep(context: Arc<Context>, peer: Arc<Peer>) {
         let has_worked = peer.is_linked() && !is_refused && since.elapsed() > PAUSE_MAX;
         peer.outbox.close();
         context.peers.unlinked();
-        context.metrics.peers.disconnected(peer.id);
-        let _stopping = context.inbox.put(Input::Unreachable { peer: peer.id });
+        context.telemetry.metrics.peers.disconnected(peer.id);
+        let _stopping = context.replica.inbox.put(Input::Unreachable { peer: peer.id });
         let why = ended.message().to_owned();
         if why.starts_with(REMOVED) && is_known(&context, peer.id, &url) {
-            context.board.show_removed();
+            context.replica.status.set_removed();
         }
         if why.starts_with(DUPLICATE) && is_known(&context, peer.id, &url) {
             // The first reason stays.
@@ -67,7 +67,7 @@ pub async fn keep(context: Arc<Context>, peer: Arc<Peer>) {
     }
     peer.outbox.close();
     if context.peers.get(peer.id).is_none() {
-        context.metrics.peers.forget(peer.id);
+        context.telemetry.metrics.peers.forget(peer.id);
     }
 }
 
@@ -79,7 +79,7 @@ fn is_current(context: &Context, peer: &Arc<Peer>) -> bool {
 /// not trusted.
 fn is_known(context: &Context, id: u64, url: &String) -> bool {
     let listed = &context.settings().member.cluster;
-    context.board.members().iter().any(|it| it.id == id && it.peer_urls.contains(url))
+    context.replica.status.members().iter().any(|it| it.id == id && it.peer_urls.contains(url))
         || listed.iter().any(|it| it.peer_urls.contains(url))
 }
 
@@ -88,7 +88,7 @@ async fn watch(context: &Context, peer: &Arc<Peer>) {
     while is_current(context, peer) {
         sleep(POLL_INTERVAL).await;
         if peer.outbox.take_dropped() {
-            let _stopping = context.inbox.put(Input::Unreachable { peer: peer.id });
+            let _stopping = context.replica.inbox.put(Input::Unreachable { peer: peer.id });
         }
     }
 }
@@ -100,9 +100,9 @@ async fn measure(context: &Context, peer: &Peer, mut client: PeersClient<Channel
     loop {
         sleep(MEASURE).await;
         let (sent, since) = (peer.outbox.sent(), Instant::now());
-        if let Ok(answer) = answered(ANSWER_TIMEOUT, client.meet(me.clone())).await {
+        if let Ok(answer) = answered(RESPONSE_TIMEOUT, client.meet(me.clone())).await {
             peer.answered(&answer);
-            context.metrics.peers.round_trip(peer.id, since.elapsed());
+            context.telemetry.metrics.peers.round_trip(peer.id, since.elapsed());
             delivery.answered(answer.frames_taken, sent.frames, Instant::now());
         }
         if !peer.outbox.is_open() || delivery.is_stalled(sent, Instant::now()) {
@@ -120,7 +120,7 @@ async fn talk(context: &Arc<Context>, peer: &Arc<Peer>, url: &str) -> Status {
         Err(why) => return Status::unavailable(why),
     };
     // A host that hangs still accepts connections.
-    let answer = match answered(ANSWER_TIMEOUT, client.meet(Introduction::default())).await {
+    let answer = match answered(RESPONSE_TIMEOUT, client.meet(Introduction::default())).await {
         Ok(answer) => answer,
         Err(status) => return status,
     };
@@ -139,10 +139,10 @@ async fn talk(context: &Arc<Context>, peer: &Arc<Peer>, url: &str) -> Status {
         to: peer.id,
         peer_urls: context.settings().member.advertise_peer_urls.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        boot: context.proposer.boot,
+        boot: context.replica.proposer.boot,
     };
-    let (inbox, id) = (Arc::clone(&context.inbox), peer.id);
-    let metrics = Arc::clone(&context.metrics);
+    let (inbox, id) = (Arc::clone(&context.replica.inbox), peer.id);
+    let metrics = Arc::clone(&context.telemetry.metrics);
     let frames = Frames {
         hello: Some(hello),
         outbox: Arc::clone(&peer.outbox),
@@ -151,7 +151,7 @@ async fn talk(context: &Arc<Context>, peer: &Arc<Peer>, url: &str) -> Status {
             metrics.peers.connected(id);
             let _stopping = inbox.put(Input::Connected { peer: id });
         }),
-        sent: context.metrics.peers.sent(id),
+        sent: context.telemetry.metrics.peers.sent(id),
     };
     tokio::select! {
         stalled = measure(context, peer, client.clone()) => stalled,

@@ -25,12 +25,12 @@ use tonic::{Request, Response, Status, Streaming};
 use super::snapshot::Transfers;
 use crate::api::leader::{leases, members};
 use crate::api::status;
-use crate::api::transport::dial::{ANSWER_TIMEOUT, answered};
+use crate::api::transport::dial::{RESPONSE_TIMEOUT, answered};
 use crate::api::transport::peers::{Peer, readable};
 use crate::api::transport::pending::Caller;
 use crate::api::transport::protocol::{DUPLICATE, PROTOCOL, REMOVED};
 use crate::api::worker::context::Context;
-use crate::api::worker::state::Edge;
+use crate::api::worker::state::Worker;
 use crate::clock;
 use crate::replica::inbox::packet_bytes;
 use crate::replica::{Input, Role};
@@ -42,7 +42,7 @@ const CROWDED: Duration = Duration::from_millis(1);
 /// longest wait for the caller's `Peer`.
 const SILENT: Duration = Duration::from_secs(1);
 /// A caller must send its greeting within this time.
-const GREETING: Duration = Duration::from_secs(5);
+const HANDSHAKE: Duration = Duration::from_secs(5);
 /// How often a call checks whether this member has the revision that is to be hashed.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -55,7 +55,7 @@ pub struct PeerService {
 struct Shared {
     introduction: Mutex<pb::Introduction>,
     /// Set once the data is open.
-    edge: OnceLock<Arc<Edge>>,
+    worker: OnceLock<Arc<Worker>>,
     /// The newest `Packets` call of each member. An older one ends.
     newest: Mutex<HashMap<u64, Inbound>>,
     transfers: Arc<Transfers>,
@@ -79,8 +79,8 @@ fn caller<T>(request: &Request<T>) -> Result<&Arc<Caller>, Status> {
 
 /// Refuses a connection without a greeting. Members make such calls on the connection of their
 /// packets. If that connection was lost, the error makes the caller retry.
-fn check_greeted<T>(request: &Request<T>) -> Result<(), Status> {
-    if caller(request)?.has_greeted() { Ok(()) } else { Err(status::NO_LEADER.into()) }
+fn check_handshake<T>(request: &Request<T>) -> Result<(), Status> {
+    if caller(request)?.has_handshake() { Ok(()) } else { Err(status::NO_LEADER.into()) }
 }
 
 impl PeerService {
@@ -90,21 +90,21 @@ impl PeerService {
     }
 
     /// The data is open: packets go to this member from now on.
-    pub fn connect(&self, edge: Arc<Edge>) {
-        self.shared.introduction.lock().cluster_id = edge.context.identity.cluster_id;
+    pub fn connect(&self, worker: Arc<Worker>) {
+        self.shared.introduction.lock().cluster_id = worker.context.identity.cluster_id;
         // It is called once.
-        drop(self.shared.edge.set(edge));
+        drop(self.shared.worker.set(worker));
     }
 
-    fn edge(&self) -> Result<&Arc<Edge>, Status> {
+    fn worker(&self) -> Result<&Arc<Worker>, Status> {
         let starting = || Status::unavailable("this member is starting");
-        self.shared.edge.get().ok_or_else(starting)
+        self.shared.worker.get().ok_or_else(starting)
     }
 
     /// Checks the greeting of a caller. Returns the id of the member that calls.
     async fn check(&self, hello: &pb::Hello) -> Result<u64, Status> {
         let pb::Hello { protocol, cluster_id, from, to, peer_urls, .. } = hello;
-        let context = &self.edge()?.context;
+        let context = &self.worker()?.context;
         if *protocol != PROTOCOL {
             return Err(Status::failed_precondition(format!(
                 "this member speaks version {PROTOCOL} of the protocol, not {protocol}; run the same version of \
@@ -126,7 +126,7 @@ impl PeerService {
         }
         self.check_member(*from)?;
         check_single(context, hello).await?;
-        let has_leader = context.board.leader() != 0 && !context.has_lost_leader();
+        let has_leader = context.replica.status.leader() != 0 && !context.has_lost_leader();
         if from != to && context.peers.meet(*from, peer_urls.clone(), has_leader) {
             Ok(*from)
         } else {
@@ -138,7 +138,7 @@ impl PeerService {
 
     /// Refuses only removed members. This member may not know yet that the caller was added.
     fn check_member(&self, id: u64) -> Result<(), Status> {
-        match self.edge()?.context.board.removed().contains(&id) {
+        match self.worker()?.context.replica.status.removed().contains(&id) {
             true => Err(Status::permission_denied(REMOVED)),
             false => Ok(()),
         }
@@ -152,8 +152,8 @@ impl PeerService {
         version: &Arc<String>,
         mut frames: Streaming<pb::Frame>,
     ) -> Result<(), Status> {
-        let context = &self.edge()?.context;
-        let received = context.metrics.peers.received(from);
+        let context = &self.worker()?.context;
+        let received = context.telemetry.metrics.peers.received(from);
         loop {
             // Records the version before any packet arrives: followers rarely send each other packets.
             if let Some(peer) = context.peers.get(from) {
@@ -190,16 +190,16 @@ impl PeerService {
     fn left(&self, from: u64, number: u64) {
         let mut newest = self.shared.newest.lock();
         if newest.get(&from).is_some_and(|it| it.number == number)
-            && let Some(edge) = self.shared.edge.get()
+            && let Some(worker) = self.shared.worker.get()
         {
             newest.remove(&from);
-            edge.context.peers.left(from);
+            worker.context.peers.left(from);
         }
     }
 
     /// Puts a packet into the queue of the consensus thread. The caller sends no more while that is full.
     async fn take(&self, from: u64, number: u64, packet: pb::Packet) -> Result<(), Status> {
-        let context = &self.edge()?.context;
+        let context = &self.worker()?.context;
         let peer = timeout(SILENT, peer_of(context, from)).await;
         let peer =
             peer.map_err(|_late| Status::unavailable("this member is busy; connect again"))?;
@@ -210,12 +210,12 @@ impl PeerService {
             ));
         }
         let stopping = |_refused| Status::unavailable("this member is stopping");
-        while context.inbox.has_many_packets() {
+        while context.replica.inbox.has_many_packets() {
             sleep(CROWDED).await;
             // The caller may have given up this connection.
             self.count(from, number, false)?;
         }
-        context.inbox.put(Input::Packet { from, packet }).map_err(stopping)
+        context.replica.inbox.put(Input::Packet { from, packet }).map_err(stopping)
     }
 }
 
@@ -229,7 +229,7 @@ async fn check_single(context: &Context, hello: &pb::Hello) -> Result<(), Status
     let (Some(peer), Some(mut client)) = (linked, context.peers.client(hello.from)) else {
         return Ok(());
     };
-    match answered(ANSWER_TIMEOUT, client.meet(pb::Introduction::default())).await {
+    match answered(RESPONSE_TIMEOUT, client.meet(pb::Introduction::default())).await {
         Ok(answer) if answer.member_id == hello.from && is_other(answer.boot) => {
             let (first, second) = (peer.urls.join(","), hello.peer_urls.join(","));
             tracing::error!(
@@ -259,21 +259,21 @@ async fn peer_of(context: &Context, id: u64) -> Arc<Peer> {
 /// Whether this member may send all its data to another one.
 fn check_sender(context: &Context, request: &pb::FilesRequest) -> Result<(), Status> {
     let &pb::FilesRequest { room_bytes, kept_bytes, from_any_member, .. } = request;
-    let (board, name) = (&context.board, &context.settings().member.name);
-    if board.integrity.is_damaged() || board.is_different() {
+    let (status, name) = (&context.replica.status, &context.settings().member.name);
+    if status.integrity.is_damaged() || status.is_different() {
         return Err(Status::unavailable(format!(
             "the files of {name} are damaged, and a sound member must send the data; the log of {name} says more"
         )));
     }
-    if board.integrity.is_check_requested() {
+    if status.integrity.is_check_requested() {
         return Err(Status::unavailable(format!("{name} verifies its files before it sends them")));
     }
     // Only the leader sends: a follower's rows may be stale or wrong. Without a leader any member
     // sends, because the election may need the caller's vote, and the caller needs rows to vote.
-    if board.role() != Role::Leader && board.leader() != 0 && !from_any_member {
+    if status.role() != Role::Leader && status.leader() != 0 && !from_any_member {
         return Err(status::NOT_LEADER.into());
     }
-    let needed = context.quota.physical_bytes().unsigned_abs();
+    let needed = context.replica.quota.physical_bytes().unsigned_abs();
     // A nearly full volume has no room at all, also not for the data of an empty store.
     if needed >= room_bytes {
         let [data, kept] = [needed, kept_bytes].map(|bytes| bytes.div_ceil(1 << 20));
@@ -285,8 +285,8 @@ fn check_sender(context: &Context, request: &pb::FilesRequest) -> Result<(), Sta
         )));
     }
     // A checkpoint flushes the rows in memory. On a full disk that flush would stop this member.
-    context.quota.make_room();
-    let (_bytes, is_enough) = context.board.room.left_for_deletes();
+    context.replica.quota.make_space();
+    let (_bytes, is_enough) = context.replica.status.space.left_for_deletes();
     if !is_enough {
         return Err(Status::unavailable("the disk of the leader is nearly full; free space on it"));
     }
@@ -295,8 +295,9 @@ fn check_sender(context: &Context, request: &pb::FilesRequest) -> Result<(), Sta
 
 /// The hash of all rows of this member at a revision.
 pub async fn hash_at(context: &Context, revision: i64) -> Result<pb::HashResponse, Status> {
-    let (reader, origin) = (context.reader.clone(), context.board.integrity.origin());
-    let hashing = context.lines.hashes.read(None, move || reader.hash_kv(revision));
+    let (reader, origin) =
+        (context.replica.reader.clone(), context.replica.status.integrity.origin());
+    let hashing = context.admission.read_pools.hashes.read(None, move || reader.hash_kv(revision));
     let (hashed, _) = hashing.await?;
     Ok(pb::HashResponse { revision, compacted: hashed.compacted, hash: hashed.hash, origin })
 }
@@ -309,14 +310,14 @@ impl Peers for PeerService {
         &self,
         request: Request<pb::MembersRequest>,
     ) -> Result<Response<pb::MembersResponse>, Status> {
-        let has_greeted = check_greeted(&request);
+        let has_handshake = check_handshake(&request);
         let request = request.into_inner();
         // A member that joins does not know the leader.
         let answer = if request.kind() == Kind::Join {
-            members::change(self.edge()?, request).await?
+            members::change(self.worker()?, request).await?
         } else {
-            has_greeted?;
-            members::change_as_leader(self.edge()?, request).await?
+            has_handshake?;
+            members::change_as_leader(self.worker()?, request).await?
         };
         Ok(Response::new(answer))
     }
@@ -325,18 +326,18 @@ impl Peers for PeerService {
         &self,
         request: Request<pb::HashRequest>,
     ) -> Result<Response<pb::HashResponse>, Status> {
-        check_greeted(&request)?;
+        check_handshake(&request)?;
         let pb::HashRequest { revision, confirmed_origin } = request.into_inner();
-        let context = &self.edge()?.context;
+        let context = &self.worker()?.context;
         if confirmed_origin != 0 {
-            if context.board.integrity.origin() == confirmed_origin {
-                context.board.integrity.show_origin(0);
+            if context.replica.status.integrity.origin() == confirmed_origin {
+                context.replica.status.integrity.set_origin(0);
             }
             return Ok(Response::new(pb::HashResponse::default()));
         }
         // This member may be behind the leader.
         let until = Instant::now() + context.request_timeout();
-        while context.board.visible_revision() < revision && Instant::now() < until {
+        while context.replica.status.visible_revision() < revision && Instant::now() < until {
             sleep(POLL_INTERVAL).await;
         }
         Ok(Response::new(hash_at(context, revision).await?))
@@ -349,8 +350,9 @@ impl Peers for PeerService {
         let caller = Arc::clone(caller(&request)?);
         let request = request.into_inner();
         let pb::FilesRequest { cluster_id, member_id, wants_tables, .. } = request;
-        let context = &self.edge()?.context;
-        let is_member = context.board.members().iter().any(|member| member.id == member_id);
+        let context = &self.worker()?.context;
+        let is_member =
+            context.replica.status.members().iter().any(|member| member.id == member_id);
         if cluster_id != context.identity.cluster_id || !is_member {
             return Err(Status::permission_denied("only a member of this cluster gets its data"));
         }
@@ -359,7 +361,7 @@ impl Peers for PeerService {
                 member = format!("{member_id:x}"),
                 "another member has got damaged files from this one, so this one verifies its files"
             );
-            context.board.integrity.request_check();
+            context.replica.status.integrity.request_check();
             return Ok(Response::new(Box::pin(tokio_stream::empty())));
         }
         let transfers = &self.shared.transfers;
@@ -385,10 +387,11 @@ impl Peers for PeerService {
         request: Request<pb::Introduction>,
     ) -> Result<Response<pb::Introduction>, Status> {
         let mut answer = self.shared.introduction.lock().clone();
-        if let Some(context) = self.shared.edge.get().map(|edge| &edge.context) {
-            (answer.member_id, answer.boot) = (context.identity.member_id, context.proposer.boot);
-            (answer.last_term, answer.last_index) = context.board.log_end();
-            let integrity = &context.board.integrity;
+        if let Some(context) = self.shared.worker.get().map(|worker| &worker.context) {
+            (answer.member_id, answer.boot) =
+                (context.identity.member_id, context.replica.proposer.boot);
+            (answer.last_term, answer.last_index) = context.replica.status.log_end();
+            let integrity = &context.replica.status.integrity;
             (answer.is_damaged, answer.origin) = (integrity.is_damaged(), integrity.origin());
             let newest = self.shared.newest.lock();
             let inbound = newest.get(&request.get_ref().member_id);
@@ -403,7 +406,7 @@ impl Peers for PeerService {
     ) -> Result<Response<pb::PacketsEnd>, Status> {
         let caller = Arc::clone(caller(&request)?);
         let mut frames = request.into_inner();
-        let first = timeout(GREETING, frames.message()).await;
+        let first = timeout(HANDSHAKE, frames.message()).await;
         let first = first.map_err(|_late| Status::deadline_exceeded("no greeting came"))??;
         let hello = first.and_then(|frame| frame.hello);
         let hello = hello.ok_or_else(|| Status::invalid_argument("no greeting"))?;
@@ -414,7 +417,7 @@ impl Peers for PeerService {
         let ended = self.receive(from, number, &version, frames).await;
         self.left(from, number);
         if ended.is_err() {
-            self.edge()?.context.metrics.peers.receive_failed(from);
+            self.worker()?.context.telemetry.metrics.peers.receive_failed(from);
         }
         ended.map(|()| Response::new(pb::PacketsEnd {}))
     }
@@ -423,13 +426,13 @@ impl Peers for PeerService {
         &self,
         request: Request<pb::LeaseRequest>,
     ) -> Result<Response<pb::LeaseResponse>, Status> {
-        check_greeted(&request)?;
+        check_handshake(&request)?;
         let pb::LeaseRequest { id, renew } = request.into_inner();
-        let edge = self.edge()?;
-        if !edge.context.leases.may_renew(clock::monotonic_ms()) {
+        let worker = self.worker()?;
+        if !worker.context.replica.leases.may_renew(clock::monotonic_ms()) {
             return Err(Status::failed_precondition("this member does not lead"));
         }
-        let found = leases::ask_here(edge, id, renew).await?;
+        let found = leases::ask_here(worker, id, renew).await?;
         let (granted, left) = found.unwrap_or_default();
         Ok(Response::new(pb::LeaseResponse { granted, left }))
     }

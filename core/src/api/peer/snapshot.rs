@@ -27,7 +27,7 @@ use crate::api::worker::context::Context;
 use crate::clock;
 use crate::disk::faults::io_fault;
 use crate::domain::Fault;
-use crate::replica::{Board, Reader, TransferCost};
+use crate::replica::{MemberStatus, Reader, TransferCost};
 
 /// Bytes of a file in one message.
 const PART_BYTES: usize = 1 << 20;
@@ -105,19 +105,19 @@ impl Transfers {
         let (called, calls) = mpsc::channel(1);
         let (parts, sent) = mpsc::channel(PARTS);
         let call = Call { parts, has: Received::default(), wants_tables };
-        let board = Arc::clone(&context.board);
-        let cost = TransferCost::new(Arc::clone(&board), clock::monotonic_ms());
-        let origin = match board.integrity.origin() {
+        let status = Arc::clone(&context.replica.status);
+        let cost = TransferCost::new(Arc::clone(&status), clock::monotonic_ms());
+        let origin = match status.integrity.origin() {
             0 => context.identity.member_id,
             origin => origin,
         };
         let mut transfer = Transfer { number, member, origin, cost, calls, newer: None, runtime };
-        let (transfers, reader) = (Arc::clone(self), context.reader.clone());
+        let (transfers, reader) = (Arc::clone(self), context.replica.reader.clone());
         let directory = context.settings().member.data_dir.join(CHECKPOINTS);
         self.newest.lock().insert(member, (number, called));
         let thread = std::thread::Builder::new().name("files".to_owned()).spawn(move || {
             let _permit = permit;
-            transfer.run(call, &reader, &board, &directory);
+            transfer.run(call, &reader, &status, &directory);
             transfers.newest.lock().retain(|_, (newest, _)| *newest != number);
         });
         thread.map_err(|error| {
@@ -152,23 +152,23 @@ impl Transfers {
 
 impl Transfer {
     /// `directory` is on the volume of the store: the files are links.
-    fn run(&mut self, call: Call, reader: &Reader, board: &Board, directory: &Path) {
+    fn run(&mut self, call: Call, reader: &Reader, status: &MemberStatus, directory: &Path) {
         // Several members may get files at the same time.
         let place = directory.join(format!("{:x}", self.number));
         // The files have at least what is applied now.
-        let rows = board.sent_rows.begin(board.applied_index(), clock::monotonic_ms());
+        let rows = status.sent_snapshots.begin(status.applied_index(), clock::monotonic_ms());
         let made = std::fs::create_dir_all(directory);
         let made = made.map_err(|error| io_fault(directory, "create", &error));
         let is_complete = match made.and_then(|()| reader.checkpoint(&place)) {
             Ok(()) => self.answer_calls(call, &place),
             Err(fault) => {
-                if fault.is_damaged_rows() {
-                    board.integrity.request_check();
+                if fault.is_damaged_store() {
+                    status.integrity.request_check();
                 }
                 self.fail(&call, &fault)
             }
         };
-        board.sent_rows.end(rows, is_complete, clock::monotonic_ms());
+        status.sent_snapshots.end(rows, is_complete, clock::monotonic_ms());
         drop(std::fs::remove_dir_all(&place));
     }
 
@@ -290,14 +290,14 @@ mod tests {
     async fn a_transfer_that_waits_for_the_receiver_ends_when_the_disk_fills() {
         let place = tempfile::tempdir().unwrap();
         std::fs::write(place.path().join("rows"), vec![0; (PARTS + 1) * PART_BYTES]).unwrap();
-        let board = Arc::new(Board::new());
+        let status = Arc::new(MemberStatus::new());
         let (_called, calls) = mpsc::channel(1);
         let (parts, _not_taken) = mpsc::channel(PARTS);
         let mut transfer = Transfer {
             number: 1,
             member: 2,
             origin: 1,
-            cost: TransferCost::new(Arc::clone(&board), clock::monotonic_ms()),
+            cost: TransferCost::new(Arc::clone(&status), clock::monotonic_ms()),
             calls,
             newer: None,
             runtime: Handle::current(),
@@ -312,7 +312,7 @@ mod tests {
             for_deletes: 0,
             for_rewriting: 0,
         };
-        board.room.measure(|| low);
+        status.space.measure(|| low);
         let is_complete = timeout(FILES_KEPT / 2, sending).await.expect("it ends").unwrap();
         assert!(!is_complete);
     }

@@ -22,7 +22,7 @@ use super::rpc_metrics::RpcMetrics;
 use super::traces::SpanCounts;
 use crate::api::limits::{Rates, RuleUse};
 use crate::api::version;
-use crate::replica::{Board, LeaseKeeper, Role};
+use crate::replica::{LeaseKeeper, MemberStatus, Role};
 
 /// Counters that other files increment, and gauges that are read from the board at each scrape.
 #[derive(Debug)]
@@ -202,13 +202,13 @@ impl Metrics {
     /// All metrics in the Prometheus text format. `physical_bytes` is the size of the store's files.
     pub fn render(
         &self,
-        board: &Board,
+        status: &MemberStatus,
         leases: &LeaseKeeper,
         rates: &Rates,
         physical_bytes: i64,
     ) -> String {
         let gauges = self.gauges.lock();
-        gauges.show(board, leases);
+        gauges.show(status, leases);
         self.show_rates(rates);
         gauges.physical.set(physical_bytes);
         let mut out = Vec::new();
@@ -307,36 +307,36 @@ impl Gauges {
         })
     }
 
-    fn show(&self, board: &Board, leases: &LeaseKeeper) {
+    fn show(&self, status: &MemberStatus, leases: &LeaseKeeper) {
         let int = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
         let count = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
-        self.has_leader.set(i64::from(board.leader() != 0));
-        self.is_leader.set(i64::from(board.role() == Role::Leader));
-        self.is_learner.set(i64::from(board.role() == Role::Learner));
+        self.has_leader.set(i64::from(status.leader() != 0));
+        self.is_leader.set(i64::from(status.role() == Role::Leader));
+        self.is_learner.set(i64::from(status.role() == Role::Learner));
         let show = |counter: &IntCounter, number: u64| {
             counter.inc_by(number.saturating_sub(counter.get()));
         };
-        show(&self.leader_changes, board.leader_changes());
+        show(&self.leader_changes, status.leader_changes());
         show(&self.leases_granted, leases.grants.load(Ordering::Relaxed));
         show(&self.leases_revoked, leases.revocations.load(Ordering::Relaxed));
-        self.committed.set(int(board.commit_index()));
-        self.applied.set(int(board.applied_index()));
-        let (last_term, last_index) = board.log_end();
+        self.committed.set(int(status.commit_index()));
+        self.applied.set(int(status.applied_index()));
+        let (last_term, last_index) = status.log_end();
         self.last_term.set(int(last_term));
         self.last_index.set(int(last_index));
-        self.pending.set(count(board.pending_proposals.load(Ordering::Relaxed)));
-        let bytes = board.size_bytes();
+        self.pending.set(count(status.pending_proposals.load(Ordering::Relaxed)));
+        let bytes = status.size_bytes();
         self.total_size.set(bytes);
         self.in_use.set(bytes);
-        self.quota.set(board.quota_bytes().max(0));
-        self.keys.set(board.keys());
-        self.revision.set(board.visible_revision());
-        self.compacted.set(board.compacted());
-        self.streams.set(count(board.watch_streams.load(Ordering::Relaxed)));
-        self.watchers.set(count(board.watchers.load(Ordering::Relaxed)));
-        self.slow_watchers.set(count(board.lagging_watchers.load(Ordering::Relaxed)));
-        self.connections.set(count(board.connections.load(Ordering::Relaxed)));
-        self.was_different.set(i64::from(board.was_different()));
-        self.is_damaged.set(i64::from(board.integrity.is_damaged()));
+        self.quota.set(status.quota_bytes().max(0));
+        self.keys.set(status.keys());
+        self.revision.set(status.visible_revision());
+        self.compacted.set(status.compacted());
+        self.streams.set(count(status.watch_streams.load(Ordering::Relaxed)));
+        self.watchers.set(count(status.watchers.load(Ordering::Relaxed)));
+        self.slow_watchers.set(count(status.lagging_watchers.load(Ordering::Relaxed)));
+        self.connections.set(count(status.connections.load(Ordering::Relaxed)));
+        self.was_different.set(i64::from(status.was_different()));
+        self.is_damaged.set(i64::from(status.integrity.is_damaged()));
     }
 }

@@ -11,7 +11,7 @@ use super::rpc_metrics::RpcMetrics;
 use super::trace_ids::TraceIds;
 use crate::api::limits::Connection;
 use crate::clock;
-use crate::replica::{Board, WriteTimes};
+use crate::replica::{MemberStatus, WriteTimes};
 
 /// Points that a call passes, in this order. No call passes all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -199,11 +199,11 @@ impl CallRecord {
     }
 
     /// Notes for which members the cluster waited during the call, if the call needed other members.
-    pub fn note_late_members(&self, board: &Board) {
+    pub fn note_late_members(&self, status: &MemberStatus) {
         if self.spans().any(|span| span.stage.needs_members()) {
             let (from, to) = self.worked_us();
             let ms = |since: u32| (self.received_at + i64::from(since)) / 1000;
-            let late = board.late_members(ms(from), ms(to));
+            let late = status.late_members(ms(from), ms(to));
             // A call ends once.
             drop(self.late_members.set(late));
         }

@@ -24,7 +24,7 @@ pub const REFUSED: &str = "connection refused";
 /// For each address of a name. TCP repeats a lost first packet after 1 s and after 3 s.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(3500);
 /// For a call that the other member answers from its memory.
-pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval of pings, and their timeout, after which the connection is closed. Raft notices a
 /// silent member earlier.
 const PING: Duration = Duration::from_secs(5);
@@ -49,7 +49,7 @@ pub async fn dial(url: &str) -> Result<PeersClient<Channel>, String> {
 /// Asks the process at `url` what it is. Needs no further timeout: with a slow name server it may
 /// take 30 s. A caller may give up earlier, and its next attempt finds the address at once.
 pub async fn meet(url: &str, me: Introduction) -> Result<Introduction, String> {
-    let answer = answered(ANSWER_TIMEOUT, dial(url).await?.meet(me)).await;
+    let answer = answered(RESPONSE_TIMEOUT, dial(url).await?.meet(me)).await;
     answer.map_err(|status| status.message().to_owned())
 }
 

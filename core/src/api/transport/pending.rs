@@ -15,20 +15,20 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tonic::transport::server::Connected;
 
-const GUESTS_MAX: usize = 64;
+const PENDING_MAX: usize = 64;
 /// Enough for an introduction, a request to join, or a greeting with the packets behind it in the same frame of HTTP/2,
 /// which has up to 16 KiB.
 const BYTES_MAX: usize = 32 << 10;
 
 /// The guests, the oldest first.
 #[derive(Debug, Default)]
-pub struct Guests(Mutex<VecDeque<Arc<Caller>>>);
+pub struct PendingConnections(Mutex<VecDeque<Arc<Caller>>>);
 
 /// One connection.
 #[derive(Debug)]
 pub struct Caller {
     state: Mutex<State>,
-    guests: Arc<Guests>,
+    pending: Arc<PendingConnections>,
 }
 
 #[derive(Debug)]
@@ -42,27 +42,27 @@ struct State {
 
 /// The connection belongs to a member while this lives.
 #[derive(Debug)]
-pub struct Greeted(Arc<Caller>);
+pub struct Handshaken(Arc<Caller>);
 
-impl Guests {
+impl PendingConnections {
     /// A program has connected.
     pub fn accept(self: &Arc<Self>, stream: TcpStream) -> CallerStream {
         let state = State { left: None, is_closed: false, reader: None };
-        let caller = Arc::new(Caller { state: Mutex::new(state), guests: Arc::clone(self) });
+        let caller = Arc::new(Caller { state: Mutex::new(state), pending: Arc::clone(self) });
         self.add(&caller);
         CallerStream { stream, caller }
     }
 
     fn add(&self, caller: &Arc<Caller>) {
         caller.state.lock().left = Some(BYTES_MAX);
-        let mut guests = self.0.lock();
-        guests.retain(|guest| {
-            let state = guest.state.lock();
+        let mut pending = self.0.lock();
+        pending.retain(|connection| {
+            let state = connection.state.lock();
             state.left.is_some() && !state.is_closed
         });
-        guests.push_back(Arc::clone(caller));
-        if guests.len() > GUESTS_MAX
-            && let Some(oldest) = guests.pop_front()
+        pending.push_back(Arc::clone(caller));
+        if pending.len() > PENDING_MAX
+            && let Some(oldest) = pending.pop_front()
         {
             oldest.change(|state| state.is_closed = true);
         }
@@ -71,12 +71,12 @@ impl Guests {
 
 impl Caller {
     /// The caller is a member: it may send as much as it likes.
-    pub fn greet(self: &Arc<Self>) -> Greeted {
+    pub fn greet(self: &Arc<Self>) -> Handshaken {
         self.change(|state| state.left = None);
-        Greeted(Arc::clone(self))
+        Handshaken(Arc::clone(self))
     }
 
-    pub fn has_greeted(&self) -> bool {
+    pub fn has_handshake(&self) -> bool {
         self.state.lock().left.is_none()
     }
 
@@ -109,9 +109,9 @@ impl Caller {
     }
 }
 
-impl Drop for Greeted {
+impl Drop for Handshaken {
     fn drop(&mut self) {
-        self.0.guests.add(&self.0);
+        self.0.pending.add(&self.0);
     }
 }
 
@@ -191,16 +191,19 @@ mod tests {
 
     use super::*;
 
-    async fn connected(listener: &TcpListener, guests: &Arc<Guests>) -> (TcpStream, CallerStream) {
+    async fn connected(
+        listener: &TcpListener,
+        pending: &Arc<PendingConnections>,
+    ) -> (TcpStream, CallerStream) {
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        (client, guests.accept(listener.accept().await.unwrap().0))
+        (client, pending.accept(listener.accept().await.unwrap().0))
     }
 
     #[tokio::test]
     async fn a_guest_may_send_little_until_it_greets() {
-        let guests = Arc::<Guests>::default();
+        let pending = Arc::<PendingConnections>::default();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (mut client, mut served) = connected(&listener, &guests).await;
+        let (mut client, mut served) = connected(&listener, &pending).await;
         client.write_all(&[7; 3 * BYTES_MAX]).await.unwrap();
         let mut read = vec![0; BYTES_MAX];
         served.read_exact(&mut read).await.unwrap();
@@ -209,18 +212,18 @@ mod tests {
         let greeted = served.caller.greet();
         served.read_exact(&mut read).await.unwrap();
         drop(greeted);
-        assert!(!served.caller.has_greeted());
+        assert!(!served.caller.has_handshake());
     }
 
     #[tokio::test]
     async fn many_guests_close_the_oldest_and_no_member() {
-        let guests = Arc::<Guests>::default();
+        let pending = Arc::<PendingConnections>::default();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (_member, member) = connected(&listener, &guests).await;
+        let (_member, member) = connected(&listener, &pending).await;
         let _greeted = member.caller.greet();
         let mut all = Vec::new();
-        for _ in 0..=GUESTS_MAX {
-            all.push(connected(&listener, &guests).await);
+        for _ in 0..=PENDING_MAX {
+            all.push(connected(&listener, &pending).await);
         }
         let closed = all.iter().map(|(_, served)| served.caller.state.lock().is_closed);
         assert_eq!(closed.clone().filter(|is_closed| *is_closed).count(), 1);

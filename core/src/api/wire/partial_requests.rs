@@ -28,11 +28,11 @@ const REQUESTS_MAX: usize = 24 << 10;
 /// Bytes that are charged for each request besides its body.
 const REQUEST_BYTES: usize = BYTES_MAX / REQUESTS_MAX;
 /// A request whose body stops arriving is refused after this time.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The unfinished requests of a member.
 #[derive(Debug, Default)]
-pub struct Arrivals(Mutex<Unfinished>);
+pub struct PartialRequests(Mutex<Unfinished>);
 
 #[derive(Debug, Default)]
 struct Unfinished {
@@ -47,38 +47,38 @@ struct Unfinished {
 struct Held {
     bytes: usize,
     /// When this is dropped, the request learns that it has lost its place.
-    _place: oneshot::Sender<Infallible>,
+    _permit: oneshot::Sender<Infallible>,
 }
 
 /// The place of one request. It is free again when this is dropped.
 #[derive(Debug)]
-pub struct Place {
-    arrivals: Arc<Arrivals>,
+pub struct Permit {
+    partial_requests: Arc<PartialRequests>,
     number: u64,
     bytes: usize,
     lost: oneshot::Receiver<Infallible>,
     silence: Pin<Box<Sleep>>,
 }
 
-impl Arrivals {
+impl PartialRequests {
     /// `message_bytes_max` is the present limit of one request.
-    pub fn place(self: &Arc<Self>, message_bytes_max: usize) -> Place {
-        let (place, lost) = oneshot::channel();
+    pub fn permit(self: &Arc<Self>, message_bytes_max: usize) -> Permit {
+        let (permit, lost) = oneshot::channel();
         let mut unfinished = self.0.lock();
         unfinished.bytes_max = BYTES_MAX.max(2 * (REQUEST_BYTES + message_bytes_max));
         unfinished.newest += 1;
         let number = unfinished.newest;
-        unfinished.requests.insert(number, Held { bytes: 0, _place: place });
+        unfinished.requests.insert(number, Held { bytes: 0, _permit: permit });
         drop(unfinished);
-        let silence = Box::pin(sleep(PATIENCE));
-        Place { arrivals: Arc::clone(self), number, bytes: 0, lost, silence }
+        let silence = Box::pin(sleep(TIMEOUT));
+        Permit { partial_requests: Arc::clone(self), number, bytes: 0, lost, silence }
     }
 }
 
-impl Place {
+impl Permit {
     /// More of the body has arrived.
     pub fn renew(&mut self) {
-        self.silence.as_mut().reset(Instant::now() + PATIENCE);
+        self.silence.as_mut().reset(Instant::now() + TIMEOUT);
     }
 
     /// Becomes ready with the reason when the request has to be refused. `body` is the number of
@@ -87,7 +87,7 @@ impl Place {
         let bytes = REQUEST_BYTES + body;
         if bytes != self.bytes {
             self.bytes = bytes;
-            self.arrivals.0.lock().resize(self.number, bytes);
+            self.partial_requests.0.lock().resize(self.number, bytes);
         }
         if Pin::new(&mut self.lost).poll(cx).is_ready() {
             return Poll::Ready(status::TOO_MUCH_UNFINISHED);
@@ -96,9 +96,9 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Permit {
     fn drop(&mut self) {
-        let mut unfinished = self.arrivals.0.lock();
+        let mut unfinished = self.partial_requests.0.lock();
         unfinished.resize(self.number, 0);
         unfinished.requests.remove(&self.number);
     }
@@ -125,8 +125,8 @@ mod tests {
 
     use super::*;
 
-    fn is_refused(place: &mut Place, body: usize) -> Option<StaticStatus> {
-        match place.poll_refused(body, &mut Context::from_waker(Waker::noop())) {
+    fn is_refused(permit: &mut Permit, body: usize) -> Option<StaticStatus> {
+        match permit.poll_refused(body, &mut Context::from_waker(Waker::noop())) {
             Poll::Ready(reason) => Some(reason),
             Poll::Pending => None,
         }
@@ -134,31 +134,31 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_oldest_request_is_refused_when_all_hold_too_much() {
-        let arrivals = Arc::new(Arrivals::default());
-        let mut places = [(); 3].map(|()| arrivals.place(1 << 20));
+        let partial_requests = Arc::new(PartialRequests::default());
+        let mut permits = [(); 3].map(|()| partial_requests.permit(1 << 20));
         let third = BYTES_MAX / 3 - REQUEST_BYTES;
-        for place in &mut places {
-            assert_eq!(is_refused(place, third), None);
+        for permit in &mut permits {
+            assert_eq!(is_refused(permit, third), None);
         }
-        assert_eq!(is_refused(&mut places[2], third + 3), None);
-        assert_eq!(is_refused(&mut places[0], third), Some(status::TOO_MUCH_UNFINISHED));
-        assert_eq!(is_refused(&mut places[1], 2 * third), None, "there is room again");
-        drop(places);
-        let unfinished = arrivals.0.lock();
+        assert_eq!(is_refused(&mut permits[2], third + 3), None);
+        assert_eq!(is_refused(&mut permits[0], third), Some(status::TOO_MUCH_UNFINISHED));
+        assert_eq!(is_refused(&mut permits[1], 2 * third), None, "there is room again");
+        drop(permits);
+        let unfinished = partial_requests.0.lock();
         assert_eq!((unfinished.bytes, unfinished.requests.len()), (0, 0));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_request_may_arrive_slowly_but_not_stop_arriving() {
-        let arrivals = Arc::new(Arrivals::default());
-        let mut place = arrivals.place(1 << 20);
+        let partial_requests = Arc::new(PartialRequests::default());
+        let mut permit = partial_requests.permit(1 << 20);
         for _ in 0..10 {
-            sleep(PATIENCE * 9 / 10).await;
-            assert_eq!(is_refused(&mut place, 1), None);
-            place.renew();
+            sleep(TIMEOUT * 9 / 10).await;
+            assert_eq!(is_refused(&mut permit, 1), None);
+            permit.renew();
         }
         let since = Instant::now();
-        assert_eq!(poll_fn(|cx| place.poll_refused(1, cx)).await, status::UNFINISHED);
-        assert!(since.elapsed() >= PATIENCE);
+        assert_eq!(poll_fn(|cx| permit.poll_refused(1, cx)).await, status::UNFINISHED);
+        assert!(since.elapsed() >= TIMEOUT);
     }
 }

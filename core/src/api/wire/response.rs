@@ -12,7 +12,7 @@ use crate::api::limits::Share;
 /// An encoded message in parts. Several replies can share one `body`, and a long message is not moved
 /// while parts are added.
 #[derive(Debug, Default)]
-pub struct Reply {
+pub struct EncodedResponse {
     pub head: Bytes,
     pub body: Bytes,
     /// The parts after `body`. Most replies have none.
@@ -48,7 +48,7 @@ impl fmt::Debug for Later {
     }
 }
 
-impl Reply {
+impl EncodedResponse {
     pub fn of(message: &impl Message) -> Self {
         Self::new(message.encode_to_vec().into(), Bytes::new())
     }

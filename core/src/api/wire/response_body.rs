@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
 use super::framing::PREFIX_LEN;
-use super::response::{COUNTED_MAX, LATER_PART_BYTES, Later, Reply};
+use super::response::{COUNTED_MAX, EncodedResponse, LATER_PART_BYTES, Later};
 use crate::api::limits::Share;
 use crate::api::status;
 
@@ -36,7 +36,7 @@ static READERS: Semaphore = Semaphore::const_new(READERS_MAX as usize);
 const READERS_MAX: u32 = 4;
 
 /// The messages of a stream to the client.
-pub type Replies = Pin<Box<dyn Stream<Item = Result<Reply, Status>> + Send>>;
+pub type ResponseStream = Pin<Box<dyn Stream<Item = Result<EncodedResponse, Status>> + Send>>;
 
 /// Is called with the length of each message that goes out.
 pub type Count = Box<dyn Fn(usize) + Send>;
@@ -73,12 +73,12 @@ impl AsRef<[u8]> for Counted {
 }
 
 impl Parts {
-    fn of(reply: Reply) -> Result<Self, Status> {
-        let Ok(len) = u32::try_from(reply.len()) else {
+    fn of(response: EncodedResponse) -> Result<Self, Status> {
+        let Ok(len) = u32::try_from(response.len()) else {
             let text = "metastore: the answer is longer than 4 GiB; ask for fewer keys";
             return Err(Status::out_of_range(text));
         };
-        let Reply { head, body, rest, later, memory } = reply;
+        let EncodedResponse { head, body, rest, later, memory } = response;
         let joined = if body.len() <= COPIED_MAX { body.len() } else { 0 };
         let mut first = BytesMut::with_capacity(PREFIX_LEN + head.len() + joined);
         put_prefix(&mut first, len);
@@ -146,9 +146,9 @@ fn made_later(
         // task.
         let mut reading = JoinSet::new();
         reading.spawn(async move {
-            let place = READERS.acquire().await;
+            let permit = READERS.acquire().await;
             let read = move || {
-                let _place = place;
+                let _permit = permit;
                 (next(), next)
             };
             tokio::task::spawn_blocking(read).await
@@ -184,18 +184,18 @@ fn trailers(status: &Status) -> Polled {
 }
 
 /// The body of a unary call: one message.
-pub struct ReplyBody {
+pub struct ResponseBody {
     parts: Parts,
     has_ended: bool,
 }
 
-impl ReplyBody {
-    pub fn of(reply: Reply) -> Result<Self, Status> {
-        Ok(Self { parts: Parts::of(reply)?, has_ended: false })
+impl ResponseBody {
+    pub fn of(response: EncodedResponse) -> Result<Self, Status> {
+        Ok(Self { parts: Parts::of(response)?, has_ended: false })
     }
 }
 
-impl Body for ReplyBody {
+impl Body for ResponseBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -219,7 +219,7 @@ impl Body for ReplyBody {
 
 /// The body of a streaming call: messages as the handler makes them.
 pub struct StreamBody {
-    replies: Replies,
+    responses: ResponseStream,
     /// Short messages that go out in one frame.
     joined: BytesMut,
     /// A long message that goes out after them.
@@ -231,31 +231,31 @@ pub struct StreamBody {
 }
 
 impl StreamBody {
-    pub fn new(replies: Replies, count: Count) -> Self {
+    pub fn new(responses: ResponseStream, count: Count) -> Self {
         let (joined, long) = (BytesMut::new(), None);
-        Self { replies, joined, long, end: None, has_ended: false, count }
+        Self { responses, joined, long, end: None, has_ended: false, count }
     }
 
-    fn take(&mut self, reply: Reply) {
-        (self.count)(reply.len());
-        if reply.len() > COPIED_MAX || reply.later.is_some() {
-            match Parts::of(reply) {
+    fn take(&mut self, response: EncodedResponse) {
+        (self.count)(response.len());
+        if response.len() > COPIED_MAX || response.later.is_some() {
+            match Parts::of(response) {
                 Ok(parts) => self.long = Some(parts),
                 Err(status) => self.end = Some(status),
             }
             return;
         }
-        put_prefix(&mut self.joined, reply.len() as u32);
-        self.joined.put_slice(&reply.head);
-        self.joined.put_slice(&reply.body);
-        reply.rest.iter().for_each(|part| self.joined.put_slice(part));
+        put_prefix(&mut self.joined, response.len() as u32);
+        self.joined.put_slice(&response.head);
+        self.joined.put_slice(&response.body);
+        response.rest.iter().for_each(|part| self.joined.put_slice(part));
     }
 
     /// Takes the messages that are ready, until they fill a frame.
     fn gather(&mut self, cx: &mut Context<'_>) {
         while self.long.is_none() && self.end.is_none() && self.joined.len() < JOINED_BYTES {
-            match self.replies.as_mut().poll_next(cx) {
-                Poll::Ready(Some(Ok(reply))) => self.take(reply),
+            match self.responses.as_mut().poll_next(cx) {
+                Poll::Ready(Some(Ok(response))) => self.take(response),
                 Poll::Ready(Some(Err(status))) => self.end = Some(status),
                 Poll::Ready(None) => self.end = Some(Status::ok("")),
                 Poll::Pending => return,

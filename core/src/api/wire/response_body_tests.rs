@@ -30,25 +30,25 @@ fn sent(body: impl Body<Data = Bytes, Error = Status>) -> (Vec<usize>, Vec<u8>, 
     })
 }
 
-fn stream(replies: Vec<Result<Reply, Status>>) -> StreamBody {
-    StreamBody::new(Box::pin(tokio_stream::iter(replies)), Box::new(|_bytes| ()))
+fn stream(responses: Vec<Result<EncodedResponse, Status>>) -> StreamBody {
+    StreamBody::new(Box::pin(tokio_stream::iter(responses)), Box::new(|_bytes| ()))
 }
 
-fn reply(text: &'static str) -> Reply {
-    Reply::new(text.into(), Bytes::new())
+fn response(text: &'static str) -> EncodedResponse {
+    EncodedResponse::new(text.into(), Bytes::new())
 }
 
 /// A message that ends with `parts` and announces `len` bytes for them.
-fn with_later(len: usize, parts: &[&'static str]) -> Reply {
+fn with_later(len: usize, parts: &[&'static str]) -> EncodedResponse {
     let mut parts = Vec::from(parts).into_iter();
     let next = Box::new(move || Ok(parts.next().map(Bytes::from)));
-    Reply { later: Some(Later { len, longest: 0, next }), ..reply("a") }
+    EncodedResponse { later: Some(Later { len, longest: 0, next }), ..response("a") }
 }
 
 #[test]
 fn a_short_message_is_one_frame() {
-    let reply = Reply { body: "cd".into(), ..reply("ab") };
-    let (lens, bytes, trailers) = sent(ReplyBody::of(reply).unwrap());
+    let response = EncodedResponse { body: "cd".into(), ..response("ab") };
+    let (lens, bytes, trailers) = sent(ResponseBody::of(response).unwrap());
     assert_eq!((lens, bytes), (vec![9], b"\0\0\0\0\x04abcd".to_vec()));
     assert_eq!(trailers["grpc-status"], "0");
 }
@@ -56,26 +56,27 @@ fn a_short_message_is_one_frame() {
 #[test]
 fn a_long_message_goes_out_in_its_parts() {
     let long = Bytes::from(vec![7; COPIED_MAX + 1]);
-    let reply = || Reply { body: long.clone(), rest: vec![long.clone()], ..reply("ab") };
-    let whole = reply().len();
-    let alone = sent(ReplyBody::of(reply()).unwrap());
+    let response =
+        || EncodedResponse { body: long.clone(), rest: vec![long.clone()], ..response("ab") };
+    let whole = response().len();
+    let alone = sent(ResponseBody::of(response()).unwrap());
     assert_eq!(alone.0, [PREFIX_LEN + 2, long.len(), long.len()]);
     assert_eq!(alone.1.get(1..5), Some(&u32::try_from(whole).unwrap().to_be_bytes()[..]));
     assert_eq!(alone.1.len(), PREFIX_LEN + whole);
-    assert_eq!(sent(stream(vec![Ok(reply())])), alone);
+    assert_eq!(sent(stream(vec![Ok(response())])), alone);
 }
 
 #[test]
 fn a_long_part_is_handed_to_the_connection_in_frames() {
-    let long = Reply { body: vec![7; FRAME_BYTES + 1].into(), ..reply("a") };
-    assert_eq!(sent(ReplyBody::of(long).unwrap()).0, [PREFIX_LEN + 1, FRAME_BYTES, 1]);
+    let long = EncodedResponse { body: vec![7; FRAME_BYTES + 1].into(), ..response("a") };
+    assert_eq!(sent(ResponseBody::of(long).unwrap()).0, [PREFIX_LEN + 1, FRAME_BYTES, 1]);
 }
 
 #[test]
 fn short_messages_of_a_stream_go_out_together_and_in_order() {
-    let long = Reply { body: vec![7; COPIED_MAX + 1].into(), ..reply("c") };
+    let long = EncodedResponse { body: vec![7; COPIED_MAX + 1].into(), ..response("c") };
     let (lens, bytes, trailers) =
-        sent(stream(vec![Ok(reply("a")), Ok(reply("b")), Ok(long), Ok(reply("d"))]));
+        sent(stream(vec![Ok(response("a")), Ok(response("b")), Ok(long), Ok(response("d"))]));
     assert_eq!(lens, [12, 6, COPIED_MAX + 1, 6]);
     assert!(bytes.starts_with(b"\0\0\0\0\x01a\0\0\0\0\x01b\0"));
     assert!(bytes.ends_with(b"\0\0\0\0\x01d"));
@@ -84,7 +85,7 @@ fn short_messages_of_a_stream_go_out_together_and_in_order() {
 
 #[test]
 fn parts_that_are_made_later_belong_to_the_message() {
-    let (_, bytes, trailers) = sent(ReplyBody::of(with_later(4, &["bc", "de"])).unwrap());
+    let (_, bytes, trailers) = sent(ResponseBody::of(with_later(4, &["bc", "de"])).unwrap());
     assert_eq!(bytes, b"\0\0\0\0\x05abcde");
     assert_eq!(trailers["grpc-status"], "0");
 }
@@ -92,14 +93,14 @@ fn parts_that_are_made_later_belong_to_the_message() {
 #[test]
 fn a_message_of_another_length_than_announced_ends_the_call_with_an_error() {
     for parts in [&["bc"][..], &["bc", "def"]] {
-        let (.., trailers) = sent(stream(vec![Ok(with_later(4, parts)), Ok(reply("z"))]));
+        let (.., trailers) = sent(stream(vec![Ok(with_later(4, parts)), Ok(response("z"))]));
         assert_eq!(trailers["grpc-status"], "13", "{parts:?}");
     }
 }
 
 #[tokio::test]
 async fn a_client_that_takes_nothing_keeps_no_place_from_the_others() {
-    let body = || ReplyBody::of(with_later(1, &["b"])).unwrap();
+    let body = || ResponseBody::of(with_later(1, &["b"])).unwrap();
     let all = READERS.acquire_many(READERS_MAX).await.unwrap();
     let mut stopped: Vec<_> = (0..READERS_MAX).map(|_| body()).collect();
     for body in &mut stopped {
@@ -113,7 +114,7 @@ async fn a_client_that_takes_nothing_keeps_no_place_from_the_others() {
 
 #[test]
 fn an_error_follows_the_messages_before_it() {
-    let (_, bytes, trailers) = sent(stream(vec![Ok(reply("a")), Err(Status::aborted("why"))]));
+    let (_, bytes, trailers) = sent(stream(vec![Ok(response("a")), Err(Status::aborted("why"))]));
     assert_eq!(bytes, b"\0\0\0\0\x01a");
     assert_eq!(
         (&trailers["grpc-status"], &trailers["grpc-message"]),

@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::state::Edge;
+use super::state::Worker;
 use crate::api::telemetry::record::{CallRecord, Stage};
 use crate::domain::Command;
 use crate::domain::effects::Response;
@@ -21,7 +21,7 @@ static HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 #[derive(Debug)]
 pub struct Call {
     /// The serving thread of the client's connection.
-    pub edge: Arc<Edge>,
+    pub worker: Arc<Worker>,
     /// The RPC, the client's address (`connection`), the deadline, the trace, and the stages that
     /// the call has passed. The record lives until the last byte of the answer is sent.
     pub record: Arc<CallRecord>,
@@ -33,12 +33,12 @@ impl Call {
     /// Replicates a command and waits until it is applied. Returns its response, and the newest revision
     /// at that moment.
     pub async fn propose(&self, command: Command) -> Result<(Response, i64), Status> {
-        self.edge.propose(Some(&self.record), command).await
+        self.worker.propose(Some(&self.record), command).await
     }
 
     /// Waits until the newest rows show every write that was acknowledged before this call.
     pub async fn linearize(&self) -> Result<(), Status> {
-        let outcome = self.edge.linearize().await;
+        let outcome = self.worker.linearize().await;
         self.record.pass(Stage::Linear);
         outcome
     }

@@ -6,16 +6,16 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
-use metastore_proto::config::{LogLevel, Mistake, Settings, Warning};
+use metastore_proto::config::{ConfigError, LogLevel, Settings, Warning};
 use metastore_proto::rpcs::Kind;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
-use super::read_pools::Lines;
+use super::read_pools::ReadPools;
 use super::read_rounds::ReadRounds;
-use crate::api::limits::{Budget, Busiest, Held, Places, Rates};
+use crate::api::limits::{Budget, Busiest, Held, Permits, Rates};
 use crate::api::status;
 use crate::api::telemetry::abuse::Abuse;
 use crate::api::telemetry::metrics::Metrics;
@@ -23,40 +23,23 @@ use crate::api::telemetry::record::CallRecord;
 use crate::api::telemetry::slow::SlowCalls;
 use crate::api::telemetry::traces::Traces;
 use crate::api::transport::{Peer, Peers};
-use crate::api::wire::partial_requests::Arrivals;
+use crate::api::wire::partial_requests::PartialRequests;
 use crate::clock;
 use crate::domain::cluster::member::Member;
-use crate::replica::{Board, Inbox, LeaseKeeper, Proposer, Quota, Reader, Role, Unfit};
+use crate::replica::{Inbox, LeaseKeeper, MemberStatus, Proposer, Quota, Reader, Role, Unfit};
 
 /// Memory for answers that wait for their clients.
-const ANSWER_BYTES: usize = 64 << 20;
-/// The part of [`ANSWER_BYTES`] that each client gets, however much other clients hold.
-const ANSWER_BYTES_ALWAYS: usize = 64 << 10;
+const RESPONSE_BYTES: usize = 64 << 20;
+/// The part of [`RESPONSE_BYTES`] that each client gets, however much other clients hold.
+const RESPONSE_BYTES_ALWAYS: usize = 64 << 10;
 
 #[derive(Debug)]
 pub struct Context {
     pub identity: Identity,
     settings: ArcSwap<Settings>,
-    pub proposer: Proposer,
-    pub board: Arc<Board>,
-    pub inbox: Arc<Inbox>,
-    pub leases: Arc<LeaseKeeper>,
-    pub quota: Arc<Quota>,
-    pub reader: Reader,
-    /// Linearizable reads that wait.
-    pub reads: ReadRounds,
-    pub lines: Lines,
-    pub metrics: Arc<Metrics>,
-    pub arrivals: Arc<Arrivals>,
-    pub abuse: Abuse,
-    pub reclaim: Reclaim,
-    /// Memory for answers that clients have not taken yet.
-    pub answers: Arc<Budget>,
-    pub rates: Rates,
-    pub places: Arc<Places>,
-    pub busiest: Busiest,
-    pub slow: SlowCalls,
-    pub traces: Traces,
+    pub replica: ReplicaHandles,
+    pub admission: AdmissionControl,
+    pub telemetry: Telemetry,
     pub peers: Peers,
     /// Held by the leader from the check of a change of members until its outcome.
     pub(crate) changing_members: tokio::sync::Mutex<()>,
@@ -67,11 +50,46 @@ pub struct Context {
     pub(super) handed: Mutex<Option<Variables>>,
 }
 
+/// The ways into the replica from other threads.
+#[derive(Debug)]
+pub struct ReplicaHandles {
+    pub proposer: Proposer,
+    pub status: Arc<MemberStatus>,
+    pub inbox: Arc<Inbox>,
+    pub leases: Arc<LeaseKeeper>,
+    pub quota: Arc<Quota>,
+    pub reader: Reader,
+    /// Linearizable reads that wait.
+    pub reads: ReadRounds,
+    pub reclaim: Reclaim,
+}
+
+/// What bounds the memory, the threads and the share of the queue that clients may take.
+#[derive(Debug)]
+pub struct AdmissionControl {
+    pub read_pools: ReadPools,
+    pub partial_requests: Arc<PartialRequests>,
+    /// Memory for responses that clients have not taken yet.
+    pub response_memory: Arc<Budget>,
+    pub rates: Rates,
+    pub permits: Arc<Permits>,
+    pub busiest: Busiest,
+}
+
+/// Where calls are counted, logged and traced.
+#[derive(Debug)]
+pub struct Telemetry {
+    pub metrics: Arc<Metrics>,
+    pub abuse: Abuse,
+    pub slow: SlowCalls,
+    pub traces: Traces,
+}
+
 /// Names and texts of variables.
 pub type Variables = Vec<(String, String)>;
 
 /// Settings with warnings, or every mistake in them.
-pub type Reading = Result<(Settings, Vec<Warning>), Vec<Mistake>>;
+pub type Reading = Result<(Settings, Vec<Warning>), Vec<ConfigError>>;
 
 /// Callbacks into the process, which has the environment and the log.
 #[derive(Debug, Clone, Copy)]
@@ -89,41 +107,30 @@ pub struct Parts {
     pub identity: Identity,
     pub settings: Settings,
     pub hooks: Hooks,
-    pub proposer: Proposer,
-    pub board: Arc<Board>,
-    pub inbox: Arc<Inbox>,
-    pub leases: Arc<LeaseKeeper>,
-    pub quota: Arc<Quota>,
-    pub reader: Reader,
+    pub replica: ReplicaHandles,
     pub metrics: Arc<Metrics>,
     pub traces: Traces,
-    pub reclaim: Reclaim,
 }
 
 impl Context {
     pub fn new(parts: Parts) -> Self {
-        let Parts { identity, settings, hooks, .. } = parts;
-        parts.metrics.durations.set_slow(settings.warnings.apply_duration);
+        let Parts { identity, settings, hooks, replica, metrics, traces } = parts;
+        metrics.durations.set_slow(settings.warnings.apply_duration);
+        let admission = AdmissionControl {
+            read_pools: ReadPools::default(),
+            partial_requests: Arc::default(),
+            response_memory: Budget::new(RESPONSE_BYTES, RESPONSE_BYTES_ALWAYS, Held::Answers),
+            rates: Rates::new(&settings.rates),
+            permits: Arc::default(),
+            busiest: Busiest::default(),
+        };
+        let telemetry =
+            Telemetry { metrics, abuse: Abuse::default(), slow: SlowCalls::default(), traces };
         Self {
             identity,
-            proposer: parts.proposer,
-            board: parts.board,
-            inbox: parts.inbox,
-            leases: parts.leases,
-            quota: parts.quota,
-            reader: parts.reader,
-            reads: ReadRounds::default(),
-            lines: Lines::default(),
-            metrics: parts.metrics,
-            arrivals: Arc::default(),
-            abuse: Abuse::default(),
-            reclaim: parts.reclaim,
-            answers: Budget::new(ANSWER_BYTES, ANSWER_BYTES_ALWAYS, Held::Answers),
-            rates: Rates::new(&settings.rates),
-            places: Arc::default(),
-            busiest: Busiest::default(),
-            slow: SlowCalls::default(),
-            traces: parts.traces,
+            replica,
+            admission,
+            telemetry,
             peers: Peers::default(),
             changing_members: tokio::sync::Mutex::default(),
             is_leaderless: Notify::new(),
@@ -145,7 +152,7 @@ impl Context {
 
     /// Whether another member leads, as far as this one knows, and cannot be reached.
     pub fn has_lost_leader(&self) -> bool {
-        let leader = self.board.leader();
+        let leader = self.replica.status.leader();
         ![0, self.identity.member_id].contains(&leader) && !self.is_connected(leader)
     }
 
@@ -156,7 +163,7 @@ impl Context {
             let leaderless = self.is_leaderless.notified();
             tokio::select! {
                 () = leaderless, if needs_leader => return status::NO_LEADER.into(),
-                () = self.is_unfit.notified() => match self.board.unfit() {
+                () = self.is_unfit.notified() => match self.replica.status.unfit() {
                     // Kubernetes knows this error, and opens its watches again.
                     Some(_) if needs_leader => return status::NO_LEADER.into(),
                     Some(why) => return status::unfit(why),
@@ -172,12 +179,12 @@ impl Context {
         loop {
             let timeout = self.settings().raft.election_timeout;
             sleep(timeout).await;
-            if self.board.leader() != 0 {
+            if self.replica.status.leader() != 0 {
                 since = Instant::now();
             } else if since.elapsed() >= 3 * timeout {
                 self.is_leaderless.notify_waiters();
             }
-            let unfit = self.board.unfit();
+            let unfit = self.replica.status.unfit();
             if unfit.is_some() {
                 self.is_unfit.notify_waiters();
             }
@@ -185,7 +192,7 @@ impl Context {
             let hangs = unfit == Some(Unfit::DiskHangs);
             match (std::mem::replace(&mut has_hung, hangs), hangs) {
                 (false, true) => {
-                    let operation = self.board.operation().0.name();
+                    let operation = self.replica.status.operation().0.name();
                     tracing::error!(
                         operation,
                         "the disk of this member hangs, so it refuses clients; check the disk"
@@ -202,7 +209,7 @@ impl Context {
         let timeout = self.settings().raft.election_timeout;
         let span_ms = i64::try_from((timeout / 3).as_millis()).unwrap_or(i64::MAX);
         loop {
-            self.leases.keep_running(clock::monotonic_ms(), span_ms);
+            self.replica.leases.keep_running(clock::monotonic_ms(), span_ms);
             sleep(timeout / 10).await;
         }
     }
@@ -211,9 +218,9 @@ impl Context {
     pub async fn count_seconds(self: Arc<Self>) {
         loop {
             sleep(Duration::from_secs(1)).await;
-            self.rates.tidy();
-            self.places.count_second();
-            self.busiest.sample(&self.rates);
+            self.admission.rates.tidy();
+            self.admission.permits.count_second();
+            self.admission.busiest.sample(&self.admission.rates);
         }
     }
 
@@ -223,7 +230,7 @@ impl Context {
     }
 
     pub(crate) fn set(&self, settings: Settings) {
-        self.metrics.durations.set_slow(settings.warnings.apply_duration);
+        self.telemetry.metrics.durations.set_slow(settings.warnings.apply_duration);
         self.settings.store(Arc::new(settings));
     }
 
@@ -233,24 +240,29 @@ impl Context {
         let is_slow = record.rpc.rpc.kind == Kind::Unary
             && took > self.settings().warnings.unary_request_duration;
         if is_slow {
-            record.note_late_members(&self.board);
-            self.slow.take(record, code);
+            record.note_late_members(&self.replica.status);
+            self.telemetry.slow.take(record, code);
         }
-        self.metrics.stages(record);
-        self.traces.ended(record, code, is_slow);
+        self.telemetry.metrics.stages(record);
+        self.telemetry.traces.ended(record, code, is_slow);
     }
 
     /// Whether this member is a learner that waits for an operator to promote it. A learner that
     /// replaces a lost volume does not count: it is unfit until it is promoted automatically.
     pub fn serves_as_learner(&self) -> bool {
         let own = |member: &Member| member.id == self.identity.member_id;
-        self.board.role() == Role::Learner
-            && self.board.members().iter().any(|member| own(member) && !member.is_joining)
+        self.replica.status.role() == Role::Learner
+            && self.replica.status.members().iter().any(|member| own(member) && !member.is_joining)
     }
 
     /// All metrics in the Prometheus text format.
     pub fn metrics_text(&self) -> String {
-        self.metrics.render(&self.board, &self.leases, &self.rates, self.quota.physical_bytes())
+        self.telemetry.metrics.render(
+            &self.replica.status,
+            &self.replica.leases,
+            &self.admission.rates,
+            self.replica.quota.physical_bytes(),
+        )
     }
 
     /// How long a request may wait for consensus: as in etcd, 5 s and two election timeouts.
@@ -285,7 +297,7 @@ pub struct Freed {
     /// Up to this revision.
     pub revision: i64,
     /// The disk was too full to free more. Core tries again each second.
-    pub lacks_room: bool,
+    pub lacks_space: bool,
 }
 
 impl Reclaim {
@@ -293,7 +305,7 @@ impl Reclaim {
     /// it, because that wait might never end. Returns `false` if the member stops first.
     pub async fn wait(&self, revision: i64) -> bool {
         self.wanted.fetch_max(revision, Ordering::AcqRel);
-        self.done.clone().wait_for(|it| it.revision >= revision || it.lacks_room).await.is_ok()
+        self.done.clone().wait_for(|it| it.revision >= revision || it.lacks_space).await.is_ok()
     }
 }
 

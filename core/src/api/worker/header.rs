@@ -10,11 +10,11 @@ pub fn at(context: &Context, revision: i64) -> ResponseHeader {
         cluster_id: context.identity.cluster_id,
         member_id: context.identity.member_id,
         revision,
-        raft_term: context.board.term(),
+        raft_term: context.replica.status.term(),
     }
 }
 
 /// A header with the newest revision, for a response that belongs to no particular revision.
 pub fn now(context: &Context) -> ResponseHeader {
-    at(context, context.board.visible_revision())
+    at(context, context.replica.status.visible_revision())
 }

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::domain::Event;
-use crate::replica::{Answer, EventBatch};
+use crate::replica::{EventBatch, ProposalOutcome};
 
 /// Bytes of events that may wait in a mailbox. Beyond this they are dropped, and the watchers of the
 /// thread read them from the store.
@@ -22,7 +22,7 @@ pub struct Mailbox {
 
 #[derive(Debug, Default)]
 pub(crate) struct Mail {
-    pub(crate) answers: Vec<Answer>,
+    pub(crate) answers: Vec<ProposalOutcome>,
     /// Rounds of linearizable reads that have ended.
     pub(super) rounds: Vec<u64>,
     pub(super) batches: Vec<Arc<EventBatch>>,
@@ -33,7 +33,12 @@ pub(crate) struct Mail {
 
 impl Mailbox {
     /// Adds answers and events. If the events exceed the bound, all that wait are dropped.
-    pub fn deliver(&self, answers: Vec<Answer>, round: Option<u64>, batches: &[Arc<EventBatch>]) {
+    pub fn deliver(
+        &self,
+        answers: Vec<ProposalOutcome>,
+        round: Option<u64>,
+        batches: &[Arc<EventBatch>],
+    ) {
         let mut mail = self.mail.lock();
         mail.answers.extend(answers);
         mail.rounds.extend(round);

@@ -5,7 +5,7 @@ pub mod context;
 pub mod header;
 pub(super) mod mailbox;
 pub mod read_pools;
-mod read_rounds;
+pub(super) mod read_rounds;
 mod settings;
 pub mod state;
 pub mod waiting;

@@ -1,5 +1,5 @@
 //! Long reads run on pool threads beside the serving threads. Each kind of read has its own queue
-//! (a [`Line`]), so that reads that take seconds delay only reads of the same kind.
+//! (a [`ReadPool`]), so that reads that take seconds delay only reads of the same kind.
 
 use std::sync::Arc;
 
@@ -11,39 +11,39 @@ use crate::api::status;
 use crate::replica::Unreadable;
 
 /// At least this many reads of a kind run at the same time.
-const PLACES_MIN: usize = 4;
+const PERMITS_MIN: usize = 4;
 
 /// The lines of a member.
 #[derive(Debug)]
-pub struct Lines {
+pub struct ReadPools {
     /// Hashes of all keys: one at a time.
-    pub hashes: Line,
+    pub hashes: ReadPool,
     /// Answers with many rows.
-    pub lists: Line,
+    pub lists: ReadPool,
     /// Transactions that only read, and the answers of transactions that write.
-    pub txns: Line,
+    pub txns: ReadPool,
     /// Counts of the keys that the compares of a transaction look at.
-    pub compares: Line,
+    pub compares: ReadPool,
     /// Pool threads of each serving thread: one for each read that the lines may run at once, and
     /// at least 4 more for other blocking work.
     pub threads: usize,
 }
 
-impl Default for Lines {
+impl Default for ReadPools {
     fn default() -> Self {
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        let places = cores.max(PLACES_MIN);
-        let line = |places| Line(Arc::new(Semaphore::new(places)));
-        let [lists, txns, compares] = [places; 3].map(line);
-        Self { hashes: line(1), lists, txns, compares, threads: 1 + 4 * places }
+        let permits = cores.max(PERMITS_MIN);
+        let line = |permits| ReadPool(Arc::new(Semaphore::new(permits)));
+        let [lists, txns, compares] = [permits; 3].map(line);
+        Self { hashes: line(1), lists, txns, compares, threads: 1 + 4 * permits }
     }
 }
 
 /// Reads of one kind: a few run at the same time, the others wait.
 #[derive(Debug)]
-pub struct Line(Arc<Semaphore>);
+pub struct ReadPool(Arc<Semaphore>);
 
-impl Line {
+impl ReadPool {
     /// Runs a short read at once on this thread, and any other as [`Self::read`] does.
     pub async fn read_here_if<T: Send + 'static>(
         &self,
@@ -65,7 +65,7 @@ impl Line {
         read: impl FnOnce() -> Result<T, Unreadable> + Send + 'static,
     ) -> Result<T, Status> {
         let waiting = Arc::clone(&self.0).acquire_owned();
-        let place = match deadline {
+        let permit = match deadline {
             Some(deadline) => {
                 timeout_at(deadline, waiting).await.map_err(|_late| status::DEADLINE_EXCEEDED)?
             }
@@ -73,7 +73,7 @@ impl Line {
         };
         on_pool(move || {
             // The place is taken until the read ends, even if the client cancels the call before.
-            let _place = place;
+            let _permit = permit;
             read()
         })
         .await
@@ -97,22 +97,22 @@ mod tests {
 
     #[tokio::test]
     async fn a_long_read_delays_only_reads_of_its_kind() {
-        let lines = Lines::default();
+        let read_pools = ReadPools::default();
         let (end, ended) = mpsc::channel::<()>();
         // Lasts until `end` is dropped.
-        let long = lines.hashes.read(None, move || Ok(ended.recv().is_err()));
-        let same_kind = lines.hashes.read(None, || Ok(()));
+        let long = read_pools.hashes.read(None, move || Ok(ended.recv().is_err()));
+        let same_kind = read_pools.hashes.read(None, || Ok(()));
         tokio::pin!(long, same_kind);
         for _ in 0..10 {
             tokio::select! {
                 biased;
                 _ended = &mut long => panic!("it still waits"),
                 _done = &mut same_kind => panic!("there is no place"),
-                other = lines.lists.read(None, || Ok("done")) => assert_eq!(other.unwrap(), "done"),
+                other = read_pools.lists.read(None, || Ok("done")) => assert_eq!(other.unwrap(), "done"),
             }
         }
         let soon = Some(Instant::now() + Duration::from_millis(1));
-        let late = lines.hashes.read(soon, || Ok(())).await.unwrap_err();
+        let late = read_pools.hashes.read(soon, || Ok(())).await.unwrap_err();
         assert_eq!(late.code(), tonic::Code::DeadlineExceeded);
         drop(end);
         assert!(long.await.unwrap());

@@ -10,12 +10,12 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 
-use super::context::Context;
+use super::context::{AdmissionControl, Context};
 use super::mailbox::Mailbox;
 use super::read_rounds::{Joined, WaitingReads};
 use super::waiting::Waiting;
 use super::watchers::watching::Watching;
-use crate::api::limits::Place;
+use crate::api::limits::Permit;
 use crate::api::status;
 use crate::api::telemetry::durations::Request;
 use crate::api::telemetry::record::{CallRecord, Stage};
@@ -23,28 +23,28 @@ use crate::clock;
 use crate::domain::alarm::{AlarmCause, Alarms};
 use crate::domain::effects::Response;
 use crate::domain::{Command, Rejection};
-use crate::replica::{Board, Input, Outcome, Unavailable, Unfit};
+use crate::replica::{Input, MemberStatus, Outcome, Unavailable, Unfit};
 
 /// The timeout for a place in the queue, unless METASTORE_RATE_LIMIT_WAIT is longer. A client that
 /// sends a burst exceeds no rate limit, and a disk may stall for seconds.
-const PLACE_PATIENCE: Duration = Duration::from_secs(5);
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state of one serving thread. Other threads use only its mailbox. The threads `admin` and
 /// `peers` each have an edge too, without watchers. The main thread shares the edge of `admin`.
 #[derive(Debug)]
-pub struct Edge {
+pub struct Worker {
     pub context: Arc<Context>,
     pub watching: Watching,
     mailbox: Arc<Mailbox>,
     thread: usize,
     is_waking: Arc<AtomicBool>,
-    proposals: Arc<Waiting<Outcome, Option<Place>>>,
+    proposals: Arc<Waiting<Outcome, Option<Permit>>>,
     reads: WaitingReads,
     /// Finite calls in flight, so no watch or keep-alive streams. A shutdown waits for these calls.
     pub finite_calls: AtomicUsize,
 }
 
-impl Edge {
+impl Worker {
     pub fn new(number: usize, context: Arc<Context>, mailbox: Arc<Mailbox>) -> Arc<Self> {
         Arc::new(Self {
             watching: Watching::new(&context),
@@ -91,12 +91,12 @@ impl Edge {
         call: Option<&CallRecord>,
         command: Command,
     ) -> Result<(Response, i64), Status> {
-        let board = &self.context.board;
-        if board.has_alarms() && command.grows() {
-            Alarms::new(board.alarms()).refuse_growth().map_err(status::rejected)?;
+        let status = &self.context.replica.status;
+        if status.has_alarms() && command.grows() {
+            Alarms::new(status.alarms()).refuse_growth().map_err(status::rejected)?;
         }
-        if let Err(cause) = self.context.quota.reserve_growth(&command) {
-            if cause == AlarmCause::Disk && board.is_spare() {
+        if let Err(cause) = self.context.replica.quota.reserve_growth(&command) {
+            if cause == AlarmCause::Disk && status.is_spare() {
                 return Err(status::unfit_to_write(Unfit::DiskFull));
             }
             self.raise_no_space(cause).await;
@@ -109,7 +109,7 @@ impl Edge {
 
     /// The first refused request proposes the alarm NOSPACE, and returns its error after that.
     async fn raise_no_space(&self, cause: AlarmCause) {
-        if let Some((command, _proposing)) = self.context.quota.alarm_to_raise(cause) {
+        if let Some((command, _proposing)) = self.context.replica.quota.alarm_to_raise(cause) {
             // If this fails, the next refused request tries again.
             let _tried = self.replicate(None, command, 0).await;
         }
@@ -121,10 +121,10 @@ impl Edge {
         if !command.removes() {
             return Ok(0);
         }
-        if self.context.board.has_room_to_delete_all() {
+        if self.context.replica.status.has_space_to_delete_all() {
             return Ok(command.entry_bytes());
         }
-        let quota = Arc::clone(&self.context.quota);
+        let quota = Arc::clone(&self.context.replica.quota);
         let needed = if command.needs_own_write() {
             // The command may delete many keys, and each is read.
             let command = command.clone();
@@ -134,12 +134,12 @@ impl Edge {
             quota.bytes_to_delete(command)
         };
         let needed = needed.map_err(|fault| status::fault(&fault))?;
-        needed.map(|history| history + command.entry_bytes()).ok_or_else(|| self.no_room())
+        needed.map(|history| history + command.entry_bytes()).ok_or_else(|| self.no_space())
     }
 
     /// Refuses a delete for which the disk has no space, and asks the sidecar for a compaction.
-    fn no_room(&self) -> Status {
-        self.context.board.room.note_refusal(clock::monotonic_ms());
+    fn no_space(&self) -> Status {
+        self.context.replica.status.space.note_refusal(clock::monotonic_ms());
         status::rejected(Rejection::NoSpace)
     }
 
@@ -151,33 +151,34 @@ impl Edge {
         needed: u64,
     ) -> Result<(Result<Response, Rejection>, i64), Status> {
         let context = &self.context;
-        let place = match call {
-            Some(call) => Some(self.place(call, &command).await?),
+        let permit = match call {
+            Some(call) => Some(self.permit(call, &command).await?),
             None => None,
         };
-        let mut ticket = self.proposals.issue(place);
-        if needed > 0 && !context.quota.reserve_deletes(ticket.counter, needed) {
+        let mut ticket = self.proposals.issue(permit);
+        if needed > 0 && !context.replica.quota.reserve_deletes(ticket.counter, needed) {
             self.proposals.withdraw(ticket.counter);
-            return Err(self.no_room());
+            return Err(self.no_space());
         }
-        let _pending = Pending::on(&context.board);
-        let leaders = context.board.leader_changes();
-        let timer = context.metrics.durations.start(Request::from(&command));
-        let mut proposal = context.proposer.proposal(ticket.counter, command);
+        let _pending = Pending::on(&context.replica.status);
+        let leaders = context.replica.status.leader_changes();
+        let timer = context.telemetry.metrics.durations.start(Request::from(&command));
+        let mut proposal = context.replica.proposer.proposal(ticket.counter, command);
         if let Some(call) = call {
             proposal.trace = call.trace.filter(|trace| trace.is_sampled).map(|it| it.context());
             call.pass(Stage::Proposed);
         }
-        let is_idle = context.inbox.add(Input::Propose(proposal)).map_err(|unavailable| {
-            self.proposals.withdraw(ticket.counter);
-            context.board.room.release([ticket.counter].into_iter());
-            status::unavailable(unavailable)
-        })?;
+        let is_idle =
+            context.replica.inbox.add(Input::Propose(proposal)).map_err(|unavailable| {
+                self.proposals.withdraw(ticket.counter);
+                context.replica.status.space.release([ticket.counter].into_iter());
+                status::unavailable(unavailable)
+            })?;
         if is_idle && !self.is_waking.swap(true, Ordering::Relaxed) {
             let is_waking = Arc::clone(&self.is_waking);
-            self.after_arrivals(move |context| {
+            self.after_batching(move |context| {
                 is_waking.store(false, Ordering::Relaxed);
-                context.inbox.wake();
+                context.replica.inbox.wake();
             });
         }
         let unavailable = match timeout(context.request_timeout(), ticket.answer()).await {
@@ -190,11 +191,13 @@ impl Edge {
             }
             Ok(Some(Outcome::Unavailable(unavailable))) => unavailable,
             Ok(None) => Unavailable::Stopping,
-            Err(_elapsed) if context.board.leader_changes() != leaders => Unavailable::LeaderFailed,
+            Err(_elapsed) if context.replica.status.leader_changes() != leaders => {
+                Unavailable::LeaderFailed
+            }
             Err(_elapsed) if context.has_lost_leader() => Unavailable::ConnectionLost,
             Err(_elapsed) => Unavailable::TimedOut,
         };
-        context.metrics.proposals_failed.inc();
+        context.telemetry.metrics.proposals_failed.inc();
         if let Some(call) = call {
             call.pass(Stage::NoOutcome);
         }
@@ -204,7 +207,7 @@ impl Edge {
     /// Calls `then` after this thread has taken all requests that have arrived, so that they form
     /// one batch. It runs in its own task, because the first request may be cancelled while the
     /// others still wait.
-    fn after_arrivals(&self, then: impl FnOnce(&Context) + Send + 'static) {
+    fn after_batching(&self, then: impl FnOnce(&Context) + Send + 'static) {
         let context = Arc::clone(&self.context);
         tokio::spawn(async move {
             yield_now().await;
@@ -213,61 +216,61 @@ impl Edge {
     }
 
     /// Takes a place in the queue to consensus.
-    async fn place(&self, call: &CallRecord, command: &Command) -> Result<Place, Status> {
-        let Context { places, rates, .. } = &*self.context;
+    async fn permit(&self, call: &CallRecord, command: &Command) -> Result<Permit, Status> {
+        let AdmissionControl { permits, rates, .. } = &self.context.admission;
         let client = &call.connection.client;
         let bytes = usize::try_from(command.entry_bytes()).unwrap_or(usize::MAX);
         if call.rpc.rpc.class == Class::Free {
-            return self.urgent_place(call, bytes).await;
+            return self.urgent_permit(call, bytes).await;
         }
-        if let Some(place) = places.take(client, bytes) {
-            return Ok(place);
+        if let Some(permit) = permits.take(client, bytes) {
+            return Ok(permit);
         }
         let _memory = rates.reserve_waiting(client, bytes, false).map_err(status::too_many)?;
         // Subtracts the time for which a rate limit has delayed the call.
-        let patience = rates.patience().max(PLACE_PATIENCE).saturating_sub(call.waited());
+        let max_wait = rates.max_wait().max(PERMIT_TIMEOUT).saturating_sub(call.waited());
         let left = call.deadline.map(|deadline| deadline.duration_since(Instant::now()));
-        let patience = left.map_or(patience, |left| left.min(patience));
-        let place = places.wait(client, bytes, patience).await;
+        let max_wait = left.map_or(max_wait, |left| left.min(max_wait));
+        let permit = permits.wait(client, bytes, max_wait).await;
         call.pass(Stage::Admitted);
-        place.map_err(status::too_many)
+        permit.map_err(status::too_many)
     }
 
     /// Takes a place in the queue for an urgent call, to which no rate limit applies. Waits at most
     /// for the request timeout. If the client's deadline comes first, the client cancels the call.
-    async fn urgent_place(&self, call: &CallRecord, bytes: usize) -> Result<Place, Status> {
-        let Context { places, rates, .. } = &*self.context;
+    async fn urgent_permit(&self, call: &CallRecord, bytes: usize) -> Result<Permit, Status> {
+        let AdmissionControl { permits, rates, .. } = &self.context.admission;
         let client = &call.connection.client;
-        if let Some(place) = places.take_urgent(client, bytes) {
-            return Ok(place);
+        if let Some(permit) = permits.take_urgent(client, bytes) {
+            return Ok(permit);
         }
         let _memory = rates.reserve_waiting(client, bytes, true).map_err(status::too_many)?;
-        let patience = self.context.request_timeout();
-        let place = places.stand_in_line(client, bytes, true, patience).await;
-        call.pass(if place.is_some() { Stage::Admitted } else { Stage::NoOutcome });
-        place.ok_or_else(|| status::unavailable(Unavailable::TimedOut))
+        let max_wait = self.context.request_timeout();
+        let permit = permits.stand_in_line(client, bytes, true, max_wait).await;
+        call.pass(if permit.is_some() { Stage::Admitted } else { Stage::NoOutcome });
+        permit.ok_or_else(|| status::unavailable(Unavailable::TimedOut))
     }
 
     /// Waits until the newest rows show every write that was acknowledged before this call.
     pub async fn linearize(&self) -> Result<(), Status> {
         let context = &self.context;
-        if context.board.reads_are_linear() {
+        if context.replica.status.reads_are_linear() {
             return Ok(());
         }
-        if let Some(why) = context.board.unfit() {
+        if let Some(why) = context.replica.status.unfit() {
             return Err(status::unfit(why));
         }
-        let Joined { round, is_first } = context.reads.join(self.thread);
+        let Joined { round, is_first } = context.replica.reads.join(self.thread);
         if is_first {
-            self.after_arrivals(|context| {
-                if context.reads.ask(&context.inbox).is_err() {
-                    context.metrics.read_indexes_failed.inc();
+            self.after_batching(|context| {
+                if context.replica.reads.ask(&context.replica.inbox).is_err() {
+                    context.telemetry.metrics.read_indexes_failed.inc();
                 }
             });
         }
         let ended = timeout(context.request_timeout(), self.reads.until(round)).await;
         ended.map_err(|_elapsed| {
-            context.metrics.read_indexes_slow.inc();
+            context.telemetry.metrics.read_indexes_slow.inc();
             status::unavailable(Unavailable::TimedOut)
         })
     }
@@ -277,9 +280,9 @@ impl Edge {
 struct Pending<'b>(&'b AtomicUsize);
 
 impl<'b> Pending<'b> {
-    fn on(board: &'b Board) -> Self {
-        board.pending_proposals.fetch_add(1, Ordering::Relaxed);
-        Self(&board.pending_proposals)
+    fn on(status: &'b MemberStatus) -> Self {
+        status.pending_proposals.fetch_add(1, Ordering::Relaxed);
+        Self(&status.pending_proposals)
     }
 }
 

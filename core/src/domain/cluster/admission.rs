@@ -27,7 +27,7 @@ pub struct Applicant {
     /// The id that it gets if it replaces a member.
     pub id: u64,
     pub peer_urls: Vec<String>,
-    pub volume: u64,
+    pub incarnation: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -132,9 +132,9 @@ impl Roster {
         // A member that has filled a vacancy acknowledges entries before it is known to have started.
         let is_unused = |it: &&Member| self.matched.get(&it.id).is_none_or(|matched| *matched == 0);
         let mut admitted = match applicant.announced(&self.members).filter(is_unused) {
-            Some(Member { id, volume: 0, .. }) => {
+            Some(Member { id, incarnation: 0, .. }) => {
                 self.check_connected(0, |it| !it.is_learner)?;
-                let take = MemberChange::Take { id: *id, volume: applicant.volume };
+                let take = MemberChange::Take { id: *id, incarnation: applicant.incarnation };
                 Admitted { id: *id, changes: vec![take], replaces: false }
             }
             Some(Member { id, .. }) => Admitted { id: *id, changes: Vec::new(), replaces: false },
@@ -153,7 +153,7 @@ impl Roster {
 
     /// The learner that replaces the unreachable member at the URLs of the applicant.
     fn successor(&self, applicant: &Applicant) -> Result<Member, Refusal> {
-        let Applicant { id, peer_urls, volume } = applicant.clone();
+        let Applicant { id, peer_urls, incarnation } = applicant.clone();
         let listed: Vec<_> = self.members.iter().filter(|it| it.is_at(&peer_urls)).collect();
         if listed.is_empty() {
             return Err(Refusal::NotAnnounced);
@@ -164,7 +164,7 @@ impl Roster {
         self.check_connected(0, |it| !it.is_learner)?;
         // The successor of a learner from `etcdctl member add --learner` stays a learner.
         let is_joining = listed.iter().any(|it| !it.is_learner || it.is_joining);
-        Ok(Member { id, peer_urls, is_learner: true, is_joining, volume, ..Member::default() })
+        Ok(Member { id, peer_urls, is_learner: true, is_joining, incarnation, ..Member::default() })
     }
 
     /// A majority of the voters that there are after a change must be connected. `votes` selects the present members
@@ -204,12 +204,12 @@ impl Roster {
 impl Applicant {
     /// The member at the applicant's URLs that has not started, and is not bound to another directory.
     pub fn announced<'m>(&self, members: &'m [Member]) -> Option<&'m Member> {
-        let bound_to = |volume| {
-            members
-                .iter()
-                .find(|it| it.is_at(&self.peer_urls) && !it.has_started() && it.volume == volume)
+        let bound_to = |incarnation| {
+            members.iter().find(|it| {
+                it.is_at(&self.peer_urls) && !it.has_started() && it.incarnation == incarnation
+            })
         };
-        bound_to(self.volume).or_else(|| bound_to(0))
+        bound_to(self.incarnation).or_else(|| bound_to(0))
     }
 }
 
@@ -231,7 +231,7 @@ mod tests {
     }
 
     fn join(at: u64) -> Request {
-        Request::Join(Applicant { id: 9, peer_urls: url(at), volume: 7 })
+        Request::Join(Applicant { id: 9, peer_urls: url(at), incarnation: 7 })
     }
 
     #[test]
@@ -258,8 +258,8 @@ mod tests {
         let mut roster = three(&[2, 3]);
         roster.members.push(Member { id: 4, peer_urls: url(4), ..Member::default() });
         let changes = roster.admit(join(4)).unwrap().changes;
-        assert_eq!(changes, [MemberChange::Take { id: 4, volume: 7 }]);
-        roster.members[3].volume = 8;
+        assert_eq!(changes, [MemberChange::Take { id: 4, incarnation: 7 }]);
+        roster.members[3].incarnation = 8;
         assert_eq!(roster.admit(join(4)).unwrap().id, 9);
     }
 }

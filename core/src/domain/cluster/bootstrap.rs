@@ -21,10 +21,10 @@ use super::membership::VOTERS_MAX;
 
 /// The state that a member reports to the other members. It reports only what is durable.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Founder {
+pub struct Candidate {
     pub environment: String,
     pub name: String,
-    pub volume: u64,
+    pub incarnation: u64,
     /// The list that it has agreed to: volumes in the order of the members' names. Empty: none yet.
     pub agreed: Vec<u64>,
     /// 0: it has no data.
@@ -73,12 +73,12 @@ pub enum Reason {
 
 /// The next step of the member at index `place`. `members` has every listed member, including this
 /// member, sorted by name and with its newest answer.
-pub fn next(place: usize, members: &[(String, Option<Founder>)]) -> Step {
+pub fn next(place: usize, members: &[(String, Option<Candidate>)]) -> Step {
     let Some((_, Some(me))) = members.get(place) else {
         return Step::Wait(Reason::Silent("this member".to_owned()));
     };
-    let answers = || members.iter().filter_map(|(_, founder)| founder.as_ref());
-    let same = |it: &&Founder| it.environment == me.environment;
+    let answers = || members.iter().filter_map(|(_, candidate)| candidate.as_ref());
+    let same = |it: &&Candidate| it.environment == me.environment;
     let mut begun = answers().filter(|it| it.cluster_id != 0).peekable();
     if begun.peek().is_some() {
         let is_mine = !me.agreed.is_empty() && begun.any(|it| it.agreed == me.agreed && same(&it));
@@ -86,16 +86,16 @@ pub fn next(place: usize, members: &[(String, Option<Founder>)]) -> Step {
     }
     // A member that answers at two listed URLs must not count as two members.
     let mut places: BTreeMap<u64, &String> = BTreeMap::new();
-    for (name, founder) in members {
-        let Some(founder) = founder else { continue };
-        if let Some(first) = places.insert(founder.volume, name) {
+    for (name, candidate) in members {
+        let Some(candidate) = candidate else { continue };
+        if let Some(first) = places.insert(candidate.incarnation, name) {
             return Step::Wait(Reason::Same(first.clone(), name.clone()));
         }
     }
     let lists = || answers().map(|it| &it.agreed).filter(|list| !list.is_empty());
     // Agree even if the settings differ now: they were equal when the list was made.
     if me.agreed.is_empty()
-        && let Some(list) = lists().find(|list| list.contains(&me.volume))
+        && let Some(list) = lists().find(|list| list.contains(&me.incarnation))
     {
         return Step::Agree(list.clone());
     }
@@ -103,13 +103,13 @@ pub fn next(place: usize, members: &[(String, Option<Founder>)]) -> Step {
         return Step::Wait(Reason::Differs(other.name.clone()));
     }
     // A member that is silent may have data.
-    let all_answer = members.iter().all(|(_, founder)| founder.is_some());
+    let all_answer = members.iter().all(|(_, candidate)| candidate.is_some());
     if me.agreed.is_empty() && all_answer && lists().next().is_some() {
         return Step::Wait(Reason::Lost(me.name.clone()));
     }
-    let names = |is: &dyn Fn(&Option<Founder>) -> bool| {
+    let names = |is: &dyn Fn(&Option<Candidate>) -> bool| {
         let names =
-            members.iter().filter(|(_, founder)| is(founder)).map(|(name, _)| name.as_str());
+            members.iter().filter(|(_, candidate)| is(candidate)).map(|(name, _)| name.as_str());
         names.collect::<Vec<_>>().join(", ")
     };
     let silent = names(&Option::is_none);
@@ -120,9 +120,9 @@ pub fn next(place: usize, members: &[(String, Option<Founder>)]) -> Step {
         return Step::Wait(Reason::TooMany(members.len()));
     }
     if me.agreed.is_empty() {
-        return Step::Agree(answers().map(|it| it.volume).collect());
+        return Step::Agree(answers().map(|it| it.incarnation).collect());
     }
-    let lost = answers().zip(&me.agreed).find(|(it, volume)| it.volume != **volume);
+    let lost = answers().zip(&me.agreed).find(|(it, incarnation)| it.incarnation != **incarnation);
     if let Some((lost, _)) = lost {
         return Step::Wait(Reason::Lost(lost.name.clone()));
     }
@@ -144,10 +144,10 @@ mod tests {
 
     /// Members that follow the rules, with disks that may be lost and answers that may be late.
     struct Scene {
-        members: Vec<Founder>,
+        members: Vec<Candidate>,
         /// What each member has last heard of each other one.
-        heard: Vec<Vec<Option<Founder>>>,
-        volumes: u64,
+        heard: Vec<Vec<Option<Candidate>>>,
+        incarnations: u64,
         clusters: Vec<Vec<u64>>,
     }
 
@@ -156,17 +156,17 @@ mod tests {
             let mut scene = Self {
                 members: Vec::new(),
                 heard: vec![vec![None; COUNT]; COUNT],
-                volumes: 0,
+                incarnations: 0,
                 clusters: Vec::new(),
             };
             scene.members = (0..COUNT).map(|place| scene.blank(place)).collect();
             scene
         }
 
-        fn blank(&mut self, place: usize) -> Founder {
-            self.volumes += 1;
+        fn blank(&mut self, place: usize) -> Candidate {
+            self.incarnations += 1;
             let (environment, name) = ("same".to_owned(), place.to_string());
-            Founder { environment, name, volume: self.volumes, ..Founder::default() }
+            Candidate { environment, name, incarnation: self.incarnations, ..Candidate::default() }
         }
 
         fn decide(&mut self, place: usize) -> Step {
@@ -218,8 +218,8 @@ mod tests {
     #[test]
     fn two_clusters_never_begin() {
         let mut begun = 0;
-        let mut dice = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
-        let mut roll = |below| dice.next_u32() as usize % below;
+        let mut rng = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
+        let mut roll = |below| rng.next_u32() as usize % below;
         for round in 1..3000 {
             let mut scene = Scene::new();
             let mut is_wiped = false;
@@ -244,14 +244,14 @@ mod tests {
 
     #[test]
     fn a_member_says_what_it_waits_for() {
-        let founder = |name: &str, volume| Founder {
+        let candidate = |name: &str, incarnation| Candidate {
             environment: "same".to_owned(),
             name: name.to_owned(),
-            volume,
-            ..Founder::default()
+            incarnation,
+            ..Candidate::default()
         };
-        let me = || ("a".to_owned(), Some(founder("a", 1)));
-        let wait = |others: [Option<Founder>; 2]| {
+        let me = || ("a".to_owned(), Some(candidate("a", 1)));
+        let wait = |others: [Option<Candidate>; 2]| {
             let [b, c] = others;
             match next(0, &[me(), ("b".to_owned(), b), ("c".to_owned(), c)]) {
                 Step::Wait(reason) => reason.to_string(),
@@ -259,19 +259,19 @@ mod tests {
             }
         };
         assert!(wait([None, None]).starts_with("no answer yet from b, c; "));
-        let again = wait([Some(founder("a", 1)), None]);
+        let again = wait([Some(candidate("a", 1)), None]);
         assert!(again.starts_with("the URLs of a and b lead to the same member"), "{again}");
-        let other = Founder { environment: "other".to_owned(), ..founder("b", 2) };
+        let other = Candidate { environment: "other".to_owned(), ..candidate("b", 2) };
         assert!(wait([Some(other), None]).starts_with("b has another METASTORE_INITIAL_CLUSTER"));
         let corrected =
-            Founder { agreed: vec![1, 2, 3], environment: "old".to_owned(), ..founder("b", 2) };
+            Candidate { agreed: vec![1, 2, 3], environment: "old".to_owned(), ..candidate("b", 2) };
         let step = next(0, &[me(), ("b".to_owned(), Some(corrected)), ("c".to_owned(), None)]);
         assert_eq!(step, Step::Agree(vec![1, 2, 3]), "the list was corrected after b had agreed");
-        let agreed = || Some(Founder { agreed: vec![9, 2, 3], ..founder("b", 2) });
+        let agreed = || Some(Candidate { agreed: vec![9, 2, 3], ..candidate("b", 2) });
         assert!(wait([agreed(), None]).starts_with("no answer yet from c; "), "it may have data");
-        let lost = wait([agreed(), Some(founder("c", 3))]);
+        let lost = wait([agreed(), Some(candidate("c", 3))]);
         assert!(lost.starts_with("a has lost its data directory"));
-        let member = Founder { cluster_id: 7, agreed: vec![9, 2, 3], ..founder("b", 2) };
+        let member = Candidate { cluster_id: 7, agreed: vec![9, 2, 3], ..candidate("b", 2) };
         let step = next(0, &[me(), ("b".to_owned(), Some(member)), ("c".to_owned(), None)]);
         assert_eq!(step, Step::Join);
     }

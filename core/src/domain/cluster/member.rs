@@ -12,7 +12,7 @@ pub struct Member {
     /// The member is a learner that is promoted automatically when it has caught up.
     pub is_joining: bool,
     /// The number of its data directory (`bootstrap.rs`). 0: it was announced, and has not started.
-    pub volume: u64,
+    pub incarnation: u64,
 }
 
 impl Member {

@@ -27,7 +27,7 @@ pub enum MemberChange {
     Update { id: u64, peer_urls: Vec<String> },
     /// Binds an announced member to a data directory. No other directory can get this id
     /// afterwards: that directory would lack the entries that the member has acknowledged.
-    Take { id: u64, volume: u64 },
+    Take { id: u64, incarnation: u64 },
 }
 
 /// The members, and the ids of those that were removed.
@@ -55,12 +55,12 @@ impl Membership {
                 let id = member.id;
                 // A member that asks to join with a new volume replaces the members at its URL,
                 // which are removed next. A repeated request must not give the volume a second id.
-                let is_successor = member.volume != 0;
+                let is_successor = member.incarnation != 0;
                 let is_again = is_successor
                     && self
                         .members
                         .values()
-                        .any(|it| !it.has_started() && it.volume == member.volume);
+                        .any(|it| !it.has_started() && it.incarnation == member.incarnation);
                 // The id 0 stands for "none" everywhere, so no member can have it.
                 let is_taken =
                     id == 0 || self.members.contains_key(&id) || self.removed.contains(&id);
@@ -105,12 +105,12 @@ impl Membership {
                 self.known(id)?.peer_urls = peer_urls;
                 id
             }
-            MemberChange::Take { id, volume } => {
+            MemberChange::Take { id, incarnation } => {
                 let member = self.known(id)?;
-                if member.has_started() || ![0, volume].contains(&member.volume) {
+                if member.has_started() || ![0, incarnation].contains(&member.incarnation) {
                     return Err(Rejection::MemberExists);
                 }
-                member.volume = volume;
+                member.incarnation = incarnation;
                 id
             }
         };
@@ -178,19 +178,22 @@ mod tests {
     }
 
     #[test]
-    fn an_announced_member_has_one_volume() {
+    fn an_announced_member_has_one_incarnation() {
         let mut cluster = with(&[1, 2]);
-        assert!(cluster.change(MemberChange::Take { id: 2, volume: 7 }).is_ok());
-        assert!(cluster.change(MemberChange::Take { id: 2, volume: 7 }).is_ok(), "it asks again");
-        let other = MemberChange::Take { id: 2, volume: 8 };
+        assert!(cluster.change(MemberChange::Take { id: 2, incarnation: 7 }).is_ok());
+        assert!(
+            cluster.change(MemberChange::Take { id: 2, incarnation: 7 }).is_ok(),
+            "it asks again"
+        );
+        let other = MemberChange::Take { id: 2, incarnation: 8 };
         assert_eq!(cluster.change(other.clone()), Err(Rejection::MemberExists));
         cluster.members.get_mut(&1).unwrap().name = "started".to_owned();
         assert_eq!(
-            cluster.change(MemberChange::Take { id: 1, volume: 7 }),
+            cluster.change(MemberChange::Take { id: 1, incarnation: 7 }),
             Err(Rejection::MemberExists)
         );
         // It gets an id of its own, at the same URL.
-        let successor = Member { volume: 8, ..member(9, true) };
+        let successor = Member { incarnation: 8, ..member(9, true) };
         let successor = Member { peer_urls: member(2, true).peer_urls, ..successor };
         assert!(cluster.change(MemberChange::Add(successor)).is_ok());
     }

@@ -1,7 +1,7 @@
 //! A transaction: chooses the branches, checks them, then executes them.
 
 use crate::domain::command::{DeleteRange, Operation, Put, Range, Txn};
-use crate::domain::effects::{OperationAnswer, OperationResponse, RangeAt, TxnResponse};
+use crate::domain::effects::{OperationOutcome, OperationResponse, RangeAt, TxnResponse};
 use crate::domain::lease::Leases;
 use crate::domain::mvcc::{Writer, compact, delete, put};
 use crate::domain::{Fault, Rejection, Revision, View};
@@ -103,7 +103,7 @@ fn execute<V: View>(writer: &mut Writer<'_, '_, V>, chosen: Chosen) -> Result<Tx
             Step::DeleteRange(it) => OperationResponse::DeleteRange(delete::range(writer, &it)?),
             Step::Txn(nested) => OperationResponse::Txn(execute(writer, nested)?),
         };
-        results.push(OperationAnswer { revision: writer.revision(), response });
+        results.push(OperationOutcome { revision: writer.revision(), response });
     }
     Ok(TxnResponse { succeeded: chosen.succeeded, results })
 }

@@ -66,7 +66,7 @@ impl MemoryLog {
     }
 
     /// Removes every entry, for good. The next one follows `base`.
-    pub fn begin_anew(&self, base: LogPosition) {
+    pub fn reset(&self, base: LogPosition) {
         let mut disk = self.disk.lock();
         let hard_state = disk.newest.start.hard_state.behind(base);
         let start = LogStart { hard_state, terms: Terms::after(base) };

@@ -4,7 +4,7 @@
 /// The reports of leaders that they have removed log entries which this member needs.
 #[derive(Debug)]
 pub(crate) struct Behind {
-    patience_ms: i64,
+    timeout_ms: i64,
     /// The times of the first and the newest report in a series. A gap of more than an election
     /// timeout starts a new series.
     said: Option<(i64, i64)>,
@@ -14,12 +14,12 @@ impl Behind {
     /// Starts without reports. A leader repeats its report with each heartbeat, which is several
     /// times per election timeout.
     pub(crate) fn new(election_timeout_ms: i64) -> Self {
-        Self { patience_ms: election_timeout_ms, said: None }
+        Self { timeout_ms: election_timeout_ms, said: None }
     }
 
     /// Records a report of the leader that it has removed entries which this member needs.
     pub(crate) fn record_report(&mut self, now_ms: i64) {
-        let before = self.said.filter(|(_, last)| now_ms - last <= self.patience_ms);
+        let before = self.said.filter(|(_, last)| now_ms - last <= self.timeout_ms);
         self.said = Some((before.map_or(now_ms, |(first, _)| first), now_ms));
     }
 
@@ -28,7 +28,7 @@ impl Behind {
     /// may have the entries.
     pub(crate) fn is_confirmed(&self, now_ms: i64) -> bool {
         self.said.is_some_and(|(first, last)| {
-            last - first > self.patience_ms && now_ms - last <= self.patience_ms
+            last - first > self.timeout_ms && now_ms - last <= self.timeout_ms
         })
     }
 }

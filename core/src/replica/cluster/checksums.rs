@@ -33,7 +33,7 @@ pub(crate) const SECTIONS_MAX: usize = 16;
 
 /// This member's running checksum of the current section, and its sums of the newest sections.
 #[derive(Debug, Default)]
-pub(crate) struct Summing {
+pub(crate) struct Checksums {
     /// Entries in a section.
     length: u64,
     sum: u64,
@@ -47,7 +47,7 @@ pub(crate) struct Summing {
     told_to: (u64, u64),
 }
 
-impl Summing {
+impl Checksums {
     /// Starts with the entry after `applied`. A section has `length` entries.
     pub(crate) fn new(length: u64, applied: u64) -> Self {
         Self { length, is_whole: applied.is_multiple_of(length), ..Self::default() }
@@ -301,10 +301,10 @@ mod tests {
 
     #[test]
     fn a_section_that_began_before_the_start_is_not_compared() {
-        let mut sums = Summing::new(4, 6);
+        let mut sums = Checksums::new(4, 6);
         (7..=12).for_each(|index| sums.entry_ended(index));
         assert_eq!(sums.take_unsent(1, 1), [SectionSum { index: 12, sum: 0 }]);
-        let mut sums = Summing::new(4, 8);
+        let mut sums = Checksums::new(4, 8);
         (9..=12).for_each(|index| sums.entry_ended(index));
         assert_eq!(sums.take_unsent(1, 1), [SectionSum { index: 12, sum: 0 }]);
     }
@@ -312,18 +312,18 @@ mod tests {
     #[test]
     fn a_difference_before_a_change_of_the_leader_is_found_after_it() {
         // A section of four entries has ended at three members.
-        let mut summing = [7, 7, 8].map(|sum| {
-            let mut sums = Summing { sum, ..Summing::new(4, 4) };
+        let mut checksums = [7, 7, 8].map(|sum| {
+            let mut sums = Checksums { sum, ..Checksums::new(4, 4) };
             (5..=8).for_each(|index| sums.entry_ended(index));
             sums
         });
         // The leader of the term 1 has got all sums, and is lost.
-        for sums in &mut summing {
+        for sums in &mut checksums {
             assert_eq!(sums.take_unsent(1, 1).len(), 1);
             assert!(sums.take_unsent(1, 1).is_empty(), "it has got them");
         }
         let (mut comparison, mut found) = (Comparison::default(), Vec::new());
-        for (member, sums) in (1..).zip(&mut summing) {
+        for (member, sums) in (1..).zip(&mut checksums) {
             for section in sums.take_unsent(2, 2) {
                 found.extend(comparison.add((member, 0), section, &members(&[1, 2, 3])));
             }

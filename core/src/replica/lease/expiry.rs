@@ -9,7 +9,7 @@ use crate::domain::lease::Leases;
 use crate::domain::{Command, Fault};
 use crate::replica::space::delete_cost;
 use crate::replica::status::reservations;
-use crate::replica::status::{Board, Operation};
+use crate::replica::status::{MemberStatus, Operation};
 use crate::replica::write::proposer::{self, InternalCounters};
 use crate::store::Store;
 
@@ -19,13 +19,13 @@ const REVOKES_MAX: usize = 500;
 const DELAYED_MAX: usize = 10;
 /// How long a lease waits for a compaction to make space for all of its keys. After that they are
 /// deleted in parts.
-const PATIENCE_MS: i64 = 20_000;
+const TIMEOUT_MS: i64 = 20_000;
 
 /// Proposes the revocation of expired leases. Runs on the leader.
 #[derive(Debug)]
 pub(crate) struct Expiry {
     store: Store,
-    board: Arc<Board>,
+    status: Arc<MemberStatus>,
     leases: Arc<LeaseKeeper>,
     /// Leases whose revocation is proposed and not applied yet, with the number of the proposal.
     proposed: HashMap<i64, u64>,
@@ -42,13 +42,13 @@ struct Delayed {
 
 impl Delayed {
     fn has_waited_long(&self, now_ms: i64) -> bool {
-        now_ms - self.since_ms > PATIENCE_MS
+        now_ms - self.since_ms > TIMEOUT_MS
     }
 }
 
 impl Expiry {
-    pub(crate) fn new(store: Store, board: Arc<Board>, leases: Arc<LeaseKeeper>) -> Self {
-        Self { store, board, leases, proposed: HashMap::new(), delayed: HashMap::new() }
+    pub(crate) fn new(store: Store, status: Arc<MemberStatus>, leases: Arc<LeaseKeeper>) -> Self {
+        Self { store, status, leases, proposed: HashMap::new(), delayed: HashMap::new() }
     }
 
     /// The revocations to propose now, with their numbers. The lease that ran out first comes
@@ -74,20 +74,20 @@ impl Expiry {
                 self.proposed.insert(id, counter);
                 due.push((counter, Command::LeaseRevoke { id, limit }));
             } else {
-                let left = self.board.room.left_for_deletes().0;
+                let left = self.status.space.left_for_deletes().0;
                 self.delayed.entry(id).or_insert(Delayed { since_ms: now_ms, left }).left = left;
                 delayed += 1;
             }
         }
         if !self.delayed.is_empty() {
-            if !self.board.room.has_refused_lately(now_ms) {
+            if !self.status.space.has_refused_lately(now_ms) {
                 tracing::warn!(
                     leases = self.delayed.len(),
                     "leases that have run out are not ended, because the disk has no space to \
                      delete their keys; compact history, or expand the volume"
                 );
             }
-            self.board.room.note_refusal(now_ms);
+            self.status.space.note_refusal(now_ms);
         }
         Ok(due)
     }
@@ -105,10 +105,10 @@ impl Expiry {
     }
 
     /// Whether the lease found no space before, and should not try again yet: the space has grown
-    /// by at most a quarter, and [`PATIENCE_MS`] has not passed.
+    /// by at most a quarter, and [`TIMEOUT_MS`] has not passed.
     fn must_wait(&self, id: i64, now_ms: i64) -> bool {
         let Some(delayed) = self.delayed.get(&id) else { return false };
-        let has_grown = self.board.room.left_for_deletes().0 / 5 * 4 > delayed.left;
+        let has_grown = self.status.space.left_for_deletes().0 / 5 * 4 > delayed.left;
         !has_grown && !delayed.has_waited_long(now_ms)
     }
 
@@ -122,23 +122,23 @@ impl Expiry {
         has_begun: bool,
         now_ms: i64,
     ) -> Result<Option<i64>, Fault> {
-        if self.board.has_room_to_delete_all() {
+        if self.status.has_space_to_delete_all() {
             return Ok(Some(0));
         }
-        let (left, is_enough) = self.board.room.left_for_deletes();
+        let (left, is_enough) = self.status.space.left_for_deletes();
         let has_waited = self.delayed.get(&id).is_some_and(|it| it.has_waited_long(now_ms));
         // While space is scarce, only small leases may use it. A large lease first waits 20 s.
         let most = if is_enough || has_waited { left } else { 0 }.max(reservations::SMALL_BYTES);
-        self.board.enter(Operation::StoreRead);
+        self.status.enter(Operation::StoreRead);
         let fitting = delete_cost::of_lease(&self.store, id, most)?;
-        self.board.leave();
+        self.status.leave();
         let may_be_divided = has_waited || is_enough && has_begun;
         let limit = match fitting.keys {
             _ if fitting.is_all => 0,
             keys if keys > 0 && may_be_divided => keys,
             _ => return Ok(None),
         };
-        Ok(self.board.room.reserve_deletes(counter, fitting.bytes).then_some(limit))
+        Ok(self.status.space.reserve_deletes(counter, fitting.bytes).then_some(limit))
     }
 }
 

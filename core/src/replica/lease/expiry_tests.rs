@@ -34,9 +34,9 @@ fn open(engine: &Arc<MemoryEngine>, log: &MemoryLog) -> Replica {
         sizes: PartSizes { keys: 100, bytes: 1000, apart_bytes: 1000 },
         ..ReplicaConfig::TEST
     };
-    let (board, leases) = (Arc::new(Board::new()), Arc::new(LeaseKeeper::default()));
+    let (status, leases) = (Arc::new(MemberStatus::new()), Arc::new(LeaseKeeper::default()));
     let store = Store::new(Arc::clone(engine) as _);
-    Replica::open(config, store, Box::new(log.clone()), board, leases).unwrap()
+    Replica::open(config, store, Box::new(log.clone()), status, leases).unwrap()
 }
 
 impl Scene {
@@ -89,7 +89,7 @@ impl Scene {
         }
     }
 
-    fn has_room(&self, for_deletes: u64, for_rewriting: u64) {
+    fn has_space(&self, for_deletes: u64, for_rewriting: u64) {
         let measured = Measured {
             level: Level::Between,
             for_growth: 0,
@@ -97,7 +97,7 @@ impl Scene {
             for_deletes,
             for_rewriting,
         };
-        self.replica.board.room.measure(|| measured);
+        self.replica.status.space.measure(|| measured);
     }
 
     fn pass(&mut self, ms: i64) {
@@ -120,12 +120,12 @@ fn a_lease_without_space_waits_and_smaller_ones_go_on() {
     let mut scene = Scene::new();
     scene.lease(1, 1, MANY);
     scene.lease(2, 2, 1);
-    scene.has_room(4 * SMALL_BYTES, u64::MAX);
+    scene.has_space(4 * SMALL_BYTES, u64::MAX);
     scene.pass(5 * SECOND);
     assert_eq!(scene.left(), (vec![1], MANY as i64));
-    assert!(scene.replica.board.room.has_refused_lately(scene.now_ms), "a compaction is due");
+    assert!(scene.replica.status.space.has_refused_lately(scene.now_ms), "a compaction is due");
     let revision = scene.replica.machine().revision;
-    scene.has_room(1 << 30, 0);
+    scene.has_space(1 << 30, 0);
     scene.pass(SECOND);
     assert_eq!(scene.left(), (vec![], 0));
     assert_eq!(scene.replica.machine().revision, revision + 1, "in one revision");
@@ -136,9 +136,9 @@ fn a_lease_that_needs_more_than_all_space_ends_in_several_revisions() {
     let mut scene = Scene::new();
     scene.lease(1, 1, MANY);
     let before = scene.replica.machine().revision;
-    scene.has_room(2 * SMALL_BYTES, SMALL_BYTES);
+    scene.has_space(2 * SMALL_BYTES, SMALL_BYTES);
     scene.pass(2 * SECOND);
-    scene.pass(PATIENCE_MS);
+    scene.pass(TIMEOUT_MS);
     assert_eq!(scene.left().1, MANY as i64, "a compaction may make space for all of it");
     scene.pass(SECOND);
     let (leases, keys) = scene.left();
@@ -147,7 +147,7 @@ fn a_lease_that_needs_more_than_all_space_ends_in_several_revisions() {
     assert_eq!(scene.put("late".to_owned(), 1), Err(Rejection::LeaseNotFound(1)));
     assert_eq!(scene.replica.leases.renew(1, scene.now_ms), Ok(None));
     while !scene.left().0.is_empty() {
-        scene.has_room(2 * SMALL_BYTES, SMALL_BYTES);
+        scene.has_space(2 * SMALL_BYTES, SMALL_BYTES);
         scene.pass(SECOND);
     }
     let revisions = scene.replica.machine().revision - before;
@@ -161,9 +161,9 @@ fn a_lease_ends_by_itself_where_a_client_could_revoke_it() {
         let mut scene = Scene::new();
         scene.lease(1, 1, 0);
         scene.put("k".repeat(key_bytes), 1).unwrap();
-        scene.has_room(free, 64 << 20);
+        scene.has_space(free, 64 << 20);
         scene.pass(2 * SECOND);
-        scene.pass(PATIENCE_MS + SECOND);
+        scene.pass(TIMEOUT_MS + SECOND);
         assert_eq!(scene.left(), (vec![], 0), "a key of {key_bytes} bytes");
     }
 }
@@ -191,12 +191,12 @@ fn the_alarm_of_the_disk_comes_and_goes() {
         (Level::Between, false),
         (Level::Low, true),
         (Level::Between, true),
-        (Level::Roomy, false),
+        (Level::Ample, false),
         (Level::Between, false),
     ] {
         let measured =
             Measured { level, for_growth: 0, for_following: 0, for_deletes: 0, for_rewriting: 0 };
-        scene.replica.board.room.measure(|| measured);
+        scene.replica.status.space.measure(|| measured);
         scene.pass(SECOND);
         let alarms = &scene.replica.machine().alarms;
         assert_eq!(alarms.is_raised(AlarmKind::NoSpace), is_raised, "{level:?}");

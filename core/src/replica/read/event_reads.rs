@@ -73,7 +73,7 @@ impl Reader {
             })?;
             if first != Some(from) {
                 // There is an event at each position, until the revision is compacted.
-                let compacted = self.board.compacted();
+                let compacted = self.status.compacted();
                 return Err(Rejection::Compacted { asked: from.main, compacted }.into());
             }
             let mut events = Vec::with_capacity(logged.len());
@@ -98,7 +98,7 @@ impl Reader {
     /// Versions that ended at `main` may be gone once that revision is compacted: then this is no
     /// fault.
     fn unless_compacted(&self, main: i64, fault: Fault) -> Unreadable {
-        let compacted = self.board.compacted();
+        let compacted = self.status.compacted();
         if main <= compacted {
             return Rejection::Compacted { asked: main, compacted }.into();
         }
@@ -108,7 +108,7 @@ impl Reader {
     /// To be called after a read. A compaction removes rows from snapshots too, so the read is
     /// complete only if the revision `at` is still not compacted.
     fn recheck(&self, at: i64) -> Result<(), Rejection> {
-        let compacted = self.board.compacted();
+        let compacted = self.status.compacted();
         if at < compacted { Err(Rejection::Compacted { asked: at, compacted }) } else { Ok(()) }
     }
 
@@ -132,7 +132,7 @@ mod tests {
 
     use super::*;
     use crate::domain::Version;
-    use crate::replica::Board;
+    use crate::replica::MemberStatus;
     use crate::store::Store;
     use crate::store::engine::memory::MemoryEngine;
 
@@ -142,10 +142,10 @@ mod tests {
         let (at, previous) = (Revision::new(3, 0), Some(previous));
         let event = Event { at, key: "k".into(), version: None, previous };
         for (compacted, is_fault) in [(2, true), (3, false)] {
-            let board = Arc::new(Board::new());
-            board.make_visible(3, compacted);
+            let status = Arc::new(MemberStatus::new());
+            status.make_visible(3, compacted);
             let (report, reported) = sync_channel(1);
-            let reader = Reader::new(Store::new(Arc::new(MemoryEngine::default())), board)
+            let reader = Reader::new(Store::new(Arc::new(MemoryEngine::default())), status)
                 .with_fault_hook(move |_fault| report.send(()).unwrap());
             assert_eq!(reader.with_previous_values(&[&event])[0].previous, None);
             assert_eq!(reported.try_recv().is_ok(), is_fault, "compacted to {compacted}");

@@ -25,7 +25,7 @@ pub struct LongEvents {
 impl LongEvents {
     pub fn new(reader: &Reader, revision: i64) -> Self {
         let kept = reader.keep();
-        let (next, compacted) = (Some(Revision::start_of(revision)), reader.board.compacted());
+        let (next, compacted) = (Some(Revision::start_of(revision)), reader.status.compacted());
         Self { reader: reader.clone(), revision, compacted, next, kept }
     }
 
@@ -51,7 +51,7 @@ impl LongEvents {
         let Some(from) = self.next.take() else { return Ok(Vec::new()) };
         let (events, next) =
             self.reader.events_within(from, self.compacted, SLICE_BYTES, wanted)?;
-        let compacted = self.reader.board.compacted();
+        let compacted = self.reader.status.compacted();
         if self.kept.is_over() && self.revision < compacted {
             // The client has stopped reading for long: rows may be missing.
             return Err(Rejection::Compacted { asked: self.revision, compacted }.into());

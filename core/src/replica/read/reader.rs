@@ -1,7 +1,7 @@
 //! Reads rows for the serving threads: one key without a snapshot, everything else at one moment.
 //!
 //! A read never waits for writes. A linearizable read must first ask the board
-//! ([`Board::reads_are_linear`]) or wait for its read index.
+//! ([`MemberStatus::reads_are_linear`]) or wait for its read index.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -17,7 +17,7 @@ use crate::domain::mvcc::range;
 use crate::domain::mvcc::{Writer, compact};
 use crate::domain::txn::{Context, compare, evaluate};
 use crate::domain::{Fault, Overlay, Rejection, Version, View};
-use crate::replica::status::Board;
+use crate::replica::status::MemberStatus;
 use crate::store::read::hash::{KvHash, hash_kv};
 use crate::store::{Kept, Rows, Store};
 
@@ -33,7 +33,7 @@ type FaultHook = Arc<dyn Fn(&Fault) + Send + Sync>;
 #[derive(Clone)]
 pub struct Reader {
     pub(crate) store: Store,
-    pub(crate) board: Arc<Board>,
+    pub(crate) status: Arc<MemberStatus>,
     on_fault: Option<FaultHook>,
 }
 
@@ -86,8 +86,8 @@ impl Reader {
         self.store.engine().verify()
     }
 
-    pub fn new(store: Store, board: Arc<Board>) -> Self {
-        Self { store, board, on_fault: None }
+    pub fn new(store: Store, status: Arc<MemberStatus>) -> Self {
+        Self { store, status, on_fault: None }
     }
 
     /// Calls `on_fault` when a read fails because of the disk or of damaged data. The member must
@@ -111,10 +111,10 @@ impl Reader {
 
     /// The newest version of a key, and the store's revision at the time of the read.
     pub fn get(&self, key: &[u8]) -> Result<(Option<Version>, i64), Fault> {
-        let revision = self.board.visible_revision();
+        let revision = self.status.visible_revision();
         let version = self.report(self.store.newest().live(key))?;
         let lies_apart = version.as_ref().is_some_and(|version| version.fields().apart.is_some());
-        if !lies_apart && self.board.writing_revision() == revision {
+        if !lies_apart && self.status.writing_revision() == revision {
             // No newer revision was being written, so the version belongs to this one.
             return Ok((version, revision));
         }
@@ -128,7 +128,7 @@ impl Reader {
 
     /// Whether keys at this revision can be counted quickly.
     pub(crate) fn is_new(&self, revision: i64) -> bool {
-        self.board.visible_revision() - revision < NEW_REVISIONS
+        self.status.visible_revision() - revision < NEW_REVISIONS
     }
 
     /// Runs a transaction that only reads. Answers also the newest revision.
@@ -194,7 +194,7 @@ impl Reader {
         let result = self.store.at_one_moment(read);
         if kept.is_over() {
             // A compaction may have removed rows, so an error of `read` does not prove damage.
-            let compacted = self.board.compacted();
+            let compacted = self.status.compacted();
             return Err(Rejection::Compacted { asked: compacted - 1, compacted }.into());
         }
         self.report(result)

@@ -15,7 +15,7 @@ use crate::domain::effects::Event;
 use crate::domain::watch::{GroupId, Registry, Spec, WatcherId};
 use crate::domain::{Fault, Rejection, Version};
 use crate::replica::outputs::EventBatch;
-use crate::replica::status::Board;
+use crate::replica::status::MemberStatus;
 
 /// How much one pass reads for lagging watchers.
 pub const PASS: Pass = Pass { events: 1000, bytes: 4 << 20, revision_bytes: 16 << 20 };
@@ -73,7 +73,7 @@ struct Watcher {
 /// The watchers of one serving thread.
 #[derive(Debug)]
 pub struct WatchHub {
-    board: Arc<Board>,
+    status: Arc<MemberStatus>,
     pass: Pass,
     live: Registry,
     lagging: Registry,
@@ -85,10 +85,10 @@ pub struct WatchHub {
 }
 
 impl WatchHub {
-    pub fn new(board: Arc<Board>, pass: Pass) -> Self {
-        let revision = board.visible_revision();
+    pub fn new(status: Arc<MemberStatus>, pass: Pass) -> Self {
+        let revision = status.visible_revision();
         Self {
-            board,
+            status,
             pass,
             live: Registry::default(),
             lagging: Registry::default(),
@@ -337,8 +337,8 @@ impl WatchHub {
             // Wrapping addition of a negative number is subtraction.
             gauge.fetch_add(by.cast_unsigned() as usize, Ordering::Relaxed);
         };
-        add(&self.board.watchers, watchers);
-        add(&self.board.lagging_watchers, lagging);
+        add(&self.status.watchers, watchers);
+        add(&self.status.lagging_watchers, lagging);
     }
 }
 

@@ -10,7 +10,7 @@ pub(crate) fn due_for_disk(member: u64, level: Level, alarms: &Alarms) -> Option
     let (kind, cause) = (AlarmKind::NoSpace, AlarmCause::Disk);
     match (level, end_for_disk(member, alarms)) {
         (Level::Low, None) => Some(Command::RaiseAlarm { member, kind, cause }),
-        (Level::Roomy, end) => end,
+        (Level::Ample, end) => end,
         (Level::Low, Some(_)) | (Level::Between, _) => None,
     }
 }
@@ -106,8 +106,8 @@ mod tests {
             (Level::Low, &raised, None),
             (Level::Between, &raised, None),
             (Level::Between, &other, None),
-            (Level::Roomy, &raised, clear),
-            (Level::Roomy, &other, None),
+            (Level::Ample, &raised, clear),
+            (Level::Ample, &other, None),
         ] {
             assert_eq!(due_for_disk(member, level, alarms), due, "{level:?}");
         }

@@ -34,7 +34,7 @@ use crate::disk::ballast::Ballast;
 use crate::disk::volume::{free_bytes, is_writable};
 use crate::domain::alarm::{Alarm, AlarmCause, AlarmKind};
 use crate::domain::{Command, Fault};
-use crate::replica::status::Board;
+use crate::replica::status::MemberStatus;
 use crate::replica::status::reservations::{Level, Measured, SMALL_BYTES};
 use crate::store::Store;
 
@@ -42,7 +42,7 @@ use crate::store::Store;
 #[derive(Debug)]
 pub struct Quota {
     member: u64,
-    board: Arc<Board>,
+    status: Arc<MemberStatus>,
     ballast: Arc<Ballast>,
     store: Store,
     share: ArcSwap<Share>,
@@ -79,16 +79,16 @@ impl Drop for Proposing<'_> {
 impl Quota {
     pub fn new(
         member: u64,
-        board: Arc<Board>,
+        status: Arc<MemberStatus>,
         ballast: Arc<Ballast>,
         store: Store,
         disk: DiskShare,
     ) -> Self {
         let share = Share::from(disk);
-        board.show_quota(share.quota);
+        status.set_quota(share.quota);
         Self {
             member,
-            board,
+            status,
             ballast,
             store,
             share: ArcSwap::from_pointee(share),
@@ -101,16 +101,16 @@ impl Quota {
     pub fn change(&self, quota_backend_bytes: i64, capacity_bytes: u64) {
         let directory = self.share.load().disk.directory.clone();
         let share = Share::from(DiskShare { directory, quota_backend_bytes, capacity_bytes });
-        self.board.show_quota(share.quota);
+        self.status.set_quota(share.quota);
         self.share.store(Arc::new(share));
     }
 
     /// The command that ends the alarm of the quota, if it is raised and the data is below the quota.
     pub fn alarm_to_clear(&self) -> Option<Command> {
         let (member, kind, cause) = (self.member, AlarmKind::NoSpace, AlarmCause::Quota);
-        let is_raised = self.board.alarms().contains(&Alarm { member, kind, cause });
+        let is_raised = self.status.alarms().contains(&Alarm { member, kind, cause });
         let quota = self.share.load().quota;
-        let fits = quota < 0 || self.board.logical_bytes() < quota;
+        let fits = quota < 0 || self.status.logical_bytes() < quota;
         (is_raised && fits).then_some(Command::ClearAlarm { member, kind, cause })
     }
 
@@ -120,17 +120,17 @@ impl Quota {
         if !command.grows() {
             return Ok(());
         }
-        let fits = || self.board.room.reserve_growth(command.disk_bytes());
+        let fits = || self.status.space.reserve_growth(command.disk_bytes());
         if !fits() {
             // The last measurement may be a second old, and the reserved bytes are an upper bound.
             self.measure();
             if !fits() {
-                self.board.room.note_full();
+                self.status.space.note_full();
                 return Err(AlarmCause::Disk);
             }
         }
         let bytes = i64::try_from(command.charged_bytes()).unwrap_or(i64::MAX);
-        let used = self.board.logical_bytes().saturating_add(bytes);
+        let used = self.status.logical_bytes().saturating_add(bytes);
         let quota = self.share.load().quota;
         if quota < 0 || used <= quota { Ok(()) } else { Err(AlarmCause::Quota) }
     }
@@ -139,7 +139,7 @@ impl Quota {
     /// the row of each key.
     pub fn bytes_to_delete(&self, command: &Command) -> Result<Option<u64>, Fault> {
         let count = || {
-            let most = self.board.room.left_for_deletes().0.max(SMALL_BYTES);
+            let most = self.status.space.left_for_deletes().0.max(SMALL_BYTES);
             delete_cost::of_command(&self.store, command, most)
         };
         if let Some(bytes) = count()? {
@@ -152,8 +152,9 @@ impl Quota {
     /// Reserves space for a proposal with deletes. Answers whether there was enough. The ballast counts
     /// as space, so the next write deletes it if little else is left.
     pub fn reserve_deletes(&self, proposal: u64, bytes: u64) -> bool {
-        let fits = self.board.room.reserve_deletes(proposal, bytes);
-        if fits && self.is_nearly_full(self.board.room.free().saturating_sub(self.ballast.bytes()))
+        let fits = self.status.space.reserve_deletes(proposal, bytes);
+        if fits
+            && self.is_nearly_full(self.status.space.free().saturating_sub(self.ballast.bytes()))
         {
             self.ballast.set_due(true);
         }
@@ -167,7 +168,7 @@ impl Quota {
     /// The alarm to propose after a refusal; `None` if it is raised already, or if another request
     /// proposes it. The caller keeps the `Proposing` guard until the proposal has ended.
     pub fn alarm_to_raise(&self, cause: AlarmCause) -> Option<(Command, Proposing<'_>)> {
-        if self.board.has_alarm(AlarmKind::NoSpace) {
+        if self.status.has_alarm(AlarmKind::NoSpace) {
             return None;
         }
         if self.is_proposing_alarm.swap(true, Ordering::Relaxed) {
@@ -185,17 +186,17 @@ impl Quota {
         self.physical.store(i64::try_from(physical).unwrap_or(i64::MAX), Ordering::Relaxed);
         let (inodes, free) = self.measure();
         let share = self.share.load();
-        self.board.show_writable(is_writable(&share.disk.directory));
+        self.status.set_writable(is_writable(&share.disk.directory));
         self.ballast.set_due(self.is_nearly_full(free) || inodes == Inodes::Gone);
-        if inodes == Inodes::Enough && self.has_room_for_ballast(free, physical) {
+        if inodes == Inodes::Enough && self.has_space_for_ballast(free, physical) {
             self.ballast.fill();
         }
-        self.board.show_reserve(self.ballast.bytes(), share.keep_free_bytes);
+        self.status.set_reserve(self.ballast.bytes(), share.keep_free_bytes);
     }
 
     /// Frees the ballast if little is free. To be called before a flush or a compaction: they need
     /// space, and give back more.
-    pub fn make_room(&self) {
+    pub fn make_space(&self) {
         // Measure first: the volume may have filled a moment ago. After the ballast is freed, a
         // measurement would find enough space, and the alarm would not be raised.
         let (_inodes, free) = self.measure();
@@ -215,7 +216,7 @@ impl Quota {
     fn measure(&self) -> (Inodes, u64) {
         let share = self.share.load();
         let (inodes, mut free) = (share.disk.inodes(), 0);
-        self.board.room.measure(|| {
+        self.status.space.measure(|| {
             // Rows in memory will need files. In this order, rows that are flushed meanwhile may count
             // twice, but are never left out.
             let unflushed = self.store.engine().unflushed_bytes();
@@ -236,7 +237,7 @@ impl Quota {
         let for_growth = left.saturating_sub(share.keep_free_bytes);
         let level = match for_growth {
             0 => Level::Low,
-            bytes if bytes > share.keep_free_bytes / 2 => Level::Roomy,
+            bytes if bytes > share.keep_free_bytes / 2 => Level::Ample,
             _ => Level::Between,
         };
         let for_deletes = free.saturating_add(self.ballast.bytes());
@@ -250,9 +251,9 @@ impl Quota {
     }
 
     /// Whether the disk still has much space when the ballast is made.
-    fn has_room_for_ballast(&self, free: u64, physical: u64) -> bool {
+    fn has_space_for_ballast(&self, free: u64, physical: u64) -> bool {
         let missing = self.ballast.missing();
-        if missing == 0 || self.board.has_alarm(AlarmKind::NoSpace) {
+        if missing == 0 || self.status.has_alarm(AlarmKind::NoSpace) {
             return false;
         }
         let used = physical.saturating_add(self.ballast.bytes());

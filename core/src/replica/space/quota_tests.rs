@@ -26,7 +26,7 @@ fn place(change: impl FnOnce(&mut DiskShare)) -> Place {
     change(&mut disk);
     let ballast = Arc::new(Ballast::new(directory.path(), MIB));
     let store = Store::new(Arc::new(MemoryEngine::default()));
-    let quota = Quota::new(7, Arc::new(Board::new()), Arc::clone(&ballast), store, disk);
+    let quota = Quota::new(7, Arc::new(MemberStatus::new()), Arc::clone(&ballast), store, disk);
     Place { quota, ballast, _directory: directory }
 }
 
@@ -77,7 +77,7 @@ fn the_level_follows_what_is_free_with_a_step_in_between() {
         (100, Inodes::Enough, 0, Level::Low),
         (101, Inodes::Enough, 1, Level::Between),
         (150, Inodes::Enough, 50, Level::Between),
-        (151, Inodes::Enough, 51, Level::Roomy),
+        (151, Inodes::Enough, 51, Level::Ample),
         (900, Inodes::Few, 0, Level::Low),
     ] {
         let measured = quota.divide(free * MIB, inodes);
@@ -111,7 +111,7 @@ fn ballast_is_taken_only_where_it_makes_nothing_low() {
     ] {
         let Place { quota, _directory, .. } = place(|disk| disk.capacity_bytes = capacity);
         keep_free(&quota, kept);
-        assert_eq!(quota.has_room_for_ballast(u64::MAX, used), is_taken, "{why}");
+        assert_eq!(quota.has_space_for_ballast(u64::MAX, used), is_taken, "{why}");
     }
 }
 
@@ -135,8 +135,8 @@ fn a_delete_is_counted_only_where_not_all_could_be_deleted() {
     quota.check_disk();
     let fits = |end_bytes: i64| {
         let totals = Totals { end_bytes, ..Totals::default() };
-        quota.board.show_machine(&Machine { totals, ..Machine::default() });
-        quota.board.has_room_to_delete_all()
+        quota.status.set_machine(&Machine { totals, ..Machine::default() });
+        quota.status.has_space_to_delete_all()
     };
     assert!(fits(100_000) && !fits(1 << 60));
 }
@@ -147,7 +147,7 @@ fn a_larger_quota_ends_its_alarm() {
     let totals = Totals { live_bytes: 2000, ..Totals::default() };
     let (member, kind, cause) = (7, AlarmKind::NoSpace, AlarmCause::Quota);
     let alarms = Alarms::new(vec![Alarm { member, kind, cause }]);
-    quota.board.show_machine(&Machine { totals, alarms, ..Machine::default() });
+    quota.status.set_machine(&Machine { totals, alarms, ..Machine::default() });
     quota.change(1500, 0);
     assert_eq!(quota.alarm_to_clear(), None);
     quota.change(5000, 0);

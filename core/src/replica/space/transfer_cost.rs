@@ -4,17 +4,17 @@
 
 use std::sync::Arc;
 
-use crate::replica::status::Board;
+use crate::replica::status::MemberStatus;
 use crate::replica::status::reservations::Level;
 
 /// A receiver may be slow for a moment, so its speed counts only after this time.
-const PATIENCE_MS: i64 = 300_000;
+const TIMEOUT_MS: i64 = 300_000;
 /// A receiver that takes this many bytes a second is never too slow.
 const SPEED_ENOUGH: u64 = 1 << 20;
 
 #[derive(Debug)]
 pub struct TransferCost {
-    board: Arc<Board>,
+    status: Arc<MemberStatus>,
     /// Whether disk space was already low when the transfer began. Then [`Level::Low`] does not end
     /// the transfer: a member with a larger disk must be able to join.
     was_low: bool,
@@ -27,9 +27,9 @@ pub struct TransferCost {
 
 impl TransferCost {
     /// A transfer begins.
-    pub fn new(board: Arc<Board>, now_ms: i64) -> Self {
-        let (was_low, written) = (board.room.level() == Level::Low, board.applied_bytes());
-        Self { board, was_low, since_ms: now_ms, taken: 0, written }
+    pub fn new(status: Arc<MemberStatus>, now_ms: i64) -> Self {
+        let (was_low, written) = (status.space.level() == Level::Low, status.applied_bytes());
+        Self { status, was_low, since_ms: now_ms, taken: 0, written }
     }
 
     /// The receiver has taken this number of bytes.
@@ -39,16 +39,16 @@ impl TransferCost {
 
     /// Why the transfer has to end; `None`: it may go on. After the end the receiver asks for newer files.
     pub fn excess(&self, now_ms: i64) -> Option<&'static str> {
-        let room = &self.board.room;
-        let (_bytes, is_enough) = room.left_for_deletes();
-        if room.level() == Level::Low && !self.was_low || !is_enough {
+        let space = &self.status.space;
+        let (_bytes, is_enough) = space.left_for_deletes();
+        if space.level() == Level::Low && !self.was_low || !is_enough {
             return Some("the disk of this member fills, and the transfer keeps old files on it");
         }
         let age_ms = now_ms - self.since_ms;
         let enough = age_ms.unsigned_abs() / 1000 * SPEED_ENOUGH;
         // A receiver that is slower than the new writes would never catch up.
-        let written = self.board.applied_bytes() - self.written;
-        (age_ms >= PATIENCE_MS && self.taken < enough.min(written))
+        let written = self.status.applied_bytes() - self.written;
+        (age_ms >= TIMEOUT_MS && self.taken < enough.min(written))
             .then_some("the receiver reads less than 1 MiB a second, and less than clients write")
     }
 }
@@ -58,15 +58,15 @@ mod tests {
     use super::*;
     use crate::replica::status::reservations::Measured;
 
-    fn board(level: Level) -> Arc<Board> {
-        let board = Arc::new(Board::new());
-        show(&board, level, 100 << 20);
-        board
+    fn status(level: Level) -> Arc<MemberStatus> {
+        let status = Arc::new(MemberStatus::new());
+        show(&status, level, 100 << 20);
+        status
     }
 
-    fn show(board: &Board, level: Level, for_deletes: u64) {
+    fn show(status: &MemberStatus, level: Level, for_deletes: u64) {
         let for_rewriting = 20 << 20;
-        board.room.measure(|| Measured {
+        status.space.measure(|| Measured {
             level,
             for_growth: 0,
             for_following: 0,
@@ -77,33 +77,33 @@ mod tests {
 
     #[test]
     fn a_transfer_ends_when_the_disk_fills() {
-        let board = board(Level::Roomy);
-        let cost = TransferCost::new(Arc::clone(&board), 0);
+        let status = status(Level::Ample);
+        let cost = TransferCost::new(Arc::clone(&status), 0);
         assert_eq!(cost.excess(0), None);
-        show(&board, Level::Between, 100 << 20);
+        show(&status, Level::Between, 100 << 20);
         assert_eq!(cost.excess(0), None, "no alarm is due");
-        show(&board, Level::Low, 100 << 20);
+        show(&status, Level::Low, 100 << 20);
         assert!(cost.excess(0).is_some());
     }
 
     #[test]
     fn a_member_can_join_while_the_disk_is_low_but_not_full() {
-        let board = board(Level::Low);
-        let cost = TransferCost::new(Arc::clone(&board), 0);
+        let status = status(Level::Low);
+        let cost = TransferCost::new(Arc::clone(&status), 0);
         assert_eq!(cost.excess(0), None);
-        show(&board, Level::Low, 1 << 20);
+        show(&status, Level::Low, 1 << 20);
         assert!(cost.excess(0).is_some());
     }
 
     #[test]
     fn a_transfer_ends_when_the_receiver_never_catches_up() {
-        let board = board(Level::Roomy);
+        let status = status(Level::Ample);
         let after_period = |taken: usize, written: usize| {
-            let mut cost = TransferCost::new(Arc::clone(&board), 0);
+            let mut cost = TransferCost::new(Arc::clone(&status), 0);
             cost.took(taken);
-            board.add_applied_bytes(written);
-            assert_eq!(cost.excess(PATIENCE_MS - 1), None);
-            cost.excess(PATIENCE_MS).is_some()
+            status.add_applied_bytes(written);
+            assert_eq!(cost.excess(TIMEOUT_MS - 1), None);
+            cost.excess(TIMEOUT_MS).is_some()
         };
         assert!(after_period(5 << 20, 6 << 20));
         assert!(!after_period(5 << 20, 5 << 20), "it is as fast as the writes");
@@ -112,10 +112,10 @@ mod tests {
 
     #[test]
     fn a_burst_of_writes_does_not_end_a_long_transfer() {
-        let board = board(Level::Roomy);
-        let mut cost = TransferCost::new(Arc::clone(&board), 0);
+        let status = status(Level::Ample);
+        let mut cost = TransferCost::new(Arc::clone(&status), 0);
         cost.took(2 << 30);
-        board.add_applied_bytes(1 << 30);
-        assert_eq!(cost.excess(12 * PATIENCE_MS), None);
+        status.add_applied_bytes(1 << 30);
+        assert_eq!(cost.excess(12 * TIMEOUT_MS), None);
     }
 }

@@ -5,17 +5,17 @@ use std::sync::atomic::Ordering;
 
 use metastore_proto::peer::Progress;
 
-use super::Board;
+use super::MemberStatus;
 use crate::domain::cluster::admission::Roster;
 use crate::domain::vacancy::Vacancy;
-use crate::raft::{Follower, Role, Standing};
+use crate::raft::{Follower, RaftStatus, Role};
 use crate::replica::status::delays::Late;
 use crate::store::Applied;
 
 /// The board keeps the newest 32 periods in which the cluster waited for a slow member.
 const LATE_MAX: usize = 32;
 
-impl Board {
+impl MemberStatus {
     pub fn role(&self) -> Role {
         match self.consensus.role.load(Ordering::Relaxed) {
             1 => Role::Candidate,
@@ -47,7 +47,7 @@ impl Board {
         self.consensus.leader_commit_index.load(Ordering::Relaxed).max(self.commit_index())
     }
 
-    pub(in crate::replica) fn show_leader_commit(&self, index: u64) {
+    pub(in crate::replica) fn set_leader_commit(&self, index: u64) {
         self.consensus.leader_commit_index.fetch_max(index, Ordering::Relaxed);
     }
 
@@ -69,7 +69,7 @@ impl Board {
     }
 
     /// To be called before that entry is acknowledged.
-    pub(in crate::replica) fn show_log_end(&self, term: u64, index: u64) {
+    pub(in crate::replica) fn set_log_end(&self, term: u64, index: u64) {
         *self.consensus.log_end.lock() = (term, index);
     }
 
@@ -79,7 +79,7 @@ impl Board {
         self.contents.lists.lock().followers.clone()
     }
 
-    pub(in crate::replica) fn show_followers(&self, followers: Vec<Follower>) {
+    pub(in crate::replica) fn set_followers(&self, followers: Vec<Follower>) {
         self.contents.lists.lock().followers = followers;
     }
 
@@ -99,7 +99,7 @@ impl Board {
         })
     }
 
-    pub(in crate::replica) fn show_has_roster(&self, has_roster: bool) {
+    pub(in crate::replica) fn set_has_roster(&self, has_roster: bool) {
         self.consensus.has_roster.store(has_roster, Ordering::Release);
     }
 
@@ -108,7 +108,7 @@ impl Board {
         self.contents.lists.lock().vacancy.clone()
     }
 
-    pub(in crate::replica) fn show_vacancy(&self, vacancy: Option<Vacancy>) {
+    pub(in crate::replica) fn set_vacancy(&self, vacancy: Option<Vacancy>) {
         self.contents.lists.lock().vacancy = vacancy;
     }
 
@@ -117,12 +117,12 @@ impl Board {
         self.contents.lists.lock().progress.clone()
     }
 
-    pub(in crate::replica) fn show_progress(&self, progress: Vec<Progress>) {
+    pub(in crate::replica) fn set_progress(&self, progress: Vec<Progress>) {
         self.contents.lists.lock().progress = progress;
     }
 
     /// The cluster has waited for these members until now.
-    pub(in crate::replica) fn show_late(&self, members: &[Late], now_ms: i64) {
+    pub(in crate::replica) fn set_late(&self, members: &[Late], now_ms: i64) {
         let late = &mut self.contents.lists.lock().late;
         for member in members {
             let known = late
@@ -161,30 +161,30 @@ impl Board {
 
     /// Publishes the raft state. `is_caught_up`: this member has applied all committed entries at
     /// least once since it became the leader.
-    pub(in crate::replica) fn show_standing(
+    pub(in crate::replica) fn set_raft_status(
         &self,
-        standing: &Standing,
+        raft_status: &RaftStatus,
         applied: Applied,
         is_caught_up: bool,
     ) {
         let consensus = &self.consensus;
-        let role = match standing.role {
+        let role = match raft_status.role {
             Role::Follower => 0,
             Role::Candidate => 1,
             Role::Leader => 2,
             Role::Learner => 3,
         };
         consensus.role.store(role, Ordering::Relaxed);
-        consensus.term.store(standing.term, Ordering::Relaxed);
-        let before = consensus.leader.swap(standing.leader, Ordering::Relaxed);
-        if standing.leader != 0 && before != standing.leader {
+        consensus.term.store(raft_status.term, Ordering::Relaxed);
+        let before = consensus.leader.swap(raft_status.leader, Ordering::Relaxed);
+        if raft_status.leader != 0 && before != raft_status.leader {
             consensus.leader_changes.fetch_add(1, Ordering::Relaxed);
         }
-        consensus.commit_index.store(standing.commit, Ordering::Relaxed);
+        consensus.commit_index.store(raft_status.commit, Ordering::Relaxed);
         consensus.applied_index.store(applied.index, Ordering::Relaxed);
         // A write is acknowledged after it is applied. So the rows of a sole voter have all
         // acknowledged writes once it has applied those that were acknowledged before its start.
-        let is_linear = standing.is_sole_voter && standing.leads_with_commit && is_caught_up;
+        let is_linear = raft_status.is_sole_voter && raft_status.leads_with_commit && is_caught_up;
         self.revisions.reads_are_linear.store(is_linear, Ordering::Release);
     }
 }
@@ -195,9 +195,9 @@ mod tests {
 
     #[test]
     fn a_new_leader_tells_what_is_committed_with_an_entry_of_its_term() {
-        let board = Board::new();
+        let status = MemberStatus::new();
         let show = |leader, term, index| {
-            let standing = Standing {
+            let raft_status = RaftStatus {
                 role: Role::Follower,
                 term: 7,
                 leader,
@@ -205,11 +205,11 @@ mod tests {
                 is_sole_voter: false,
                 leads_with_commit: false,
             };
-            board.show_standing(&standing, Applied { index, term }, false);
-            board.show_log_end(term, index);
-            board.told_commit()
+            status.set_raft_status(&raft_status, Applied { index, term }, false);
+            status.set_log_end(term, index);
+            status.told_commit()
         };
-        board.show_leader_commit(60);
+        status.set_leader_commit(60);
         assert_eq!(show(0, 7, 50), None, "there is no leader");
         assert_eq!(show(2, 6, 50), None, "the leader of this term has said nothing yet");
         assert_eq!(show(2, 7, 51), Some(60));

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::Board;
+use super::MemberStatus;
 use super::numbers::Contents;
 use crate::domain::Machine;
 use crate::domain::alarm::{Alarm, AlarmKind};
@@ -13,7 +13,7 @@ use crate::domain::cluster::member::Member;
 /// The size of a store without keys, as clients see it.
 const EMPTY_BYTES: i64 = 4096;
 
-impl Board {
+impl MemberStatus {
     pub fn keys(&self) -> i64 {
         self.contents.keys.load(Ordering::Relaxed)
     }
@@ -30,8 +30,8 @@ impl Board {
 
     /// Whether the disk has space to delete all keys. Then the space that one command needs is not
     /// counted.
-    pub fn has_room_to_delete_all(&self) -> bool {
-        self.room.fits_all(self.contents.end_bytes.load(Ordering::Relaxed))
+    pub fn has_space_to_delete_all(&self) -> bool {
+        self.space.fits_all(self.contents.end_bytes.load(Ordering::Relaxed))
     }
 
     /// Bytes of history that can be read, and of all history that was ever compacted.
@@ -68,7 +68,7 @@ impl Board {
     }
 
     /// Publishes the totals, alarms, members and time marks of the state machine.
-    pub(in crate::replica) fn show_machine(&self, machine: &Machine) {
+    pub(in crate::replica) fn set_machine(&self, machine: &Machine) {
         let (totals, contents) = (&machine.totals, &self.contents);
         contents.keys.store(totals.live_rows, Ordering::Relaxed);
         contents.logical_bytes.store(totals.logical_bytes(), Ordering::Relaxed);

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::raft::{Role, Standing};
+use crate::raft::{RaftStatus, Role};
 
 /// A member is late after this many ticks. The leader sends a heartbeat in each tick.
 const LATE_TICKS: i64 = 2;
@@ -56,7 +56,7 @@ impl Delays {
     pub(crate) fn tick(
         &mut self,
         now_ms: i64,
-        standing: &Standing,
+        raft_status: &RaftStatus,
         voters: impl IntoIterator<Item = (u64, u64)>,
         last: u64,
     ) -> Vec<Late> {
@@ -66,10 +66,10 @@ impl Delays {
             self.members.clear();
             return vec![Late { member: self.own, since_ms: ticked_at }];
         }
-        if standing.leader != 0 {
-            self.leader = standing.leader;
+        if raft_status.leader != 0 {
+            self.leader = raft_status.leader;
         }
-        if standing.role != Role::Leader {
+        if raft_status.role != Role::Leader {
             // Resets the progress: after an election, a follower's position is unknown until it
             // answers.
             self.members.values_mut().for_each(|seen| seen.lacked = (0, now_ms));
@@ -109,9 +109,9 @@ mod tests {
 
     const OWN: u64 = 1;
 
-    fn standing(leader: u64) -> Standing {
+    fn raft_status(leader: u64) -> RaftStatus {
         let role = if leader == OWN { Role::Leader } else { Role::Follower };
-        Standing { role, leader, ..Standing::default() }
+        RaftStatus { role, leader, ..RaftStatus::default() }
     }
 
     /// Ticks each 100 ms. `each` is what the members of a leader have at each time.
@@ -124,7 +124,7 @@ mod tests {
         let mut late = Vec::new();
         for now_ms in (0..=until_ms).step_by(100) {
             let durable = each(delays, now_ms);
-            late = delays.tick(now_ms, &standing(leader), (1..).zip(durable), 9);
+            late = delays.tick(now_ms, &raft_status(leader), (1..).zip(durable), 9);
         }
         late
     }
@@ -165,10 +165,10 @@ mod tests {
             [0; 3]
         });
         assert_eq!(late, [Late { member: 2, since_ms: 300 }]);
-        let unknown = delays.tick(1000, &standing(0), [], 9);
+        let unknown = delays.tick(1000, &raft_status(0), [], 9);
         assert_eq!(unknown, late, "no other one leads yet");
         delays.heard(3, 1100);
-        assert_eq!(delays.tick(1100, &standing(3), [], 9), []);
+        assert_eq!(delays.tick(1100, &raft_status(3), [], 9), []);
     }
 
     #[test]
@@ -179,9 +179,9 @@ mod tests {
             [0; 3]
         });
         let own = [Late { member: OWN, since_ms: 500 }];
-        assert_eq!(delays.tick(1500, &standing(2), [], 9), own);
+        assert_eq!(delays.tick(1500, &raft_status(2), [], 9), own);
         assert_eq!(
-            delays.tick(1600, &standing(2), [], 9),
+            delays.tick(1600, &raft_status(2), [], 9),
             [],
             "the leader's packets are still to be read"
         );

@@ -2,14 +2,14 @@
 
 use std::sync::atomic::Ordering;
 
-use super::Board;
+use super::MemberStatus;
 
-impl Board {
+impl MemberStatus {
     pub fn is_writable(&self) -> bool {
         self.disk.is_writable.load(Ordering::Relaxed)
     }
 
-    pub fn show_writable(&self, is_writable: bool) {
+    pub fn set_writable(&self, is_writable: bool) {
         self.disk.is_writable.store(is_writable, Ordering::Relaxed);
     }
 
@@ -18,7 +18,7 @@ impl Board {
         self.disk.quota_bytes.load(Ordering::Relaxed)
     }
 
-    pub fn show_quota(&self, bytes: i64) {
+    pub fn set_quota(&self, bytes: i64) {
         self.disk.quota_bytes.store(bytes, Ordering::Relaxed);
     }
 
@@ -31,7 +31,7 @@ impl Board {
         self.disk.keep_free_bytes.load(Ordering::Relaxed)
     }
 
-    pub fn show_reserve(&self, ballast_bytes: u64, keep_free_bytes: u64) {
+    pub fn set_reserve(&self, ballast_bytes: u64, keep_free_bytes: u64) {
         self.disk.ballast_bytes.store(ballast_bytes, Ordering::Relaxed);
         self.disk.keep_free_bytes.store(keep_free_bytes, Ordering::Relaxed);
     }
@@ -42,7 +42,7 @@ impl Board {
         self.disk.probed_sync_us.load(Ordering::Relaxed)
     }
 
-    pub fn show_probed_sync(&self, took_us: u64) {
+    pub fn set_probed_sync(&self, took_us: u64) {
         self.disk.probed_sync_us.store(took_us, Ordering::Relaxed);
     }
 
@@ -51,7 +51,7 @@ impl Board {
         self.disk.last_sync_us.load(Ordering::Relaxed)
     }
 
-    pub(in crate::replica) fn show_sync(&self, took_us: u64) {
+    pub(in crate::replica) fn set_sync(&self, took_us: u64) {
         self.disk.last_sync_us.store(took_us, Ordering::Relaxed);
     }
 
@@ -65,7 +65,7 @@ impl Board {
         Some(self.disk.reclaiming_since.load(Ordering::Relaxed)).filter(|since| *since >= 0)
     }
 
-    pub fn show_reclaiming(&self, since: Option<i64>) {
+    pub fn set_reclaiming(&self, since: Option<i64>) {
         self.disk.reclaiming_since.store(since.unwrap_or(-1), Ordering::Relaxed);
     }
 }

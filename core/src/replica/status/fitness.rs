@@ -2,9 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{Board, Operation};
+use super::{MemberStatus, Operation};
 use crate::clock;
-use crate::raft::Standing;
+use crate::raft::RaftStatus;
 
 /// A call of the disk that takes longer counts as hanging. Writes begin to time out soon after.
 const HANGS_MS: i64 = 5000;
@@ -23,7 +23,7 @@ pub enum Unfit {
     DiskHangs,
 }
 
-impl Board {
+impl MemberStatus {
     /// `None`: this member can serve, or no other one could. Takes no lock, because each call asks.
     pub fn unfit(&self) -> Option<Unfit> {
         let fitness = &self.fitness;
@@ -51,13 +51,13 @@ impl Board {
     }
 
     /// `is_aside`: it refuses clients for lack of space. Returns whether that was so before.
-    pub(in crate::replica) fn show_spare(&self, is_spare: bool, is_aside: bool) -> bool {
+    pub(in crate::replica) fn set_spare(&self, is_spare: bool, is_aside: bool) -> bool {
         self.fitness.is_spare.store(is_spare, Ordering::Relaxed);
         self.fitness.is_aside.swap(is_aside, Ordering::Relaxed)
     }
 
-    pub(in crate::replica) fn show_place(&self, standing: &Standing, is_joining: bool) {
+    pub(in crate::replica) fn set_place(&self, raft_status: &RaftStatus, is_joining: bool) {
         self.fitness.is_joining.store(is_joining, Ordering::Relaxed);
-        self.fitness.has_other_voters.store(!standing.is_sole_voter, Ordering::Relaxed);
+        self.fitness.has_other_voters.store(!raft_status.is_sole_voter, Ordering::Relaxed);
     }
 }

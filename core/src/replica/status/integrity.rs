@@ -23,7 +23,7 @@ impl Integrity {
         self.damage.lock().is_some()
     }
 
-    pub fn show_damage(&self, damage: Option<String>) {
+    pub fn set_damage(&self, damage: Option<String>) {
         *self.damage.lock() = damage;
     }
 
@@ -57,7 +57,7 @@ impl Integrity {
         self.origin.load(Ordering::Relaxed)
     }
 
-    pub fn show_origin(&self, origin: u64) {
+    pub fn set_origin(&self, origin: u64) {
         self.origin.store(origin, Ordering::Relaxed);
     }
 }

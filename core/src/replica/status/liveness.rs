@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::Board;
+use super::MemberStatus;
 use crate::clock;
 
 /// A call of the disk that the consensus thread is inside of.
@@ -34,7 +34,7 @@ impl Operation {
 /// A consensus loop that has not ticked for 5 seconds counts as stalled.
 const STILL_MS: i64 = 5000;
 
-impl Board {
+impl MemberStatus {
     /// When the consensus loop last ticked, and when it last applied something, on the monotonic
     /// clock.
     pub fn moved_at(&self) -> (i64, i64) {
@@ -68,21 +68,21 @@ impl Board {
         (is_ok.load(Ordering::Relaxed), at.load(Ordering::Relaxed))
     }
 
-    pub fn show_local_read(&self, is_ok: bool, now_ms: i64) {
+    pub fn set_local_read(&self, is_ok: bool, now_ms: i64) {
         self.liveness.local_read_ok.store(is_ok, Ordering::Relaxed);
         self.liveness.local_read_at.store(now_ms, Ordering::Relaxed);
     }
 
-    pub(in crate::replica) fn show_tick(&self, now_ms: i64) {
+    pub(in crate::replica) fn set_tick(&self, now_ms: i64) {
         self.liveness.ticked_at.store(now_ms, Ordering::Relaxed);
     }
 
-    pub(in crate::replica) fn show_apply(&self, now_ms: i64) {
+    pub(in crate::replica) fn set_apply(&self, now_ms: i64) {
         self.liveness.applied_at.store(now_ms, Ordering::Relaxed);
     }
 
     /// Publishes when the background sync of the log began. `i64::MAX`: no sync is under way.
-    pub(in crate::replica) fn show_syncing(&self, since_ms: i64) {
+    pub(in crate::replica) fn set_syncing(&self, since_ms: i64) {
         let since_ms = if since_ms == i64::MAX { 0 } else { since_ms };
         self.liveness.syncing_since.store(since_ms, Ordering::Relaxed);
     }

@@ -1,6 +1,6 @@
 //! What other threads see of this member: numbers and short lists that they read without waiting.
 //!
-//! One [`Board`] is shared by all threads. The functions that write a number are in the same file
+//! One [`MemberStatus`] is shared by all threads. The functions that write a number are in the same file
 //! as those that read it:
 //!
 //! | question | file |
@@ -43,5 +43,5 @@ mod time;
 
 pub use fitness::Unfit;
 pub use liveness::Operation;
-pub use numbers::Board;
+pub use numbers::MemberStatus;
 pub use process::Phase;

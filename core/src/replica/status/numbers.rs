@@ -14,14 +14,14 @@ use crate::domain::vacancy::Vacancy;
 use crate::raft::Follower;
 use crate::replica::status::delays::Late;
 use crate::replica::status::integrity::Integrity;
-use crate::replica::status::reservations::Room;
-use crate::replica::status::sent_snapshots::SentRows;
+use crate::replica::status::reservations::SpaceReservations;
+use crate::replica::status::sent_snapshots::SentSnapshots;
 
 /// The state of this member that threads share. Most numbers have one writer, and two numbers need
 /// not be from the same moment. Only the revisions are ordered: `writing` is never behind what a
 /// reader of rows can see, and `visible` is never ahead of it.
 #[derive(Debug, Default)]
-pub struct Board {
+pub struct MemberStatus {
     pub(super) revisions: Revisions,
     pub(super) consensus: Consensus,
     pub(super) contents: Contents,
@@ -32,8 +32,8 @@ pub struct Board {
     pub(super) fitness: Fitness,
 
     /// Space on the disk that proposals have reserved.
-    pub room: Room,
-    pub sent_rows: SentRows,
+    pub space: SpaceReservations,
+    pub sent_snapshots: SentSnapshots,
     pub integrity: Integrity,
     pub watch_streams: AtomicUsize,
     pub watchers: AtomicUsize,
@@ -153,14 +153,14 @@ pub(super) struct Fitness {
     pub(super) is_aside: AtomicBool,
 }
 
-impl Board {
+impl MemberStatus {
     /// The board of a member that has not opened its store.
     pub fn new() -> Self {
-        let board = Self::default();
-        board.revisions.visible.store(1, Ordering::Relaxed);
-        board.revisions.writing.store(1, Ordering::Relaxed);
-        board.revisions.compacted.store(-1, Ordering::Relaxed);
-        board.disk.reclaiming_since.store(-1, Ordering::Relaxed);
-        board
+        let status = Self::default();
+        status.revisions.visible.store(1, Ordering::Relaxed);
+        status.revisions.writing.store(1, Ordering::Relaxed);
+        status.revisions.compacted.store(-1, Ordering::Relaxed);
+        status.disk.reclaiming_since.store(-1, Ordering::Relaxed);
+        status
     }
 }

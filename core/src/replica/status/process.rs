@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::Board;
+use super::MemberStatus;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[repr(u8)]
@@ -17,7 +17,7 @@ pub enum Phase {
     Migrating = 7,
 }
 
-impl Board {
+impl MemberStatus {
     pub fn phase(&self) -> Phase {
         match self.process.phase.load(Ordering::Acquire) {
             2 => Phase::Opening,
@@ -30,7 +30,7 @@ impl Board {
         }
     }
 
-    pub fn show_phase(&self, phase: Phase) {
+    pub fn set_phase(&self, phase: Phase) {
         self.process.phase.store(phase as u8, Ordering::Release);
     }
 
@@ -41,7 +41,7 @@ impl Board {
         (done.load(Ordering::Relaxed), total.load(Ordering::Relaxed))
     }
 
-    pub fn show_replay(&self, done: u64, total: u64) {
+    pub fn set_replay(&self, done: u64, total: u64) {
         self.process.replay_done.store(done, Ordering::Relaxed);
         self.process.replay_total.store(total, Ordering::Relaxed);
     }
@@ -51,9 +51,9 @@ impl Board {
         self.process.fault.lock().clone()
     }
 
-    pub fn show_fault(&self, fault: &str) {
+    pub fn set_fault(&self, fault: &str) {
         fault.clone_into(&mut self.process.fault.lock());
-        self.show_phase(Phase::Faulted);
+        self.set_phase(Phase::Faulted);
     }
 
     /// What the process waits for before it can serve, for example other members; empty: nothing.
@@ -61,7 +61,7 @@ impl Board {
         self.process.waiting.lock().clone()
     }
 
-    pub fn show_waiting(&self, what: &str) {
+    pub fn set_waiting(&self, what: &str) {
         what.clone_into(&mut self.process.waiting.lock());
     }
 
@@ -70,7 +70,7 @@ impl Board {
         self.process.is_removed.load(Ordering::Relaxed)
     }
 
-    pub fn show_removed(&self) {
+    pub fn set_removed(&self) {
         self.process.is_removed.store(true, Ordering::Relaxed);
     }
 
@@ -79,7 +79,7 @@ impl Board {
         self.process.is_behind.load(Ordering::Relaxed)
     }
 
-    pub fn show_behind(&self, is_behind: bool) {
+    pub fn set_behind(&self, is_behind: bool) {
         self.process.is_behind.store(is_behind, Ordering::Relaxed);
     }
 
@@ -88,7 +88,7 @@ impl Board {
         self.process.is_different.load(Ordering::Relaxed)
     }
 
-    pub fn show_different(&self) {
+    pub fn set_different(&self) {
         self.process.is_different.store(true, Ordering::Relaxed);
     }
 
@@ -97,7 +97,7 @@ impl Board {
         self.process.has_diverged.load(Ordering::Relaxed)
     }
 
-    pub(in crate::replica) fn show_diverged(&self) {
+    pub(in crate::replica) fn set_diverged(&self) {
         self.process.has_diverged.store(true, Ordering::Relaxed);
     }
 
@@ -108,7 +108,7 @@ impl Board {
 
     /// Records that this member's rows differed from the majority's, and warns the operator. The
     /// warning stays after the repair, because the disk or the memory may be faulty.
-    pub fn show_was_different(&self) {
+    pub fn set_was_different(&self) {
         self.process.was_different.store(true, Ordering::Relaxed);
         self.warn(
             "the rows of this member were damaged or differed from those of a majority, and were replaced; check its \
@@ -134,7 +134,7 @@ impl Board {
         self.process.memory_limit.load(Ordering::Relaxed)
     }
 
-    pub fn show_memory_limit(&self, bytes: u64) {
+    pub fn set_memory_limit(&self, bytes: u64) {
         self.process.memory_limit.store(bytes, Ordering::Relaxed);
     }
 
@@ -143,7 +143,7 @@ impl Board {
         self.process.admin_called_at.load(Ordering::Relaxed)
     }
 
-    pub fn show_admin_call(&self, now_ms: i64) {
+    pub fn set_admin_call(&self, now_ms: i64) {
         self.process.admin_called_at.store(now_ms, Ordering::Relaxed);
     }
 }

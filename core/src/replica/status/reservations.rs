@@ -31,7 +31,7 @@ pub enum Level {
     /// [`Level::Low`] this counts as low.
     Between,
     /// The alarm is cleared.
-    Roomy,
+    Ample,
 }
 
 /// The free space at one moment.
@@ -51,7 +51,7 @@ pub struct Measured {
 /// The measured space, without the bytes that were reserved since. Before the first measurement
 /// there is no limit.
 #[derive(Debug)]
-pub struct Room {
+pub struct SpaceReservations {
     account: Mutex<Account>,
     refused_at: AtomicI64,
     is_alarm_held: AtomicBool,
@@ -71,7 +71,7 @@ struct Account {
     unreclaimed: u64,
 }
 
-impl Default for Room {
+impl Default for SpaceReservations {
     fn default() -> Self {
         let measured = Measured {
             level: Level::Between,
@@ -104,7 +104,7 @@ impl Account {
     }
 }
 
-impl Room {
+impl SpaceReservations {
     /// Calls `measure` and stores its result. Holds no lock during the call, because a disk may
     /// hang.
     pub fn measure(&self, measure: impl FnOnce() -> Measured) {
@@ -119,7 +119,7 @@ impl Room {
             // The alarm may not be raised yet, and the ballast may have been freed since.
             account.measured.level = Level::Low;
         }
-        if measured.level == Level::Roomy {
+        if measured.level == Level::Ample {
             account.unreclaimed = 0;
         }
     }
@@ -254,64 +254,66 @@ mod tests {
         }
     }
 
-    fn room(ends: u64) -> Room {
-        let room = Room::default();
-        room.measure(|| measured(ends));
-        room
+    fn space(ends: u64) -> SpaceReservations {
+        let space = SpaceReservations::default();
+        space.measure(|| measured(ends));
+        space
     }
 
     #[test]
     fn a_disk_stays_low_until_it_is_roomy() {
-        use Level::{Between, Low, Roomy};
-        let room = Room::default();
+        use Level::{Ample, Between, Low};
+        let space = SpaceReservations::default();
         for (found, level) in
-            [(Between, Between), (Low, Low), (Between, Low), (Roomy, Roomy), (Between, Between)]
+            [(Between, Between), (Low, Low), (Between, Low), (Ample, Ample), (Between, Between)]
         {
-            room.measure(|| Measured { level: found, ..measured(0) });
-            assert_eq!(room.level(), level);
+            space.measure(|| Measured { level: found, ..measured(0) });
+            assert_eq!(space.level(), level);
         }
     }
 
     #[test]
     fn growth_leaves_room_for_deletes() {
-        let room = room(200 * MIB);
-        assert!(room.reserve_growth(100 * MIB) && !room.reserve_growth(1));
-        assert!(room.reserve_deletes(1, 60 * MIB) && !room.reserve_deletes(2, 60 * MIB));
-        assert!(room.reserve_deletes(3, 4 * MIB), "32 MiB stay free to rewrite files");
+        let space = space(200 * MIB);
+        assert!(space.reserve_growth(100 * MIB) && !space.reserve_growth(1));
+        assert!(space.reserve_deletes(1, 60 * MIB) && !space.reserve_deletes(2, 60 * MIB));
+        assert!(space.reserve_deletes(3, 4 * MIB), "32 MiB stay free to rewrite files");
         assert!(
-            Room::default().reserve_deletes(1, u64::MAX),
+            SpaceReservations::default().reserve_deletes(1, u64::MAX),
             "no limit before the first measurement"
         );
     }
 
     #[test]
     fn bytes_stay_reserved_until_their_proposal_is_applied() {
-        let room = room(200 * MIB);
-        assert!(room.reserve_deletes(1, 150 * MIB));
-        room.measure(|| measured(200 * MIB));
-        assert!(!room.reserve_deletes(2, 50 * MIB), "the delete is not written yet");
-        room.measure(|| {
-            room.release([1].into_iter());
+        let space = space(200 * MIB);
+        assert!(space.reserve_deletes(1, 150 * MIB));
+        space.measure(|| measured(200 * MIB));
+        assert!(!space.reserve_deletes(2, 50 * MIB), "the delete is not written yet");
+        space.measure(|| {
+            space.release([1].into_iter());
             measured(200 * MIB)
         });
-        assert!(!room.reserve_deletes(2, 50 * MIB), "the figures may be older than the write");
-        room.measure(|| measured(200 * MIB));
-        assert!(room.reserve_deletes(2, 50 * MIB));
+        assert!(!space.reserve_deletes(2, 50 * MIB), "the figures may be older than the write");
+        space.measure(|| measured(200 * MIB));
+        assert!(space.reserve_deletes(2, 50 * MIB));
     }
 
     #[test]
     fn a_few_keys_can_be_deleted_on_a_full_disk() {
-        let room = room(0);
-        assert!(room.reserve_deletes(1, SMALL_BYTES) && !room.reserve_deletes(2, SMALL_BYTES + 1));
+        let space = space(0);
+        assert!(
+            space.reserve_deletes(1, SMALL_BYTES) && !space.reserve_deletes(2, SMALL_BYTES + 1)
+        );
     }
 
     #[test]
     fn all_fits_only_with_room_to_rewrite_files() {
-        let room = room(100 * MIB);
-        assert!(room.fits_all(68 << 20) && !room.fits_all(69 << 20));
-        assert_eq!(room.left_for_deletes(), (68 * MIB, true));
-        assert!(room.reserve_deletes(1, 60 * MIB));
-        assert_eq!(room.left_for_deletes(), (8 * MIB, false));
+        let space = space(100 * MIB);
+        assert!(space.fits_all(68 << 20) && !space.fits_all(69 << 20));
+        assert_eq!(space.left_for_deletes(), (68 * MIB, true));
+        assert!(space.reserve_deletes(1, 60 * MIB));
+        assert_eq!(space.left_for_deletes(), (8 * MIB, false));
     }
 
     #[test]
@@ -322,18 +324,18 @@ mod tests {
             (40 * MIB, MIB, 20 * MIB),
             (0, SMALL_BYTES, ALL_SMALL_BYTES),
         ] {
-            let room = room(free);
+            let space = space(free);
             let accepted =
-                (0..1000).filter(|proposal| room.reserve_deletes(*proposal, each)).count();
+                (0..1000).filter(|proposal| space.reserve_deletes(*proposal, each)).count();
             assert_eq!(accepted as u64 * each, all, "deletes of {each} in {free} bytes");
-            room.note_reclaimable(0);
-            assert!(!room.reserve_deletes(1000, each), "they are not applied yet");
-            room.release(0..1000);
-            room.measure(|| measured(free.saturating_sub(all)));
-            room.note_reclaimable(all);
-            assert!(!room.reserve_deletes(1000, each), "their history is still there");
-            room.note_reclaimable(0);
-            assert!(room.reserve_deletes(1000, each));
+            space.note_reclaimable(0);
+            assert!(!space.reserve_deletes(1000, each), "they are not applied yet");
+            space.release(0..1000);
+            space.measure(|| measured(free.saturating_sub(all)));
+            space.note_reclaimable(all);
+            assert!(!space.reserve_deletes(1000, each), "their history is still there");
+            space.note_reclaimable(0);
+            assert!(space.reserve_deletes(1000, each));
         }
     }
 }

@@ -2,9 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
-use super::Board;
+use super::MemberStatus;
 
-impl Board {
+impl MemberStatus {
     /// The newest revision that clients may be told.
     pub fn visible_revision(&self) -> i64 {
         self.revisions.visible.load(Ordering::Acquire)

@@ -10,7 +10,7 @@ const RESTART_MS: i64 = 60_000;
 
 /// The transfers that are under way, and those that have ended a short time ago.
 #[derive(Debug, Default)]
-pub struct SentRows(Mutex<Vec<Transfer>>);
+pub struct SentSnapshots(Mutex<Vec<Transfer>>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Transfer {
@@ -21,7 +21,7 @@ pub struct Transfer {
     until_ms: i64,
 }
 
-impl SentRows {
+impl SentSnapshots {
     /// A transfer begins, of rows that have the entry `index`.
     pub fn begin(&self, index: u64, now_ms: i64) -> Transfer {
         let transfer = Transfer { index, began_ms: now_ms, until_ms: i64::MAX };
@@ -52,7 +52,7 @@ mod tests {
 
     #[test]
     fn entries_stay_until_the_member_has_them() {
-        let sent = SentRows::default();
+        let sent = SentSnapshots::default();
         let (first, second) = (sent.begin(50, 0), sent.begin(70, 0));
         assert_eq!(sent.not_needed(100, 1_000_000), 50);
         assert_eq!(sent.not_needed(20, 1_000_000), 20);

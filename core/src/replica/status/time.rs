@@ -2,9 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
-use super::Board;
+use super::MemberStatus;
 
-impl Board {
+impl MemberStatus {
     /// The steady time, in milliseconds since the epoch: proposals are stamped with it. It goes on
     /// while the consensus loop runs, and a change of the time of day does not move it.
     pub fn steady_ms(&self) -> i64 {
@@ -19,7 +19,7 @@ impl Board {
     }
 
     /// Shows the steady time, and the newest revision that can be read now.
-    pub(in crate::replica) fn show_time(&self, steady_ms: i64, revision: i64) {
+    pub(in crate::replica) fn set_time(&self, steady_ms: i64, revision: i64) {
         let time = &self.time;
         time.steady_ms.store(steady_ms, Ordering::Release);
         if time.settled.load(Ordering::Relaxed) != revision {

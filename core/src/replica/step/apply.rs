@@ -11,7 +11,7 @@ use crate::domain::machine::lookups;
 use crate::domain::{Effects, Fault, Mutation, Overlay};
 use crate::raft::{Committed, Members, Proposal, ProposalId, TraceContext, payload};
 use crate::replica::config::ReplicaConfig;
-use crate::replica::outputs::{Answer, EventBatch, Outcome, Outputs, Unavailable};
+use crate::replica::outputs::{EventBatch, Outcome, Outputs, ProposalOutcome, Unavailable};
 use crate::replica::status::Operation;
 use crate::replica::timing::write_times::WriteTimes;
 use crate::replica::write::store_writer::Parts;
@@ -78,7 +78,7 @@ impl Replica {
         let entries = std::mem::take(&mut self.committed);
         let mut group = Vec::with_capacity(entries.len().min(GROUP_MAX));
         for entry in entries {
-            self.board.add_applied_bytes(entry.payload.len());
+            self.status.add_applied_bytes(entry.payload.len());
             let entry = Decoded::try_from(entry)?;
             let needs_own_write = entry.needs_own_write();
             if group.len() == GROUP_MAX || needs_own_write {
@@ -114,7 +114,7 @@ impl Replica {
         // The board reports the whole function as a disk read. So the liveness probe would not
         // notice a rule that never returns, but a restart would not help either: it applies the
         // same entry again.
-        self.board.enter(Operation::StoreRead);
+        self.status.enter(Operation::StoreRead);
         let Self { store, machine, writer, applied, .. } = self;
         let fetched = store.prefetch(keys_of(left.as_slice()))?;
         let newest = store.engine().newest();
@@ -162,7 +162,7 @@ impl Replica {
             Members { voters, learners }
         });
         if let Some(members) = &members {
-            self.board.enter(Operation::LogSync);
+            self.status.enter(Operation::LogSync);
             self.driver.sync_commit(self.applied.index)?;
             self.writer.set_configuration(members);
         }
@@ -171,10 +171,10 @@ impl Replica {
             // Must follow the write: after a crash the raft library starts with the stored members.
             self.driver.follow_members(members)?;
         }
-        self.board.make_visible(self.machine.revision, self.machine.compacted);
-        self.board.show_apply(self.now_ms);
+        self.status.make_visible(self.machine.revision, self.machine.compacted);
+        self.status.set_apply(self.now_ms);
         // Before the answers: a client that has its answer may ask for these numbers next.
-        self.board.show_machine(&self.machine);
+        self.status.set_machine(&self.machine);
         Ok(())
     }
 
@@ -183,7 +183,7 @@ impl Replica {
         let ReplicaConfig { member, boot, .. } = self.config;
         let is_own = |id: &ProposalId| id.member == member && id.boot == boot;
         let own = decided.iter().map(|entry| entry.id).filter(is_own);
-        self.board.room.release(own.map(|id| id.counter));
+        self.status.space.release(own.map(|id| id.counter));
         let times = WriteTimes { applied: (self.config.clock)(), ..self.stage_times };
         let (mut events, mut is_spilled) = (Vec::new(), false);
         for Decided { id, trace, effects } in decided {
@@ -209,11 +209,11 @@ impl Replica {
                 self.own.applied(id.counter);
                 let Effects { outcome: result, revision, .. } = effects;
                 let outcome = Outcome::Decided { result, revision, times };
-                outputs.answers.push(Answer { counter: id.counter, outcome });
+                outputs.answers.push(ProposalOutcome { counter: id.counter, outcome });
             }
         }
         // Must run after the loop above: own proposals of earlier terms that remain now are lost.
-        let since_ms = self.now_ms - self.patience_ms();
+        let since_ms = self.now_ms - self.timeout_ms();
         for counter in self.own.term_began(self.applied.term, since_ms) {
             self.give_up(counter, Unavailable::LeaderFailed, outputs);
         }
@@ -230,7 +230,7 @@ impl Replica {
             Mutation::Compacted { revision } => outputs.compacted = Some(*revision),
             Mutation::Mark { unix_ms, .. } => {
                 self.time.set_to_mark(*unix_ms);
-                self.show_time();
+                self.set_time();
             }
             Mutation::SetLive { .. }
             | Mutation::SetValue { .. }

@@ -7,25 +7,25 @@ use metastore_proto::peer::SectionSum;
 use super::replica::Replica;
 use crate::domain::Command;
 use crate::domain::alarm::{AlarmCause, AlarmKind};
-use crate::raft::{Role, Standing};
+use crate::raft::{RaftStatus, Role};
 use crate::replica::cluster::checksums::{Comparison, Finding, Remedy, Vote, judge};
 use crate::replica::outputs::Outputs;
 
 impl Replica {
     /// Sends the leader the new section sums. Without a leader, the sums wait until one is elected.
-    pub(super) fn tell_sums(&mut self, standing: &Standing, outputs: &mut Outputs) {
-        if standing.role != Role::Leader {
+    pub(super) fn send_checksums(&mut self, raft_status: &RaftStatus, outputs: &mut Outputs) {
+        if raft_status.role != Role::Leader {
             self.comparison = Comparison::default();
         }
-        if standing.leader == 0 {
+        if raft_status.leader == 0 {
             return;
         }
-        let origin = self.board.integrity.origin();
-        for section in self.writer.sums.take_unsent(standing.term, standing.leader) {
-            if standing.role == Role::Leader {
+        let origin = self.status.integrity.origin();
+        for section in self.writer.sums.take_unsent(raft_status.term, raft_status.leader) {
+            if raft_status.role == Role::Leader {
                 self.compare((self.config.member, origin), section, outputs);
             } else {
-                let packet = outputs.packet_to(standing.leader);
+                let packet = outputs.packet_to(raft_status.leader);
                 packet.section_sums.push(section);
                 packet.origin = origin;
             }
@@ -92,7 +92,7 @@ impl Replica {
     /// The leader says that the rows of this member were wrong at the entry `at`. It repeats that until it hears that
     /// this member has started with new rows.
     pub(super) fn hear_difference(&mut self, leader: u64, at: u64, outputs: &mut Outputs) {
-        if self.board.was_different() && at <= self.applied_at_open {
+        if self.status.was_different() && at <= self.applied_at_open {
             outputs.packet_to(leader).different_at = at;
         } else {
             outputs.is_different = true;
@@ -127,7 +127,7 @@ mod tests {
     use crate::domain::cluster::member::Member;
     use crate::raft::log::memory::MemoryLog;
     use crate::replica::{
-        Board, FIRST_BASE, Input, LeaseKeeper, PartSizes, ReplicaConfig, bootstrap,
+        FIRST_BASE, Input, LeaseKeeper, MemberStatus, PartSizes, ReplicaConfig, bootstrap,
     };
     use crate::store::Store;
     use crate::store::engine::memory::MemoryEngine;
@@ -147,8 +147,8 @@ mod tests {
             sizes: PartSizes { keys: 100, bytes: 1000, apart_bytes: 1000 },
             ..ReplicaConfig::TEST
         };
-        let (board, leases) = (Arc::new(Board::new()), Arc::new(LeaseKeeper::default()));
-        Replica::open(config, store, Box::new(log), board, leases).unwrap()
+        let (status, leases) = (Arc::new(MemberStatus::new()), Arc::new(LeaseKeeper::default()));
+        Replica::open(config, store, Box::new(log), status, leases).unwrap()
     }
 
     /// Has the member apply the entries behind `before` up to `last` in one turn, and returns the ends of the sections
@@ -203,7 +203,7 @@ mod tests {
             (outputs.is_different, outputs.packet_to(leader).different_at)
         };
         assert_eq!(hear(&mut replica, last), (true, 0), "it has started again with its own rows");
-        replica.board.show_was_different();
+        replica.status.set_was_different();
         assert_eq!(hear(&mut replica, last), (false, last));
         assert_eq!(hear(&mut replica, last + 1), (true, 0), "the new rows are wrong, too");
     }

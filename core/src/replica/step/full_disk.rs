@@ -3,7 +3,7 @@
 use metastore_proto::peer::{Message, Packet};
 
 use super::replica::Replica;
-use crate::raft::{Follower, Role, Standing, wire};
+use crate::raft::{Follower, RaftStatus, Role, wire};
 use crate::replica::space::alarms;
 use crate::replica::status::reservations::Level;
 
@@ -13,15 +13,15 @@ const COPIES: u64 = 2;
 impl Replica {
     /// On each tick: notes whether the disk is full. A leader also finds the spare members, and gives the lead away if it
     /// is one of them and lacks space.
-    pub(super) fn follow_space(&mut self, standing: &Standing, followers: &[Follower]) {
-        let lacks_space = self.board.room.level() == Level::Low;
+    pub(super) fn follow_space(&mut self, raft_status: &RaftStatus, followers: &[Follower]) {
+        let lacks_space = self.status.space.level() == Level::Low;
         self.spares.record_space(self.config.member, lacks_space);
-        if standing.role == Role::Leader {
-            self.judge_spares(standing, followers);
+        if raft_status.role == Role::Leader {
+            self.judge_spares(raft_status, followers);
         }
-        let is_spare = self.is_spare(standing);
+        let is_spare = self.is_spare(raft_status);
         let is_aside = lacks_space && (is_spare || self.spares.drops_entries(self.now_ms));
-        match (self.board.show_spare(is_spare, is_aside), is_aside) {
+        match (self.status.set_spare(is_spare, is_aside), is_aside) {
             (false, true) => tracing::error!(
                 "the disk of this member is full, so it refuses clients; free space or expand the volume, and it \
                  catches up by itself"
@@ -40,24 +40,24 @@ impl Replica {
         }
     }
 
-    fn judge_spares(&mut self, standing: &Standing, followers: &[Follower]) {
+    fn judge_spares(&mut self, raft_status: &RaftStatus, followers: &[Follower]) {
         let (id, matched) = (self.config.member, self.driver.last_index());
         let own = Follower { id, votes: true, matched, is_active: true };
-        self.spares.judge(standing.term, self.now_ms, own, followers);
+        self.spares.judge(raft_status.term, self.now_ms, own, followers);
     }
 
-    fn is_spare(&self, standing: &Standing) -> bool {
-        !standing.is_sole_voter && self.spares.is_spare(standing.term, standing.leader)
+    fn is_spare(&self, raft_status: &RaftStatus) -> bool {
+        !raft_status.is_sole_voter && self.spares.is_spare(raft_status.term, raft_status.leader)
     }
 
     /// Adds what is known of space to a packet with raft messages for the member `to`.
-    pub(super) fn tell_space(&mut self, standing: &Standing, to: u64, packet: &mut Packet) {
+    pub(super) fn tell_space(&mut self, raft_status: &RaftStatus, to: u64, packet: &mut Packet) {
         packet.lacks_space = self.spares.lacks_space(self.config.member);
-        if standing.role == Role::Leader {
-            if self.spares.word_for(standing.term, to).is_none() {
-                self.judge_spares(standing, &self.driver.followers());
+        if raft_status.role == Role::Leader {
+            if self.spares.word_for(raft_status.term, to).is_none() {
+                self.judge_spares(raft_status, &self.driver.followers());
             }
-            packet.is_spare = self.spares.word_for(standing.term, to);
+            packet.is_spare = self.spares.word_for(raft_status.term, to);
         }
     }
 
@@ -69,15 +69,15 @@ impl Replica {
         }
         let bytes =
             COPIES * message.entries.iter().map(|entry| entry.data.len() as u64).sum::<u64>();
-        if self.board.is_spare() {
-            return self.board.room.reserve_following(bytes);
+        if self.status.is_spare() {
+            return self.status.space.reserve_following(bytes);
         }
         // The quorum needs this member, so it takes new entries at any cost. What it has missed may not fit at all, and
         // it must stay alive to vote.
         let was_missed =
             message.index.saturating_add(message.entries.len() as u64) <= message.commit;
         let lacks_space = self.spares.lacks_space(self.config.member) == Some(true);
-        let fits = !(lacks_space && was_missed) || self.board.room.reserve_catching_up(bytes);
+        let fits = !(lacks_space && was_missed) || self.status.space.reserve_catching_up(bytes);
         if !fits && !self.spares.record_drop(self.now_ms) {
             tracing::error!(
                 "the quorum needs this member, and its disk has no space for the entries that it has missed, so all \
@@ -89,12 +89,12 @@ impl Replica {
 
     /// Proposes to raise or clear the alarm of this member's disk. The leader also clears that of spare members: they
     /// may be down, or take no entries.
-    pub(super) fn propose_disk_alarms(&mut self, standing: &Standing, followers: &[Follower]) {
-        let (own, level) = (self.config.member, self.board.room.level());
+    pub(super) fn propose_disk_alarms(&mut self, raft_status: &RaftStatus, followers: &[Follower]) {
+        let (own, level) = (self.config.member, self.status.space.level());
         // Only a leader can say whether this member is spare.
         if self.is_recovered
-            && standing.leader != 0
-            && !(level == Level::Low && self.is_spare(standing))
+            && raft_status.leader != 0
+            && !(level == Level::Low && self.is_spare(raft_status))
             && let Some(command) = alarms::due_for_disk(own, level, &self.machine.alarms)
         {
             self.propose_internal(command);
@@ -105,7 +105,7 @@ impl Replica {
         // A member of an earlier release would raise its alarm again.
         let obeys = |it: &&Follower| !it.is_active || self.spares.lacks_space(it.id).is_some();
         let members = followers.iter().filter(obeys).map(|it| it.id).chain([own]);
-        let spare = members.filter(|id| self.spares.word_for(standing.term, *id) == Some(true));
+        let spare = members.filter(|id| self.spares.word_for(raft_status.term, *id) == Some(true));
         let cleared: Vec<_> =
             spare.filter_map(|id| alarms::end_for_disk(id, &self.machine.alarms)).collect();
         cleared.into_iter().for_each(|command| self.propose_internal(command));

@@ -11,9 +11,9 @@ use super::replica::Replica;
 use crate::disk::faults::{cause, damaged};
 use crate::domain::Fault;
 use crate::raft::wire::Refused;
-use crate::raft::{EntryData, Role, Standing, payload};
+use crate::raft::{EntryData, RaftStatus, Role, payload};
 use crate::replica::cluster::checksums::SECTIONS_MAX;
-use crate::replica::cluster::read_index::Asker;
+use crate::replica::cluster::read_index::Requester;
 use crate::replica::outputs::Outputs;
 use crate::replica::status::delays::Late;
 
@@ -56,21 +56,21 @@ impl Replica {
         }
         if let Some(ReadIndex { question, index }) = packet.read_index {
             // This member asked as a follower, so only reads of its own wait for the answer.
-            self.questions.answered(question, index);
+            self.read_index.answered(question, index);
         }
-        let standing = self.driver.standing();
-        if standing.role != Role::Leader {
-            if standing.leader == from {
+        let raft_status = self.driver.raft_status();
+        if raft_status.role != Role::Leader {
+            if raft_status.leader == from {
                 if packet.different_at > 0 && is_member {
                     self.hear_difference(from, packet.different_at, outputs);
                 }
                 if let Some(is_spare) = packet.is_spare {
-                    self.spares.record_word(standing.term, is_spare);
+                    self.spares.record_word(raft_status.term, is_spare);
                 }
                 self.hear_leader(from, packet, outputs);
             }
         } else if is_member {
-            self.hear_follower(from, packet, &standing, outputs);
+            self.hear_follower(from, packet, &raft_status, outputs);
         } else if !packet.forwarded.is_empty() {
             // The sender's addition may not be applied here yet. It resends its proposals on reconnect.
             refuse(from, "proposal", "the sender is not a member yet", outputs);
@@ -82,7 +82,7 @@ impl Replica {
     /// If that is the history of a majority, this member must take it over.
     fn meet_other_history(&mut self, from: u64, has_majority: bool, outputs: &mut Outputs) {
         if has_majority {
-            self.board.show_diverged();
+            self.status.set_diverged();
             outputs.is_different = true;
         }
         if self.other_histories.insert(from) {
@@ -96,14 +96,14 @@ impl Replica {
 
     fn hear_leader(&mut self, leader: u64, packet: Packet, outputs: &mut Outputs) {
         let Packet { keep_from, is_behind, late_members, commit, mut progress, .. } = packet;
-        self.board.show_leader_commit(commit);
+        self.status.set_leader_commit(commit);
         if let Some(first) = packet.resend_from {
             let lost = self.own.resend(first);
             self.send_proposals(leader, lost, outputs);
         }
         if !progress.is_empty() {
             progress.truncate(self.machine.membership.members.len());
-            self.board.show_progress(progress);
+            self.status.set_progress(progress);
         }
         if !late_members.is_empty() {
             let late = |it: LateMember| Late {
@@ -111,7 +111,7 @@ impl Replica {
                 since_ms: self.now_ms.saturating_sub_unsigned(it.for_ms),
             };
             let late: Vec<_> = late_members.into_iter().map(late).collect();
-            self.board.show_late(&late, self.now_ms);
+            self.status.set_late(&late, self.now_ms);
         }
         if is_behind {
             self.behind.record_report(self.now_ms);
@@ -127,7 +127,7 @@ impl Replica {
         &mut self,
         from: u64,
         packet: Packet,
-        standing: &Standing,
+        raft_status: &RaftStatus,
         outputs: &mut Outputs,
     ) {
         if let Some(matched) = self.driver.matched(from) {
@@ -152,19 +152,19 @@ impl Replica {
             return;
         }
         if !forwarded.is_empty() || forwarded_until.is_some() {
-            self.foreign.add((from, boot), forwarded, standing.term);
+            self.foreign.add((from, boot), forwarded, raft_status.term);
         }
         if let Some(first) = forwarded_until.and_then(|it| self.foreign.missing(from, it)) {
             outputs.packet_to(from).resend_from = Some(first);
         }
-        if question > 0 && standing.leads_with_commit && self.driver.is_majority_with(from) {
+        if question > 0 && raft_status.leads_with_commit && self.driver.is_majority_with(from) {
             // When the follower asked, it had voted in no later term. The follower and this leader
             // are a majority, so there was no later leader, and this member knows every entry that
             // was committed until then.
             outputs.packet_to(from).read_index =
-                Some(ReadIndex { question, index: standing.commit });
+                Some(ReadIndex { question, index: raft_status.commit });
         } else if question > 0 {
-            self.questions.add(Asker::Member { id: from, question });
+            self.read_index.add(Requester::Member { id: from, question });
         }
         if different_at > 0 {
             self.comparison.came_back(from, different_at);

@@ -14,11 +14,11 @@ use metastore_proto::peer::Progress;
 use crate::domain::vacancy::Vacancy;
 use crate::domain::{Fault, Machine};
 use crate::raft::{
-    Committed, Driver, DriverConfig, LogStore, Role, Standing, Stored, TraceContext,
+    Committed, Driver, DriverConfig, LogStore, RaftStatus, Role, Stored, TraceContext,
 };
 use crate::replica::cluster::behind::Behind;
-use crate::replica::cluster::checksums::{Comparison, Summing};
-use crate::replica::cluster::read_index::{Asker, Questions};
+use crate::replica::cluster::checksums::{Checksums, Comparison};
+use crate::replica::cluster::read_index::{ReadIndexQueue, Requester};
 use crate::replica::cluster::spares::Spares;
 use crate::replica::cluster::vacancies::Scan;
 use crate::replica::config::ReplicaConfig;
@@ -29,10 +29,10 @@ use crate::replica::outputs::Outputs;
 use crate::replica::space::alarms::AlarmLog;
 use crate::replica::status::delays::Delays;
 use crate::replica::status::reservations::Level;
-use crate::replica::status::{Board, Operation};
+use crate::replica::status::{MemberStatus, Operation};
 use crate::replica::timing::replication_times::ReplicationTimes;
 use crate::replica::timing::steady_time::SteadyTime;
-use crate::replica::timing::write_times::{TurnTimes, WriteTimes};
+use crate::replica::timing::write_times::{ReadyTimes, WriteTimes};
 use crate::replica::write::proposals::{ForeignProposals, OwnProposals};
 use crate::replica::write::proposer::InternalCounters;
 use crate::replica::write::store_writer::StoreWriter;
@@ -54,7 +54,7 @@ pub struct Replica {
     pub(crate) committed: Vec<Committed>,
     /// When the newest entry of `committed` passed each stage.
     pub(super) stage_times: WriteTimes,
-    written: TurnTimes,
+    written: ReadyTimes,
     /// The traces of commands that this member has applied, but has not synced yet.
     pub(super) unsynced_traces: Vec<(TraceContext, WriteTimes)>,
     pub(super) replications: ReplicationTimes,
@@ -64,8 +64,8 @@ pub struct Replica {
     /// The term and the leader to which proposals were forwarded last. When the pair changes, all
     /// unapplied proposals of the current term are sent again.
     pub(super) forwards_to: (u64, u64),
-    pub(super) questions: Questions,
-    pub(crate) board: Arc<Board>,
+    pub(super) read_index: ReadIndexQueue,
+    pub(crate) status: Arc<MemberStatus>,
     pub(crate) leases: Arc<LeaseKeeper>,
     pub(super) expiry: Expiry,
     pub(super) internal_counters: InternalCounters,
@@ -110,7 +110,7 @@ impl Replica {
         config: ReplicaConfig,
         store: Store,
         log: Box<dyn LogStore>,
-        board: Arc<Board>,
+        status: Arc<MemberStatus>,
         leases: Arc<LeaseKeeper>,
     ) -> Result<Self, Fault> {
         let recovered = store.recover()?;
@@ -128,8 +128,8 @@ impl Replica {
             leases.granted(id, ttl, 0);
             leases.checkpoint(id, machine.leases.left(id), 0);
         }
-        board.begin_write(machine.revision);
-        board.make_visible(machine.revision, machine.compacted);
+        status.begin_write(machine.revision);
+        status.make_visible(machine.revision, machine.compacted);
         let newest_mark = machine.marks.points().last().map(|(at, _)| *at);
         let replica = Self {
             config,
@@ -144,27 +144,27 @@ impl Replica {
             driver,
             writer: StoreWriter::new(
                 store.clone(),
-                Arc::clone(&board),
+                Arc::clone(&status),
                 config.sizes,
-                Summing::new(config.compared_entries, applied.index),
+                Checksums::new(config.compared_entries, applied.index),
             ),
             comparison: Comparison::default(),
-            expiry: Expiry::new(store.clone(), Arc::clone(&board), Arc::clone(&leases)),
+            expiry: Expiry::new(store.clone(), Arc::clone(&status), Arc::clone(&leases)),
             store,
             machine,
             applied,
             applied_at_open: applied.index,
             committed: Vec::new(),
             stage_times: WriteTimes::default(),
-            written: TurnTimes::default(),
+            written: ReadyTimes::default(),
             unsynced_traces: Vec::new(),
             replications: ReplicationTimes::default(),
             delays: Delays::new(config.member, config.heartbeat_ms()),
             own: OwnProposals::default(),
             foreign: ForeignProposals::default(),
             forwards_to: (0, 0),
-            questions: Questions::new(config.boot >> 1, config.election_timeout_ms / 2),
-            board,
+            read_index: ReadIndexQueue::new(config.boot >> 1, config.election_timeout_ms / 2),
+            status,
             leases,
             internal_counters: InternalCounters::default(),
             own_proposals_at: 0,
@@ -179,8 +179,8 @@ impl Replica {
             // The loop runs several times per election timeout, so a longer gap is a pause.
             time: SteadyTime::open(newest_mark, config.unix_ms, config.election_timeout_ms),
         };
-        replica.show(&replica.driver.standing());
-        replica.show_time();
+        replica.show(&replica.driver.raft_status());
+        replica.set_time();
         Ok(replica)
     }
 
@@ -188,12 +188,12 @@ impl Replica {
     pub fn step(&mut self, input: Input, outputs: &mut Outputs) -> Result<(), Fault> {
         match input {
             Input::Propose(proposal) => self.add_proposal(proposal),
-            Input::Read { round } => self.questions.add(Asker::Read(round)),
+            Input::Read { round } => self.read_index.add(Requester::Read(round)),
             Input::Durable { index } => {
-                self.board.enter(Operation::LogTruncate);
+                self.status.enter(Operation::LogTruncate);
                 self.driver
                     .truncate(self.not_needed(index), self.config.snapshot_catchup_entries)?;
-                self.board.leave();
+                self.status.leave();
             }
             Input::Packet { from, packet } => self.take_packet(from, packet, outputs)?,
             Input::Connected { peer } => {
@@ -217,33 +217,33 @@ impl Replica {
         // the leader's pending entries have seen no commit for an election timeout.
         let is_stuck = monotonic_ms - self.commit_moved_at > self.config.election_timeout_ms;
         self.time.advance(monotonic_ms, is_stuck);
-        self.show_time();
+        self.set_time();
     }
 
     /// The first part of a turn: appends to the log what was proposed, and starts to sync it if there is
     /// something to do meanwhile. Answers whether there was anything to do.
     pub fn begin(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
-        let standing = self.driver.standing();
-        self.submit_proposals(&standing, outputs);
-        self.request_read_index(&standing, outputs);
+        let raft_status = self.driver.raft_status();
+        self.submit_proposals(&raft_status, outputs);
+        self.request_read_index(&raft_status, outputs);
         let taken = (self.config.clock)();
-        self.board.enter(Operation::LogAppend);
+        self.status.enter(Operation::LogAppend);
         let turn = self.driver.begin()?;
         let Some(turn) = turn else {
             // Entries that were appended during the previous sync still need a sync.
             if !self.driver.is_alone() {
                 self.driver.start_sync()?;
             }
-            self.board.leave();
+            self.status.leave();
             return Ok(false);
         };
         if !self.driver.is_alone() || !turn.committed.is_empty() {
             self.driver.start_sync()?;
         }
-        self.board.leave();
+        self.status.leave();
         self.written.appended(self.driver.last_index(), taken, (self.config.clock)());
         for (number, index) in turn.reads {
-            for (member, read_index) in self.questions.answered(number, index) {
+            for (member, read_index) in self.read_index.answered(number, index) {
                 outputs.packet_to(member).read_index = Some(read_index);
             }
         }
@@ -255,7 +255,7 @@ impl Replica {
         if !turn.messages.is_empty() {
             // Publish the role before the messages leave. They may let another member lead, and
             // then no reader may still treat this member as the sole voter.
-            self.show(&self.driver.standing());
+            self.show(&self.driver.raft_status());
         }
         if self.leads_in > 0 && !turn.messages.is_empty() {
             self.keep_from = self.driver.durable_everywhere() + 1;
@@ -274,7 +274,7 @@ impl Replica {
                 packet.progress.clone_from(&progress);
             }
             packet.messages.push(message);
-            self.tell_space(&standing, to, packet);
+            self.tell_space(&raft_status, to, packet);
             if self.leads_in > 0 {
                 (packet.keep_from, packet.commit) = (self.keep_from, self.last_commit);
             }
@@ -293,9 +293,9 @@ impl Replica {
             return index;
         }
         if is_too_long {
-            let is_roomy = self.board.room.level() == Level::Roomy;
-            let sent = &self.board.sent_rows;
-            return if is_roomy { sent.not_needed(index, self.now_ms) } else { index };
+            let is_ample = self.status.space.level() == Level::Ample;
+            let sent = &self.status.sent_snapshots;
+            return if is_ample { sent.not_needed(index, self.now_ms) } else { index };
         }
         index.min(self.keep_from.saturating_sub(1))
     }
@@ -311,12 +311,12 @@ impl Replica {
     /// The third part: takes the result of the log's sync, and publishes the new state. Answers
     /// whether something has become durable, so that there may be more to do.
     pub fn finish(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
-        let (board, wait) = (Arc::clone(&self.board), self.driver.is_alone());
+        let (status, wait) = (Arc::clone(&self.status), self.driver.is_alone());
         let synced = self.driver.finish(wait, &mut |is_syncing| {
-            if is_syncing { board.enter(Operation::LogSync) } else { board.leave() }
+            if is_syncing { status.enter(Operation::LogSync) } else { status.leave() }
         })?;
         if let Some(took_us) = synced {
-            self.board.show_sync(took_us);
+            self.status.set_sync(took_us);
             let synced = (self.config.clock)();
             self.written.synced(synced);
             let late = self.unsynced_traces.drain(..);
@@ -330,18 +330,18 @@ impl Replica {
         } else if synced.is_some() || self.syncing_since == i64::MAX {
             self.syncing_since = self.now_ms;
         }
-        self.board.show_syncing(self.syncing_since);
+        self.status.set_syncing(self.syncing_since);
         self.driver.applied_to(self.applied.index);
-        let standing = self.driver.standing();
-        self.follow_turn(&standing);
-        self.show_vacancy(&standing)?;
-        self.tell_sums(&standing, outputs);
+        let raft_status = self.driver.raft_status();
+        self.follow_turn(&raft_status);
+        self.set_vacancy(&raft_status)?;
+        self.send_checksums(&raft_status, outputs);
         if !self.replications.is_empty() {
             let (followers, now) = (self.driver.followers(), (self.config.clock)());
             self.replications.follow(&followers, now, &mut outputs.replicated);
         }
-        self.show(&standing);
-        self.questions.take_ready(self.applied.index, &mut outputs.reads);
+        self.show(&raft_status);
+        self.read_index.take_ready(self.applied.index, &mut outputs.reads);
         Ok(synced.is_some())
     }
 
@@ -357,7 +357,7 @@ impl Replica {
 
     /// The applied index, and the index that must be applied before anything is served.
     pub fn replay_progress(&self) -> (u64, u64) {
-        let commit = self.driver.standing().commit;
+        let commit = self.driver.raft_status().commit;
         (self.applied.index, self.replay_until.max(commit))
     }
 
@@ -376,43 +376,43 @@ impl Replica {
     }
 
     /// Requests a read index for the waiting reads: from raft on the leader, else from the leader.
-    fn request_read_index(&mut self, standing: &Standing, outputs: &mut Outputs) {
-        let is_leader = standing.role == Role::Leader;
+    fn request_read_index(&mut self, raft_status: &RaftStatus, outputs: &mut Outputs) {
+        let is_leader = raft_status.role == Role::Leader;
         if !is_leader {
-            self.questions.forget_members();
+            self.read_index.forget_members();
         }
         // The raft library drops a question that comes before the first commit of the term.
-        if standing.leader == 0 || is_leader && !standing.leads_with_commit {
+        if raft_status.leader == 0 || is_leader && !raft_status.leads_with_commit {
             return;
         }
-        let Some(question) = self.questions.next(standing.term, self.now_ms) else { return };
+        let Some(question) = self.read_index.next(raft_status.term, self.now_ms) else { return };
         if is_leader {
             self.driver.read_index(question);
         } else {
-            outputs.packet_to(standing.leader).question = question;
+            outputs.packet_to(raft_status.leader).question = question;
         }
     }
 
     /// Updates leadership, recovery and the right to renew leases, from the role and the applied
     /// index after a turn.
-    fn follow_turn(&mut self, standing: &Standing) {
-        let leads = standing.leads_with_commit;
-        let has_all = self.applied.index >= self.replay_until.max(standing.commit);
+    fn follow_turn(&mut self, raft_status: &RaftStatus) {
+        let leads = raft_status.leads_with_commit;
+        let has_all = self.applied.index >= self.replay_until.max(raft_status.commit);
         if !leads {
             self.leads_in = 0;
-        } else if has_all && self.leads_in != standing.term {
-            self.leads_in = standing.term;
+        } else if has_all && self.leads_in != raft_status.term {
+            self.leads_in = raft_status.term;
             // A membership change or a leadership transfer may need the followers before the next tick.
-            self.board.show_followers(self.driver.followers());
+            self.status.set_followers(self.driver.followers());
         }
         if !leads
-            || self.driver.last_index() == standing.commit
-            || self.last_commit < standing.commit
+            || self.driver.last_index() == raft_status.commit
+            || self.last_commit < raft_status.commit
         {
             self.commit_moved_at = self.now_ms;
         }
-        self.last_commit = standing.commit;
-        self.is_recovered |= has_all && (leads || !standing.is_sole_voter);
+        self.last_commit = raft_status.commit;
+        self.is_recovered |= has_all && (leads || !raft_status.is_sole_voter);
         // A new leader does not know how much time each lease has left. So it restarts all
         // deadlines as soon as clients can renew their leases.
         if self.leads_in > 0 && !self.leases.is_kept_here() {
@@ -424,12 +424,14 @@ impl Replica {
         if leads && has_slept {
             // After a pause another member may lead. No lease is renewed until a quorum confirms
             // the lead.
-            self.questions.doubt();
+            self.read_index.confirm_leadership();
         }
         let renewals = match self.leads_in {
             0 => Renewals::Elsewhere,
-            _ if standing.is_sole_voter => Renewals::AlwaysHere,
-            _ if self.questions.has_doubt() || self.driver.is_transferring() => Renewals::Suspended,
+            _ if raft_status.is_sole_voter => Renewals::AlwaysHere,
+            _ if self.read_index.is_confirming() || self.driver.is_transferring() => {
+                Renewals::Suspended
+            }
             _ => Renewals::Here,
         };
         self.leases.keep(renewals, self.now_ms, step_ms);
@@ -440,11 +442,11 @@ impl Replica {
 
     /// Publishes the place of an announced voter that this member may give away. To be called in each turn, before an entry
     /// of that turn is acknowledged.
-    fn show_vacancy(&mut self, standing: &Standing) -> Result<(), Fault> {
-        let has_applied_all = self.is_recovered && self.applied.index >= standing.commit;
+    fn set_vacancy(&mut self, raft_status: &RaftStatus) -> Result<(), Fault> {
+        let has_applied_all = self.is_recovered && self.applied.index >= raft_status.commit;
         // A leader binds the id with an entry, unless no entry can be committed without the vacant voter.
         let is_needed =
-            |it: &Vacancy| has_applied_all && (standing.leader == 0 || it.voters.len() == 2);
+            |it: &Vacancy| has_applied_all && (raft_status.leader == 0 || it.voters.len() == 2);
         let log_end = (self.driver.last_term(), self.driver.last_index());
         let vacancy = match Vacancy::of(self.machine.membership.members.values(), log_end)
             .filter(is_needed)
@@ -452,24 +454,25 @@ impl Replica {
             Some(it) if self.scan.contests(&it, &mut self.driver, self.applied)? => None,
             uncontested => uncontested,
         };
-        self.board.show_vacancy(vacancy);
+        self.status.set_vacancy(vacancy);
         Ok(())
     }
 
-    fn show(&self, standing: &Standing) {
-        self.board.show_standing(standing, self.applied, self.leads_in > 0);
-        self.board.show_behind(self.behind.is_confirmed(self.now_ms));
-        self.board.show_machine(&self.machine);
-        self.board.show_log_end(self.driver.last_term(), self.driver.last_index());
-        let leads =
-            self.leads_in > 0 && self.leads_in == standing.term && standing.role == Role::Leader;
-        self.board.show_has_roster(leads && !self.driver.is_changing_members());
+    fn show(&self, raft_status: &RaftStatus) {
+        self.status.set_raft_status(raft_status, self.applied, self.leads_in > 0);
+        self.status.set_behind(self.behind.is_confirmed(self.now_ms));
+        self.status.set_machine(&self.machine);
+        self.status.set_log_end(self.driver.last_term(), self.driver.last_index());
+        let leads = self.leads_in > 0
+            && self.leads_in == raft_status.term
+            && raft_status.role == Role::Leader;
+        self.status.set_has_roster(leads && !self.driver.is_changing_members());
         let own = self.machine.membership.members.get(&self.config.member);
-        self.board.show_place(standing, own.is_some_and(|member| member.is_joining));
+        self.status.set_place(raft_status, own.is_some_and(|member| member.is_joining));
     }
 
-    pub(crate) fn show_time(&self) {
-        self.board.show_time(self.time.now_ms(), self.machine.revision);
+    pub(crate) fn set_time(&self) {
+        self.status.set_time(self.time.now_ms(), self.machine.revision);
     }
 }
 

@@ -19,7 +19,7 @@ use crate::store::{Batch, Column, Cursor, Engine, Reads, TableFile};
 /// Notes at each call which one the board shows.
 #[derive(Clone)]
 struct Witness {
-    board: Arc<Board>,
+    status: Arc<MemberStatus>,
     calls: Arc<Mutex<Vec<(&'static str, Operation)>>>,
     leases: Arc<LeaseKeeper>,
     /// The leases at each write.
@@ -28,7 +28,7 @@ struct Witness {
 
 impl Witness {
     fn saw(&self, call: &'static str) {
-        self.calls.lock().push((call, self.board.operation().0));
+        self.calls.lock().push((call, self.status.operation().0));
     }
 }
 
@@ -147,7 +147,7 @@ impl LogStore for Log {
 /// A sole voter on such disks. It leads.
 fn member() -> (Replica, Witness) {
     let witness = Witness {
-        board: Arc::new(Board::new()),
+        status: Arc::new(MemberStatus::new()),
         calls: Arc::default(),
         leases: Arc::default(),
         leases_then: Arc::default(),
@@ -158,8 +158,8 @@ fn member() -> (Replica, Witness) {
     let log = MemoryLog::starting_at(FIRST_BASE.index, FIRST_BASE.term);
     let config = ReplicaConfig::TEST;
     let log = Box::new(Log { log, witness: witness.clone() });
-    let (board, leases) = (Arc::clone(&witness.board), Arc::clone(&witness.leases));
-    let mut replica = Replica::open(config, store, log, board, leases).unwrap();
+    let (status, leases) = (Arc::clone(&witness.status), Arc::clone(&witness.leases));
+    let mut replica = Replica::open(config, store, log, status, leases).unwrap();
     turns(&mut replica);
     witness.calls.lock().clear();
     witness.leases_then.lock().clear();
@@ -220,7 +220,7 @@ fn every_call_of_a_disk_is_declared() {
     for call in ["append", "start_sync", "sync", "get", "write", "truncate"] {
         assert!(calls.iter().any(|(name, _)| *name == call), "{call} was not tried");
     }
-    assert_eq!(witness.board.operation().0, Operation::None, "and each ends");
+    assert_eq!(witness.status.operation().0, Operation::None, "and each ends");
 }
 
 #[test]

@@ -4,53 +4,53 @@ use metastore_proto::peer::Forwarded;
 
 use super::replica::Replica;
 use crate::domain::Command;
-use crate::raft::{EntryData, NotAppended, Proposal, Role, Standing, payload};
-use crate::replica::outputs::{Answer, Outcome, Outputs, Unavailable};
+use crate::raft::{EntryData, NotAppended, Proposal, RaftStatus, Role, payload};
+use crate::replica::outputs::{Outcome, Outputs, ProposalOutcome, Unavailable};
 use crate::replica::write::proposals::{Arrival, Own};
 use crate::replica::write::proposer::Proposer;
 
 /// A proposal waits for a leader for 5 seconds plus 1.5 election timeouts. That is less than the
 /// timeout of a request, so its client learns that nothing was proposed.
-const PATIENCE_MS: i64 = 5000;
+const TIMEOUT_MS: i64 = 5000;
 /// The leader appends forwarded proposals in batches of at most 500.
 const PART_ENTRIES: usize = 500;
 
 impl Replica {
     /// How long a proposal may wait for a leader.
-    pub(super) fn patience_ms(&self) -> i64 {
-        PATIENCE_MS + 3 * self.config.election_timeout_ms / 2
+    pub(super) fn timeout_ms(&self) -> i64 {
+        TIMEOUT_MS + 3 * self.config.election_timeout_ms / 2
     }
 
     /// Puts the proposals that wait into the log if this member leads, or sends them to the leader.
-    pub(super) fn submit_proposals(&mut self, standing: &Standing, outputs: &mut Outputs) {
-        let led = if standing.role == Role::Leader { standing.term } else { 0 };
+    pub(super) fn submit_proposals(&mut self, raft_status: &RaftStatus, outputs: &mut Outputs) {
+        let led = if raft_status.role == Role::Leader { raft_status.term } else { 0 };
         for counter in self.own.forget_outdated(led) {
             self.give_up(counter, Unavailable::LeaderFailed, outputs);
         }
-        if standing.role == Role::Leader {
+        if raft_status.role == Role::Leader {
             self.name_leadership();
             // Proposals wait while the log syncs, so that they share the next sync. A new leader
             // first applies the entries of earlier terms, so that its clock continues from the
             // newest time mark.
-            if self.leads_in == standing.term
+            if self.leads_in == raft_status.term
                 && !self.driver.is_syncing()
                 && !self.driver.is_transferring()
-                && self.is_worth_a_group(standing)
+                && self.is_worth_a_group(raft_status)
             {
-                self.append_proposals(standing);
+                self.append_proposals(raft_status);
             }
             return;
         }
-        let to = (standing.term, standing.leader);
+        let to = (raft_status.term, raft_status.leader);
         let has_all_before = std::mem::replace(&mut self.forwards_to, to) == to;
-        if standing.leader == 0 {
+        if raft_status.leader == 0 {
             return;
         }
         let forwarded = match has_all_before {
-            true => self.own.forward(standing.term),
-            false => self.own.forward_again(standing.term),
+            true => self.own.forward(raft_status.term),
+            false => self.own.forward_again(raft_status.term),
         };
-        self.send_proposals(standing.leader, forwarded, outputs);
+        self.send_proposals(raft_status.leader, forwarded, outputs);
     }
 
     pub(super) fn send_proposals(&self, leader: u64, sent: Vec<Forwarded>, outputs: &mut Outputs) {
@@ -62,12 +62,12 @@ impl Replica {
     }
 
     /// On a follower: asks the leader whether it lacks proposals, if one has waited for two heartbeats.
-    pub(super) fn ask_for_overdue(&mut self, standing: &Standing, outputs: &mut Outputs) {
+    pub(super) fn ask_for_overdue(&mut self, raft_status: &RaftStatus, outputs: &mut Outputs) {
         let since_ms = self.now_ms - 2 * self.config.heartbeat_ms();
-        if standing.leader != 0
-            && let Some(newest) = self.own.overdue(standing.term, since_ms)
+        if raft_status.leader != 0
+            && let Some(newest) = self.own.overdue(raft_status.term, since_ms)
         {
-            let packet = outputs.packet_to(standing.leader);
+            let packet = outputs.packet_to(raft_status.leader);
             (packet.boot, packet.forwarded_until) = (self.config.boot, Some(newest));
         }
     }
@@ -88,13 +88,13 @@ impl Replica {
     /// member a sync, a write and several messages. So they wait for the answers to earlier groups,
     /// unless they are at least half as many as the entries that wait for a quorum. (This resembles
     /// Nagle's algorithm, RFC 896.)
-    fn is_worth_a_group(&self, standing: &Standing) -> bool {
-        let uncommitted = self.driver.last_index().saturating_sub(standing.commit);
+    fn is_worth_a_group(&self, raft_status: &RaftStatus) -> bool {
+        let uncommitted = self.driver.last_index().saturating_sub(raft_status.commit);
         let waiting = self.own.waiting() + self.foreign.waiting();
         2 * waiting as u64 >= uncommitted
     }
 
-    fn append_proposals(&mut self, standing: &Standing) {
+    fn append_proposals(&mut self, raft_status: &RaftStatus) {
         let proposed_at = self.time.now_ms();
         let stamped = |data: &EntryData| match data.changes_members {
             // A change of members makes no revision, so it needs no time.
@@ -109,17 +109,21 @@ impl Replica {
         if !own.is_empty() {
             // Most proposals got the leader's timestamp when they arrived.
             let entry = |own: &Own| {
-                if own.is_stamped_in(standing.term) { own.data.clone() } else { stamped(&own.data) }
+                if own.is_stamped_in(raft_status.term) {
+                    own.data.clone()
+                } else {
+                    stamped(&own.data)
+                }
             };
             match self.driver.propose(own.iter().map(entry).collect()) {
                 // A sole voter never loses an entry to another leader, so it keeps no copy to
                 // resend.
-                Ok(()) if standing.is_sole_voter => {}
-                Ok(()) => self.own.given(own, standing.term),
+                Ok(()) if raft_status.is_sole_voter => {}
+                Ok(()) => self.own.given(own, raft_status.term),
                 Err(NotAppended) => self.own.put_back(own),
             }
         }
-        let mut foreign = self.foreign.take(standing.term, &mut may_change);
+        let mut foreign = self.foreign.take(raft_status.term, &mut may_change);
         // Appends the forwarded proposals in parts, because the log may never have room for all of
         // them at once.
         while !foreign.is_empty() {
@@ -136,8 +140,8 @@ impl Replica {
     /// Answers the proposal with `why`, and releases the disk space that it has reserved.
     pub(super) fn give_up(&mut self, counter: u64, why: Unavailable, outputs: &mut Outputs) {
         self.expiry.proposal_ended(counter);
-        self.board.room.release([counter].into_iter());
-        outputs.answers.push(Answer { counter, outcome: Outcome::Unavailable(why) });
+        self.status.space.release([counter].into_iter());
+        outputs.answers.push(ProposalOutcome { counter, outcome: Outcome::Unavailable(why) });
     }
 
     pub(super) fn add_proposal(&mut self, mut proposal: Proposal) {

@@ -7,7 +7,7 @@ use super::replica::Replica;
 use crate::domain::cluster::member::Member;
 use crate::domain::cluster::membership::MemberChange;
 use crate::domain::{Command, Fault};
-use crate::raft::{Follower, Role, Standing};
+use crate::raft::{Follower, RaftStatus, Role};
 use crate::replica::cluster::checksums::CAUGHT_UP_LAG_MAX;
 use crate::replica::outputs::{Outputs, Unavailable};
 use crate::replica::write::proposer::Proposer;
@@ -22,29 +22,29 @@ impl Replica {
     /// One tick of the consensus clock.
     pub fn tick(&mut self, outputs: &mut Outputs) -> Result<(), Fault> {
         self.driver.tick();
-        self.board.show_tick(self.now_ms);
+        self.status.set_tick(self.now_ms);
         // Expires proposals before their requests time out, so that each client learns that nothing
         // was proposed.
-        for counter in self.own.expire(self.now_ms - self.patience_ms()) {
+        for counter in self.own.expire(self.now_ms - self.timeout_ms()) {
             self.give_up(counter, Unavailable::NoLeader, outputs);
         }
-        let standing = self.driver.standing();
+        let raft_status = self.driver.raft_status();
         let followers = self.driver.followers();
-        self.show_late(&standing, &followers, outputs);
-        self.follow_space(&standing, &followers);
+        self.set_late(&raft_status, &followers, outputs);
+        self.follow_space(&raft_status, &followers);
         let is_due = self.now_ms >= self.own_proposals_at + OWN_PROPOSALS_MS;
         if is_due {
-            self.propose_disk_alarms(&standing, &followers);
+            self.propose_disk_alarms(&raft_status, &followers);
         }
-        if standing.role == Role::Leader {
+        if raft_status.role == Role::Leader {
             self.leave_the_lead_if_stuck(&followers);
             if is_due {
-                self.show_progress(&standing, &followers);
+                self.set_progress(&raft_status, &followers);
             }
-            self.board.show_followers(followers);
+            self.status.set_followers(followers);
             self.tell_different(outputs);
         } else {
-            self.ask_for_overdue(&standing, outputs);
+            self.ask_for_overdue(&raft_status, outputs);
         }
         if is_due {
             self.own_proposals_at = self.now_ms;
@@ -72,17 +72,22 @@ impl Replica {
     }
 
     /// Publishes the members for which the cluster waits. The leader sends the list to its followers.
-    fn show_late(&mut self, standing: &Standing, followers: &[Follower], outputs: &mut Outputs) {
+    fn set_late(
+        &mut self,
+        raft_status: &RaftStatus,
+        followers: &[Follower],
+        outputs: &mut Outputs,
+    ) {
         if self.driver.is_alone() {
             return;
         }
         let voters = followers.iter().filter(|it| it.votes).map(|it| (it.id, it.matched));
         let voters = voters.chain([(self.config.member, self.driver.durable())]);
-        let late = self.delays.tick(self.now_ms, standing, voters, self.driver.last_index());
+        let late = self.delays.tick(self.now_ms, raft_status, voters, self.driver.last_index());
         if late.is_empty() {
             return;
         }
-        if standing.role == Role::Leader {
+        if raft_status.role == Role::Leader {
             let told = late.iter().map(|late| LateMember {
                 id: late.member,
                 for_ms: (self.now_ms - late.since_ms).unsigned_abs(),
@@ -91,23 +96,23 @@ impl Replica {
                 outputs.packet_to(follower.id).late_members = told.clone().collect();
             }
         }
-        self.board.show_late(&late, self.now_ms);
+        self.status.set_late(&late, self.now_ms);
     }
 
     /// Publishes the followers' progress, and sends it with this tick's heartbeat, so that an
     /// operator sees it at any member.
-    fn show_progress(&mut self, standing: &Standing, followers: &[Follower]) {
+    fn set_progress(&mut self, raft_status: &RaftStatus, followers: &[Follower]) {
         let first = self.driver.first_index();
         // A follower's position is unknown until its first answer.
         let known = followers.iter().filter(|it| it.matched > 0);
         let progress = known.map(|it| Progress {
             id: it.id,
-            lag: standing.commit.saturating_sub(it.matched),
+            lag: raft_status.commit.saturating_sub(it.matched),
             is_behind: it.matched + 1 < first,
         });
         let progress: Vec<_> = progress.collect();
         self.untold_progress.clone_from(&progress);
-        self.board.show_progress(progress);
+        self.status.set_progress(progress);
     }
 
     /// On the leader: proposes the steps of a join, lease checkpoints, and the revocation of expired leases.

@@ -9,7 +9,7 @@ const ENTRIES_MAX: usize = 256;
 /// Follower acknowledgements that are kept. If an entry's is evicted, its time is overestimated.
 const ANSWERS_MAX: usize = 256;
 /// A follower that has not acknowledged an entry after 10 seconds counts as down.
-const PATIENCE_US: i64 = 10_000_000;
+const TIMEOUT_US: i64 = 10_000_000;
 
 /// From sending an entry until a member has answered that it has synced it, in microseconds of the monotonic clock.
 #[derive(Debug, Clone, Copy)]
@@ -73,7 +73,7 @@ impl ReplicationTimes {
     pub(crate) fn follow(&mut self, followers: &[Follower], now: i64, to: &mut Vec<Replicated>) {
         let Self { entries, answers } = self;
         entries.retain_mut(|entry| {
-            let is_late = now - entry.sent_at > PATIENCE_US;
+            let is_late = now - entry.sent_at > TIMEOUT_US;
             for follower in followers {
                 let has_it = follower.matched >= entry.index || is_late;
                 if has_it && !entry.members.contains(&follower.id) {

@@ -18,12 +18,12 @@ pub struct WriteTimes {
 
 /// The times of the turns whose entries are not applied.
 #[derive(Debug, Default)]
-pub(crate) struct TurnTimes {
+pub(crate) struct ReadyTimes {
     /// The last log index of each turn, and the times of that turn.
     turns: VecDeque<(u64, WriteTimes)>,
 }
 
-impl TurnTimes {
+impl ReadyTimes {
     /// A turn has appended entries up to `last`, or none.
     pub(crate) fn appended(&mut self, last: u64, taken: i64, appended: i64) {
         // Another leader may have replaced entries.

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use crate::domain::effects::Spill;
 use crate::domain::{Fault, Machine, Mutation};
 use crate::raft::members::{self, Members};
-use crate::replica::cluster::checksums::Summing;
-use crate::replica::status::{Board, Operation};
+use crate::replica::cluster::checksums::Checksums;
+use crate::replica::status::{MemberStatus, Operation};
 use crate::store::read::counts::ChunkChanges;
 use crate::store::{Applied, Batch, Store};
 
@@ -30,21 +30,26 @@ pub struct PartSizes {
 #[derive(Debug)]
 pub(crate) struct StoreWriter {
     store: Store,
-    board: Arc<Board>,
+    status: Arc<MemberStatus>,
     sizes: PartSizes,
     /// The rows of the next write.
     batch: Batch,
     births: ChunkChanges,
     /// Rows of a large change that wait to be spilled.
     to_spill: Batch,
-    pub(crate) sums: Summing,
+    pub(crate) sums: Checksums,
 }
 
 impl StoreWriter {
-    pub(crate) fn new(store: Store, board: Arc<Board>, sizes: PartSizes, sums: Summing) -> Self {
+    pub(crate) fn new(
+        store: Store,
+        status: Arc<MemberStatus>,
+        sizes: PartSizes,
+        sums: Checksums,
+    ) -> Self {
         let (batch, births, to_spill) =
             (Batch::default(), ChunkChanges::default(), Batch::default());
-        Self { store, board, sizes, batch, births, to_spill, sums }
+        Self { store, status, sizes, batch, births, to_spill, sums }
     }
 
     /// Adds a mutation to the next write.
@@ -67,14 +72,14 @@ impl StoreWriter {
     /// Writes all mutations that were added, with the new state of the machine. Readers see them on
     /// return.
     pub(crate) fn write(&mut self, machine: &Machine, applied: Applied) -> Result<(), Fault> {
-        let Self { store, board, batch, births, .. } = self;
+        let Self { store, status, batch, births, .. } = self;
         store.counts().put_changes(births, batch);
         batch.set_state(machine, applied);
         batch.sort();
-        board.begin_write(machine.revision);
-        board.enter(Operation::StoreWrite);
+        status.begin_write(machine.revision);
+        status.enter(Operation::StoreWrite);
         store.engine().write(batch)?;
-        board.leave();
+        status.leave();
         batch.clear();
         store.counts().apply_changes(&std::mem::take(births), machine.revision);
         Ok(())
@@ -117,9 +122,9 @@ impl StoreWriter {
             return Ok(());
         }
         self.to_spill.sort();
-        self.board.enter(Operation::StoreWrite);
+        self.status.enter(Operation::StoreWrite);
         self.store.engine().write(&self.to_spill)?;
-        self.board.enter(Operation::StoreRead);
+        self.status.enter(Operation::StoreRead);
         self.to_spill.clear();
         Ok(())
     }

@@ -26,8 +26,8 @@ struct Scene {
 fn open(engine: &Arc<MemoryEngine>, log: &MemoryLog, sizes: PartSizes) -> Replica {
     let config = ReplicaConfig { sizes, ..ReplicaConfig::TEST };
     let store = Store::new(Arc::clone(engine) as _);
-    let (board, leases) = (Arc::new(Board::new()), Arc::new(LeaseKeeper::default()));
-    let mut replica = Replica::open(config, store, Box::new(log.clone()), board, leases).unwrap();
+    let (status, leases) = (Arc::new(MemberStatus::new()), Arc::new(LeaseKeeper::default()));
+    let mut replica = Replica::open(config, store, Box::new(log.clone()), status, leases).unwrap();
     turns(&mut replica);
     replica
 }

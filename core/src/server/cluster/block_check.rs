@@ -21,13 +21,13 @@ const PAUSE_FACTOR: u32 = 9;
 
 /// Never returns. If `every` is 0, only requested checks run.
 pub(crate) async fn run(context: Arc<Context>, every: Duration) {
-    let integrity = &context.board.integrity;
+    let integrity = &context.replica.status.integrity;
     // The first check comes early: members that start again each night are checked, too.
     let (mut interval, mut pause, mut ended) = (every / 24, Duration::ZERO, Instant::now());
     loop {
         sleep(POLL_INTERVAL).await;
         // Until a check ends, it keeps the tables that a compaction replaces.
-        let has_space = context.board.room.level() != Level::Low;
+        let has_space = context.replica.status.space.level() != Level::Low;
         let is_due = !every.is_zero() && ended.elapsed() >= interval && has_space;
         if ended.elapsed() < pause || !is_due && !integrity.is_check_requested() {
             continue;
@@ -41,15 +41,16 @@ pub(crate) async fn run(context: Arc<Context>, every: Duration) {
 
 /// Returns whether the check has a result.
 async fn check(context: &Context) -> bool {
-    let (reader, began) = (context.reader.clone(), Instant::now());
+    let (reader, began) = (context.replica.reader.clone(), Instant::now());
     let damage = match on_thread(move || reader.verify()).await {
         Ok(()) => {
-            let (bytes, took_ms) = (context.quota.physical_bytes(), began.elapsed().as_millis());
+            let (bytes, took_ms) =
+                (context.replica.quota.physical_bytes(), began.elapsed().as_millis());
             tracing::info!(bytes, took_ms, "this member has verified every block of its files");
             None
         }
-        Err(fault) if fault.is_damaged_rows() => {
-            let remedy = match context.board.members().len() {
+        Err(fault) if fault.is_damaged_store() => {
+            let remedy = match context.replica.status.members().len() {
                 0 | 1 => "it has no other member to copy from; restore a backup",
                 _ => "it replaces them with those of a sound member; check the disk",
             };
@@ -64,7 +65,7 @@ async fn check(context: &Context) -> bool {
             return false;
         }
     };
-    context.board.integrity.show_damage(damage);
+    context.replica.status.integrity.set_damage(damage);
     true
 }
 

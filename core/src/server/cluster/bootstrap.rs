@@ -16,10 +16,10 @@ use crate::api::peer::PeerService;
 use crate::api::transport;
 use crate::disk::ballast::Ballast;
 use crate::domain::Fault;
-use crate::domain::cluster::bootstrap::{self, Founder, Reason, Step};
-use crate::replica::Board;
+use crate::domain::cluster::bootstrap::{self, Candidate, Reason, Step};
+use crate::replica::MemberStatus;
 use crate::server::open;
-use crate::store::directory::{Directory, Environment, Volume};
+use crate::store::directory::{Directory, Environment, Incarnation};
 
 /// The pause before a member asks the others again.
 const ROUND: Duration = Duration::from_millis(250);
@@ -42,14 +42,14 @@ pub(crate) async fn first_members(
     settings: &Settings,
     directory: &Arc<Directory>,
     service: &PeerService,
-    board: &Board,
+    status: &MemberStatus,
     ballast: &Arc<Ballast>,
 ) -> Result<Vec<u64>, Fault> {
     if directory.identity()?.is_some() {
         return Ok(Vec::new());
     }
-    if open::as_agreed(settings, &directory.volume()?).member.cluster.len() > 1 {
-        return meet(settings, directory, service, board, ballast).await;
+    if open::as_agreed(settings, &directory.incarnation()?).member.cluster.len() > 1 {
+        return meet(settings, directory, service, status, ballast).await;
     }
     if settings.member.initial_cluster_state == ClusterState::Existing {
         return Err(Fault::corrupt(format!(
@@ -58,21 +58,21 @@ pub(crate) async fn first_members(
             directory.path().display()
         )));
     }
-    Ok(vec![directory.volume()?.number])
+    Ok(vec![directory.incarnation()?.number])
 }
 
 async fn meet(
     settings: &Settings,
     directory: &Arc<Directory>,
     service: &PeerService,
-    board: &Board,
+    status: &MemberStatus,
     ballast: &Arc<Ballast>,
 ) -> Result<Vec<u64>, Fault> {
-    let mut volume = directory.volume()?;
+    let mut incarnation = directory.incarnation()?;
     let mut said = String::new();
     loop {
-        let (listed, place) = first_list(settings, &volume);
-        let me = introduction(settings, &volume);
+        let (listed, place) = first_list(settings, &incarnation);
+        let me = introduction(settings, &incarnation);
         service.introduce(me.clone());
         let others = listed.iter().enumerate().filter(|(at, _)| *at != place);
         let others: Vec<_> = others.map(|(_, member)| member).collect();
@@ -81,7 +81,7 @@ async fn meet(
             .zip(&listed)
             .map(|(at, member)| {
                 let newest = if at == place { Some(&me) } else { heard.get(&member.name) };
-                (member.name.clone(), newest.map(founder))
+                (member.name.clone(), newest.map(candidate))
             })
             .collect();
         let has_cluster = heard.values().any(|answer| answer.cluster_id != 0);
@@ -93,19 +93,19 @@ async fn meet(
             }
             Step::Agree(list) => {
                 let other = heard.values().find(|answer| answer.agreed == list);
-                volume.environment = Some(other.map_or_else(|| environment(settings), agreed));
-                volume.agreed = list;
-                directory.write_volume(&volume)?;
+                incarnation.environment = Some(other.map_or_else(|| environment(settings), agreed));
+                incarnation.agreed = list;
+                directory.write_incarnation(&incarnation)?;
                 continue;
             }
             Step::Begin(list) => {
-                board.show_waiting("");
+                status.set_waiting("");
                 return Ok(list);
             }
             Step::Join => {
-                match join(settings, directory, volume.number, &with_data, board, ballast).await {
+                match join(settings, directory, incarnation.number, &with_data, status, ballast).await {
                     Ok(()) => {
-                        board.show_waiting("");
+                        status.set_waiting("");
                         return Ok(Vec::new());
                     }
                     Err(why) => format!("this member cannot join the cluster: {why}"),
@@ -119,7 +119,7 @@ async fn meet(
             Step::Wait(reason) => reason.to_string(),
         };
         // Set in every round, because an attempt to join overwrites the text.
-        board.show_waiting(&waits);
+        status.set_waiting(&waits);
         if waits != said {
             tracing::info!(reason = waits, "the first start waits");
             said = waits;
@@ -130,8 +130,8 @@ async fn meet(
 
 /// The first members, and the index of this member among them. The names are those that the members
 /// have agreed on, if they have. The URLs are those of the present settings.
-fn first_list(settings: &Settings, volume: &Volume) -> (Vec<ListedMember>, usize) {
-    let agreed = open::as_agreed(settings, volume).member;
+fn first_list(settings: &Settings, incarnation: &Incarnation) -> (Vec<ListedMember>, usize) {
+    let agreed = open::as_agreed(settings, incarnation).member;
     let now = |member: ListedMember| {
         let now = settings.member.cluster.iter().find(|now| now.name == member.name);
         now.cloned().unwrap_or(member)
@@ -142,14 +142,14 @@ fn first_list(settings: &Settings, volume: &Volume) -> (Vec<ListedMember>, usize
 }
 
 /// What a member without data says of itself.
-pub(crate) fn introduction(settings: &Settings, volume: &Volume) -> Introduction {
-    let Environment { token, members } = volume.environment.clone().unwrap_or_default();
+pub(crate) fn introduction(settings: &Settings, incarnation: &Incarnation) -> Introduction {
+    let Environment { token, members } = incarnation.environment.clone().unwrap_or_default();
     let listed = |(name, peer_urls)| FirstMember { name, peer_urls };
     Introduction {
-        environment: hash(&environment(&open::as_agreed(settings, volume))),
+        environment: hash(&environment(&open::as_agreed(settings, incarnation))),
         name: settings.member.name.clone(),
-        volume: volume.number,
-        agreed: volume.agreed.clone(),
+        volume: incarnation.number,
+        agreed: incarnation.agreed.clone(),
         cluster_id: 0,
         agreed_token: token,
         agreed_members: members.into_iter().map(listed).collect(),
@@ -202,9 +202,10 @@ async fn ask(url: &str, me: Introduction) -> Result<Introduction, String> {
     }
 }
 
-fn founder(introduction: &Introduction) -> Founder {
-    let Introduction { environment, name, volume, agreed, cluster_id, .. } = introduction.clone();
-    Founder { environment, name, volume, agreed, cluster_id }
+fn candidate(introduction: &Introduction) -> Candidate {
+    let Introduction { environment, name, volume: incarnation, agreed, cluster_id, .. } =
+        introduction.clone();
+    Candidate { environment, name, incarnation, agreed, cluster_id }
 }
 
 /// What the other member has agreed to.

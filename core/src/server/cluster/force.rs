@@ -31,7 +31,7 @@ use crate::domain::cluster::member::Member;
 use crate::domain::cluster::membership::MemberChange;
 use crate::domain::{Command, Fault};
 use crate::raft::{LogStore, members, payload};
-use crate::replica::{Board, remain_alone};
+use crate::replica::{MemberStatus, remain_alone};
 use crate::server::open;
 use crate::store::directory::{Directory, make_mark, remove_mark};
 
@@ -67,7 +67,7 @@ pub(crate) fn check(settings: &Settings, directory: &Directory) -> Result<(), Fa
 pub(crate) async fn renew_if_lost(
     settings: &Settings,
     directory: &Arc<Directory>,
-    board: &Board,
+    status: &MemberStatus,
     ballast: &Arc<Ballast>,
 ) -> Result<(), Fault> {
     let is_repeated = settings.member.force_new_cluster && !is_pending(settings, directory);
@@ -88,7 +88,7 @@ pub(crate) async fn renew_if_lost(
         "{VARIABLE} is still set: if no other member runs within {OTHERS_TIMEOUT:?}, this one becomes the only member"
     );
     tracing::warn!("{waits}");
-    board.show_waiting(&waits);
+    status.set_waiting(&waits);
     // The other members may have new URLs, which only the settings know.
     let listed = settings
         .member
@@ -104,7 +104,7 @@ pub(crate) async fn renew_if_lost(
     while are_absent && let Some(answered) = asked.join_next().await {
         are_absent = answered.unwrap_or(false);
     }
-    board.show_waiting("");
+    status.set_waiting("");
     if are_absent { remove_mark(directory.path(), DONE) } else { Ok(()) }
 }
 

@@ -11,7 +11,7 @@ use tonic::Status;
 
 use crate::api::peer::hash_at;
 use crate::api::transport::answered;
-use crate::api::{Context, Edge};
+use crate::api::{Context, Worker};
 use crate::clock;
 use crate::replica::{Input, Role, Vote, is_confirmed};
 
@@ -89,23 +89,23 @@ impl Schedule {
 }
 
 /// Never returns, unless `every` is 0.
-pub(crate) async fn run(edge: Arc<Edge>, every: Duration) {
-    let (context, mut schedule) = (&edge.context, Schedule::new(every));
+pub(crate) async fn run(worker: Arc<Worker>, every: Duration) {
+    let (context, mut schedule) = (&worker.context, Schedule::new(every));
     let own = context.identity.member_id;
     while !every.is_zero() {
         sleep(RETRY.min(every / POLLS_PER_COMPARISON)).await;
-        let (members, now_ms) = (context.board.members(), clock::monotonic_ms());
+        let (members, now_ms) = (context.replica.status.members(), clock::monotonic_ms());
         schedule.follow(members.iter().map(|member| member.id).filter(|id| *id != own), now_ms);
         let origin = |id| context.peers.get(id).map_or(0, |peer| peer.origin());
         let copies = members.iter().map(|member| member.id).filter(|id| origin(*id) != 0);
-        let own_copy = (context.board.integrity.origin() != 0).then_some(own);
+        let own_copy = (context.replica.status.integrity.origin() != 0).then_some(own);
         schedule.follow_copies(copies.chain(own_copy).collect(), now_ms);
-        let leads = context.board.role() == Role::Leader;
+        let leads = context.replica.status.role() == Role::Leader;
         if !leads || !schedule.is_due(now_ms, |id| context.is_connected(id)) {
             continue;
         }
         let mut equal = Vec::new();
-        match hashes(&edge).await {
+        match hashes(&worker).await {
             Ok(sums) => {
                 let own = sums.get(&own).map(|vote| vote.sum);
                 equal.extend(sums.iter().filter(|(_, it)| Some(it.sum) == own).map(|(id, _)| *id));
@@ -116,7 +116,7 @@ pub(crate) async fn run(edge: Arc<Edge>, every: Duration) {
                     members = sums.len(),
                     "this member has compared all rows with those of the other members"
                 );
-                let _stopping = context.inbox.put(Input::Hashes(sums));
+                let _stopping = context.replica.inbox.put(Input::Hashes(sums));
             }
             Err(status) => {
                 tracing::warn!(error = status.message(), "cannot compare the rows of the members");
@@ -129,7 +129,7 @@ pub(crate) async fn run(edge: Arc<Edge>, every: Duration) {
 /// Tells the members whose rows are snapshots that these are confirmed. A member that does not hear
 /// it is told after the next comparison.
 async fn confirm(context: &Context, hashes: &BTreeMap<u64, Vote>) {
-    context.board.integrity.show_origin(0);
+    context.replica.status.integrity.set_origin(0);
     for (id, vote) in hashes.iter().filter(|(_, vote)| vote.origin != 0) {
         let Some(mut client) = context.peers.client(*id) else { continue };
         let request = HashRequest { revision: 0, confirmed_origin: vote.origin };
@@ -138,13 +138,13 @@ async fn confirm(context: &Context, hashes: &BTreeMap<u64, Vote>) {
 }
 
 /// The hash of this member, and of each other one that answers in time and has compacted as much.
-async fn hashes(edge: &Arc<Edge>) -> Result<BTreeMap<u64, Vote>, Status> {
-    let (context, began) = (&edge.context, Instant::now());
-    let own = hash_at(context, context.board.visible_revision()).await?;
+async fn hashes(worker: &Arc<Worker>) -> Result<BTreeMap<u64, Vote>, Status> {
+    let (context, began) = (&worker.context, Instant::now());
+    let own = hash_at(context, context.replica.status.visible_revision()).await?;
     let limit = HASH_WITHIN + SLOWER_MAX * began.elapsed();
     let vote = |answer: HashResponse| Vote { sum: answer.hash.into(), origin: answer.origin };
     let mut hashes = BTreeMap::from([(context.identity.member_id, vote(own))]);
-    for member in context.board.members().iter() {
+    for member in context.replica.status.members().iter() {
         let Some(mut client) = context.peers.client(member.id) else { continue };
         let request = HashRequest { revision: own.revision, confirmed_origin: 0 };
         // A member whose disk hangs never answers, but its connection stays alive.

@@ -8,11 +8,11 @@ use metastore_proto::peer::members_request::Kind;
 use metastore_proto::peer::{MembersRequest, MembersResponse};
 use tonic::Status;
 
-use super::resync::{BESIDE_ROWS, Incoming, Space};
+use super::resync::{BESIDE_SNAPSHOT, Incoming, Space};
 use crate::api::status;
 use crate::api::transport::{answered, dial};
 use crate::disk::ballast::Ballast;
-use crate::replica::Board;
+use crate::replica::MemberStatus;
 use crate::server::open;
 use crate::store::columns::FORMAT;
 use crate::store::directory::{Directory, Identity};
@@ -27,15 +27,15 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) async fn join(
     settings: &Settings,
     directory: &Arc<Directory>,
-    volume: u64,
+    incarnation: u64,
     urls: &[String],
-    board: &Board,
+    status: &MemberStatus,
     ballast: &Arc<Ballast>,
 ) -> Result<(), String> {
     let request = MembersRequest {
         kind: Kind::Join.into(),
         peer_urls: settings.member.advertise_peer_urls.clone(),
-        volume,
+        volume: incarnation,
         ..MembersRequest::default()
     };
     let mut reasons = Vec::new();
@@ -45,7 +45,7 @@ pub(crate) async fn join(
             answered(JOIN_TIMEOUT, client.members(request.clone())).await
         };
         match asked.await {
-            Ok(joined) => return receive(settings, directory, joined, board, ballast).await,
+            Ok(joined) => return receive(settings, directory, joined, status, ballast).await,
             Err(status) => reasons.push(reason(url, &status)),
         }
     }
@@ -71,7 +71,7 @@ async fn receive(
     settings: &Settings,
     directory: &Arc<Directory>,
     joined: MembersResponse,
-    board: &Board,
+    status: &MemberStatus,
     ballast: &Arc<Ballast>,
 ) -> Result<(), String> {
     let MembersResponse { id, cluster_id, leader_urls, is_needed } = joined;
@@ -83,11 +83,11 @@ async fn receive(
     // cluster. A running member keeps twice that reserve, but here a volume of the leader's size
     // must suffice. A missing second voter (`is_needed`) skips the reserve: without it nothing
     // commits.
-    let kept = if is_needed { BESIDE_ROWS } else { share.keep_free_bytes() + BESIDE_ROWS };
+    let kept = if is_needed { BESIDE_SNAPSHOT } else { share.keep_free_bytes() + BESIDE_SNAPSHOT };
     let space = Space { free: share.left(incoming.free_bytes(), 0), kept };
     let begins = || {
         tracing::info!(member = format!("{id:x}"), "{COPIES}");
-        board.show_waiting(COPIES);
+        status.set_waiting(COPIES);
     };
     incoming.get(&leader_urls, (cluster_id, id), space, begins).await?;
     let peeked = incoming.open(settings).await?;

@@ -11,7 +11,7 @@ use super::{repair, resync};
 use crate::api::Context;
 use crate::api::leader::members;
 use crate::domain::Fault;
-use crate::replica::{Board, Role};
+use crate::replica::{MemberStatus, Role};
 
 /// What Linux adds to the path of a program whose file was replaced while it ran, as in an upgrade.
 const REPLACED: &str = " (deleted)";
@@ -31,7 +31,7 @@ pub(crate) async fn due(context: &Arc<Context>) -> Result<End, Fault> {
     tokio::select! {
         () = snapshot_complete(context) => Ok(End::StartsAgain),
         marked = resync::when_different(context) => marked.map(|()| End::StartsAgain),
-        () = removed(&context.board) => Err(Fault::corrupt(format!(
+        () = removed(&context.replica.status) => Err(Fault::corrupt(format!(
             "this member was removed from the cluster; if METASTORE_FORCE_NEW_CLUSTER at another member did that by mistake, \
              keep this directory, which may have newer writes; to join the cluster again, empty METASTORE_DATA_DIR and run: \
              etcdctl member add {} --peer-urls={}",
@@ -47,7 +47,7 @@ async fn snapshot_complete(context: &Arc<Context>) {
     loop {
         tokio::select! {
             () = resync::when_behind(context) => return,
-            () = repair::found(&context.board) => {}
+            () = repair::found(&context.replica.status) => {}
         }
         if repair::while_serving(context).await {
             return;
@@ -57,8 +57,8 @@ async fn snapshot_complete(context: &Arc<Context>) {
 
 /// Returns when another member says that this member was removed from the cluster. Until then the
 /// cluster may need this member's vote.
-async fn removed(board: &Board) {
-    while !board.is_removed() {
+async fn removed(status: &MemberStatus) {
+    while !status.is_removed() {
         sleep(POLL_INTERVAL).await;
     }
 }
@@ -66,8 +66,8 @@ async fn removed(board: &Board) {
 /// Transfers the leadership if this member leads. Clients then wait a few milliseconds for a new
 /// leader instead of an election timeout.
 pub(crate) async fn hand_over(context: &Context) {
-    let is_alone = context.board.members().len() < 2;
-    if is_alone || context.board.role() != Role::Leader {
+    let is_alone = context.replica.status.members().len() < 2;
+    if is_alone || context.replica.status.role() != Role::Leader {
         return;
     }
     if let Err(status) = members::hand_over(context).await {

@@ -37,7 +37,7 @@ pub(crate) fn read(state: &Path) -> u64 {
 }
 
 pub(crate) async fn remove_when_confirmed(context: Arc<Context>) {
-    while context.board.integrity.origin() != 0 {
+    while context.replica.status.integrity.origin() != 0 {
         sleep(POLL_INTERVAL).await;
     }
     let path = context.settings().member.data_dir.join("state").join(ORIGIN);

@@ -9,13 +9,13 @@ use metastore_proto::config::Settings;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-use crate::api::Edge;
+use crate::api::Worker;
 use crate::api::status;
 use crate::domain::cluster::membership::MemberChange;
 use crate::domain::{Command, Fault};
-use crate::replica::{Board, Unfit};
+use crate::replica::{MemberStatus, Unfit};
 use crate::server::running::Running;
-use crate::store::directory::{Directory, Volume};
+use crate::store::directory::{Directory, Incarnation};
 
 /// The first pause between two checks for a leader. Each further pause is longer by this time, up
 /// to 1 s.
@@ -35,34 +35,34 @@ const TAKEN_RETRY: Duration = Duration::from_secs(60);
 pub(crate) async fn prepare_to_serve(
     running: &Running,
     settings: &Settings,
-    edge: &Arc<Edge>,
-    board: &Arc<Board>,
+    worker: &Arc<Worker>,
+    status: &Arc<MemberStatus>,
     directory: &Arc<Directory>,
 ) -> Result<(), Fault> {
     let mut is_recovered = running.is_recovered.clone();
     // This fails only when the consensus thread has ended, which reports its fault itself.
     if is_recovered.wait_for(|it| *it).await.is_ok() {
-        (edge.context.hooks.replayed)(board.visible_revision());
+        (worker.context.hooks.replayed)(status.visible_revision());
     }
-    let id = edge.context.identity.member_id;
+    let id = worker.context.identity.member_id;
     let (name, client_urls) =
         (settings.member.name.clone(), settings.member.advertise_client_urls.clone());
-    let is_published = board
+    let is_published = status
         .members()
         .iter()
         .any(|member| member.id == id && member.name == name && member.client_urls == client_urls);
     let command = (!is_published).then_some(Command::PublishMember { id, name, client_urls });
-    if board.members().len() > 1 {
-        follow_peer_urls(edge, directory).await?;
-        let published = tokio::spawn(publish_when_led(Arc::clone(edge), command));
-        board.show_waiting("it has its data, and no leader yet");
+    if status.members().len() > 1 {
+        follow_peer_urls(worker, directory).await?;
+        let published = tokio::spawn(publish_when_led(Arc::clone(worker), command));
+        status.set_waiting("it has its data, and no leader yet");
         // When the time is over, the task goes on.
-        drop(timeout(edge.context.request_timeout(), published).await);
-        board.show_waiting("");
+        drop(timeout(worker.context.request_timeout(), published).await);
+        status.set_waiting("");
         return Ok(());
     }
     let Some(command) = command else { return Ok(()) };
-    let published = edge.propose(None, command).await;
+    let published = worker.propose(None, command).await;
     published.map(drop).map_err(|status| {
         Fault::unusable(format!(
             "cannot publish this member's name and client URLs: {}; start core again",
@@ -73,19 +73,19 @@ pub(crate) async fn prepare_to_serve(
 
 /// Waits for a leader, and proposes the command again and again until it is applied. A member that replaces a lost one
 /// then waits until it votes.
-async fn publish_when_led(edge: Arc<Edge>, command: Option<Command>) {
+async fn publish_when_led(worker: Arc<Worker>, command: Option<Command>) {
     let mut pause = POLL_INTERVAL;
-    while edge.context.board.leader() == 0 {
+    while worker.context.replica.status.leader() == 0 {
         sleep(pause).await;
         pause = (pause + POLL_INTERVAL).min(PUBLISH_RETRY);
     }
     while let Some(command) = command.clone()
-        && let Err(status) = edge.propose(None, command).await
+        && let Err(status) = worker.propose(None, command).await
     {
         tracing::debug!(error = status.message(), "the member's client URLs are not published yet");
         sleep(PUBLISH_RETRY).await;
     }
-    while edge.context.board.unfit() == Some(Unfit::Joining) {
+    while worker.context.replica.status.unfit() == Some(Unfit::Joining) {
         sleep(PROMOTION_POLL).await;
     }
 }
@@ -93,16 +93,16 @@ async fn publish_when_led(edge: Arc<Edge>, command: Option<Command>) {
 /// Updates the member list if the configured peer URLs have changed since the last start: a new
 /// data directory can replace this member only at a listed URL. Unchanged settings leave the list
 /// alone, because an operator may have edited it with `etcdctl member update`.
-async fn follow_peer_urls(edge: &Arc<Edge>, directory: &Arc<Directory>) -> Result<(), Fault> {
-    let volume = directory.volume()?;
-    let now = &edge.context.settings().member.advertise_peer_urls;
-    if volume.advertised.is_empty() {
-        keep_peer_urls(Arc::clone(directory), volume, now.clone()).await;
-    } else if volume.advertised != *now {
+async fn follow_peer_urls(worker: &Arc<Worker>, directory: &Arc<Directory>) -> Result<(), Fault> {
+    let incarnation = directory.incarnation()?;
+    let now = &worker.context.settings().member.advertise_peer_urls;
+    if incarnation.advertised.is_empty() {
+        keep_peer_urls(Arc::clone(directory), incarnation, now.clone()).await;
+    } else if incarnation.advertised != *now {
         tokio::spawn(publish_peer_urls(
-            Arc::clone(edge),
+            Arc::clone(worker),
             Arc::clone(directory),
-            volume,
+            incarnation,
             now.clone(),
         ));
     }
@@ -110,21 +110,21 @@ async fn follow_peer_urls(edge: &Arc<Edge>, directory: &Arc<Directory>) -> Resul
 }
 
 async fn publish_peer_urls(
-    edge: Arc<Edge>,
+    worker: Arc<Worker>,
     directory: Arc<Directory>,
-    volume: Volume,
+    incarnation: Incarnation,
     peer_urls: Vec<String>,
 ) {
-    let id = edge.context.identity.member_id;
+    let id = worker.context.identity.member_id;
     let urls = |urls: &[String]| BTreeSet::from_iter(urls.to_vec());
     let is_listed = || {
-        let members = edge.context.board.members();
+        let members = worker.context.replica.status.members();
         members.iter().any(|it| it.id == id && urls(&it.peer_urls) == urls(&peer_urls))
     };
     let update = MemberChange::Update { id, peer_urls: peer_urls.clone() };
     let mut is_told = false;
     while !is_listed() {
-        let asked = edge.propose(None, Command::ChangeMember(update.clone())).await;
+        let asked = worker.propose(None, Command::ChangeMember(update.clone())).await;
         let is_taken = asked.is_err_and(|status| status.message() == status::PEER_URL_EXISTS.text);
         if is_taken && !std::mem::replace(&mut is_told, true) {
             tracing::warn!(
@@ -134,13 +134,19 @@ async fn publish_peer_urls(
         }
         sleep(if is_taken { TAKEN_RETRY } else { PUBLISH_RETRY }).await;
     }
-    keep_peer_urls(directory, volume, peer_urls).await;
+    keep_peer_urls(directory, incarnation, peer_urls).await;
 }
 
 /// Writes the URLs for the next start. This member can serve without that.
-async fn keep_peer_urls(directory: Arc<Directory>, volume: Volume, advertised: Vec<String>) {
-    let kept =
-        spawn_blocking(move || directory.write_volume(&Volume { advertised, ..volume })).await;
+async fn keep_peer_urls(
+    directory: Arc<Directory>,
+    incarnation: Incarnation,
+    advertised: Vec<String>,
+) {
+    let kept = spawn_blocking(move || {
+        directory.write_incarnation(&Incarnation { advertised, ..incarnation })
+    })
+    .await;
     // The thread itself fails only when the process ends.
     if let Ok(Err(fault)) = kept {
         tracing::warn!(

@@ -21,14 +21,14 @@ use rand::seq::IteratorRandom;
 use tokio::time::{Instant, sleep};
 
 use super::force;
-use super::resync::{self, BESIDE_ROWS, Incoming, Wanted};
+use super::resync::{self, BESIDE_SNAPSHOT, Incoming, Wanted};
 use crate::api::Context;
 use crate::api::leader::members;
 use crate::disk::ballast::Ballast;
 use crate::disk::faults::{cause, io_fault};
 use crate::domain::Fault;
 use crate::domain::cluster::member::Member;
-use crate::replica::{Board, Role};
+use crate::replica::{MemberStatus, Role};
 use crate::server::open;
 use crate::store::directory::{Directory, make_mark};
 
@@ -41,21 +41,21 @@ const NO_SNAPSHOT: &str = "the files of this member are damaged, and no sound me
      tries again; if no member is sound: docs/operations.md, \"Damaged data\"";
 
 /// Returns when this member's files are damaged, and there are other members.
-pub(crate) async fn found(board: &Board) {
-    while !is_repairable(board) {
+pub(crate) async fn found(status: &MemberStatus) {
+    while !is_repairable(status) {
         sleep(POLL_INTERVAL).await;
     }
 }
 
-fn is_repairable(board: &Board) -> bool {
-    board.integrity.is_damaged() && board.members().len() > 1
+fn is_repairable(status: &MemberStatus) -> bool {
+    status.integrity.is_damaged() && status.members().len() > 1
 }
 
 /// Gets a snapshot while the member serves. Returns `true` when it is complete: then the process is
 /// to start again. `false`: a later check found no damage, or the other members were removed.
 pub(super) async fn while_serving(context: &Arc<Context>) -> bool {
     let incoming = Incoming::of(&context.settings().member.data_dir);
-    let others = urls_of_others(&context.board.members(), context.identity.member_id);
+    let others = urls_of_others(&context.replica.status.members(), context.identity.member_id);
     if let Err(fault) = mark(&incoming, &others) {
         tracing::warn!("cannot record the damage for the next start: {fault}");
     }
@@ -63,7 +63,7 @@ pub(super) async fn while_serving(context: &Arc<Context>) -> bool {
         () = keep_trying(context, &incoming) => return true,
         () = give_up_lead(context) => {}
     }
-    context.board.integrity.hold_log(false);
+    context.replica.status.integrity.hold_log(false);
     // If the file stays, the next start gets a snapshot that it does not need.
     drop(incoming.unmark(DAMAGED));
     false
@@ -72,9 +72,9 @@ pub(super) async fn while_serving(context: &Arc<Context>) -> bool {
 async fn keep_trying(context: &Context, incoming: &Incoming) {
     let mut said = String::new();
     loop {
-        context.board.integrity.hold_log(true);
+        context.replica.status.integrity.hold_log(true);
         let Err(why) = get(context, incoming).await else { return };
-        context.board.integrity.hold_log(false);
+        context.replica.status.integrity.hold_log(false);
         if why != said {
             tracing::error!(reason = why, "{NO_SNAPSHOT}");
             said = why;
@@ -84,16 +84,16 @@ async fn keep_trying(context: &Context, incoming: &Incoming) {
 }
 
 async fn get(context: &Context, incoming: &Incoming) -> Result<(), String> {
-    let (board, settings) = (&context.board, context.settings().clone());
-    let members = board.members();
+    let (status, settings) = (&context.replica.status, context.settings().clone());
+    let members = status.members();
     let mut peers: Vec<_> = members.iter().filter_map(|it| context.peers.get(it.id)).collect();
     // The leader has the newest rows.
-    peers.sort_by_key(|peer| (!peer.is_linked(), peer.id != board.leader()));
+    peers.sort_by_key(|peer| (!peer.is_linked(), peer.id != status.leader()));
     let urls: Vec<_> = peers.iter().flat_map(|peer| peer.urls.clone()).collect();
     let wanted = Wanted {
         identity: (context.identity.cluster_id, context.identity.member_id),
-        applied_min: board.applied_index(),
-        kept_bytes: resync::free_bytes_to_keep(board),
+        applied_min: status.applied_index(),
+        kept_bytes: resync::free_bytes_to_keep(status),
         from_any_member: true,
     };
     incoming.make().map_err(|fault| fault.to_string())?;
@@ -104,13 +104,14 @@ async fn get(context: &Context, incoming: &Incoming) -> Result<(), String> {
 /// Hands the lead to a sound voter whenever this member has it: new members get their snapshots from
 /// the leader. Returns when there is nothing to repair any more.
 async fn give_up_lead(context: &Context) {
-    while is_repairable(&context.board) {
+    while is_repairable(&context.replica.status) {
         let is_sound = |id: &u64| context.peers.get(*id).is_some_and(|peer| !peer.is_damaged());
-        let voters = context.board.followers().into_iter().filter(|it| it.votes).map(|it| it.id);
+        let voters =
+            context.replica.status.followers().into_iter().filter(|it| it.votes).map(|it| it.id);
         // Any of them: one that cannot take over must not be asked each time.
         let next =
             voters.filter(|id| is_sound(id) && context.is_connected(*id)).choose(&mut rand::rng());
-        if let Some(next) = next.filter(|_| context.board.role() == Role::Leader) {
+        if let Some(next) = next.filter(|_| context.replica.status.role() == Role::Leader) {
             tracing::warn!(
                 member = format!("{next:x}"),
                 "the files of this member are damaged, so another member is asked to lead"
@@ -128,14 +129,14 @@ pub(crate) fn after(
     fault: Fault,
     settings: &Settings,
     directory: &Directory,
-    board: &Board,
+    status: &MemberStatus,
 ) -> Result<(), Fault> {
     // The last survivor has no other member to ask.
-    let is_due = fault.is_damaged_rows() && !force::is_pending(settings, directory);
+    let is_due = fault.is_damaged_store() && !force::is_pending(settings, directory);
     let Some(identity) = is_due.then(|| directory.identity().ok().flatten()).flatten() else {
         return Err(fault);
     };
-    let others = match board.members() {
+    let others = match status.members() {
         members if members.is_empty() => inspect(settings, directory, identity.member_id).urls,
         members => urls_of_others(&members, identity.member_id),
     };
@@ -156,24 +157,24 @@ pub(crate) fn after(
 pub(crate) async fn before_opening(
     settings: &Settings,
     directory: &Directory,
-    board: &Board,
+    status: &MemberStatus,
     ballast: &Arc<Ballast>,
 ) -> Result<(), Fault> {
     let incoming = Incoming::of(directory.path());
     let identity = directory.identity()?.filter(|_| incoming.has(DAMAGED));
     let Some(identity) = identity else { return Ok(()) };
     // Whichever rows the member goes on with, a check says whether they are sound.
-    board.integrity.request_check();
+    status.integrity.request_check();
     if !incoming.is_complete() && !force::is_pending(settings, directory) {
         let Remains { urls, opens } = inspect(settings, directory, identity.member_id);
         let wanted = Wanted {
             identity: (identity.cluster_id, identity.member_id),
             // The log has the rest. Without this member the others may not be able to apply more.
             applied_min: resync::log_base(directory, ballast)?,
-            kept_bytes: BESIDE_ROWS,
+            kept_bytes: BESIDE_SNAPSHOT,
             from_any_member: true,
         };
-        board.show_waiting("the files of this member are damaged; it gets those of a sound member");
+        status.set_waiting("the files of this member are damaged; it gets those of a sound member");
         let (until, mut said) = (Instant::now() + START_TIMEOUT, String::new());
         while !urls.is_empty() && (!opens || Instant::now() < until) {
             let Err(why) = resync::get_newer(settings, &incoming, &urls, wanted).await else {
@@ -186,10 +187,10 @@ pub(crate) async fn before_opening(
             }
             sleep(RETRY).await;
         }
-        board.show_waiting("");
+        status.set_waiting("");
     }
     if incoming.is_complete() {
-        board.show_was_different();
+        status.set_was_different();
     }
     Ok(())
 }
@@ -213,7 +214,7 @@ fn inspect(settings: &Settings, directory: &Directory, own: u64) -> Remains {
         let listed = settings.member.cluster.iter().filter(|it| it.name != settings.member.name);
         urls.extend(listed.flat_map(|member| member.peer_urls.clone()));
     }
-    let opens = !peeked.is_err_and(|fault| fault.is_damaged_rows());
+    let opens = !peeked.is_err_and(|fault| fault.is_damaged_store());
     Remains { urls: BTreeSet::from_iter(urls).into_iter().collect(), opens }
 }
 

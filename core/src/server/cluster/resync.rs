@@ -41,7 +41,7 @@ use crate::domain::Fault;
 use crate::domain::cluster::member::Member;
 use crate::raft::LogStore;
 use crate::raft::log::files::FileLog;
-use crate::replica::Board;
+use crate::replica::MemberStatus;
 use crate::server::open;
 use crate::store::Applied;
 use crate::store::directory::{Directory, make_mark, remove_mark};
@@ -58,7 +58,7 @@ const SENDER_SILENT: Duration = Duration::from_secs(10);
 const OPENING_BYTES: u64 = 128 << 20;
 /// Bytes that a member writes besides its new rows when it opens them: the log, and the files in
 /// which RocksDB lists its tables.
-pub(super) const BESIDE_ROWS: u64 = 16 << 20;
+pub(super) const BESIDE_SNAPSHOT: u64 = 16 << 20;
 
 /// The directory `incoming`, which receives the new rows.
 pub(super) struct Incoming(PathBuf);
@@ -169,7 +169,7 @@ impl Incoming {
                 tracing::info!(bytes, took_ms, "every block of the snapshot is verified");
                 Ok(())
             }
-            Err(fault) if fault.is_damaged_rows() => {
+            Err(fault) if fault.is_damaged_store() => {
                 let url = sender.url;
                 tracing::error!(
                     url,
@@ -193,7 +193,7 @@ impl Incoming {
         let (settings, new) = (settings.clone(), self.state());
         let opened = spawn_blocking(move || {
             open::peek(&settings, &new).inspect_err(|fault| {
-                if fault.is_damaged_rows() {
+                if fault.is_damaged_store() {
                     drop(fs::remove_dir_all(&new));
                 }
             })
@@ -203,9 +203,9 @@ impl Incoming {
 
     /// Whether the partial copy can be deleted: this member has applied the entry `goal` without it, or the disk needs
     /// the space.
-    fn is_dispensable(&self, board: &Board, goal: Option<u64>) -> bool {
-        goal.is_some_and(|goal| board.applied_index() >= goal)
-            || free_bytes(&self.0) < free_bytes_to_keep(board)
+    fn is_dispensable(&self, status: &MemberStatus, goal: Option<u64>) -> bool {
+        goal.is_some_and(|goal| status.applied_index() >= goal)
+            || free_bytes(&self.0) < free_bytes_to_keep(status)
     }
 
     /// Removes the new rows. If that fails, the next process tries it again.
@@ -217,8 +217,8 @@ impl Incoming {
 }
 
 /// Twice the free space at which core raises the alarm NOSPACE, which stops the writes of the whole cluster.
-pub(super) fn free_bytes_to_keep(board: &Board) -> u64 {
-    2 * board.keep_free_bytes()
+pub(super) fn free_bytes_to_keep(status: &MemberStatus) -> u64 {
+    2 * status.keep_free_bytes()
 }
 
 fn bytes_in(directory: &Path) -> u64 {
@@ -232,9 +232,9 @@ pub(super) async fn when_behind(context: &Arc<Context>) {
     loop {
         // An attempt was broken off, perhaps by a restart.
         let (mut has_part, mut goal) = (incoming.state().exists(), None);
-        while !context.board.is_behind() {
-            goal = goal.or_else(|| context.board.told_commit());
-            if has_part && incoming.is_dispensable(&context.board, goal) {
+        while !context.replica.status.is_behind() {
+            goal = goal.or_else(|| context.replica.status.told_commit());
+            if has_part && incoming.is_dispensable(&context.replica.status, goal) {
                 has_part = false;
                 incoming.forget().await;
             }
@@ -245,7 +245,7 @@ pub(super) async fn when_behind(context: &Arc<Context>) {
              all data of the leader"
         );
         // Checks before each attempt, because a new leader may still have the entries.
-        while context.board.is_behind() {
+        while context.replica.status.is_behind() {
             let Err(why) = get_while_serving(context).await else { return };
             tracing::warn!(reason = why, "cannot get the data of the leader, core tries again");
             sleep(RETRY).await;
@@ -254,11 +254,12 @@ pub(super) async fn when_behind(context: &Arc<Context>) {
 }
 
 async fn get_while_serving(context: &Arc<Context>) -> Result<(), String> {
-    let leader = context.peers.get(context.board.leader()).ok_or("there is no leader")?;
+    let leader = context.peers.get(context.replica.status.leader()).ok_or("there is no leader")?;
     let incoming = Incoming::of(&context.settings().member.data_dir);
     incoming.make().map_err(|fault| fault.to_string())?;
     let identity = &context.identity;
-    let space = Space { free: incoming.free_bytes(), kept: free_bytes_to_keep(&context.board) };
+    let space =
+        Space { free: incoming.free_bytes(), kept: free_bytes_to_keep(&context.replica.status) };
     let identity = (identity.cluster_id, identity.member_id);
     tokio::select! {
         got = incoming.get(&leader.urls, identity, space, || {}) => got?,
@@ -278,19 +279,19 @@ async fn another_leads(context: &Context, sender: u64) {
         let heard_at = context.peers.get(sender).map_or(0, |peer| peer.contact_at());
         clock::monotonic_ms() - heard_at > silent_ms
     };
-    while [0, sender].contains(&context.board.leader()) || !is_gone() {
+    while [0, sender].contains(&context.replica.status.leader()) || !is_gone() {
         sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Returns when the rows of this member differ from those of a majority: then the process is to start again.
 pub(super) async fn when_different(context: &Arc<Context>) -> Result<(), Fault> {
-    while !context.board.is_different() {
+    while !context.replica.status.is_different() {
         sleep(POLL_INTERVAL).await;
     }
     let incoming = Incoming::of(&context.settings().member.data_dir);
     incoming.make()?;
-    if context.board.has_diverged() {
+    if context.replica.status.has_diverged() {
         tracing::error!(
             "a majority of the members has a different history; this member stops serving, drops the writes that only \
              it has, and copies the leader's data"
@@ -308,7 +309,7 @@ pub(super) async fn when_different(context: &Arc<Context>) -> Result<(), Fault> 
 pub(crate) async fn replace_different(
     settings: &Settings,
     directory: &Directory,
-    board: &Board,
+    status: &MemberStatus,
     ballast: &Arc<Ballast>,
 ) -> Result<(), Fault> {
     let incoming = Incoming::of(directory.path());
@@ -316,14 +317,14 @@ pub(crate) async fn replace_different(
     let is_alone = force::is_pending(settings, directory);
     let has_diverged = incoming.has(DIVERGED);
     if incoming.has("DIFFERS") && !is_alone {
-        board.show_was_different();
+        status.set_was_different();
     }
     let is_due =
         (incoming.has("DIFFERS") || has_diverged) && !incoming.has("COMPLETE") && !is_alone;
     let identity = directory.identity()?.filter(|_| is_due);
     let Some(identity) = identity else { return Ok(()) };
     let (applied_min, members) = match open::peek(settings, &directory.state()) {
-        Err(fault) if fault.is_damaged_rows() && settings.member.cluster.len() > 1 => {
+        Err(fault) if fault.is_damaged_store() && settings.member.cluster.len() > 1 => {
             (log_base(directory, ballast)?, Vec::new())
         }
         peeked => peeked.map(|(applied, members)| (applied.index, members))?,
@@ -336,13 +337,14 @@ pub(crate) async fn replace_different(
     let identity = (identity.cluster_id, identity.member_id);
     // The indexes of another history mean nothing.
     let applied_min = if has_diverged { 0 } else { applied_min };
-    let wanted = Wanted { identity, applied_min, kept_bytes: BESIDE_ROWS, from_any_member: false };
-    board.show_waiting("the rows of this member differed; it gets those of the leader");
+    let wanted =
+        Wanted { identity, applied_min, kept_bytes: BESIDE_SNAPSHOT, from_any_member: false };
+    status.set_waiting("the rows of this member differed; it gets those of the leader");
     while let Err(why) = get_newer(settings, &incoming, &urls, wanted).await {
         tracing::warn!(reason = why, "cannot get the data of the leader, core tries again");
         sleep(RETRY).await;
     }
-    board.show_waiting("");
+    status.set_waiting("");
     make_mark(&incoming.0, "COMPLETE")
 }
 
@@ -381,7 +383,7 @@ pub(super) async fn get_newer(
 
 /// To be called before the data is opened: replaces the rows with a complete copy, if there is one.
 /// A partial copy stays for [`when_behind`], unless the disk is nearly full.
-pub(crate) fn take_over(
+pub(crate) fn install(
     settings: &Settings,
     directory: &Directory,
     ballast: &Arc<Ballast>,
@@ -391,7 +393,7 @@ pub(crate) fn take_over(
     let fault = |error: std::io::Error| io_fault(&incoming.0, "take over", &error);
     if is_complete && new.exists() {
         if open::move_log_to(settings, directory, &new, incoming.has(DIVERGED), ballast)? {
-            directory.take_rows(&new)?;
+            directory.install_state(&new)?;
             tracing::info!("this member has taken over the data of the leader");
         } else {
             tracing::info!("this member has caught up without the data of the leader");

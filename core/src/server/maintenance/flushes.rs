@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::replica::{Board, Level};
+use crate::replica::{Level, MemberStatus};
 
 /// Entries that a restart may have to apply again. It applies about 100,000 a second.
 const REPLAY_MAX: u64 = 50_000;
@@ -17,7 +17,7 @@ const REPLAY_BYTES_MAX: u64 = 256 << 20;
 const LOW_DISK_REPLAY_BYTES_MAX: u64 = 2 << 20;
 
 pub(super) struct Flushes {
-    board: Arc<Board>,
+    status: Arc<MemberStatus>,
     /// The index of the last entry whose rows are flushed. A restart replays the entries after it.
     pub durable: u64,
     /// An applied index, and the bytes of all entries that were applied until then.
@@ -31,9 +31,9 @@ pub(super) struct Flushes {
 }
 
 impl Flushes {
-    pub(crate) fn new(board: Arc<Board>, durable: u64) -> Self {
-        let keys = board.keys();
-        Self { board, durable, applied: (0, 0), flushed_bytes: 0, keys, was_low: false }
+    pub(crate) fn new(status: Arc<MemberStatus>, durable: u64) -> Self {
+        let keys = status.keys();
+        Self { status, durable, applied: (0, 0), flushed_bytes: 0, keys, was_low: false }
     }
 
     /// Whether rows should be flushed now. To be asked once in each round.
@@ -44,15 +44,15 @@ impl Flushes {
 
     /// Bytes of the entries that the log must keep until the next flush.
     pub(super) fn replay_bytes(&self) -> u64 {
-        self.board.applied_bytes() - self.flushed_bytes
+        self.status.applied_bytes() - self.flushed_bytes
     }
 
     /// Whether a replay would be long: over 50,000 entries or 256 MiB are not flushed, or the
     /// number of keys fell by over 50,000 since the last round.
     fn is_replay_long(&mut self) -> bool {
-        let before = std::mem::replace(&mut self.keys, self.board.keys());
+        let before = std::mem::replace(&mut self.keys, self.status.keys());
         let deleted = before.saturating_sub(self.keys).max(0).cast_unsigned();
-        let (applied, bytes) = (self.board.applied_index(), self.board.applied_bytes());
+        let (applied, bytes) = (self.status.applied_index(), self.status.applied_bytes());
         if self.durable >= self.applied.0 {
             self.flushed_bytes = self.applied.1;
             self.applied = (applied, bytes);
@@ -66,7 +66,7 @@ impl Flushes {
     /// Whether the disk has become low since the last round. Rows are flushed while there is still
     /// some space.
     fn has_become_low(&mut self) -> bool {
-        let is_low = self.board.room.level() == Level::Low;
+        let is_low = self.status.space.level() == Level::Low;
         let was_low = std::mem::replace(&mut self.was_low, is_low);
         is_low && !was_low
     }

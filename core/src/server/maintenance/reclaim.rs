@@ -11,7 +11,7 @@ use crate::api::{Context, Freed};
 use crate::clock;
 use crate::domain::Fault;
 use crate::domain::alarm::AlarmKind;
-use crate::replica::Board;
+use crate::replica::MemberStatus;
 use crate::replica::Unfit;
 use crate::server::threads::spawn;
 use crate::store::{Store, Thoroughness};
@@ -57,7 +57,7 @@ pub(crate) fn start(
     freed: watch::Sender<Freed>,
     faults: mpsc::Sender<Fault>,
 ) -> Result<Reclamation, Fault> {
-    let (_kept, compacted_bytes) = context.board.history_bytes();
+    let (_kept, compacted_bytes) = context.replica.status.history_bytes();
     let task = Arc::new(Task {
         revision: AtomicI64::new(-1),
         compacted_bytes: AtomicI64::new(compacted_bytes),
@@ -69,7 +69,7 @@ pub(crate) fn start(
     let (wake, called) = sync_channel(1);
     let thread = Thread {
         store,
-        board: Arc::clone(&context.board),
+        status: Arc::clone(&context.replica.status),
         task: Arc::clone(&task),
         freed: freed.clone(),
     };
@@ -92,14 +92,14 @@ impl Reclamation {
     /// Whether to reclaim space now: enough history was compacted, a client waits for it, space is
     /// short, or the last attempt failed. To be asked once in each round.
     pub(super) fn is_due(&mut self) -> bool {
-        let reclaim = &self.context.reclaim;
+        let reclaim = &self.context.replica.reclaim;
         let is_waited_for = reclaim.wanted.load(Ordering::Acquire) > reclaim.done.borrow().revision;
-        let (kept, compacted) = self.context.board.history_bytes();
+        let (kept, compacted) = self.context.replica.status.history_bytes();
         let is_worth_it = compacted - self.task.compacted_bytes.load(Ordering::Acquire)
             > WORTH_BYTES.max(kept / 4);
         let is_short = self.is_space_short();
         if is_short {
-            self.thorough_index = self.context.board.applied_index();
+            self.thorough_index = self.context.replica.status.applied_index();
             self.thorough_at = clock::monotonic_ms();
         }
         if is_short || is_waited_for {
@@ -112,25 +112,27 @@ impl Reclamation {
     /// Wakes the thread. The record of the compaction to `compacted` must be durable.
     pub(crate) fn begin(&self, compacted: i64) {
         self.task.revision.fetch_max(compacted, Ordering::AcqRel);
-        self.task.compacted_bytes.store(self.context.board.history_bytes().1, Ordering::Release);
+        self.task
+            .compacted_bytes
+            .store(self.context.replica.status.history_bytes().1, Ordering::Release);
         let _is_awake = self.wake.try_send(());
     }
 
     /// About the most that history takes on the disk, with compacted history that is not reclaimed.
     pub(super) fn history_disk_bytes(&self) -> u64 {
-        let (kept, compacted) = self.context.board.history_bytes();
+        let (kept, compacted) = self.context.replica.status.history_bytes();
         let unreclaimed = compacted - self.task.reclaimed_bytes.load(Ordering::Acquire);
         u64::try_from(kept + unreclaimed).unwrap_or(0) * HISTORY_COPIES
     }
 
     /// Records that the disk had room for a flush, which must come before space is reclaimed.
-    pub(super) fn note_room(&self) {
-        self.freed.send_if_modified(|it| std::mem::take(&mut it.lacks_room));
+    pub(super) fn note_space(&self) {
+        self.freed.send_if_modified(|it| std::mem::take(&mut it.lacks_space));
     }
 
     /// Records that the disk has no room for a flush. The next round tries again.
-    pub(super) fn note_no_room(&self) {
-        self.task.note_no_room(&self.freed);
+    pub(super) fn note_no_space(&self) {
+        self.task.note_no_space(&self.freed);
     }
 
     /// Whether space is short, and there are deleted rows to reclaim.
@@ -140,31 +142,31 @@ impl Reclamation {
     /// space. Returns `true` at most every 5 s, and only if entries were applied since the last
     /// time.
     fn is_space_short(&self) -> bool {
-        let (board, now) = (&self.context.board, clock::monotonic_ms());
-        let kept = board.logical_bytes();
-        let deleted = self.context.quota.physical_bytes() - kept;
+        let (status, now) = (&self.context.replica.status, clock::monotonic_ms());
+        let kept = status.logical_bytes();
+        let deleted = self.context.replica.quota.physical_bytes() - kept;
         let lacks_space =
-            board.has_alarm(AlarmKind::NoSpace) || board.unfit() == Some(Unfit::DiskFull);
+            status.has_alarm(AlarmKind::NoSpace) || status.unfit() == Some(Unfit::DiskFull);
         let is_full = lacks_space && deleted > WORTH_BYTES.max(kept / 4);
         let is_compacted =
-            board.history_bytes().1 > self.task.compacted_bytes.load(Ordering::Acquire);
-        (is_full || is_compacted && board.room.has_refused_lately(now))
-            && board.applied_index() > self.thorough_index
+            status.history_bytes().1 > self.task.compacted_bytes.load(Ordering::Acquire);
+        (is_full || is_compacted && status.space.has_refused_lately(now))
+            && status.applied_index() > self.thorough_index
             && now - self.thorough_at > THOROUGH_MS
     }
 }
 
 impl Task {
     /// Requests that wait are answered, and the next round tries again.
-    fn note_no_room(&self, freed: &watch::Sender<Freed>) {
+    fn note_no_space(&self, freed: &watch::Sender<Freed>) {
         self.is_to_repeat.store(true, Ordering::Release);
-        freed.send_modify(|it| it.lacks_room = true);
+        freed.send_modify(|it| it.lacks_space = true);
     }
 }
 
 struct Thread {
     store: Store,
-    board: Arc<Board>,
+    status: Arc<MemberStatus>,
     task: Arc<Task>,
     freed: watch::Sender<Freed>,
 }
@@ -175,9 +177,9 @@ impl Thread {
             let compacted_bytes = self.task.compacted_bytes.load(Ordering::Acquire);
             let revision = self.task.revision.load(Ordering::Acquire);
             let since = clock::monotonic_ms();
-            self.board.show_reclaiming(Some(since));
+            self.status.set_reclaiming(Some(since));
             let outcome = self.reclaim(revision);
-            self.board.show_reclaiming(None);
+            self.status.set_reclaiming(None);
             match outcome {
                 Ok(()) => {
                     self.task.reclaimed_bytes.store(compacted_bytes, Ordering::Release);
@@ -195,7 +197,7 @@ impl Thread {
                     tracing::warn!(
                         "no space to reclaim compacted history, core tries again: {fault}"
                     );
-                    self.task.note_no_room(&self.freed);
+                    self.task.note_no_space(&self.freed);
                 }
                 Err(fault) => return Err(fault),
             }

@@ -12,19 +12,19 @@ use tokio::sync::mpsc;
 
 use crate::clock;
 use crate::domain::Fault;
-use crate::replica::{Board, Operation};
+use crate::replica::{MemberStatus, Operation};
 use crate::store::Store;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A write that waits longer than this, while flushes fail, does not return.
-const PATIENCE_MS: i64 = 10_000;
+const TIMEOUT_MS: i64 = 10_000;
 
 /// Runs until the member ends. It must not run on a thread that writes to the store.
-pub(crate) async fn watch(board: Arc<Board>, store: Store, faults: mpsc::Sender<Fault>) {
+pub(crate) async fn watch(status: Arc<MemberStatus>, store: Store, faults: mpsc::Sender<Fault>) {
     let mut failures = 0;
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let (operation, since_us) = board.operation();
+        let (operation, since_us) = status.operation();
         let age_ms = clock::monotonic_ms() - since_us / 1000;
         if is_forever(operation, age_ms, store.engine().stall(), &mut failures) {
             let why = "a write waits for a flush that has failed; free some space";
@@ -42,7 +42,7 @@ fn is_forever(operation: Operation, age_ms: i64, stall: (bool, u64), before: &mu
     if operation != Operation::StoreWrite || !is_stopped {
         *before = failures;
     }
-    failures > *before && age_ms > PATIENCE_MS
+    failures > *before && age_ms > TIMEOUT_MS
 }
 
 #[cfg(test)]
@@ -51,12 +51,12 @@ mod tests {
 
     #[test]
     fn a_write_that_waits_for_a_failed_flush_is_noticed() {
-        const LATER: i64 = PATIENCE_MS + 1;
+        const LATER: i64 = TIMEOUT_MS + 1;
         let mut before = 0;
         for (why, operation, age_ms, stall, expected) in [
             ("an old failure", Operation::None, LATER, (false, 3), false),
             ("a slow disk", Operation::StoreWrite, LATER, (true, 3), false),
-            ("it may yet recover", Operation::StoreWrite, PATIENCE_MS, (true, 4), false),
+            ("it may yet recover", Operation::StoreWrite, TIMEOUT_MS, (true, 4), false),
             ("writes go on", Operation::StoreWrite, LATER, (false, 4), false),
             ("another one begins", Operation::StoreWrite, 0, (true, 5), false),
             ("it waits for what failed", Operation::StoreWrite, LATER, (true, 5), true),

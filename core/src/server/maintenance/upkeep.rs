@@ -66,7 +66,7 @@ pub(crate) fn start(
     let upkeep = Arc::new(Upkeep::default());
     let durable = store.durable()?.applied;
     let mut rounds = Rounds {
-        flushes: Flushes::new(Arc::clone(&context.board), durable),
+        flushes: Flushes::new(Arc::clone(&context.replica.status), durable),
         reclamation: reclaim::start(context, store.clone(), freed, faults.clone())?,
         context: Arc::clone(context),
         store,
@@ -101,21 +101,24 @@ impl Rounds {
         self.check_store()?;
         self.warn_if_alone();
         let reclaimable = self.reclamation.history_disk_bytes() + self.flushes.replay_bytes();
-        self.context.board.room.note_reclaimable(reclaimable);
+        self.context.replica.status.space.note_reclaimable(reclaimable);
         let mut reclaims = self.reclamation.is_due();
         if self.flushes.are_due() || reclaims {
             // New files are written before old ones can go.
-            self.context.quota.make_room();
+            self.context.replica.quota.make_space();
             // Without space for a flush, there is no space to rewrite files either.
             reclaims &= self.flush()?;
         }
         let durable = self.store.durable()?;
         self.flushes.durable = durable.applied;
         let input = Input::Durable { index: durable.applied };
-        let board = &self.context.board;
-        let is_held = board.integrity.holds_log() && board.room.level() == Level::Roomy;
+        let status = &self.context.replica.status;
+        let is_held = status.integrity.holds_log() && status.space.level() == Level::Ample;
         // The inbox refuses this input only when the member is stopping.
-        if durable.applied > self.log_knows && !is_held && self.context.inbox.put(input).is_ok() {
+        if durable.applied > self.log_knows
+            && !is_held
+            && self.context.replica.inbox.put(input).is_ok()
+        {
             self.log_knows = durable.applied;
         }
         if reclaims {
@@ -127,28 +130,28 @@ impl Rounds {
     /// Answers whether there was space. If not, the rows stay in memory, and the next round tries again.
     fn flush(&self) -> Result<bool, Fault> {
         // A flush that fails ends the member, because RocksDB takes no writes after it.
-        let has_room = self.context.board.room.free() > 0;
-        if has_room {
+        let has_space = self.context.replica.status.space.free() > 0;
+        if has_space {
             self.store.engine().flush()?;
-            self.reclamation.note_room();
+            self.reclamation.note_space();
         } else {
-            self.reclamation.note_no_room();
+            self.reclamation.note_no_space();
         }
-        Ok(has_room)
+        Ok(has_space)
     }
 
     /// Reads a key, measures the disk, and shows both on the board.
     fn check_store(&self) -> Result<(), Fault> {
         let context = &self.context;
-        let read = context.reader.get(b"\0");
-        context.board.show_local_read(read.is_ok(), clock::monotonic_ms());
+        let read = context.replica.reader.get(b"\0");
+        context.replica.status.set_local_read(read.is_ok(), clock::monotonic_ms());
         read?;
-        context.quota.check_disk();
+        context.replica.quota.check_disk();
         Ok(())
     }
 
     fn warn_if_alone(&mut self) {
-        let silent_ms = clock::monotonic_ms() - self.context.board.admin_called_at();
+        let silent_ms = clock::monotonic_ms() - self.context.replica.status.admin_called_at();
         if !self.has_warned && silent_ms > ALONE_MS {
             self.has_warned = true;
             tracing::warn!(

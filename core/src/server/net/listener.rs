@@ -13,7 +13,7 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use super::serving::{Open, ServingThreads};
 use crate::domain::Fault;
-use crate::replica::Board;
+use crate::replica::MemberStatus;
 
 /// Connections that may wait in the kernel to be accepted. Further clients have to retry.
 const BACKLOG: i32 = 1024;
@@ -90,7 +90,7 @@ impl Acceptor {
 pub(crate) fn listen(
     sockets: Vec<Socket>,
     threads: &ServingThreads,
-    board: &Arc<Board>,
+    status: &Arc<MemberStatus>,
     connections_max: usize,
 ) -> Result<Acceptor, Fault> {
     let mut tasks = Vec::new();
@@ -102,8 +102,8 @@ pub(crate) fn listen(
             ),
             _ => Fault::taken(format!("cannot listen for clients: {error}")),
         })?;
-        let (threads, board) = (threads.clone(), Arc::clone(board));
-        tasks.push(tokio::spawn(accept(listener, threads, board, connections_max)));
+        let (threads, status) = (threads.clone(), Arc::clone(status));
+        tasks.push(tokio::spawn(accept(listener, threads, status, connections_max)));
     }
     Ok(Acceptor { tasks })
 }
@@ -119,7 +119,7 @@ pub(crate) fn begin(socket: Socket) -> std::io::Result<TcpListener> {
 async fn accept(
     listener: TcpListener,
     threads: ServingThreads,
-    board: Arc<Board>,
+    status: Arc<MemberStatus>,
     connections_max: usize,
 ) {
     let mut has_warned = false;
@@ -127,7 +127,7 @@ async fn accept(
     let mut silent = JoinSet::new();
     loop {
         while silent.try_join_next().is_some() {}
-        if board.connections.load(Ordering::Relaxed) >= connections_max {
+        if status.connections.load(Ordering::Relaxed) >= connections_max {
             if !std::mem::replace(&mut has_warned, true) {
                 tracing::warn!(
                     connections_max,
@@ -146,7 +146,7 @@ async fn accept(
             }
         };
         drop(stream.set_nodelay(true));
-        silent.spawn(threads.clone().take(stream, Open::count(&board.connections)));
+        silent.spawn(threads.clone().take(stream, Open::count(&status.connections)));
     }
 }
 

@@ -13,8 +13,8 @@ use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::yielding::in_turns;
-use crate::api::{Context, Edge, Mailbox, router};
+use super::yielding::yielding;
+use crate::api::{Context, Mailbox, Worker, router};
 use crate::domain::Fault;
 use crate::replica::Outputs;
 use crate::replica::write::proposer::{THREADS_MAX, thread_of};
@@ -56,13 +56,13 @@ pub(crate) struct Mailboxes {
 }
 
 /// All serving threads.
-pub(crate) struct Edges {
+pub(crate) struct Workers {
     pub threads: ServingThreads,
     pub mailboxes: Mailboxes,
     /// The edge of the admin API. It has no client connections.
-    pub admin: Arc<Edge>,
+    pub admin: Arc<Worker>,
     /// The edge of the thread `peers`.
-    pub peers: Arc<Edge>,
+    pub peers: Arc<Worker>,
     ended: Vec<oneshot::Receiver<()>>,
     stop: watch::Sender<bool>,
 }
@@ -126,34 +126,34 @@ pub(crate) fn threads(asked: usize) -> usize {
     if asked == 0 { default_threads() } else { asked }.min(THREADS_MAX - 3)
 }
 
-pub(crate) fn start(asked: usize, context: &Arc<Context>) -> Result<Edges, Fault> {
+pub(crate) fn start(asked: usize, context: &Arc<Context>) -> Result<Workers, Fault> {
     let count = threads(asked);
     let (stop, stopping) = watch::channel(false);
     let mut mailboxes = Vec::new();
-    let mut next_edge = || {
+    let mut next_worker = || {
         let mailbox = Arc::new(Mailbox::default());
         mailboxes.push(Arc::clone(&mailbox));
-        Edge::new(mailboxes.len() - 1, Arc::clone(context), mailbox)
+        Worker::new(mailboxes.len() - 1, Arc::clone(context), mailbox)
     };
     let mut ended = Vec::new();
-    let mut start = |name: String, edge| {
+    let mut start = |name: String, worker| {
         let (sender, receiver) = mpsc::channel(QUEUE);
         let (end, ending) = oneshot::channel();
         let connections = Arc::default();
         let thread =
-            Thread { edge, connections: Arc::clone(&connections), stopping: stopping.clone() };
-        spawn_serving(name, context.lines.threads, move |runtime| {
+            Thread { worker, connections: Arc::clone(&connections), stopping: stopping.clone() };
+        spawn_serving(name, context.admission.read_pools.threads, move |runtime| {
             thread.run(runtime, receiver, end);
         })?;
         ended.push(ending);
         Ok(Serving { connections, sender })
     };
     let grpc: Result<_, Fault> =
-        (0..count).map(|number| start(format!("serve-{number}"), next_edge())).collect();
-    let threads = ServingThreads { grpc: grpc?, http: start("http".to_owned(), next_edge())? };
-    let (admin, peers) = (next_edge(), next_edge());
+        (0..count).map(|number| start(format!("serve-{number}"), next_worker())).collect();
+    let threads = ServingThreads { grpc: grpc?, http: start("http".to_owned(), next_worker())? };
+    let (admin, peers) = (next_worker(), next_worker());
     let mailboxes = Mailboxes { all: mailboxes, grpc: count };
-    Ok(Edges { threads, mailboxes, admin, peers, ended, stop })
+    Ok(Workers { threads, mailboxes, admin, peers, ended, stop })
 }
 
 /// Half of the cores: the others are for consensus and the disk. With two or three cores there are two
@@ -163,7 +163,7 @@ fn default_threads() -> usize {
     (cores / 2).max(cores.min(2))
 }
 
-impl Edges {
+impl Workers {
     /// Closes all connections. Calls under way have at most `grace` to finish.
     pub(crate) async fn stop(self, grace: Duration) {
         self.stop.send_replace(true);
@@ -181,7 +181,7 @@ impl Edges {
 }
 
 struct Thread {
-    edge: Arc<Edge>,
+    worker: Arc<Worker>,
     connections: Arc<AtomicUsize>,
     stopping: watch::Receiver<bool>,
 }
@@ -195,12 +195,12 @@ impl Thread {
     }
 
     async fn serve(self, mut receiver: mpsc::Receiver<Accepted>) {
-        let interval = self.edge.context.settings().watch.progress_notify_interval;
-        tokio::spawn(Arc::clone(&self.edge).hand_out());
-        tokio::spawn(catch_up(Arc::clone(&self.edge)));
-        tokio::spawn(notify_progress(Arc::clone(&self.edge), interval));
+        let interval = self.worker.context.settings().watch.progress_notify_interval;
+        tokio::spawn(Arc::clone(&self.worker).hand_out());
+        tokio::spawn(catch_up(Arc::clone(&self.worker)));
+        tokio::spawn(notify_progress(Arc::clone(&self.worker), interval));
         while let Some(accepted) = receiver.recv().await {
-            tokio::spawn(connection(Arc::clone(&self.edge), accepted, self.stopping.clone()));
+            tokio::spawn(connection(Arc::clone(&self.worker), accepted, self.stopping.clone()));
         }
         self.drain().await;
     }
@@ -209,52 +209,52 @@ impl Thread {
     /// closed: idle ones, and those with keep-alive streams, whose clients continue at another
     /// member.
     async fn drain(&self) {
-        self.edge.watching.end();
+        self.worker.watching.end();
         let mut left = QUIET_ROUNDS;
         while self.connections.load(Ordering::Relaxed) > 0 && left > 0 {
             tokio::time::sleep(ROUND).await;
-            let is_busy = self.edge.finite_calls.load(Ordering::Relaxed) > 0;
+            let is_busy = self.worker.finite_calls.load(Ordering::Relaxed) > 0;
             left = if is_busy { SENDING_ROUNDS } else { left - 1 };
         }
     }
 }
 
 /// Catches up lagging watchers. Requests are served between two passes.
-async fn catch_up(edge: Arc<Edge>) {
+async fn catch_up(worker: Arc<Worker>) {
     loop {
-        edge.watching.lagging.notified().await;
-        while edge.watching.catch_up() {
+        worker.watching.lagging.notified().await;
+        while worker.watching.catch_up() {
             tokio::task::yield_now().await;
         }
     }
 }
 
-async fn notify_progress(edge: Arc<Edge>, interval: Duration) {
+async fn notify_progress(worker: Arc<Worker>, interval: Duration) {
     let mut ticks = tokio::time::interval(interval);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        edge.watching.notify_progress();
+        worker.watching.notify_progress();
     }
 }
 
-async fn connection(edge: Arc<Edge>, accepted: Accepted, mut stopping: watch::Receiver<bool>) {
+async fn connection(worker: Arc<Worker>, accepted: Accepted, mut stopping: watch::Receiver<bool>) {
     let Accepted { stream, counted: _counted } = accepted;
     // Without an address the client has already disconnected.
     if let Ok(client) = stream.peer_addr()
         && let Ok(stream) = TcpStream::from_std(stream)
     {
-        let builder = protocol(edge.context.settings().listen.max_concurrent_streams);
-        let connection = Arc::new(edge.context.rates.connect(client));
+        let builder = protocol(worker.context.settings().listen.max_concurrent_streams);
+        let connection = Arc::new(worker.context.admission.rates.connect(client));
         let service = service_fn(|request| {
-            router::serve(Arc::clone(&edge), Arc::clone(&connection), request)
+            router::serve(Arc::clone(&worker), Arc::clone(&connection), request)
         });
-        let serving = builder.serve_connection(TokioIo::new(in_turns(stream)), service);
+        let serving = builder.serve_connection(TokioIo::new(yielding(stream)), service);
         tokio::pin!(serving);
         tokio::select! {
             ended = serving.as_mut() => {
                 if let Err(error) = ended && is_misuse(&*error) {
-                    edge.context.abuse.log(client, "its connection broke a limit of HTTP/2");
+                    worker.context.telemetry.abuse.log(client, "its connection broke a limit of HTTP/2");
                 }
             }
             () = async { drop(stopping.wait_for(|it| *it).await) } => {
@@ -310,7 +310,7 @@ pub(crate) fn deliver(context: &Context, mailboxes: &Mailboxes, outputs: &mut Ou
         }
     }
     for round in outputs.reads.drain(..) {
-        for thread in context.reads.end(&context.inbox) {
+        for thread in context.replica.reads.end(&context.replica.inbox) {
             if let Some(of_thread) = rounds.get_mut(thread) {
                 *of_thread = Some(round);
             }

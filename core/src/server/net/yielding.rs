@@ -17,14 +17,14 @@ use tokio::task::coop;
 /// milliseconds.
 const STEPS: usize = 32;
 
-pub(super) fn in_turns(stream: TcpStream) -> impl AsyncRead + AsyncWrite + Unpin {
+pub(super) fn yielding(stream: TcpStream) -> impl AsyncRead + AsyncWrite + Unpin {
     let (read, write) = stream.into_split();
-    join(InTurns(read), write)
+    join(Yielding(read), write)
 }
 
-struct InTurns(OwnedReadHalf);
+struct Yielding(OwnedReadHalf);
 
-impl AsyncRead for InTurns {
+impl AsyncRead for Yielding {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -335,9 +335,9 @@ mod tests {
         engine.crash(1);
         for engine in [engine.copy(), engine] {
             assert!(engine.get(Column::Values, b"a").unwrap().is_some());
-            assert!(engine.get(Column::Values, b"b").unwrap_err().is_damaged_rows());
+            assert!(engine.get(Column::Values, b"b").unwrap_err().is_damaged_store());
             assert!(engine.cursor(Column::Values, b"", None).unwrap().advance().is_err());
-            assert!(engine.verify().unwrap_err().is_damaged_rows());
+            assert!(engine.verify().unwrap_err().is_damaged_store());
         }
     }
 }

@@ -133,12 +133,12 @@ fn files_of_events_go_whole_however_few_there_are() {
 fn many_rows_read_at_once_are_what_each_is_by_itself() {
     let place = tempfile::tempdir().unwrap();
     let engine = RocksEngine::open(place.path(), true, 1 << 20).unwrap();
-    let mut dice = StdRng::seed_from_u64(7);
+    let mut rng = StdRng::seed_from_u64(7);
     for round in 0..60 {
         let mut batch = Batch::default();
         for _ in 0..40 {
-            let key = format!("key{:03}", dice.random_range(0..600));
-            match dice.random_range(0..5) {
+            let key = format!("key{:03}", rng.random_range(0..600));
+            match rng.random_range(0..5) {
                 0 => batch.delete(Column::Latest, &[key.as_bytes()]),
                 _ => batch.put(Column::Latest, &[key.as_bytes()], &[&[round; 20]]),
             }
@@ -150,7 +150,7 @@ fn many_rows_read_at_once_are_what_each_is_by_itself() {
             engine.flush().unwrap();
         }
         let mut keys: Vec<String> =
-            (0..100).map(|_| format!("key{:03}", dice.random_range(0..620))).collect();
+            (0..100).map(|_| format!("key{:03}", rng.random_range(0..620))).collect();
         keys.sort_unstable();
         keys.dedup();
         let keys: Vec<&[u8]> = keys.iter().map(String::as_bytes).collect();

@@ -77,7 +77,7 @@ impl<'f> Fetcher<'f> {
     pub(crate) fn finish(mut self) -> Result<(), Fault> {
         if self.fault.is_none() && !self.waiting.is_empty() {
             // There is no further row that a `Break` could stop.
-            let _flow = self.show_waiting();
+            let _flow = self.set_waiting();
         }
         self.fault.map_or(Ok(()), Err)
     }
@@ -89,10 +89,10 @@ impl<'f> Fetcher<'f> {
         }
         self.rows = (2 * self.rows).min(ROWS_MAX);
         self.bytes = (2 * self.bytes).min(BYTES_MAX);
-        self.show_waiting()
+        self.set_waiting()
     }
 
-    fn show_waiting(&mut self) -> ControlFlow<()> {
+    fn set_waiting(&mut self) -> ControlFlow<()> {
         let waiting = std::mem::take(&mut self.waiting);
         self.waiting_bytes = 0;
         match read_ended(self.reads, waiting).and_then(|rows| self.visit_versions(rows)) {
@@ -112,9 +112,9 @@ impl<'f> Fetcher<'f> {
         while !rows.is_empty() {
             let mut bytes = 0;
             let fitting = rows.iter().take_while(|(_, version)| {
-                let has_room = bytes < BYTES_MAX;
+                let has_space = bytes < BYTES_MAX;
                 bytes += version.whole_len();
-                has_room
+                has_space
             });
             let later = rows.split_off(fitting.count());
             if self.detail == Detail::Whole {

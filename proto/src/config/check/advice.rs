@@ -103,9 +103,9 @@ fn advertises_itself_only(fields: &Fields, settings: &Settings) -> Option<Warnin
     let field = &fields.advertise_client_urls;
     let is_public = settings.listen.client_urls.iter().any(is_public);
     let advertised = &settings.member.advertise_client_urls;
-    let is_mistaken =
+    let is_invalid =
         field.is_given() && is_public && advertised.iter().all(|it| urls::is_local(it));
-    is_mistaken.then(|| {
+    is_invalid.then(|| {
         let reason = "core serves other hosts, and tells their clients to connect to localhost";
         field.finding(reason, "write a name of this host")
     })

@@ -12,14 +12,14 @@ fn reviewed(vars: Vars<'_>) -> Review {
 
 fn warnings(vars: Vars<'_>) -> Vec<Warning> {
     let review = reviewed(vars);
-    assert_eq!(review.mistakes, []);
+    assert_eq!(review.errors, []);
     review.warnings
 }
 
 #[test]
 fn a_mistake_brings_no_warning_about_the_default_in_its_place() {
     let review = reviewed(&[("METASTORE_AUTO_COMPACTION_RETENTION", "-1")]);
-    assert_eq!((review.mistakes.len(), review.warnings), (1, vec![]));
+    assert_eq!((review.errors.len(), review.warnings), (1, vec![]));
 }
 
 const PUBLIC: (&str, &str) = ("METASTORE_LISTEN_CLIENT_URLS", "http://10.0.0.1:2379");

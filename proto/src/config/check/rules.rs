@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
-use crate::config::finding::Mistake;
+use crate::config::finding::ConfigError;
 use crate::config::settings::Settings;
 use crate::config::table::{Field, Fields};
 use crate::config::value::ListenUrl;
@@ -18,10 +18,10 @@ use crate::config::value::urls;
 const SOCKET_PATH_MAX: usize = 107;
 pub(super) const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(50);
 
-type Rule = fn(&Fields, &Settings) -> Vec<Mistake>;
+type Rule = fn(&Fields, &Settings) -> Vec<ConfigError>;
 
 /// The mistakes that concern several variables. `known` names the variables that are mistakes.
-pub(crate) fn mistakes(f: &Fields, settings: &Settings, known: &[String]) -> Vec<Mistake> {
+pub(crate) fn errors(f: &Fields, settings: &Settings, known: &[String]) -> Vec<ConfigError> {
     // The variables that a rule uses, and the rule.
     let rules: [(&[&Field], Rule); 9] = [
         (&[&f.initial_cluster, &f.name, &f.initial_advertise_peer_urls], initial_cluster),
@@ -37,23 +37,23 @@ pub(crate) fn mistakes(f: &Fields, settings: &Settings, known: &[String]) -> Vec
         (&[&f.observe_interval, &f.observation_max_age], observation_age),
         (&[&f.observation_max_age, &f.liveness_window], liveness_window),
     ];
-    let is_mistaken = |field: &&Field| known.iter().any(|it| it == field.variable.name);
-    let applicable = rules.iter().filter(|(used, _)| !used.iter().any(is_mistaken));
+    let is_invalid = |field: &&Field| known.iter().any(|it| it == field.variable.name);
+    let applicable = rules.iter().filter(|(used, _)| !used.iter().any(is_invalid));
     applicable.flat_map(|(_, rule)| rule(f, settings)).collect()
 }
 
-/// A list with the mistake if `is_mistake`, and otherwise an empty list.
-fn when(is_mistake: bool, mistake: impl FnOnce() -> Mistake) -> Vec<Mistake> {
-    is_mistake.then(mistake).into_iter().collect()
+/// A list with the mistake if `is_error`, and otherwise an empty list.
+fn when(is_error: bool, error: impl FnOnce() -> ConfigError) -> Vec<ConfigError> {
+    is_error.then(error).into_iter().collect()
 }
 
-fn pace(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
+fn pace(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let heartbeat = settings.raft.heartbeat_interval;
     let election = settings.raft.election_timeout;
     if heartbeat < Duration::from_millis(1) {
         return vec![fields.heartbeat_interval.finding("too short", "write at least 1ms")];
     }
-    let mistake = |reason: &str, remedy| vec![fields.election_timeout.finding(reason, remedy)];
+    let error = |reason: &str, remedy| vec![fields.election_timeout.finding(reason, remedy)];
     if heartbeat * 5 > ELECTION_TIMEOUT_MAX {
         let remedy = format!("write at most {}", shown(ELECTION_TIMEOUT_MAX / 5));
         return vec![
@@ -64,15 +64,15 @@ fn pace(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
     }
     if election < heartbeat * 5 {
         let reason = "shorter than five times METASTORE_HEARTBEAT_INTERVAL";
-        return mistake(reason, format!("write at least {}", shown(heartbeat * 5)));
+        return error(reason, format!("write at least {}", shown(heartbeat * 5)));
     }
     if election > ELECTION_TIMEOUT_MAX {
-        return mistake("too long", format!("write at most {}", shown(ELECTION_TIMEOUT_MAX)));
+        return error("too long", format!("write at most {}", shown(ELECTION_TIMEOUT_MAX)));
     }
     Vec::new()
 }
 
-fn socket_path(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
+fn socket_path(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let len = settings.admin.socket.as_os_str().as_bytes().len();
     if len <= SOCKET_PATH_MAX {
         return Vec::new();
@@ -88,7 +88,7 @@ fn socket_path(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
 }
 
 /// Other members must be able to connect to this one.
-fn advertised_peers(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
+fn advertised_peers(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     if settings.member.cluster.len() == 1 {
         return Vec::new();
     }
@@ -101,13 +101,13 @@ fn advertised_peers(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
 }
 
 /// If there are no other members, `advice.rs` warns of such a URL.
-fn tls_for_peers(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
+fn tls_for_peers(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let has_peers = settings.member.cluster.len() > 1;
     let has_tls = settings.listen.peer_urls.iter().any(ListenUrl::has_tls);
     when(has_peers && has_tls, || no_tls_between_members(&fields.listen_peer_urls))
 }
 
-fn no_tls_between_members(field: &Field) -> Mistake {
+fn no_tls_between_members(field: &Field) -> ConfigError {
     field.finding("TLS between members is not supported yet", "write http://host:port")
 }
 
@@ -125,7 +125,7 @@ impl<'f> Listener<'f> {
     }
 }
 
-fn one_listener_a_port(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
+fn one_listener_a_port(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let listen = &settings.listen;
     let clients = listen.client_urls.iter();
     let mut urls: Vec<_> =
@@ -164,7 +164,7 @@ fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
         && (one == other || covers(one, other) || covers(other, one))
 }
 
-fn ballast_and_capacity(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
+fn ballast_and_capacity(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let capacity = settings.store.disk_capacity_bytes;
     when(capacity > 0 && settings.store.ballast_bytes >= capacity, || {
         let reason = "not less than METASTORE_DISK_CAPACITY_BYTES: the store has no space";
@@ -172,7 +172,7 @@ fn ballast_and_capacity(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
     })
 }
 
-fn observation_age(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
+fn observation_age(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let interval = settings.sidecar.observe_interval;
     when(settings.sidecar.health.observation_max_age < interval * 2, || {
         let reason = "shorter than twice METASTORE_OBSERVE_INTERVAL: one late answer of core would \
@@ -182,7 +182,7 @@ fn observation_age(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
     })
 }
 
-fn liveness_window(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
+fn liveness_window(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let health = &settings.sidecar.health;
     when(health.liveness_window <= health.observation_max_age, || {
         let reason = "not longer than METASTORE_OBSERVATION_MAX_AGE: an old answer would have core \
@@ -193,7 +193,7 @@ fn liveness_window(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
 }
 
 /// METASTORE_INITIAL_CLUSTER must list this member, or the member would begin a separate cluster.
-fn initial_cluster(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
+fn initial_cluster(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let field = &fields.initial_cluster;
     if !field.is_given() {
         return Vec::new();
@@ -212,8 +212,8 @@ fn initial_cluster(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
     if cluster.len() > 1 && peer_urls.any(|url| url.starts_with("https://")) {
         return vec![no_tls_between_members(field)];
     }
-    if let Some(mistake) = shared_name(fields, settings) {
-        return vec![mistake];
+    if let Some(error) = shared_name(fields, settings) {
+        return vec![error];
     }
     let urls = &me.advertise_peer_urls;
     let is_listed = cluster.iter().any(|it| it.name == me.name && it.peer_urls == *urls);
@@ -229,7 +229,7 @@ fn initial_cluster(fields: &Fields, settings: &Settings) -> Vec<Mistake> {
 /// Several members with the same name look like one member with several URLs, and each would begin
 /// its own cluster. So METASTORE_INITIAL_ADVERTISE_PEER_URLS must confirm that all these URLs
 /// belong to this member, as in etcd. Each member checks only its own name.
-fn shared_name(fields: &Fields, settings: &Settings) -> Option<Mistake> {
+fn shared_name(fields: &Fields, settings: &Settings) -> Option<ConfigError> {
     let (me, advertised) = (&settings.member, &fields.initial_advertise_peer_urls);
     let listed = me.cluster.iter().find(|it| it.name == me.name && it.peer_urls.len() > 1)?;
     let is_one_member = advertised.is_given() && me.advertise_peer_urls == listed.peer_urls;

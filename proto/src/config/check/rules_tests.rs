@@ -4,9 +4,9 @@ use crate::config::{Finding, review};
 
 type Vars<'a> = &'a [(&'a str, &'a str)];
 
-fn mistakes(vars: Vars<'_>) -> Vec<Finding> {
+fn errors(vars: Vars<'_>) -> Vec<Finding> {
     let vars = vars.iter().map(|(name, text)| (OsString::from(name), OsString::from(text)));
-    review(vars, |_| unreachable!("no file is named")).mistakes
+    review(vars, |_| unreachable!("no file is named")).errors
 }
 
 /// For each rule: variables that break it, the variable that is named, a part of the reason, and a
@@ -92,20 +92,20 @@ const BROKEN: &[(Vars<'static>, &str, &str, &str)] = &[
 #[test]
 fn each_rule_names_the_variable_and_accepts_the_right_value() {
     for (vars, variable, reason, accepted) in BROKEN {
-        let found = mistakes(vars);
-        let [mistake] = &found[..] else { panic!("{vars:?}: {found:?}") };
-        assert_eq!(mistake.variable, *variable, "{vars:?}");
-        assert!(mistake.reason.contains(reason), "{vars:?}: {mistake}");
-        assert!(!mistake.remedy.is_empty());
+        let found = errors(vars);
+        let [error] = &found[..] else { panic!("{vars:?}: {found:?}") };
+        assert_eq!(error.variable, *variable, "{vars:?}");
+        assert!(error.reason.contains(reason), "{vars:?}: {error}");
+        assert!(!error.remedy.is_empty());
         let others = vars.iter().copied().filter(|(name, _)| name != variable);
         let accepted: Vec<_> = others.chain([(*variable, *accepted)]).collect();
-        assert_eq!(mistakes(&accepted), [], "{accepted:?}");
+        assert_eq!(errors(&accepted), [], "{accepted:?}");
     }
 }
 
 #[test]
 fn a_rule_is_silent_about_values_that_are_mistakes_themselves() {
-    let found = mistakes(&[
+    let found = errors(&[
         ("METASTORE_HEARTBEAT_INTERVAL", "often"),
         ("METASTORE_ELECTION_TIMEOUT", "100ms"),
         ("METASTORE_BALLAST_BYTES", "much"),
@@ -118,15 +118,15 @@ fn a_rule_is_silent_about_values_that_are_mistakes_themselves() {
 #[test]
 fn the_admin_socket_must_fit_its_address() {
     let fits = format!("/{}", "x".repeat(106));
-    assert_eq!(mistakes(&[("METASTORE_ADMIN_SOCKET", &fits)]), []);
+    assert_eq!(errors(&[("METASTORE_ADMIN_SOCKET", &fits)]), []);
     let long = format!("{fits}y");
-    let found = mistakes(&[("METASTORE_ADMIN_SOCKET", &long)]);
+    let found = errors(&[("METASTORE_ADMIN_SOCKET", &long)]);
     assert!(found[0].reason.starts_with("108 bytes are too many"), "{}", found[0]);
     assert_eq!(found[0].remedy, "write a path of at most 107 bytes");
-    let found = mistakes(&[("METASTORE_DATA_DIR", &fits)]);
+    let found = errors(&[("METASTORE_DATA_DIR", &fits)]);
     assert_eq!(found[0].variable, "METASTORE_DATA_DIR");
     assert_eq!(found[0].remedy, "set METASTORE_ADMIN_SOCKET to a path of at most 107 bytes");
-    assert_eq!(mistakes(&[("METASTORE_DATA_DIR", &fits), ("METASTORE_ADMIN_SOCKET", "/s")]), []);
+    assert_eq!(errors(&[("METASTORE_DATA_DIR", &fits), ("METASTORE_ADMIN_SOCKET", "/s")]), []);
 }
 
 #[test]
@@ -135,7 +135,7 @@ fn the_initial_cluster_has_this_member() {
         ("METASTORE_NAME", "a"),
         ("METASTORE_INITIAL_ADVERTISE_PEER_URLS", "http://h:1,http://h:2/"),
     ];
-    let cluster = |text| mistakes(&[&me[..], &[("METASTORE_INITIAL_CLUSTER", text)]].concat());
+    let cluster = |text| errors(&[&me[..], &[("METASTORE_INITIAL_CLUSTER", text)]].concat());
     assert_eq!(cluster("a=http://h:2/,a=http://h:1"), []);
     assert_eq!(cluster("a=http://h:1,a=http://h:2,b=http://i:1,c=http://j:1"), []);
     for not_me in ["a=http://h:1", "b=http://h:1,b=http://h:2"] {
@@ -164,15 +164,15 @@ fn several_urls_are_one_member_only_if_it_says_so() {
         ("b", TWO_AND_ONE, "http://b:2380", false),
         ("s", "s=http://h1:2380,s=http://h1:2380/", "", false),
     ] {
-        let found = mistakes(&[
+        let found = errors(&[
             ("METASTORE_NAME", name),
             ("METASTORE_INITIAL_CLUSTER", list),
             ("METASTORE_INITIAL_ADVERTISE_PEER_URLS", advertised),
         ]);
         assert_eq!(found.len(), usize::from(is_refused), "{name}, {list}, {advertised}: {found:?}");
-        for mistake in found {
-            assert!(mistake.reason.contains(&format!("URLs have the name {name}:")), "{mistake}");
-            assert!(mistake.remedy.starts_with("give each member a name of its own"), "{mistake}");
+        for error in found {
+            assert!(error.reason.contains(&format!("URLs have the name {name}:")), "{error}");
+            assert!(error.remedy.starts_with("give each member a name of its own"), "{error}");
         }
     }
 }
@@ -181,9 +181,9 @@ fn several_urls_are_one_member_only_if_it_says_so() {
 fn other_members_must_be_able_to_connect() {
     for url in ["http://[::]:2380", "http://a:0"] {
         let list = format!("default={url},b=http://b:2380,c=http://c:2380");
-        let found = mistakes(&[("METASTORE_INITIAL_CLUSTER", &list)]);
-        let [mistake] = &found[..] else { panic!("{found:?}") };
-        assert!(mistake.reason.starts_with("others cannot connect to"), "{mistake}");
+        let found = errors(&[("METASTORE_INITIAL_CLUSTER", &list)]);
+        let [error] = &found[..] else { panic!("{found:?}") };
+        assert!(error.reason.starts_with("others cannot connect to"), "{error}");
     }
 }
 
@@ -211,7 +211,7 @@ fn one_port_has_one_listener() {
     let clash = |clients, sidecar| {
         let vars =
             [("METASTORE_LISTEN_CLIENT_URLS", clients), ("METASTORE_SIDECAR_LISTEN", sidecar)];
-        mistakes(&vars).len()
+        errors(&vars).len()
     };
     for (clients, sidecar, expected) in [
         ("http://0.0.0.0:1", "[::]:2", 0),
@@ -231,7 +231,7 @@ fn one_port_has_one_listener() {
 #[test]
 fn a_retention_is_read_by_its_mode() {
     let retention = |mode, text| {
-        mistakes(&[
+        errors(&[
             ("METASTORE_AUTO_COMPACTION_MODE", mode),
             ("METASTORE_AUTO_COMPACTION_RETENTION", text),
         ])

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::config::file::earlier;
 use crate::config::file::syntax::word;
-use crate::config::finding::Mistake;
+use crate::config::finding::ConfigError;
 use crate::config::settings::Settings;
 use crate::config::table::DATA_DIR;
 use crate::data_dir::IDENTITY;
@@ -17,7 +17,7 @@ const NAMES_MAX: usize = 10_000;
 const DIRECTORIES_MAX: usize = 200;
 
 /// The reasons not to start that depend on what the data directory has. May wait for the disk.
-pub fn wrong_store(settings: &Settings) -> Vec<Mistake> {
+pub fn wrong_store(settings: &Settings) -> Vec<ConfigError> {
     let doubts = &settings.doubts;
     let working = std::env::current_dir().unwrap_or_default();
     let meant = settings.member.absolute_data_dir();
@@ -31,7 +31,7 @@ pub fn wrong_store(settings: &Settings) -> Vec<Mistake> {
     let found = earlier
         .filter(|path| !is_same(path, &meant))
         .or_else(|| is_empty.then(|| misread_store(&working, &meant)).flatten());
-    let empty = doubts.findings.iter().filter(|_| is_empty).map(|doubt| Mistake {
+    let empty = doubts.findings.iter().filter(|_| is_empty).map(|doubt| ConfigError {
         reason: format!(
             "{}, and core would begin an empty store in {}",
             doubt.reason,
@@ -84,7 +84,7 @@ fn directories(parent: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 }
 
 /// `meant` is `None` if the line that names it is a mistake.
-fn left_behind(found: &Path, meant: Option<&Path>) -> Mistake {
+fn left_behind(found: &Path, meant: Option<&Path>) -> ConfigError {
     let reason =
         format!("an earlier version misread the settings, and made a store in {}", shown(found));
     let keep = format!("to use it where it is, write {DATA_DIR}={}", shown(found));
@@ -101,7 +101,7 @@ fn left_behind(found: &Path, meant: Option<&Path>) -> Mistake {
             format!("move the store there; {keep}"),
         ),
     };
-    Mistake::of_name(DATA_DIR, reason, remedy)
+    ConfigError::of_name(DATA_DIR, reason, remedy)
 }
 
 fn shown(path: &Path) -> String {

@@ -33,7 +33,7 @@ struct Reader<'r> {
     lines: Lines,
     /// The first line with a variable of another program.
     foreign: Option<usize>,
-    has_mistake: bool,
+    has_error: bool,
     /// Whether a list of the line before may go on.
     open_list: Option<OpenList>,
 }
@@ -51,7 +51,7 @@ pub(crate) fn read(path: &Path, content: io::Result<String>, findings: &mut Find
         findings,
         lines: Lines::default(),
         foreign: None,
-        has_mistake: false,
+        has_error: false,
         open_list: None,
     };
     let content = match content {
@@ -61,8 +61,8 @@ pub(crate) fn read(path: &Path, content: io::Result<String>, findings: &mut Find
                 io::ErrorKind::InvalidData => "save it as UTF-8",
                 _ => "write the path of a readable text file",
             };
-            let mistake = reader.finding(format!("cannot be read: {error}"), remedy);
-            reader.findings.mistake(|| mistake);
+            let error = reader.finding(format!("cannot be read: {error}"), remedy);
+            reader.findings.error(|| error);
             return reader.lines;
         }
     };
@@ -133,7 +133,7 @@ impl Reader<'_> {
     }
 
     fn refuse(&mut self, number: usize, name: &str, refusal: Refusal) {
-        self.has_mistake = true;
+        self.has_error = true;
         let exact = Variable::find(name).map(|row| row.name);
         // Comparing names takes time, and a file may have half a million lines.
         let meant = exact.or_else(|| meant(name).filter(|_| self.findings.has_space()));
@@ -142,7 +142,7 @@ impl Reader<'_> {
         }
         let Refusal { reason, remedy } = refusal;
         let path = self.path;
-        self.findings.mistake(|| match (exact, meant) {
+        self.findings.error(|| match (exact, meant) {
             (Some(name), _) => of_file(path, format!("line {number} ({name}) {reason}"), remedy),
             (None, Some(name)) => {
                 of_file(path, format!("line {number} {reason}"), format!("write {name}=VALUE"))
@@ -164,7 +164,7 @@ impl Reader<'_> {
             (None, Some(line)) => Some(format!("line {line} has no effect")),
             (None, None) => self.lines.variables.is_empty().then(|| "it sets nothing".to_owned()),
         };
-        self.lines.lacks_data_dir = lack.filter(|_| !self.has_mistake).map(|lack| {
+        self.lines.lacks_data_dir = lack.filter(|_| !self.has_error).map(|lack| {
             let reason = format!("{lack}, and {DATA_DIR} is not set");
             self.finding(reason, format!("set {DATA_DIR}"))
         });

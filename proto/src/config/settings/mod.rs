@@ -8,7 +8,6 @@ pub(super) mod traces;
 
 pub(crate) use sections::TXN_OPS_MAX;
 pub use sections::{
-    AdminSettings, DEFAULT_QUOTA, Doubts, LimitSettings, ListenSettings, LogSettings,
-    MemberSettings, RaftSettings, RateSettings, Settings, StoreSettings, WarningSettings,
-    WatchSettings,
+    AdminSettings, DEFAULT_QUOTA, LimitSettings, ListenSettings, LogSettings, MemberSettings,
+    RaftSettings, RateSettings, Settings, StoreSettings, Suspects, WarningSettings, WatchSettings,
 };

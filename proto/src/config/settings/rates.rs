@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use crate::config::finding::Mistake;
+use crate::config::finding::ConfigError;
 use crate::config::shown::without_users;
 use crate::config::table::Field;
 use crate::config::value::parse::{self, Parsed, refusal};
@@ -19,7 +19,7 @@ const BYTES_MIN: u64 = 1 << 10;
 /// A list has at most 64 rules, because each call is checked against every rule that matches it.
 const RULES_MAX: usize = 64;
 /// A list is checked up to 19 wrong items. With the count of the rest they are all reported.
-const MISTAKES_MAX: usize = 19;
+const ERRORS_MAX: usize = 19;
 /// No rule and no network has more bytes.
 const ITEM_MAX: usize = 200;
 /// The prefix of a per-client rule.
@@ -107,9 +107,9 @@ impl fmt::Display for RateRule {
 const ALL: &str = "all";
 
 /// The rules of a list, without those that are mistakes. Each mistake is reported.
-pub(crate) fn rules(field: &Field, mistakes: &mut Vec<Mistake>) -> Vec<RateRule> {
+pub(crate) fn rules(field: &Field, errors: &mut Vec<ConfigError>) -> Vec<RateRule> {
     let mut rules: Vec<RateRule> = Vec::new();
-    each(field, mistakes, |text| match rule(text)? {
+    each(field, errors, |text| match rule(text)? {
         rule if rules.iter().any(|other| other.is_about_the_same(&rule)) => {
             let reason = "another rule limits the same calls in the same unit";
             Err(refusal(reason, "remove one of them"))
@@ -126,11 +126,11 @@ pub(crate) fn rules(field: &Field, mistakes: &mut Vec<Mistake>) -> Vec<RateRule>
 }
 
 /// Calls `take` for each item of a list, and reports those that it refuses.
-fn each(field: &Field, mistakes: &mut Vec<Mistake>, mut take: impl FnMut(&str) -> Parsed<()>) {
+fn each(field: &Field, errors: &mut Vec<ConfigError>, mut take: impl FnMut(&str) -> Parsed<()>) {
     // A mistake quotes its item, and a password with a comma is in several items.
     if without_users(&field.variable, field.text()) != field.text() {
         let reason = "it has a URL, or a user with a password";
-        return mistakes.push(field.finding(reason, "remove that item"));
+        return errors.push(field.finding(reason, "remove that item"));
     }
     let mut items = field.text().split(',').map(str::trim).filter(|text| !text.is_empty());
     let refused = items.by_ref().filter_map(|item| {
@@ -140,10 +140,10 @@ fn each(field: &Field, mistakes: &mut Vec<Mistake>, mut take: impl FnMut(&str) -
         let refused = take(item).err()?;
         Some(field.finding(format!("{item:?}: {}", refused.reason), refused.remedy))
     });
-    mistakes.extend(refused.take(MISTAKES_MAX));
+    errors.extend(refused.take(ERRORS_MAX));
     if let more @ 1.. = items.count() {
         let reason = format!("{more} more items are not checked");
-        mistakes.push(field.finding(reason, format!("correct the first {MISTAKES_MAX} mistakes")));
+        errors.push(field.finding(reason, format!("correct the first {ERRORS_MAX} mistakes")));
     }
 }
 
@@ -251,9 +251,9 @@ fn nearest(text: &str) -> String {
 }
 
 /// The addresses and networks of a list, without those that are mistakes. Each mistake is reported.
-pub(crate) fn networks(field: &Field, mistakes: &mut Vec<Mistake>) -> Vec<IpNet> {
+pub(crate) fn networks(field: &Field, errors: &mut Vec<ConfigError>) -> Vec<IpNet> {
     let mut networks = Vec::new();
-    each(field, mistakes, |text| network(text).map(|network| networks.push(network)));
+    each(field, errors, |text| network(text).map(|network| networks.push(network)));
     networks
 }
 

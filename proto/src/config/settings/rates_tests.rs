@@ -20,8 +20,8 @@ fn a_rule_names_calls_and_a_rate() {
         ("all=1500KB/2GiB", "all=1500KB/2GiB"),
         ("Watch=7", "Watch=7/14"),
     ] {
-        let Review { settings, mistakes, .. } = read(text);
-        assert_eq!(mistakes, [], "{text}");
+        let Review { settings, errors, .. } = read(text);
+        assert_eq!(errors, [], "{text}");
         let rules: Vec<_> = settings.rates.limits.iter().map(RateRule::to_string).collect();
         assert_eq!(rules, [shown], "{text}");
     }
@@ -32,7 +32,7 @@ fn every_mistake_of_a_list_is_reported_at_once() {
     let text = "Putt=5,Put=0,Put=5/0,LeaseRevoke=1,Put=5,KV/Put=6,user:a:Put=1,Put,read=1/1MiB,\
                 Range=fast,write=1KiB,write=1,read=512B,lease=99999999,watch=64MiB,\
                 client:Watch=1MiB,auth=5k,auth=5/10Mi";
-    let said: Vec<_> = read(text).mistakes.into_iter().map(|it| (it.reason, it.remedy)).collect();
+    let said: Vec<_> = read(text).errors.into_iter().map(|it| (it.reason, it.remedy)).collect();
     let expected = [
         (r#""Putt=5": there is no call "Putt""#, "did you mean Put?"),
         (r#""Put=0": 0 would let"#, "write at least 1"),
@@ -68,9 +68,9 @@ fn a_transaction_that_reads_is_limited_as_a_read() {
 
 #[test]
 fn exempt_clients_are_addresses() {
-    let Review { settings, mistakes, .. } =
+    let Review { settings, errors, .. } =
         read_as("METASTORE_RATE_LIMIT_EXEMPT", "10.0.0.0/8, 127.0.0.1,fd00::/8");
-    assert_eq!(mistakes, []);
+    assert_eq!(errors, []);
     let exempt = settings.rates.exempt;
     assert_eq!(exempt.len(), 3);
     assert!(exempt[0].contains(&"10.1.2.3".parse::<IpAddr>().unwrap()));
@@ -80,7 +80,7 @@ fn exempt_clients_are_addresses() {
 #[test]
 fn each_exempt_client_that_is_no_address_is_reported() {
     let text = "user:a,cn:b,host,10.0.0.1,10.0.0.0/33";
-    let found = read_as("METASTORE_RATE_LIMIT_EXEMPT", text).mistakes;
+    let found = read_as("METASTORE_RATE_LIMIT_EXEMPT", text).errors;
     let reasons: Vec<_> = found.iter().map(|it| it.reason.as_str()).collect();
     assert_eq!(
         reasons,

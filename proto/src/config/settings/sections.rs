@@ -9,7 +9,7 @@ use super::rates::{self, RateRule};
 use super::sidecar::SidecarSettings;
 use super::traces::TraceSettings;
 use crate::config::effective::{Effective, Source};
-use crate::config::finding::{Finding, Mistake};
+use crate::config::finding::{ConfigError, Finding};
 use crate::config::shown::shortened;
 use crate::config::table::Fields;
 use crate::config::value::parse;
@@ -53,12 +53,12 @@ pub struct Settings {
     pub env_file: Option<PathBuf>,
     /// Every variable with the text in force and where it comes from, in the table's order.
     pub effective: Vec<Effective>,
-    pub doubts: Doubts,
+    pub doubts: Suspects,
 }
 
 /// What `check/stores.rs` compares with the disk before core starts.
 #[derive(Clone, Debug, Default)]
-pub struct Doubts {
+pub struct Suspects {
     /// From `check/suspects.rs`. They are among the warnings, too.
     pub(crate) findings: Vec<Finding>,
     /// The data directory of earlier versions with the same settings file, if it is another one now.
@@ -187,36 +187,36 @@ impl Settings {
         Finding { value, ..Finding::of_name(variable, reason, remedy) }
     }
 
-    /// Parses each variable separately. An invalid value is added to `mistakes`, and replaced by
+    /// Parses each variable separately. An invalid value is added to `errors`, and replaced by
     /// its default.
     pub(crate) fn parse(
         fields: &Fields,
         effective: Vec<Effective>,
-        mistakes: &mut Vec<Mistake>,
+        errors: &mut Vec<ConfigError>,
     ) -> Self {
-        let mut listen = ListenSettings::parse(fields, mistakes);
-        let capacity_bytes = fields.disk_capacity_bytes.take(mistakes, parse::bytes);
-        let member = MemberSettings::parse(fields, &listen, mistakes);
+        let mut listen = ListenSettings::parse(fields, errors);
+        let capacity_bytes = fields.disk_capacity_bytes.take(errors, parse::bytes);
+        let member = MemberSettings::parse(fields, &listen, errors);
         if listen.peer_urls.is_empty() {
             listen.peer_urls = urls::listened_for_peers(&member.advertise_peer_urls);
         }
         let settings = Self {
             member,
             listen,
-            raft: RaftSettings::parse(fields, mistakes),
-            store: StoreSettings::parse(fields, capacity_bytes, mistakes),
-            limits: LimitSettings::parse(fields, mistakes),
-            rates: RateSettings::parse(fields, mistakes),
-            warnings: WarningSettings::parse(fields, mistakes),
-            traces: TraceSettings::parse(fields, mistakes),
-            watch: WatchSettings::parse(fields, mistakes),
-            metrics: fields.metrics.take(mistakes, MetricsDetail::parse),
-            log: LogSettings::parse(fields, mistakes),
-            admin: AdminSettings::parse(fields, mistakes),
-            sidecar: SidecarSettings::parse(fields, capacity_bytes, mistakes),
-            env_file: fields.env_file.take_optional(mistakes, parse::text).map(PathBuf::from),
+            raft: RaftSettings::parse(fields, errors),
+            store: StoreSettings::parse(fields, capacity_bytes, errors),
+            limits: LimitSettings::parse(fields, errors),
+            rates: RateSettings::parse(fields, errors),
+            warnings: WarningSettings::parse(fields, errors),
+            traces: TraceSettings::parse(fields, errors),
+            watch: WatchSettings::parse(fields, errors),
+            metrics: fields.metrics.take(errors, MetricsDetail::parse),
+            log: LogSettings::parse(fields, errors),
+            admin: AdminSettings::parse(fields, errors),
+            sidecar: SidecarSettings::parse(fields, capacity_bytes, errors),
+            env_file: fields.env_file.take_optional(errors, parse::text).map(PathBuf::from),
             effective,
-            doubts: Doubts::default(),
+            doubts: Suspects::default(),
         };
         settings.with_computed_defaults()
     }
@@ -245,25 +245,25 @@ impl MemberSettings {
         std::path::absolute(&self.data_dir).unwrap_or_else(|_| self.data_dir.clone())
     }
 
-    fn parse(fields: &Fields, listen: &ListenSettings, mistakes: &mut Vec<Mistake>) -> Self {
+    fn parse(fields: &Fields, listen: &ListenSettings, errors: &mut Vec<ConfigError>) -> Self {
         let listened = || {
             let mut urls: Vec<_> = listen.client_urls.iter().map(|url| url.text.clone()).collect();
             urls.sort();
             urls
         };
-        let name = fields.name.take(mistakes, parse::name);
+        let name = fields.name.take(errors, parse::name);
         // `check/rules.rs` reports an invalid list, so the error is ignored here.
         let listed = urls::cluster(fields.initial_cluster.text()).unwrap_or_default();
         let mine = listed.iter().find(|member| member.name == name);
         let advertise_peer_urls = fields
             .initial_advertise_peer_urls
-            .take_optional(mistakes, urls::advertised_urls)
+            .take_optional(errors, urls::advertised_urls)
             .or_else(|| mine.map(|member| member.peer_urls.clone()))
             .unwrap_or_else(|| vec![PEER_URL.to_owned()]);
         let me = || ListedMember { name: name.clone(), peer_urls: advertise_peer_urls.clone() };
         let told = fields
             .advertise_client_urls
-            .take_optional(mistakes, urls::advertised_urls)
+            .take_optional(errors, urls::advertised_urls)
             .unwrap_or_else(listened);
         Self {
             // Clients of other members must reach this one, too.
@@ -273,45 +273,45 @@ impl MemberSettings {
             },
             cluster: if listed.is_empty() { vec![me()] } else { listed },
             name: name.clone(),
-            data_dir: fields.data_dir.take(mistakes, parse::text).into(),
+            data_dir: fields.data_dir.take(errors, parse::text).into(),
             advertise_peer_urls,
-            initial_cluster_token: fields.initial_cluster_token.take(mistakes, parse::text),
-            initial_cluster_state: fields.initial_cluster_state.take(mistakes, ClusterState::parse),
-            force_new_cluster: fields.force_new_cluster.take(mistakes, parse::boolean),
+            initial_cluster_token: fields.initial_cluster_token.take(errors, parse::text),
+            initial_cluster_state: fields.initial_cluster_state.take(errors, ClusterState::parse),
+            force_new_cluster: fields.force_new_cluster.take(errors, parse::boolean),
         }
     }
 }
 
 impl ListenSettings {
-    fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
+    fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
         Self {
-            client_urls: fields.listen_client_urls.take(mistakes, urls::listen_urls),
+            client_urls: fields.listen_client_urls.take(errors, urls::listen_urls),
             peer_urls: fields
                 .listen_peer_urls
-                .take_optional(mistakes, urls::peer_listen_urls)
+                .take_optional(errors, urls::peer_listen_urls)
                 .unwrap_or_default(),
-            serving_threads: fields.serving_threads.take(mistakes, parse::count(0..=1024)),
+            serving_threads: fields.serving_threads.take(errors, parse::count(0..=1024)),
             max_concurrent_streams: match fields
                 .max_concurrent_streams
-                .take(mistakes, parse::count(0..=u32::MAX))
+                .take(errors, parse::count(0..=u32::MAX))
             {
                 0 => u32::MAX,
                 streams => streams,
             },
-            shutdown_grace: fields.shutdown_grace.take(mistakes, parse::duration),
+            shutdown_grace: fields.shutdown_grace.take(errors, parse::duration),
         }
     }
 }
 
 impl RaftSettings {
-    fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
+    fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
         Self {
-            heartbeat_interval: fields.heartbeat_interval.take(mistakes, parse::milliseconds),
-            election_timeout: fields.election_timeout.take(mistakes, parse::milliseconds),
-            corrupt_check_time: fields.corrupt_check_time.take(mistakes, parse::signed_duration),
+            heartbeat_interval: fields.heartbeat_interval.take(errors, parse::milliseconds),
+            election_timeout: fields.election_timeout.take(errors, parse::milliseconds),
+            corrupt_check_time: fields.corrupt_check_time.take(errors, parse::signed_duration),
             snapshot_catchup_entries: match fields
                 .snapshot_catchup_entries
-                .take(mistakes, parse::count(0..=u64::MAX))
+                .take(errors, parse::count(0..=u64::MAX))
             {
                 0 => CATCHUP_ENTRIES,
                 entries => entries,
@@ -321,20 +321,20 @@ impl RaftSettings {
 }
 
 impl StoreSettings {
-    fn parse(fields: &Fields, capacity_bytes: u64, mistakes: &mut Vec<Mistake>) -> Self {
+    fn parse(fields: &Fields, capacity_bytes: u64, errors: &mut Vec<ConfigError>) -> Self {
         Self {
             disk_capacity_bytes: capacity_bytes,
-            quota_backend_bytes: fields.quota_backend_bytes.take(mistakes, parse::signed_bytes),
-            block_cache_bytes: fields.block_cache_bytes.take(mistakes, parse::bytes).max(1),
-            ballast_bytes: fields.ballast_bytes.take(mistakes, parse::bytes),
+            quota_backend_bytes: fields.quota_backend_bytes.take(errors, parse::signed_bytes),
+            block_cache_bytes: fields.block_cache_bytes.take(errors, parse::bytes).max(1),
+            ballast_bytes: fields.ballast_bytes.take(errors, parse::bytes),
         }
     }
 }
 
 impl LimitSettings {
-    fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
-        let request_bytes = fields.max_request_bytes.take(mistakes, parse::positive_bytes);
-        let txn_ops = fields.max_txn_ops.take(mistakes, parse::count(0..=usize::MAX));
+    fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
+        let request_bytes = fields.max_request_bytes.take(errors, parse::positive_bytes);
+        let txn_ops = fields.max_txn_ops.take(errors, parse::count(0..=usize::MAX));
         Self {
             max_request_bytes: usize::try_from(request_bytes)
                 .unwrap_or(usize::MAX)
@@ -345,29 +345,29 @@ impl LimitSettings {
 }
 
 impl RateSettings {
-    fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
+    fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
         Self {
-            limits: rates::rules(&fields.rate_limits, mistakes),
-            trial: rates::rules(&fields.rate_limits_trial, mistakes),
-            wait: fields.rate_limit_wait.take(mistakes, parse::duration),
-            exempt: rates::networks(&fields.rate_limit_exempt, mistakes),
+            limits: rates::rules(&fields.rate_limits, errors),
+            trial: rates::rules(&fields.rate_limits_trial, errors),
+            wait: fields.rate_limit_wait.take(errors, parse::duration),
+            exempt: rates::networks(&fields.rate_limit_exempt, errors),
         }
     }
 }
 
 impl WarningSettings {
-    fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
-        let unary = fields.warning_unary_request_duration.take(mistakes, parse::signed_duration);
+    fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
+        let unary = fields.warning_unary_request_duration.take(errors, parse::signed_duration);
         Self {
             unary_request_duration: if unary.is_zero() { SLOW_REQUEST } else { unary },
-            apply_duration: fields.warning_apply_duration.take(mistakes, parse::signed_duration),
+            apply_duration: fields.warning_apply_duration.take(errors, parse::signed_duration),
         }
     }
 }
 
 impl WatchSettings {
-    fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
-        let interval = fields.watch_progress_notify_interval.take(mistakes, parse::signed_duration);
+    fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
+        let interval = fields.watch_progress_notify_interval.take(errors, parse::signed_duration);
         Self {
             progress_notify_interval: match interval {
                 Duration::ZERO => PROGRESS_INTERVAL,
@@ -378,17 +378,17 @@ impl WatchSettings {
 }
 
 impl LogSettings {
-    fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
+    fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
         Self {
-            level: fields.log_level.take(mistakes, LogLevel::parse),
-            format: fields.log_format.take(mistakes, LogFormat::parse),
+            level: fields.log_level.take(errors, LogLevel::parse),
+            format: fields.log_format.take(errors, LogFormat::parse),
         }
     }
 }
 
 impl AdminSettings {
-    fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
-        let given = fields.admin_socket.take_optional(mistakes, parse::text).map(PathBuf::from);
+    fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
+        let given = fields.admin_socket.take_optional(errors, parse::text).map(PathBuf::from);
         Self {
             socket: given
                 .unwrap_or_else(|| PathBuf::from(fields.data_dir.text()).join("admin.sock")),

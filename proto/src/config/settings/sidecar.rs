@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::config::finding::Mistake;
+use crate::config::finding::ConfigError;
 use crate::config::table::Fields;
 use crate::config::value::parse;
 use crate::config::value::{CompactionMode, ReadinessMode, Share};
@@ -59,48 +59,52 @@ pub struct CompactionSettings {
 }
 
 impl SidecarSettings {
-    pub(crate) fn parse(fields: &Fields, capacity_bytes: u64, mistakes: &mut Vec<Mistake>) -> Self {
+    pub(crate) fn parse(
+        fields: &Fields,
+        capacity_bytes: u64,
+        errors: &mut Vec<ConfigError>,
+    ) -> Self {
         Self {
-            listen: fields.sidecar_listen.take(mistakes, parse::address),
-            shutdown_grace: fields.sidecar_shutdown_grace.take(mistakes, parse::duration),
+            listen: fields.sidecar_listen.take(errors, parse::address),
+            shutdown_grace: fields.sidecar_shutdown_grace.take(errors, parse::duration),
             observe_interval: fields
                 .observe_interval
-                .take(mistakes, parse::duration_from(Duration::from_millis(10))),
-            health: HealthSettings::parse(fields, mistakes),
-            disk: DiskSettings::parse(fields, capacity_bytes, mistakes),
-            compaction: CompactionSettings::parse(fields, mistakes),
+                .take(errors, parse::duration_from(Duration::from_millis(10))),
+            health: HealthSettings::parse(fields, errors),
+            disk: DiskSettings::parse(fields, capacity_bytes, errors),
+            compaction: CompactionSettings::parse(fields, errors),
         }
     }
 }
 
 impl HealthSettings {
-    fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
+    fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
         let second = parse::duration_from(Duration::from_secs(1));
         Self {
-            observation_max_age: fields.observation_max_age.take(mistakes, parse::duration),
-            liveness_window: fields.liveness_window.take(mistakes, second),
-            readiness_mode: fields.readiness_mode.take(mistakes, ReadinessMode::parse),
-            probe_failures: fields.probe_failures.take(mistakes, parse::count(1..=1000)),
-            probe_successes: fields.probe_successes.take(mistakes, parse::count(1..=1000)),
+            observation_max_age: fields.observation_max_age.take(errors, parse::duration),
+            liveness_window: fields.liveness_window.take(errors, second),
+            readiness_mode: fields.readiness_mode.take(errors, ReadinessMode::parse),
+            probe_failures: fields.probe_failures.take(errors, parse::count(1..=1000)),
+            probe_successes: fields.probe_successes.take(errors, parse::count(1..=1000)),
         }
     }
 }
 
 impl DiskSettings {
-    fn parse(fields: &Fields, capacity_bytes: u64, mistakes: &mut Vec<Mistake>) -> Self {
-        Self { capacity_bytes, warn_free: fields.disk_warn_free.take(mistakes, Share::parse) }
+    fn parse(fields: &Fields, capacity_bytes: u64, errors: &mut Vec<ConfigError>) -> Self {
+        Self { capacity_bytes, warn_free: fields.disk_warn_free.take(errors, Share::parse) }
     }
 }
 
 impl CompactionSettings {
     /// etcd's retention setting replaces the default of METASTORE_KEEP_REVISIONS. Where two
     /// settings limit revisions, or two limit time, the setting that keeps more history wins.
-    fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
+    fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
         let second = parse::duration_from(Duration::from_secs(1));
-        let keep_revisions = fields.keep_revisions.take(mistakes, parse::count(1..=i64::MAX));
-        let keep_duration = fields.keep_duration.take(mistakes, parse::duration);
-        let check_interval = fields.check_interval.take(mistakes, second);
-        let (revisions, time) = Self::retention(fields, mistakes);
+        let keep_revisions = fields.keep_revisions.take(errors, parse::count(1..=i64::MAX));
+        let keep_duration = fields.keep_duration.take(errors, parse::duration);
+        let check_interval = fields.check_interval.take(errors, second);
+        let (revisions, time) = Self::retention(fields, errors);
         let is_asked = revisions > 0 || !time.is_zero();
         let is_default = !fields.keep_revisions.is_given();
         let keep_revisions = if is_asked && is_default { 1 } else { keep_revisions };
@@ -108,7 +112,7 @@ impl CompactionSettings {
         let often = if revisions > 0 { REVISIONS_CHECK_INTERVAL } else { time };
         let is_default = !fields.check_interval.is_given();
         Self {
-            auto_compact: fields.auto_compact.take(mistakes, parse::boolean),
+            auto_compact: fields.auto_compact.take(errors, parse::boolean),
             keep_revisions: revisions.max(keep_revisions),
             keep_duration: time.max(keep_duration),
             check_interval: match is_asked && is_default {
@@ -119,15 +123,15 @@ impl CompactionSettings {
     }
 
     /// METASTORE_AUTO_COMPACTION_RETENTION as revisions and as time; at most one is not 0.
-    fn retention(fields: &Fields, mistakes: &mut Vec<Mistake>) -> (i64, Duration) {
+    fn retention(fields: &Fields, errors: &mut Vec<ConfigError>) -> (i64, Duration) {
         let retention = &fields.auto_compaction_retention;
-        match fields.auto_compaction_mode.take_optional(mistakes, CompactionMode::parse) {
+        match fields.auto_compaction_mode.take_optional(errors, CompactionMode::parse) {
             Some(CompactionMode::Periodic) => {
-                let time = retention.take_optional(mistakes, parse::retained_time);
+                let time = retention.take_optional(errors, parse::retained_time);
                 (0, time.unwrap_or_default())
             }
             Some(CompactionMode::Revision) => {
-                let revisions = retention.take_optional(mistakes, parse::retained_revisions);
+                let revisions = retention.take_optional(errors, parse::retained_revisions);
                 (revisions.unwrap_or_default(), Duration::ZERO)
             }
             // The mode is a mistake: the retention cannot be judged.

@@ -1,6 +1,6 @@
 //! Where traces go, and how many calls are traced. Names and values are those of etcd 3.7.
 
-use crate::config::finding::{Mistake, Warning};
+use crate::config::finding::{ConfigError, Warning};
 use crate::config::table::Fields;
 use crate::config::value::parse::{self, Parsed, refusal};
 
@@ -20,17 +20,15 @@ pub struct TraceSettings {
 }
 
 impl TraceSettings {
-    pub(crate) fn parse(fields: &Fields, mistakes: &mut Vec<Mistake>) -> Self {
+    pub(crate) fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
         Self {
             enable_distributed_tracing: fields
                 .enable_distributed_tracing
-                .take(mistakes, parse::boolean),
-            address: fields.distributed_tracing_address.take(mistakes, address),
-            service_name: fields.distributed_tracing_service_name.take(mistakes, parse::text),
-            instance_id: fields.distributed_tracing_instance_id.take(mistakes, parse::text),
-            sampling_rate: fields
-                .distributed_tracing_sampling_rate
-                .take(mistakes, parse::millionths),
+                .take(errors, parse::boolean),
+            address: fields.distributed_tracing_address.take(errors, address),
+            service_name: fields.distributed_tracing_service_name.take(errors, parse::text),
+            instance_id: fields.distributed_tracing_instance_id.take(errors, parse::text),
+            sampling_rate: fields.distributed_tracing_sampling_rate.take(errors, parse::millionths),
         }
     }
 }

@@ -143,7 +143,7 @@ const REFUSED: &[&str] = &[
 fn tried(name: &str, text: &str) -> (usize, usize) {
     let review = review([(OsString::from(name), OsString::from(text))], |_| Ok(String::new()));
     let own = review.warnings.iter().filter(|warning| warning.variable == name);
-    (review.mistakes.len(), own.count())
+    (review.errors.len(), own.count())
 }
 
 #[test]
@@ -154,21 +154,17 @@ fn what_etcd_takes_metastore_takes() {
         let (ours, etcds) = (format!("METASTORE_{name}"), format!("ETCD_{name}"));
         let is_read = Variable::find(&ours).is_some();
         for (text, refused) in [(default, false), (other, REFUSED.contains(flag))] {
-            let (mistakes, warnings) = tried(&ours, text);
-            assert_eq!(mistakes, usize::from(refused), "{ours}={text}");
+            let (errors, warnings) = tried(&ours, text);
+            assert_eq!(errors, usize::from(refused), "{ours}={text}");
             let is_silent = is_read || refused || text.is_empty();
             assert!(is_silent || warnings == 1, "{ours}={text} has no effect, and no warning");
             // If metastore reads the `METASTORE_` name, the `ETCD_` name causes only a warning,
             // unless it says that there is another store.
             let is_elsewhere =
                 text == other && ["initial-cluster", "initial-cluster-state"].contains(flag);
-            let (mistakes, warnings) = tried(&etcds, text);
-            assert_eq!(
-                mistakes,
-                usize::from(refused && !is_read || is_elsewhere),
-                "{etcds}={text}"
-            );
-            assert_eq!(mistakes + warnings, usize::from(!text.is_empty()), "{etcds}={text}");
+            let (errors, warnings) = tried(&etcds, text);
+            assert_eq!(errors, usize::from(refused && !is_read || is_elsewhere), "{etcds}={text}");
+            assert_eq!(errors + warnings, usize::from(!text.is_empty()), "{etcds}={text}");
         }
     }
 }
@@ -188,7 +184,7 @@ fn a_value_that_etcd_ignores_is_a_warning() {
         ("METASTORE_DISTRIBUTED_TRACING_ADDRESS", "a"),
     ];
     let used = review(used.map(|(name, text)| (name.into(), text.into())), |_| Ok(String::new()));
-    assert_eq!(used.mistakes.len(), 1);
+    assert_eq!(used.errors.len(), 1);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::etcd::{self, Fate};
 use super::retired;
 use super::variables::{PREFIX, TABLE};
-use crate::config::finding::{Finding, Mistake, Warning};
+use crate::config::finding::{ConfigError, Finding, Warning};
 use crate::config::value::parse;
 use crate::config::value::urls;
 use crate::config::variable::Variable;
@@ -25,7 +25,7 @@ pub(crate) enum Verdict {
     /// No message: Kubernetes set the variable for a Service.
     Silence,
     Warning(Warning),
-    Mistake(Mistake),
+    ConfigError(ConfigError),
 }
 
 /// Decides whether a variable that is not in the table is an error, a warning, or ignored. No
@@ -34,7 +34,11 @@ pub(crate) fn judge(name: &str, text: &str, has_peers: bool) -> Verdict {
     let unknown = "there is no such variable";
     if name.chars().count() > NAME_MAX {
         let beginning: String = name.chars().take(NAME_MAX).collect();
-        return Verdict::Mistake(Finding::of_name(format!("{beginning}…"), unknown, "remove it"));
+        return Verdict::ConfigError(Finding::of_name(
+            format!("{beginning}…"),
+            unknown,
+            "remove it",
+        ));
     }
     if is_service_link(name, text) {
         return Verdict::Silence;
@@ -61,16 +65,16 @@ pub(crate) fn judge(name: &str, text: &str, has_peers: bool) -> Verdict {
         Some(Fate::RefusedWithPeers(reason)) if !has_peers => (reason, "remove it".to_owned()),
         Some(Fate::Refused(reason) | Fate::RefusedWithPeers(reason)) => {
             let remedy = "remove it if that is acceptable, and restrict access to the ports";
-            return Verdict::Mistake(Finding::of_name(name, reason, remedy));
+            return Verdict::ConfigError(Finding::of_name(name, reason, remedy));
         }
         Some(Fate::Missing(reason, remedy)) => {
-            return Verdict::Mistake(Finding::of_name(name, reason, remedy));
+            return Verdict::ConfigError(Finding::of_name(name, reason, remedy));
         }
         None if of_etcd.is_some() => ("metastore has no such setting", "remove it".to_owned()),
         None => {
             let remedy = nearest(name).map(|nearest| format!("did you mean {nearest}?"));
             let remedy = remedy.unwrap_or_else(|| "remove it".to_owned());
-            return Verdict::Mistake(Finding::of_name(name, unknown, remedy));
+            return Verdict::ConfigError(Finding::of_name(name, unknown, remedy));
         }
     };
     Verdict::Warning(Finding::of_name(name, reason, remedy))
@@ -82,7 +86,7 @@ pub(crate) fn other_store(
     name: &str,
     text: &str,
     is_set: impl Fn(&str) -> bool,
-) -> Option<Mistake> {
+) -> Option<ConfigError> {
     let setting = name.strip_prefix(ETCD_PREFIX)?;
     let is_elsewhere = match setting {
         "INITIAL_CLUSTER_STATE" => text == "existing",

@@ -4,7 +4,7 @@ fn said(name: &str, text: &str) -> String {
     match judge(name, text, false) {
         Verdict::Silence => String::new(),
         Verdict::Warning(found) => format!("warning: {found}"),
-        Verdict::Mistake(found) => format!("error: {found}"),
+        Verdict::ConfigError(found) => format!("error: {found}"),
     }
 }
 
@@ -45,9 +45,9 @@ fn links_to_services_are_no_mistake() {
 #[test]
 fn a_name_that_is_too_long_for_kubernetes_is_cut() {
     let name = format!("METASTORE_SERVICE_PORT_{}", "P".repeat(NAME_MAX));
-    let Verdict::Mistake(mistake) = judge(&name, "", false) else { panic!("{name}") };
-    assert_eq!(mistake.variable.chars().count(), NAME_MAX + 1);
-    assert!(mistake.variable.ends_with("P…") && mistake.remedy == "remove it");
+    let Verdict::ConfigError(error) = judge(&name, "", false) else { panic!("{name}") };
+    assert_eq!(error.variable.chars().count(), NAME_MAX + 1);
+    assert!(error.variable.ends_with("P…") && error.remedy == "remove it");
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn the_links_of_other_releases_are_not_looked_at() {
     let vars = others.into_iter().flat_map(links_of);
     let vars = vars.map(|(name, text)| (OsString::from(name), OsString::from(text)));
     let review = crate::config::review(vars, |_| unreachable!("no file is named"));
-    assert!(review.mistakes.is_empty() && review.warnings.is_empty(), "{review:?}");
+    assert!(review.errors.is_empty() && review.warnings.is_empty(), "{review:?}");
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn what_only_resembles_a_service_link_is_unknown() {
         ("METASTORE_PORT_2379", "1"),
         ("METASTORE_SERVICE", "1"),
     ] {
-        assert!(matches!(judge(name, text, false), Verdict::Mistake(_)), "{name}");
+        assert!(matches!(judge(name, text, false), Verdict::ConfigError(_)), "{name}");
     }
 }
 

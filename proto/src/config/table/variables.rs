@@ -4,7 +4,7 @@
 
 use serde::Deserialize;
 
-use crate::config::finding::{Finding, Mistake};
+use crate::config::finding::{ConfigError, Finding};
 use crate::config::shown::{shortened, without_users};
 use crate::config::value::parse::{Parsed, Refusal};
 use crate::config::value::{
@@ -83,11 +83,11 @@ impl Field {
     /// remaining variables are checked too.
     pub(crate) fn take<T>(
         &self,
-        mistakes: &mut Vec<Mistake>,
+        errors: &mut Vec<ConfigError>,
         parse: impl Fn(&str) -> Parsed<T>,
     ) -> T {
         parse(self.text()).unwrap_or_else(|refusal| {
-            mistakes.push(self.refused(refusal));
+            errors.push(self.refused(refusal));
             parse(self.variable.default).expect("the defaults of the table are valid (tested)")
         })
     }
@@ -95,16 +95,16 @@ impl Field {
     /// The value, or `None` where the text is empty or a mistake.
     pub(crate) fn take_optional<T>(
         &self,
-        mistakes: &mut Vec<Mistake>,
+        errors: &mut Vec<ConfigError>,
         parse: impl Fn(&str) -> Parsed<T>,
     ) -> Option<T> {
         if self.text().is_empty() {
             return None;
         }
-        parse(self.text()).map_err(|refusal| mistakes.push(self.refused(refusal))).ok()
+        parse(self.text()).map_err(|refusal| errors.push(self.refused(refusal))).ok()
     }
 
-    fn refused(&self, refusal: Refusal) -> Mistake {
+    fn refused(&self, refusal: Refusal) -> ConfigError {
         self.finding(refusal.reason, refusal.remedy)
     }
 

@@ -25,16 +25,16 @@ const ENDING: Duration = Duration::from_secs(5);
 
 /// With half of the volume free, and less than that in the store, core must take puts within the limit.
 const ROOMY_BYTES: u64 = VOLUME_MIB << 19;
-const ROOM_LIMIT: Duration = Duration::from_secs(30);
+const SPACE_LIMIT: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
-pub(crate) struct Judge {
+pub(crate) struct Checker {
     /// How often in a row core ended by itself.
     ends: usize,
     waits: Vec<Duration>,
 }
 
-impl Judge {
+impl Checker {
     /// Judges what the attacks of a round did. If core has ended, and may have, it serves again.
     pub(crate) async fn judge(&mut self, core: &mut Core, quiet: &mut Quiet) {
         quiet.assert_content();
@@ -67,7 +67,7 @@ impl Judge {
     /// Core takes puts where there is room, at the latest when an operator has cleared the alarm.
     pub(crate) async fn takes_puts(&self, core: &mut Core) {
         let client = core.client();
-        eventually("puts are taken with half of the volume free", ROOM_LIMIT, async || {
+        eventually("puts are taken with half of the volume free", SPACE_LIMIT, async || {
             // The next round judges a core that has ended.
             let is_done = core.process().has_ended().is_some()
                 || free_bytes(core.data()) < ROOMY_BYTES

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use metastore_tests::client::requests::{key, put};
-use metastore_tests::client::{Answer, Client, PATIENCE, numbered};
+use metastore_tests::client::{Answer, Client, TIMEOUT, numbered};
 use metastore_tests::eventually::pause;
 use metastore_tests::member::{Core, START_LIMIT};
 use parking_lot::Mutex;
@@ -170,7 +170,7 @@ impl QuietClient {
     async fn ask<T>(&self, call: impl Future<Output = Answer<T>>) -> Answer<T> {
         let life = || self.notes.life.load(Ordering::SeqCst);
         let (life_before, began) = (life(), Instant::now());
-        let answer = tokio::time::timeout(PATIENCE, call).await;
+        let answer = tokio::time::timeout(TIMEOUT, call).await;
         let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")));
         if life_before % 2 == 0 && life_before == life() {
             self.notes.waits.lock().push(began.elapsed());

@@ -11,7 +11,7 @@ use metastore_tests::member::{Core, Sidecar};
 use metastore_tests::seed::seeded;
 use metastore_tests::volume::Volume;
 
-use super::checker::{Judge, peak_mib};
+use super::checker::{Checker, peak_mib};
 use super::plan::{Attack, Round, VOLUME_MIB, plan};
 use super::quiet::Quiet;
 
@@ -32,7 +32,7 @@ async fn a_member_outlives_random_abuse() {
     let mut core = Core::launch_on(&volume.path().join("data"), &SETTINGS);
     core.ready().await;
     let _sidecar = Sidecar::start(&core, &SETTINGS).await;
-    let (mut judge, mut quiet) = (Judge::default(), Quiet::start(&core));
+    let (mut judge, mut quiet) = (Checker::default(), Quiet::start(&core));
     let (began, span) = (Instant::now(), span());
     for (number, round) in (1..).zip(plan).take_while(|_| began.elapsed() < span) {
         eprintln!("round {number}: {round:?}");

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until};
 /// Pieces that may be on their way in one direction of a connection. When there are more, the sender waits.
 const PIECES_MAX: usize = 4096;
 /// A member names its URL within the first bytes of a connection.
-const GREETING_BYTES: usize = 4096;
+const HANDSHAKE_BYTES: usize = 4096;
 
 /// The network of one member.
 #[derive(Debug, Clone, Copy)]
@@ -191,7 +191,7 @@ impl Connection {
 
     /// Learns from the first bytes which member calls.
     fn listen(&self, greeting: &mut Vec<u8>, piece: &[u8]) {
-        if self.caller.get().is_some() || greeting.len() > GREETING_BYTES {
+        if self.caller.get().is_some() || greeting.len() > HANDSHAKE_BYTES {
             return;
         }
         greeting.extend_from_slice(piece);

@@ -25,7 +25,7 @@ const BRIDGE: &str = "ms-first";
 /// First starts in the gate; `METASTORE_TESTS_ROUNDS` is another number.
 const TRIES: usize = 6;
 /// All members serve after this time, or a person must act.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn ip(words: &str) -> Result<(), String> {
     let done = Command::new("ip").args(words.split(' ')).output().map_err(|it| it.to_string())?;
@@ -107,24 +107,24 @@ async fn are_ready() -> bool {
 }
 
 /// Starts the members in any order and at any delay. Now and then one loses its directory meanwhile.
-async fn first_start(dice: &mut StdRng) {
+async fn first_start(rng: &mut StdRng) {
     let directory = TempDir::new().unwrap();
     let mut members: Vec<Option<Process>> = vec![None, None, None];
     let mut order = [0, 1, 2];
-    rand::seq::SliceRandom::shuffle(&mut order[..], dice);
+    rand::seq::SliceRandom::shuffle(&mut order[..], rng);
     // What the test is about: when the members start.
     for place in order {
-        sleep(Duration::from_millis(dice.random_range(0..600))).await;
+        sleep(Duration::from_millis(rng.random_range(0..600))).await;
         members[place] = Some(start(directory.path(), place));
     }
-    let is_wiped = dice.random_bool(0.5);
+    let is_wiped = rng.random_bool(0.5);
     if is_wiped {
-        sleep(Duration::from_millis(dice.random_range(0..800))).await;
+        sleep(Duration::from_millis(rng.random_range(0..800))).await;
         members[0].as_mut().unwrap().kill();
         std::fs::remove_dir_all(data(directory.path(), 0)).ok();
         members[0] = Some(start(directory.path(), 0));
     }
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     while !are_ready().await && Instant::now() < until {
         pause().await;
     }
@@ -154,9 +154,9 @@ async fn members_on_machines_of_their_own_are_one_cluster() {
         Err(why) if std::env::var_os("METASTORE_REQUIRE_ALL").is_some() => panic!("{why}"),
         Err(why) => return eprintln!("\n!!! SKIPPED: no network namespaces here: {why}\n"),
     };
-    let mut dice = seeded();
+    let mut rng = seeded();
     for number in 0..rounds(TRIES) {
-        first_start(&mut dice).await;
+        first_start(&mut rng).await;
         eprintln!("first start {number}: one cluster");
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use metastore_core::domain::Command;
 use metastore_core::raft::ProposalId;
-use metastore_core::replica::{Answer, Outcome, Reader};
+use metastore_core::replica::{Outcome, ProposalOutcome, Reader};
 use metastore_tests::client::response::Reply;
 
 use super::history::{Decided, History};
@@ -46,7 +46,7 @@ impl Answers {
 
     pub(crate) fn answered(
         &mut self,
-        answer: &Answer,
+        answer: &ProposalOutcome,
         history: &History,
         reader: &Reader,
     ) -> Verdict {

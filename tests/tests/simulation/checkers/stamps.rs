@@ -21,7 +21,7 @@ impl Stamps {
     /// A round of the member's loop begins.
     pub(crate) fn run(&mut self, member: &mut Member, now_ms: i64) {
         member.replica.set_now(now_ms);
-        self.newest = self.newest.max(member.board.steady_ms());
+        self.newest = self.newest.max(member.status.steady_ms());
     }
 
     pub(crate) fn newest(&self) -> i64 {

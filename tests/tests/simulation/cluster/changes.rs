@@ -5,7 +5,7 @@ use metastore_core::domain::Command;
 use metastore_core::domain::cluster::admission::{Admitted, Refusal, Request, Roster};
 use metastore_core::domain::cluster::membership::{MemberChange, Membership};
 use metastore_core::replica::write::proposer;
-use metastore_core::replica::{Answer, Input, Outcome, Proposer, Role};
+use metastore_core::replica::{Input, Outcome, ProposalOutcome, Proposer, Role};
 
 use super::world::Cluster;
 use crate::finding::{Verdict, require};
@@ -36,7 +36,7 @@ impl Cluster {
     pub(super) fn leader(&self) -> Option<usize> {
         self.nodes.iter().position(|node| {
             let member = node.member.as_ref();
-            member.is_some_and(|member| member.board.role() == Role::Leader)
+            member.is_some_and(|member| member.status.role() == Role::Leader)
         })
     }
 
@@ -61,7 +61,7 @@ impl Cluster {
     pub(super) fn roster(&self, place: usize) -> Option<Roster> {
         let node = &self.nodes[place];
         let member = node.member.as_ref().filter(|_| node.changing.is_empty())?;
-        member.board.roster(node.id, |id| self.reaches(place, id))
+        member.status.roster(node.id, |id| self.reaches(place, id))
     }
 
     /// One step of an operator, or the loss of a volume.
@@ -74,18 +74,18 @@ impl Cluster {
             }
             return Ok(());
         }
-        let chosen = self.dice.pick(&members).id;
+        let chosen = self.rng.pick(&members).id;
         let is_free = self.plan.operates();
-        match if self.plan.needs_old_lists() && !is_free { 1 } else { self.dice.below(3) } {
+        match if self.plan.needs_old_lists() && !is_free { 1 } else { self.rng.below(3) } {
             0 if is_free || members.len() > 3 => {
                 _ = self.ask_leader(leader, Request::Remove { id: chosen });
             }
             1 | 2 if is_free && members.len() < 3 => self.announce(leader, false),
             1 if members.len() < MEMBERS_MAX => {
-                let is_learner = !is_free || self.dice.percent(40);
+                let is_learner = !is_free || self.rng.percent(40);
                 self.announce(leader, is_learner);
             }
-            _ if is_free && self.dice.percent(30) => {
+            _ if is_free && self.rng.percent(30) => {
                 self.nodes[leader].give(Input::Transfer { to: chosen });
             }
             _ => self.lose_data(chosen)?,
@@ -95,7 +95,7 @@ impl Cluster {
 
     /// Adds a member at a new URL, where an empty directory waits.
     pub(super) fn announce(&mut self, leader: usize, is_learner: bool) {
-        let id = self.dice.roll() | 1 << 63;
+        let id = self.rng.roll() | 1 << 63;
         let url = format!("http://{id:x}");
         let request = Request::Add { id, peer_urls: vec![url.clone()], is_learner };
         if self.ask_leader(leader, request).is_some() {
@@ -132,7 +132,7 @@ impl Cluster {
     }
 
     /// The operator has an answer. A member that was removed is deleted at once, and the power may fail right then.
-    pub(super) fn change_answered(&mut self, place: usize, answer: &Answer) -> Verdict {
+    pub(super) fn change_answered(&mut self, place: usize, answer: &ProposalOutcome) -> Verdict {
         let Some(change) = self.nodes[place].changing.remove(&answer.counter) else {
             return Ok(());
         };
@@ -149,7 +149,7 @@ impl Cluster {
             self.nodes[removed].leave();
             self.deleted.push(id);
         }
-        if self.has_faults && self.dice.percent(25) {
+        if self.has_faults && self.rng.percent(25) {
             (0..self.nodes.len()).try_for_each(|place| self.crash(place))?;
         }
         Ok(())

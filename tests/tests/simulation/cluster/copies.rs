@@ -20,12 +20,12 @@ impl Cluster {
     /// Makes the copies, puts them back, and starts all members: a majority first.
     pub(crate) fn restore_old_copies(&mut self) -> Verdict {
         let count = self.nodes.len();
-        let first = self.dice.below(count);
+        let first = self.rng.below(count);
         let order: Vec<_> = (0..count).map(|step| (first + step) % count).collect();
         let mut copies = Vec::new();
         for place in &order {
             // Most often the members that start first have the oldest copies.
-            if copies.len() > count / 2 || self.dice.percent(30) {
+            if copies.len() > count / 2 || self.rng.percent(30) {
                 self.move_on()?;
             }
             copies.push(self.copy(*place)?);
@@ -43,11 +43,11 @@ impl Cluster {
 
     /// The cluster writes more, and maybe has another leader.
     fn move_on(&mut self) -> Verdict {
-        if let Some(leader) = self.leader().filter(|_| self.dice.percent(60)) {
+        if let Some(leader) = self.leader().filter(|_| self.rng.percent(60)) {
             let to = self.nodes[(leader + 1) % self.nodes.len()].id;
             self.nodes[leader].give(Input::Transfer { to });
         }
-        (0..self.dice.below(100)).try_for_each(|_| self.step())
+        (0..self.rng.below(100)).try_for_each(|_| self.step())
     }
 
     /// The durable part of the log, and all rows.
@@ -89,7 +89,8 @@ impl Cluster {
         let has_agreed = |cluster: &Self| {
             let mut members =
                 places.iter().filter_map(|place| cluster.nodes[*place].member.as_ref());
-            members.all(|it| it.board.leader() != 0 && it.replica.applied().term == it.board.term())
+            members
+                .all(|it| it.status.leader() != 0 && it.replica.applied().term == it.status.term())
         };
         for _ in 0..600 {
             self.elapse(TICK_MS / 2)?;
@@ -103,7 +104,7 @@ impl Cluster {
             }
         }
         require(has_agreed(self), || "the restored majority has no leader".to_owned())?;
-        for _ in 0..self.dice.below(6) {
+        for _ in 0..self.rng.below(6) {
             self.propose(places[0])?;
             self.elapse(TICK_MS)?;
         }
@@ -119,10 +120,10 @@ impl Cluster {
         let Some(member) = &mut node.member else { return Ok(()) };
         if is_different {
             self.changes.diverged += 1;
-            (node.has_diverged, node.lacks_rows) = (member.board.has_diverged(), true);
+            (node.has_diverged, node.lacks_rows) = (member.status.has_diverged(), true);
             return self.crash(place);
         }
-        if member.board.leader() != 0 {
+        if member.status.leader() != 0 {
             node.is_returning = false;
             node.compared = node.machine.log.load().map_err(unexpected)?.terms.base().index;
             node.watching.resume(member);

@@ -9,23 +9,23 @@ impl Cluster {
     pub(super) fn step_of_plan(&mut self, place: usize) -> Option<Verdict> {
         match self.plan {
             // The bug shows in a read of a leader that was cut off a moment ago.
-            Plan::AnswerWithoutQuorum if self.dice.percent(20) => Some(self.ask_linear_read(place)),
+            Plan::AnswerWithoutQuorum if self.rng.percent(20) => Some(self.ask_linear_read(place)),
             // Members restart with a list that is two changes old.
-            Plan::ForgetCommits if self.dice.percent(10) => Some(self.change_members()),
-            Plan::ForgetCommits if self.has_grown() && self.dice.percent(5) => {
+            Plan::ForgetCommits if self.rng.percent(10) => Some(self.change_members()),
+            Plan::ForgetCommits if self.has_grown() && self.rng.percent(5) => {
                 Some(self.lose_room())
             }
-            plan if plan.operates() => self.dice.percent(8).then(|| self.change_members()),
-            Plan::SkipVerification if self.dice.percent(5) => Some(self.change_members()),
-            plan if plan.begins_alone() && self.dice.percent(10) => self.grow(),
+            plan if plan.operates() => self.rng.percent(8).then(|| self.change_members()),
+            Plan::SkipVerification if self.rng.percent(5) => Some(self.change_members()),
+            plan if plan.begins_alone() && self.rng.percent(10) => self.grow(),
             Plan::ForgetVoteWithFiles
-                if self.nodes[place].member.is_some() && self.dice.percent(20) =>
+                if self.nodes[place].member.is_some() && self.rng.percent(20) =>
             {
                 Some(self.replace_rows(place))
             }
             // A member has not heard of the leader that others have elected.
             Plan::ForgetVotes | Plan::ForgetVoteWithFiles | Plan::AnnounceTermsEarly
-                if self.is_new_leader() && self.dice.percent(40) =>
+                if self.is_new_leader() && self.rng.percent(40) =>
             {
                 Some(self.cut_off_leader())
             }
@@ -34,17 +34,17 @@ impl Cluster {
     }
 
     pub(super) fn fault(&mut self, place: usize) -> Verdict {
-        let other = self.dice.below(self.nodes.len());
-        match self.dice.below(15) {
+        let other = self.rng.below(self.nodes.len());
+        match self.rng.below(15) {
             0 => self.crash(place)?,
-            1 => self.nodes[place].machine.power.fail_in(self.dice.below(30)),
-            2 => self.nodes[place].paused_until = self.now_ms + self.dice.between(100, 4000),
+            1 => self.nodes[place].machine.power.fail_in(self.rng.below(30)),
+            2 => self.nodes[place].paused_until = self.now_ms + self.rng.between(100, 4000),
             3 => self.nodes[place].machine.log.hold_syncs(true),
             4..7 => self.nodes[place].machine.log.hold_syncs(false),
             7 => self.network.cut((place, other)),
             8 => {
                 // Half of the time from one other member, else from all.
-                let is_alone = self.dice.percent(50);
+                let is_alone = self.rng.percent(50);
                 for other in (0..self.nodes.len()).filter(|it| is_alone || *it == other) {
                     self.network.cut((place, other));
                     self.network.cut((other, place));
@@ -54,9 +54,9 @@ impl Cluster {
             10 => self.lose_room()?,
             11 => self.cut_off_leader()?,
             12 => (0..self.nodes.len()).for_each(|to| self.network.swallow((place, to))),
-            13 => self.nodes[place].is_full = !self.nodes[place].is_full && self.dice.percent(50),
+            13 => self.nodes[place].is_full = !self.nodes[place].is_full && self.rng.percent(50),
             _ if place != other => {
-                let lost = self.dice.below(20);
+                let lost = self.rng.below(20);
                 self.network.break_off((place, other), lost);
                 self.connect(place, other);
             }
@@ -68,7 +68,7 @@ impl Cluster {
     /// Some members lose their power at the same time. The others do not hear from them after that.
     fn lose_room(&mut self) -> Verdict {
         let all = 0..self.nodes.len();
-        let lost: Vec<_> = all.filter(|_| self.dice.percent(40)).collect();
+        let lost: Vec<_> = all.filter(|_| self.rng.percent(40)).collect();
         self.lose(&lost)
     }
 
@@ -105,7 +105,7 @@ impl Cluster {
     /// A member that runs has not heard of the leader's term.
     fn is_new_leader(&self) -> bool {
         let term =
-            |place: usize| self.nodes[place].member.as_ref().map(|member| member.board.term());
+            |place: usize| self.nodes[place].member.as_ref().map(|member| member.status.term());
         let Some(newest) = self.leader().and_then(term) else { return false };
         (0..self.nodes.len()).filter_map(term).any(|term| term < newest)
     }
@@ -116,7 +116,7 @@ impl Cluster {
         for other in (0..self.nodes.len()).filter(|other| *other != leader) {
             self.network.cut((leader, other));
             self.network.cut((other, leader));
-            if self.dice.percent(50) {
+            if self.rng.percent(50) {
                 self.crash(other)?;
             }
         }

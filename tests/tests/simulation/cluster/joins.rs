@@ -20,8 +20,8 @@ use crate::run::Plan;
 
 impl Cluster {
     pub(super) fn add_empty_directory(&mut self, url: String) {
-        let (id, volume) = (self.dice.roll() | 1 << 63, self.dice.roll() | 1);
-        self.applicants.push(Applicant { id, peer_urls: vec![url], volume });
+        let (id, volume) = (self.rng.roll() | 1 << 63, self.rng.roll() | 1);
+        self.applicants.push(Applicant { id, peer_urls: vec![url], incarnation: volume });
     }
 
     /// Each empty directory asks some member, and each member that is not known to have started says so.
@@ -29,7 +29,7 @@ impl Cluster {
         for place in 0..self.nodes.len() {
             let (id, name) = (self.nodes[place].id, format!("m{place}"));
             let own = self.membership(place).and_then(|known| known.members.get(&id));
-            if own.is_some_and(|own| !own.has_started()) && self.dice.percent(20) {
+            if own.is_some_and(|own| !own.has_started()) && self.rng.percent(20) {
                 self.ask_operator(
                     place,
                     Command::PublishMember { id, name, client_urls: Vec::new() },
@@ -40,11 +40,11 @@ impl Cluster {
             return Ok(());
         }
         // A new voter is often started when the cluster has lost its leader for lack of it.
-        let is_late = self.has_faults && self.plan.operates() && self.dice.percent(70);
+        let is_late = self.has_faults && self.plan.operates() && self.rng.percent(70);
         let place = match self.leader() {
             _ if is_late => return Ok(()),
-            Some(leader) if self.dice.percent(80) => leader,
-            _ => self.dice.below(self.nodes.len()),
+            Some(leader) if self.rng.percent(80) => leader,
+            _ => self.rng.below(self.nodes.len()),
         };
         self.ask_to_join(place)
     }
@@ -67,7 +67,7 @@ impl Cluster {
             let log = MemoryLog::starting_at(position.index, position.term);
             let plan = if self.plan.operates() { self.plan } else { Plan::Honest };
             let machine = Machine { log, engine: Arc::new(engine), plan, ..Machine::default() };
-            let percent = self.dice.between(self.speeds.0, self.speeds.1);
+            let percent = self.rng.between(self.speeds.0, self.speeds.1);
             let mut node = Node::new(id, applicant.peer_urls.join(","), machine, percent);
             node.compared = position.index;
             self.nodes.push(node);
@@ -79,17 +79,17 @@ impl Cluster {
     }
 
     fn fill_vacancy(&self, place: usize, applicant: &Applicant) -> Option<u64> {
-        let board = &self.nodes[place].member.as_ref()?.board;
-        let members = board.members();
+        let status = &self.nodes[place].member.as_ref()?.status;
+        let members = status.members();
         let vacancy = match self.plan {
-            Plan::TrustOldLists => Vacancy::of(members.iter(), board.log_end()),
-            _ => board.vacancy(),
+            Plan::TrustOldLists => Vacancy::of(members.iter(), status.log_end()),
+            _ => status.vacancy(),
         };
         let vacancy = vacancy.filter(|it| it.is_for(applicant, &members))?;
         let log_end = |id: &u64| {
             let voter =
                 self.place_of(*id).filter(|voter| *voter == place || self.reaches(place, *id))?;
-            Some((*id, self.nodes[voter].member.as_ref()?.board.log_end()))
+            Some((*id, self.nodes[voter].member.as_ref()?.status.log_end()))
         };
         let log_ends: BTreeMap<_, _> = vacancy.voters.iter().filter_map(log_end).collect();
         vacancy.is_confirmed(&log_ends).then_some(vacancy.id)
@@ -131,7 +131,7 @@ impl Cluster {
         match terms.behind(position, node.has_diverged) {
             Continuation::TooOld if node.lacks_rows => return Ok(()),
             Continuation::TooOld => return self.start(place),
-            Continuation::Reset => node.machine.log.begin_anew(position),
+            Continuation::Reset => node.machine.log.reset(position),
             Continuation::Keep => {}
         }
         if self.plan == Plan::ForgetVoteWithFiles {

@@ -29,11 +29,11 @@ impl Network {
     pub(crate) fn send(&mut self, direction: Direction, packet: Packet, arrives_at: i64) -> bool {
         let link = self.links.entry(direction).or_default();
         let before = link.packets.back().map_or(0, |(at, _)| *at);
-        let has_room = link.packets.len() < PACKETS_MAX;
-        if has_room {
+        let has_space = link.packets.len() < PACKETS_MAX;
+        if has_space {
             link.packets.push_back((arrives_at.max(before), packet));
         }
-        has_room
+        has_space
     }
 
     /// Sends a packet that may overtake others.

@@ -247,7 +247,7 @@ fn a_member_gets_new_rows_once_for_each_time_that_its_rows_are_wrong() {
         cluster.expect_difference(altered);
         // As `core/src/server/cluster/resync.rs` does it.
         cluster.replace_rows(altered).unwrap();
-        cluster.nodes[altered].member.as_ref().unwrap().board.show_was_different();
+        cluster.nodes[altered].member.as_ref().unwrap().status.set_was_different();
         cluster.elapse_ticks(30).unwrap();
         cluster.write_wrong_row(leader, altered, section);
     }

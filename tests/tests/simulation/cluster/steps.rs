@@ -22,15 +22,15 @@ const PASSES_MAX: usize = 200;
 
 impl Cluster {
     pub(crate) fn step(&mut self) -> Verdict {
-        let place = self.dice.below(self.nodes.len());
+        let place = self.rng.below(self.nodes.len());
         let node = &self.nodes[place];
         if node.is_gone {
             return Ok(());
         }
-        if node.member.is_none() && self.dice.percent(20) {
+        if node.member.is_none() && self.rng.percent(20) {
             return self.start(place);
         }
-        if node.is_behind() && self.dice.percent(30) {
+        if node.is_behind() && self.rng.percent(30) {
             return self.replace_rows(place);
         }
         if node.is_returning {
@@ -39,11 +39,11 @@ impl Cluster {
         if let Some(done) = self.step_of_plan(place) {
             return done;
         }
-        match self.dice.below(100) {
+        match self.rng.below(100) {
             0..20 => self.propose(place),
             20..22 => self.renew_lease(place),
             22..67 => {
-                let by_ms = self.dice.between(1, TICK_MS);
+                let by_ms = self.rng.between(1, TICK_MS);
                 self.elapse(by_ms)
             }
             67..69 if self.plan.restores_copies() => Ok(()),
@@ -52,7 +52,7 @@ impl Cluster {
             71..78 => self.ask_linear_read(place),
             78..82 => self.read(place),
             82..87 => self.settle(place),
-            _ if self.dice.below(13) < self.harshness => self.fault(place),
+            _ if self.rng.below(13) < self.harshness => self.fault(place),
             _ => self.elapse(1),
         }
     }
@@ -60,7 +60,7 @@ impl Cluster {
     /// A client of this member sends a request.
     pub(super) fn propose(&mut self, place: usize) -> Verdict {
         let known = self.known();
-        let command = workload::command(&mut self.dice, &known);
+        let command = workload::command(&mut self.rng, &known);
         self.proposals += 1;
         let counter = proposer::counter(0, self.proposals);
         let node = &mut self.nodes[place];
@@ -78,7 +78,7 @@ impl Cluster {
 
     /// A client renews a lease at the leader, or at a member that thinks it leads.
     fn renew_lease(&mut self, place: usize) -> Verdict {
-        let id = self.dice.between(1, 5);
+        let id = self.rng.between(1, 5);
         let node = &self.nodes[place];
         let Some(member) = node.member.as_ref().filter(|_| node.runs_at(self.now_ms)) else {
             return Ok(());
@@ -121,15 +121,15 @@ impl Cluster {
     /// Where reads may be answered at once, they show everything that was acknowledged.
     fn read(&mut self, place: usize) -> Verdict {
         let Some(member) = &self.nodes[place].member else { return Ok(()) };
-        if member.board.reads_are_linear() {
-            reads::check_fresh(member.board.visible_revision(), self.newest)?;
+        if member.status.reads_are_linear() {
+            reads::check_fresh(member.status.visible_revision(), self.newest)?;
         }
         Ok(())
     }
 
     /// Flushes what is applied, and tells the log.
     fn settle(&mut self, place: usize) -> Verdict {
-        let flushes = !self.plan.needs_old_lists() && self.dice.percent(70);
+        let flushes = !self.plan.needs_old_lists() && self.rng.percent(70);
         let node = &self.nodes[place];
         let Some(member) = node.member.as_ref().filter(|_| !node.machine.power.has_failed()) else {
             return Ok(());
@@ -161,7 +161,7 @@ impl Cluster {
         self.come_to_rest()?;
         self.check_blocks()?;
         self.come_to_rest()?;
-        if self.dice.percent(20) {
+        if self.rng.percent(20) {
             self.outlive_a_full_disk(&self.members())?;
             self.come_to_rest()?;
         }
@@ -222,7 +222,7 @@ impl Cluster {
     fn is_quiet(&self) -> bool {
         let places = self.members();
         let members = || places.iter().filter_map(|place| self.nodes[*place].member.as_ref());
-        let leaders = members().filter(|member| member.board.role() == Role::Leader).count();
+        let leaders = members().filter(|member| member.status.role() == Role::Leader).count();
         let has_all = |index| members().all(|member| member.replica.applied().index == index);
         let is_answered = places.iter().all(|place| {
             let node = &self.nodes[*place];
@@ -240,7 +240,7 @@ impl Cluster {
         let members = self.members();
         let states = self.nodes.iter().enumerate().filter_map(|(place, node)| {
             let member = node.member.as_ref()?;
-            let (role, term) = (member.board.role(), member.board.term());
+            let (role, term) = (member.status.role(), member.status.term());
             let applied = member.replica.applied().index;
             let (writes, reads) = (node.answers.waiting(), node.linear.waiting());
             let known = member.replica.machine().membership.members.values();

@@ -23,7 +23,7 @@ impl Cluster {
     fn calm_leader(&self) -> Option<usize> {
         let leader = self.leader()?;
         let Roster { members, commit, .. } = self.roster(leader)?;
-        let term = |node: &Node| node.member.as_ref().map_or(0, |member| member.board.term());
+        let term = |node: &Node| node.member.as_ref().map_or(0, |member| member.status.term());
         let is_newest = self.nodes.iter().all(|node| term(node) <= term(&self.nodes[leader]));
         let is_idle = self
             .nodes
@@ -43,7 +43,7 @@ impl Cluster {
         let (Some(leader), Some(place)) = (self.calm_leader(), self.place_of(id)) else {
             return Ok(());
         };
-        match self.dice.below(8) {
+        match self.rng.below(8) {
             _ if self.plan == Plan::KeepWipedIds => self.wipe(place),
             0..4 if self.plan.operates() => self.lose_volume_beside_a_replay(place, leader),
             4 => self.lose_log(place),
@@ -120,7 +120,7 @@ impl Cluster {
 
     /// A member without usable rows asks any other one for a snapshot.
     pub(super) fn repair(&mut self, place: usize) -> Verdict {
-        let sender = self.dice.below(self.nodes.len());
+        let sender = self.rng.below(self.nodes.len());
         self.install_snapshot(place, sender)
     }
 
@@ -141,10 +141,10 @@ impl Cluster {
     pub(super) fn measure_space(&self, place: usize) {
         let node = &self.nodes[place];
         let Some(member) = &node.member else { return };
-        let (level, bytes) = if node.is_full { (Level::Low, 0) } else { (Level::Roomy, u64::MAX) };
+        let (level, bytes) = if node.is_full { (Level::Low, 0) } else { (Level::Ample, u64::MAX) };
         // Deletes have space, so that leases end.
         let (for_growth, for_following, for_deletes) = (bytes, bytes, u64::MAX);
-        member.board.room.measure(|| Measured {
+        member.status.space.measure(|| Measured {
             level,
             for_growth,
             for_following,
@@ -165,13 +165,13 @@ impl Cluster {
     /// In a cluster at rest, the disk of one member fills. It steps aside, and the others go on without an alarm.
     pub(super) fn outlive_a_full_disk(&mut self, members: &[usize]) -> Verdict {
         let Some(_) = self.calm_leader() else { return Ok(()) };
-        let full = *self.dice.pick(members);
+        let full = *self.rng.pick(members);
         self.changes.full_disks += 1;
         self.nodes[full].is_full = true;
         let id = self.nodes[full].id;
         let is_aside = |cluster: &Self| {
-            let board = &cluster.nodes[full].member.as_ref().unwrap().board;
-            board.unfit() == Some(Unfit::DiskFull) && board.role() != Role::Leader
+            let status = &cluster.nodes[full].member.as_ref().unwrap().status;
+            status.unfit() == Some(Unfit::DiskFull) && status.role() != Role::Leader
         };
         require(self.elapse_until(is_aside)?, || format!("{full} does not step aside"))?;
         let before = self.history.applied;

@@ -22,7 +22,7 @@ use crate::checkers::stamps::Stamps;
 use crate::disk::Ledger;
 use crate::finding::{Finding, Verdict, require, same};
 use crate::member::{Machine, Member};
-use crate::rng::Dice;
+use crate::rng::Rng;
 use crate::run::Plan;
 use crate::trace::Trace;
 use crate::workload::Known;
@@ -35,7 +35,7 @@ const RIGHT: (i64, i64) = (100, 100);
 const TURNS_MAX: usize = 200;
 
 pub(crate) struct Cluster {
-    pub(crate) dice: Dice,
+    pub(crate) rng: Rng,
     pub(crate) trace: Trace,
     pub(crate) now_ms: i64,
     /// Those that are gone stay here, so that a place names one volume.
@@ -75,8 +75,8 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn new(seed: u64, plan: Plan) -> Self {
-        let mut dice = Dice::new(seed);
-        let count = match dice.percent(25) {
+        let mut rng = Rng::new(seed);
+        let count = match rng.percent(25) {
             _ if plan.begins_alone() => 1,
             true => 5,
             false => 3,
@@ -89,20 +89,20 @@ impl Cluster {
             ..ClusterMember::default()
         };
         let first: Vec<_> = (1..=count).map(member).collect();
-        let speeds = if dice.percent(30) { (50, 200) } else { RIGHT };
+        let speeds = if rng.percent(30) { (50, 200) } else { RIGHT };
         let node = |member: &ClusterMember| {
             // One wrong disk is no majority.
             let plan = if plan == Plan::LoseRows && member.id > 1 { Plan::Honest } else { plan };
-            let percent = dice.between(speeds.0, speeds.1);
+            let percent = rng.between(speeds.0, speeds.1);
             Node::new(member.id, url(member.id), Machine::new(&first, plan), percent)
         };
         let nodes = first.iter().map(node).collect();
-        let harshness = *dice.pick(if plan.operates() { &[0, 1, 1, 2] } else { &[1, 2, 4, 13] });
-        let slow_percent = *dice.pick(&[2, 8, 30]);
-        let log_bytes_max = if dice.percent(30) { 2000 } else { u64::MAX };
+        let harshness = *rng.pick(if plan.operates() { &[0, 1, 1, 2] } else { &[1, 2, 4, 13] });
+        let slow_percent = *rng.pick(&[2, 8, 30]);
+        let log_bytes_max = if rng.percent(30) { 2000 } else { u64::MAX };
         let applied = Ledger::default();
         Self {
-            dice,
+            rng,
             trace: Trace::new(),
             now_ms: 1000,
             nodes,
@@ -145,14 +145,11 @@ impl Cluster {
         if self.nodes[place].lacks_rows {
             return self.repair(place);
         }
-        let boot = self.dice.roll();
+        let boot = self.rng.roll();
         let most = if self.log_bytes_max == u64::MAX { 2000 } else { 5 };
-        let snapshot_catchup_entries = self.dice.roll() % most;
-        let sizes = PartSizes {
-            keys: 1 + self.dice.below(4),
-            bytes: self.dice.below(100),
-            apart_bytes: 10,
-        };
+        let snapshot_catchup_entries = self.rng.roll() % most;
+        let sizes =
+            PartSizes { keys: 1 + self.rng.below(4), bytes: self.rng.below(100), apart_bytes: 10 };
         let node = &mut self.nodes[place];
         let id = node.id;
         let config = Member::config(id, boot, snapshot_catchup_entries, sizes, 1_700_000_000_000);
@@ -192,17 +189,17 @@ impl Cluster {
         }
         node.machine.power.restore();
         node.changing.clear();
-        let kept_log = self.dice.below(node.machine.log.unsynced() + 1);
+        let kept_log = self.rng.below(node.machine.log.unsynced() + 1);
         let kept_rows = match self.plan.needs_old_lists() {
             true => 0,
-            false => self.dice.below(node.machine.engine.unflushed() + 1),
+            false => self.rng.below(node.machine.engine.unflushed() + 1),
         };
         node.machine.log.crash(kept_log);
         node.machine.engine.crash(kept_rows);
         node.paused_until = 0;
         self.trace.line(format!("{place} crashes, kept {kept_log} {kept_rows}"));
         for other in 0..self.nodes.len() {
-            let lost = self.dice.below(5);
+            let lost = self.rng.below(5);
             self.network.break_off((place, other), lost);
             self.network.break_off((other, place), usize::MAX);
         }
@@ -304,20 +301,20 @@ impl Cluster {
             require(!outputs.is_different, || format!("{place} has other rows"))?;
         }
         self.compare_applied(place)?;
-        self.check_standing(place)?;
+        self.check_raft_status(place)?;
         let now_ms = self.now_ms;
         for (peer, mut packet) in outputs.packets {
-            let is_slow = self.has_faults && self.dice.percent(self.slow_percent);
+            let is_slow = self.has_faults && self.rng.percent(self.slow_percent);
             let slowest = if is_slow { 800 } else { 20 };
-            let arrives_at = now_ms + self.dice.between(0, slowest);
+            let arrives_at = now_ms + self.rng.between(0, slowest);
             let Some(to) = self.place_of(peer) else {
                 self.nodes[place].give(Input::Unreachable { peer });
                 continue;
             };
             self.lie(place, to, &mut packet);
-            if self.has_strays && self.has_faults && self.dice.percent(10) {
+            if self.has_strays && self.has_faults && self.rng.percent(10) {
                 let again = Packet { messages: packet.messages.clone(), ..Packet::default() };
-                let late = now_ms + self.dice.between(0, 500);
+                let late = now_ms + self.rng.between(0, 500);
                 self.network.send_apart((place, to), again, late);
             }
             if !self.network.send((place, to), packet, arrives_at) {
@@ -329,7 +326,7 @@ impl Cluster {
             return Ok(());
         };
         for batch in &outputs.events {
-            let is_lost = self.plan == Plan::LoseEvents && self.dice.percent(5);
+            let is_lost = self.plan == Plan::LoseEvents && self.rng.percent(5);
             if !is_lost {
                 watching.publish(member, batch, &self.history.model)?;
             }
@@ -340,7 +337,7 @@ impl Cluster {
         }
         self.newest = self.newest.max(answers.newest());
         for context in outputs.reads {
-            let revision = member.board.visible_revision();
+            let revision = member.status.visible_revision();
             linear.released(context, revision)?;
             self.newest = self.newest.max(revision);
             self.trace.line(format!("{place} read {context}"));
@@ -379,7 +376,7 @@ impl Cluster {
         }
         let machine = member.replica.machine();
         if self.speeds == RIGHT {
-            let steady_ms = member.board.steady_ms();
+            let steady_ms = member.status.steady_ms();
             self.stamps.check_ages(machine.marks.points(), steady_ms, self.now_ms)?;
         }
         same(
@@ -392,15 +389,15 @@ impl Cluster {
     /// The steady time of the leader.
     fn steady_ms(&self) -> i64 {
         let leader = self.leader().and_then(|place| self.nodes[place].member.as_ref());
-        leader.map_or(0, |leader| leader.board.steady_ms())
+        leader.map_or(0, |leader| leader.status.steady_ms())
     }
 
     /// One leader in each term.
-    fn check_standing(&mut self, place: usize) -> Verdict {
+    fn check_raft_status(&mut self, place: usize) -> Verdict {
         let node = &self.nodes[place];
         let Some(member) = &node.member else { return Ok(()) };
-        if member.board.role() == Role::Leader {
-            let (term, id) = (member.board.term(), node.id);
+        if member.status.role() == Role::Leader {
+            let (term, id) = (member.status.term(), node.id);
             let leader = *self.leaders.entry(term).or_insert(id);
             require(leader == id, || format!("term {term} has the leaders {leader:x} and {id:x}"))?;
         }

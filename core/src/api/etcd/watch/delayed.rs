@@ -22,7 +22,7 @@ impl DelayedCreates {
         self.creates.is_empty()
     }
 
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_space(&self) -> bool {
         self.bytes < BYTES_MAX
     }
 
@@ -69,7 +69,7 @@ mod tests {
     fn many_usual_watchers_find_room_and_few_large_ones() {
         for (len, expected) in [(100, 50_000..100_000), (1 << 20, 10..20)] {
             let (mut later, mut count) = (DelayedCreates::default(), 0);
-            while later.has_room() {
+            while later.has_space() {
                 later.push(create(0, len));
                 count += 1;
             }

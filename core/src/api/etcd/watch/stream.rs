@@ -20,11 +20,11 @@ use crate::api::grpc::request_body::Messages;
 use crate::api::limits::Reservation;
 use crate::api::status;
 use crate::api::telemetry::record::CallRecord;
-use crate::api::wire::response::Reply;
-use crate::api::wire::response_body::Replies;
+use crate::api::wire::response::EncodedResponse;
+use crate::api::wire::response_body::ResponseStream;
 use crate::api::worker::call::Call;
 use crate::api::worker::header;
-use crate::api::worker::state::Edge;
+use crate::api::worker::state::Worker;
 use crate::api::worker::watchers::outbox::{Drain, Outbox};
 use crate::api::worker::watchers::watching::Request;
 use crate::domain::watch::{Spec, WatcherId};
@@ -34,15 +34,18 @@ const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream
 
 /// Serves a stream until the client cancels it. The watchers stay when the client has closed its half of
 /// the stream.
-pub async fn watch(call: Call, requests: Messages<pb::WatchRequest>) -> Result<Replies, Status> {
+pub async fn watch(
+    call: Call,
+    requests: Messages<pb::WatchRequest>,
+) -> Result<ResponseStream, Status> {
     let needs_leader = call.needs_leader();
-    let edge = call.edge;
+    let worker = call.worker;
     let outbox = Arc::new(Outbox::default());
-    edge.context.board.watch_streams.fetch_add(1, Ordering::Relaxed);
-    edge.watching.opened(&outbox);
+    worker.context.replica.status.watch_streams.fetch_add(1, Ordering::Relaxed);
+    worker.watching.opened(&outbox);
     let ids = Arc::new(Mutex::new(Ids::default()));
     let reading = Reading {
-        edge: Arc::clone(&edge),
+        worker: Arc::clone(&worker),
         record: call.record,
         outbox: Arc::clone(&outbox),
         ids: Arc::clone(&ids),
@@ -53,14 +56,14 @@ pub async fn watch(call: Call, requests: Messages<pb::WatchRequest>) -> Result<R
         asks_again: false,
     };
     let reader = tokio::spawn(reading.run(requests)).abort_handle();
-    let lagging = Arc::clone(&edge);
-    let roomy = move || lagging.watching.lagging.notify_one();
+    let lagging = Arc::clone(&worker);
+    let ample = move || lagging.watching.lagging.notify_one();
     let gone = move || {
         reader.abort();
-        edge.context.board.watch_streams.fetch_sub(1, Ordering::Relaxed);
-        edge.watching.cancel(ids.lock().known.drain().map(|(_, watcher)| watcher));
+        worker.context.replica.status.watch_streams.fetch_sub(1, Ordering::Relaxed);
+        worker.watching.cancel(ids.lock().known.drain().map(|(_, watcher)| watcher));
     };
-    Ok(Box::pin(Drain::new(outbox, Box::new(roomy), Box::new(gone))))
+    Ok(Box::pin(Drain::new(outbox, Box::new(ample), Box::new(gone))))
 }
 
 /// The watchers of a stream, by the client's ids.
@@ -73,7 +76,7 @@ struct Ids {
 }
 
 struct Reading {
-    edge: Arc<Edge>,
+    worker: Arc<Worker>,
     record: Arc<CallRecord>,
     outbox: Arc<Outbox>,
     ids: Arc<Mutex<Ids>>,
@@ -103,7 +106,7 @@ async fn until(time: Option<Instant>) {
 impl Reading {
     async fn run(mut self, mut requests: Messages<pb::WatchRequest>) {
         let mut is_open = true;
-        let context = Arc::clone(&self.edge.context);
+        let context = Arc::clone(&self.worker.context);
         let dismissal = context.dismissal(self.needs_leader);
         tokio::pin!(dismissal);
         loop {
@@ -119,13 +122,13 @@ impl Reading {
                 is_linear = async { self.asking.as_mut()?.await.ok() }, if self.asking.is_some() => {
                     self.asking = None;
                     if is_linear == Some(true) {
-                        self.edge.watching.ask_progress(&self.outbox);
+                        self.worker.watching.ask_progress(&self.outbox);
                     }
                     if std::mem::take(&mut self.asks_again) {
                         self.ask_progress();
                     }
                 }
-                request = requests.next(), if is_open && self.later.has_room() => {
+                request = requests.next(), if is_open && self.later.has_space() => {
                     match request {
                         Some(Ok(request)) => self.take(request),
                         None => is_open = false,
@@ -151,13 +154,13 @@ impl Reading {
     /// Answers a progress request after a read index: the client may have read a newer revision at
     /// another member. Requests that arrive during the wait share the next read index.
     fn ask_progress(&mut self) {
-        if self.edge.context.board.reads_are_linear() {
-            self.edge.watching.ask_progress(&self.outbox);
+        if self.worker.context.replica.status.reads_are_linear() {
+            self.worker.watching.ask_progress(&self.outbox);
         } else if self.asking.is_some() {
             self.asks_again = true;
         } else {
-            let edge = Arc::clone(&self.edge);
-            self.asking = Some(tokio::spawn(async move { edge.linearize().await.is_ok() }));
+            let worker = Arc::clone(&self.worker);
+            self.asking = Some(tokio::spawn(async move { worker.linearize().await.is_ok() }));
         }
     }
 
@@ -174,7 +177,7 @@ impl Reading {
     /// Creates the first watcher in line if its turn has come.
     fn create_first(&mut self) {
         let CallRecord { connection, rpc, .. } = &*self.record;
-        let rates = &self.edge.context.rates;
+        let rates = &self.worker.context.admission.rates;
         if let Some(turn) = self.turn.as_ref().filter(|turn| turn.at > Instant::now()) {
             if !rates.still_hold(&connection.client, rpc.row, turn) {
                 self.turn = None;
@@ -192,13 +195,13 @@ impl Reading {
 
     fn next_turn(&self) -> Option<Reservation> {
         let CallRecord { connection, rpc, .. } = &*self.record;
-        self.edge.context.rates.watcher(&connection.client, rpc.row)
+        self.worker.context.admission.rates.watcher(&connection.client, rpc.row)
     }
 
     fn create(&self, request: pb::WatchCreateRequest) {
-        let context = &self.edge.context;
+        let context = &self.worker.context;
         // The newest visible revision. A watcher without a start revision begins after it.
-        let revision = context.board.visible_revision();
+        let revision = context.replica.status.visible_revision();
         if request.start_revision < 0 {
             return self.refuse(revision, status::COMPACTED.text);
         }
@@ -207,11 +210,11 @@ impl Reading {
             return self.refuse(revision, EMPTY_RANGE);
         }
         let mut ids = self.ids.lock();
-        let Some(watch_id) = ids.assign(request.watch_id, &self.edge) else {
+        let Some(watch_id) = ids.assign(request.watch_id, &self.worker) else {
             drop(ids);
             return self.refuse(revision, DUPLICATE_ID);
         };
-        self.outbox.push(Reply::of(&pb::WatchResponse {
+        self.outbox.push(EncodedResponse::of(&pb::WatchResponse {
             header: Some(header::at(context, revision)),
             watch_id,
             created: true,
@@ -219,7 +222,7 @@ impl Reading {
         }));
         let filters = |kind: FilterType| request.filters.contains(&(kind as i32));
         let start = if request.start_revision == 0 { revision + 1 } else { request.start_revision };
-        let started = self.edge.watching.start(
+        let started = self.worker.watching.start(
             &self.outbox,
             Request {
                 spec: Spec {
@@ -235,12 +238,12 @@ impl Reading {
             },
         );
         ids.known.insert(watch_id, started);
-        ids.tidy(&self.edge);
+        ids.tidy(&self.worker);
     }
 
     fn refuse(&self, revision: i64, reason: &str) {
-        self.outbox.push(Reply::of(&pb::WatchResponse {
-            header: Some(header::at(&self.edge.context, revision)),
+        self.outbox.push(EncodedResponse::of(&pb::WatchResponse {
+            header: Some(header::at(&self.worker.context, revision)),
             watch_id: -1,
             created: true,
             canceled: true,
@@ -257,12 +260,12 @@ impl Reading {
             self.turn = self.turn.take().filter(|_| !self.later.is_empty());
         }
         let watcher = self.ids.lock().known.remove(&watch_id);
-        let Some(watcher) = watcher.filter(|it| !self.edge.watching.is_gone(*it)) else {
+        let Some(watcher) = watcher.filter(|it| !self.worker.watching.is_gone(*it)) else {
             return;
         };
-        self.edge.watching.cancel([watcher]);
-        self.outbox.push(Reply::of(&pb::WatchResponse {
-            header: Some(header::now(&self.edge.context)),
+        self.worker.watching.cancel([watcher]);
+        self.outbox.push(EncodedResponse::of(&pb::WatchResponse {
+            header: Some(header::now(&self.worker.context)),
             watch_id,
             canceled: true,
             ..pb::WatchResponse::default()
@@ -276,17 +279,17 @@ const TIDY_MIN: usize = 256;
 impl Ids {
     /// Removes the ids of watchers that the server has ended, each time that the number of all ids
     /// has doubled.
-    fn tidy(&mut self, edge: &Edge) {
+    fn tidy(&mut self, worker: &Worker) {
         if self.known.len() > self.tidy_at.max(TIDY_MIN) {
-            self.known.retain(|_, watcher| !edge.watching.is_gone(*watcher));
+            self.known.retain(|_, watcher| !worker.watching.is_gone(*watcher));
             self.tidy_at = 2 * self.known.len();
         }
     }
 
     /// The id that the client has chosen, or `None` if it is taken. For 0 it is the next free id.
-    fn assign(&mut self, chosen: i64, edge: &Edge) -> Option<i64> {
+    fn assign(&mut self, chosen: i64, worker: &Worker) -> Option<i64> {
         if chosen != 0 {
-            let taken = self.known.get(&chosen).is_some_and(|it| !edge.watching.is_gone(*it));
+            let taken = self.known.get(&chosen).is_some_and(|it| !worker.watching.is_gone(*it));
             return (!taken).then_some(chosen);
         }
         while self.known.contains_key(&self.next) {

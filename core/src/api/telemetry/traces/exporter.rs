@@ -16,7 +16,7 @@ const BATCH: usize = 128;
 /// How long a batch that is not full waits for more. So calls need not wake the thread each time.
 const GATHER: Duration = Duration::from_millis(200);
 /// How long the collector may take for a batch, with the library's attempts to send it again.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub struct Exporter {
@@ -123,8 +123,8 @@ impl Exporter {
                 none.insert(collector::exporter(&settings, &self.member)?)
             }
         };
-        let exported = timeout(PATIENCE, collector.export(spans)).await;
-        let exported = exported.map_err(|_elapsed| format!("no answer within {PATIENCE:?}"))?;
+        let exported = timeout(TIMEOUT, collector.export(spans)).await;
+        let exported = exported.map_err(|_elapsed| format!("no answer within {TIMEOUT:?}"))?;
         exported.map_err(|error| error.to_string())
     }
 }

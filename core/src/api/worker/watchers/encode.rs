@@ -5,7 +5,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use metastore_proto::etcdserverpb as pb;
 use prost::Message;
 
-use crate::api::wire::response::Reply;
+use crate::api::wire::response::EncodedResponse;
 use crate::domain::kv::version::{put_varint, varint_len};
 use crate::domain::{Event, Version};
 
@@ -149,14 +149,14 @@ pub(crate) fn response(
     watch_id: i64,
     is_part: bool,
     events: Bytes,
-) -> Reply {
+) -> EncodedResponse {
     let rest = pb::WatchResponse {
         header: Some(header),
         watch_id,
         fragment: is_part,
         ..pb::WatchResponse::default()
     };
-    Reply::new(rest.encode_to_vec().into(), events)
+    EncodedResponse::new(rest.encode_to_vec().into(), events)
 }
 
 #[cfg(test)]
@@ -180,8 +180,8 @@ mod tests {
         deleted.version = None;
         let chunks = chunks(&[&changed, &deleted], true);
         let header = pb::ResponseHeader::default();
-        let reply = response(header, 5, false, chunks[0].events.clone());
-        let bytes = [reply.head, reply.body].concat();
+        let response = response(header, 5, false, chunks[0].events.clone());
+        let bytes = [response.head, response.body].concat();
         let decoded = pb::WatchResponse::decode(bytes.as_slice()).unwrap();
         assert_eq!(decoded.watch_id, 5);
         let [first, second] = decoded.events.as_slice() else { panic!("two events") };

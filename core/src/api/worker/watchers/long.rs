@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::encode;
 use crate::api::status;
-use crate::api::wire::response::{Later, Reply};
+use crate::api::wire::response::{EncodedResponse, Later};
 use crate::domain::Event;
 use crate::domain::watch::{GroupId, Registry, Spec, WatcherId};
 use crate::replica::Wanted;
@@ -84,8 +84,13 @@ impl Measuring {
     }
 }
 
-/// Adds events of `len` bytes to `reply`. They are read while it is sent.
-pub(super) fn whole(reply: Reply, events: &LongEvents, spec: &Spec, len: usize) -> Reply {
+/// Adds events of `len` bytes to `response`. They are read while it is sent.
+pub(super) fn whole(
+    response: EncodedResponse,
+    events: &LongEvents,
+    spec: &Spec,
+    len: usize,
+) -> EncodedResponse {
     let (mut events, spec) = (events.again(), spec.clone());
     let next = move || {
         if !events.has_more() {
@@ -93,7 +98,7 @@ pub(super) fn whole(reply: Reply, events: &LongEvents, spec: &Spec, len: usize) 
         }
         read(&mut events, &spec).map(Some).map_err(|error| status::unreadable(&error))
     };
-    Reply { later: Some(Later { len, longest: 0, next: Box::new(next) }), ..reply }
+    EncodedResponse { later: Some(Later { len, longest: 0, next: Box::new(next) }), ..response }
 }
 
 /// A revision that is being sent to a watcher that takes fragments.

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tonic::Status;
 
-use crate::api::wire::response::Reply;
+use crate::api::wire::response::EncodedResponse;
 
 /// An outbox with this many bytes takes no more events. An outbox with fewer takes one more message of any
 /// length.
@@ -20,12 +20,12 @@ const BYTES_MAX: usize = 1 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     inner: Mutex<Inner>,
-    roomy: Notify,
+    ample: Notify,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
-    queue: VecDeque<Reply>,
+    queue: VecDeque<EncodedResponse>,
     bytes: usize,
     waker: Option<Waker>,
     end: Option<Option<Status>>,
@@ -33,22 +33,22 @@ struct Inner {
 
 impl Outbox {
     /// Whether the outbox takes events.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_space(&self) -> bool {
         self.inner.lock().bytes < BYTES_MAX
     }
 
     /// Waits for room. The stream's next request is read after that, so a client that does not read cannot
     /// fill the outbox with answers.
     pub(crate) async fn room(&self) {
-        while !self.has_room() {
-            self.roomy.notified().await;
+        while !self.has_space() {
+            self.ample.notified().await;
         }
     }
 
-    pub(crate) fn push(&self, reply: Reply) {
+    pub(crate) fn push(&self, response: EncodedResponse) {
         let mut inner = self.inner.lock();
-        inner.bytes += reply.held_len();
-        inner.queue.push_back(reply);
+        inner.bytes += response.held_len();
+        inner.queue.push_back(response);
         if let Some(waker) = inner.waker.take() {
             waker.wake();
         }
@@ -64,39 +64,39 @@ impl Outbox {
     }
 }
 
-/// The responses in the order in which they are sent. Calls `roomy` when a full outbox has room again, and
+/// The responses in the order in which they are sent. Calls `ample` when a full outbox has room again, and
 /// `gone` when the stream has ended.
 pub(crate) struct Drain {
     outbox: Arc<Outbox>,
-    roomy: Box<dyn Fn() + Send>,
+    ample: Box<dyn Fn() + Send>,
     gone: Box<dyn Fn() + Send>,
 }
 
 impl Drain {
     pub(crate) fn new(
         outbox: Arc<Outbox>,
-        roomy: Box<dyn Fn() + Send>,
+        ample: Box<dyn Fn() + Send>,
         gone: Box<dyn Fn() + Send>,
     ) -> Self {
-        Self { outbox, roomy, gone }
+        Self { outbox, ample, gone }
     }
 }
 
 impl Stream for Drain {
-    type Item = Result<Reply, Status>;
+    type Item = Result<EncodedResponse, Status>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let mut inner = self.outbox.inner.lock();
-        if let Some(reply) = inner.queue.pop_front() {
+        if let Some(response) = inner.queue.pop_front() {
             let was_full = inner.bytes >= BYTES_MAX;
-            inner.bytes -= reply.held_len();
-            let has_room = was_full && inner.bytes < BYTES_MAX;
+            inner.bytes -= response.held_len();
+            let has_space = was_full && inner.bytes < BYTES_MAX;
             drop(inner);
-            if has_room {
-                self.outbox.roomy.notify_one();
-                (self.roomy)();
+            if has_space {
+                self.outbox.ample.notify_one();
+                (self.ample)();
             }
-            return Poll::Ready(Some(Ok(reply)));
+            return Poll::Ready(Some(Ok(response)));
         }
         match &mut inner.end {
             Some(error) => Poll::Ready(error.take().map(Err)),

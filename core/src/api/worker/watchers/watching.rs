@@ -12,7 +12,7 @@ use super::encode::{self, Chunk};
 use super::long::{self, Fragments, Measured, Measuring};
 use super::outbox::Outbox;
 use crate::api::status;
-use crate::api::wire::response::Reply;
+use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::context::Context;
 use crate::api::worker::header;
 use crate::domain::watch::{Spec, WatcherId};
@@ -71,7 +71,7 @@ impl Watching {
     pub fn new(context: &Arc<Context>) -> Self {
         let inner = Inner {
             context: Arc::clone(context),
-            hub: WatchHub::new(Arc::clone(&context.board), PASS),
+            hub: WatchHub::new(Arc::clone(&context.replica.status), PASS),
             owners: HashMap::new(),
             streams: Vec::new(),
             measuring: VecDeque::new(),
@@ -151,7 +151,7 @@ impl Watching {
     /// seen by now. There is no answer if one of them lags at that moment.
     pub(crate) fn ask_progress(&self, outbox: &Arc<Outbox>) {
         let mut inner = self.inner.lock();
-        let target = inner.context.board.writing_revision();
+        let target = inner.context.replica.status.writing_revision();
         inner.asked.push((Arc::clone(outbox), target));
         inner.answer_progress();
     }
@@ -163,7 +163,7 @@ impl Watching {
         let Inner { context, hub, owners, .. } = &mut *inner;
         for (id, owner) in owners.iter_mut().filter(|(_, owner)| owner.progress_notify) {
             let is_due = !std::mem::take(&mut owner.got_events) && hub.is_live(*id);
-            if !(is_due && owner.outbox.has_room()) {
+            if !(is_due && owner.outbox.has_space()) {
                 continue;
             }
             let header = header::at(context, hub.revision());
@@ -191,9 +191,9 @@ impl Inner {
     fn pass(&mut self) -> Result<bool, Fault> {
         let sends_more = self.send_long()?;
         let Self { context, hub, owners, .. } = self;
-        let is_ready = |owner: &Owner| !owner.is_busy && owner.outbox.has_room();
+        let is_ready = |owner: &Owner| !owner.is_busy && owner.outbox.has_space();
         let ready = |id: WatcherId| owners.get(&id).is_some_and(is_ready);
-        let caught = hub.catch_up(&context.reader, &ready)?;
+        let caught = hub.catch_up(&context.replica.reader, &ready)?;
         for (id, compacted) in &caught.compacted {
             if let Some(owner) = owners.remove(id) {
                 owner.outbox.push(compacted_notice(context, owner.watch_id, *compacted));
@@ -204,7 +204,7 @@ impl Inner {
         self.answer_progress();
         let again = sends_more || caught.again;
         if let Some((revision, watchers)) = caught.long {
-            let measuring = Measuring::new(&self.context.reader, revision, watchers);
+            let measuring = Measuring::new(&self.context.replica.reader, revision, watchers);
             self.set_busy(&measuring.watchers, true);
             self.measuring.push_back(measuring);
         }
@@ -240,13 +240,13 @@ impl Inner {
             for id in watchers {
                 let Some(owner) = self.owners.get_mut(&id) else { continue };
                 owner.got_events = true;
-                self.context.metrics.events.inc_by(count);
+                self.context.telemetry.metrics.events.inc_by(count);
                 if owner.fragments {
                     self.fragments.push_back(Fragments::new(id, events, spec.clone(), len));
                     in_parts.push(id);
                 } else {
-                    let reply = encode::response(header, owner.watch_id, false, Bytes::new());
-                    owner.outbox.push(long::whole(reply, events, &spec, len));
+                    let response = encode::response(header, owner.watch_id, false, Bytes::new());
+                    owner.outbox.push(long::whole(response, events, &spec, len));
                 }
             }
         }
@@ -258,7 +258,7 @@ impl Inner {
     fn send_fragment(&mut self, mut fragments: Fragments) -> Result<bool, Fault> {
         let (watcher, revision) = (fragments.watcher, fragments.revision());
         let Some(owner) = self.owners.get(&watcher) else { return Ok(true) };
-        if !owner.outbox.has_room() {
+        if !owner.outbox.has_space() {
             self.fragments.push_back(fragments);
             return Ok(false);
         }
@@ -314,9 +314,9 @@ impl Inner {
                 };
                 owner.got_events = true;
                 let left = chunks.iter().find(|chunk| {
-                    let takes = owner.outbox.has_room();
+                    let takes = owner.outbox.has_space();
                     if takes {
-                        self.context.metrics.events.inc_by(chunk.ends.len() as u64);
+                        self.context.telemetry.metrics.events.inc_by(chunk.ends.len() as u64);
                         send(owner, header, chunk, self.context.max_message_bytes());
                     }
                     !takes
@@ -335,7 +335,7 @@ impl Inner {
             event.previous.as_ref().is_some_and(|version| version.fields().apart.is_some())
         };
         let needs_them = delivery.spec.prev_kv && delivery.events.iter().any(lies_apart);
-        needs_them.then(|| self.context.reader.with_previous_values(&delivery.events))
+        needs_them.then(|| self.context.replica.reader.with_previous_values(&delivery.events))
     }
 
     fn answer_progress(&mut self) {
@@ -346,7 +346,7 @@ impl Inner {
         for (outbox, _) in due {
             let mut own = self.owners.iter().filter(|(_, it)| Arc::ptr_eq(&it.outbox, &outbox));
             let has_any = own.clone().next().is_some();
-            if has_any && outbox.has_room() && own.all(|(id, _)| self.hub.is_live(*id)) {
+            if has_any && outbox.has_space() && own.all(|(id, _)| self.hub.is_live(*id)) {
                 outbox.push(progress(header::at(&self.context, revision), -1));
             }
         }
@@ -355,8 +355,8 @@ impl Inner {
 
 fn send(owner: &Owner, header: pb::ResponseHeader, chunk: &Chunk, bytes_max: usize) {
     if !owner.fragments || chunk.events.len() < bytes_max {
-        let reply = encode::response(header, owner.watch_id, false, chunk.events.clone());
-        owner.outbox.push(reply);
+        let response = encode::response(header, owner.watch_id, false, chunk.events.clone());
+        owner.outbox.push(response);
         return;
     }
     let pieces = pieces(chunk, bytes_max);
@@ -382,14 +382,18 @@ fn pieces(chunk: &Chunk, bytes_max: usize) -> Vec<Bytes> {
     pieces
 }
 
-fn progress(header: pb::ResponseHeader, watch_id: i64) -> Reply {
-    Reply::of(&pb::WatchResponse { header: Some(header), watch_id, ..pb::WatchResponse::default() })
+fn progress(header: pb::ResponseHeader, watch_id: i64) -> EncodedResponse {
+    EncodedResponse::of(&pb::WatchResponse {
+        header: Some(header),
+        watch_id,
+        ..pb::WatchResponse::default()
+    })
 }
 
 /// Tells a client that its watcher has ended, because the next event is compacted. As in etcd the header has
 /// no revision.
-fn compacted_notice(context: &Context, watch_id: i64, compacted: i64) -> Reply {
-    Reply::of(&pb::WatchResponse {
+fn compacted_notice(context: &Context, watch_id: i64, compacted: i64) -> EncodedResponse {
+    EncodedResponse::of(&pb::WatchResponse {
         header: Some(header::at(context, 0)),
         watch_id,
         canceled: true,

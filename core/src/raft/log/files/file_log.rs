@@ -89,7 +89,7 @@ impl FileLog {
 
     /// Removes every entry. The next one follows `base`, whose changes the store got by a transfer
     /// of all rows. The hard state stays.
-    pub fn begin_anew(&mut self, base: LogPosition) -> Result<(), Fault> {
+    pub fn reset(&mut self, base: LogPosition) -> Result<(), Fault> {
         self.sync()?;
         let hard_state = self.contents.hard_state.behind(base);
         let number = self.active.header().number + 1;
@@ -274,8 +274,8 @@ impl LogStore for FileLog {
     }
 }
 
-fn header(number: u64, base: LogPosition, hard_state: HardState, begins_anew: bool) -> Header {
-    Header { number, salt: rand::random(), base, hard_state, begins_anew }
+fn header(number: u64, base: LogPosition, hard_state: HardState, resets: bool) -> Header {
+    Header { number, salt: rand::random(), base, hard_state, resets }
 }
 
 /// The number of entries that the next record takes.

@@ -374,7 +374,7 @@ fn a_log_that_begins_anew_keeps_only_its_hard_state() {
     let old = log.active.path().to_path_buf();
     let bytes = fs::read(&old).unwrap();
     let base = LogPosition { index: 1000, term: 8 };
-    log.begin_anew(base).unwrap();
+    log.reset(base).unwrap();
     append(&mut log, &list(1001, 1002, 9));
     drop(log);
     // As if a crash had come before the last of the old segments was removed.

@@ -61,7 +61,7 @@ pub struct Header {
     pub base: LogPosition,
     pub hard_state: HardState,
     /// Segments before this one do not belong to the log any more.
-    pub begins_anew: bool,
+    pub resets: bool,
 }
 
 impl Header {
@@ -73,7 +73,7 @@ impl Header {
             bytes.put_u64(number);
         }
         put_hard_state(self.hard_state, &mut bytes);
-        bytes.put_u32(self.begins_anew.into());
+        bytes.put_u32(self.resets.into());
         bytes.put_u32(crc32c::crc32c(&bytes));
         bytes
     }
@@ -88,7 +88,7 @@ impl Header {
             salt: rest.try_get_u64().ok()?,
             base: LogPosition { index: rest.try_get_u64().ok()?, term: rest.try_get_u64().ok()? },
             hard_state: take_hard_state(&mut rest)?,
-            begins_anew: flag(rest.try_get_u32().ok()?)?,
+            resets: flag(rest.try_get_u32().ok()?)?,
         };
         let is_whole = crc32c::crc32c(content).to_be_bytes() == *checksum;
         (is_ours && is_whole).then_some(header)
@@ -243,7 +243,7 @@ mod tests {
 
     fn header() -> Header {
         let base = LogPosition { index: 3, term: 4 };
-        Header { number: 1, salt: 2, base, hard_state: STATE, begins_anew: true }
+        Header { number: 1, salt: 2, base, hard_state: STATE, resets: true }
     }
 
     fn record(entries: Vec<LogEntry>) -> Record<'static> {

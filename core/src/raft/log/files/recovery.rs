@@ -70,7 +70,7 @@ fn without_replaced_log(
     directory: &LogDirectory,
     mut found: Vec<Segment>,
 ) -> Result<VecDeque<Segment>, Fault> {
-    let first = found.iter().rposition(|segment| segment.header().begins_anew).unwrap_or(0);
+    let first = found.iter().rposition(|segment| segment.header().resets).unwrap_or(0);
     for old in found.drain(..first) {
         directory.retire(&old)?;
     }

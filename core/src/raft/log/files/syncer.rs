@@ -14,7 +14,7 @@ use crate::clock;
 use crate::domain::Fault;
 
 /// A sync that takes longer is not waited for: the disk may hang.
-const PATIENCE: Duration = Duration::from_millis(100);
+const TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A sync that has ended.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ pub(super) struct Syncer {
     results: Receiver<Synced>,
     /// Whether a sync was requested whose result has not been taken yet.
     is_requested: bool,
-    /// Whether the sync that was requested takes longer than [`PATIENCE`].
+    /// Whether the sync that was requested takes longer than [`TIMEOUT`].
     is_late: bool,
     wake: Wake,
     thread: Option<JoinHandle<()>>,
@@ -134,7 +134,7 @@ impl Syncer {
     /// Like [`Self::poll`], but waits up to 100 ms for the result, once for each sync.
     pub(super) fn poll_patiently(&mut self) -> Result<(bool, Option<Synced>), Fault> {
         if self.is_requested && !self.is_late {
-            match self.results.recv_timeout(PATIENCE) {
+            match self.results.recv_timeout(TIMEOUT) {
                 Ok(done) => {
                     self.is_requested = false;
                     return Ok((true, Some(done)));

@@ -21,19 +21,19 @@ const TTL: i64 = 2;
 const INTERVAL: Duration = Duration::from_millis(300);
 const KEY: &str = "leased";
 
-pub(super) async fn lease(shared: Arc<Shared>, mut dice: StdRng) {
+pub(super) async fn lease(shared: Arc<Shared>, mut rng: StdRng) {
     let mut session = Session::new(&shared, 0);
     while !shared.is_over() {
         let Some(id) = session.grant().await else { continue };
         session.write(Write::Put(pb::PutRequest { lease: id, ..put(KEY, id.to_string()) })).await;
-        for _ in 0..dice.random_range(0..15) {
+        for _ in 0..rng.random_range(0..15) {
             if shared.is_over() {
                 break;
             }
             sleep(INTERVAL).await;
             session.renew(id).await;
         }
-        let is_revoked = dice.random_bool(0.3) && session.revoke(id).await;
+        let is_revoked = rng.random_bool(0.3) && session.revoke(id).await;
         session.await_end(id, is_revoked).await;
     }
 }

@@ -22,7 +22,7 @@ pub(super) enum Request {
 /// The requests of one client.
 pub(super) struct Mix {
     client: usize,
-    dice: StdRng,
+    rng: StdRng,
     /// Requests so far.
     count: u64,
     /// The key that the client has just read, and the revision of its newest version; 0: the key was missing.
@@ -30,8 +30,8 @@ pub(super) struct Mix {
 }
 
 impl Mix {
-    pub(super) fn new(client: usize, dice: StdRng) -> Self {
-        Self { client, dice, count: 0, read: None }
+    pub(super) fn new(client: usize, rng: StdRng) -> Self {
+        Self { client, rng, count: 0, read: None }
     }
 
     pub(super) fn request(&mut self) -> Request {
@@ -40,15 +40,15 @@ impl Mix {
         // deletes of the same key cannot be told apart.
         let value = format!("{} of client {}", self.count, self.client);
         if let Some((key, revision)) = self.read.take()
-            && self.dice.random_bool(0.5)
+            && self.rng.random_bool(0.5)
         {
             return Request::Write(swap(key, revision, &value));
         }
-        let place = self.dice.random_range(0..KEYS.len());
-        let other = (place + self.dice.random_range(1..KEYS.len())) % KEYS.len();
+        let place = self.rng.random_range(0..KEYS.len());
+        let other = (place + self.rng.random_range(1..KEYS.len())) % KEYS.len();
         let (name, other) = (KEYS[place], KEYS[other]);
-        let prev_kv = self.dice.random_bool(0.3);
-        match self.dice.random_range(0..100) {
+        let prev_kv = self.rng.random_bool(0.3);
+        match self.rng.random_range(0..100) {
             0..40 => Request::Write(Write::Put(pb::PutRequest { prev_kv, ..put(name, value) })),
             40..50 => {
                 Request::Write(Write::Delete(pb::DeleteRangeRequest { prev_kv, ..delete(name) }))
@@ -62,7 +62,7 @@ impl Mix {
                 self.read(key(name))
             }
             _ => {
-                let limit = self.dice.random_range(0..5);
+                let limit = self.rng.random_range(0..5);
                 self.read(pb::RangeRequest { limit, ..everything() })
             }
         }
@@ -70,7 +70,7 @@ impl Mix {
 
     /// Some reads need no leader, and may be old.
     fn read(&mut self, request: pb::RangeRequest) -> Request {
-        let serializable = self.dice.random_bool(0.3);
+        let serializable = self.rng.random_bool(0.3);
         Request::Read(pb::RangeRequest { serializable, ..request })
     }
 

@@ -44,9 +44,9 @@ pub(crate) struct Totals {
 
 impl Load {
     /// Starts clients of a store that has no keys yet, and that no other client writes to.
-    pub(crate) fn start(urls: Vec<String>, dice: &mut StdRng) -> Self {
+    pub(crate) fn start(urls: Vec<String>, rng: &mut StdRng) -> Self {
         let shared = Arc::new(Shared::new(urls));
-        let mut chance = || StdRng::seed_from_u64(dice.random());
+        let mut chance = || StdRng::seed_from_u64(rng.random());
         let mixes: Vec<_> = (0..CLIENTS).map(|client| Mix::new(client, chance())).collect();
         let leasing = tokio::spawn(lease(Arc::clone(&shared), chance()));
         let working = mixes.into_iter().enumerate();

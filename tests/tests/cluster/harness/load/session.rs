@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
 
 /// How long a client waits for an answer. A paused member sends none.
-const PATIENCE: Duration = Duration::from_secs(7);
+const TIMEOUT: Duration = Duration::from_secs(7);
 /// While the disk of one member is full, all of them refuse writes.
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 const LEASE_NOT_FOUND: &str = "etcdserver: requested lease not found";
@@ -75,7 +75,7 @@ impl Shared {
 
 /// The answer to a call, or an error if it takes too long.
 pub(super) async fn in_time<T>(call: impl Future<Output = Answer<T>>) -> Answer<T> {
-    let answer = timeout(PATIENCE, call).await;
+    let answer = timeout(TIMEOUT, call).await;
     answer.unwrap_or_else(|_late| Err(Status::deadline_exceeded("the member does not answer")))
 }
 

@@ -1,4 +1,4 @@
-//! Makes copies of memory fast on every processor: `docs/adr/0012-copying-memory.md`.
+//! Makes copies of memory fast on every processor: `docs/design/threads.md`.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;

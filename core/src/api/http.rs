@@ -1,5 +1,5 @@
 //! Plain HTTP on the client port: health, probes, metrics and version, on etcd's paths.
-//! docs/compatibility.md lists them.
+//! docs/reference/compatibility.md lists them.
 
 use std::fmt::Write;
 

@@ -213,8 +213,8 @@ pub fn unexpected() -> Status {
 /// The error for an RPC that has no handler yet.
 pub fn not_served(method: &str) -> Status {
     let instead = match method {
-        "Snapshot" => "back up the volume: docs/operations.md#backup",
-        _ => "docs/compatibility.md lists what is served",
+        "Snapshot" => "back up the volume: docs/operations/backup.md",
+        _ => "docs/reference/compatibility.md lists what is served",
     };
     Status::unimplemented(format!("metastore: {method} is not served yet; {instead}"))
 }

@@ -204,7 +204,7 @@ pub enum Mutation {
     RemoveMember {
         id: u64,
     },
-    /// `revision` was the newest at `unix_ms`, which is a steady time (docs/adr/0006).
+    /// `revision` was the newest at `unix_ms`, which is a steady time (docs/design/time.md).
     Mark {
         unix_ms: i64,
         revision: i64,

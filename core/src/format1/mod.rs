@@ -1,7 +1,7 @@
 //! Migrates a data directory of storage format 1 to the format of this program.
 //!
 //! [`migrate`] is the only entry, and `server` calls it before anything else reads the directory.
-//! No other module knows format 1. `docs/storage-format.md` has its bytes.
+//! No other module knows format 1. `docs/reference/storage-format.md` has its bytes.
 //!
 //! | file | question |
 //! |---|---|

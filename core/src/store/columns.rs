@@ -3,7 +3,7 @@
 //! RocksDB calls a column a column family. Numbers are big endian, so that the order of bytes is
 //! the order of numbers. These bytes stay as they are for ever: numbers of columns and layouts are
 //! never used again for something else, and [`FORMAT`] guards the directory.
-//! `docs/storage-format.md` has examples.
+//! `docs/reference/storage-format.md` has examples.
 //!
 //! Words of the table:
 //!

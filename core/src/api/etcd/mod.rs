@@ -1,6 +1,6 @@
 //! etcd's v3 API: the handlers, a file for each service, and what they share.
 //!
-//! docs/compatibility.md says what is served of each RPC, and which test shows it.
+//! docs/reference/compatibility.md says what is served of each RPC.
 //!
 //! | question | file |
 //! |---|---|

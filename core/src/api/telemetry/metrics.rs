@@ -1,5 +1,5 @@
 //! Core's metrics, with name, labels and help. Where the meaning is etcd's, the name is etcd's;
-//! docs/compatibility.md lists those that are missing.
+//! docs/reference/metrics.md lists those that are missing.
 //!
 //! Five groups have their own files: `rpc_metrics.rs` (what every RPC has), `durations.rs`,
 //! `process_metrics.rs`, `peer_metrics.rs` and `traces/counts.rs`.

@@ -26,7 +26,7 @@ const APART_TAG: u8 = 0;
 const CRC_LEN: usize = 4;
 
 /// Values of 4 KiB and more are stored apart from their rows. A row is copied when its version ends
-/// and whenever files are merged; a value that lies apart is not (`docs/adr/0009-one-write.md`).
+/// and whenever files are merged; a value that lies apart is not (`docs/design/storage.md`).
 /// Rows of either kind can be read, but changing this threshold needs a new storage format: after a
 /// crash, the rest of a large change must be written in the same way as its first part.
 pub const APART_BYTES: usize = 4 << 10;

@@ -6,7 +6,7 @@
 //! these names does what a checksum over all entries would do. Unlike that checksum, the list needs no common beginning,
 //! which the data of earlier releases does not have.
 //!
-//! The list is kept in the rows, too, because the log loses its old entries (`docs/storage-format.md`).
+//! The list is kept in the rows, too, because the log loses its old entries (`docs/reference/storage-format.md`).
 
 use metastore_proto::peer::{self as wire, Tenure};
 

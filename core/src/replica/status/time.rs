@@ -1,4 +1,4 @@
-//! The steady time of the store (docs/adr/0006), and which revision could be read when.
+//! The steady time of the store (docs/design/time.md), and which revision could be read when.
 
 use std::sync::atomic::Ordering;
 

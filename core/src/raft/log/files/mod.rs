@@ -4,7 +4,7 @@
 //! `0000000002.log` and so on. Records are appended to the newest one, the *active* segment. When
 //! it is full, the next one is created. Entries that are not needed any more go by whole segments,
 //! the oldest first. Each byte is written once, and a sync is one system call
-//! (`docs/adr/0008-log-files.md`; the bytes are in `docs/storage-format.md`).
+//! (`docs/design/raft-log.md`; the bytes are in `docs/reference/storage-format.md`).
 //!
 //! # What a crash leaves, and what the next start does
 //!

@@ -1,13 +1,12 @@
 //! What the compiler does not check: which layer may name which, what a layer may not do, that files do not
-//! import each other in a circle, how long a file may be, and that documents name files and tests
-//! that exist.
+//! import each other in a circle, how long a file may be, and that documents name files and
+//! headings that exist.
 //!
 //! Needs only std, so `make tidy` compiles it alone, in a second. This file reads the tree. The rules and
-//! their own tests are in tidy/rules.rs and tidy/circles.rs.
+//! their own tests are in tidy/rules.rs, tidy/circles.rs and tidy/pages.rs.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write;
 use std::path::Path;
@@ -15,6 +14,8 @@ use std::path::PathBuf;
 
 #[path = "tidy/circles.rs"]
 mod circles;
+#[path = "tidy/pages.rs"]
+mod pages;
 #[path = "tidy/rules.rs"]
 mod rules;
 #[path = "tidy/text.rs"]
@@ -23,17 +24,18 @@ mod text;
 use circles::circles;
 use circles::crowded;
 use circles::folder_circles;
+use pages::broken_links;
+use pages::broken_mentions;
+use pages::page_too_long;
 use rules::LAYERS;
 use rules::LINES_REPORTED;
 use rules::MODULES_MAX;
-use rules::absent_tests;
 use rules::area;
 use rules::layering;
 use rules::named_but_absent;
 use rules::rpcs_not_mentioned;
 use rules::too_long;
 use rules::unfinished;
-use text::leading_identifier;
 use text::lines_of_code;
 use text::without_comments_and_strings;
 use text::without_tests;
@@ -44,6 +46,10 @@ fn root() -> PathBuf {
 
 /// Every file below `dir` as (path from the root, text); what is not text is left out.
 fn files(dir: &str) -> Vec<(String, String)> {
+    files_ending_in(dir, "")
+}
+
+fn files_ending_in(dir: &str, end: &str) -> Vec<(String, String)> {
     let root = root();
     let mut open = vec![root.join(dir)];
     let mut found = Vec::new();
@@ -52,13 +58,15 @@ fn files(dir: &str) -> Vec<(String, String)> {
             let path = entry.unwrap().path();
             let name = path.file_name().unwrap().to_string_lossy().into_owned();
             if path.is_symlink()
-                || ["target", "node_modules", "__pycache__", "bin"].contains(&&*name)
+                || [".git", "target", "node_modules", "__pycache__", "bin"].contains(&&*name)
             {
                 continue;
             }
             if path.is_dir() {
                 open.push(path);
-            } else if let Ok(text) = fs::read_to_string(&path) {
+            } else if name.ends_with(end)
+                && let Ok(text) = fs::read_to_string(&path)
+            {
                 let path = path.strip_prefix(&root).unwrap().to_str().unwrap().to_owned();
                 found.push((path, text));
             }
@@ -75,6 +83,19 @@ fn sources() -> Vec<(String, String)> {
     };
     let dirs = ["core", "sidecar", "proto", "tests", ".ci"];
     dirs.iter().flat_map(|dir| files(dir)).filter(|(path, _)| written_by_hand(path)).collect()
+}
+
+/// Every Markdown page of the repository.
+fn pages() -> Vec<(String, String)> {
+    let pages = files_ending_in("", ".md");
+    assert!(pages.iter().any(|(path, _)| path.starts_with("docs/")), "docs/ has no pages");
+    pages
+}
+
+/// The text at a path from the root: empty if it is not text, `None` if there is nothing.
+fn read(path: &str) -> Option<String> {
+    let path = root().join(path);
+    path.exists().then(|| fs::read_to_string(&path).unwrap_or_default())
 }
 
 /// Prints a remark, although the test passes: not into the captured output.
@@ -180,11 +201,41 @@ fn nothing_is_left_unfinished() {
 
 #[test]
 fn documents_name_files_that_exist() {
-    for document in ["ARCHITECTURE.md", "README.md", "CONTRIBUTING.md", "docs/operations.md"] {
-        let text = fs::read_to_string(root().join(document)).unwrap();
-        let absent = named_but_absent(&text, |path| root().join(path).exists());
-        assert!(absent.is_empty(), "{document}: {}", absent.join("\n"));
+    let mut findings = Vec::new();
+    for (path, page) in pages() {
+        let folders = [Path::new(""), Path::new(&path).parent().unwrap()];
+        let exists = |name: &str| folders.iter().any(|it| root().join(it).join(name).exists());
+        let absent = named_but_absent(&page, exists);
+        findings.extend(absent.iter().map(|what| format!("{path}: {what}")));
     }
+    assert_none(&findings);
+}
+
+#[test]
+fn links_in_pages_lead_to_files_and_headings_that_exist() {
+    let findings: Vec<_> =
+        pages().iter().flat_map(|(path, page)| broken_links(path, page, read)).collect();
+    assert_none(&findings);
+}
+
+#[test]
+fn code_and_chart_name_pages_and_headings_that_exist() {
+    let is_code = |path: &str| path.ends_with(".rs") || path.ends_with(".proto");
+    // The rules' tests name absent pages on purpose, and released interfaces never change.
+    let exempt = ["tests/tests/tidy/", "tests/interfaces/"];
+    let mut all = sources();
+    all.retain(|(path, _)| is_code(path) && !exempt.iter().any(|dir| path.starts_with(dir)));
+    all.extend(files("helm"));
+    let findings: Vec<_> =
+        all.iter().flat_map(|(path, text)| broken_mentions(path, text, read)).collect();
+    assert_none(&findings);
+}
+
+#[test]
+fn no_page_is_too_long() {
+    let findings: Vec<_> =
+        pages().iter().filter_map(|(path, page)| page_too_long(path, page)).collect();
+    assert_none(&findings);
 }
 
 #[test]
@@ -204,18 +255,8 @@ fn comments_name_files_that_exist() {
 }
 
 #[test]
-fn the_track_record_names_tests_that_exist() {
-    let table = fs::read_to_string(root().join("docs/track-record.md")).unwrap();
-    let all = sources();
-    let rust = all.iter().filter(|(path, _)| path.ends_with(".rs"));
-    let functions = rust.flat_map(|(_, text)| text.split("fn ").skip(1).map(leading_identifier));
-    let functions: BTreeSet<_> = functions.collect();
-    assert_none(&absent_tests(&table, |name| functions.contains(name)));
-}
-
-#[test]
 fn the_compatibility_page_mentions_every_rpc() {
-    let page = fs::read_to_string(root().join("docs/compatibility.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/reference/compatibility.md")).unwrap();
     let protos = files("proto/etcd");
     let findings: Vec<_> =
         protos.iter().flat_map(|(_, proto)| rpcs_not_mentioned(proto, &page)).collect();

@@ -186,16 +186,6 @@ pub(crate) fn named_but_absent(text: &str, exists: impl Fn(&str) -> bool) -> Vec
         .collect()
 }
 
-/// The tests that the last column of a table names and the sources do not have.
-pub(crate) fn absent_tests(table: &str, exists: impl Fn(&str) -> bool) -> Vec<String> {
-    let columns = table.lines().filter_map(|row| row.rsplit_once(" | "));
-    let names = columns.flat_map(|(_, tests)| tests.split('`').skip(1).step_by(2));
-    names
-        .filter(|name| name.chars().all(is_identifier) && !exists(name))
-        .map(|name| format!("there is no test `{name}`: write its new name"))
-        .collect()
-}
-
 /// The RPCs of a proto file that the document does not mention.
 pub(crate) fn rpcs_not_mentioned(proto: &str, document: &str) -> Vec<String> {
     let code = without_comments_and_strings(proto);
@@ -203,7 +193,7 @@ pub(crate) fn rpcs_not_mentioned(proto: &str, document: &str) -> Vec<String> {
         .filter_map(|line| line.trim_start().strip_prefix("rpc "))
         .map(leading_identifier)
         .filter(|rpc| !words(document).any(|word| word.text == *rpc))
-        .map(|rpc| format!("RPC {rpc} is not in docs/compatibility.md"))
+        .map(|rpc| format!("RPC {rpc} is not in docs/reference/compatibility.md"))
         .collect()
 }
 
@@ -305,9 +295,9 @@ mod tests {
 
     #[test]
     fn a_named_file_that_is_absent_is_found() {
-        let exists = |path: &str| ["core/src/store/columns.rs", "docs/adr"].contains(&path);
-        let text = "`store/columns.rs`, `core/src/store/columns.rs`, `docs/adr`, `and/or`, `/health`, \
-                    `tests/*`, but `store/absent.rs` and `docs/absent.md`";
+        let exists = |path: &str| ["core/src/store/columns.rs", "docs/design"].contains(&path);
+        let text = "`store/columns.rs`, `core/src/store/columns.rs`, `docs/design`, `and/or`, \
+                    `/health`, `tests/*`, but `store/absent.rs` and `docs/absent.md`";
         assert_eq!(
             named_but_absent(text, exists),
             [
@@ -318,19 +308,12 @@ mod tests {
     }
 
     #[test]
-    fn a_named_test_that_is_absent_is_found() {
-        let table = "| `cause` | core `kept`, `tests/a.rs` `renamed` |\n| cause | `SEED=302` |";
-        let found = absent_tests(table, |name| name == "kept");
-        assert_eq!(found, ["there is no test `renamed`: write its new name"]);
-    }
-
-    #[test]
     fn an_rpc_that_the_page_forgets_is_found() {
         let proto =
             "service KV {\n  // rpc Old(A)\n  rpc Range(A) returns (B);\n  rpc RangeStream(A);\n}";
         assert_eq!(
             rpcs_not_mentioned(proto, "| KV.RangeStream | done |"),
-            ["RPC Range is not in docs/compatibility.md"]
+            ["RPC Range is not in docs/reference/compatibility.md"]
         );
         assert_none(&rpcs_not_mentioned(proto, "Range, RangeStream"));
     }

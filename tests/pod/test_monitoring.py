@@ -15,7 +15,7 @@ from values_yaml import CHART
 ROOT = CHART.parents[1]
 ALERTS = yaml.safe_load((CHART / "files" / "alerts.yaml").read_text())["alerts"]
 DASHBOARD = json.loads((CHART / "files" / "dashboard.json").read_text())
-OPERATIONS = (ROOT / "docs" / "operations.md").read_text()
+OPERATIONS = (ROOT / "docs" / "operations" / "alerts.md").read_text()
 
 
 def rules(values: dict | None = None) -> list[dict]:
@@ -98,7 +98,7 @@ def test_the_dashboard_is_installed_as_it_is():
 
 @pytest.mark.parametrize("alert", ALERTS, ids=lambda it: it["alert"])
 def test_an_alert_says_what_to_do(alert):
-    assert re.search(rf"^#+ {alert['alert']}$", OPERATIONS, re.M), f"docs/operations.md has no heading {alert['alert']}"
+    assert re.search(rf"^#+ {alert['alert']}$", OPERATIONS, re.M), f"docs/operations/alerts.md has no heading {alert['alert']}"
     assert alert["summary"].endswith(".") and alert["description"].endswith(".")
     assert alert["severity"] in ("critical", "warning")
 
@@ -106,6 +106,12 @@ def test_an_alert_says_what_to_do(alert):
 def test_operations_describes_no_other_alert():
     described = re.findall(r"^#+ (Metastore\w+)$", OPERATIONS, re.M)
     assert sorted(described) == sorted(it["alert"] for it in ALERTS)
+
+
+def test_a_runbook_url_that_names_the_index_leads_to_each_alert():
+    index = (ROOT / "docs" / "operations.md").read_text()
+    linked = re.findall(r'<a id="(\w+)"></a>\[\w+\]\(operations/alerts\.md#\1\)', index)
+    assert sorted(linked) == sorted(it["alert"].lower() for it in ALERTS)
 
 
 def test_rules_are_about_this_release_only():

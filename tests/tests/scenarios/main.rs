@@ -1,5 +1,5 @@
-//! The answers of all probes in each situation. `docs/probes.md` has the table, and each row is a
-//! test.
+//! The answers of all probes in each situation. `docs/operations/probes.md` has the table, and
+//! each row is a test.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

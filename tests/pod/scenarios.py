@@ -396,7 +396,7 @@ def volume_lost(at: Stage) -> str:
     assert '"Count" : 0' in left and '"Revision" : 1' in left, left
     assert len(at.writer.lost(at.pod.address)) == before > 0, "the check itself sees what is lost"
     at.writer = None
-    return f"an empty store at revision 1, ready; the {before} writes are lost with their only copy, as docs/operations.md says"
+    return f"an empty store at revision 1, ready; the {before} writes are lost with their only copy, as docs/operations/install.md says"
 
 
 @scenario("node drain: the pod ends within its grace, comes back with its volume")

@@ -15,28 +15,15 @@ import images
 from cluster.agent import Agent
 from cluster.control_plane import ControlPlane
 from cluster.stories import EVERY, Cluster, Story
-from kubelet.node import Node, command
+from kubelet.node import Node
 from stage import Stage
 from table import cells_of
-
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "kubernetes.md"
-HEAD = """# A real Kubernetes API server on metastore
-
-<!-- Written by `tests/pod/run --cluster --write`. -->
-
-kube-apiserver and kube-controller-manager, built from their Go modules, keep everything in the chart's pod, which is really run (see
-[pod-scenarios.md](pod-scenarios.md)). The chart is then installed into that same cluster, with Helm 3 and 4: the controllers of StatefulSets, EndpointSlices,
-claims and namespaces are the real ones; the scheduler, the provisioner of volumes and kubelet are `tests/pod/cluster/agent.py`, which binds each pod, runs it
-from what the API server holds, and posts its status. Last run: {machine}, commit {commit}.
-
-"""
 
 
 def main() -> int:
     options = argparse.ArgumentParser(description="Stories of a real API server on metastore.")
     options.add_argument("--list", action="store_true", help="print them")
     options.add_argument("--only", help="a part of titles; the first story, the start, is always told")
-    options.add_argument("--write", action="store_true", help="write docs/kubernetes.md")
     asked = options.parse_args()
     chosen = [it for it in EVERY if not asked.only or asked.only in it.title or it is EVERY[0]]
     if asked.list:
@@ -52,9 +39,6 @@ def main() -> int:
     rows = [cells_of([it.title, failure or said]) for it, said, failure in told]
     table = "\n".join(["| story | what happened |", "|---|---|", *rows, ""])
     print(table)
-    if asked.write and not failed:
-        described = command("git", "-C", PAGE.parent, "describe", "--always", "--dirty").strip()
-        PAGE.write_text(HEAD.format(machine=f"{os.cpu_count()} cores", commit=described) + table)
     print(f"{len(told) - len(failed)} stories went well" + (f", {len(failed)} failed: {', '.join(failed)}" if failed else ""))
     return 1 if failed else 0
 

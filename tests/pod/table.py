@@ -1,4 +1,4 @@
-"""Runs scenarios, and writes their results as a table."""
+"""Runs scenarios, and prints their results as a table."""
 
 import argparse
 import concurrent.futures
@@ -8,10 +8,9 @@ import traceback
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from kubelet.node import Node, command
+from kubelet.node import Node
 from stage import SMALL, Stage, merged
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "pod-scenarios.md"
 IS_REAL = bool(os.environ.get("METASTORE_POD_REAL"))
 
 
@@ -99,41 +98,12 @@ def cells_of(cells: list[str]) -> str:
     return f"| {' | '.join(' '.join(cell.replace('|', '/').split()) for cell in cells)} |"
 
 
-HEAD = """# What happens to the pod
-
-<!-- Written by `{real}tests/pod/run --scenarios --write`. -->
-
-The chart's pod, as Helm renders it, really runs here, on one machine without a cluster:
-`tests/pod/kubelet` does kubelet's work with podman and runc (start order, probes, back-off, hooks,
-grace). Its data is on an ext4 volume, and a client writes all the time, one write after the other.
-
-* *No endpoint*: for how long the Service had no endpoint for new clients.
-* *Longest wait for a write*: the longest time between two acknowledged writes.
-* *Lost*: writes that were acknowledged, and are missing at the end.
-
-A container that ends restarts at once the first time, and then after 10, 20, 40 … s, as with
-kubelet. Where a crash loop is the scenario, these times are shorter, and the text says so. The
-images have, with all that they need: {sizes}. Last run: {machine}, commit {commit}.
-
-Not covered are the scheduler, CSI and CNI, so neither a move to another node nor an enforced
-NetworkPolicy; and eviction and CPU weights.
-
-"""
-
-
-def head(sizes: str) -> str:
-    described = command("git", "-C", PAGE.parent, "describe", "--always", "--dirty").strip()
-    real = "METASTORE_POD_REAL=1 " if IS_REAL else ""
-    return HEAD.format(real=real, sizes=sizes, machine=f"{os.cpu_count()} cores", commit=described)
-
-
 def main(images) -> int:
     """`images` loads the images for the scenarios into a node, and returns their sizes."""
     options = argparse.ArgumentParser(description="Scenarios of the chart's pod, really run.")
     options.add_argument("--list", action="store_true", help="print their names, and which are long")
     options.add_argument("--only", help="names, by commas; a name without @release means each release. Long scenarios run only if they are named")
     options.add_argument("--jobs", type=int, default=2, help="how many at once")
-    options.add_argument("--write", action="store_true", help="write docs/pod-scenarios.md")
     asked = options.parse_args()
     names = (asked.only or "").split(",")
     if asked.list:
@@ -153,8 +123,7 @@ def main(images) -> int:
     finally:
         node.close()
     print(page(rows))
+    print(f"images: {sizes}")
     failed = [row.scenario.name for row in rows if row.failure]
-    if asked.write and not failed:
-        PAGE.write_text(head(sizes) + page(rows))
     print(f"{len(rows) - len(failed)} scenarios went well" + (f", {len(failed)} failed: {', '.join(failed)}" if failed else ""))
     return 1 if failed else 0

@@ -1,4 +1,4 @@
-//! Prints `docs/configuration.md`.
+//! Prints `docs/reference/configuration.md`.
 #![expect(clippy::print_stdout, reason = "its whole purpose")]
 
 fn main() {

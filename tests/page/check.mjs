@@ -39,7 +39,7 @@ async function picture(tab, name, selector) {
   writeFileSync(join(pictures, `${name}.png`), await tab.picture(selector));
 }
 
-// Four modest clients and a greedy one, for the picture in docs/operations.md: puts, one after the other in each loop.
+// Four modest clients and a greedy one, for the picture in docs/operations/limits.md: puts, one after the other in each loop.
 async function crowd(seconds) {
   const end = Date.now() + seconds * 1000;
   const loop = async (client, pause) => {

@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::domain::{Fault, FaultKind};
 
 const RESTORE: &str =
-    "; restore from a backup or from other members: docs/operations.md, \"Damaged data\"";
+    "; restore from a backup or from other members: docs/operations/recovery.md, \"Damaged data\"";
 const RUN_NEWER: &str = "; run the newer version of metastore that wrote it";
 
 /// Data that is damaged or missing. `what` names the file or the row, and says what is wrong with
@@ -62,9 +62,10 @@ pub(crate) fn disk_fault(what: String, kind: ErrorKind) -> Fault {
         ErrorKind::NotADirectory | ErrorKind::AlreadyExists => {
             (FaultKind::Unusable, "METASTORE_DATA_DIR must be a directory")
         }
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
-            (FaultKind::Full, "free space or enlarge the volume: docs/operations.md, \"Full disk\"")
-        }
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => (
+            FaultKind::Full,
+            "free space or enlarge the volume: docs/operations/disk.md, \"Full disk\"",
+        ),
         _ => (FaultKind::Disk, "check the disk, and the log of the kernel"),
     };
     Fault { kind, detail: format!("{what}; {remedy}") }

@@ -1,4 +1,4 @@
-//! The table as people read it: `docs/configuration.md` and `--help`.
+//! The table as people read it: `docs/reference/configuration.md` and `--help`.
 
 use std::fmt::Write;
 
@@ -125,7 +125,7 @@ are set to `false`: it would be unsafe to go on without them.
 |---|---|
 ";
 
-/// The text of `docs/configuration.md`.
+/// The text of `docs/reference/configuration.md`.
 pub fn markdown() -> String {
     let sections = [
         (Process::Both, "Core and sidecar"),
@@ -209,11 +209,11 @@ mod tests {
 
     #[test]
     fn the_committed_page_is_the_table() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/configuration.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/configuration.md");
         let page = std::fs::read_to_string(path).unwrap();
         assert!(
             page == markdown(),
-            "run: cargo run -p metastore-proto --example configuration > docs/configuration.md"
+            "run: cargo run -p metastore-proto --example configuration > docs/reference/configuration.md"
         );
     }
 
@@ -230,6 +230,6 @@ mod tests {
     fn help_is_plain_text() {
         let text = help(Process::Both);
         assert!(!text.contains('`') && !text.contains("]("), "{text}");
-        assert!(text.contains("docs/operations.md#limits has more. (limits"), "{text}");
+        assert!(text.contains("docs/operations/limits.md has more. (limits"), "{text}");
     }
 }

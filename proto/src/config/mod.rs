@@ -18,7 +18,7 @@
 //! | how an error or a warning is printed | `finding.rs`, `shown.rs` |
 //! | what a size or a duration means | `settings/meaning.rs` |
 //! | which new values a running process takes over | `change.rs` |
-//! | what `--help` and `docs/configuration.md` say | `docs.rs` |
+//! | what `--help` and `docs/reference/configuration.md` say | `docs.rs` |
 
 mod change;
 mod check;

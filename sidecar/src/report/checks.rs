@@ -44,7 +44,7 @@ const ROWS: [Row; 14] = [
         name: "data_corruption",
         meaning: "there is no alarm CORRUPT",
         advice: "Members have different data, and no majority agrees: writes are refused. Choose the \
-                 member to keep: docs/operations.md, \"Several members\".",
+                 member to keep: docs/operations/recovery.md, \"Clear the CORRUPT alarm\".",
     },
     Row {
         name: "space",

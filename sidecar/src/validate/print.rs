@@ -65,7 +65,7 @@ fn counted(number: usize, what: &str) -> String {
     format!("{number} {what}{ending}")
 }
 
-/// `docs/configuration.md` describes the fields. No field is ever removed.
+/// `docs/reference/configuration.md` describes the fields. No field is ever removed.
 pub fn json(report: &Report, explain: bool) -> String {
     let warnings = match &report.core {
         CoreState::Answers(warnings) => warnings.iter().map(|it| harmless(it)).collect(),

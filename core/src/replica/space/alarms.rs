@@ -68,7 +68,7 @@ fn advice(alarm: &Alarm) -> &'static str {
     match (alarm.kind, alarm.cause) {
         (AlarmKind::Corrupt, AlarmCause::Comparison) => {
             "the members have different rows, and all writes are refused; do not clear the alarm yet: choose \
-             the member to keep, as docs/operations.md#several-members says"
+             the member to keep, as docs/operations/recovery.md#clear-the-corrupt-alarm says"
         }
         (AlarmKind::Corrupt, _) => {
             "all writes are refused; compare the data with a backup, and run `etcdctl alarm \

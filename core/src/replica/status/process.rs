@@ -120,7 +120,7 @@ impl MemberStatus {
     /// What an operator should know of the settings and the machine, one sentence each.
     pub fn warnings(&self) -> Vec<String> {
         let damage = self.integrity.damage().map(|damage| {
-            format!("the files of this member are damaged: {damage}; see docs/operations.md, \"Damaged data\"")
+            format!("the files of this member are damaged: {damage}; see docs/operations/recovery.md, \"Damaged data\"")
         });
         self.process.warnings.lock().iter().cloned().chain(damage).collect()
     }

@@ -63,7 +63,7 @@ impl Replica {
             Some(Finding::Undecided) => {
                 tracing::error!(
                     "the members have different rows, and no majority agrees which are right; \
-                     see docs/operations.md#several-members"
+                     see docs/operations/recovery.md#clear-the-corrupt-alarm"
                 );
                 self.refuse_writes();
             }
@@ -82,7 +82,7 @@ impl Replica {
                 tracing::error!(
                     member = self.named(member),
                     "a member has wrong rows and every quorum needs it, so writes are refused; \
-                     see docs/operations.md#several-members"
+                     see docs/operations/recovery.md#clear-the-corrupt-alarm"
                 );
                 self.refuse_writes();
             }

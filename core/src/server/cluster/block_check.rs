@@ -56,7 +56,7 @@ async fn check(context: &Context) -> bool {
             };
             tracing::error!(
                 damage = cause(&fault),
-                "the files of this member are damaged, and {remedy}: docs/operations.md, \"Damaged data\""
+                "the files of this member are damaged, and {remedy}: docs/operations/recovery.md, \"Damaged data\""
             );
             Some(cause(&fault).to_owned())
         }

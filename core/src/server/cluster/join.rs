@@ -59,7 +59,7 @@ fn reason(url: &str, refusal: &Status) -> String {
     if [status::NO_LEADER.text, status::UNHEALTHY.text].contains(&text) {
         return format!(
             "{text}; start the other members, because a majority must be connected; if their volumes are lost: \
-             docs/operations.md, \"When a majority is lost\""
+             docs/operations/recovery.md, \"When a majority is lost\""
         );
     }
     format!("{text} (at {url})")

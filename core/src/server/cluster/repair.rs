@@ -38,7 +38,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// After this time without a snapshot, a start goes on with damaged rows that open.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 const NO_SNAPSHOT: &str = "the files of this member are damaged, and no sound member sends a snapshot; core \
-     tries again; if no member is sound: docs/operations.md, \"Damaged data\"";
+     tries again; if no member is sound: docs/operations/recovery.md, \"Damaged data\"";
 
 /// Returns when this member's files are damaged, and there are other members.
 pub(crate) async fn found(status: &MemberStatus) {

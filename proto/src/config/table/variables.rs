@@ -211,7 +211,7 @@ variables! {
 
     force_new_cluster "METASTORE_FORCE_NEW_CLUSTER" Core Bool = "false"
     "For one start, when a majority of the members is lost for good: this member becomes the only one, with the data \
-    that it has. Read docs/operations.md#when-a-majority-is-lost first, and remove the variable afterwards."
+    that it has. Read docs/operations/recovery.md#when-a-majority-is-lost first, and remove the variable afterwards."
 
     heartbeat_interval "METASTORE_HEARTBEAT_INTERVAL" Core Milliseconds = "100ms"
     "How often a leader sends heartbeats to the other members."
@@ -263,7 +263,7 @@ variables! {
     "How many calls, or bytes of requests and answers, core accepts in a second: \
     `Put=5000/10000,client:write=500,client:read=64MiB`. The second number is what may come at once \
     after a pause (twice the rate, if it is missing). `client:` holds for each client by itself. \
-    docs/operations.md#limits has more."
+    docs/operations/limits.md has more."
 
     rate_limits_trial "METASTORE_RATE_LIMITS_TRIAL" Core Rates = ""
     "Limits that only count what they would delay and refuse."

@@ -50,7 +50,7 @@ const FOOTER: &str = "<footer><nav aria-label=\"Endpoints\"><a href=\"health\">h
     <a href=\"startup?verbose\">startup</a> <a href=\"metrics\">metrics</a> \
     <a href=\"version\">version</a> <a href=\"?format=text\">as text</a> \
     <a href=\"report.json\">as JSON</a> <a href=\"configuration\">all settings</a></nav>\
-    <p>What to do at each alert: <code>docs/operations.md</code> of this version.</p></footer>";
+    <p>What to do at each alert: <code>docs/operations/alerts.md</code> of this version.</p></footer>";
 
 fn head(page: &mut Markup, report: &Report, headline: &Headline) {
     page.raw(

@@ -128,7 +128,7 @@ async fn two_members_that_differ_refuse_writes() {
     })
     .await;
 
-    // As docs/operations.md says.
+    // As docs/operations/recovery.md says.
     let status = members.client(1).status(pb::StatusRequest {}).await.unwrap();
     let id = status.header.unwrap().member_id;
     client.member_remove(pb::MemberRemoveRequest { id }).await.unwrap();

@@ -34,7 +34,7 @@ commonAnnotations: {}
 # @schema anything-list
 extraDeploy: []
 
-# -- The number of members. This chart installs one; for several see docs/operations.md#several-members.
+# -- The number of members. This chart installs one; for several see docs/operations/hosts.md.
 replicaCount: 1
 
 image:
@@ -49,7 +49,7 @@ image:
   # @schema secrets
   pullSecrets: []
 
-# -- The least severe messages that both containers log. Takes effect without a roll. (METASTORE_LOG_LEVEL; `info`)
+# -- The least severe messages that both containers log. Takes effect without a restart. (METASTORE_LOG_LEVEL; `info`)
 # @schema {"enum": ["", "error", "warn", "info", "debug", "trace", "panic", "fatal"]}
 logLevel: ""
 # -- How a log line is written. (METASTORE_LOG_FORMAT; `text`)
@@ -60,42 +60,42 @@ initialClusterToken: ""
 # -- Whether core creates a new cluster if the volume is empty. Set `existing` after the install: core then does not start on a volume that is lost or not mounted. (METASTORE_INITIAL_CLUSTER_STATE; `new`)
 # @schema {"enum": ["", "new", "existing"]}
 initialClusterState: ""
-# -- What `autoCompactionRetention` counts, as in etcd. Takes effect without a roll. (METASTORE_AUTO_COMPACTION_MODE; `periodic`)
+# -- What `autoCompactionRetention` counts, as in etcd. Takes effect without a restart. (METASTORE_AUTO_COMPACTION_MODE; `periodic`)
 # @schema {"enum": ["", "periodic", "revision"]}
 autoCompactionMode: ""
-# -- History that stays readable after a compaction, written as for etcd: hours, a duration, or a number of revisions. Takes effect without a roll. (METASTORE_AUTO_COMPACTION_RETENTION)
+# -- History that stays readable after a compaction, written as for etcd: hours, a duration, or a number of revisions. Takes effect without a restart. (METASTORE_AUTO_COMPACTION_RETENTION)
 # @schema duration-or-count
 autoCompactionRetention: ""
 
-# -- Limits of calls, or of bytes, in a second. Each has a `method` (`/etcdserverpb.KV/Put` or `Put`) or a `class` (`read`, `write`, `watch`, `lease`, `auth`, `all`), and `qps` or `bytesPerSecond`. It may have a `burst`, which is twice the rate otherwise, and `perClient: true` if it holds for each client by itself. Takes effect without a roll. (METASTORE_RATE_LIMITS)
+# -- Limits of calls, or of bytes, in a second. Each has a `method` (`/etcdserverpb.KV/Put` or `Put`) or a `class` (`read`, `write`, `watch`, `lease`, `auth`, `all`), and `qps` or `bytesPerSecond`. It may have a `burst`, which is twice the rate otherwise, and `perClient: true` if it holds for each client by itself. Takes effect without a restart. (METASTORE_RATE_LIMITS)
 # @schema limits
 rateLimits: []
-# -- Limits that only count what they would delay and refuse, written as `rateLimits`. Takes effect without a roll. (METASTORE_RATE_LIMITS_TRIAL)
+# -- Limits that only count what they would delay and refuse, written as `rateLimits`. Takes effect without a restart. (METASTORE_RATE_LIMITS_TRIAL)
 # @schema limits
 rateLimitsTrial: []
-# -- How long a call over its limit waits for its turn, before it is refused. Takes effect without a roll. (METASTORE_RATE_LIMIT_WAIT; `1s`)
+# -- How long a call over its limit may be delayed before it is refused. Takes effect without a restart. (METASTORE_RATE_LIMIT_WAIT; `1s`)
 # @schema duration
 rateLimitWait: ""
-# -- IP addresses and networks of clients for which no limit holds. Takes effect without a roll. (METASTORE_RATE_LIMIT_EXEMPT)
+# -- IP addresses and networks of clients for which no limit holds. Takes effect without a restart. (METASTORE_RATE_LIMIT_EXEMPT)
 # @schema names
 rateLimitExempt: []
 
 tracing:
-  # -- Whether core sends traces to an OpenTelemetry collector. The NetworkPolicy then lets out DNS and the port of `endpoint`. Takes effect without a roll. (METASTORE_ENABLE_DISTRIBUTED_TRACING; `false`)
+  # -- Whether core sends traces to an OpenTelemetry collector. The NetworkPolicy then lets out DNS and the port of `endpoint`. Takes effect without a restart. (METASTORE_ENABLE_DISTRIBUTED_TRACING; `false`)
   # @schema switch
   enabled: ""
-  # -- The collector's port for OTLP over gRPC: `host:port`, or `https://host:port`. Takes effect without a roll. (METASTORE_DISTRIBUTED_TRACING_ADDRESS; `localhost:4317`)
+  # -- The collector's port for OTLP over gRPC: `host:port`, or `https://host:port`. Takes effect without a restart. (METASTORE_DISTRIBUTED_TRACING_ADDRESS; `localhost:4317`)
   endpoint: ""
-  # -- How many calls are traced of those whose client does not say whether it traces them: `1%`, a fraction such as `0.01`, or a number in a million. Takes effect without a roll. (METASTORE_DISTRIBUTED_TRACING_SAMPLING_RATE; `0`)
+  # -- How many calls are traced of those whose client does not say whether it traces them: `1%`, a fraction such as `0.01`, or a number in a million. Takes effect without a restart. (METASTORE_DISTRIBUTED_TRACING_SAMPLING_RATE; `0`)
   # @schema share
   samplingRate: ""
-  # -- The name under which traces show this store. Takes effect without a roll. (METASTORE_DISTRIBUTED_TRACING_SERVICE_NAME; `metastore`)
+  # -- The name under which traces show this store. Takes effect without a restart. (METASTORE_DISTRIBUTED_TRACING_SERVICE_NAME; `metastore`)
   serviceName: ""
 
 # -- Variables of both containers. They override those of `extraEnvVarsCM` and `extraEnvVarsSecret`. A `METASTORE_` variable for which this chart has a value is refused.
 # @schema variables
 extraEnvVars: []
-# -- The name of a ConfigMap with more variables of both containers. A `METASTORE_` variable in it overrides the value here, also one that takes effect without a roll. A change in it restarts nothing. It cannot override the pod's own variables: `METASTORE_NAME`, `METASTORE_ENV_FILE`, `METASTORE_ADVERTISE_CLIENT_URLS`, `METASTORE_INITIAL_ADVERTISE_PEER_URLS`.
+# -- The name of a ConfigMap with more variables of both containers. A `METASTORE_` variable in it overrides the value here, also one that takes effect without a restart. A change in it restarts nothing. It cannot override the pod's own variables: `METASTORE_NAME`, `METASTORE_ENV_FILE`, `METASTORE_ADVERTISE_CLIENT_URLS`, `METASTORE_INITIAL_ADVERTISE_PEER_URLS`.
 extraEnvVarsCM: ""
 # -- The name of a Secret with more variables of both containers. It works as `extraEnvVarsCM`, and overrides it.
 extraEnvVarsSecret: ""
@@ -130,7 +130,7 @@ core:
   # -- The URLs that core tells its clients to use, separated by commas; `https` if a proxy with TLS is in front. Empty: the pod's name in DNS, and the client Service.
   advertiseClientUrls: ""
 
-  # -- The size of the store at which core refuses writes; negative: no limit. Takes effect without a roll. (METASTORE_QUOTA_BACKEND_BYTES; `0`: 80 % of the volume)
+  # -- The size of the store at which core refuses writes; negative: no limit. Takes effect without a restart. (METASTORE_QUOTA_BACKEND_BYTES; `0`: 80 % of the volume)
   # @schema signed-size
   quotaBackendBytes: ""
   # -- Memory for blocks of the store that were read. The memory limit of core should be at least 256 MiB more. (METASTORE_BLOCK_CACHE_BYTES; `64MiB`)
@@ -160,16 +160,16 @@ core:
   # -- Raft log entries that are kept after they were applied. (METASTORE_SNAPSHOT_CATCHUP_ENTRIES; `5000`)
   # @schema count
   snapshotCatchupEntries: ""
-  # -- How often each member verifies its files, and the leader compares the rows of all members. (METASTORE_CORRUPT_CHECK_TIME; `24h`)
+  # -- How often each member verifies its files, and the leader runs a consistency check of all members. (METASTORE_CORRUPT_CHECK_TIME; `24h`)
   # @schema duration
   corruptCheckTime: ""
   # -- How often core sends the newest revision to a watch without events, if the client asked for that. (METASTORE_WATCH_PROGRESS_NOTIFY_INTERVAL; `10m`)
   # @schema duration
   watchProgressNotifyInterval: ""
-  # -- Core logs a call that takes longer, with the time that each stage took. Takes effect without a roll. (METASTORE_WARNING_UNARY_REQUEST_DURATION; `300ms`)
+  # -- Core logs a call that takes longer, with the time that each stage took. Takes effect without a restart. (METASTORE_WARNING_UNARY_REQUEST_DURATION; `300ms`)
   # @schema duration
   warningUnaryRequestDuration: ""
-  # -- Core counts and logs a group of writes whose application takes longer. Takes effect without a roll. (METASTORE_WARNING_APPLY_DURATION; `100ms`)
+  # -- Core counts and logs a group of writes whose application takes longer. Takes effect without a restart. (METASTORE_WARNING_APPLY_DURATION; `100ms`)
   # @schema duration
   warningApplyDuration: ""
   # -- How long requests may take to finish after SIGTERM. (METASTORE_SHUTDOWN_GRACE; `10s`)
@@ -180,7 +180,7 @@ core:
   # @schema {"enum": ["exec", "sidecar", "disabled"]}
   liveness: exec
   startupProbe:
-    # -- Seconds between startup probes of core; the sidecar answers them from memory.
+    # -- Seconds between startup probes of core; the sidecar serves them from memory.
     # @schema positive
     periodSeconds: 1
     # -- Seconds that a startup probe may take.
@@ -254,41 +254,41 @@ sidecar:
   # -- How often the sidecar asks core for its state. (METASTORE_OBSERVE_INTERVAL; `1s`)
   # @schema duration
   observeInterval: ""
-  # -- How old core's last answer may be before readiness fails. Takes effect without a roll. (METASTORE_OBSERVATION_MAX_AGE; `2500ms`)
+  # -- How old core's last response may be before readiness fails. Takes effect without a restart. (METASTORE_OBSERVATION_MAX_AGE; `2500ms`)
   # @schema duration
   observationMaxAge: ""
-  # -- How long core may make no progress, other than waiting for the disk, before liveness fails. Takes effect without a roll. (METASTORE_LIVENESS_WINDOW; `60s`)
+  # -- How long core may make no progress, other than waiting for the disk, before liveness fails. Takes effect without a restart. (METASTORE_LIVENESS_WINDOW; `60s`)
   # @schema duration
   livenessWindow: ""
-  # -- Whether a member without a leader is ready: `quorum` says no, `local` says yes. Takes effect without a roll. (METASTORE_READINESS_MODE; `quorum`)
+  # -- Whether a member without a leader is ready: `quorum` says no, `local` says yes. Takes effect without a restart. (METASTORE_READINESS_MODE; `quorum`)
   # @schema {"enum": ["", "quorum", "local"]}
   readinessMode: ""
-  # -- How many answers of core in a row must report no leader, or a failed read, before a probe fails. Takes effect without a roll. (METASTORE_PROBE_FAILURES; `3`)
+  # -- How many consecutive responses of core must report no leader, or a failed read, before a probe fails. Takes effect without a restart. (METASTORE_PROBE_FAILURES; `3`)
   # @schema count
   probeFailures: ""
-  # -- How many answers of core in a row must be good again before the probe succeeds. Takes effect without a roll. (METASTORE_PROBE_SUCCESSES; `2`)
+  # -- How many consecutive responses of core must be good again before the probe succeeds. Takes effect without a restart. (METASTORE_PROBE_SUCCESSES; `2`)
   # @schema count
   probeSuccesses: ""
-  # -- How long the sidecar keeps answering after SIGTERM while core runs; less than `terminationGracePeriodSeconds`. (METASTORE_SIDECAR_SHUTDOWN_GRACE; `25s`)
+  # -- How long the sidecar keeps serving after SIGTERM while core runs; less than `terminationGracePeriodSeconds`. (METASTORE_SIDECAR_SHUTDOWN_GRACE; `25s`)
   # @schema duration
   shutdownGrace: ""
 
   disk:
-    # -- The sidecar warns when less than this part of the volume is free. Takes effect without a roll. (METASTORE_DISK_WARN_FREE; `20%`)
+    # -- The sidecar warns when less than this part of the volume is free. Takes effect without a restart. (METASTORE_DISK_WARN_FREE; `20%`)
     # @schema share
     warnFree: ""
 
   compaction:
-    # -- Whether the sidecar compacts history. Takes effect without a roll. (METASTORE_AUTO_COMPACT; `true`)
+    # -- Whether the sidecar compacts history. Takes effect without a restart. (METASTORE_AUTO_COMPACT; `true`)
     # @schema switch
     enabled: ""
-    # -- How many of the newest revisions stay readable after a compaction. Takes effect without a roll. (METASTORE_KEEP_REVISIONS; `100000`)
+    # -- How many of the newest revisions stay readable after a compaction. Takes effect without a restart. (METASTORE_KEEP_REVISIONS; `100000`)
     # @schema count
     keepRevisions: ""
-    # -- How much of the newest history stays readable after a compaction, even if it has more revisions than that; 0: no time. Takes effect without a roll. (METASTORE_KEEP_DURATION; `10m`)
+    # -- How much of the newest history stays readable after a compaction, even if it has more revisions than that; 0: no time. Takes effect without a restart. (METASTORE_KEEP_DURATION; `10m`)
     # @schema duration
     keepDuration: ""
-    # -- How often the sidecar checks whether to compact. Takes effect without a roll. (METASTORE_CHECK_INTERVAL; `1h`)
+    # -- How often the sidecar checks whether to compact. Takes effect without a restart. (METASTORE_CHECK_INTERVAL; `1h`)
     # @schema duration
     checkInterval: ""
 
@@ -444,7 +444,7 @@ metrics:
     # @schema objects
     metricRelabelings: []
   prometheusRule:
-    # -- Whether the alerts of docs/operations.md are installed for the Prometheus operator.
+    # -- Whether the alerts of docs/operations/alerts.md are installed for the Prometheus operator.
     enabled: false
     # -- Labels by which Prometheus finds the rules.
     # @schema labels
@@ -452,7 +452,7 @@ metrics:
     # -- Labels of every alert.
     # @schema labels
     alertLabels: {}
-    # -- The address of docs/operations.md, to which alerts link. Empty: no links.
+    # -- The URL of docs/operations/alerts.md. Each alert's `runbook_url` is this URL with the alert's name as its anchor. Empty: no links.
     runbookUrl: ""
     # -- Names of alerts to leave out.
     # @schema names

@@ -10,7 +10,7 @@ from samples import another
 from values_yaml import CHART, read
 
 ROOT = CHART.parents[1]
-PAGE = (ROOT / "docs" / "configuration.md").read_text()
+PAGE = (ROOT / "docs" / "reference" / "configuration.md").read_text()
 CHARTS = yaml.safe_load((CHART / "files" / "environment.yaml").read_text())
 VALUES = {value.name: value for value in read()}
 ROWS = {name: row for name, row in CHARTS["variables"].items() if "value" in row}
@@ -61,7 +61,7 @@ def test_a_value_says_its_variable_and_the_programs_default(name):
     assert f"({name}" in value.sentence
     default = page_rows()[name][2]
     assert f"`{default}`" in value.sentence or not default, f"{value.name}: the default is {default}"
-    runs = "Takes effect without a roll." in value.sentence
+    runs = "Takes effect without a restart." in value.sentence
     assert runs == (ROWS[name]["into"] == "run"), f"{value.name}: say whether a change rolls the pod"
 
 
@@ -200,7 +200,7 @@ def test_a_variable_in_a_configmap_of_theirs_wins_but_for_what_is_said_to_be_the
         lost |= {name for name, text in every if text != "theirs"}
     said = VALUES["extraEnvVarsCM"].sentence.split("the pod's own")[1]
     assert lost == set(re.findall("`(METASTORE_\\w+)`", said))
-    operations = (ROOT / "docs" / "operations.md").read_text().split("`METASTORE_` variable in `extraEnvVarsCM`")[1]
+    operations = (ROOT / "docs" / "operations" / "install.md").read_text().split("`METASTORE_` variable in `extraEnvVarsCM`")[1]
     assert lost == set(re.findall("`(METASTORE_\\w+)`", operations.split("\n\n")[0]))
 
 

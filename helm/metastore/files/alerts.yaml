@@ -1,4 +1,4 @@
-# Alerts. templates/prometheusrule.yaml makes rules of them, and docs/operations.md says what to do about each; a test
+# Alerts. templates/prometheusrule.yaml makes rules of them, and docs/operations/alerts.md says what to do about each; a test
 # compares the two. WHERE stands for the pods of this release. An alert with etcd's name behind `Metastore` is about the same
 # as the one of etcd's mixin, for each member. `extensive`: its series exist only with metrics.detail=extensive.
 alerts:
@@ -13,8 +13,8 @@ alerts:
     expr: metastore_core_up{WHERE} == 0
     for: 2m
     severity: critical
-    summary: Core does not answer its sidecar.
-    description: "{{ $labels.pod }}: core has not answered for 2 minutes; it serves no clients."
+    summary: Core does not respond to its sidecar.
+    description: "{{ $labels.pod }}: core has not responded for 2 minutes; it serves no clients."
 
   - alert: MetastoreNotReady
     expr: metastore_sidecar_probe_success{WHERE,probe="readiness"} == 0
@@ -66,7 +66,7 @@ alerts:
     for: 0m
     severity: warning
     summary: A member had other data than the majority.
-    description: "{{ $labels.pod }}: the rows of this member differed from those of a majority, and were replaced; its disk or its memory may be broken."
+    description: "{{ $labels.pod }}: the data of this member differed from that of a majority, and was replaced with a snapshot; its disk or its memory may be broken."
 
   - alert: MetastoreFilesDamaged
     expr: metastore_files_damaged{WHERE} == 1
@@ -79,7 +79,7 @@ alerts:
     expr: rate(etcd_server_proposals_failed_total{WHERE}[15m]) > 5
     for: 15m
     severity: warning
-    summary: Many writes got no answer.
+    summary: Many proposals fail.
     description: "{{ $labels.pod }}: {{ $value }} proposals a second fail."
 
   - alert: MetastoreHighNumberOfFailedGRPCRequests

@@ -1,5 +1,5 @@
 # Values of Bitnami's chart for etcd (version 12) that this chart does not have, with what to do about each.
-# templates/_refuse.tpl prints the answer if the value is set to more than `false` or nothing. An empty answer: the
+# templates/_refuse.tpl prints the advice if the value is set to more than `false` or nothing. Empty advice: the
 # value is accepted, because the pod is like that in any case, or has nothing that the value could change.
 resources: moved to core.resources and sidecar.resources
 resourcesPreset: set core.resources instead
@@ -71,6 +71,6 @@ auth.rbac.rootPassword: users and passwords are not supported yet
 auth.rbac.existingSecret: users and passwords are not supported yet
 auth.client.secureTransport: TLS is not supported yet
 auth.client.enableAuthentication: TLS is not supported yet
-disasterRecovery.enabled: scheduled backups are not supported yet; docs/operations.md has other ways
-startFromSnapshot.enabled: "not supported yet: copy the data with `etcdctl make-mirror` (docs/operations.md)"
-diagnosticMode.enabled: "the images have no shell: mount the volume in another pod (docs/operations.md)"
+disasterRecovery.enabled: scheduled backups are not supported yet; docs/operations/backup.md has other ways
+startFromSnapshot.enabled: "not supported yet: copy the data with `etcdctl make-mirror` (docs/operations/migration.md)"
+diagnosticMode.enabled: "the images have no shell: mount the volume in another pod (docs/operations/recovery.md)"

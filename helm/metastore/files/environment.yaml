@@ -1,4 +1,4 @@
-# How each variable of docs/configuration.md is set in the pod; a test compares the two. The ConfigMaps are rendered
+# How each variable of docs/reference/configuration.md is set in the pod; a test compares the two. The ConfigMaps are rendered
 # from this. In `extraEnvVars` these variables are refused.
 #
 #   value: the path in values.yaml. If that is empty, the variable is not set, and the program uses its default.

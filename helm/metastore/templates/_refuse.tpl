@@ -1,5 +1,5 @@
 {{/* Refuses an install that cannot work, with every reason at once. Only what the chart alone can see is judged here: the programs judge
-their settings when they start, and the sidecar's log names each mistake. */}}
+their settings when they start, and the sidecar's log names each error. */}}
 
 {{- define "metastore.refuse" -}}
 {{- $reasons := concat
@@ -16,7 +16,7 @@ their settings when they start, and the sidecar's log names each mistake. */}}
 {{- $values := .Values -}}
 {{- $no := list -}}
 {{- if ne (int $values.replicaCount) 1 -}}
-{{- $no = append $no (printf "replicaCount is %d: this chart installs one member; set it to 1, and for several see docs/operations.md#several-members" (int $values.replicaCount)) -}}
+{{- $no = append $no (printf "replicaCount is %d: this chart installs one member; set it to 1, and for several see docs/operations/hosts.md" (int $values.replicaCount)) -}}
 {{- end -}}
 {{- if eq $values.persistentVolumeClaimRetentionPolicy.whenScaled "Delete" -}}
 {{- $no = append $no "persistentVolumeClaimRetentionPolicy.whenScaled is Delete: scaling to 0, as for a repair, would delete the data; set it to Retain" -}}
@@ -106,12 +106,12 @@ their settings when they start, and the sidecar's log names each mistake. */}}
 {{/* Values of Bitnami's chart for etcd (files/bitnami.yaml). */}}
 {{- define "metastore.refuseBitnami" -}}
 {{- $no := list -}}
-{{- range $path, $answer := .Files.Get "files/bitnami.yaml" | fromYaml -}}
+{{- range $path, $advice := .Files.Get "files/bitnami.yaml" | fromYaml -}}
 {{- $found := $.Values -}}
 {{- range splitList "." $path -}}
 {{- if kindIs "map" $found }}{{ $found = get $found . }}{{ else }}{{ $found = "" }}{{ end -}}
 {{- end -}}
-{{- if and $found $answer }}{{ $no = append $no (printf "%s: %s" $path $answer) }}{{ end -}}
+{{- if and $found $advice }}{{ $no = append $no (printf "%s: %s" $path $advice) }}{{ end -}}
 {{- end -}}
 {{- toYaml $no -}}
 {{- end }}

@@ -20,5 +20,6 @@ pub mod member;
 pub mod model;
 pub mod rounds;
 pub mod seed;
+pub mod skip;
 pub mod store;
 pub mod volume;

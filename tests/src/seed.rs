@@ -3,10 +3,17 @@
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-/// A generator seeded from `METASTORE_TESTS_SEED` or at random. Prints the seed for a replay.
+/// The seed to replay: `METASTORE_TESTS_SEED`, or its alias `METASTORE_SIM_SEED`.
+pub fn given_seed() -> Option<u64> {
+    ["METASTORE_TESTS_SEED", "METASTORE_SIM_SEED"].into_iter().find_map(|name| {
+        let text = std::env::var(name).ok()?;
+        Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
+    })
+}
+
+/// A generator seeded from [`given_seed`] or at random. Prints the seed for a replay.
 pub fn seeded() -> StdRng {
-    let given = std::env::var("METASTORE_TESTS_SEED").ok();
-    let seed = given.map_or_else(rand::random, |seed| seed.parse().expect("a number"));
+    let seed = given_seed().unwrap_or_else(rand::random);
     eprintln!("seed {seed} (again: METASTORE_TESTS_SEED={seed})");
     StdRng::seed_from_u64(seed)
 }

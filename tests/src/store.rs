@@ -7,6 +7,7 @@ use tokio::sync::{Mutex, MutexGuard};
 
 use crate::client::Client;
 use crate::member::Core;
+use crate::skip::skip;
 
 const ENDPOINT: &str = "METASTORE_TESTS_ENDPOINT";
 
@@ -47,11 +48,16 @@ impl Store {
         Self { client, core: None, address, _turn: Some(turn) }
     }
 
-    /// Whether this is metastore. If not, prints that the test of `what` is skipped.
+    /// Whether the test started this store. If not, reports the test of `what` as skipped.
     pub fn is_ours(&self, what: &str) -> bool {
+        self.own_core(what).is_some()
+    }
+
+    /// The process, if the test started it. If not, reports the test of `what` as skipped.
+    pub fn own_core(&self, what: &str) -> Option<&Core> {
         if self.core.is_none() {
-            eprintln!("SKIPPED on {}: {what}", self.address);
+            skip(&format!("not on {}: {what}", self.address));
         }
-        self.core.is_some()
+        self.core.as_ref()
     }
 }

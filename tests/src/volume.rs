@@ -1,13 +1,14 @@
 //! A small ext4 volume for one test, which can fill it, freeze it or cut its power.
 //!
-//! Needs root, loop devices and mkfs.ext4. Where they are missing the test says so loudly and passes;
-//! with `METASTORE_REQUIRE_ALL=1` it fails.
+//! Needs root, loop devices and mkfs.ext4. Where they are missing, the test is skipped.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use tempfile::TempDir;
+
+use crate::skip::skip;
 
 /// `FS_IOC_SHUTDOWN` and its flag: the file system stops, and what is not on the disk is lost.
 const SHUTDOWN: rustix::ioctl::Opcode = 0x8004_587d;
@@ -32,11 +33,8 @@ impl Volume {
             run("mkfs.ext4", &["-q", "-m", "0", &text(&image)]).and_then(|()| volume.mount());
         match made {
             Ok(()) => Some(volume),
-            Err(reason) if std::env::var_os("METASTORE_REQUIRE_ALL").is_some() => {
-                panic!("{what}: no loop-mounted ext4 here: {reason}")
-            }
             Err(reason) => {
-                eprintln!("\n!!! SKIPPED: {what}: no loop-mounted ext4 here: {reason}\n");
+                skip(&format!("{what} needs a loop-mounted ext4 volume (root): {reason}"));
                 None
             }
         }

@@ -16,7 +16,7 @@ const BEGUN_COST_MAX: u64 = 100 << 20;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn memory_is_taken_for_what_has_arrived_and_not_for_long() {
     let store = Store::start().await;
-    let Some(core) = &store.core else { return };
+    let Some(core) = store.own_core("the memory of the process") else { return };
     store.client.set("a", "1").await;
     let before = core.peak_bytes();
     let raw = Raw::connect(&store.address).await.unwrap();
@@ -62,7 +62,7 @@ pub(crate) async fn half_sent(raw: &Raw, puts: usize) -> Answer<Vec<RawCall>> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn half_sent_requests_share_a_part_of_memory_and_the_oldest_go() {
     let store = Store::start_with(&[("METASTORE_MAX_REQUEST_BYTES", "3MiB")]).await;
-    let Some(core) = &store.core else { return };
+    let Some(core) = store.own_core("the memory of the process") else { return };
     store.client.set("a", "1").await;
     let before = core.peak_bytes();
     let raw = Raw::connect(&store.address).await.unwrap();

@@ -124,7 +124,7 @@ async fn progress_may_be_asked_for_on_many_streams_at_once() {
 async fn progress_may_be_asked_for_while_core_stands_still() {
     const STILL: Duration = Duration::from_secs(1);
     let store = Store::start().await;
-    let Some(core) = &store.core else { return };
+    let Some(core) = store.own_core("a paused process") else { return };
     let raw = Raw::connect(&store.address).await.unwrap();
     let neighbour = Neighbour::on(&raw).await;
     let mut messages = vec![watch_progress().encode_to_vec(); 100_000];

@@ -15,6 +15,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use metastore_tests::eventually::{eventually, pause};
 use metastore_tests::member::{Core, Sidecar};
+use metastore_tests::skip::skip;
 use serde_json::Value;
 use shifted_clock::ShiftedClock;
 use tokio::time::Instant;
@@ -118,9 +119,7 @@ async fn a_time_of_day_that_is_set_while_core_is_down_makes_nothing_old() {
         if age < WINDOW {
             assert!(writer.can_read(first).await, "compacted after {age:?}, by {shift_s} s");
         } else {
-            eprintln!(
-                "SKIPPED: the restart took {age:?}, longer than the window, so this proves nothing"
-            );
+            skip(&format!("the restart took {age:?}, longer than the retention window"));
         }
     }
 }

@@ -9,6 +9,7 @@ use metastore_tests::client::requests::{
     OPEN, Operation, bytes, delete, delete_span, everything, key, prefix, put, span, txn,
 };
 use metastore_tests::client::{Client, keys, revision};
+use metastore_tests::skip::skip;
 use metastore_tests::store::Store;
 use tonic::Code;
 
@@ -231,6 +232,7 @@ async fn pieces(store: &Store, request: RangeRequest) -> Option<Vec<RangeRespons
             assert_eq!(status.code(), Code::Unimplemented);
             let version = store.client.status(Default::default()).await.unwrap().version;
             assert!(version.starts_with("3.6."), "{version} promises RangeStream");
+            skip(&format!("etcd {version} has no RangeStream"));
             None
         }
     }

@@ -1,7 +1,7 @@
 //! What clients may rely on. Each test starts a core.
 //!
-//! `METASTORE_TESTS_ENDPOINT=http://127.0.0.1:2379 cargo test -p metastore-tests --test compat` runs the
-//! same tests against another server. They must pass against etcd too.
+//! `METASTORE_TESTS_ENDPOINT=http://127.0.0.1:2379 make test ONLY=compat` runs the same tests
+//! against another server. They must pass against etcd too.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

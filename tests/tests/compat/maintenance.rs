@@ -5,6 +5,7 @@ use metastore_tests::client::requests::{
     Operation, branches, delete, delete_everything, everything, key, missing, put, txn,
 };
 use metastore_tests::client::{Client, assert_refused, numbered, revision};
+use metastore_tests::skip::skip;
 use metastore_tests::store::Store;
 use pb::AlarmType::{Corrupt, None as Every, Nospace};
 use pb::alarm_request::AlarmAction::{self, Activate, Deactivate, Get};
@@ -180,7 +181,7 @@ async fn a_full_quota_raises_the_alarm_and_space_clears_it() {
     let client = &store.client;
     let quota = status(client).await.db_size_quota;
     if quota > FILLED_MAX {
-        eprintln!("SKIPPED: the quota of {quota} bytes is too large to fill");
+        skip(&format!("the quota of {quota} bytes is too large to fill"));
         return;
     }
     let value = vec![7; 100_000];

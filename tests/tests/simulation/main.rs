@@ -1,7 +1,7 @@
 //! Seeded simulation of one member or a cluster: crashes at every persist point, judged by a model.
 //!
-//! One seed is one run, to the byte. `METASTORE_SIM_SEED=7 cargo test -p metastore-tests --test
-//! simulation` replays seed 7; `METASTORE_SIM_SEEDS=100000` runs as many. The parts: [`world`] moves
+//! One seed is one run, to the byte. `METASTORE_TESTS_SEED=7 make test ONLY=simulation` replays
+//! seed 7; `METASTORE_SIM_SEEDS=100000` runs as many. The parts: [`world`] moves
 //! a [`member`] over [`disk`]s that lose power; [`clients`] send the requests that [`workload`] makes, and
 //! follow [`streams`] of events; each file of [`judges`] checks one property. Real members have some of the same
 //! judges ([`metastore_tests::checkers`]).
@@ -35,6 +35,7 @@ use std::collections::BTreeSet;
 use cluster::changes::Changes;
 use disk::Point;
 use metastore_tests::checkers::finding;
+use metastore_tests::seed::given_seed;
 use run::{Plan, Report, run, run_all, run_cluster};
 
 const SEEDS: u64 = 500;
@@ -48,7 +49,7 @@ fn variable(name: &str) -> Option<u64> {
 
 #[test]
 fn nothing_acknowledged_is_lost_whatever_the_seed() {
-    if let Some(seed) = variable("METASTORE_SIM_SEED") {
+    if let Some(seed) = given_seed() {
         run(seed, Plan::Honest).unwrap_or_else(|failure| panic!("{failure}"));
         return;
     }
@@ -76,7 +77,7 @@ fn check_coverage(reports: &[Report]) {
 /// Runs a part of all seeds with a cluster, or the one seed that is to be replayed.
 fn clusters(plan: Plan, divisor: u64) -> Vec<Report> {
     let all = 0..variable("METASTORE_SIM_SEEDS").unwrap_or(SEEDS) / divisor;
-    let seeds: Vec<_> = variable("METASTORE_SIM_SEED").map_or(all, |seed| seed..seed + 1).collect();
+    let seeds: Vec<_> = given_seed().map_or(all, |seed| seed..seed + 1).collect();
     run_all(&seeds, plan, run_cluster).unwrap_or_else(|failure| panic!("{failure}"))
 }
 

@@ -127,8 +127,7 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { seed, finding, tail } = self;
         writeln!(f, "seed {seed}: {finding}\nthe end of the trace:\n{tail}")?;
-        let command = "cargo test -p metastore-tests --test simulation";
-        write!(f, "replay with: METASTORE_SIM_SEED={seed} {command}")
+        write!(f, "replay with: METASTORE_TESTS_SEED={seed} make test ONLY=simulation")
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Process, START_LIMIT, free_port};
+use metastore_tests::skip::skip;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -54,7 +55,7 @@ impl Collector {
         let plain = |_: &Path| Ok(json!({}));
         match Self::launch(port, plain) {
             Ok(collector) => Some(collector.ready().await),
-            Err(reason) => skip(what, &reason),
+            Err(reason) => missing(what, &reason),
         }
     }
 
@@ -62,7 +63,7 @@ impl Collector {
     pub(crate) async fn start_with_tls(what: &str) -> Option<Self> {
         match Self::launch(free_port(), make_certificate) {
             Ok(collector) => Some(collector.ready().await),
-            Err(reason) => skip(what, &reason),
+            Err(reason) => missing(what, &reason),
         }
     }
 
@@ -124,9 +125,8 @@ impl Collector {
     }
 }
 
-fn skip(what: &str, reason: &str) -> Option<Collector> {
-    assert!(std::env::var_os("METASTORE_REQUIRE_ALL").is_none(), "{what}: no collector: {reason}");
-    eprintln!("\n!!! SKIPPED: {what}: no collector: {reason}\n");
+fn missing(what: &str, reason: &str) -> Option<Collector> {
+    skip(&format!("{what} needs the OpenTelemetry Collector (Go): {reason}"));
     None
 }
 

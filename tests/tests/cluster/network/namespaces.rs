@@ -13,6 +13,7 @@ use metastore_tests::eventually::pause;
 use metastore_tests::member::{Process, core_binary};
 use metastore_tests::rounds::rounds;
 use metastore_tests::seed::seeded;
+use metastore_tests::skip::skip;
 use rand::Rng;
 use rand::rngs::StdRng;
 use tempfile::TempDir;
@@ -151,8 +152,7 @@ async fn first_start(rng: &mut StdRng) {
 async fn members_on_machines_of_their_own_are_one_cluster() {
     let _networks = match Networks::new() {
         Ok(networks) => networks,
-        Err(why) if std::env::var_os("METASTORE_REQUIRE_ALL").is_some() => panic!("{why}"),
-        Err(why) => return eprintln!("\n!!! SKIPPED: no network namespaces here: {why}\n"),
+        Err(why) => return skip(&format!("needs network namespaces (root): {why}")),
     };
     let mut rng = seeded();
     for number in 0..rounds(TRIES) {

@@ -133,6 +133,14 @@ impl Process {
         self.figure("io", "rchar:").expect("the process runs")
     }
 
+    /// User and system CPU time of all its threads, in clock ticks.
+    pub fn cpu_ticks(&self) -> u64 {
+        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid())).expect("it runs");
+        let (_name, fields) = stat.rsplit_once(") ").expect("a name in brackets");
+        // utime and stime are fields 14 and 15, and the name is field 2.
+        fields.split(' ').skip(11).take(2).map(|ticks| ticks.parse::<u64>().unwrap()).sum()
+    }
+
     fn memory(&self, name: &str) -> Option<u64> {
         Some(self.figure("status", name)? * 1024)
     }
@@ -310,6 +318,10 @@ impl Core {
 
     pub fn peak_bytes(&self) -> u64 {
         self.process.peak_bytes()
+    }
+
+    pub fn cpu_ticks(&self) -> u64 {
+        self.process.cpu_ticks()
     }
 
     pub fn output(&self) -> String {

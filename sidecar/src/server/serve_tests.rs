@@ -8,8 +8,8 @@ use tokio::net::TcpStream;
 use super::*;
 use crate::server::listen;
 
-/// Far below the time that a silent client has, and far above the time of an answer.
-const SOON: Duration = Duration::from_secs(2);
+/// Without protection, a request would wait for the [`HEAD_TIMEOUT`] of a silent client.
+const SOON: Duration = HEAD_TIMEOUT.saturating_sub(Duration::from_secs(2));
 
 fn hello() -> Router {
     Router::new().route("/", get(|| async { "hello" }))
@@ -80,7 +80,7 @@ async fn silent_connections_keep_no_request_waiting() {
         tokio::spawn(stay_connected(stream, address));
     }
     for _ in 0..20 {
-        let answer = timeout(SOON, ask(address)).await.expect("an answer within two seconds");
+        let answer = timeout(SOON, ask(address)).await.expect("a response before the timeout");
         assert!(answer.ends_with("hello"), "{answer}");
     }
 }

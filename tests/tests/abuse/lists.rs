@@ -1,12 +1,10 @@
 //! Reads of much data: they take little memory, read no more than they need, and other clients do not
 //! wait for them.
 
-use std::time::{Duration, Instant};
-
 use metastore_proto::etcdserverpb as pb;
 use metastore_tests::client::raw::{Answers, Raw, framed};
 use metastore_tests::client::requests::{Operation, key, prefix, put, txn};
-use metastore_tests::client::{Client, numbered};
+use metastore_tests::client::{Client, TIMEOUT, numbered};
 use metastore_tests::data::Values;
 use metastore_tests::member::Core;
 use metastore_tests::store::Store;
@@ -16,6 +14,7 @@ use pb::response_op::Response;
 use pb::{PutRequest, RangeRequest};
 use prost::Message;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 use tonic::Code;
 
 /// With such values a few keys have much data.
@@ -140,88 +139,64 @@ async fn a_list_of_keys_reads_no_values() {
     assert!(read < LARGE as u64, "{read} bytes are read for 20 keys");
 }
 
-/// The longest time that `short` takes while all `long` run at once.
-async fn longest_wait(
-    long: impl Iterator<Item: Future<Output = ()> + Send + 'static>,
-    short: impl AsyncFn(),
-) -> Duration {
-    let long: JoinSet<()> = long.collect();
-    let long = tokio::spawn(long.join_all());
-    let mut longest = Duration::ZERO;
-    while !long.is_finished() {
-        let since = Instant::now();
-        short().await;
-        longest = longest.max(since.elapsed());
-    }
-    long.await.unwrap();
-    longest
-}
-
+/// `make bench ONLY=lists` measures how long such clients wait.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn other_clients_of_a_thread_do_not_wait_for_large_lists() {
-    /// A thread that reads 20 times 50 MB takes several times as long.
-    const WAIT_MAX: Duration = Duration::from_secs(5);
+async fn other_clients_of_a_thread_are_served_beside_large_lists() {
     let store = Store::start_with(&[("METASTORE_SERVING_THREADS", "1")]).await;
     fill(&store.client, LARGE, 50).await;
-    for is_txn in [false, true] {
-        let raw = Raw::connect(&store.address).await.unwrap();
-        let lists = std::iter::repeat_n(raw, 20).map(async |raw| drop(begun(&raw).await));
-        let waited = longest_wait(lists, async || {
-            if is_txn {
-                store.client.txn(txn([key("small").op()])).await.unwrap();
-            } else {
-                store.client.get("small").await;
-            }
-        })
-        .await;
-        assert!(waited < WAIT_MAX, "one key takes {waited:?}, in a transaction: {is_txn}");
+    let raw = Raw::connect(&store.address).await.unwrap();
+    let lists = std::iter::repeat_n(raw, 20).map(async |raw| drop(begun(&raw).await));
+    let lists = tokio::spawn(lists.collect::<JoinSet<()>>().join_all());
+    while !lists.is_finished() {
+        let small = async {
+            store.client.get("small").await;
+            store.client.txn(txn([key("small").op()])).await.unwrap();
+        };
+        timeout(TIMEOUT, small).await.expect("reads of one key hang beside the lists");
     }
+    lists.await.unwrap();
 }
 
-/// A store with many small keys, and the time in which a client lists them. Other times are compared with
-/// it, because machines differ.
-async fn many_keys() -> (Store, Duration) {
+async fn many_keys() -> Store {
     let store = Store::start().await;
     fill(&store.client, 100, 20_000).await;
-    let since = Instant::now();
-    store.client.range(prefix("k")).await.unwrap();
-    (store, since.elapsed())
+    store
 }
 
-async fn hash(client: &Client) {
-    client.hash_kv(pb::HashKvRequest { revision: 0 }).await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hash_of_all_keys_takes_about_as_long_as_a_list() {
-    let (store, list) = many_keys().await;
-    let since = Instant::now();
-    hash(&store.client).await;
-    let took = since.elapsed();
-    assert!(took < 4 * list, "a hash takes {took:?}, and a list {list:?}");
-}
-
+/// In one queue with the hashes, the transaction would be the last to finish.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_does_not_wait_for_hashes() {
-    let (store, list) = many_keys().await;
-    let clients = std::iter::repeat_n(store.client.clone(), 6);
-    let hashes = clients.map(async |client| hash(&client).await);
-    let waited = longest_wait(hashes, async || {
-        store.client.txn(txn([key("small").op()])).await.unwrap();
-    })
-    .await;
-    assert!(waited < 2 * list, "a transaction takes {waited:?}, and a list of all keys {list:?}");
+    const HASHES: usize = 100;
+    let store = many_keys().await;
+    let hashes = std::iter::repeat_n(store.client.clone(), HASHES).map(async |client| {
+        client.hash_kv(pb::HashKvRequest { revision: 0 }).await.unwrap();
+    });
+    let mut hashes: JoinSet<()> = hashes.collect();
+    // While the first one runs, the others queue up.
+    hashes.join_next().await.unwrap().unwrap();
+    store.client.txn(txn([key("small").op()])).await.unwrap();
+    while let Some(hashed) = hashes.try_join_next() {
+        hashed.unwrap();
+    }
+    assert!(!hashes.is_empty(), "the transaction finished after all {HASHES} hashes");
 }
 
+/// No metric counts visited keys. CPU time grows with them, and not with the load of the machine.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_that_lists_one_key_does_not_visit_all() {
-    let (store, list) = many_keys().await;
+    const LISTS: usize = 10;
+    let store = many_keys().await;
+    let Some(core) = store.own_core("the CPU time of the process") else { return };
+    let before = core.cpu_ticks();
+    for _ in 0..LISTS {
+        store.client.range(prefix("k")).await.unwrap();
+    }
+    let listed = core.cpu_ticks();
     let first = RangeRequest { limit: 1, ..prefix("k") };
     let operations = std::iter::repeat_n(first.op(), 127).chain([put("a", "1").op()]);
-    let since = Instant::now();
     store.client.txn(txn(operations)).await.unwrap();
-    let took = since.elapsed();
-    assert!(took < 2 * list, "127 single keys take {took:?}, and a list of all {list:?}");
+    let (lists, write) = (listed - before, core.cpu_ticks() - listed);
+    assert!(write < lists, "127 single keys cost {write} ticks, and {LISTS} lists of all {lists}");
 }
 
 fn rows(operation: &pb::ResponseOp) -> usize {

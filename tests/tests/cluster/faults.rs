@@ -25,6 +25,7 @@ use crate::network::strangers::connect;
 
 /// Kills of all members in the gate; `METASTORE_TESTS_ROUNDS` is another number.
 const KILLS: usize = 3;
+const SECOND: Duration = Duration::from_secs(1);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_may_die_and_no_write_fails() {
@@ -72,7 +73,8 @@ async fn all_members_may_be_killed_at_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_stops_hands_the_lead_over() {
-    let mut members = Members::start(3, &[]).await;
+    // The transfer has this long, and no follower campaigns sooner.
+    let mut members = Members::start(3, &[("METASTORE_ELECTION_TIMEOUT", "4s")]).await;
     let leader = members.leader().await;
     let writer = Writer::start(members.client((leader + 1) % 3), "k");
     eventually("some writes", LIMIT, async || {
@@ -80,12 +82,23 @@ async fn a_member_that_stops_hands_the_lead_over() {
     })
     .await;
     assert!(members.cores[leader].stop().await.success());
+    let log = members.cores[leader].output();
+    assert!(!log.contains("the leadership transfer failed"), "{log}");
+    let others = [1, 2].map(|step| members.client((leader + step) % 3));
+    eventually("another member leads without an election timeout", SECOND, async || {
+        for other in &others {
+            let status = other.status(pb::StatusRequest {}).await.ok()?;
+            if status.leader == status.header?.member_id {
+                return Some(());
+            }
+        }
+        None
+    })
+    .await;
     members.cores[leader].restart().await;
     assert_ne!(members.leader().await, leader);
     let (written, longest) = writer.stop().await;
     eprintln!("{written} writes; the longest took {longest:?}");
-    // Without a hand-over it would take an election timeout of at least one second.
-    assert!(longest < Duration::from_millis(900), "{longest:?}");
     members.assert_have("k", written).await;
 }
 
@@ -122,10 +135,10 @@ async fn a_member_without_a_quorum_says_so_before_leases_end() {
     members.cores[2].kill();
     let refused = answers.message().await.unwrap_err();
     assert_eq!(refused.message(), "etcdserver: no leader");
-    // The check that needs a quorum takes seconds.
+    // Only the check that needs a quorum fails.
     let address = members.cores[0].address();
     let probe = http::get(&address, "/readyz?exclude=linearizable_read");
-    assert_eq!(timeout(Duration::from_secs(2), probe).await.unwrap().unwrap().status, 200);
+    assert_eq!(timeout(LIMIT, probe).await.unwrap().unwrap().status, 200);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

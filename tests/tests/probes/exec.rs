@@ -9,7 +9,7 @@ use metastore_proto::admin::Phase;
 use metastore_tests::fake_core::{Asked, FakeCore, Manner};
 use metastore_tests::member::{Core, Sidecar, core_binary, free_port};
 
-use crate::{until, within};
+use crate::{LIMIT, until};
 
 /// The variables of the commands: core's data directory and the sidecar's address.
 struct Bench {
@@ -49,13 +49,13 @@ impl Bench {
         (status.code(), String::from_utf8_lossy(&text).into_owned(), took)
     }
 
-    /// The exit codes of the three probes. Each prints one line and ends within 5 s.
+    /// The exit codes of the three probes. Each prints one line and does not hang.
     async fn ask(&self) -> [i32; 3] {
         let mut codes = [0; 3];
         for (code, question) in codes.iter_mut().zip(["startup", "ready", "live"]) {
             let (ended, text, took) = self.run(&["probe", question]).await;
             assert_eq!(text.lines().count(), 1, "{question}: {text}");
-            assert!(took < Duration::from_secs(5), "{question} took {took:?}");
+            assert!(took < LIMIT, "{question} took {took:?}");
             *code = ended.unwrap();
         }
         codes
@@ -203,7 +203,7 @@ async fn prestop_drains_and_clients_are_still_served() {
     let (code, text, took) = bench.run(&["prestop", "1"]).await;
     assert_eq!((code, text.as_str()), (Some(0), "core drains\n"));
     assert!(took >= Duration::from_secs(1), "{took:?}");
-    let body = within(&sidecar, "/readiness", 503, Duration::from_secs(3)).await;
+    let body = until(&sidecar, "/readiness", 503).await;
     assert!(body.contains("[-]serving failed: draining"), "{body}");
     core.client().set("a", "1").await;
     assert_eq!(core.client().value("a").await, "1");
@@ -221,5 +221,5 @@ async fn prestop_never_fails() {
     stand_in.behaves(Manner::Hangs);
     let (code, text, took) = bench.run(&["prestop", "0"]).await;
     assert_eq!(code, Some(0), "{text}");
-    assert!(took < Duration::from_secs(4), "{took:?}");
+    assert!(took < LIMIT, "{took:?}");
 }

@@ -21,11 +21,7 @@ const LIMIT: Duration = Duration::from_secs(20);
 
 /// Waits until a probe has this status; its body.
 async fn until(sidecar: &Sidecar, path: &str, status: u16) -> String {
-    within(sidecar, path, status, LIMIT).await
-}
-
-async fn within(sidecar: &Sidecar, path: &str, status: u16, limit: Duration) -> String {
-    eventually(&format!("{path} answers {status}"), limit, async || {
+    eventually(&format!("{path} answers {status}"), LIMIT, async || {
         let answer = sidecar.probe(path).await;
         (answer.status == status).then_some(answer.body)
     })

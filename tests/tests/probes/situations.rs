@@ -10,7 +10,7 @@ use metastore_tests::member::{Core, Sidecar};
 use tempfile::TempDir;
 use tonic::Code;
 
-use crate::{LIMIT, until, within};
+use crate::{LIMIT, until};
 
 /// The sidecar asks ten times a second, and each answer counts.
 const QUICK: &[(&str, &str)] = &[
@@ -175,7 +175,7 @@ async fn a_socket_without_listener_counts_at_once() {
     let late = [("METASTORE_OBSERVATION_MAX_AGE", "60s"), ("METASTORE_LIVENESS_WINDOW", "90s")];
     let mut pair = Pair::start(&late).await;
     pair.stand_in.vanish().await;
-    let body = within(&pair.sidecar, "/readiness", 503, Duration::from_secs(3)).await;
+    let body = until(&pair.sidecar, "/readiness", 503).await;
     assert!(body.contains("core is not running"), "{body}");
     pair.stand_in.appear();
     until(&pair.sidecar, "/readiness", 200).await;
@@ -197,11 +197,12 @@ async fn a_declared_operation_is_no_hang() {
 }
 
 #[tokio::test]
-async fn a_killed_core_is_not_ready_within_three_seconds() {
+async fn a_killed_core_is_not_ready_before_its_status_is_stale() {
+    let late = [("METASTORE_OBSERVATION_MAX_AGE", "60s"), ("METASTORE_LIVENESS_WINDOW", "90s")];
     let mut core = Core::start().await;
-    let sidecar = Sidecar::start(&core, &[]).await;
+    let sidecar = Sidecar::start(&core, &late).await;
     until(&sidecar, "/readiness", 200).await;
     core.kill();
-    within(&sidecar, "/readiness", 503, Duration::from_secs(3)).await;
+    until(&sidecar, "/readiness", 503).await;
     assert_eq!(sidecar.probe("/liveness").await.status, 200);
 }

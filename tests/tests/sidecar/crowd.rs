@@ -9,11 +9,12 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::LIMIT;
+
 /// The sidecar has as many connections at most.
 const CROWD: usize = 512;
-/// For a debug build on a busy machine. Without protection a probe would wait for ten seconds or
-/// more.
-const SOON: Duration = Duration::from_secs(5);
+/// Without protection, a probe would wait until a silent connection times out after 10 s.
+const BEFORE_SILENCE_TIMES_OUT: Duration = Duration::from_secs(8);
 
 /// Sends no request, and connects again whenever the sidecar closes the connection.
 async fn stay_connected(mut stream: TcpStream, address: String) {
@@ -42,7 +43,7 @@ async fn silent_connections_keep_no_probe_waiting() {
         let asked = Instant::now();
         let answer = http::get(&address, "/sidecar/livez").await.unwrap();
         assert_eq!(answer.status, 200);
-        assert!(asked.elapsed() < SOON, "{:?}", asked.elapsed());
+        assert!(asked.elapsed() < BEFORE_SILENCE_TIMES_OUT, "{:?}", asked.elapsed());
     }
 }
 
@@ -73,7 +74,8 @@ async fn clients_that_read_nothing_keep_no_probe_waiting() {
         let asked = Instant::now();
         let answer = http::get(&address, "/sidecar/livez").await.unwrap();
         assert_eq!(answer.status, 200);
-        assert!(asked.elapsed() < SOON, "{:?}", asked.elapsed());
+        // Without protection it would wait until a connection reaches its age limit of 60 s.
+        assert!(asked.elapsed() < LIMIT, "{:?}", asked.elapsed());
     }
 }
 

@@ -59,21 +59,20 @@ async fn a_stopped_core_is_stale_soon_and_dead_after_the_window() {
     until(&sidecar, "/readiness", 200, LIMIT).await;
     core.pause();
     let paused = Instant::now();
-    let stale = until(&sidecar, "/readiness", 503, Duration::from_secs(3)).await;
+    let stale = until(&sidecar, "/readiness", 503, LIMIT).await;
     assert!(stale.contains("stale"), "{stale}");
     assert_eq!(sidecar.probe("/health").await.status, 503);
-    until(&sidecar, "/liveness", 503, WINDOW + Duration::from_secs(3)).await;
+    until(&sidecar, "/liveness", 503, WINDOW + LIMIT).await;
     // The window begins with core's newest answer, up to one interval before the pause.
     let alive = paused.elapsed();
     assert!(alive >= WINDOW - Duration::from_millis(1_500), "dead after {alive:?}");
     core.resume();
-    let resumed = Instant::now();
-    until(&sidecar, "/readiness", 200, Duration::from_secs(5)).await;
-    until(&sidecar, "/liveness", 200, Duration::from_secs(5) - resumed.elapsed()).await;
+    until(&sidecar, "/readiness", 200, LIMIT).await;
+    until(&sidecar, "/liveness", 200, LIMIT).await;
 }
 
 #[tokio::test]
-async fn probes_are_fast_while_core_is_stopped() {
+async fn probes_do_not_wait_for_a_stopped_core() {
     let core = Core::start().await;
     let sidecar = Sidecar::start(&core, &[]).await;
     until(&sidecar, "/readiness", 200, LIMIT).await;
@@ -84,7 +83,7 @@ async fn probes_are_fast_while_core_is_stopped() {
         assert_eq!(sidecar.probe("/liveness").await.status, 200);
     }
     // If the sidecar asked core for each probe, each would take a second.
-    assert!(begun.elapsed() < Duration::from_secs(10), "{:?} for 100 probes", begun.elapsed());
+    assert!(begun.elapsed() < 2 * LIMIT, "{:?} for 100 probes", begun.elapsed());
     core.resume();
 }
 

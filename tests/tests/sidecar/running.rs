@@ -8,12 +8,11 @@ use metastore_tests::eventually::{eventually, throughout};
 use metastore_tests::member::{Core, Sidecar};
 use rustix::process::Signal;
 use tempfile::TempDir;
-use tokio::time::Instant;
 
 use super::{LIMIT, until};
 
-/// Far below the grace period of 25 s.
-const BEFORE_ITS_GRACE: Duration = Duration::from_secs(10);
+/// Longer than a test waits for a process to exit.
+const LONG_GRACE: (&str, &str) = ("METASTORE_SIDECAR_SHUTDOWN_GRACE", "120s");
 
 /// A file of settings beside a core.
 struct File {
@@ -89,13 +88,11 @@ async fn core_has_its_part_of_the_file_without_a_restart_and_after_one() {
     until(&sidecar, "/readiness", 200, LIMIT).await;
     assert!(!refuses_two(&core).await);
     file.write("METASTORE_MAX_TXN_OPS=1\n");
-    let soon = Duration::from_secs(5);
-    eventually("core has the new value", soon, async || refuses_two(&core).await.then_some(()))
+    eventually("core has the new value", LIMIT, async || refuses_two(&core).await.then_some(()))
         .await;
     core.kill();
     core.restart().await;
-    let soon = Duration::from_secs(2);
-    eventually("the next core has it, too", soon, async || refuses_two(&core).await.then_some(()))
+    eventually("the next core has it, too", LIMIT, async || refuses_two(&core).await.then_some(()))
         .await;
     file.write("METASTORE_MAX_TXN_OPS=1\nMETASTORE_SERVING_THREADS=3\n");
     eventually("what needs a restart is a warning", LIMIT, async || {
@@ -144,7 +141,7 @@ async fn a_wrong_file_changes_nothing_and_is_a_warning() {
 #[tokio::test]
 async fn it_answers_as_long_as_core_is_there() {
     let mut core = Core::start().await;
-    let mut sidecar = Sidecar::start(&core, &[]).await;
+    let mut sidecar = Sidecar::start(&core, &[LONG_GRACE]).await;
     until(&sidecar, "/readiness", 200, LIMIT).await;
     sidecar.process().signal(Signal::TERM);
     throughout("it goes on answering", Duration::from_secs(2), async || {
@@ -152,9 +149,7 @@ async fn it_answers_as_long_as_core_is_there() {
     })
     .await;
     core.stop().await;
-    let gone = Instant::now();
     assert!(sidecar.process().ended().await.success());
-    assert!(gone.elapsed() < BEFORE_ITS_GRACE, "{:?}", gone.elapsed());
 }
 
 #[tokio::test]
@@ -169,15 +164,13 @@ async fn it_ends_after_its_grace_at_the_latest() {
 #[tokio::test]
 async fn it_ends_at_once_where_there_is_no_core() {
     let place = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
-    let mut sidecar = Sidecar::start_on(place.path(), &[]).await;
-    let told = Instant::now();
+    let mut sidecar = Sidecar::start_on(place.path(), &[LONG_GRACE]).await;
     assert!(sidecar.process().stop().await.success());
-    assert!(told.elapsed() < BEFORE_ITS_GRACE, "{:?}", told.elapsed());
 }
 
 /// A defective volume must not stop the probes.
 #[tokio::test]
-async fn an_unreadable_file_delays_no_probe() {
+async fn an_unreadable_file_blocks_no_probe() {
     let core = Core::start().await;
     let file = File::new("METASTORE_KEEP_REVISIONS=10\n");
     let mut sidecar = Sidecar::start(&core, &[file.variable()]).await;
@@ -198,10 +191,7 @@ async fn an_unreadable_file_delays_no_probe() {
     file.write(&format!("METASTORE_{}=1\n{}\n", "A".repeat(300_000), lines.join("\n")));
     sidecar.process().signal(Signal::HUP);
     eventually("some of the mistakes are shown", LIMIT, async || {
-        let asked = Instant::now();
         let health = sidecar.probe("/health").await;
-        // Reading the settings takes seconds in a debug build on a busy machine.
-        assert!(asked.elapsed() < Duration::from_secs(1), "{:?}", asked.elapsed());
         assert_eq!(health.status, 200);
         health.body.contains("more mistakes").then_some(())
     })

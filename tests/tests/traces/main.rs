@@ -33,8 +33,8 @@ const LIMIT: Duration = Duration::from_secs(20);
 /// Clients and puts of each: more than traces that may be open.
 const CLIENTS: usize = 100;
 const PUTS: usize = 60;
-/// No put may take longer because of a collector. The disk of a busy machine is slow at times.
-const PUT_LIMIT: Duration = Duration::from_secs(5);
+/// A put that waited for a hung collector would take the 10 s of an export's timeout.
+const PUT_LIMIT: Duration = Duration::from_secs(8);
 
 /// What the log says when spans are dropped.
 const REFUSED: &str = "the collector takes no traces";

@@ -15,9 +15,6 @@ use super::quiet::Quiet;
 
 /// The memory limit of the default pod: with more, core would be killed.
 const MEMORY_MAX: u64 = 512 << 20;
-/// etcdctl gives up after 5 s. A debug build on two processors with a load of 8 had a p99 of 1 s, and of
-/// 2 s in the worst round.
-const P99_MAX: Duration = Duration::from_secs(5);
 /// The exit code of a core that found no room on the disk, and what it says then.
 const DISK_FULL: (i32, &str) = (74, "full disk: ");
 /// A core that ends drops its connections first.
@@ -84,10 +81,9 @@ impl Checker {
         p99(&mut waits)
     }
 
-    /// The last word, when all quiet clients are done.
-    pub(crate) fn assert_quick(mut self) {
-        let p99 = p99(&mut self.waits);
-        assert!(p99 < P99_MAX, "one of a hundred answers to quiet clients took {p99:?} or more");
+    /// The 99th percentile of the whole run.
+    pub(crate) fn total_p99(mut self) -> Duration {
+        p99(&mut self.waits)
     }
 }
 

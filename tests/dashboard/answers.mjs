@@ -4,20 +4,18 @@ import { SCRAPE } from './prometheus.mjs';
 import { called, chosen, intervals, onGrid, panels, substitute, variables } from './questions.mjs';
 
 // Pixels of a row of panels.
-export const WIDTH = 1280;
+const WIDTH = 1280;
 
-// `span` is {from, to} in seconds since 1970. Returns the faults found, and all that it takes to draw the dashboard.
+// `span` is {from, to} in seconds since 1970. Returns the faults found.
 export async function askAll(dashboard, prometheus, span) {
   const found = forgotten(panels(dashboard)).map((title) => `${title}: may be empty, but there is no such panel`);
   const words = await choose(dashboard, prometheus, { start: span.from, end: span.to });
-  const asked = new Map();
   for (const panel of panels(dashboard)) {
     const range = intervals({ ...span, width: (WIDTH * panel.gridPos.w) / 24, scrape: SCRAPE });
     const answers = await ask(prometheus, panel, range, { ...words, ...range.words });
     found.push(...faults(panel, answers));
-    asked.set(panel, { ...panel, range, series: answers.flatMap(({ series = [] }) => series) });
   }
-  return { found, answers: { title: dashboard.title, words, span, panels: dashboard.panels.map((panel) => asked.get(panel) ?? panel) } };
+  return found;
 }
 
 // What stands for the variables when the dashboard is opened.
@@ -44,8 +42,6 @@ function ask(prometheus, panel, range, words) {
   }));
 }
 
-// `last` is what a stat shows: null where the newest sample is no number, as JSON has it.
 function line(name, samples, range) {
-  const newest = Number(samples.at(-1)[1]);
-  return { name, values: onGrid(samples, range), last: Number.isFinite(newest) ? newest : null };
+  return { name, values: onGrid(samples, range) };
 }

@@ -1,5 +1,5 @@
 // The chart's dashboard against a real Prometheus: every query of every panel, about real programs under a load.
-//   node check.mjs TOOLS CORE SIDECAR SECONDS [PICTURES]
+//   node check.mjs TOOLS CORE SIDECAR SECONDS
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { tmpdir } from 'node:os';
@@ -8,7 +8,6 @@ import { join } from 'node:path';
 import { freePort, Pod } from '../page/pod.mjs';
 import { askAll } from './answers.mjs';
 import { Load } from './load.mjs';
-import { draw } from './pictures.mjs';
 import { Prometheus, SCRAPE } from './prometheus.mjs';
 import { panels } from './questions.mjs';
 
@@ -32,7 +31,7 @@ const SETTINGS = {
 };
 
 const dashboard = JSON.parse(readFileSync(new URL('../../helm/metastore/files/dashboard.json', import.meta.url)));
-const [tools, core, sidecar, seconds, pictures] = process.argv.slice(2);
+const [tools, core, sidecar, seconds] = process.argv.slice(2);
 
 // However and whenever this ends, what was started is stopped, also what is only starting, and the directory goes.
 const place = mkdtempSync(join(tmpdir(), 'ms-dashboard-'));
@@ -70,21 +69,17 @@ async function startMembers({ Etcd3 }, count) {
   return pods;
 }
 
-// The picture shows one member, as the chart installs it. What a collapsed row hides is not drawn, and needs more members.
-const asked = pictures ? { ...dashboard, panels: dashboard.panels.map((panel) => ({ ...panel, panels: [] })) } : dashboard;
-
 try {
   const etcd3 = createRequire(join(tools, 'package.json'))('etcd3');
-  const pods = await startMembers(etcd3, pictures ? 1 : 3);
+  const pods = await startMembers(etcd3, 3);
   const targets = new Map([...pods].map(([name, { url }]) => [name, new URL(url).host]));
   const prometheus = await start(Prometheus.start(join(tools, 'prometheus'), place, targets));
   const from = Date.now() / 1000 + WARM_UP;
   await new Load(etcd3, pods.get('store-metastore-0').client, WARM_UP + Number(seconds)).run();
-  const { found, answers } = await askAll(asked, prometheus, { from, to: Date.now() / 1000 });
+  const found = await askAll(dashboard, prometheus, { from, to: Date.now() / 1000 });
   for (const fault of found) console.error(`FAIL ${fault}`);
-  console.log(`dashboard: ${panels(asked).length} panels, ${found.length} faults`);
+  console.log(`dashboard: ${panels(dashboard).length} panels, ${found.length} faults`);
   if (found.length > 0) process.exitCode = 1;
-  else if (pictures) await draw({ modules: join(tools, 'node_modules'), place, answers, into: pictures });
 } finally {
   await finish();
 }

@@ -1,8 +1,7 @@
-// The rules that need neither programs nor a browser: node --test tests/dashboard/rules.test.mjs
+// The rules that need no programs: node --test tests/dashboard/rules.test.mjs
 import assert from 'node:assert/strict';
 import test from 'node:test';
 
-import { parts, shown } from './board/units.mjs';
 import { faults } from './faults.mjs';
 import { called, chosen, intervals, onGrid, panels, substitute, variables } from './questions.mjs';
 
@@ -91,13 +90,4 @@ test('a stat has colours of its own', () => {
   assert.equal(stat({ mappings: [] }).length, 1);
   assert.equal(stat({ thresholds: { steps: [] } }).length, 0);
   assert.equal(stat({ mappings: [{ type: 'value' }] }).length, 0);
-});
-
-test('numbers have three digits and a unit', () => {
-  const cases = [[0, 'bytes', '0 B'], [64 * 2 ** 20, 'bytes', '64 MiB'], [1500, 'short', '1.5 K'], [123_456, 'short', '123 K'],
-    [12_345, 'locale', '12,345'], [0.00045, 's', '450 µs'], [90, 's', '1.5 min'], [7200, 's', '2 hours'], [0.25, 'percentunit', '25%'],
-    [33.333, 'reqps', '33.3 req/s'], [2048, 'binBps', '2 KiB/s'], [2000, 'ops', '2 K ops/s'], [1, 'none', '1']];
-  for (const [value, unit, text] of cases) assert.equal(shown(value, unit), text);
-  assert.deepEqual(parts(64 * 2 ** 20, 'bytes'), ['64', 'MiB']);
-  assert.throws(() => shown(1, 'furlongs'), /furlongs/);
 });

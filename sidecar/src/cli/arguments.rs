@@ -1,158 +1,126 @@
-//! The command line.
+//! The command line. The doc comments of its types are the text of `--help`.
 
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use clap::{Parser, Subcommand, ValueEnum};
 use metastore_proto::config::{self, Process};
 
-/// What the process is to do.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Command {
-    Serve,
-    Validate {
-        /// Also print each variable with its value.
-        explain: bool,
-        format: Format,
-    },
-    Status {
-        /// Repeat every 2 s.
-        watch: bool,
-        format: Format,
-    },
-    /// Print this text.
-    Print(String),
+use crate::cli::process::{output, refuse};
+
+/// Without a command, serves the probes and metrics of a metastore core, and compacts its history.
+#[derive(Debug, Parser)]
+#[command(name = "metastore-sidecar", bin_name = "metastore-sidecar", version)]
+#[command(disable_help_subcommand = true, after_help = config::help(Process::Sidecar))]
+// An option may be repeated, and its last value counts.
+#[command(args_override_self = true)]
+struct Arguments {
+    #[command(subcommand)]
+    command: Option<Command>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
+pub enum Command {
+    /// Check the settings and this machine, and print each error and warning with its remedy
+    #[command(after_help = "Exit code: 0 without errors, 64 with errors.")]
+    Validate {
+        /// Also print each variable with its value and source
+        #[arg(long)]
+        explain: bool,
+        /// The output format
+        #[arg(long, value_enum, default_value_t)]
+        format: Format,
+    },
+    /// Print the status page of the sidecar at METASTORE_SIDECAR_LISTEN
+    #[command(after_help = "Exit code: 0 if core is healthy, 1 if not, 69 if no sidecar responds.")]
+    Status {
+        /// Print it again every 2 s
+        #[arg(short, long)]
+        watch: bool,
+        /// The output format
+        #[arg(long, value_enum, default_value_t)]
+        format: Format,
+    },
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Format {
+    #[default]
     Text,
     Json,
 }
 
-const USAGE: &str = "\
-Usage: metastore-sidecar [--help | --version]
-       metastore-sidecar validate [--explain] [--format text|json]
-       metastore-sidecar status [--watch] [--format text|json]
-
-Without arguments it serves: it answers probes for a metastore core, compacts
-its history and shows its metrics. Settings are environment variables.
-";
-
-const VALIDATE: &str = "\
-Usage: metastore-sidecar validate [--explain] [--format text|json]
-
-Reads the environment, looks at this machine, and prints each error and warning
-with what to do.
-
-  --explain            also print each variable with its value and where that comes from
-  --format text|json   the form of the output; text by default
-
-Exit code: 0 without errors, 64 with errors.
-";
-
-const STATUS: &str = "\
-Usage: metastore-sidecar status [--watch] [--format text|json]
-
-Shows what the running sidecar knows: probes, alarms, warnings, the member, its
-disk and its history. Asks the sidecar at METASTORE_SIDECAR_LISTEN.
-
-  --watch              show it again every 2 s
-  --format text|json   the form of the output; text by default
-
-Exit code: 0 for a healthy core, 1 for one that is not healthy, 69 when no sidecar answers.
-";
-
-/// The error names the argument that is wrong, and shows the usage.
-pub fn parse(arguments: &[String]) -> Result<Command, String> {
-    let arguments: Vec<_> = arguments.iter().map(String::as_str).collect();
-    match arguments.as_slice() {
-        [] => Ok(Command::Serve),
-        ["--version" | "-V"] => {
-            Ok(Command::Print(format!("metastore-sidecar {}\n", env!("CARGO_PKG_VERSION"))))
-        }
-        ["--help" | "-h", ..] => {
-            Ok(Command::Print(format!("{USAGE}\n{}", config::help(Process::Sidecar))))
-        }
-        ["validate", rest @ ..] => {
-            let make = |explain, format| Command::Validate { explain, format };
-            subcommand(rest, VALIDATE, &["--explain"], make)
-        }
-        ["status", rest @ ..] => {
-            let make = |watch, format| Command::Status { watch, format };
-            subcommand(rest, STATUS, &["--watch", "-w"], make)
-        }
-        [other, ..] => Err(format!("unknown argument {other}\n\n{USAGE}")),
-    }
+/// Parses `words`, which begin with the program's name. `None`: no command, so the sidecar serves.
+pub fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Option<Command>, clap::Error> {
+    Arguments::try_parse_from(words).map(|it| it.command)
 }
 
-/// Both subcommands have one flag and a format.
-fn subcommand(
-    arguments: &[&str],
-    usage: &str,
-    flag: &[&str],
-    make: impl Fn(bool, Format) -> Command,
-) -> Result<Command, String> {
-    let (mut is_set, mut format) = (false, Format::Text);
-    let mut rest = arguments.iter().copied();
-    while let Some(argument) = rest.next() {
-        let value = match argument {
-            "--help" | "-h" => return Ok(Command::Print(usage.to_owned())),
-            "--format" => rest.next().unwrap_or_default(),
-            it if flag.contains(&it) => {
-                is_set = true;
-                continue;
-            }
-            it => match it.strip_prefix("--format=") {
-                Some(value) => value,
-                None => return Err(format!("unknown argument {it}\n\n{usage}")),
-            },
-        };
-        format = match value {
-            "text" => Format::Text,
-            "json" => Format::Json,
-            _ => return Err(format!("--format {value}: write text or json\n\n{usage}")),
-        };
-    }
-    Ok(make(is_set, format))
+/// Prints a usage error on standard error, or the help or the version on standard output.
+pub fn report(error: &clap::Error) -> ExitCode {
+    let text = error.to_string();
+    if error.use_stderr() { refuse(&text) } else { output(&text) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn parsed(line: &str) -> Result<Command, String> {
-        parse(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
+    fn parsed(line: &str) -> Result<Option<Command>, clap::Error> {
+        parse(["sidecar"].into_iter().chain(line.split_whitespace()).map(OsString::from))
     }
 
     #[test]
     fn each_command_has_its_options() {
         use Format::{Json, Text};
-        let validate = |explain, format| Command::Validate { explain, format };
-        let status = |watch, format| Command::Status { watch, format };
+        let validate = |explain, format| Some(Command::Validate { explain, format });
+        let status = |watch, format| Some(Command::Status { watch, format });
         for (line, expected) in [
-            ("", Command::Serve),
+            ("", None),
             ("validate", validate(false, Text)),
             ("validate --format json", validate(false, Json)),
             ("validate --format=json --explain", validate(true, Json)),
+            ("validate --explain --format json --explain --format=text", validate(true, Text)),
             ("status", status(false, Text)),
             ("status -w --format text", status(true, Text)),
             ("status --format=json --watch", status(true, Json)),
-            ("status --help", Command::Print(STATUS.to_owned())),
-            ("validate --explain -h", Command::Print(VALIDATE.to_owned())),
+            ("status -w --watch -w", status(true, Text)),
         ] {
-            assert_eq!(parsed(line), Ok(expected), "{line}");
+            assert_eq!(parsed(line).unwrap(), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn help_and_version_go_to_standard_output() {
+        let version = concat!("metastore-sidecar ", env!("CARGO_PKG_VERSION"), "\n");
+        for (line, expected) in [
+            ("--help", "METASTORE_SIDECAR_LISTEN="),
+            ("-h wrong", "METASTORE_SIDECAR_LISTEN="),
+            ("status --help wrong", "Usage: metastore-sidecar status"),
+            ("validate --explain -h", "Usage: metastore-sidecar validate"),
+            ("--version", version),
+            ("-V", version),
+        ] {
+            let error = parsed(line).unwrap_err();
+            assert!(!error.use_stderr() && error.to_string().contains(expected), "{line}: {error}");
         }
     }
 
     #[test]
     fn the_first_line_of_an_error_names_the_argument() {
         for (line, expected) in [
-            ("--wrong", "unknown argument --wrong"),
-            ("status --explain", "unknown argument --explain"),
-            ("validate now", "unknown argument now"),
-            ("status --format yaml", "--format yaml: write text or json"),
-            ("validate --format", "--format : write text or json"),
+            ("--wrong", "'--wrong'"),
+            ("help", "'help'"),
+            ("status --explain", "'--explain'"),
+            ("validate now", "'now'"),
+            ("status --format yaml", "'yaml'"),
+            ("validate --format", "'--format <FORMAT>'"),
         ] {
             let error = parsed(line).unwrap_err();
-            assert_eq!(error.lines().next(), Some(expected), "{line}");
-            assert!(error.contains("Usage: metastore-sidecar"), "{error}");
+            let text = error.to_string();
+            assert!(
+                error.use_stderr() && text.lines().next().unwrap().contains(expected),
+                "{text}"
+            );
         }
     }
 }

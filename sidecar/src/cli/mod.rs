@@ -1,4 +1,8 @@
-//! The commands of `metastore-sidecar`.
+//! The commands of `metastore-sidecar`, one file each, and what they share.
 
 pub mod arguments;
+pub mod serve;
 pub mod status;
+pub mod validate;
+
+mod process;

@@ -7,6 +7,7 @@
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
 use std::net::SocketAddr;
+use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use metastore_proto::config::{self, harmless, harmless_json};
 use metastore_proto::http::{self, Answer};
 
 use crate::cli::arguments::Format;
+use crate::cli::process::EXIT_UNAVAILABLE;
 use crate::report::Report;
 use crate::report::text::{Colour, render};
 
@@ -27,19 +29,28 @@ const PERIOD: Duration = Duration::from_secs(2);
 const LISTEN: &str = "METASTORE_SIDECAR_LISTEN";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Found {
+enum Found {
     Healthy,
     Unhealthy,
     NoSidecar,
 }
 
+pub fn execute(watch: bool, format: Format) -> ExitCode {
+    match show(address(std::env::vars_os()), watch, format) {
+        Ok(Found::Healthy) => ExitCode::SUCCESS,
+        Ok(Found::NoSidecar) => ExitCode::from(EXIT_UNAVAILABLE),
+        // An error means that the output is closed.
+        Ok(Found::Unhealthy) | Err(_) => ExitCode::FAILURE,
+    }
+}
+
 /// The address of a sidecar with this environment. Mistakes in other variables do not change it.
-pub fn address(variables: impl IntoIterator<Item = (OsString, OsString)>) -> SocketAddr {
+fn address(variables: impl IntoIterator<Item = (OsString, OsString)>) -> SocketAddr {
     http::local(config::review(variables, config::read_file).settings.sidecar.listen)
 }
 
 /// Shows the status once, or with `watch` until its output is closed.
-pub fn show(address: SocketAddr, watch: bool, format: Format) -> io::Result<Found> {
+fn show(address: SocketAddr, watch: bool, format: Format) -> io::Result<Found> {
     let mut out = io::stdout().lock();
     let is_terminal = out.is_terminal();
     let colour = colour(is_terminal, std::env::var_os("NO_COLOR"));

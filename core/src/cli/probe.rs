@@ -16,11 +16,13 @@ use std::fmt;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use clap::ValueEnum;
 use metastore_proto::admin::{AlarmKind, ObserveRequest, ObserveResponse, Phase, Process, Role};
 use metastore_proto::config::{ReadinessMode, Settings};
 use metastore_proto::http::{self, Answer};
 
-use crate::admin_call::{self, NoResponse, settings, usage};
+use crate::cli::admin_call::{self, NoResponse, settings};
+use crate::cli::output::print_line;
 
 /// The sidecar answers from memory, so it is quick.
 const SIDECAR_DEADLINE: Duration = Duration::from_millis(900);
@@ -30,8 +32,8 @@ const CORE_DEADLINE: Duration = Duration::from_millis(900);
 /// Bytes of an answer that are read.
 const ANSWER_MAX: usize = 16 << 10;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Question {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Probe {
     Startup,
     Ready,
     Live,
@@ -51,16 +53,7 @@ impl fmt::Display for Finding {
     }
 }
 
-impl Question {
-    fn parse(word: &str) -> Option<Self> {
-        match word {
-            "startup" => Some(Self::Startup),
-            "ready" => Some(Self::Ready),
-            "live" => Some(Self::Live),
-            _ => None,
-        }
-    }
-
+impl Probe {
     fn path(self) -> &'static str {
         match self {
             Self::Startup => "/startup",
@@ -70,40 +63,32 @@ impl Question {
     }
 }
 
-/// Runs the command with the arguments after `probe`.
-pub(crate) fn execute(arguments: &[String]) -> ExitCode {
-    let question = match arguments {
-        [word] => Question::parse(word),
-        _ => None,
-    };
-    let Some(question) = question else {
-        return usage("probe startup|ready|live");
-    };
+pub(crate) fn execute(probe: Probe) -> ExitCode {
     let finding = match settings() {
-        Some(settings) => ask(question, &settings),
-        None => without_settings(question),
+        Some(settings) => ask(probe, &settings),
+        None => without_settings(probe),
     };
-    crate::print_line(&finding.to_string());
+    print_line(&finding.to_string());
     if finding.passes { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// The result if the settings are wrong. Liveness passes: core was started with other settings, and
 /// runs.
-fn without_settings(question: Question) -> Finding {
-    let passes = question == Question::Live;
+fn without_settings(probe: Probe) -> Finding {
+    let passes = probe == Probe::Live;
     Finding { passes, line: "the settings are wrong, so core was not asked".to_owned() }
 }
 
-fn ask(question: Question, settings: &Settings) -> Finding {
+fn ask(probe: Probe, settings: &Settings) -> Finding {
     let sidecar = http::local(settings.sidecar.listen);
-    let answer = http::get(sidecar, question.path(), SIDECAR_DEADLINE, ANSWER_MAX);
+    let answer = http::get(sidecar, probe.path(), SIDECAR_DEADLINE, ANSWER_MAX);
     if let Some(finding) = answer.ok().as_ref().and_then(of_sidecar) {
         return finding;
     }
     let said = admin_call::call(&settings.admin.socket, CORE_DEADLINE, async |mut client| {
         client.observe(ObserveRequest {}).await
     });
-    of_core(question, &said, settings.sidecar.health.readiness_mode)
+    of_core(probe, &said, settings.sidecar.health.readiness_mode)
 }
 
 /// `None` where the answer is not that of a probe: another program may listen on the port.
@@ -119,19 +104,19 @@ fn of_sidecar(answer: &Answer) -> Option<Finding> {
 }
 
 fn of_core(
-    question: Question,
+    probe: Probe,
     said: &Result<ObserveResponse, NoResponse>,
     mode: ReadinessMode,
 ) -> Finding {
     let (passes, what) = match said {
         Err(NoResponse::NotRunning) => (false, "core does not run".to_owned()),
         Err(NoResponse::Unknown(why)) => {
-            (question == Question::Live, format!("core does not answer: {why}"))
+            (probe == Probe::Live, format!("core does not answer: {why}"))
         }
-        Ok(said) => match question {
-            Question::Startup => started(said),
-            Question::Ready => ready(said, mode),
-            Question::Live => (true, "core answers".to_owned()),
+        Ok(said) => match probe {
+            Probe::Startup => started(said),
+            Probe::Ready => ready(said, mode),
+            Probe::Live => (true, "core answers".to_owned()),
         },
     };
     Finding { passes, line: format!("{what}; the sidecar does not answer") }
@@ -240,11 +225,11 @@ mod tests {
             ("corrupt", Ok(corrupt), quorum, true, false, true),
             ("other version", Ok(ObserveResponse::default()), quorum, false, false, true),
         ] {
-            for (question, expected) in
-                [(Question::Startup, startup), (Question::Ready, ready), (Question::Live, live)]
+            for (probe, expected) in
+                [(Probe::Startup, startup), (Probe::Ready, ready), (Probe::Live, live)]
             {
-                let finding = of_core(question, &said, mode);
-                assert_eq!(finding.passes, expected, "{name}, {question:?}: {finding}");
+                let finding = of_core(probe, &said, mode);
+                assert_eq!(finding.passes, expected, "{name}, {probe:?}: {finding}");
             }
         }
     }

@@ -3,7 +3,6 @@
 
 use std::future::Future;
 use std::path::Path;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use metastore_proto::admin::admin_client::AdminClient;
@@ -12,20 +11,11 @@ use metastore_proto::config::{self, Settings};
 use tonic::transport::{self, Channel, Endpoint};
 use tonic::{Response, Status};
 
-use crate::EX_USAGE;
-
 /// The settings of the running core; `None` if they are wrong. That core reports the mistakes
 /// itself.
 pub(crate) fn settings() -> Option<Settings> {
     let read = config::read(std::env::vars_os(), config::read_file);
     read.ok().map(|(settings, _warnings)| settings)
-}
-
-/// Prints how a command is written.
-#[expect(clippy::print_stderr, reason = "there is no log yet")]
-pub(crate) fn usage(command: &str) -> ExitCode {
-    eprintln!("usage: metastore-core {command}");
-    ExitCode::from(EX_USAGE)
 }
 
 /// Why there is no answer.

@@ -5,33 +5,34 @@
 //! clients still connect. So readiness fails at once, and core serves on for these seconds before
 //! kubelet sends SIGTERM.
 
+use std::ffi::OsStr;
 use std::process::ExitCode;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use metastore_proto::admin::DrainRequest;
 
-use crate::admin_call::{self, NoResponse, settings};
+use crate::cli::admin_call::{self, NoResponse, settings};
+use crate::cli::output::print_line;
 
 const PAUSE: Duration = Duration::from_secs(5);
 /// No pod needs longer than ten minutes to end.
 const SECONDS_MAX: u64 = 600;
 const DEADLINE: Duration = Duration::from_secs(2);
 
-/// Runs the command with the arguments after `prestop`. It always succeeds: the pod stops also when
-/// its hook fails, so a failure would only cause an alert.
-pub(crate) fn execute(arguments: &[String]) -> ExitCode {
+/// Always succeeds: the pod stops even if its hook fails, so a failure would only cause an alert.
+pub(crate) fn execute(seconds: Option<&OsStr>) -> ExitCode {
     let begun = Instant::now();
-    let argument = arguments.first().map(String::as_str);
-    let pause = pause(argument).unwrap_or_else(|| {
-        let given = argument.unwrap_or_default();
-        crate::print_line(&format!(
+    let argument = seconds.map(OsStr::to_string_lossy);
+    let pause = pause(argument.as_deref()).unwrap_or_else(|| {
+        let given = argument.as_deref().unwrap_or_default();
+        print_line(&format!(
             "{given} is not a number of seconds up to {SECONDS_MAX}: waiting {} seconds",
             PAUSE.as_secs()
         ));
         PAUSE
     });
-    crate::print_line(&drain());
+    print_line(&drain());
     sleep(pause.saturating_sub(begun.elapsed()));
     ExitCode::SUCCESS
 }

@@ -1,0 +1,39 @@
+//! The log of a serving core: its format, and its level, which can change at run time.
+
+use std::sync::OnceLock;
+
+use metastore_proto::config::{LogFormat, LogLevel, LogSettings};
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
+
+use crate::cli::start_log;
+
+/// Changes the level of the log. Empty before the log has started.
+static LOG_LEVEL: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
+
+pub(crate) fn set_level(level: LogLevel) {
+    if let Some(handle) = LOG_LEVEL.get() {
+        // This fails only when the log is gone.
+        drop(handle.reload(filter(level)));
+    }
+}
+
+fn filter(level: LogLevel) -> EnvFilter {
+    EnvFilter::new(format!("{},h2=warn,hyper=warn,tonic=warn,tower=warn", level.as_str()))
+}
+
+pub(crate) fn init(log: &LogSettings) {
+    let (filter, handle) = reload::Layer::new(filter(log.level));
+    // Called once.
+    drop(LOG_LEVEL.set(handle));
+    // The same format as the sidecar's log lines.
+    let lines = fmt::layer().with_writer(|| start_log::Writer).with_target(false);
+    let log_of = tracing_subscriber::registry().with(filter);
+    match log.format {
+        LogFormat::Json => log_of.with(lines.json().flatten_event(true)).init(),
+        LogFormat::Text => log_of
+            .with(lines.with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr())))
+            .init(),
+    }
+}

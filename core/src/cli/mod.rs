@@ -1,0 +1,13 @@
+//! The commands of `metastore-core`, one file each, and what they share. These modules belong to the
+//! binary, not to the library.
+
+pub(crate) mod arguments;
+pub(crate) mod prestop;
+pub(crate) mod probe;
+pub(crate) mod serve;
+
+mod admin_call;
+mod copying;
+mod log;
+mod output;
+mod start_log;

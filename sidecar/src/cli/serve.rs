@@ -1,0 +1,95 @@
+//! `metastore-sidecar` without a command: reads the settings or reports every error in them, and
+//! runs the app until a signal stops it.
+
+use std::env;
+use std::process::ExitCode;
+
+use metastore_proto::config::{self, ConfigError, LogFormat, Review, Settings, Warning};
+use tokio::signal::unix::{SignalKind, signal};
+use tracing::{error, info, warn};
+
+use crate::app::telemetry::{self, Verbosity};
+use crate::app::{Start, tasks};
+use crate::cli::process::{EXIT_CONFIGURATION, EXIT_SOFTWARE, EXIT_UNAVAILABLE, refuse, runtime};
+use crate::reload::Warnings;
+use crate::server::listen;
+use crate::validate::report;
+
+pub fn execute() -> ExitCode {
+    let Review { settings, mut errors, warnings } =
+        config::review(env::vars_os(), config::read_file);
+    let (verbosity, _writer) = telemetry::start(&settings.log);
+    if !errors.is_empty() {
+        // In a pod core does not start after this, and so cannot name a store that is elsewhere.
+        errors.extend(config::wrong_store(&settings));
+        return refuse_settings(settings.log.format, &errors);
+    }
+    serve(settings, warnings, verbosity)
+}
+
+/// Reports wrong settings. With the log format JSON they are logged as JSON, because a log
+/// collector cannot parse plain text.
+fn refuse_settings(format: LogFormat, errors: &[ConfigError]) -> ExitCode {
+    if format == LogFormat::Text {
+        return refuse(&errors.iter().map(|error| format!("{error}\n")).collect::<String>());
+    }
+    for error in errors {
+        error!("{error}");
+    }
+    ExitCode::from(EXIT_CONFIGURATION)
+}
+
+fn serve(settings: Settings, warnings: Vec<Warning>, verbosity: Verbosity) -> ExitCode {
+    let runtime = match runtime() {
+        Ok(runtime) => runtime,
+        Err(error) => {
+            error!(%error, "the sidecar cannot start its runtime");
+            return ExitCode::from(EXIT_SOFTWARE);
+        }
+    };
+    let code = runtime.block_on(run(settings, warnings, verbosity));
+    // A measurement of the disk may hang: the process does not wait for it.
+    runtime.shutdown_background();
+    code
+}
+
+async fn run(settings: Settings, of_settings: Vec<Warning>, verbosity: Verbosity) -> ExitCode {
+    let hangup = match signal(SignalKind::hangup()) {
+        Ok(hangup) => hangup,
+        Err(error) => {
+            error!(%error, "the sidecar cannot receive signals");
+            return ExitCode::from(EXIT_SOFTWARE);
+        }
+    };
+    let warnings = match report::at_start(&settings).await {
+        Ok(of_machine) => Warnings { of_settings, of_machine },
+        Err(errors) => return refuse_settings(settings.log.format, &errors),
+    };
+    for warning in warnings.texts() {
+        warn!("{warning}");
+    }
+    let address = settings.sidecar.listen;
+    let listener = match listen::bind(address) {
+        Ok(listener) => listener,
+        Err(error) => {
+            error!(%address, %error, "the sidecar cannot listen on its address; set METASTORE_SIDECAR_LISTEN");
+            return ExitCode::from(EXIT_UNAVAILABLE);
+        }
+    };
+    let read = read_environment;
+    let start = Start { settings, warnings, listener, verbosity, hangup, read };
+    match tasks::run(start).await {
+        Ok(()) => {
+            info!("the sidecar has stopped");
+            ExitCode::SUCCESS
+        }
+        Err(error) => {
+            error!(%error, "the sidecar cannot receive signals");
+            ExitCode::from(EXIT_SOFTWARE)
+        }
+    }
+}
+
+fn read_environment() -> Result<(Settings, Vec<Warning>), Vec<ConfigError>> {
+    config::read(env::vars_os(), config::read_file)
+}

@@ -1,9 +1,12 @@
-//! Makes directories that survive a power cut.
+//! Creates directories that survive a power cut, and removes directories.
 
-use std::fs::{DirBuilder, File};
+use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
+
+use super::faults::io_fault;
+use crate::domain::Fault;
 
 /// Permissions of a new directory: the sidecar may have another user of the same group, and other
 /// users of the machine read nothing.
@@ -23,4 +26,12 @@ pub(crate) fn create_durably(path: &Path) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Removes a directory with its content, if it exists. Syncs nothing: a crash may bring it back.
+pub(crate) fn remove_if_exists(path: &Path) -> Result<(), Fault> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(io_fault(path, "remove", &error)),
+        _ => Ok(()),
+    }
 }

@@ -9,7 +9,6 @@
 //! | `migration/` is deleted | the next start deletes it |
 
 use std::fs;
-use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -22,6 +21,7 @@ use super::rows::{self, OldRows};
 use super::space::{Sizes, Space, file_bytes};
 use crate::clock::monotonic_ms;
 use crate::disk::ballast::Ballast;
+use crate::disk::directories::remove_if_exists;
 use crate::disk::faults::io_fault;
 use crate::domain::Fault;
 use crate::raft::LogPosition;
@@ -49,10 +49,10 @@ pub fn migrate(
     if identity.format == rows::FORMAT {
         let began_ms = monotonic_ms();
         // The earlier release may have written to the old files since an interrupted attempt.
-        remove(&new)?;
+        remove_if_exists(&new)?;
         if let Err(fault) = write_new(settings, directory, &new, status) {
             // The earlier release needs the space. The next start tries again if this fails.
-            drop(remove(&new));
+            drop(remove_if_exists(&new));
             return Err(fault);
         }
         directory.write_identity(&Identity { format: FORMAT, ..identity })?;
@@ -66,7 +66,7 @@ pub fn migrate(
         take_over(directory, &new.join("log"), &directory.log())?;
         take_over(directory, &new.join("state"), &directory.state())?;
     }
-    remove(&new)
+    remove_if_exists(&new)
 }
 
 /// Writes all new files to `new`. Durable on return.
@@ -122,7 +122,7 @@ fn write_new(
 /// Replaces `old` with `new`, unless an earlier start has done that. Durable on return.
 fn take_over(directory: &Directory, new: &Path, old: &Path) -> Result<(), Fault> {
     if exists(new)? {
-        remove(old)?;
+        remove_if_exists(old)?;
         fs::rename(new, old).map_err(|error| io_fault(new, "rename", &error))?;
     }
     directory.sync()
@@ -130,11 +130,4 @@ fn take_over(directory: &Directory, new: &Path, old: &Path) -> Result<(), Fault>
 
 fn exists(path: &Path) -> Result<bool, Fault> {
     path.try_exists().map_err(|error| io_fault(path, "read", &error))
-}
-
-fn remove(path: &Path) -> Result<(), Fault> {
-    match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(io_fault(path, "remove", &error)),
-        _ => Ok(()),
-    }
 }

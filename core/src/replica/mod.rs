@@ -71,3 +71,4 @@ pub use write::store_writer::PartSizes;
 
 pub use crate::raft::{Follower, Role, TraceContext};
 pub use crate::store::Kept;
+pub use crate::store::snapshot::Checkpoint;

@@ -49,7 +49,7 @@
 //! | question | file |
 //! |---|---|
 //! | how a member without data joins a cluster | `cluster/join.rs`, `cluster/transfer.rs` |
-//! | how wrong rows are found, and replaced | `cluster/hash_check.rs`, `cluster/origin.rs`, `cluster/resync.rs` |
+//! | how wrong rows are found, and replaced | `cluster/hash_check.rs`, `cluster/resync.rs` |
 //! | how damaged files are found, and replaced | `cluster/block_check.rs`, `cluster/repair.rs` |
 //! | how a member goes on when the majority is lost | `cluster/force.rs` |
 //! | why a member ends | `signals.rs`, `cluster/leaving.rs`, `cluster/duplicate.rs`, `maintenance/stall.rs` |

@@ -24,6 +24,7 @@ use crate::store::columns::FORMAT;
 use crate::store::directory::{Directory, Environment, Identity, Incarnation};
 use crate::store::engine::leftovers;
 use crate::store::engine::rocks::RocksEngine;
+use crate::store::snapshot::{Incoming, Marker};
 use crate::store::{Applied, Store};
 
 /// The sizes of the parts into which a large change is split. 4 MiB are a small part of the memory
@@ -251,16 +252,26 @@ pub(super) fn peek(settings: &Settings, state: &Path) -> Result<(Applied, Vec<Me
     Ok((recovered.applied, recovered.machine.membership.members.into_values().collect()))
 }
 
-/// Makes the log continue after the applied index of the rows in `state`. Returns `false` if the rows are older than the
-/// start of the log.
-pub(super) fn move_log_to(
+/// Installs a complete snapshot, if there is one. To be called before the data is opened.
+pub(super) fn install_snapshot(
     settings: &Settings,
     directory: &Directory,
-    state: &Path,
-    has_diverged: bool,
+    ballast: &Arc<Ballast>,
+) -> Result<(), Fault> {
+    let incoming = Incoming::of(directory.path());
+    incoming.install(directory, || move_log_to(&incoming, settings, directory, ballast))
+}
+
+/// Makes the log continue after the snapshot's applied index. Returns `false` if the snapshot is
+/// older than the start of the log.
+fn move_log_to(
+    incoming: &Incoming,
+    settings: &Settings,
+    directory: &Directory,
     ballast: &Arc<Ballast>,
 ) -> Result<bool, Fault> {
-    let (Applied { index, term }, _) = peek(settings, state)?;
+    let has_diverged = incoming.has(Marker::Diverged);
+    let (Applied { index, term }, _) = peek(settings, &incoming.state())?;
     let mut log = FileLog::open(&directory.log(), Arc::clone(ballast))?;
     let snapshot = LogPosition { index, term };
     match log.load()?.terms.behind(snapshot, has_diverged) {
@@ -272,11 +283,11 @@ pub(super) fn move_log_to(
     Ok(true)
 }
 
-/// Makes the data of a member that has received the rows of its cluster, in `new`. The log begins
-/// after the applied index of these rows. `peeked` is what [`peek`] has found in `new`.
+/// Creates the data of a joining member from its snapshot. The log begins after the snapshot's
+/// applied index. `peeked` is what [`peek`] has found in the snapshot.
 pub(super) fn adopt(
     directory: &Directory,
-    new: &Path,
+    incoming: &Incoming,
     peeked: (Applied, Vec<Member>),
     identity: &Identity,
     ballast: &Arc<Ballast>,
@@ -286,7 +297,7 @@ pub(super) fn adopt(
         return Err(Fault::corrupt("the data of the leader does not have this member yet"));
     }
     FileLog::create(&directory.log(), LogPosition { index, term }, Arc::clone(ballast))?;
-    directory.install_state(new)?;
+    incoming.replace_state(directory)?;
     directory.finish(identity)
 }
 

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
 
-use super::cluster::{block_check, hash_check, origin};
+use super::cluster::{block_check, hash_check, resync};
 use super::net::listener;
 use super::threads::spawn_serving;
 use crate::api::Worker;
@@ -63,7 +63,7 @@ pub(super) fn start(settings: &Settings, sockets: Vec<Socket>) -> Result<PeerThr
                 let every = settings.raft.corrupt_check_time;
                 tokio::spawn(hash_check::run(Arc::clone(&worker), every));
                 tokio::spawn(block_check::run(Arc::clone(&worker.context), every));
-                tokio::spawn(origin::remove_when_confirmed(Arc::clone(&worker.context)));
+                tokio::spawn(resync::remove_origin_when_confirmed(Arc::clone(&worker.context)));
                 follow(worker, served, settings).await;
             }
         });

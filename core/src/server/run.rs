@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::cluster::leaving::{self, End};
 use super::cluster::publishing::prepare_to_serve;
-use super::cluster::{bootstrap, duplicate, force, origin, repair, resync};
+use super::cluster::{bootstrap, duplicate, force, repair, resync};
 use super::net::listener::Acceptor;
 use super::net::{listener, serving};
 use super::open::{Opened, free_ballast};
@@ -26,6 +26,7 @@ use crate::disk::write_probe;
 use crate::domain::{Fault, FaultKind};
 use crate::replica::{MemberStatus, Phase};
 use crate::store::directory::Directory;
+use crate::store::snapshot::origin;
 
 /// How long core waits for a port or a directory of another process, and how often it tries.
 const TAKEN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -237,7 +238,7 @@ async fn open_data(
     let (status, ballast) = (Arc::clone(status), Arc::clone(ballast));
     let opened = tokio::task::spawn_blocking(move || {
         probe_disk(&settings, &directory, &status)?;
-        resync::install(&settings, &directory, &ballast)?;
+        open::install_snapshot(&settings, &directory, &ballast)?;
         status.integrity.set_origin(origin::read(&directory.state()));
         force::new_cluster(&settings, &directory, &ballast)?;
         open::open(&settings, &directory, &incarnations, &status, &ballast)

@@ -19,7 +19,7 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::columns::FORMAT;
-use crate::disk::directories::create_durably;
+use crate::disk::directories::{create_durably, remove_if_exists};
 use crate::disk::faults::{damaged, directory_fault, io_fault, newer};
 use crate::domain::Fault;
 
@@ -209,14 +209,8 @@ impl Directory {
                 "{path}: the file is missing, but the directory has data"
             )));
         }
-        for part in [self.state(), self.log()] {
-            match std::fs::remove_dir_all(&part) {
-                Err(error) if error.kind() != ErrorKind::NotFound => {
-                    return Err(io_fault(&part, "remove", &error));
-                }
-                _ => {}
-            }
-        }
+        remove_if_exists(&self.state())?;
+        remove_if_exists(&self.log())?;
         Ok(None)
     }
 
@@ -259,17 +253,6 @@ impl Directory {
         file.sync_all().map_err(|error| io_fault(&temporary, "sync", &error))?;
         let path = self.path.join(name);
         std::fs::rename(&temporary, &path).map_err(|error| io_fault(&path, "rename", &error))?;
-        self.sync()
-    }
-
-    /// Replaces `state/` with the directory `new`. Durable on return. A crash during the call may
-    /// leave `state/` missing or incomplete, with the only complete rows in `new`.
-    pub fn install_state(&self, new: &Path) -> Result<(), Fault> {
-        let state = self.state();
-        if state.exists() {
-            std::fs::remove_dir_all(&state).map_err(|error| io_fault(&state, "remove", &error))?;
-        }
-        std::fs::rename(new, &state).map_err(|error| io_fault(new, "rename", &error))?;
         self.sync()
     }
 

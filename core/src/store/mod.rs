@@ -84,6 +84,7 @@ mod kept;
 pub mod read;
 mod reclaim;
 mod recovery;
+pub mod snapshot;
 pub mod state;
 #[expect(clippy::module_inception, reason = "it has the type `Store`")]
 mod store;

@@ -12,7 +12,6 @@
 //! | how is a connection made, and how long may a call take | `api/transport/dial.rs`, `api/transport/names.rs` |
 //! | how large may a message be | `sizes.rs` |
 //! | how does a member without data get it | `snapshot.rs` |
-//! | which files does it have from an earlier transfer | `tables.rs` |
 //! | which version do they speak | `api/transport/protocol.rs` |
 //! | which metrics do connections have | `api/telemetry/peer_metrics.rs` |
 //! | which callers and packets are accepted | `service.rs` |
@@ -22,10 +21,8 @@ mod link;
 mod service;
 mod sizes;
 mod snapshot;
-mod tables;
 
 pub use link::keep as keep_link;
 pub use service::{PeerService, hash_at};
 pub use sizes::LimitedService;
 pub use snapshot::FILES_KEPT;
-pub use tables::{keep as keep_tables, list as list_tables};

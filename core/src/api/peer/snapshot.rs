@@ -4,7 +4,7 @@
 //! When the connection breaks, the files stay for a minute. A receiver that connects again gets what it still
 //! lacks. When the transfer costs this member too much, it ends (`replica/space/transfer_cost.rs`). After that, and after a
 //! restart of the receiver or of this member, a new transfer begins: with newer files, and without those that the
-//! receiver has already (`tables.rs`).
+//! receiver has already (`store/snapshot/tables.rs`).
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -13,7 +13,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use metastore_proto::data_dir::CHECKPOINTS;
 use metastore_proto::peer::{FilePart, Received};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -22,12 +21,11 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-use super::tables;
 use crate::api::worker::context::Context;
 use crate::clock;
 use crate::disk::faults::io_fault;
 use crate::domain::Fault;
-use crate::replica::{MemberStatus, Reader, TransferCost};
+use crate::replica::{Checkpoint, MemberStatus, Reader, TransferCost};
 
 /// Bytes of a file in one message.
 const PART_BYTES: usize = 1 << 20;
@@ -113,11 +111,11 @@ impl Transfers {
         };
         let mut transfer = Transfer { number, member, origin, cost, calls, newer: None, runtime };
         let (transfers, reader) = (Arc::clone(self), context.replica.reader.clone());
-        let directory = context.settings().member.data_dir.join(CHECKPOINTS);
+        let data_dir = context.settings().member.data_dir.clone();
         self.newest.lock().insert(member, (number, called));
         let thread = std::thread::Builder::new().name("files".to_owned()).spawn(move || {
             let _permit = permit;
-            transfer.run(call, &reader, &status, &directory);
+            transfer.run(call, &reader, &status, &data_dir);
             transfers.newest.lock().retain(|_, (newest, _)| *newest != number);
         });
         thread.map_err(|error| {
@@ -151,36 +149,33 @@ impl Transfers {
 }
 
 impl Transfer {
-    /// `directory` is on the volume of the store: the files are links.
-    fn run(&mut self, call: Call, reader: &Reader, status: &MemberStatus, directory: &Path) {
-        // Several members may get files at the same time.
-        let place = directory.join(format!("{:x}", self.number));
-        // The files have at least what is applied now.
-        let rows = status.sent_snapshots.begin(status.applied_index(), clock::monotonic_ms());
-        let made = std::fs::create_dir_all(directory);
-        let made = made.map_err(|error| io_fault(directory, "create", &error));
-        let is_complete = match made.and_then(|()| reader.checkpoint(&place)) {
-            Ok(()) => self.answer_calls(call, &place),
+    fn run(&mut self, call: Call, reader: &Reader, status: &MemberStatus, data_dir: &Path) {
+        // The checkpoint has at least what is applied now.
+        let sending = status.sent_snapshots.begin(status.applied_index(), clock::monotonic_ms());
+        let checkpoint = reader.checkpoint(data_dir, self.number);
+        let is_complete = match &checkpoint {
+            Ok(checkpoint) => self.answer_calls(call, checkpoint),
             Err(fault) => {
                 if fault.is_damaged_store() {
                     status.integrity.request_check();
                 }
-                self.fail(&call, &fault)
+                self.fail(&call, fault)
             }
         };
-        status.sent_snapshots.end(rows, is_complete, clock::monotonic_ms());
-        drop(std::fs::remove_dir_all(&place));
+        status.sent_snapshots.end(sending, is_complete, clock::monotonic_ms());
     }
 
     /// Answers the first call, and those that come after a broken connection. Returns whether the member has all
     /// files.
-    fn answer_calls(&mut self, mut call: Call, place: &Path) -> bool {
+    fn answer_calls(&mut self, mut call: Call, checkpoint: &Checkpoint) -> bool {
         loop {
-            let (is_complete, kept_for) = match self.send_missing(&call, place) {
+            let (is_complete, kept_for) = match self.send_missing(&call, checkpoint) {
                 Ok(false) => (false, FILES_KEPT),
                 // The last parts may still be lost with the connection.
                 Ok(true) => (true, DELIVERED_WITHIN),
-                Err(error) => return self.fail(&call, &io_fault(place, "read", &error)),
+                Err(error) => {
+                    return self.fail(&call, &io_fault(checkpoint.path(), "read", &error));
+                }
             };
             drop(call);
             let Some(next) = self.next_call(kept_for) else { return is_complete };
@@ -206,17 +201,17 @@ impl Transfer {
 
     /// Sends what the member lacks. Returns `false` if a part was not sent, or if the member asked
     /// only for the list of tables.
-    fn send_missing(&mut self, call: &Call, place: &Path) -> std::io::Result<bool> {
+    fn send_missing(&mut self, call: &Call, checkpoint: &Checkpoint) -> std::io::Result<bool> {
         if call.wants_tables {
-            let (transfer, tables) = (self.number, tables::list(place)?);
+            let (transfer, tables) = (self.number, checkpoint.tables()?);
             self.send(call, Ok(FilePart { transfer, tables, ..FilePart::default() }));
             return Ok(false);
         }
-        let names = tables::names(place)?;
+        let names = checkpoint.names()?;
         let newest = names.iter().position(|name| *name == call.has.name);
         let mut buffer = vec![0; PART_BYTES];
         for name in names.iter().skip(newest.unwrap_or_default()) {
-            let mut file = File::open(place.join(name))?;
+            let mut file = File::open(checkpoint.path().join(name))?;
             if *name == call.has.name {
                 file.seek(SeekFrom::Start(call.has.bytes))?;
             }
@@ -303,8 +298,8 @@ mod tests {
             runtime: Handle::current(),
         };
         let call = Call { parts, has: Received::default(), wants_tables: false };
-        let sending =
-            tokio::task::spawn_blocking(move || transfer.answer_calls(call, place.path()));
+        let checkpoint = Checkpoint::fake(place.path());
+        let sending = tokio::task::spawn_blocking(move || transfer.answer_calls(call, &checkpoint));
         let low = Measured {
             level: Level::Low,
             for_growth: 0,

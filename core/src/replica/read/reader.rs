@@ -19,6 +19,7 @@ use crate::domain::txn::{Context, compare, evaluate};
 use crate::domain::{Fault, Overlay, Rejection, Version, View};
 use crate::replica::status::MemberStatus;
 use crate::store::read::hash::{KvHash, hash_kv};
+use crate::store::snapshot::Checkpoint;
 use crate::store::{Kept, Rows, Store};
 
 /// Counting the keys of an older revision reads the births and deaths of keys since then. Up to
@@ -77,8 +78,8 @@ impl AsFault for Unreadable {
 
 impl Reader {
     /// Makes a directory with the files of the store at this moment.
-    pub fn checkpoint(&self, path: &Path) -> Result<(), Fault> {
-        self.store.engine().checkpoint(path)
+    pub fn checkpoint(&self, data_dir: &Path, id: u64) -> Result<Checkpoint, Fault> {
+        Checkpoint::create(&self.store, data_dir, id)
     }
 
     /// Reads and checks every block of the store. Damage does not stop the member.

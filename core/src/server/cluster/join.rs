@@ -8,7 +8,7 @@ use metastore_proto::peer::members_request::Kind;
 use metastore_proto::peer::{MembersRequest, MembersResponse};
 use tonic::Status;
 
-use super::resync::{BESIDE_SNAPSHOT, Incoming, Space};
+use super::resync::{self, BESIDE_SNAPSHOT, Space};
 use crate::api::status;
 use crate::api::transport::{answered, dial};
 use crate::disk::ballast::Ballast;
@@ -16,6 +16,7 @@ use crate::replica::MemberStatus;
 use crate::server::open;
 use crate::store::columns::FORMAT;
 use crate::store::directory::{Directory, Identity};
+use crate::store::snapshot::Incoming;
 
 /// What the log and the page say while this member copies the data.
 const COPIES: &str = "this member joins the cluster, and gets its data from the leader";
@@ -77,22 +78,22 @@ async fn receive(
     let MembersResponse { id, cluster_id, leader_urls, is_needed } = joined;
     directory.restart().map_err(|fault| fault.to_string())?;
     let incoming = Incoming::of(directory.path());
-    incoming.make().map_err(|fault| fault.to_string())?;
+    incoming.create().map_err(|fault| fault.to_string())?;
     let share = open::disk_share(settings);
     // Keeps enough free space to avoid the alarm NOSPACE, which stops the writes of the whole
     // cluster. A running member keeps twice that reserve, but here a volume of the leader's size
     // must suffice. A missing second voter (`is_needed`) skips the reserve: without it nothing
     // commits.
     let kept = if is_needed { BESIDE_SNAPSHOT } else { share.keep_free_bytes() + BESIDE_SNAPSHOT };
-    let space = Space { free: share.left(incoming.free_bytes(), 0), kept };
+    let space = Space { free: share.left(incoming.available_bytes(), 0), kept };
     let begins = || {
         tracing::info!(member = format!("{id:x}"), "{COPIES}");
         status.set_waiting(COPIES);
     };
-    incoming.get(&leader_urls, (cluster_id, id), space, begins).await?;
-    let peeked = incoming.open(settings).await?;
+    resync::get(&incoming, &leader_urls, (cluster_id, id), space, begins).await?;
+    let peeked = resync::peek(&incoming, settings).await?;
     let name = settings.member.name.clone();
     let identity = Identity { format: FORMAT, cluster_id, member_id: id, name };
-    let adopted = open::adopt(directory, &incoming.state(), peeked, &identity, ballast);
+    let adopted = open::adopt(directory, &incoming, peeked, &identity, ballast);
     adopted.map_err(|fault| fault.to_string())
 }

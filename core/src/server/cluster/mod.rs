@@ -7,7 +7,6 @@ pub(super) mod force;
 pub(super) mod hash_check;
 mod join;
 pub(super) mod leaving;
-pub(super) mod origin;
 pub(super) mod publishing;
 pub(super) mod repair;
 pub(super) mod resync;

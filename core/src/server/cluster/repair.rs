@@ -9,10 +9,9 @@
 //! Several members may be damaged, each in another block. So a member that gets no snapshot goes on
 //! with its own rows if they open, and keeps trying. `incoming/DAMAGED` tells the next start of the
 //! damage, and has the URLs of the other members, because the rows may not open. The snapshot is
-//! installed as in `resync.rs`.
+//! installed by `store/snapshot/incoming.rs`.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,18 +20,18 @@ use rand::seq::IteratorRandom;
 use tokio::time::{Instant, sleep};
 
 use super::force;
-use super::resync::{self, BESIDE_SNAPSHOT, Incoming, Wanted};
+use super::resync::{self, BESIDE_SNAPSHOT, Wanted};
 use crate::api::Context;
 use crate::api::leader::members;
 use crate::disk::ballast::Ballast;
-use crate::disk::faults::{cause, io_fault};
+use crate::disk::faults::cause;
 use crate::domain::Fault;
 use crate::domain::cluster::member::Member;
 use crate::replica::{MemberStatus, Role};
 use crate::server::open;
-use crate::store::directory::{Directory, make_mark};
+use crate::store::directory::Directory;
+use crate::store::snapshot::{Incoming, Marker};
 
-const DAMAGED: &str = "DAMAGED";
 const RETRY: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// After this time without a snapshot, a start goes on with damaged rows that open.
@@ -56,7 +55,7 @@ fn is_repairable(status: &MemberStatus) -> bool {
 pub(super) async fn while_serving(context: &Arc<Context>) -> bool {
     let incoming = Incoming::of(&context.settings().member.data_dir);
     let others = urls_of_others(&context.replica.status.members(), context.identity.member_id);
-    if let Err(fault) = mark(&incoming, &others) {
+    if let Err(fault) = incoming.mark_damaged(&others) {
         tracing::warn!("cannot record the damage for the next start: {fault}");
     }
     tokio::select! {
@@ -65,7 +64,7 @@ pub(super) async fn while_serving(context: &Arc<Context>) -> bool {
     }
     context.replica.status.integrity.hold_log(false);
     // If the file stays, the next start gets a snapshot that it does not need.
-    drop(incoming.unmark(DAMAGED));
+    drop(incoming.unmark(Marker::Damaged));
     false
 }
 
@@ -96,9 +95,9 @@ async fn get(context: &Context, incoming: &Incoming) -> Result<(), String> {
         kept_bytes: resync::free_bytes_to_keep(status),
         from_any_member: true,
     };
-    incoming.make().map_err(|fault| fault.to_string())?;
+    incoming.create().map_err(|fault| fault.to_string())?;
     resync::get_newer(&settings, incoming, &urls, wanted).await?;
-    incoming.complete().map_err(|fault| fault.to_string())
+    incoming.mark(Marker::Complete).map_err(|fault| fault.to_string())
 }
 
 /// Hands the lead to a sound voter whenever this member has it: new members get their snapshots from
@@ -142,7 +141,9 @@ pub(crate) fn after(
     };
     let incoming = Incoming::of(directory.path());
     // A snapshot that waits to be installed may be what is damaged.
-    if others.is_empty() || incoming.reopen().and_then(|()| mark(&incoming, &others)).is_err() {
+    if others.is_empty()
+        || incoming.unmark(Marker::Complete).and_then(|()| incoming.mark_damaged(&others)).is_err()
+    {
         return Err(fault);
     }
     tracing::error!(
@@ -161,11 +162,11 @@ pub(crate) async fn before_opening(
     ballast: &Arc<Ballast>,
 ) -> Result<(), Fault> {
     let incoming = Incoming::of(directory.path());
-    let identity = directory.identity()?.filter(|_| incoming.has(DAMAGED));
+    let identity = directory.identity()?.filter(|_| incoming.has(Marker::Damaged));
     let Some(identity) = identity else { return Ok(()) };
     // Whichever rows the member goes on with, a check says whether they are sound.
     status.integrity.request_check();
-    if !incoming.is_complete() && !force::is_pending(settings, directory) {
+    if !incoming.has(Marker::Complete) && !force::is_pending(settings, directory) {
         let Remains { urls, opens } = inspect(settings, directory, identity.member_id);
         let wanted = Wanted {
             identity: (identity.cluster_id, identity.member_id),
@@ -178,7 +179,7 @@ pub(crate) async fn before_opening(
         let (until, mut said) = (Instant::now() + START_TIMEOUT, String::new());
         while !urls.is_empty() && (!opens || Instant::now() < until) {
             let Err(why) = resync::get_newer(settings, &incoming, &urls, wanted).await else {
-                incoming.complete()?;
+                incoming.mark(Marker::Complete)?;
                 break;
             };
             if why != said {
@@ -189,7 +190,7 @@ pub(crate) async fn before_opening(
         }
         status.set_waiting("");
     }
-    if incoming.is_complete() {
+    if incoming.has(Marker::Complete) {
         status.set_was_different();
     }
     Ok(())
@@ -203,8 +204,7 @@ struct Remains {
 }
 
 fn inspect(settings: &Settings, directory: &Directory, own: u64) -> Remains {
-    let marked = fs::read_to_string(Incoming::of(directory.path()).path(DAMAGED));
-    let mut urls: Vec<_> = marked.unwrap_or_default().lines().map(str::to_owned).collect();
+    let mut urls = Incoming::of(directory.path()).recorded_urls();
     let peeked = open::peek(settings, &directory.state());
     if let Ok((_, members)) = &peeked {
         urls.extend(urls_of_others(members, own));
@@ -220,12 +220,4 @@ fn inspect(settings: &Settings, directory: &Directory, own: u64) -> Remains {
 
 fn urls_of_others(members: &[Member], own: u64) -> Vec<String> {
     members.iter().filter(|it| it.id != own).flat_map(|it| it.peer_urls.clone()).collect()
-}
-
-/// The file is durable on return. Its content need not be: the settings have the URLs, too.
-fn mark(incoming: &Incoming, urls: &[String]) -> Result<(), Fault> {
-    incoming.make()?;
-    make_mark(&incoming.path(""), DAMAGED)?;
-    let path = incoming.path(DAMAGED);
-    fs::write(&path, urls.join("\n")).map_err(|error| io_fault(&path, "write", &error))
 }

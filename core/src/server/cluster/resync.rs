@@ -6,36 +6,23 @@
 //! | its rows differ from those of a majority (`replica/cluster/checksums.rs`) | after it has stopped: it must not serve them |
 //! | a majority has another history (`raft/log/lineage.rs`) | the same; the mark is `DIVERGED`, and the log does not stay |
 //!
-//! | step | after a crash that follows it |
-//! |---|---|
-//! | if its rows differ: `incoming/DIFFERS` is written, and the process starts again | the next start goes on |
-//! | the files come into `incoming/state`, and every block is verified | tables that are complete stay, and the others come again (`transfer.rs`) |
-//! | `incoming/COMPLETE` is written | the next start goes on |
-//! | a log that lacks the applied entry of the new rows begins anew after that entry; term and vote stay | the next start repeats this |
-//! | `incoming/state` becomes `state` | the rest of `incoming` is removed |
-//!
-//! Without `COMPLETE` the files are never taken over. A member that catches up without them removes them. A member that
-//! joins gets its rows in the same place (`join.rs`).
+//! A member whose data differs writes `incoming/DIFFERS` and restarts; every start that finds the marker fetches a snapshot.
+//! `store/snapshot/incoming.rs` has the steps from there on. A member that catches up without the snapshot removes it.
 
-use std::fs;
-use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_proto::config::Settings;
-use metastore_proto::data_dir::CHECKPOINTS;
 use metastore_proto::peer::FilesRequest;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::transfer::{fetch, report_damage};
-use super::{block_check, force, origin};
+use super::{block_check, force};
 use crate::api::Context;
 use crate::clock;
 use crate::disk::ballast::Ballast;
-use crate::disk::directories::create_durably;
-use crate::disk::faults::{cause, io_fault};
+use crate::disk::faults::cause;
 use crate::disk::volume::free_bytes;
 use crate::domain::Fault;
 use crate::domain::cluster::member::Member;
@@ -44,24 +31,18 @@ use crate::raft::log::files::FileLog;
 use crate::replica::MemberStatus;
 use crate::server::open;
 use crate::store::Applied;
-use crate::store::directory::{Directory, make_mark, remove_mark};
-use crate::store::engine::rocks::verify_closed;
+use crate::store::directory::Directory;
+use crate::store::snapshot::{Incoming, Marker, origin};
 
-/// As `DIFFERS`, and the log is wrong, too.
-const DIVERGED: &str = "DIVERGED";
 const RETRY: Duration = Duration::from_secs(1);
 /// How often a task that waits for a change of the board reads it.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A sender that is silent for 10 s counts as gone. A live member answers a call every 2 s.
 const SENDER_SILENT: Duration = Duration::from_secs(10);
-/// Free bytes that RocksDB may need to open the present rows, and to flush new ones once.
-const OPENING_BYTES: u64 = 128 << 20;
+const ORIGIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes that a member writes besides its new rows when it opens them: the log, and the files in
 /// which RocksDB lists its tables.
 pub(super) const BESIDE_SNAPSHOT: u64 = 16 << 20;
-
-/// The directory `incoming`, which receives the new rows.
-pub(super) struct Incoming(PathBuf);
 
 /// The space for new rows, in bytes.
 #[derive(Clone, Copy)]
@@ -96,134 +77,86 @@ fn request((cluster_id, member_id): (u64, u64), space: Space) -> FilesRequest {
     }
 }
 
-impl Incoming {
-    pub(crate) fn of(data: &Path) -> Self {
-        Self(data.join("incoming"))
-    }
+/// Copies and verifies the rows of the leader, which is at one of `urls`. `identity` is the cluster id and
+/// this member's id. Calls `begins` when the leader has agreed. The leader refuses if the rows
+/// do not fit into `space`.
+pub(super) async fn get(
+    incoming: &Incoming,
+    urls: &[String],
+    identity: (u64, u64),
+    space: Space,
+    begins: impl FnOnce(),
+) -> Result<(), String> {
+    get_verified(incoming, urls, request(identity, space), begins).await
+}
 
-    pub(crate) fn state(&self) -> PathBuf {
-        self.0.join("state")
-    }
-
-    pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.0.join(name)
-    }
-
-    pub(crate) fn has(&self, name: &str) -> bool {
-        self.0.join(name).exists()
-    }
-
-    pub(super) fn unmark(&self, name: &str) -> Result<(), Fault> {
-        remove_mark(&self.0, name)
-    }
-
-    pub(super) fn is_complete(&self) -> bool {
-        self.has("COMPLETE")
-    }
-
-    /// The next start installs the new rows.
-    pub(super) fn complete(&self) -> Result<(), Fault> {
-        make_mark(&self.0, "COMPLETE")
-    }
-
-    /// Takes [`Self::complete`] back.
-    pub(crate) fn reopen(&self) -> Result<(), Fault> {
-        self.unmark("COMPLETE")
-    }
-
-    pub(super) fn make(&self) -> Result<(), Fault> {
-        create_durably(&self.0).map_err(|error| io_fault(&self.0, "create", &error))
-    }
-
-    /// Free bytes for the new rows. The files of an earlier attempt are a part of these rows, or make room for them.
-    pub(super) fn free_bytes(&self) -> u64 {
-        free_bytes(&self.0) + bytes_in(&self.state())
-    }
-
-    /// Copies and verifies the rows of the leader, which is at one of `urls`. `identity` is the cluster id and
-    /// this member's id. Calls `begins` when the leader has agreed. The leader refuses if the rows
-    /// do not fit into `space`.
-    pub(crate) async fn get(
-        &self,
-        urls: &[String],
-        identity: (u64, u64),
-        space: Space,
-        begins: impl FnOnce(),
-    ) -> Result<(), String> {
-        self.get_verified(urls, request(identity, space), begins).await
-    }
-
-    /// Every way to a snapshot leads through here. Damaged files are removed, and their sender is told.
-    async fn get_verified(
-        &self,
-        urls: &[String],
-        request: FilesRequest,
-        begins: impl FnOnce(),
-    ) -> Result<(), String> {
-        let sender = fetch(urls, request.clone(), &self.state(), begins).await?;
-        let (new, began) = (self.state(), Instant::now());
-        let verified = block_check::on_thread(move || verify_closed(&new)).await;
-        match verified.and_then(|()| origin::write(&self.state(), sender.origin)) {
-            Ok(()) => {
-                let (bytes, took_ms) = (bytes_in(&self.state()), began.elapsed().as_millis());
-                tracing::info!(bytes, took_ms, "every block of the snapshot is verified");
-                Ok(())
-            }
-            Err(fault) if fault.is_damaged_store() => {
-                let url = sender.url;
-                tracing::error!(
-                    url,
-                    damage = cause(&fault),
-                    "the snapshot of another member is damaged, and is not installed; if this repeats, check the \
-                     disks of both members, and run etcdctl move-leader"
-                );
-                report_damage(&url, request).await;
-                self.forget().await;
-                // A sender of an earlier version would send the same files again at once.
-                sleep(RETRY).await;
-                Err(format!("the snapshot from {url} is damaged"))
-            }
-            Err(fault) => Err(fault.to_string()),
+/// Every way to a snapshot leads through here. Damaged files are removed, and their sender is told.
+async fn get_verified(
+    incoming: &Incoming,
+    urls: &[String],
+    request: FilesRequest,
+    begins: impl FnOnce(),
+) -> Result<(), String> {
+    let sender = fetch(urls, request.clone(), &incoming.state(), begins).await?;
+    let (new, began) = (incoming.clone(), Instant::now());
+    let verified = block_check::on_thread(move || new.verify()).await;
+    match verified.and_then(|()| origin::write(&incoming.state(), sender.origin)) {
+        Ok(()) => {
+            let (bytes, took_ms) = (incoming.received_bytes(), began.elapsed().as_millis());
+            tracing::info!(bytes, took_ms, "every block of the snapshot is verified");
+            Ok(())
         }
+        Err(fault) if fault.is_damaged_store() => {
+            let url = sender.url;
+            tracing::error!(
+                url,
+                damage = cause(&fault),
+                "the snapshot of another member is damaged, and is not installed; if this repeats, check the \
+                 disks of both members, and run etcdctl move-leader"
+            );
+            report_damage(&url, request).await;
+            discard(incoming).await;
+            // A sender of an earlier version would send the same files again at once.
+            sleep(RETRY).await;
+            Err(format!("the snapshot from {url} is damaged"))
+        }
+        Err(fault) => Err(fault.to_string()),
     }
+}
 
-    /// Opens the new rows, and answers as [`open::peek`] does. Removes damaged files, so that the
-    /// next attempt does not keep them.
-    pub(crate) async fn open(&self, settings: &Settings) -> Result<(Applied, Vec<Member>), String> {
-        let (settings, new) = (settings.clone(), self.state());
-        let opened = spawn_blocking(move || {
-            open::peek(&settings, &new).inspect_err(|fault| {
-                if fault.is_damaged_store() {
-                    drop(fs::remove_dir_all(&new));
-                }
-            })
-        });
-        opened.await.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())
-    }
+/// Opens the new rows, and answers as [`open::peek`] does. Removes damaged files, so that the
+/// next attempt does not keep them.
+pub(super) async fn peek(
+    incoming: &Incoming,
+    settings: &Settings,
+) -> Result<(Applied, Vec<Member>), String> {
+    let (settings, new) = (settings.clone(), incoming.clone());
+    let opened = spawn_blocking(move || {
+        open::peek(&settings, &new.state()).inspect_err(|fault| {
+            if fault.is_damaged_store() {
+                new.discard();
+            }
+        })
+    });
+    opened.await.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())
+}
 
-    /// Whether the partial copy can be deleted: this member has applied the entry `goal` without it, or the disk needs
-    /// the space.
-    fn is_dispensable(&self, status: &MemberStatus, goal: Option<u64>) -> bool {
-        goal.is_some_and(|goal| status.applied_index() >= goal)
-            || free_bytes(&self.0) < free_bytes_to_keep(status)
-    }
+/// Whether the partial copy can be deleted: this member has applied the entry `goal` without it, or the disk needs
+/// the space.
+fn is_dispensable(incoming: &Incoming, status: &MemberStatus, goal: Option<u64>) -> bool {
+    goal.is_some_and(|goal| status.applied_index() >= goal)
+        || free_bytes(incoming.path()) < free_bytes_to_keep(status)
+}
 
-    /// Removes the new rows. If that fails, the next process tries it again.
-    async fn forget(&self) {
-        let new = self.state();
-        // There may be thousands of files, and this thread accepts the connections of clients.
-        drop(spawn_blocking(move || fs::remove_dir_all(new)).await);
-    }
+async fn discard(incoming: &Incoming) {
+    let new = incoming.clone();
+    // There may be thousands of files, and this thread accepts the connections of clients.
+    drop(spawn_blocking(move || new.discard()).await);
 }
 
 /// Twice the free space at which core raises the alarm NOSPACE, which stops the writes of the whole cluster.
 pub(super) fn free_bytes_to_keep(status: &MemberStatus) -> u64 {
     2 * status.keep_free_bytes()
-}
-
-fn bytes_in(directory: &Path) -> u64 {
-    let files = fs::read_dir(directory).into_iter().flatten().flatten();
-    files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
 }
 
 /// Returns when this member is behind, and the new rows are complete: then the process is to start again.
@@ -234,9 +167,9 @@ pub(super) async fn when_behind(context: &Arc<Context>) {
         let (mut has_part, mut goal) = (incoming.state().exists(), None);
         while !context.replica.status.is_behind() {
             goal = goal.or_else(|| context.replica.status.told_commit());
-            if has_part && incoming.is_dispensable(&context.replica.status, goal) {
+            if has_part && is_dispensable(&incoming, &context.replica.status, goal) {
                 has_part = false;
-                incoming.forget().await;
+                discard(&incoming).await;
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -256,19 +189,21 @@ pub(super) async fn when_behind(context: &Arc<Context>) {
 async fn get_while_serving(context: &Arc<Context>) -> Result<(), String> {
     let leader = context.peers.get(context.replica.status.leader()).ok_or("there is no leader")?;
     let incoming = Incoming::of(&context.settings().member.data_dir);
-    incoming.make().map_err(|fault| fault.to_string())?;
+    incoming.create().map_err(|fault| fault.to_string())?;
     let identity = &context.identity;
-    let space =
-        Space { free: incoming.free_bytes(), kept: free_bytes_to_keep(&context.replica.status) };
+    let space = Space {
+        free: incoming.available_bytes(),
+        kept: free_bytes_to_keep(&context.replica.status),
+    };
     let identity = (identity.cluster_id, identity.member_id);
     tokio::select! {
-        got = incoming.get(&leader.urls, identity, space, || {}) => got?,
+        got = get(&incoming, &leader.urls, identity, space, || {}) => got?,
         () = another_leads(context, leader.id) => return Err("another member leads now".to_owned()),
     }
     // Checks that the new rows open before marking them complete: the next start relies on them.
     let settings = context.settings().clone();
-    incoming.open(&settings).await?;
-    make_mark(&incoming.0, "COMPLETE").map_err(|fault| fault.to_string())
+    peek(&incoming, &settings).await?;
+    incoming.mark(Marker::Complete).map_err(|fault| fault.to_string())
 }
 
 /// Returns when the sender is gone, and another member leads. The new leader may need this member for its quorum, so this
@@ -290,19 +225,19 @@ pub(super) async fn when_different(context: &Arc<Context>) -> Result<(), Fault> 
         sleep(POLL_INTERVAL).await;
     }
     let incoming = Incoming::of(&context.settings().member.data_dir);
-    incoming.make()?;
+    incoming.create()?;
     if context.replica.status.has_diverged() {
         tracing::error!(
             "a majority of the members has a different history; this member stops serving, drops the writes that only \
              it has, and copies the leader's data"
         );
-        return make_mark(&incoming.0, DIVERGED);
+        return incoming.mark(Marker::Diverged);
     }
     tracing::error!(
         "this member has different rows than a majority of the members; it stops serving and copies the leader's \
          data; check the disk"
     );
-    make_mark(&incoming.0, "DIFFERS")
+    incoming.mark(Marker::Differs)
 }
 
 /// To be called before the data is opened: if its rows are known to differ, gets those of the leader.
@@ -315,12 +250,13 @@ pub(crate) async fn replace_different(
     let incoming = Incoming::of(directory.path());
     // The last survivor has no other member to ask.
     let is_alone = force::is_pending(settings, directory);
-    let has_diverged = incoming.has(DIVERGED);
-    if incoming.has("DIFFERS") && !is_alone {
+    let has_diverged = incoming.has(Marker::Diverged);
+    if incoming.has(Marker::Differs) && !is_alone {
         status.set_was_different();
     }
-    let is_due =
-        (incoming.has("DIFFERS") || has_diverged) && !incoming.has("COMPLETE") && !is_alone;
+    let is_due = (incoming.has(Marker::Differs) || has_diverged)
+        && !incoming.has(Marker::Complete)
+        && !is_alone;
     let identity = directory.identity()?.filter(|_| is_due);
     let Some(identity) = identity else { return Ok(()) };
     let (applied_min, members) = match open::peek(settings, &directory.state()) {
@@ -345,7 +281,7 @@ pub(crate) async fn replace_different(
         sleep(RETRY).await;
     }
     status.set_waiting("");
-    make_mark(&incoming.0, "COMPLETE")
+    incoming.mark(Marker::Complete)
 }
 
 /// The entry after which the log begins. The log must be closed.
@@ -362,12 +298,12 @@ pub(super) async fn get_newer(
 ) -> Result<(), String> {
     let mut reasons = Vec::new();
     for url in urls {
-        let space = Space { free: incoming.free_bytes(), kept: wanted.kept_bytes };
+        let space = Space { free: incoming.available_bytes(), kept: wanted.kept_bytes };
         let from_any_member = wanted.from_any_member;
         let request = FilesRequest { from_any_member, ..request(wanted.identity, space) };
         let got = async {
-            incoming.get_verified(std::slice::from_ref(url), request, || {}).await?;
-            incoming.open(settings).await
+            get_verified(incoming, std::slice::from_ref(url), request, || {}).await?;
+            peek(incoming, settings).await
         };
         let why = match got.await {
             Ok((new, _)) if new.index >= wanted.applied_min => return Ok(()),
@@ -381,35 +317,11 @@ pub(super) async fn get_newer(
     Err(if reasons.is_empty() { "no other member is known".to_owned() } else { reasons.join("; ") })
 }
 
-/// To be called before the data is opened: replaces the rows with a complete copy, if there is one.
-/// A partial copy stays for [`when_behind`], unless the disk is nearly full.
-pub(crate) fn install(
-    settings: &Settings,
-    directory: &Directory,
-    ballast: &Arc<Ballast>,
-) -> Result<(), Fault> {
-    let incoming = Incoming::of(directory.path());
-    let (new, is_complete) = (incoming.state(), incoming.has("COMPLETE"));
-    let fault = |error: std::io::Error| io_fault(&incoming.0, "take over", &error);
-    if is_complete && new.exists() {
-        if open::move_log_to(settings, directory, &new, incoming.has(DIVERGED), ballast)? {
-            directory.install_state(&new)?;
-            tracing::info!("this member has taken over the data of the leader");
-        } else {
-            tracing::info!("this member has caught up without the data of the leader");
-        }
+/// Removes the state's origin once a consistency check has confirmed the state.
+pub(crate) async fn remove_origin_when_confirmed(context: Arc<Context>) {
+    while context.replica.status.integrity.origin() != 0 {
+        sleep(ORIGIN_POLL_INTERVAL).await;
     }
-    // Removes the marker files first, so that a crash cannot leave a half-deleted copy marked.
-    ["DIFFERS", DIVERGED, "DAMAGED", "COMPLETE"]
-        .into_iter()
-        .try_for_each(|mark| incoming.unmark(mark))?;
-    let remove = |place: &Path| match fs::remove_dir_all(place) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(fault(error)),
-        _ => Ok(()),
-    };
-    // On a full disk the present rows need the space.
-    if is_complete || !new.exists() || free_bytes(&incoming.0) < OPENING_BYTES {
-        remove(&incoming.0)?;
-    }
-    remove(&directory.path().join(CHECKPOINTS))
+    let state = context.settings().member.data_dir.join("state");
+    drop(spawn_blocking(move || origin::remove(&state)).await);
 }

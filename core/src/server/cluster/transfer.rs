@@ -1,7 +1,7 @@
 //! Gets the files of the leader's store. When the connection breaks, the transfer goes on where it stopped.
 //!
 //! A file gets its name when it is complete and durable. After a crash, or when the leader has ended the transfer, the
-//! next one keeps the tables that are here with their names, if the leader still has them (`api/peer/tables.rs`).
+//! next one keeps the tables that are here with their names, if the leader still has them (`store/snapshot/tables.rs`).
 //! Only the files that were on their way come again.
 
 use std::collections::HashSet;
@@ -16,9 +16,10 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status, Streaming};
 
-use crate::api::peer::{FILES_KEPT, keep_tables};
+use crate::api::peer::FILES_KEPT;
 use crate::api::transport::{answered, dial};
 use crate::disk::faults::io_fault;
+use crate::store::snapshot::tables;
 
 /// The pause before the leader is asked again after a broken connection.
 const RETRY: Duration = Duration::from_millis(200);
@@ -28,7 +29,7 @@ const PART_TIMEOUT: Duration = Duration::from_secs(20);
 /// The member that has sent the files.
 pub(crate) struct Sender {
     pub url: String,
-    /// The origin of its rows (`origin.rs`).
+    /// The origin of its rows (`store/snapshot/origin.rs`).
     pub origin: u64,
 }
 
@@ -169,9 +170,9 @@ impl Files<'_> {
     }
 
     /// A transfer begins. Keeps the first of its tables if they are here already, and removes all other files.
-    async fn begin(&mut self, transfer: u64, tables: Vec<Table>) -> Result<(), String> {
+    async fn begin(&mut self, transfer: u64, listed: Vec<Table>) -> Result<(), String> {
         let directory = self.directory.to_owned();
-        let kept = spawn_blocking(move || keep_tables(&directory, tables)).await;
+        let kept = spawn_blocking(move || tables::keep(&directory, listed)).await;
         let kept = kept.map_err(|error| error.to_string())?;
         let kept = kept.map_err(|error| self.fault("compare", &error))?;
         self.has.transfer = transfer;
@@ -230,40 +231,5 @@ impl Files<'_> {
 
     fn fault(&self, verb: &'static str, error: &std::io::Error) -> String {
         io_fault(self.directory, verb, error).to_string()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::api::peer::list_tables;
-    use crate::store::columns::Column;
-    use crate::store::engine::rocks::RocksEngine;
-    use crate::store::{Batch, Engine};
-
-    /// Writes a row, and makes a checkpoint with it.
-    fn checkpoint(engine: &RocksEngine, key: &str, path: &Path) {
-        let mut batch = Batch::default();
-        batch.put(Column::Values, &[key.as_bytes()], &[b"row"]);
-        engine.write(&batch).unwrap();
-        engine.checkpoint(path).unwrap();
-    }
-
-    #[test]
-    fn a_later_state_of_the_same_store_has_the_same_tables_and_another_store_has_not() {
-        let place = tempfile::tempdir().unwrap();
-        let path = |name: &str| place.path().join(name);
-        let open = |name: &str| RocksEngine::open(&path(name), true, 1 << 20).unwrap();
-        let (leader, other) = (open("leader"), open("other"));
-        checkpoint(&leader, "a", &path("first"));
-        checkpoint(&leader, "b", &path("second"));
-        checkpoint(&other, "a", &path("foreign"));
-        let first = list_tables(&path("first")).unwrap();
-        let foreign = list_tables(&path("foreign")).unwrap();
-        assert_eq!(first[0].name, foreign[0].name, "the same rows, and the same name");
-        let listed = list_tables(&path("second")).unwrap();
-        assert!(listed.len() > first.len());
-        assert_eq!(keep_tables(&path("first"), listed.clone()).unwrap(), first);
-        assert!(keep_tables(&path("foreign"), listed).unwrap().is_empty());
     }
 }

@@ -21,7 +21,7 @@ const LISTED_MAX: usize = 50_000;
 
 /// The names of all files, in the order in which they are sent: the tables first, by their numbers. New tables have
 /// higher numbers than old ones. So a receiver whose transfer broke off has the first tables of the next one.
-pub(crate) fn names(directory: &Path) -> io::Result<Vec<String>> {
+pub(super) fn names(directory: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(directory)? {
         names.push(entry?.file_name().to_string_lossy().into_owned());
@@ -36,7 +36,7 @@ fn number(name: &str) -> Option<u64> {
 }
 
 /// The tables of the sender, in the order in which it sends them.
-pub fn list(directory: &Path) -> io::Result<Vec<Table>> {
+pub(super) fn list(directory: &Path) -> io::Result<Vec<Table>> {
     let names = names(directory)?;
     let tables = names.iter().filter(|name| number(name).is_some()).take(LISTED_MAX);
     tables.map(|name| describe(directory, name)).collect()

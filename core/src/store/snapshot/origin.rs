@@ -6,21 +6,14 @@
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::Path;
-use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::task::spawn_blocking;
-use tokio::time::sleep;
-
-use crate::api::Context;
 use crate::disk::faults::io_fault;
 use crate::domain::Fault;
 
 const ORIGIN: &str = "ORIGIN";
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Durable on return. An earlier version names no origin: then `origin` is 0.
-pub(super) fn write(state: &Path, origin: u64) -> Result<(), Fault> {
+pub fn write(state: &Path, origin: u64) -> Result<(), Fault> {
     let path = state.join(ORIGIN);
     let written = File::create(&path).and_then(|mut file| {
         writeln!(file, "{origin:x}")?;
@@ -31,16 +24,12 @@ pub(super) fn write(state: &Path, origin: u64) -> Result<(), Fault> {
 }
 
 /// 0: the rows are no snapshot, or are confirmed.
-pub(crate) fn read(state: &Path) -> u64 {
+pub fn read(state: &Path) -> u64 {
     let text = fs::read_to_string(state.join(ORIGIN)).unwrap_or_default();
     u64::from_str_radix(text.trim(), 16).unwrap_or(0)
 }
 
-pub(crate) async fn remove_when_confirmed(context: Arc<Context>) {
-    while context.replica.status.integrity.origin() != 0 {
-        sleep(POLL_INTERVAL).await;
-    }
-    let path = context.settings().member.data_dir.join("state").join(ORIGIN);
-    // If the file stays, the next comparison confirms the rows again.
-    drop(spawn_blocking(move || fs::remove_file(path)).await);
+/// If this fails, the next consistency check confirms the state again.
+pub fn remove(state: &Path) {
+    drop(fs::remove_file(state.join(ORIGIN)));
 }

@@ -1,0 +1,105 @@
+//! The source of a snapshot: hard links to the store's files at one moment.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use metastore_proto::data_dir::CHECKPOINTS;
+use metastore_proto::peer::Table;
+
+use super::tables;
+use crate::disk::faults::io_fault;
+use crate::domain::Fault;
+use crate::store::store::Store;
+
+/// Owns a directory below `checkpoint/`, and removes it when dropped. Until then, tables that
+/// RocksDB has replaced keep their disk space.
+#[derive(Debug)]
+pub struct Checkpoint {
+    path: PathBuf,
+}
+
+impl Checkpoint {
+    /// Flushes `store` and links its files. `data_dir` must be on the store's volume, and `id` must
+    /// differ from that of every other live checkpoint.
+    pub fn create(store: &Store, data_dir: &Path, id: u64) -> Result<Self, Fault> {
+        let parent = data_dir.join(CHECKPOINTS);
+        let checkpoint = Self { path: parent.join(format!("{id:x}")) };
+        fs::create_dir_all(&parent).map_err(|error| io_fault(&parent, "create", &error))?;
+        store.engine().checkpoint(&checkpoint.path)?;
+        Ok(checkpoint)
+    }
+
+    /// Treats any directory as a checkpoint.
+    #[cfg(test)]
+    pub(crate) fn fake(path: &Path) -> Self {
+        Self { path: path.to_owned() }
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The names of all files, in the order in which they are sent.
+    pub fn names(&self) -> io::Result<Vec<String>> {
+        tables::names(&self.path)
+    }
+
+    /// The list that a receiver passes to [`tables::keep`].
+    pub fn tables(&self) -> io::Result<Vec<Table>> {
+        tables::list(&self.path)
+    }
+}
+
+impl Drop for Checkpoint {
+    fn drop(&mut self) {
+        // If this fails, the next start removes the directory (`Incoming::install`).
+        drop(fs::remove_dir_all(&self.path));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::store::engine::rocks::RocksEngine;
+    use crate::store::{Batch, Column};
+
+    fn open(path: &Path) -> Store {
+        Store::new(Arc::new(RocksEngine::open(path, true, 1 << 20).unwrap()))
+    }
+
+    /// Writes a row, and makes a checkpoint with it.
+    fn checkpoint(store: &Store, key: &str, data_dir: &Path, id: u64) -> Checkpoint {
+        let mut batch = Batch::default();
+        batch.put(Column::Values, &[key.as_bytes()], &[b"row"]);
+        store.engine().write(&batch).unwrap();
+        Checkpoint::create(store, data_dir, id).unwrap()
+    }
+
+    #[test]
+    fn a_later_state_of_the_same_store_has_the_same_tables_and_another_store_has_not() {
+        let dir = tempfile::tempdir().unwrap();
+        let [leader, other] = ["leader", "other"].map(|name| open(&dir.path().join(name)));
+        let first = checkpoint(&leader, "a", dir.path(), 1);
+        let second = checkpoint(&leader, "b", dir.path(), 2);
+        let foreign = checkpoint(&other, "a", dir.path(), 3);
+        let (earlier, listed) = (first.tables().unwrap(), second.tables().unwrap());
+        assert_eq!(earlier[0].name, foreign.tables().unwrap()[0].name, "the same rows and name");
+        assert!(listed.len() > earlier.len());
+        assert_eq!(tables::keep(first.path(), listed.clone()).unwrap(), earlier);
+        assert!(tables::keep(foreign.path(), listed).unwrap().is_empty());
+    }
+
+    #[test]
+    fn a_dropped_checkpoint_removes_only_its_own_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = open(&dir.path().join("state"));
+        let [dropped, kept] = [1, 2].map(|id| checkpoint(&store, "a", dir.path(), id));
+        let path = dropped.path().to_owned();
+        drop(dropped);
+        assert!(!path.exists());
+        assert!(!kept.tables().unwrap().is_empty());
+    }
+}

@@ -2,8 +2,8 @@
 //!
 //! `raft/mod.rs` says in which order a caller must use a [`Driver`], and why.
 //!
-//! One step is a turn. It appends all that was proposed since the last turn, and one sync of the log is
-//! for all of it. A turn has two halves, [`Driver::begin`] and [`Driver::finish`], so that the caller can
+//! One step is an iteration, which handles one `Ready` of the raft library. It appends all that was proposed since the last iteration, and one sync of the log is
+//! for all of it. An iteration has two halves, [`Driver::begin`] and [`Driver::finish`], so that the caller can
 //! apply committed entries while the disk syncs.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,8 +28,8 @@ const HEARTBEAT_TICKS: usize = 1;
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 /// Messages with entries that may be on their way to one member.
 const MESSAGES_MAX: usize = 64;
-/// Bytes of committed entries that one turn returns. The next turn returns the others.
-const TURN_BYTES_MAX: u64 = 16 << 20;
+/// Bytes of committed entries that one iteration returns. The next iteration returns the others.
+const READY_BYTES_MAX: u64 = 16 << 20;
 /// Bytes of entries that a leader has proposed and not committed. Above this limit the leader
 /// refuses proposals.
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
@@ -63,11 +63,11 @@ pub struct Committed {
     pub payload: Bytes,
 }
 
-/// What the first half of a turn returns.
+/// What the first half of an iteration returns.
 #[derive(Debug, Default)]
 pub struct Iteration {
     pub committed: Vec<Committed>,
-    /// For each answered [`Driver::read_index`] its context, and the index that must be applied
+    /// For each completed [`Driver::read_index`] its context, and the index that must be applied
     /// before the read may run.
     pub reads: Vec<(u64, u64)>,
     /// Messages for other members, by receiver.
@@ -85,18 +85,18 @@ pub struct Driver {
     pub(super) election_ticks: usize,
     /// Ticks since the start.
     pub(super) ticks: usize,
-    /// On the leader: the tick of each member's newest answer. The library's `recent_active` does not serve: each
+    /// On the leader: the tick of each member's newest response. The library's `recent_active` does not serve: each
     /// check of the quorum clears it.
-    pub(super) answered_at: BTreeMap<u64, usize>,
+    pub(super) responded_at: BTreeMap<u64, usize>,
     /// The leader's request to campaign at once, and the tick at which it came. It waits until this member has applied
     /// all committed entries. The library refuses to campaign while a change of members is not applied, but it checks
     /// only the first entries.
-    pub(super) asked_to_lead: Option<(Message, usize)>,
+    pub(super) timeout_now: Option<(Message, usize)>,
 }
 
 impl std::fmt::Debug for Driver {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Driver").field("standing", &self.raft_status()).finish()
+        f.debug_struct("Driver").field("raft_status", &self.raft_status()).finish()
     }
 }
 
@@ -119,7 +119,7 @@ impl Driver {
             applied,
             max_size_per_msg: MESSAGE_BYTES_MAX,
             max_inflight_msgs: MESSAGES_MAX,
-            max_committed_size_per_ready: TURN_BYTES_MAX,
+            max_committed_size_per_ready: READY_BYTES_MAX,
             max_uncommitted_size: UNCOMMITTED_BYTES_MAX,
             check_quorum: true,
             pre_vote: true,
@@ -132,14 +132,14 @@ impl Driver {
             unsynced: Unsynced::default(),
             election_ticks: config.election_ticks,
             ticks: 0,
-            answered_at: BTreeMap::new(),
-            asked_to_lead: None,
+            responded_at: BTreeMap::new(),
+            timeout_now: None,
         };
         driver.campaign_if_alone();
         Ok(driver)
     }
 
-    /// Proposes entries, all or none. Each comes back in a [`Iteration`] when it is committed, or never. To be
+    /// Proposes entries, all or none. Each comes back in an [`Iteration`] when it is committed, or never. To be
     /// called only on the leader.
     pub fn propose(&mut self, entries: Vec<EntryData>) -> Result<(), NotAppended> {
         let entry = |data: EntryData| {
@@ -163,14 +163,13 @@ impl Driver {
         self.node.raft.has_pending_conf()
     }
 
-    /// Requests the read index: the entry that must be applied before a linearizable read. The
-    /// answer comes in a later turn with the same `context`, or never. Retry with a new context:
-    /// otherwise the library would count late answers to the first request for the retry.
+    /// Requests the read index: the entry that must be applied before a linearizable read. The response comes in a later iteration with the same `context`, or never. Retry with a new context:
+    /// otherwise the library would count late responses to the first request for the retry.
     pub fn read_index(&mut self, context: u64) {
         self.node.read_index(context.to_be_bytes().to_vec());
     }
 
-    /// Takes a message of another member. The raft library counts a follower's answer here.
+    /// Takes a message of another member. The raft library counts a follower's response here.
     pub fn step(&mut self, from: u64, message: WireMessage) -> Result<(), Refused> {
         self.check_history(from, &message)?;
         let raft = &self.node.raft;
@@ -191,12 +190,12 @@ impl Driver {
             && message.term == raft.term
             && raft.prs().get(from).is_some()
         {
-            self.answered_at.insert(from, self.ticks);
+            self.responded_at.insert(from, self.ticks);
         }
         if kind == MessageType::MsgTimeoutNow && !self.has_applied_all() {
-            self.asked_to_lead = Some((message, self.ticks));
+            self.timeout_now = Some((message, self.ticks));
         } else if !is_outdated {
-            // The library counts a follower's answer towards the quorum here. An error means that the sender is no
+            // The library counts a follower's response towards the quorum here. An error means that the sender is no
             // member any more.
             drop(self.node.step(message));
         }
@@ -214,29 +213,29 @@ impl Driver {
         wire::to_wire(message)
     }
 
-    /// Says that messages to `member` may be lost.
+    /// Reports that messages to `member` may be lost.
     pub fn unreachable(&mut self, member: u64) {
         self.node.report_unreachable(member);
     }
 
-    /// The first half of a turn: appends new entries to the log, and returns what is committed. `None`:
+    /// The first half of an iteration: appends new entries to the log, and returns what is committed. `None`:
     /// there is nothing to do.
     pub fn begin(&mut self) -> Result<Option<Iteration>, Fault> {
-        self.node.mut_store().begin_turn();
+        self.node.mut_store().begin_iteration();
         let released = self.unsynced.release();
         if !self.node.has_ready() {
-            let turn = Iteration { messages: released, ..Iteration::default() };
-            return Ok((!turn.messages.is_empty()).then_some(turn));
+            let iteration = Iteration { messages: released, ..Iteration::default() };
+            return Ok((!iteration.messages.is_empty()).then_some(iteration));
         }
         let mut ready = self.node.ready();
         let number = ready.number();
-        let mut turn = Iteration { messages: released, ..Iteration::default() };
+        let mut iteration = Iteration { messages: released, ..Iteration::default() };
         for entry in ready.take_committed_entries() {
-            turn.committed.push(committed(entry)?);
+            iteration.committed.push(committed(entry)?);
         }
         for read in ready.take_read_states() {
             if let Ok(context) = read.request_ctx.as_slice().try_into() {
-                turn.reads.push((u64::from_be_bytes(context), read.index));
+                iteration.reads.push((u64::from_be_bytes(context), read.index));
             }
         }
         let leads = self.node.raft.state == StateRole::Leader;
@@ -261,15 +260,15 @@ impl Driver {
             if self.unsynced.must_hold(leads, kind) {
                 self.unsynced.hold(message);
             } else {
-                turn.messages.push(message);
+                iteration.messages.push(message);
             }
         }
         self.node.advance_append_async(ready);
         if self.unsynced.is_empty() {
-            // Nothing of this turn has to be durable.
+            // Nothing of this iteration has to be durable.
             self.node.on_persist_ready(number);
         }
-        Ok(Some(turn))
+        Ok(Some(iteration))
     }
 
     /// Starts to sync what was appended, in the background. Does nothing while a sync is under way.
@@ -282,11 +281,11 @@ impl Driver {
         !self.unsynced.is_empty()
     }
 
-    /// The second half of a turn: takes the result of the sync. `None`: nothing has become durable.
-    /// Otherwise the microseconds that the sync took; the next turn returns what is committed by it.
+    /// The second half of an iteration: takes the result of the sync. `None`: nothing has become durable.
+    /// Otherwise the microseconds that the sync took; the next iteration returns what is committed by it.
     ///
     /// With `wait` it returns when all is durable. Then it calls `syncing(true)` before the sync and
-    /// `syncing(false)` after it, so that the caller can show what the thread waits for.
+    /// `syncing(false)` after it, so that the caller can publish what the thread waits for.
     pub fn finish(
         &mut self,
         wait: bool,
@@ -317,10 +316,10 @@ impl Driver {
         self.node.mut_store().sync_commit(index)
     }
 
-    /// Says that the entries up to `index` are applied.
+    /// Reports that the entries up to `index` are applied.
     pub fn applied_to(&mut self, index: u64) {
         self.node.advance_apply_to(index);
-        self.campaign_if_asked();
+        self.campaign_if_requested();
         self.campaign_if_alone();
     }
 
@@ -340,7 +339,7 @@ impl Driver {
             .apply_conf_change(&change)
             .map_err(|error| damaged(format!("the raft library refuses the members: {error}")))?;
         if Members::of(&changed) != *members {
-            // With another list this member would take a wrong number of answers for a quorum.
+            // With another list this member would take a wrong number of responses for a quorum.
             return Err(damaged(format!("the raft library has other members: {changed:?}")));
         }
         self.node.mut_store().configuration = changed;
@@ -361,7 +360,7 @@ impl Driver {
     /// Entries from `index` on, committed or not: at least one if there is any, and about 16 MiB at most.
     pub fn entries_from(&mut self, index: u64) -> Result<Vec<Committed>, Fault> {
         let log = &self.node.raft.raft_log;
-        let entries = log.entries(index, TURN_BYTES_MAX, GetEntriesContext::empty(false));
+        let entries = log.entries(index, READY_BYTES_MAX, GetEntriesContext::empty(false));
         self.node.mut_store().check_reads()?;
         let entries =
             entries.map_err(|error| damaged(format!("entry {index} of the raft log: {error}")))?;
@@ -369,7 +368,7 @@ impl Driver {
     }
 
     /// The newest entry that was known to be committed when the log was opened. A restart applies
-    /// all entries up to it before it answers clients. To be called before the first turn.
+    /// all entries up to it before it serves clients. To be called before the first iteration.
     pub fn committed_at_open(&self) -> u64 {
         self.node.store().hard_state.commit
     }
@@ -412,9 +411,9 @@ mod tests {
     fn a_sole_voter_leads_when_it_has_applied_what_may_have_made_others_voters() {
         let mut driver = logged(HardState { term: 1, vote: 1, commit: 3 }, &[1, 1, 1]).unwrap();
         assert_eq!(driver.raft_status().role, Role::Follower);
-        while let Some(turn) = driver.begin().unwrap() {
+        while let Some(iteration) = driver.begin().unwrap() {
             driver.finish(true, &mut |_| {}).unwrap();
-            turn.committed.last().into_iter().for_each(|last| driver.applied_to(last.index));
+            iteration.committed.last().into_iter().for_each(|last| driver.applied_to(last.index));
         }
         assert_eq!(driver.raft_status().role, Role::Leader);
     }
@@ -426,18 +425,18 @@ mod tests {
         Driver::open(CONFIG, Box::new(MemoryLog::starting_at(1, 1)), stored).unwrap()
     }
 
-    fn hear(driver: &mut Driver, kind: MessageType, more: WireMessage) {
+    fn receive(driver: &mut Driver, kind: MessageType, more: WireMessage) {
         driver.step(2, WireMessage { kind: kind as u32, term: 2, ..more }).unwrap();
     }
 
     #[test]
-    fn a_follower_that_answers_is_active_at_every_tick() {
+    fn a_follower_that_responds_is_active_at_every_tick() {
         let mut driver = one_of_two();
         (0..2 * CONFIG.election_ticks).for_each(|_| driver.tick());
-        hear(&mut driver, MessageType::MsgRequestPreVoteResponse, WireMessage::default());
-        hear(&mut driver, MessageType::MsgRequestVoteResponse, WireMessage::default());
+        receive(&mut driver, MessageType::MsgRequestPreVoteResponse, WireMessage::default());
+        receive(&mut driver, MessageType::MsgRequestVoteResponse, WireMessage::default());
         for tick in 0..3 * CONFIG.election_ticks {
-            hear(&mut driver, MessageType::MsgHeartbeatResponse, WireMessage::default());
+            receive(&mut driver, MessageType::MsgHeartbeatResponse, WireMessage::default());
             driver.tick();
             assert!(driver.followers()[0].is_active, "tick {tick}");
         }
@@ -451,11 +450,11 @@ mod tests {
         let entries = vec![metastore_proto::peer::Entry { term: 2, ..Default::default() }];
         let append =
             WireMessage { index: 1, log_term: 1, commit: 2, entries, ..Default::default() };
-        hear(&mut driver, MessageType::MsgAppend, append);
-        hear(&mut driver, MessageType::MsgTimeoutNow, WireMessage::default());
+        receive(&mut driver, MessageType::MsgAppend, append);
+        receive(&mut driver, MessageType::MsgTimeoutNow, WireMessage::default());
         for _ in 0..=CONFIG.election_ticks {
             driver.tick();
-            hear(&mut driver, MessageType::MsgHeartbeat, WireMessage::default());
+            receive(&mut driver, MessageType::MsgHeartbeat, WireMessage::default());
         }
         while driver.begin().unwrap().is_some() {
             driver.finish(true, &mut |_| {}).unwrap();

@@ -10,9 +10,9 @@ impl Driver {
     pub fn tick(&mut self) {
         self.ticks += 1;
         let since = self.ticks.saturating_sub(self.election_ticks);
-        self.answered_at.retain(|_, tick| *tick >= since);
+        self.responded_at.retain(|_, tick| *tick >= since);
         // The leader has given the transfer up by now, and takes writes again.
-        self.asked_to_lead.take_if(|(_, tick)| *tick < since);
+        self.timeout_now.take_if(|(_, tick)| *tick < since);
         // This member must not campaign before it has applied all committed entries and synced its
         // log: the library would read all entries to look for a change of members, and a sole voter
         // wins at once, also with a log that is not durable. Until then the tick that would start a
@@ -37,12 +37,12 @@ impl Driver {
         let voters = &self.node.store().configuration.voters;
         // All members must compute the same order, also with different versions of a library. So the
         // mixing function of SplitMix64 is written out.
-        let place = |id: u64| {
+        let order = |id: u64| {
             let mixed = (id ^ raft.term.wrapping_mul(0x9e37_79b9_7f4a_7c15))
                 .wrapping_mul(0xbf58_476d_1ce4_e5b9);
             (mixed ^ (mixed >> 31), id)
         };
-        let rank = voters.iter().filter(|id| place(**id) < place(raft.id)).count();
+        let rank = voters.iter().filter(|id| order(**id) < order(raft.id)).count();
         let rank = rank.min(voters.len().saturating_sub(1));
         let first = self.election_ticks + 1;
         first + rank * (self.election_ticks - 1) / voters.len().max(1)
@@ -67,16 +67,16 @@ impl Driver {
         }
     }
 
-    /// Whether another member has been asked to lead: this one takes no proposals meanwhile.
+    /// Whether a leadership transfer is under way: this member takes no proposals meanwhile.
     pub fn is_transferring(&self) -> bool {
         self.node.raft.lead_transferee.is_some()
     }
 
     /// Follows the leader's request to campaign, which has waited until all committed entries are applied.
-    pub(super) fn campaign_if_asked(&mut self) {
+    pub(super) fn campaign_if_requested(&mut self) {
         // A member that has become the sole voter wins at once, so its log must be durable first.
         if self.is_settled()
-            && let Some((message, _)) = self.asked_to_lead.take()
+            && let Some((message, _)) = self.timeout_now.take()
         {
             drop(self.node.step(message));
         }

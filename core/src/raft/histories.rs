@@ -14,7 +14,7 @@ use super::wire::{Refused, is_append};
 
 impl Driver {
     /// Whether this member leads, and its term has only its first entry, which is empty. The caller must propose any
-    /// command before the next turn: its entry names this leadership.
+    /// command before the next iteration: its entry names this leadership.
     pub fn lacks_second_entry(&self) -> bool {
         let raft = &self.node.raft;
         let before_last = raft.raft_log.last_index().saturating_sub(1);
@@ -60,7 +60,7 @@ impl Driver {
         let leads = is_append(message) || message.kind == MessageType::MsgHeartbeat as u32;
         // A candidate that lags may have a stale end of its log. The library does not vote for it.
         let counts = leads || raft.raft_log.is_up_to_date(message.index, message.log_term);
-        // The lineage lacks the entries that have come since the last turn.
+        // The lineage lacks the entries that have come since the last iteration.
         let committed = raft.raft_log.committed.min(raft.raft_log.unstable.offset - 1);
         if !counts || !raft.store().lineage.contradicts(&other.tenures, committed) {
             return Ok(());

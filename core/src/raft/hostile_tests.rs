@@ -1,4 +1,4 @@
-//! A member whose peer sends anything: the process must not end.
+//! A member whose peer sends anything: the process must not panic.
 
 use metastore_proto::peer as pb;
 use proptest::prelude::*;
@@ -79,7 +79,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 3000, ..ProptestConfig::default() })]
 
     #[test]
-    fn no_message_of_a_peer_ends_the_process(steps in proptest::collection::vec(step(), 1..60)) {
+    fn no_message_of_a_peer_causes_a_panic(steps in proptest::collection::vec(step(), 1..60)) {
         let mut driver = driver();
         for step in steps {
             match step {
@@ -90,10 +90,10 @@ proptest! {
                     _ = driver.propose(vec![data]);
                 }
                 Step::Iteration => {
-                    let turn = driver.begin().unwrap().unwrap_or_default();
+                    let iteration = driver.begin().unwrap().unwrap_or_default();
                     driver.start_sync().unwrap();
                     driver.finish(false, &mut |_| {}).unwrap();
-                    if let Some(last) = turn.committed.last() {
+                    if let Some(last) = iteration.committed.last() {
                         driver.applied_to(last.index);
                     }
                 }

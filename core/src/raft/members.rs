@@ -69,7 +69,7 @@ pub fn encode(members: &Members) -> Bytes {
     configuration.write_to_bytes().unwrap_or_default().into()
 }
 
-/// Decodes the stored list of members. The library would end the process for each of the mistakes
+/// Decodes the stored list of members. The library would panic on each of the errors
 /// that are refused here.
 pub(crate) fn decode(bytes: &[u8]) -> Result<ConfState, Fault> {
     let refuse = |why: &str| damaged(format!("the stored list of members {why}"));

@@ -6,59 +6,39 @@
 //!
 //! A [`Driver`] has no thread and no clock. Its caller (`replica/step/replica.rs`) repeats these steps:
 //!
-//! 1. Hand over what has arrived: [`Driver::tick`], [`Driver::step`], [`Driver::propose`],
+//! 1. Pass in what has arrived: [`Driver::tick`], [`Driver::step`], [`Driver::propose`],
 //!    [`Driver::read_index`].
-//! 2. [`Driver::begin`] appends the new entries to the log, and returns a [`Iteration`]: messages for other
+//! 2. [`Driver::begin`] appends the new entries to the log, and returns an [`Iteration`]: messages for other
 //!    members, and the entries that are committed by now. [`Driver::start_sync`] begins to sync the log.
 //! 3. Send the messages, and apply the committed entries. The disks of all members sync meanwhile.
 //! 4. [`Driver::finish`] takes the result of the sync. A member that is alone waits for it: nothing can be
-//!    committed before. With other members nothing waits; a later turn takes the result.
+//!    committed before. With other members nothing waits; a later iteration takes the result.
 //! 5. [`Driver::applied_to`] names the newest entry whose changes are written to the store.
 //!
 //! # What is promised
 //!
-//! * **A member answers only for what is durable.** Its vote, and that it has an entry, is told to others
+//! * **A member acknowledges only what is durable.** Its votes and acknowledgements leave
 //!   after the sync of its log. `unsynced.rs` keeps these messages back. A leader counts its own log in the
 //!   same way.
 //! * **Entries are applied in order, each once.** After a restart, entries whose changes were not
 //!   flushed are applied again. [`Driver::open`] is given the index of the last flushed entry.
 //! * **A change of members takes effect when it is applied** ([`Driver::follow_members`]), and no crash takes it
 //!   back ([`Driver::sync_commit`]).
-//! * **Messages of other members never end the process.** `wire.rs` checks each before the library sees it.
+//! * **Messages of other members never cause a panic.** `wire.rs` checks each before the library sees it.
 //!
 //! # Traps
 //!
-//! * The library ends the process when its storage returns an error, or when the log contradicts
+//! * The library panics when its storage returns an error, or when the log contradicts
 //!   itself. [`Driver::open`] therefore checks the log and the configuration first. When a read
 //!   fails later, `log/cached.rs` returns no entries and keeps the fault; the driver asks for it
 //!   before it uses what was read.
 //! * The library drops a read without an error until the leader has committed an entry of its own
-//!   term. So the caller waits for that commit, and repeats a request that gets no answer.
+//!   term. So the caller waits for that commit, and repeats a request that gets no response.
 //! * [`Driver::truncate`] may only name entries whose changes are *durable* in the store. Applied
 //!   is not enough: the store has no write-ahead log of its own, and a crash loses its unflushed
 //!   rows.
 //! * The library never sends a snapshot here. [`Driver::take_behind`] names the members that need one, and
-//!   they get the leader's rows by a call of their own (`server/cluster/resync.rs`).
-//!
-//! # Files
-//!
-//! | file | question |
-//! |---|---|
-//! | `driver.rs` | what is committed? |
-//! | `election.rs` | when does this member campaign, or pass the lead on? |
-//! | `status.rs` | which part has this member, and how far are the others? |
-//! | `unsynced.rs` | which messages must wait for a sync? |
-//! | `members.rs` | which members vote, in the words of the library? |
-//! | `wire.rs` | which messages of other members are accepted? |
-//! | `proposal.rs` | what is in an entry? |
-//! | `payload.rs`, `commands.rs` | how does it become bytes, and back? |
-//! | `log/interface.rs` | what must a log be able to do? The port [`LogStore`] |
-//! | `log/cached.rs` | how does the library read the log? |
-//! | `log/terms.rs` | which term does an entry have? |
-//! | `log/lineage.rs`, `histories.rs` | do two logs belong to the same history, and how do members find out? |
-//! | `log/files/` | the log of production, on disk |
-//! | `log/memory.rs` | the log of tests and of the simulator, which forgets what was not synced |
-//! | `slog_bridge.rs` | where do the library's log messages go? |
+//!   they fetch it from the leader with an RPC of their own (`server/cluster/resync.rs`).
 
 mod commands;
 mod driver;

@@ -1,4 +1,4 @@
-//! What an entry of the log has.
+//! The content of a log entry.
 
 use crate::domain::Command;
 

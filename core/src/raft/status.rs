@@ -37,7 +37,7 @@ pub struct Follower {
     pub votes: bool,
     /// The newest entry that is durable there.
     pub matched: u64,
-    /// It has answered within the last election timeout.
+    /// It has responded within the last election timeout.
     pub is_active: bool,
 }
 
@@ -83,7 +83,7 @@ impl Driver {
                 id,
                 votes: voters.contains(&id),
                 matched: progress.matched,
-                is_active: self.answered_at.contains_key(&id),
+                is_active: self.responded_at.contains_key(&id),
             })
             .collect();
         followers.sort_by_key(|follower| follower.id);

@@ -8,17 +8,17 @@ use raft::eraftpb::MessageType;
 /// A message with its receiver.
 type Addressed = (u64, Message);
 
-/// Tracks which turns are durable. A turn has the number of the raft library's `Ready`.
+/// Tracks which iterations are durable. An iteration has the number of the raft library's `Ready`.
 #[derive(Debug, Default)]
 pub(super) struct Unsynced {
-    /// The newest turn that has appended something.
+    /// The newest iteration that has appended something.
     appended: u64,
-    /// The newest turn with a new term or vote.
+    /// The newest iteration with a new term or vote.
     voted: u64,
-    /// The newest turn that the sync under way makes durable; 0: no sync is under way.
+    /// The newest iteration that the sync under way makes durable; 0: no sync is under way.
     covered: u64,
     synced: u64,
-    /// Messages, each with the turn that must be durable before it leaves.
+    /// Messages, each with the iteration that must be durable before it leaves.
     held: VecDeque<(u64, Addressed)>,
 }
 
@@ -27,10 +27,10 @@ impl Unsynced {
         self.appended <= self.synced
     }
 
-    pub(super) fn appended(&mut self, turn: u64, is_vote_new: bool) {
-        self.appended = turn;
+    pub(super) fn appended(&mut self, iteration: u64, is_vote_new: bool) {
+        self.appended = iteration;
         if is_vote_new {
-            self.voted = turn;
+            self.voted = iteration;
         }
     }
 
@@ -39,7 +39,7 @@ impl Unsynced {
     ///
     /// * A leader sends its entries while it syncs them itself: it counts itself only after that. But its
     ///   term and vote must be durable, or the same term could have two leaders.
-    /// * An answer to a heartbeat says only that this member follows. Otherwise a slow disk would look like
+    /// * A heartbeat response says only that this member follows. Otherwise a slow disk would look like
     ///   a lost member.
     pub(super) fn must_hold(&self, leads: bool, kind: MessageType) -> bool {
         if leads {
@@ -55,11 +55,11 @@ impl Unsynced {
 
     /// Takes the messages that need not wait any more.
     pub(super) fn release(&mut self) -> Vec<Addressed> {
-        let ready = self.held.iter().take_while(|(turn, _)| *turn <= self.synced).count();
+        let ready = self.held.iter().take_while(|(iteration, _)| *iteration <= self.synced).count();
         self.held.drain(..ready).map(|(_, message)| message).collect()
     }
 
-    /// Answers whether a sync is to start: there is something to sync, and none is under way.
+    /// Returns whether a sync is to start: there is something to sync, and none is under way.
     pub(super) fn start(&mut self) -> bool {
         let starts = self.covered == 0 && !self.is_empty();
         if starts {
@@ -77,7 +77,7 @@ impl Unsynced {
         self.covered = self.appended;
     }
 
-    /// The sync has ended. Answers the newest turn that is durable.
+    /// The sync has ended. Returns the newest iteration that is durable.
     pub(super) fn synced(&mut self) -> u64 {
         self.synced = std::mem::take(&mut self.covered);
         self.synced

@@ -1,6 +1,6 @@
 //! Messages of the raft library as bytes for other members, and back.
 //!
-//! The library trusts what it is given: with wrong numbers it ends the process, or wrongly counts
+//! The library trusts what it is given: with wrong numbers it panics, or wrongly counts
 //! an entry as replicated. So [`from_wire`] checks every field that a peer can set. What does not
 //! pass is the fault of the peer, whose connection is closed.
 
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_end_the_process_or_break_the_log_is_refused() {
+    fn what_would_cause_a_panic_or_break_the_log_is_refused() {
         use MessageType::{
             MsgAppend, MsgAppendResponse, MsgHeartbeat, MsgPropose, MsgReadIndex, MsgSnapshot,
         };

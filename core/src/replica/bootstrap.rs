@@ -1,4 +1,4 @@
-//! Writes the first rows of a new cluster, and shrinks a cluster to its one surviving member.
+//! Writes the initial state of a new cluster, and shrinks a cluster to its one surviving member.
 
 use crate::domain::cluster::member::Member;
 use crate::domain::{Fault, Machine, Mutation};
@@ -9,7 +9,7 @@ use crate::store::{Applied, Batch, Recovered, Store};
 /// must take a snapshot, and does not replay a log from before the first voter.
 pub const FIRST_BASE: Applied = Applied { index: 1, term: 1 };
 
-/// Writes the first rows of a cluster with these voters. Every voter must write the same rows.
+/// Writes the initial state of a cluster with these voters. Every voter must write the same state.
 pub fn bootstrap(store: &Store, first: Vec<Member>) -> Result<(), Fault> {
     let mut machine = Machine::default();
     let mut batch = Batch::default();

@@ -1,4 +1,4 @@
-//! What a replica is told once, when it is opened.
+//! The settings that a replica gets once, when it is opened.
 
 use super::write::store_writer::PartSizes;
 
@@ -14,12 +14,12 @@ pub struct ReplicaConfig {
     /// The interval at which the leader writes the remaining time of a lease to the log. Only
     /// leases with a longer TTL get such checkpoints.
     pub lease_checkpoint_ms: i64,
-    /// Log entries that are kept although their rows are durable, for followers that are behind.
+    /// Log entries that are kept although their changes are durable, for followers that are behind.
     pub snapshot_catchup_entries: u64,
     /// Above this size in bytes, the log no longer keeps entries for followers that are behind.
     /// `Replica::not_needed` has the exceptions.
     pub log_bytes_max: u64,
-    /// The number of log entries between two comparisons of the members.
+    /// The number of log entries between two consistency checks.
     pub compared_entries: u64,
     pub sizes: PartSizes,
     /// Returns the time in microseconds, to measure the stages of a write. No decision uses it.

@@ -12,7 +12,7 @@ use crate::raft::Proposal;
 
 /// Inputs that may wait. When there are more, a proposal is refused. (etcd: 5,000 entries committed
 /// and not applied.) Reads and the member's own proposals count too, so a write may be refused
-/// although it has a place (`api/limits/permits.rs`).
+/// although it has a permit (`api/limits/permits.rs`).
 pub const INPUTS_MAX: usize = 5_000;
 /// Bytes of proposals that may wait (`Command::entry_bytes`). While they are logged and applied,
 /// they are in memory three times.
@@ -25,11 +25,11 @@ const PACKET_BYTES_MAX: u64 = 32 << 20;
 #[derive(Debug)]
 pub enum Input {
     Propose(Proposal),
-    /// A round of linearizable reads asks when it may go on.
+    /// A round of linearizable reads requests a read index.
     Read {
         round: u64,
     },
-    /// The rows of all entries up to `index` are durable: the log need not keep these entries.
+    /// The changes of all entries up to `index` are durable: the log need not keep these entries.
     Durable {
         index: u64,
     },
@@ -42,9 +42,9 @@ pub enum Input {
     Connected {
         peer: u64,
     },
-    /// A hash of all rows of each member, at one revision.
+    /// A hash of each member's data, at one revision.
     Hashes(BTreeMap<u64, Vote>),
-    /// Asks another voter to lead.
+    /// Transfers the leadership to another voter.
     Transfer {
         to: u64,
     },

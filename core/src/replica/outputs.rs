@@ -1,5 +1,4 @@
-//! What the replica gives to the other threads of the member: answers, events, and reads that may
-//! go on.
+//! What the replica gives to the other threads of the member: outcomes, events, and reads that may run.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +11,7 @@ use crate::domain::Rejection;
 use crate::domain::effects::{Event, Response};
 use crate::raft::TraceContext;
 
-/// What came out of one or more turns.
+/// What came out of one or more iterations.
 #[derive(Debug, Default)]
 pub struct Outputs {
     pub answers: Vec<ProposalOutcome>,
@@ -30,9 +29,9 @@ pub struct Outputs {
     pub packets: BTreeMap<u64, Packet>,
     /// Members whose packets are not accepted: their connections are to be closed.
     pub refused: Vec<u64>,
-    /// A majority of the members has other rows than this one.
+    /// A majority of the members has other data than this one.
     pub is_different: bool,
-    /// Whether the log was synced, and whether rows were written.
+    /// Whether the log was synced, and whether the store was written.
     pub synced: bool,
     pub wrote: bool,
 }
@@ -43,7 +42,7 @@ impl Outputs {
     }
 }
 
-/// The answer to a proposal of this member.
+/// The outcome of a proposal of this member.
 #[derive(Debug)]
 pub struct ProposalOutcome {
     /// The number of the proposal ([`Proposer::proposal`](super::Proposer::proposal)).
@@ -59,7 +58,7 @@ pub enum Outcome {
     Unavailable(Unavailable),
 }
 
-/// Why a member cannot answer. The same request may succeed on another member, or later.
+/// Why a member cannot serve a request. The same request may succeed on another member, or later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
     #[error("no leader")]
@@ -69,13 +68,13 @@ pub enum Unavailable {
     #[error("the member is stopping")]
     Stopping,
     /// The command may still be applied later.
-    #[error("no answer in time")]
+    #[error("no response in time")]
     TimedOut,
     /// The command may still be applied later, and another member leads now.
-    #[error("no answer in time: the leader has failed")]
+    #[error("no response in time: the leader has failed")]
     LeaderFailed,
     /// The command may still be applied later.
-    #[error("no answer in time: there is no connection to the leader")]
+    #[error("no response in time: there is no connection to the leader")]
     ConnectionLost,
 }
 

@@ -1,6 +1,6 @@
 //! The log as the raft library reads it: the newest entries from memory, older ones from the disk.
 //!
-//! The library ends the process when its storage returns an error. So a read that fails returns no
+//! The library panics when its storage returns an error. So a read that fails returns no
 //! entries, and [`CachedLog::check_reads`] returns the fault to the driver.
 
 use std::cell::{Cell, RefCell};
@@ -20,9 +20,9 @@ const CACHE_BYTES_MAX: usize = 8 << 20;
 /// Bytes of entries for a read without a limit of its own. The library makes such a read before a
 /// campaign, when it looks for a change of members.
 const UNLIMITED_BYTES_MAX: u64 = 16 << 20;
-/// Bytes that one turn reads from the disk for followers. Without this bound, a follower that is
+/// Bytes that one iteration reads from the disk for followers. Without this bound, a follower that is
 /// far behind would delay the heartbeats. Its acknowledgement triggers the next read.
-const TURN_READ_MAX: u64 = 4 << 20;
+const ITERATION_READ_MAX: u64 = 4 << 20;
 
 /// A [`LogStore`] with its newest entries in memory, along with the hard state, members and terms.
 pub(crate) struct CachedLog {
@@ -38,7 +38,7 @@ pub(crate) struct CachedLog {
     /// The newest entries since the log was opened, without gaps, the newest one last.
     cache: VecDeque<Entry>,
     cache_bytes: usize,
-    /// Bytes that were read for other members since the turn began.
+    /// Bytes that were read for other members since the iteration began.
     read_for_others: Cell<u64>,
     /// The first read that failed since the last [`Self::check_reads`].
     read_fault: RefCell<Option<Fault>>,
@@ -130,8 +130,8 @@ impl CachedLog {
         Ok(())
     }
 
-    /// Resets the per-turn budget of disk reads for followers.
-    pub(crate) fn begin_turn(&mut self) {
+    /// Resets the per-iteration budget of disk reads for followers.
+    pub(crate) fn begin_iteration(&mut self) {
         self.read_for_others.set(0);
     }
 
@@ -222,9 +222,9 @@ impl Storage for CachedLog {
         let cached_from = self.cache.front().map_or(high, |first| first.index);
         let mut entries = Vec::new();
         if low < cached_from {
-            // Only reads for followers can be deferred to a later turn.
+            // Only reads for followers can be deferred to a later iteration.
             let (is_for_others, read) = (context.can_async(), self.read_for_others.get());
-            if is_for_others && read >= TURN_READ_MAX {
+            if is_for_others && read >= ITERATION_READ_MAX {
                 return Err(raft::Error::Store(StorageError::LogTemporarilyUnavailable));
             }
             entries = self.read(low, high.min(cached_from), max_size);
@@ -234,7 +234,7 @@ impl Storage for CachedLog {
         }
         let mut size: u64 = entries.iter().map(size_of).sum();
         // Entries of the cache follow only when the disk returned every entry before them.
-        // Otherwise the next index is not in the cache, and the answer ends here.
+        // Otherwise the next index is not in the cache, and the result ends here.
         for index in low + entries.len() as u64..high {
             let Some(entry) = self.cached(index) else { break };
             size += size_of(entry);
@@ -260,7 +260,7 @@ impl Storage for CachedLog {
         Ok(self.terms.last().index)
     }
 
-    /// The library never sends a snapshot: a member that is behind fetches files itself.
+    /// The library never sends a snapshot: a member that is behind fetches one itself.
     fn snapshot(&self, _request_index: u64, to: u64) -> raft::Result<Snapshot> {
         self.behind.borrow_mut().insert(to);
         Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable))
@@ -300,7 +300,7 @@ mod tests {
     use crate::raft::log::memory::MemoryLog;
 
     #[test]
-    fn a_member_that_was_away_gets_a_bounded_part_of_the_log_in_a_turn() {
+    fn a_member_that_was_away_gets_a_bounded_part_of_the_log_in_an_iteration() {
         let mut log = MemoryLog::starting_at(1, 1);
         let data = bytes::Bytes::from(vec![0; 1 << 20]);
         let entry = |index| LogEntry { index, term: 1, kind: 0, data: data.clone() };
@@ -316,7 +316,7 @@ mod tests {
         assert_eq!(read(&log, true), 4);
         assert_eq!(read(&log, true), 0);
         assert_eq!(read(&log, false), 20, "the member itself never waits");
-        log.begin_turn();
+        log.begin_iteration();
         assert_eq!(read(&log, false), 20);
         assert_eq!(read(&log, true), 4, "what the member reads for itself does not count");
     }

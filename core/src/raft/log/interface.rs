@@ -1,12 +1,12 @@
 //! The interface of the raft log. The log is the only write-ahead log of the whole store: a client
-//! has its answer after the entry of its write is durable here.
+//! gets its response after the entry of its write is durable here.
 
 use bytes::Bytes;
 
 use super::terms::{LogPosition, Terms};
 use crate::domain::Fault;
 
-/// What an entry is made of, before it has a place in the log.
+/// What an entry is made of, before it has an index in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EntryData {
     /// Whether the entry changes which members take part in consensus (`raft/members.rs`).
@@ -50,11 +50,11 @@ impl HardState {
     }
 }
 
-/// What one turn of consensus writes.
+/// What one iteration of consensus writes.
 #[derive(Debug, Clone, Default)]
 pub struct LogWrite {
     /// In order and without gaps. They replace the entry with the index of the first one, and every
-    /// entry behind it.
+    /// entry after it.
     pub entries: Vec<LogEntry>,
     /// The newest state, also when it has not changed. A member that forgot what is committed could
     /// campaign with a list of members that is two changes old.
@@ -76,7 +76,7 @@ pub struct LogStart {
 /// of the same write. Otherwise its commit could mean an older entry at that index.
 ///
 /// An error is a [`Fault`]: the member stops, and the log is not used again before it is opened
-/// anew.
+/// again.
 pub trait LogStore: Send {
     /// Returns what the log holds. Called once, before any other function.
     fn load(&mut self) -> Result<LogStart, Fault>;
@@ -112,7 +112,7 @@ pub trait LogStore: Send {
     /// `bytes_max` bytes of them. All entries of that range must be in the log.
     fn read(&self, low: u64, high: u64, bytes_max: u64) -> Result<Vec<LogEntry>, Fault>;
 
-    /// Says that the entries up to `index` are not needed any more: their changes are durable in
+    /// Reports that the entries up to `index` are not needed any more: their changes are durable in
     /// the store. The log may keep some of them. Returns the newest index that is gone.
     fn truncate(&mut self, index: u64) -> Result<u64, Fault>;
 }

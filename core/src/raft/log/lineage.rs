@@ -6,7 +6,7 @@
 //! these names does what a checksum over all entries would do. Unlike that checksum, the list needs no common beginning,
 //! which the data of earlier releases does not have.
 //!
-//! The list is kept in the rows, too, because the log loses its old entries (`docs/reference/storage-format.md`).
+//! The list is kept in the store, too, because the log loses its old entries (`docs/reference/storage-format.md`).
 
 use metastore_proto::peer::{self as wire, Tenure};
 
@@ -53,7 +53,7 @@ impl Lineage {
         Ok(lineage)
     }
 
-    /// Follows an entry that is appended. It replaces the entry with its index, and all behind that.
+    /// Follows an entry that is appended. It replaces the entry with its index, and all later ones.
     pub(crate) fn append(&mut self, entry: LogPosition, data: &[u8]) {
         while self.tenures.pop_if(|it| it.first >= entry.index).is_some() {
             self.second = None;
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rows_keep_the_terms_that_the_log_has_lost() {
+    fn the_store_keeps_the_terms_that_the_log_has_lost() {
         let lineage = of(&[(2, ""), (2, "a"), (2, "b"), (2, "c")]);
         assert_eq!(lineage.changed(3, 5), None);
         let stored = lineage.changed(2, 3).unwrap();

@@ -6,7 +6,7 @@
 /// Terms and indexes are below this: the library adds 1 to them.
 pub(crate) const NUMBER_MAX: u64 = u64::MAX / 2;
 
-/// The place of an entry in the log. Raft compares logs by index and term.
+/// The position of an entry in the log. Raft compares logs by index and term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LogPosition {
     pub index: u64,
@@ -15,7 +15,7 @@ pub struct LogPosition {
 
 /// Where a log begins and ends, and the term of each entry.
 ///
-/// Example: a log begins behind entry 10 of term 1 and has entries 11 to 14 with the terms 1, 2, 2
+/// Example: a log begins after entry 10 of term 1 and has entries 11 to 14 with the terms 1, 2, 2
 /// and 5. Then `base` is (10, 1), `last_index` is 14, and `changes` has (12, 2) and (14, 5).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Terms {
@@ -26,19 +26,19 @@ pub struct Terms {
     changes: Vec<LogPosition>,
 }
 
-/// What becomes of a log when a snapshot replaces the rows.
+/// What becomes of a log when a snapshot is installed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Continuation {
     /// The log has the snapshot's entry, and stays: this member may have acknowledged later entries.
     Keep,
-    /// The log begins again behind the snapshot's entry. Term and vote stay.
+    /// The log begins again after the snapshot's entry. Term and vote stay.
     Reset,
     /// The snapshot is older than the start of the log, and cannot be used.
     TooOld,
 }
 
 impl Terms {
-    /// How this log goes on behind a snapshot with the entries up to `snapshot`. `has_diverged`: the log belongs to
+    /// How this log continues after a snapshot with the entries up to `snapshot`. `has_diverged`: the log belongs to
     /// another history, so equal terms prove nothing.
     pub fn behind(&self, snapshot: LogPosition, has_diverged: bool) -> Continuation {
         match self.of(snapshot.index) {
@@ -65,7 +65,7 @@ impl Terms {
         LogPosition { index: self.last_index, term: newest.term }
     }
 
-    /// The first entry of each term that begins behind the base.
+    /// The first entry of each term that begins after the base.
     pub fn firsts(&self) -> &[LogPosition] {
         &self.changes
     }
@@ -74,11 +74,11 @@ impl Terms {
     pub fn of(&self, index: u64) -> Option<u64> {
         let is_known = (self.base.index..=self.last_index).contains(&index);
         let before = self.changes.partition_point(|change| change.index <= index);
-        let newest = before.checked_sub(1).and_then(|place| self.changes.get(place));
+        let newest = before.checked_sub(1).and_then(|at| self.changes.get(at));
         is_known.then_some(newest.unwrap_or(&self.base).term)
     }
 
-    /// Appends an entry. It replaces the entry with the same index, and every entry behind that.
+    /// Appends an entry. It replaces the entry with the same index, and every later entry.
     pub fn append(&mut self, entry: LogPosition) {
         while self.changes.last().is_some_and(|change| change.index >= entry.index) {
             self.changes.pop();
@@ -98,7 +98,7 @@ impl Terms {
         }
     }
 
-    /// The first entry with a lower term than the entry before it. No sound log has one.
+    /// The first entry with a lower term than the entry before it. No valid log has one.
     pub fn step_back(&self) -> Option<LogPosition> {
         let terms = std::iter::once(&self.base).chain(&self.changes);
         let mut steps = terms.zip(&self.changes);
@@ -110,7 +110,7 @@ impl Terms {
 mod tests {
     use super::*;
 
-    /// A log behind entry 10 of term 1, whose entries have these terms.
+    /// A log after entry 10 of term 1, whose entries have these terms.
     fn terms(terms: &[u64]) -> Terms {
         let mut log = Terms::after(LogPosition { index: 10, term: 1 });
         for (index, term) in (11..).zip(terms) {

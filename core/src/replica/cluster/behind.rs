@@ -1,5 +1,4 @@
-//! Whether the leader still has the log entries that this member needs next. If not, the member needs all rows
-//! anew (`server/cluster/resync.rs`).
+//! Whether the leader still has the log entries that this member needs next. If not, the member needs a snapshot (`server/cluster/resync.rs`).
 
 /// The reports of leaders that they have removed log entries which this member needs.
 #[derive(Debug)]
@@ -7,27 +6,27 @@ pub(crate) struct Behind {
     timeout_ms: i64,
     /// The times of the first and the newest report in a series. A gap of more than an election
     /// timeout starts a new series.
-    said: Option<(i64, i64)>,
+    reports: Option<(i64, i64)>,
 }
 
 impl Behind {
     /// Starts without reports. A leader repeats its report with each heartbeat, which is several
     /// times per election timeout.
     pub(crate) fn new(election_timeout_ms: i64) -> Self {
-        Self { timeout_ms: election_timeout_ms, said: None }
+        Self { timeout_ms: election_timeout_ms, reports: None }
     }
 
     /// Records a report of the leader that it has removed entries which this member needs.
     pub(crate) fn record_report(&mut self, now_ms: i64) {
-        let before = self.said.filter(|(_, last)| now_ms - last <= self.timeout_ms);
-        self.said = Some((before.map_or(now_ms, |(first, _)| first), now_ms));
+        let before = self.reports.filter(|(_, last)| now_ms - last <= self.timeout_ms);
+        self.reports = Some((before.map_or(now_ms, |(first, _)| first), now_ms));
     }
 
     /// Whether the reports have lasted longer than an election timeout, and still arrive. A single
     /// report may be wrong: the leader may not know yet what this member has. And the next leader
     /// may have the entries.
     pub(crate) fn is_confirmed(&self, now_ms: i64) -> bool {
-        self.said.is_some_and(|(first, last)| {
+        self.reports.is_some_and(|(first, last)| {
             last - first > self.timeout_ms && now_ms - last <= self.timeout_ms
         })
     }
@@ -38,18 +37,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_is_behind_while_leaders_go_on_saying_so() {
+    fn a_member_is_behind_while_leaders_keep_reporting_it() {
         let mut behind = Behind::new(1000);
-        let mut say = |times: &[i64]| {
+        let mut report = |times: &[i64]| {
             times.iter().for_each(|now_ms| behind.record_report(*now_ms));
             behind.is_confirmed(*times.last().unwrap())
         };
-        assert!(!say(&[0, 900]));
-        assert!(!say(&[2000, 2900]), "the leader had the entries meanwhile");
-        assert!(say(&[3100]));
+        assert!(!report(&[0, 900]));
+        assert!(!report(&[2000, 2900]), "the leader had the entries meanwhile");
+        assert!(report(&[3100]));
         assert!(
             behind.is_confirmed(4100) && !behind.is_confirmed(4101),
-            "no leader says so any more"
+            "no leader reports it any more"
         );
     }
 

@@ -1,14 +1,13 @@
-//! Compares checksums of what the members have written, to find a member whose rows differ: a disk
+//! The consistency check. It compares checksums of what the members have written, to find a member whose data differs: a disk
 //! may return wrong bytes, and a bug may apply an entry in two ways.
 //!
 //! Each member adds up the checksums of the key changes that it applies. At the end of each
 //! *section* (a fixed number of log entries) it sends the sum to the leader. The majority's sum
-//! counts as correct. Members with another sum fetch all rows again (`server/cluster/resync.rs`), one at a
+//! counts as correct. Members with another sum fetch a snapshot (`server/cluster/resync.rs`), one at a
 //! time. If no majority agrees, the leader raises the alarm CORRUPT, which refuses all writes
 //! (`replica/step/consistency.rs`).
 //!
-//! A snapshot has the mistakes of its source. So a member whose rows are a snapshot shares one vote
-//! with their *origin* while the two agree, until a comparison of all rows has confirmed them.
+//! A snapshot has the errors of its source. So a member that has installed a snapshot shares one vote with its *origin* while the two agree, until a hash of all data has confirmed the snapshot.
 //!
 //! The members keep their newest sums, and send them again to a new leader: the previous leader may
 //! have failed before it had the sums of a majority.
@@ -42,9 +41,9 @@ pub(crate) struct Checksums {
     /// The newest sections that have ended.
     ended: Vec<SectionSum>,
     /// The number of sums at the end of `ended` that were not sent to the leader yet.
-    untold: usize,
+    unsent: usize,
     /// The term and the id of the leader to which sums were sent last.
-    told_to: (u64, u64),
+    sent_to: (u64, u64),
 }
 
 impl Checksums {
@@ -62,18 +61,18 @@ impl Checksums {
     /// Returns the sums that were not yet sent to this leader in this term, and marks them as sent.
     pub(crate) fn take_unsent(&mut self, term: u64, leader: u64) -> Vec<SectionSum> {
         let to = (term, leader);
-        if std::mem::replace(&mut self.told_to, to) != to {
-            self.untold = self.ended.len();
+        if std::mem::replace(&mut self.sent_to, to) != to {
+            self.unsent = self.ended.len();
         }
-        let told = self.ended.len() - std::mem::take(&mut self.untold);
-        self.ended.iter().skip(told).copied().collect()
+        let sent = self.ended.len() - std::mem::take(&mut self.unsent);
+        self.ended.iter().skip(sent).copied().collect()
     }
 
     /// Handles a reconnect to `peer`. If `peer` is the leader, all sums are sent again, because the
     /// last ones may be lost.
     pub(crate) fn connected(&mut self, peer: u64) {
-        if self.told_to.1 == peer {
-            self.told_to = (0, 0);
+        if self.sent_to.1 == peer {
+            self.sent_to = (0, 0);
         }
     }
 
@@ -86,7 +85,7 @@ impl Checksums {
                     self.ended.remove(0);
                 }
                 self.ended.push(SectionSum { index, sum });
-                self.untold = self.ended.len().min(self.untold + 1);
+                self.unsent = self.ended.len().min(self.unsent + 1);
             }
         }
     }
@@ -117,41 +116,41 @@ fn checksum(mutation: &Mutation) -> u32 {
 
 /// What the leader knows of the newest sections: the sum of each member, by the section's last index.
 #[derive(Debug, Default)]
-pub(crate) struct Comparison {
+pub(crate) struct ConsistencyCheck {
     sections: BTreeMap<u64, BTreeMap<u64, Vote>>,
-    /// Members with wrong rows, each with the newest entry at which they were found.
+    /// Members with wrong data, each with the newest entry at which they were found.
     wrong: BTreeMap<u64, u64>,
-    /// Members that were told to replace their rows and have not caught up since. `remedy` does not
+    /// Members that were told to fetch a snapshot and have not caught up since. `remedy` does not
     /// count them towards a quorum, although raft may see them as active.
-    told: BTreeSet<u64>,
+    repairing: BTreeSet<u64>,
 }
 
 /// The sum or the hash of one member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Vote {
     pub sum: u64,
-    /// The member whose rows it has copied. 0: the rows are its own, or confirmed.
+    /// The member whose snapshot it has installed. 0: the data is its own, or confirmed.
     pub origin: u64,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Finding {
-    /// These members have other rows than a majority.
+    /// These members have other data than a majority.
     Differ(Vec<u64>),
     /// Members differ, and no majority agrees.
     Undecided,
 }
 
-/// What the leader does about a member with wrong rows.
+/// What the leader does about a member with wrong data.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Remedy {
-    /// Tell the member that its rows were wrong at entry `at`, so that it replaces them.
+    /// Tell the member that its data was wrong at entry `at`, so that it fetches a snapshot.
     Tell { member: u64, at: u64 },
     /// Raise the alarm CORRUPT: the member cannot stop for a repair, because every quorum needs it.
     RefuseWrites { member: u64 },
 }
 
-impl Comparison {
+impl ConsistencyCheck {
     /// Adds the sum of a member. A sum that comes again counts once.
     pub(crate) fn add(
         &mut self,
@@ -163,14 +162,14 @@ impl Comparison {
         sums.insert(member, Vote { sum: section.sum, origin });
         // Drops the sums of members that have left the cluster.
         sums.retain(|id, _| members.contains_key(id));
-        let found = judge(sums, members.len());
+        let found = find_difference(sums, members.len());
         while self.sections.len() > SECTIONS_MAX {
             self.sections.pop_first();
         }
         found
     }
 
-    /// Records that the rows of `members` were wrong at entry `at`, and discards their sums.
+    /// Records that the data of `members` was wrong at entry `at`, and discards their sums.
     pub(crate) fn found_wrong(&mut self, members: Vec<u64>, at: u64) {
         for sums in self.sections.values_mut() {
             sums.retain(|member, _| !members.contains(member));
@@ -178,7 +177,7 @@ impl Comparison {
         self.wrong.extend(members.into_iter().map(|member| (member, at)));
     }
 
-    /// The next step to repair a member with wrong rows; `last` is the last index of the log. A
+    /// The next step to repair a member with wrong data; `last` is the last index of the log. A
     /// member stops for its repair, so the other members must form a quorum.
     pub(crate) fn remedy(
         &mut self,
@@ -186,46 +185,47 @@ impl Comparison {
         followers: &[Follower],
         last: u64,
     ) -> Option<Remedy> {
-        // The leader is repaired first, because the other members copy its rows.
+        // The leader is repaired first, because the other members fetch its snapshot.
         let leader = Follower { id: leader, votes: true, matched: last, is_active: true };
         let members = || once(&leader).chain(followers);
         self.wrong.retain(|id, _| members().any(|it| it.id == *id));
-        let (wrong, told) = (&mut self.wrong, &mut self.told);
+        let (wrong, repairing) = (&mut self.wrong, &mut self.repairing);
         let is_away =
             |it: &Follower| wrong.contains_key(&it.id) || it.matched + CAUGHT_UP_LAG_MAX < last;
-        told.retain(|id| members().any(|it| it.id == *id && is_away(it)));
+        repairing.retain(|id| members().any(|it| it.id == *id && is_away(it)));
         // Only one active member is repaired at a time.
-        if let Some(busy) = members().find(|it| it.is_active && told.contains(&it.id)) {
+        if let Some(busy) = members().find(|it| it.is_active && repairing.contains(&it.id)) {
             return wrong.get(&busy.id).map(|at| Remedy::Tell { member: busy.id, at: *at });
         }
         let voters = members().filter(|it| it.votes).count();
         let can_spare = |id: u64| {
             let here = members().filter(|it| it.votes && it.is_active && it.id != id);
-            here.filter(|it| !told.contains(&it.id)).count() > voters / 2
+            here.filter(|it| !repairing.contains(&it.id)).count() > voters / 2
         };
         // An inactive member is not told yet: when it returns, the quorum may need it.
         let next =
             members().find(|it| it.is_active && wrong.contains_key(&it.id) && can_spare(it.id));
         if let Some(member) = next.map(|it| it.id) {
-            told.insert(member);
+            repairing.insert(member);
             return wrong.get(&member).map(|at| Remedy::Tell { member, at: *at });
         }
         let mut needed = members().filter(|it| it.votes && voters <= 2);
-        let member = needed.find(|it| wrong.contains_key(&it.id) && !told.contains(&it.id))?.id;
+        let member =
+            needed.find(|it| wrong.contains_key(&it.id) && !repairing.contains(&it.id))?.id;
         wrong.remove(&member);
         Some(Remedy::RefuseWrites { member })
     }
 
-    /// Records that `member` has replaced the rows that were wrong at entry `at`.
-    pub(crate) fn came_back(&mut self, member: u64, at: u64) {
-        // Keeps a finding at another entry: the new rows may have been found wrong, too.
+    /// Records that `member` has replaced the data that was wrong at entry `at`.
+    pub(crate) fn record_repaired(&mut self, member: u64, at: u64) {
+        // Keeps a finding at another entry: the new data may have been found wrong, too.
         self.wrong.retain(|id, found_at| (*id, *found_at) != (member, at));
     }
 }
 
 /// Finds the members whose sum differs from the majority's. `sums` has the sums received so far, by
 /// member id; `members` is the size of the cluster. `None`: no difference is established.
-pub(crate) fn judge(sums: &BTreeMap<u64, Vote>, members: usize) -> Option<Finding> {
+pub(crate) fn find_difference(sums: &BTreeMap<u64, Vote>, members: usize) -> Option<Finding> {
     let votes = independent(sums);
     let all = votes.len() + members.saturating_sub(sums.len());
     let has_majority = |sum: &u64| votes.iter().filter(|(it, _)| it == sum).count() > all / 2;
@@ -236,7 +236,7 @@ pub(crate) fn judge(sums: &BTreeMap<u64, Vote>, members: usize) -> Option<Findin
     (!wrong.is_empty()).then_some(Finding::Differ(wrong))
 }
 
-/// Whether these hashes of all rows confirm the snapshots among them: all are equal, and they have
+/// Whether these hashes of all data confirm the snapshots among them: all are equal, and they have
 /// several origins, or no member is missing.
 pub fn is_confirmed(hashes: &BTreeMap<u64, Vote>, members: usize) -> bool {
     let votes = independent(hashes);
@@ -262,19 +262,20 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_is_no_second_vote_for_its_origin() {
-        let judged = |sums: &[u64], origins: &[u64]| judge(&votes(sums, origins), sums.len());
-        assert_eq!(judged(&[7, 7, 8], &[0, 1]), Some(Finding::Undecided));
-        assert_eq!(judged(&[7, 7, 8], &[9, 9]), Some(Finding::Undecided), "9 was removed");
-        assert_eq!(judged(&[7, 7, 7], &[0, 1, 1]), None);
+    fn a_snapshot_is_no_second_vote_for_its_origin() {
+        let found =
+            |sums: &[u64], origins: &[u64]| find_difference(&votes(sums, origins), sums.len());
+        assert_eq!(found(&[7, 7, 8], &[0, 1]), Some(Finding::Undecided));
+        assert_eq!(found(&[7, 7, 8], &[9, 9]), Some(Finding::Undecided), "9 was removed");
+        assert_eq!(found(&[7, 7, 7], &[0, 1, 1]), None);
         // One of the two has changed since the snapshot.
-        assert_eq!(judged(&[8, 7, 7], &[0, 1]), Some(Finding::Differ(vec![1])));
-        assert_eq!(judged(&[7, 8, 7], &[0, 1]), Some(Finding::Differ(vec![2])));
-        assert_eq!(judged(&[7, 7, 7, 8, 8], &[0, 1, 1]), Some(Finding::Differ(vec![1, 2, 3])));
+        assert_eq!(found(&[8, 7, 7], &[0, 1]), Some(Finding::Differ(vec![1])));
+        assert_eq!(found(&[7, 8, 7], &[0, 1]), Some(Finding::Differ(vec![2])));
+        assert_eq!(found(&[7, 7, 7, 8, 8], &[0, 1, 1]), Some(Finding::Differ(vec![1, 2, 3])));
     }
 
     #[test]
-    fn a_copy_is_confirmed_by_a_member_of_another_origin_or_by_all() {
+    fn a_snapshot_is_confirmed_by_a_member_of_another_origin_or_by_all() {
         assert!(is_confirmed(&votes(&[7, 7], &[3]), 3));
         assert!(is_confirmed(&votes(&[7, 7, 7], &[0, 1, 1]), 3));
         assert!(!is_confirmed(&votes(&[7, 7], &[0, 1]), 3), "the third member may differ");
@@ -283,15 +284,15 @@ mod tests {
 
     #[test]
     fn the_majority_is_right() {
-        let judged = |sums: &[u64], members| judge(&votes(sums, &[]), members);
-        assert_eq!(judged(&[7, 7, 7], 3), None);
-        assert_eq!(judged(&[7, 8, 7], 3), Some(Finding::Differ(vec![2])));
-        assert_eq!(judged(&[7, 8, 7, 9, 7], 5), Some(Finding::Differ(vec![2, 4])));
+        let found = |sums: &[u64], members| find_difference(&votes(sums, &[]), members);
+        assert_eq!(found(&[7, 7, 7], 3), None);
+        assert_eq!(found(&[7, 8, 7], 3), Some(Finding::Differ(vec![2])));
+        assert_eq!(found(&[7, 8, 7, 9, 7], 5), Some(Finding::Differ(vec![2, 4])));
         // The third member decides.
-        assert_eq!(judged(&[7, 8], 3), None);
-        assert_eq!(judged(&[7, 8, 9], 3), Some(Finding::Undecided));
-        assert_eq!(judged(&[7, 8], 2), Some(Finding::Undecided));
-        assert_eq!(judged(&[7], 1), None);
+        assert_eq!(found(&[7, 8], 3), None);
+        assert_eq!(found(&[7, 8, 9], 3), Some(Finding::Undecided));
+        assert_eq!(found(&[7, 8], 2), Some(Finding::Undecided));
+        assert_eq!(found(&[7], 1), None);
     }
 
     /// The members with these ids.
@@ -322,10 +323,10 @@ mod tests {
             assert_eq!(sums.take_unsent(1, 1).len(), 1);
             assert!(sums.take_unsent(1, 1).is_empty(), "it has got them");
         }
-        let (mut comparison, mut found) = (Comparison::default(), Vec::new());
+        let (mut check, mut found) = (ConsistencyCheck::default(), Vec::new());
         for (member, sums) in (1..).zip(&mut checksums) {
             for section in sums.take_unsent(2, 2) {
-                found.extend(comparison.add((member, 0), section, &members(&[1, 2, 3])));
+                found.extend(check.add((member, 0), section, &members(&[1, 2, 3])));
             }
         }
         assert_eq!(found, [Finding::Differ(vec![3])]);
@@ -333,14 +334,14 @@ mod tests {
 
     #[test]
     fn a_sum_that_comes_twice_counts_once() {
-        let mut comparison = Comparison::default();
+        let mut check = ConsistencyCheck::default();
         for (member, sum) in [(1, 7), (1, 7), (2, 8)] {
             let section = SectionSum { index: 4, sum };
-            assert_eq!(comparison.add((member, 0), section, &members(&[1, 2, 3])), None);
+            assert_eq!(check.add((member, 0), section, &members(&[1, 2, 3])), None);
         }
     }
 
-    /// Voters with these ids. Those of `silent` do not answer.
+    /// Voters with these ids. Those of `silent` do not respond.
     fn followers(ids: &[u64], silent: &[u64]) -> Vec<Follower> {
         let follower = |id: &u64| {
             let is_active = !silent.contains(id);
@@ -351,17 +352,17 @@ mod tests {
 
     #[test]
     fn a_member_is_told_until_it_is_back_and_only_then_the_next_one() {
-        let (mut comparison, followers) = (Comparison::default(), followers(&[1, 2, 4, 5], &[5]));
-        comparison.found_wrong(vec![1, 2, 3], 8);
+        let (mut check, followers) = (ConsistencyCheck::default(), followers(&[1, 2, 4, 5], &[5]));
+        check.found_wrong(vec![1, 2, 3], 8);
         let tell = |member, at| Some(Remedy::Tell { member, at });
         let mut remedy = |followers: &[Follower], last, back: Option<(u64, u64)>| {
-            back.iter().for_each(|(member, at)| comparison.came_back(*member, *at));
-            comparison.remedy(3, followers, last)
+            back.iter().for_each(|(member, at)| check.record_repaired(*member, *at));
+            check.remedy(3, followers, last)
         };
-        assert_eq!(remedy(&followers, 8, None), tell(3, 8), "the others get its rows");
+        assert_eq!(remedy(&followers, 8, None), tell(3, 8), "the others fetch its snapshot");
         assert_eq!(remedy(&followers, 8, Some((3, 8))), tell(1, 8));
         assert_eq!(remedy(&followers, 8, None), tell(1, 8), "the first packet may be lost");
-        assert_eq!(remedy(&followers, 8, Some((1, 7))), tell(1, 8), "its new rows are wrong, too");
+        assert_eq!(remedy(&followers, 8, Some((1, 7))), tell(1, 8), "its new data is wrong, too");
         let behind = CAUGHT_UP_LAG_MAX + 1;
         assert_eq!(remedy(&followers, behind, Some((1, 8))), None, "it lacks many entries");
         assert_eq!(remedy(&followers, 8, None), tell(2, 8));
@@ -371,9 +372,9 @@ mod tests {
     #[test]
     fn a_member_is_told_only_if_the_others_are_a_quorum() {
         let remedy = |ids: &[u64], silent: &[u64]| {
-            let mut comparison = Comparison::default();
-            comparison.found_wrong(vec![2], 8);
-            comparison.remedy(1, &followers(ids, silent), 8)
+            let mut check = ConsistencyCheck::default();
+            check.found_wrong(vec![2], 8);
+            check.remedy(1, &followers(ids, silent), 8)
         };
         assert_eq!(remedy(&[2, 3], &[]), Some(Remedy::Tell { member: 2, at: 8 }));
         assert_eq!(remedy(&[2, 3], &[3]), None);
@@ -384,36 +385,36 @@ mod tests {
     /// Raft takes all others for inactive for a moment after each election timeout.
     #[test]
     fn a_member_that_lacks_entries_protects_the_quorum_also_while_all_seem_inactive() {
-        let mut comparison = Comparison::default();
-        comparison.found_wrong(vec![2], 8);
-        comparison.found_wrong(vec![3], 16);
+        let mut check = ConsistencyCheck::default();
+        check.found_wrong(vec![2], 8);
+        check.found_wrong(vec![3], 16);
         let [here, silent] = [&[][..], &[2, 3]].map(|silent| followers(&[2, 3], silent));
         let tell = |member, at| Some(Remedy::Tell { member, at });
-        assert_eq!(comparison.remedy(1, &here, 16), tell(2, 8));
-        assert_eq!(comparison.remedy(1, &silent, 16), None);
-        comparison.came_back(2, 8);
+        assert_eq!(check.remedy(1, &here, 16), tell(2, 8));
+        assert_eq!(check.remedy(1, &silent, 16), None);
+        check.record_repaired(2, 8);
         let behind = CAUGHT_UP_LAG_MAX + 1;
         for followers in [&here, &silent, &here] {
-            assert_eq!(comparison.remedy(1, followers, behind), None);
+            assert_eq!(check.remedy(1, followers, behind), None);
         }
-        assert_eq!(comparison.remedy(1, &here, 16), tell(3, 16));
+        assert_eq!(check.remedy(1, &here, 16), tell(3, 16));
     }
 
     #[test]
     fn a_member_that_never_comes_back_does_not_protect_another_one() {
-        let mut comparison = Comparison::default();
-        comparison.found_wrong(vec![2, 3], 8);
+        let mut check = ConsistencyCheck::default();
+        check.found_wrong(vec![2, 3], 8);
         let ids = [2, 3, 4, 5];
-        let told = |member| Some(Remedy::Tell { member, at: 8 });
-        assert_eq!(comparison.remedy(1, &followers(&ids, &[]), 8), told(2));
-        assert_eq!(comparison.remedy(1, &followers(&ids, &[2]), 8), told(3));
+        let tell = |member| Some(Remedy::Tell { member, at: 8 });
+        assert_eq!(check.remedy(1, &followers(&ids, &[]), 8), tell(2));
+        assert_eq!(check.remedy(1, &followers(&ids, &[2]), 8), tell(3));
     }
 
     #[test]
     fn members_that_were_removed_do_not_count() {
-        let mut comparison = Comparison::default();
+        let mut check = ConsistencyCheck::default();
         let mut add = |member, sum, ids: &[u64]| {
-            comparison.add((member, 0), SectionSum { index: 4, sum }, &members(ids))
+            check.add((member, 0), SectionSum { index: 4, sum }, &members(ids))
         };
         let found = [(1, 7), (2, 8), (3, 8), (4, 7)].map(|(id, sum)| add(id, sum, &[1, 2, 3, 4]));
         assert_eq!(found, [None, None, None, Some(Finding::Undecided)]);

@@ -1,58 +1,65 @@
-//! When linearizable reads may read. Consensus names an index (raft's read index): once that is applied, the
-//! newest rows have everything that was acknowledged before the read began.
+//! When linearizable reads may run. Raft returns a read index: once that is applied, the store has everything that was acknowledged before the read began.
 //!
-//! A *question* is a request for the read index. One is under way at a time. It covers all reads
+//! One ReadIndex request is in flight at a time. It covers all reads
 //! that began before it, on the leader also the reads of other members. So a quorum is asked once
 //! per round trip, however many clients read. With up to three voters the leader answers a voter at
-//! once, because the two are a quorum (`replica/step/packets.rs`, `hear_follower`).
+//! once, because the two are a quorum (`replica/step/packets.rs`, `handle_follower_packet`).
 
 use metastore_proto::peer::ReadIndex;
 
-/// What waits for the answer to a question.
+/// What waits for the response to a ReadIndex request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Requester {
     /// A round of reads of this member.
     Read(u64),
-    /// The question of another member.
-    Member { id: u64, question: u64 },
+    /// The ReadIndex request of another member.
+    Member { id: u64, request: u64 },
     /// This member does not know whether it still leads.
     LeadershipCheck,
 }
 
 #[derive(Debug)]
-struct Asked {
+struct InFlight {
     term: u64,
     at_ms: i64,
-    /// Each with the number of the first question that was asked after it came.
+    /// Each with the number of the first request that was sent after it arrived.
     requesters: Vec<(u64, Requester)>,
 }
 
 #[derive(Debug)]
 pub(crate) struct ReadIndexQueue {
-    /// The askers that came after the question that is under way. The next question is for them.
+    /// The requesters that arrived after the request in flight. The next request is for them.
     waiting: Vec<Requester>,
-    asked: Option<Asked>,
+    in_flight: Option<InFlight>,
     /// Rounds of reads, each with its read index, that wait for that index to be applied.
     known: Vec<(u64, u64)>,
-    /// All questions of this process have numbers above `first`.
+    /// All requests of this process have numbers above `first`.
     first: u64,
     issued: u64,
-    /// The number of [`Requester::LeadershipCheck`] that have no answer yet.
+    /// The number of [`Requester::LeadershipCheck`] that have no response yet.
     leadership_checks: usize,
-    /// After this time without an answer, the question is asked again, under a new number: with the
-    /// same number, the raft library would count late answers to the first request for the retry.
+    /// After this time without a response, the request is sent again, under a new number: with the
+    /// same number, the raft library would count late responses to the first request for the retry.
     timeout_ms: i64,
 }
 
 impl ReadIndexQueue {
-    /// `first` must differ from start to start: an answer to an earlier process of this member may still
+    /// `first` must differ from start to start: a response to an earlier process of this member may still
     /// arrive.
     pub(crate) fn new(first: u64, timeout_ms: i64) -> Self {
         let (waiting, known) = (Vec::new(), Vec::new());
-        Self { waiting, asked: None, known, first, issued: first, leadership_checks: 0, timeout_ms }
+        Self {
+            waiting,
+            in_flight: None,
+            known,
+            first,
+            issued: first,
+            leadership_checks: 0,
+            timeout_ms,
+        }
     }
 
-    /// Adds a read, or another member. A member asks one question at a time, so its new question
+    /// Adds a read, or another member. A member sends one request at a time, so its new request
     /// replaces any that still waits.
     pub(crate) fn add(&mut self, requester: Requester) {
         if let Requester::Member { id: new, .. } = requester {
@@ -62,7 +69,7 @@ impl ReadIndexQueue {
     }
 
     /// Requests a confirmation of the leadership, because another member may lead by now. This
-    /// member renews no lease until a question from after this call has its answer.
+    /// member renews no lease until a request from after this call has its response.
     pub(crate) fn confirm_leadership(&mut self) {
         self.leadership_checks += 1;
         self.add(Requester::LeadershipCheck);
@@ -72,39 +79,38 @@ impl ReadIndexQueue {
         self.leadership_checks > 0
     }
 
-    /// The number of the question to ask now; `None`: nothing waits, or a question is under way.
+    /// The number of the request to send now; `None`: nothing waits, or a request is in flight.
     pub(crate) fn next(&mut self, term: u64, now_ms: i64) -> Option<u64> {
-        let is_lost = |asked: &mut Asked| {
-            asked.term != term || now_ms.saturating_sub(asked.at_ms) > self.timeout_ms
+        let is_lost = |in_flight: &mut InFlight| {
+            in_flight.term != term || now_ms.saturating_sub(in_flight.at_ms) > self.timeout_ms
         };
         let mut requesters =
-            self.asked.take_if(is_lost).map_or_else(Vec::new, |lost| lost.requesters);
-        if self.asked.is_some() || requesters.is_empty() && self.waiting.is_empty() {
+            self.in_flight.take_if(is_lost).map_or_else(Vec::new, |lost| lost.requesters);
+        if self.in_flight.is_some() || requesters.is_empty() && self.waiting.is_empty() {
             return None;
         }
         self.issued += 1;
         requesters.extend(self.waiting.drain(..).map(|requester| (self.issued, requester)));
-        self.asked = Some(Asked { term, at_ms: now_ms, requesters });
+        self.in_flight = Some(InFlight { term, at_ms: now_ms, requesters });
         Some(self.issued)
     }
 
-    /// The answer to a question. Returns what to tell other members. A late answer counts, too: on a slow
-    /// network all answers may be late.
-    pub(crate) fn answered(&mut self, number: u64, index: u64) -> Vec<(u64, ReadIndex)> {
+    /// Takes the response to a request, and returns the responses for other members. A late response counts, too: on a slow network all responses may be late.
+    pub(crate) fn complete(&mut self, number: u64, index: u64) -> Vec<(u64, ReadIndex)> {
         let mut members = Vec::new();
-        // Ignores answers to questions from before a restart: their index may be too old.
+        // Ignores responses to requests from before a restart: their index may be too old.
         let is_own = self.first < number && number <= self.issued;
-        let Some(asked) = self.asked.as_mut().filter(|_| is_own) else { return members };
-        let answered: Vec<_> =
-            asked.requesters.extract_if(.., |(first, _)| *first <= number).collect();
-        if asked.requesters.is_empty() {
-            self.asked = None;
+        let Some(in_flight) = self.in_flight.as_mut().filter(|_| is_own) else { return members };
+        let served: Vec<_> =
+            in_flight.requesters.extract_if(.., |(first, _)| *first <= number).collect();
+        if in_flight.requesters.is_empty() {
+            self.in_flight = None;
         }
-        for (_, requester) in answered {
+        for (_, requester) in served {
             match requester {
                 Requester::Read(read) => self.known.push((read, index)),
-                Requester::Member { id, question } => {
-                    members.push((id, ReadIndex { question, index }))
+                Requester::Member { id, request } => {
+                    members.push((id, ReadIndex { question: request, index }));
                 }
                 Requester::LeadershipCheck => self.leadership_checks -= 1,
             }
@@ -117,8 +123,8 @@ impl ReadIndexQueue {
         self.leadership_checks = 0;
         let is_own = |requester: &Requester| matches!(requester, Requester::Read(_));
         self.waiting.retain(is_own);
-        if let Some(asked) = &mut self.asked {
-            asked.requesters.retain(|(_, requester)| is_own(requester));
+        if let Some(in_flight) = &mut self.in_flight {
+            in_flight.requesters.retain(|(_, requester)| is_own(requester));
         }
     }
 
@@ -139,16 +145,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_question_stands_for_all_reads_before_it_and_for_none_after_it() {
+    fn a_request_covers_all_reads_before_it_and_none_after_it() {
         let mut read_index = ReadIndexQueue::new(100, 50);
         assert_eq!(read_index.next(1, 0), None);
         read_index.add(Requester::Read(1));
-        read_index.add(Requester::Member { id: 7, question: 33 });
+        read_index.add(Requester::Member { id: 7, request: 33 });
         assert_eq!(read_index.next(1, 0), Some(101));
         read_index.add(Requester::Read(2));
-        assert_eq!(read_index.next(1, 10), None, "one is under way");
-        let told = read_index.answered(101, 9);
-        assert_eq!(told, [(7, ReadIndex { question: 33, index: 9 })]);
+        assert_eq!(read_index.next(1, 10), None, "one is in flight");
+        let responses = read_index.complete(101, 9);
+        assert_eq!(responses, [(7, ReadIndex { question: 33, index: 9 })]);
         let mut ready = Vec::new();
         read_index.take_ready(8, &mut ready);
         assert!(ready.is_empty(), "entry 9 is not applied");
@@ -158,12 +164,12 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_to_an_earlier_process_counts_for_nothing() {
+    fn a_response_to_an_earlier_process_is_ignored() {
         let mut read_index = ReadIndexQueue::new(100, 50);
         read_index.add(Requester::Read(1));
         assert_eq!(read_index.next(1, 0), Some(101));
         for earlier in [7, 100, 102, 5000] {
-            read_index.answered(earlier, 3);
+            read_index.complete(earlier, 3);
         }
         let mut ready = Vec::new();
         read_index.take_ready(9, &mut ready);
@@ -171,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_question_without_an_answer_is_asked_again_and_a_late_answer_counts() {
+    fn a_request_without_a_response_is_sent_again_and_a_late_response_counts() {
         let mut read_index = ReadIndexQueue::new(0, 50);
         let ready = |read_index: &mut ReadIndexQueue| {
             let mut ready = Vec::new();
@@ -182,26 +188,26 @@ mod tests {
         assert_eq!(read_index.next(1, 0), Some(1));
         assert_eq!(read_index.next(2, 0), Some(2), "another leader");
         read_index.add(Requester::Read(2));
-        assert_eq!(read_index.next(2, 51), Some(3), "no answer for long");
-        read_index.answered(2, 7);
-        assert_eq!(ready(&mut read_index), [1], "read 2 came after question 2");
-        read_index.answered(3, 8);
+        assert_eq!(read_index.next(2, 51), Some(3), "timed out");
+        read_index.complete(2, 7);
+        assert_eq!(ready(&mut read_index), [1], "read 2 came after request 2");
+        read_index.complete(3, 8);
         assert_eq!(ready(&mut read_index), [2]);
         read_index.add(Requester::Read(3));
-        read_index.answered(3, 8);
-        assert!(ready(&mut read_index).is_empty(), "read 3 came after question 3");
+        read_index.complete(3, 8);
+        assert!(ready(&mut read_index).is_empty(), "read 3 came after request 3");
     }
 
     #[test]
-    fn an_answer_from_before_a_second_pause_does_not_end_the_doubt() {
+    fn a_response_from_before_a_second_pause_does_not_confirm_the_leadership() {
         let mut read_index = ReadIndexQueue::new(100, 50);
         read_index.confirm_leadership();
         assert_eq!(read_index.next(1, 0), Some(101));
         read_index.confirm_leadership();
-        read_index.answered(101, 9);
+        read_index.complete(101, 9);
         assert!(read_index.is_confirming());
         assert_eq!(read_index.next(1, 10), Some(102));
-        read_index.answered(102, 9);
+        read_index.complete(102, 9);
         assert!(!read_index.is_confirming());
     }
 }

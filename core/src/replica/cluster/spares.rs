@@ -5,11 +5,11 @@
 //!
 //! | | it |
 //! |---|---|
-//! | spare | gives up the lead and refuses clients; when half of its reserve is used, it takes no more entries |
+//! | spare | transfers the leadership and refuses clients; when half of its reserve is used, it takes no more entries |
 //! | not spare | serves, takes new entries, and raises the alarm NOSPACE, which leaves the reserve to deletes |
 //! | not spare, and what it has missed does not fit | refuses clients, and only votes |
 //!
-//! A leader of an earlier release says nothing, so no member is spare.
+//! A leader of an earlier release sends no verdict, so no member is spare.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,10 +21,10 @@ const LAG_TIMEOUTS: i64 = 3;
 #[derive(Debug, Default)]
 pub(crate) struct Spares {
     election_timeout_ms: i64,
-    /// Whether each member lacks space, this one too. Members of earlier releases do not say it.
+    /// Whether each member lacks space, this one too. Members of earlier releases do not report it.
     lacks_space: BTreeMap<u64, bool>,
-    /// The newest word of a leader, and its term.
-    told: (u64, bool),
+    /// The newest verdict of a leader, and its term.
+    verdict: (u64, bool),
     /// When this member last had no space for entries although it is not spare.
     dropped_at: Option<i64>,
     leading: Leading,
@@ -39,7 +39,7 @@ struct Leading {
     due: (u64, u64, i64),
     spare: BTreeSet<u64>,
     /// The voters that have space and keep up.
-    sound: Vec<Follower>,
+    healthy: Vec<Follower>,
 }
 
 impl Spares {
@@ -51,19 +51,19 @@ impl Spares {
         self.lacks_space.insert(member, lacks_space);
     }
 
-    /// `None`: the member has not said it.
+    /// `None`: the member has not reported it.
     pub(crate) fn lacks_space(&self, member: u64) -> Option<bool> {
         self.lacks_space.get(&member).copied()
     }
 
-    /// The leader of `term` says whether this member is spare.
-    pub(crate) fn record_word(&mut self, term: u64, is_spare: bool) {
-        self.told = (term, is_spare);
+    /// Records the verdict of the leader of `term` on whether this member is spare.
+    pub(crate) fn record_verdict(&mut self, term: u64, is_spare: bool) {
+        self.verdict = (term, is_spare);
     }
 
-    /// Whether this member is spare. Without a leader, the word of the last one holds.
+    /// Whether this member is spare. Without a leader, the verdict of the last one holds.
     pub(crate) fn is_spare(&self, term: u64, leader: u64) -> bool {
-        self.told.1 && (self.told.0 == term || leader == 0)
+        self.verdict.1 && (self.verdict.0 == term || leader == 0)
     }
 
     /// This member is not spare, and has no space for entries. Returns whether that was so before.
@@ -78,19 +78,19 @@ impl Spares {
         self.dropped_at.is_some_and(|at| now_ms - at <= LAG_TIMEOUTS * self.election_timeout_ms)
     }
 
-    /// On the leader of `term`: whether `member` is spare. `None`: it was not judged in this term.
-    pub(crate) fn word_for(&self, term: u64, member: u64) -> Option<bool> {
+    /// On the leader of `term`: whether `member` is spare. `None`: the spare members of this term are not known yet.
+    pub(crate) fn verdict_for(&self, term: u64, member: u64) -> Option<bool> {
         (self.leading.term == term).then(|| self.leading.spare.contains(&member))
     }
 
     /// On the leader: the voter that should lead in place of one that lacks space.
     pub(crate) fn successor(&self) -> Option<u64> {
-        let active = self.leading.sound.iter().filter(|it| it.is_active);
+        let active = self.leading.healthy.iter().filter(|it| it.is_active);
         active.max_by_key(|it| it.matched).map(|it| it.id)
     }
 
     /// On the leader of `term`: finds the spare members. `own` is the leader, with the newest entry of its log.
-    pub(crate) fn judge(&mut self, term: u64, now_ms: i64, own: Follower, followers: &[Follower]) {
+    pub(crate) fn update(&mut self, term: u64, now_ms: i64, own: Follower, followers: &[Follower]) {
         let Self { leading, lacks_space, election_timeout_ms, .. } = self;
         if leading.term != term {
             *leading = Leading {
@@ -108,7 +108,7 @@ impl Spares {
         // A new leader has not heard from its followers yet.
         let is_new = now_ms - leading.since_ms <= *election_timeout_ms;
         let keeps_up = |it: &Follower| is_new || it.is_active && it.matched >= leading.due.0;
-        let is_sound = |it: &Follower| keeps_up(it) && lacks_space.get(&it.id) != Some(&true);
+        let is_healthy = |it: &Follower| keeps_up(it) && lacks_space.get(&it.id) != Some(&true);
         let voters = || members().filter(|it| it.votes);
         let is_majority_without = |member: &Follower, is: &dyn Fn(&Follower) -> bool| {
             voters().filter(|it| it.id != member.id && is(it)).count() > voters().count() / 2
@@ -116,13 +116,13 @@ impl Spares {
         // A member that lags is of no help to voters that lack space: catching up would fill its disk.
         let is_spare = |it: &&Follower| {
             !it.votes
-                || is_majority_without(it, &is_sound)
+                || is_majority_without(it, &is_healthy)
                 || !keeps_up(it) && is_majority_without(it, &keeps_up)
         };
         let spare = members().filter(is_spare).map(|it| it.id).collect();
-        let sound = voters().filter(|it| is_sound(it)).copied().collect();
-        (leading.spare, leading.sound) = (spare, sound);
-        self.told = (term, leading.spare.contains(&own.id));
+        let healthy = voters().filter(|it| is_healthy(it)).copied().collect();
+        (leading.spare, leading.healthy) = (spare, healthy);
+        self.verdict = (term, leading.spare.contains(&own.id));
     }
 }
 
@@ -136,25 +136,25 @@ mod tests {
         lack_space.iter().for_each(|id| spares.record_space(*id, true));
         let voter = |id, (matched, is_active)| Follower { id, votes: true, matched, is_active };
         for now_ms in [0, 5000, 10_000] {
-            spares.judge(
+            spares.update(
                 1,
                 now_ms,
                 voter(1, (100, true)),
                 &[voter(2, followers[0]), voter(3, followers[1])],
             );
         }
-        (1..=3).filter(|id| spares.word_for(1, *id) == Some(true)).collect()
+        (1..=3).filter(|id| spares.verdict_for(1, *id) == Some(true)).collect()
     }
 
     #[test]
-    fn a_member_is_spare_while_the_others_are_a_sound_majority() {
-        let (well, lagging, down) = ((100, true), (50, true), (100, false));
-        assert_eq!(spare(&[], [well, well]), [1, 2, 3]);
-        assert_eq!(spare(&[1], [well, well]), [1]);
-        assert_eq!(spare(&[2], [lagging, well]), [2]);
-        assert_eq!(spare(&[2], [well, down]), [3]);
-        assert_eq!(spare(&[2], [well, lagging]), [3]);
-        assert!(spare(&[2, 3], [well, well]).is_empty());
-        assert_eq!(spare(&[2, 3], [lagging, well]), [2], "the quorum is the two that keep up");
+    fn a_member_is_spare_while_the_others_are_a_healthy_majority() {
+        let (healthy, lagging, down) = ((100, true), (50, true), (100, false));
+        assert_eq!(spare(&[], [healthy, healthy]), [1, 2, 3]);
+        assert_eq!(spare(&[1], [healthy, healthy]), [1]);
+        assert_eq!(spare(&[2], [lagging, healthy]), [2]);
+        assert_eq!(spare(&[2], [healthy, down]), [3]);
+        assert_eq!(spare(&[2], [healthy, lagging]), [3]);
+        assert!(spare(&[2, 3], [healthy, healthy]).is_empty());
+        assert_eq!(spare(&[2, 3], [lagging, healthy]), [2], "the quorum is the two that keep up");
     }
 }

@@ -8,14 +8,14 @@ use crate::store::Applied;
 /// What is known of the entries that are not applied. Each is read once.
 #[derive(Debug, Default)]
 pub(crate) struct Scan {
-    /// The entries behind `applied` were read, up to `until`.
+    /// The entries after `applied` were read, up to `until`.
     applied: u64,
     until: LogPosition,
     is_contested: bool,
 }
 
 impl Scan {
-    /// Whether an entry behind `applied` contests the vacancy, which is that of the members at `applied`.
+    /// Whether an entry after `applied` contests the vacancy, which is that of the members at `applied`.
     pub(crate) fn contests(
         &mut self,
         vacancy: &Vacancy,

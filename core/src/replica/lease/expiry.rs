@@ -1,4 +1,4 @@
-//! Ends leases that have run out: which of them are revoked now, and which wait for space on the
+//! Revokes expired leases: decides which of them are revoked now, and which wait for space on the
 //! disk.
 
 use std::collections::HashMap;
@@ -29,7 +29,7 @@ pub(crate) struct Expiry {
     leases: Arc<LeaseKeeper>,
     /// Leases whose revocation is proposed and not applied yet, with the number of the proposal.
     proposed: HashMap<i64, u64>,
-    /// Leases that have run out and found no space on the disk.
+    /// Expired leases that found no space on the disk.
     delayed: HashMap<i64, Delayed>,
 }
 
@@ -51,7 +51,7 @@ impl Expiry {
         Self { store, status, leases, proposed: HashMap::new(), delayed: HashMap::new() }
     }
 
-    /// The revocations to propose now, with their numbers. The lease that ran out first comes
+    /// The revocations to propose now, with their numbers. The lease that expired first comes
     /// first. A lease without disk space for its deletes waits, and does not block the others.
     pub(crate) fn due(
         &mut self,
@@ -83,7 +83,7 @@ impl Expiry {
             if !self.status.space.has_refused_lately(now_ms) {
                 tracing::warn!(
                     leases = self.delayed.len(),
-                    "leases that have run out are not ended, because the disk has no space to \
+                    "expired leases are not revoked, because the disk has no space to \
                      delete their keys; compact history, or expand the volume"
                 );
             }
@@ -112,7 +112,7 @@ impl Expiry {
         !has_grown && !delayed.has_waited_long(now_ms)
     }
 
-    /// Reserves the space to delete the keys of a lease. Answers how many of them may be deleted
+    /// Reserves the space to delete the keys of a lease. Returns how many of them may be deleted
     /// now, 0 for all; `None` if the lease must wait. `has_begun`: some of its keys are deleted
     /// already.
     fn reserve(

@@ -34,7 +34,7 @@ pub struct LeaseKeeper {
     kept_until: AtomicI64,
     /// Leases granted since the start.
     pub grants: AtomicU64,
-    /// Leases revoked since the start, by clients or because they had run out.
+    /// Leases revoked since the start, by clients or because they had expired.
     pub revocations: AtomicU64,
     /// A planted bug that the simulator's checks must find: a new leader keeps its old deadlines
     /// instead of restarting them. Only the simulator sets this.
@@ -53,7 +53,7 @@ impl LeaseKeeper {
         self.kept_until.load(Ordering::Acquire) > now_ms
     }
 
-    /// Renews a lease. Answers its time to live in seconds, or `None` if it has ended.
+    /// Renews a lease. Returns its time to live in seconds, or `None` if it has ended.
     pub fn renew(&self, id: i64, now_ms: i64) -> Result<Option<i64>, Checkpointed> {
         let now_ms = self.clock.lock().at(now_ms);
         self.deadlines.lock().renew(id, now_ms)
@@ -100,7 +100,7 @@ impl LeaseKeeper {
         }
     }
 
-    /// Leases that have run out, at most `limit`, in the order in which they ended.
+    /// Leases that have expired, at most `limit`, in the order in which they ended.
     pub(super) fn expired(&self, now_ms: i64, limit: usize) -> Vec<i64> {
         let now_ms = self.clock.lock().at(now_ms);
         self.deadlines.lock().expired(now_ms, limit)
@@ -108,15 +108,15 @@ impl LeaseKeeper {
 
     /// Sets the deadlines of all leases, because this member leads now. A lease gets the time of its last checkpoint,
     /// or its full time. It also gets `grace_ms`, because the clients have to find the new leader, and because the
-    /// earlier leader may not know yet that it has lost the lead.
-    pub(crate) fn take_over(&self, now_ms: i64, grace_ms: i64) {
+    /// earlier leader may not know yet that it has lost the leadership.
+    pub(crate) fn restart_deadlines(&self, now_ms: i64, grace_ms: i64) {
         if !self.keeps_deadlines {
             let now_ms = self.clock.lock().at(now_ms);
             self.deadlines.lock().restart_all(now_ms, grace_ms);
         }
     }
 
-    /// Says who renews leases from `now_ms` on. It holds for `span_ms`, and the next turn says it again.
+    /// Sets which member renews leases from `now_ms` on. It holds for `span_ms`, and the next iteration sets it again.
     pub(crate) fn keep(&self, renewals: Renewals, now_ms: i64, span_ms: i64) {
         let (until_ms, span_ms) = match renewals {
             Renewals::Elsewhere => (0, span_ms),
@@ -128,7 +128,7 @@ impl LeaseKeeper {
         self.kept_until.store(until_ms, Ordering::Release);
     }
 
-    /// Says that the process runs. A sole voter renews leases also while its consensus thread is busy, so that time
+    /// Records that the process runs. A sole voter renews leases also while its consensus thread is busy, so that time
     /// counts; a pause of the whole process does not.
     pub fn keep_running(&self, now_ms: i64, span_ms: i64) {
         if self.kept_until.load(Ordering::Acquire) == i64::MAX {

@@ -13,7 +13,7 @@ use crate::store::codec::EventRow;
 const SLICE_ROWS: usize = 1000;
 
 impl Reader {
-    /// Events of whole revisions, from `from` to `until`, as many as `pass` allows. Answers also
+    /// Events of whole revisions, from `from` to `until`, as many as `pass` allows. Also returns
     /// the revision up to which nothing is missing: that is `from - 1` if `from` alone is too
     /// large. If the events of `from` are compacted, this is the error `Rejected(Compacted)`.
     pub fn events(

@@ -1,7 +1,6 @@
 //! Reads rows for the serving threads: one key without a snapshot, everything else at one moment.
 //!
-//! A read never waits for writes. A linearizable read must first ask the board
-//! ([`MemberStatus::reads_are_linear`]) or wait for its read index.
+//! A read never waits for writes. A linearizable read must first check [`MemberStatus::reads_are_linear`], or wait for its read index.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -44,7 +43,7 @@ impl std::fmt::Debug for Reader {
     }
 }
 
-/// Why a read has no answer.
+/// Why a read has failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Unreadable {
     #[error(transparent)]
@@ -52,7 +51,7 @@ pub enum Unreadable {
     #[error(transparent)]
     Fault(#[from] Fault),
     /// All rows are needed to know which is the first, and they are too many for memory.
-    #[error("the rows to sort take more than {} MiB", range::SORTED_BYTES_MAX >> 20)]
+    #[error("the keys to sort take more than {} MiB", range::SORTED_BYTES_MAX >> 20)]
     Unsortable,
 }
 
@@ -132,7 +131,7 @@ impl Reader {
         self.status.visible_revision() - revision < NEW_REVISIONS
     }
 
-    /// Runs a transaction that only reads. Answers also the newest revision.
+    /// Runs a transaction that only reads. Also returns the newest revision.
     pub fn txn(&self, txn: Txn) -> Result<(TxnResponse, i64), Unreadable> {
         self.report(self.store.at_one_moment(|rows| {
             let state = rows.state()?;

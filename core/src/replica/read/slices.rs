@@ -1,4 +1,4 @@
-//! Reads the rows of an answer in slices: they may be too many for memory.
+//! Reads the rows of a response in slices: they may be too many for memory.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub enum Taken {
 }
 
 impl Taken {
-    /// Counts the row if it was taken. Answers whether to go on.
+    /// Counts the row if it was taken. Returns whether to go on.
     fn count(self, taken: &mut i64) -> ControlFlow<()> {
         *taken += i64::from(self != Self::Refused);
         if self == Self::More { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -103,7 +103,7 @@ impl Listing {
         }
     }
 
-    /// Whether the first rows that are read are the first of the answer: there is no filter, and no
+    /// Whether the first rows that are read are the first of the response: there is no filter, and no
     /// other order.
     pub fn is_unfiltered_by_key(&self) -> bool {
         range::is_by_key(&self.query) && !self.query.is_filtered()
@@ -115,7 +115,7 @@ impl Listing {
         is_whole || self.query.revision <= 0 || self.reader.is_new(self.query.revision)
     }
 
-    /// What the answer has beside its rows, and the newest revision at the first read. To be called
+    /// What the response has beside its rows, and the newest revision at the first read. To be called
     /// after the last row.
     pub fn summary(&mut self) -> Result<(Summary, i64), Unreadable> {
         if let Some((_, summary)) = self.sorted {
@@ -173,7 +173,7 @@ impl Listing {
         self.taken += taken;
         self.left -= taken;
         let order = range::order(&self.query);
-        // An ascending range begins behind the last row, and a descending one ends before it.
+        // An ascending range begins after the last row, and a descending one ends before it.
         let bound =
             if is_refused == (order == Order::Descending) { successor(&last) } else { last };
         self.rest = match order {
@@ -199,8 +199,8 @@ impl Listing {
         let mut taken = 0;
         self.read_rows(|_, rows, _| {
             let left = sorted.iter().skip(begun);
-            let shown = rows.visit_versions(left, detail, &mut |row| take(row).count(&mut taken));
-            Ok(shown?)
+            let visited = rows.visit_versions(left, detail, &mut |row| take(row).count(&mut taken));
+            Ok(visited?)
         })?;
         self.taken += taken;
         self.has_more = (self.taken as usize) < sorted.len();
@@ -282,9 +282,9 @@ impl Slices for Replaced {
             let _only_row = take(row).count(&mut taken);
         } else {
             self.reader.kept(&self.kept, |rows| {
-                let shown = rows
+                let visited = rows
                     .visit_versions(&self.previous, detail, &mut |row| take(row).count(&mut taken));
-                Ok(shown?)
+                Ok(visited?)
             })?;
         }
         if taken > 0 {

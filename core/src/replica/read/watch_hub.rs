@@ -107,7 +107,7 @@ impl WatchHub {
 
     /// Adds a watcher from revision `start` on. It is live at once if that is the hub's next
     /// revision. With an older or a later start it lags. So does a watcher "from now on" while
-    /// events for this thread wait, because its start is counted from the board's revision.
+    /// events for this thread wait, because its start is counted from the member's visible revision.
     pub fn watch(&mut self, spec: Spec, start: i64) -> WatcherId {
         self.next_id += 1;
         let id = WatcherId(self.next_id);
@@ -137,7 +137,7 @@ impl WatchHub {
         self.lagging_count > 0
     }
 
-    /// The watcher had no room for the events from revision `next` on: it lags now.
+    /// The watcher had no space for the events from revision `next` on: it lags now.
     pub fn lag(&mut self, id: WatcherId, next: i64) {
         let Some(watcher) = self.watchers.get_mut(&id) else {
             return;

@@ -67,7 +67,7 @@ fn name(alarm: &Alarm) -> &'static str {
 fn advice(alarm: &Alarm) -> &'static str {
     match (alarm.kind, alarm.cause) {
         (AlarmKind::Corrupt, AlarmCause::Comparison) => {
-            "the members have different rows, and all writes are refused; do not clear the alarm yet: choose \
+            "the members have different data, and all writes are refused; do not clear the alarm yet: choose \
              the member to keep, as docs/operations/recovery.md#clear-the-corrupt-alarm says"
         }
         (AlarmKind::Corrupt, _) => {

@@ -24,7 +24,7 @@ pub struct DiskShare {
 }
 
 impl DiskShare {
-    /// The quota in force. What other programs have on the volume does not make it smaller: they may
+    /// The effective quota. What other programs have on the volume does not make it smaller: they may
     /// give the space back.
     pub(crate) fn quota(&self) -> i64 {
         if self.quota_backend_bytes != 0 {

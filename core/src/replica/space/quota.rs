@@ -5,7 +5,7 @@
 //! NOSPACE with a cause of its own:
 //!
 //! * The data has reached the quota (`Quota`). The alarm stays until it is disarmed, as in etcd, or
-//!   until a new quota has room for the data.
+//!   until a new quota has space for the data.
 //! * Little is free on the volume (`Disk`). Core clears this alarm when there is space again
 //!   (`alarms.rs`). A member that the cluster can do without steps aside instead (`replica/cluster/spares.rs`).
 //!
@@ -15,11 +15,11 @@
 //!    Reads and deletes go on, and the space that is left is for deletes (`replica/status/reservations.rs`).
 //! 2. A delete writes history, so it needs space, too. Once not all keys could be deleted, the bytes of
 //!    each delete are counted and reserved (`delete_cost.rs`), and a delete without space is refused. A
-//!    lease that has run out waits, or ends in parts (`replica/lease/expiry.rs`).
+//!    lease that has expired waits, or ends in parts (`replica/lease/expiry.rs`).
 //! 3. Core tells the sidecar that a delete found no space. The sidecar compacts at once, and
 //!    `server/maintenance/reclaim.rs` gives the space back.
 //! 4. The volume is nearly full: the next write or flush deletes the ballast (`disk/ballast.rs`).
-//! 5. A flush fails, and a write waits for it: the member ends (`server/maintenance/stall.rs`). It starts again with
+//! 5. A flush fails, and a write waits for it: the member exits (`server/maintenance/stall.rs`). It starts again with
 //!    the space of the ballast.
 
 use std::sync::Arc;
@@ -38,7 +38,7 @@ use crate::replica::status::MemberStatus;
 use crate::replica::status::reservations::{Level, Measured, SMALL_BYTES};
 use crate::store::Store;
 
-/// The quota in force, and the free space of the disk.
+/// The effective quota, and the free space of the disk.
 #[derive(Debug)]
 pub struct Quota {
     member: u64,
@@ -97,7 +97,7 @@ impl Quota {
         }
     }
 
-    /// Puts other settings into force.
+    /// Applies new settings.
     pub fn change(&self, quota_backend_bytes: i64, capacity_bytes: u64) {
         let directory = self.share.load().disk.directory.clone();
         let share = Share::from(DiskShare { directory, quota_backend_bytes, capacity_bytes });
@@ -115,7 +115,7 @@ impl Quota {
     }
 
     /// Reserves the space that the puts of a command need. If the disk or the quota has too little,
-    /// this answers the cause of the alarm to raise.
+    /// this returns the cause of the alarm to raise.
     pub fn reserve_growth(&self, command: &Command) -> Result<(), AlarmCause> {
         if !command.grows() {
             return Ok(());
@@ -149,7 +149,7 @@ impl Quota {
         count()
     }
 
-    /// Reserves space for a proposal with deletes. Answers whether there was enough. The ballast counts
+    /// Reserves space for a proposal with deletes. Returns whether there was enough. The ballast counts
     /// as space, so the next write deletes it if little else is left.
     pub fn reserve_deletes(&self, proposal: u64, bytes: u64) -> bool {
         let fits = self.status.space.reserve_deletes(proposal, bytes);
@@ -211,7 +211,7 @@ impl Quota {
         self.physical.load(Ordering::Relaxed)
     }
 
-    /// Measures the free inodes and bytes, updates the board, and returns both. So the disk's alarm
+    /// Measures the free inodes and bytes, publishes them, and returns both. So the disk's alarm
     /// level and the decision about the ballast use the same measurement.
     fn measure(&self) -> (Inodes, u64) {
         let share = self.share.load();

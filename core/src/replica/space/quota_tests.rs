@@ -9,14 +9,14 @@ use crate::store::engine::memory::MemoryEngine;
 
 const MIB: u64 = 1 << 20;
 
-struct Place {
+struct Fixture {
     quota: Quota,
     ballast: Arc<Ballast>,
     _directory: tempfile::TempDir,
 }
 
 /// A quota over a directory of this machine, with a ballast of 1 MiB.
-fn place(change: impl FnOnce(&mut DiskShare)) -> Place {
+fn fixture(change: impl FnOnce(&mut DiskShare)) -> Fixture {
     let directory = tempfile::tempdir().unwrap();
     let mut disk = DiskShare {
         directory: directory.path().to_owned(),
@@ -27,7 +27,7 @@ fn place(change: impl FnOnce(&mut DiskShare)) -> Place {
     let ballast = Arc::new(Ballast::new(directory.path(), MIB));
     let store = Store::new(Arc::new(MemoryEngine::default()));
     let quota = Quota::new(7, Arc::new(MemberStatus::new()), Arc::clone(&ballast), store, disk);
-    Place { quota, ballast, _directory: directory }
+    Fixture { quota, ballast, _directory: directory }
 }
 
 /// Sets the bytes that must stay free.
@@ -59,7 +59,7 @@ fn a_refused_write_has_the_cause_of_its_alarm() {
         (1, -1, Err(AlarmCause::Disk)),
         (1, 1000, Err(AlarmCause::Disk)),
     ] {
-        let Place { quota, _directory, .. } = place(|disk| {
+        let Fixture { quota, _directory, .. } = fixture(|disk| {
             (disk.capacity_bytes, disk.quota_backend_bytes) = (capacity, limit);
         });
         quota.check_disk();
@@ -71,7 +71,7 @@ fn a_refused_write_has_the_cause_of_its_alarm() {
 
 #[test]
 fn the_level_follows_what_is_free_with_a_step_in_between() {
-    let Place { quota, _directory, .. } = place(|_| ());
+    let Fixture { quota, _directory, .. } = fixture(|_| ());
     keep_free(&quota, 100 * MIB);
     for (free, inodes, growth, level) in [
         (100, Inodes::Enough, 0, Level::Low),
@@ -92,7 +92,7 @@ fn the_level_follows_what_is_free_with_a_step_in_between() {
 
 #[test]
 fn an_alarm_is_proposed_by_one_with_its_cause() {
-    let Place { quota, .. } = place(|_| ());
+    let Fixture { quota, .. } = fixture(|_| ());
     let (command, proposing) = quota.alarm_to_raise(AlarmCause::Disk).unwrap();
     let (member, kind, cause) = (7, AlarmKind::NoSpace, AlarmCause::Disk);
     assert_eq!(command, Command::RaiseAlarm { member, kind, cause });
@@ -104,12 +104,12 @@ fn an_alarm_is_proposed_by_one_with_its_cause() {
 #[test]
 fn ballast_is_taken_only_where_it_makes_nothing_low() {
     for (why, kept, capacity, used, is_taken) in [
-        ("there is room", 0, 0, 0, true),
+        ("there is space", 0, 0, 0, true),
         ("it would make the disk low", u64::MAX / 2, 0, 0, false),
-        ("the member has room", 0, 10 * MIB, 7 * MIB, true),
+        ("the member has space", 0, 10 * MIB, 7 * MIB, true),
         ("the member's share is used up", MIB, 10 * MIB, 8 * MIB, false),
     ] {
-        let Place { quota, _directory, .. } = place(|disk| disk.capacity_bytes = capacity);
+        let Fixture { quota, _directory, .. } = fixture(|disk| disk.capacity_bytes = capacity);
         keep_free(&quota, kept);
         assert_eq!(quota.has_space_for_ballast(u64::MAX, used), is_taken, "{why}");
     }
@@ -117,7 +117,7 @@ fn ballast_is_taken_only_where_it_makes_nothing_low() {
 
 #[test]
 fn near_the_end_a_write_frees_the_ballast() {
-    let Place { quota, ballast, _directory } = place(|_| ());
+    let Fixture { quota, ballast, _directory } = fixture(|_| ());
     quota.check_disk();
     ballast.before_write();
     assert_eq!(ballast.bytes(), MIB);
@@ -131,7 +131,7 @@ fn near_the_end_a_write_frees_the_ballast() {
 
 #[test]
 fn a_delete_is_counted_only_where_not_all_could_be_deleted() {
-    let Place { quota, _directory, .. } = place(|_| ());
+    let Fixture { quota, _directory, .. } = fixture(|_| ());
     quota.check_disk();
     let fits = |end_bytes: i64| {
         let totals = Totals { end_bytes, ..Totals::default() };
@@ -143,7 +143,7 @@ fn a_delete_is_counted_only_where_not_all_could_be_deleted() {
 
 #[test]
 fn a_larger_quota_ends_its_alarm() {
-    let Place { quota, _directory, .. } = place(|disk| disk.quota_backend_bytes = 1000);
+    let Fixture { quota, _directory, .. } = fixture(|disk| disk.quota_backend_bytes = 1000);
     let totals = Totals { live_bytes: 2000, ..Totals::default() };
     let (member, kind, cause) = (7, AlarmKind::NoSpace, AlarmCause::Quota);
     let alarms = Alarms::new(vec![Alarm { member, kind, cause }]);

@@ -1,4 +1,4 @@
-//! Decides whether this member may continue to send its files to another member. During the
+//! Decides whether this member may continue to send a snapshot to another member. During the
 //! transfer, the disk keeps files that the store has replaced, and log entries that the other
 //! member needs next.
 
@@ -37,7 +37,7 @@ impl TransferCost {
         self.taken += bytes as u64;
     }
 
-    /// Why the transfer has to end; `None`: it may go on. After the end the receiver asks for newer files.
+    /// Why the transfer has to end; `None`: it may go on. After the end the receiver requests a newer snapshot.
     pub fn excess(&self, now_ms: i64) -> Option<&'static str> {
         let space = &self.status.space;
         let (_bytes, is_enough) = space.left_for_deletes();
@@ -60,11 +60,11 @@ mod tests {
 
     fn status(level: Level) -> Arc<MemberStatus> {
         let status = Arc::new(MemberStatus::new());
-        show(&status, level, 100 << 20);
+        set_space(&status, level, 100 << 20);
         status
     }
 
-    fn show(status: &MemberStatus, level: Level, for_deletes: u64) {
+    fn set_space(status: &MemberStatus, level: Level, for_deletes: u64) {
         let for_rewriting = 20 << 20;
         status.space.measure(|| Measured {
             level,
@@ -80,9 +80,9 @@ mod tests {
         let status = status(Level::Ample);
         let cost = TransferCost::new(Arc::clone(&status), 0);
         assert_eq!(cost.excess(0), None);
-        show(&status, Level::Between, 100 << 20);
+        set_space(&status, Level::Between, 100 << 20);
         assert_eq!(cost.excess(0), None, "no alarm is due");
-        show(&status, Level::Low, 100 << 20);
+        set_space(&status, Level::Low, 100 << 20);
         assert!(cost.excess(0).is_some());
     }
 
@@ -91,7 +91,7 @@ mod tests {
         let status = status(Level::Low);
         let cost = TransferCost::new(Arc::clone(&status), 0);
         assert_eq!(cost.excess(0), None);
-        show(&status, Level::Low, 1 << 20);
+        set_space(&status, Level::Low, 1 << 20);
         assert!(cost.excess(0).is_some());
     }
 

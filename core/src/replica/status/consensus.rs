@@ -12,7 +12,7 @@ use crate::raft::{Follower, RaftStatus, Role};
 use crate::replica::status::delays::Late;
 use crate::store::Applied;
 
-/// The board keeps the newest 32 periods in which the cluster waited for a slow member.
+/// `MemberStatus` keeps the newest 32 periods in which the cluster waited for a slow member.
 const LATE_MAX: usize = 32;
 
 impl MemberStatus {
@@ -55,8 +55,8 @@ impl MemberStatus {
     /// this member's log has an entry of the current term.
     pub fn told_commit(&self) -> Option<u64> {
         let (last_term, _) = self.log_end();
-        let has_told = self.leader() != 0 && last_term == self.term();
-        has_told.then(|| self.leader_commit_index())
+        let has_reported = self.leader() != 0 && last_term == self.term();
+        has_reported.then(|| self.leader_commit_index())
     }
 
     pub fn applied_index(&self) -> u64 {
@@ -83,7 +83,7 @@ impl MemberStatus {
         self.contents.lists.lock().followers = followers;
     }
 
-    /// What a decision about members may rest on. `None` unless this member leads, and has applied all changes of members
+    /// The facts for checking a membership change. `None` unless this member leads, and has applied all changes of members
     /// that its log has: until then its list may be old. `own` is its id.
     pub fn roster(&self, own: u64, is_connected: impl Fn(u64) -> bool) -> Option<Roster> {
         if !self.consensus.has_roster.load(Ordering::Acquire) {
@@ -103,7 +103,7 @@ impl MemberStatus {
         self.consensus.has_roster.store(has_roster, Ordering::Release);
     }
 
-    /// The place of an announced voter that this member may give away, if enough voters confirm it.
+    /// The vacancy of an announced voter whose id this member may assign, if enough voters confirm it.
     pub fn vacancy(&self) -> Option<Vacancy> {
         self.contents.lists.lock().vacancy.clone()
     }
@@ -182,7 +182,7 @@ impl MemberStatus {
         }
         consensus.commit_index.store(raft_status.commit, Ordering::Relaxed);
         consensus.applied_index.store(applied.index, Ordering::Relaxed);
-        // A write is acknowledged after it is applied. So the rows of a sole voter have all
+        // A write is acknowledged after it is applied. So the store of a sole voter has all
         // acknowledged writes once it has applied those that were acknowledged before its start.
         let is_linear = raft_status.is_sole_voter && raft_status.leads_with_commit && is_caught_up;
         self.revisions.reads_are_linear.store(is_linear, Ordering::Release);
@@ -194,9 +194,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_leader_tells_what_is_committed_with_an_entry_of_its_term() {
+    fn a_new_leader_reports_what_is_committed_with_an_entry_of_its_term() {
         let status = MemberStatus::new();
-        let show = |leader, term, index| {
+        let publish = |leader, term, index| {
             let raft_status = RaftStatus {
                 role: Role::Follower,
                 term: 7,
@@ -210,8 +210,8 @@ mod tests {
             status.told_commit()
         };
         status.set_leader_commit(60);
-        assert_eq!(show(0, 7, 50), None, "there is no leader");
-        assert_eq!(show(2, 6, 50), None, "the leader of this term has said nothing yet");
-        assert_eq!(show(2, 7, 51), Some(60));
+        assert_eq!(publish(0, 7, 50), None, "there is no leader");
+        assert_eq!(publish(2, 6, 50), None, "the leader of this term has sent nothing yet");
+        assert_eq!(publish(2, 7, 51), Some(60));
     }
 }

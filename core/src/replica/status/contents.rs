@@ -23,7 +23,7 @@ impl MemberStatus {
         self.contents.logical_bytes.load(Ordering::Relaxed)
     }
 
-    /// The size that clients are told. It is never 0, because etcdctl divides by it.
+    /// The size that is reported to clients. It is never 0, because etcdctl divides by it.
     pub fn size_bytes(&self) -> i64 {
         self.logical_bytes().max(EMPTY_BYTES)
     }
@@ -44,7 +44,7 @@ impl MemberStatus {
         self.contents.lists.lock().alarms.clone()
     }
 
-    /// Whether any alarm is raised. Takes no lock, because each write asks.
+    /// Whether any alarm is raised. Takes no lock, because each write calls it.
     pub fn has_alarms(&self) -> bool {
         self.contents.has_alarms.load(Ordering::Acquire)
     }

@@ -70,8 +70,7 @@ impl Delays {
             self.leader = raft_status.leader;
         }
         if raft_status.role != Role::Leader {
-            // Resets the progress: after an election, a follower's position is unknown until it
-            // answers.
+            // Resets the progress: after an election, a follower's position is unknown until it responds.
             self.members.values_mut().for_each(|seen| seen.lacked = (0, now_ms));
             let leader = self.members.get(&self.leader).map(|leader| leader.heard_at);
             let since = leader.filter(|heard_at| now_ms - heard_at > self.late_ms);

@@ -13,7 +13,7 @@ impl MemberStatus {
         self.disk.is_writable.store(is_writable, Ordering::Relaxed);
     }
 
-    /// The quota in force, in bytes; negative: none.
+    /// The effective quota, in bytes; negative: none.
     pub fn quota_bytes(&self) -> i64 {
         self.disk.quota_bytes.load(Ordering::Relaxed)
     }

@@ -6,7 +6,7 @@ use super::{MemberStatus, Operation};
 use crate::clock;
 use crate::raft::RaftStatus;
 
-/// A call of the disk that takes longer counts as hanging. Writes begin to time out soon after.
+/// A disk call that takes longer counts as hanging. Writes begin to time out soon after.
 const HANGS_MS: i64 = 5000;
 /// The same for reads. One entry may read millions of rows, at all members at once.
 const READ_HANGS_MS: i64 = 30_000;
@@ -24,7 +24,7 @@ pub enum Unfit {
 }
 
 impl MemberStatus {
-    /// `None`: this member can serve, or no other one could. Takes no lock, because each call asks.
+    /// `None`: this member can serve, or no other one could. Takes no lock, because each RPC calls it.
     pub fn unfit(&self) -> Option<Unfit> {
         let fitness = &self.fitness;
         if !fitness.has_other_voters.load(Ordering::Relaxed) {
@@ -56,7 +56,7 @@ impl MemberStatus {
         self.fitness.is_aside.swap(is_aside, Ordering::Relaxed)
     }
 
-    pub(in crate::replica) fn set_place(&self, raft_status: &RaftStatus, is_joining: bool) {
+    pub(in crate::replica) fn set_voting(&self, raft_status: &RaftStatus, is_joining: bool) {
         self.fitness.is_joining.store(is_joining, Ordering::Relaxed);
         self.fitness.has_other_voters.store(!raft_status.is_sole_voter, Ordering::Relaxed);
     }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-/// A part of the board. `server/cluster/block_check.rs` finds damage, and `server/cluster/repair.rs` repairs it.
+/// A part of `MemberStatus`. `server/cluster/block_check.rs` finds damage, and `server/cluster/repair.rs` repairs it.
 #[derive(Debug, Default)]
 pub struct Integrity {
     damage: Mutex<Option<String>>,
@@ -27,7 +27,7 @@ impl Integrity {
         *self.damage.lock() = damage;
     }
 
-    /// Asks for a check of all blocks before the periodic one is due.
+    /// Requests a check of all blocks before the periodic one is due.
     pub fn request_check(&self) {
         self.is_check_requested.store(true, Ordering::Relaxed);
     }
@@ -51,8 +51,8 @@ impl Integrity {
         self.holds_log.store(holds, Ordering::Relaxed);
     }
 
-    /// The member whose rows this one has copied, until a comparison confirms them
-    /// (`replica/cluster/checksums.rs`). 0: the rows are this member's own, or confirmed.
+    /// The member whose snapshot this one has installed, until a consistency check confirms it
+    /// (`replica/cluster/checksums.rs`). 0: the data is this member's own, or confirmed.
     pub fn origin(&self) -> u64 {
         self.origin.load(Ordering::Relaxed)
     }

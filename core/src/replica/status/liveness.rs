@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use super::MemberStatus;
 use crate::clock;
 
-/// A call of the disk that the consensus thread is inside of.
+/// A disk call that the consensus thread is inside of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Operation {
@@ -42,7 +42,7 @@ impl MemberStatus {
         (ticked_at.load(Ordering::Relaxed), applied_at.load(Ordering::Relaxed))
     }
 
-    /// The call of the disk that the consensus thread is inside of, and since when, in microseconds
+    /// The disk call that the consensus thread is inside of, and since when, in microseconds
     /// of the monotonic clock. With several members the log syncs in the background, and that counts, too.
     pub fn operation(&self) -> (Operation, i64) {
         // A background sync is reported only while the loop ticks: it cannot explain a stalled loop.
@@ -87,7 +87,7 @@ impl MemberStatus {
         self.liveness.syncing_since.store(since_ms, Ordering::Relaxed);
     }
 
-    /// The consensus thread begins a call of the disk.
+    /// The consensus thread begins a disk call.
     pub(in crate::replica) fn enter(&self, operation: Operation) {
         self.liveness.operation_since.store(clock::monotonic_us(), Ordering::Relaxed);
         self.liveness.operation.store(operation as u8, Ordering::Release);

@@ -1,28 +1,15 @@
 //! What other threads see of this member: numbers and short lists that they read without waiting.
 //!
-//! One [`MemberStatus`] is shared by all threads. The functions that write a number are in the same file
-//! as those that read it:
+//! All threads share one [`MemberStatus`]. `numbers.rs` has its fields; the getter and the setter of
+//! a value are together in the file of their subject.
 //!
-//! | question | file |
+//! | thread | publishes |
 //! |---|---|
-//! | which revisions are there, and may the newest rows be read | `revisions.rs` |
-//! | how does the member stand in its cluster | `consensus.rs` |
-//! | what is stored, and which alarms are raised | `contents.rs` |
-//! | which time is it for the store | `time.rs` |
-//! | starting, replaying or serving, and with which warnings | `process.rs` |
-//! | do the loops go on, and is the consensus thread inside a call of the disk | `liveness.rs` |
-//! | what is known of the disk | `disk.rs` |
-//! | should clients go to another member | `fitness.rs` |
-//!
-//! The threads show different things:
-//!
-//! | thread | shows |
-//! |---|---|
-//! | `consensus` | time, revisions, role, totals, alarms; and that it goes on, or which call of the disk it is in |
+//! | `consensus` | time, revisions, role, totals, alarms; and its progress, and which disk call it is in |
 //! | `upkeep` | each second: whether it can read the store and write to the directory; the free space |
-//! | `reclaim` | since when it gives space back |
+//! | `reclaim` | since when it reclaims space |
 //! | `serve-N` | numbers of connections, watchers, and proposals under way |
-//! | main | the phase of the process, warnings, and the fault that ends it |
+//! | main | the phase of the process, warnings, and the fault that stops it |
 //! | `admin` | when the sidecar last called, and whether the member drains |
 //!
 //! The sidecar gets all of it from `api/admin/observe.rs`, also while the disk hangs.

@@ -1,4 +1,4 @@
-//! All numbers of the board. Each group is written and read by the functions of one file beside
+//! The fields of [`MemberStatus`]. Each group is written and read by the functions of one file beside
 //! this one.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -154,7 +154,7 @@ pub(super) struct Fitness {
 }
 
 impl MemberStatus {
-    /// The board of a member that has not opened its store.
+    /// The status of a member that has not opened its store.
     pub fn new() -> Self {
         let status = Self::default();
         status.revisions.visible.store(1, Ordering::Relaxed);

@@ -65,7 +65,7 @@ impl MemberStatus {
         what.clone_into(&mut self.process.waiting.lock());
     }
 
-    /// Whether another member has said that this one was removed from the cluster.
+    /// Whether another member has reported that this one was removed from the cluster.
     pub fn is_removed(&self) -> bool {
         self.process.is_removed.load(Ordering::Relaxed)
     }
@@ -83,7 +83,7 @@ impl MemberStatus {
         self.process.is_behind.store(is_behind, Ordering::Relaxed);
     }
 
-    /// Whether a majority of the members has other rows than this one.
+    /// Whether a majority of the members has other data than this one.
     pub fn is_different(&self) -> bool {
         self.process.is_different.load(Ordering::Relaxed)
     }
@@ -92,7 +92,7 @@ impl MemberStatus {
         self.process.is_different.store(true, Ordering::Relaxed);
     }
 
-    /// Whether a majority of the members has another history. Then the log of this member is as wrong as its rows.
+    /// Whether a majority of the members has another history. Then the log of this member is as wrong as its data.
     pub fn has_diverged(&self) -> bool {
         self.process.has_diverged.load(Ordering::Relaxed)
     }
@@ -101,17 +101,17 @@ impl MemberStatus {
         self.process.has_diverged.store(true, Ordering::Relaxed);
     }
 
-    /// Whether this member has replaced its rows, because they differed from those of a majority.
+    /// Whether this member has installed a snapshot because its data differed from the majority's.
     pub fn was_different(&self) -> bool {
         self.process.was_different.load(Ordering::Relaxed)
     }
 
-    /// Records that this member's rows differed from the majority's, and warns the operator. The
+    /// Records that this member's data differed from the majority's, and warns the operator. The
     /// warning stays after the repair, because the disk or the memory may be faulty.
     pub fn set_was_different(&self) {
         self.process.was_different.store(true, Ordering::Relaxed);
         self.warn(
-            "the rows of this member were damaged or differed from those of a majority, and were replaced; check its \
+            "the data of this member was damaged or differed from the majority's, and was replaced; check its \
              disk and its memory, and start it again"
                 .to_owned(),
         );

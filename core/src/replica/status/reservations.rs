@@ -6,7 +6,7 @@
 //! has the space to apply it.
 //!
 //! RocksDB needs space as well: it writes new files before it removes old ones, and if the disk fills
-//! meanwhile, a flush fails and the member ends. So deletes leave as much free as they take, up to
+//! meanwhile, a flush fails and the member exits. So deletes leave as much free as they take, up to
 //! [`Measured::for_rewriting`]. All deletes whose space is not reclaimed yet count together for that.
 
 use std::collections::HashMap;
@@ -67,7 +67,7 @@ struct Account {
     reserved: HashMap<u64, u64>,
     /// The sum of all such bytes whose proposal has ended, since the start.
     released: u64,
-    /// Bytes that deletes have reserved since the disk was roomy, and that are not reclaimed.
+    /// Bytes that deletes have reserved since the disk had ample space, and that are not reclaimed.
     unreclaimed: u64,
 }
 
@@ -134,7 +134,7 @@ impl SpaceReservations {
         self.is_alarm_held.store(is_held, Ordering::Relaxed);
     }
 
-    /// Reserves bytes for a write that makes the store grow. Answers whether there were enough.
+    /// Reserves bytes for a write that makes the store grow. Returns whether there were enough.
     pub fn reserve_growth(&self, bytes: u64) -> bool {
         let mut account = self.account.lock();
         let taken = account.taken.saturating_add(bytes);
@@ -145,7 +145,7 @@ impl SpaceReservations {
         fits
     }
 
-    /// Reserves bytes for entries of the leader, until the next measurement. Answers whether there were enough.
+    /// Reserves bytes for entries of the leader, until the next measurement. Returns whether there were enough.
     pub fn reserve_following(&self, bytes: u64) -> bool {
         let left = &mut self.account.lock().measured.for_following;
         let fits = bytes < *left;
@@ -155,7 +155,7 @@ impl SpaceReservations {
         fits
     }
 
-    /// Reserves bytes for entries that a member with a full disk has missed. Answers whether there were enough.
+    /// Reserves bytes for entries that a member with a full disk has missed. Returns whether there were enough.
     pub fn reserve_catching_up(&self, bytes: u64) -> bool {
         let mut account = self.account.lock();
         let fits =
@@ -180,7 +180,7 @@ impl SpaceReservations {
     }
 
     /// Bytes that the deletes of one more proposal may take, and whether that is enough to begin
-    /// large work: to delete the keys of a lease in parts, or to send all rows to another member.
+    /// large work: to delete the keys of a lease in parts, or to send a snapshot to another member.
     pub fn left_for_deletes(&self) -> (u64, bool) {
         let account = self.account.lock();
         let left = account.left_for_deletes();
@@ -193,7 +193,7 @@ impl SpaceReservations {
         self.account.lock().free()
     }
 
-    /// Reserves bytes for the deletes of a proposal, until [`Self::release`]. Answers whether there
+    /// Reserves bytes for the deletes of a proposal, until [`Self::release`]. Returns whether there
     /// were enough.
     pub fn reserve_deletes(&self, proposal: u64, bytes: u64) -> bool {
         let mut account = self.account.lock();
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_stays_low_until_it_is_roomy() {
+    fn a_disk_stays_low_until_it_has_ample_space() {
         use Level::{Ample, Between, Low};
         let space = SpaceReservations::default();
         for (found, level) in
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn growth_leaves_room_for_deletes() {
+    fn growth_leaves_space_for_deletes() {
         let space = space(200 * MIB);
         assert!(space.reserve_growth(100 * MIB) && !space.reserve_growth(1));
         assert!(space.reserve_deletes(1, 60 * MIB) && !space.reserve_deletes(2, 60 * MIB));
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn all_fits_only_with_room_to_rewrite_files() {
+    fn all_fits_only_with_space_to_rewrite_files() {
         let space = space(100 * MIB);
         assert!(space.fits_all(68 << 20) && !space.fits_all(69 << 20));
         assert_eq!(space.left_for_deletes(), (68 * MIB, true));

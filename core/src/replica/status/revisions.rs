@@ -22,8 +22,8 @@ impl MemberStatus {
         self.revisions.compacted.load(Ordering::Acquire)
     }
 
-    /// Whether the newest rows have everything that was ever acknowledged. Then a linearizable read
-    /// need not ask for the read index.
+    /// Whether the store has everything that was ever acknowledged. Then a linearizable read
+    /// needs no ReadIndex request.
     pub fn reads_are_linear(&self) -> bool {
         self.revisions.reads_are_linear.load(Ordering::Acquire)
     }

@@ -1,6 +1,5 @@
-//! Tracks transfers of this member's rows to other members. A receiver next needs the log entries
-//! after those rows, so they are kept even if the log exceeds its size limit. Otherwise the
-//! receiver would need one full transfer after another.
+//! Tracks the snapshots that this member sends. A receiver next needs the log entries after its snapshot, so they are kept even if the log exceeds its size limit. Otherwise the
+//! receiver would need one snapshot after another.
 
 use parking_lot::Mutex;
 
@@ -14,7 +13,7 @@ pub struct SentSnapshots(Mutex<Vec<Transfer>>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Transfer {
-    /// The newest entry that the rows surely have.
+    /// The newest entry that the snapshot surely includes.
     index: u64,
     began_ms: i64,
     /// The entries stay until then.
@@ -22,15 +21,15 @@ pub struct Transfer {
 }
 
 impl SentSnapshots {
-    /// A transfer begins, of rows that have the entry `index`.
+    /// A transfer begins, of a snapshot that includes the entry `index`.
     pub fn begin(&self, index: u64, now_ms: i64) -> Transfer {
         let transfer = Transfer { index, began_ms: now_ms, until_ms: i64::MAX };
         self.0.lock().push(transfer);
         transfer
     }
 
-    /// Ends a transfer. `is_complete`: the receiver has all rows. Otherwise the receiver will fetch
-    /// newer rows, and does not need the log entries.
+    /// Ends a transfer. `is_complete`: the receiver has the whole snapshot. Otherwise the receiver will fetch
+    /// a newer one, and does not need the log entries.
     pub fn end(&self, transfer: Transfer, is_complete: bool, now_ms: i64) {
         let took_ms = now_ms - transfer.began_ms;
         if let Some(found) = self.0.lock().iter_mut().find(|it| **it == transfer) {
@@ -60,6 +59,6 @@ mod tests {
         assert_eq!(sent.not_needed(100, 2_059_999), 50, "it has to catch up with a long transfer");
         assert_eq!(sent.not_needed(100, 2_060_000), 70);
         sent.end(second, false, 2_060_000);
-        assert_eq!(sent.not_needed(100, 2_060_000), 100, "its rows are incomplete");
+        assert_eq!(sent.not_needed(100, 2_060_000), 100, "its snapshot is incomplete");
     }
 }

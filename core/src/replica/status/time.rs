@@ -18,7 +18,7 @@ impl MemberStatus {
         (self.time.settled_at.load(Ordering::Acquire), revision)
     }
 
-    /// Shows the steady time, and the newest revision that can be read now.
+    /// Publishes the steady time, and the newest revision that can be read now.
     pub(in crate::replica) fn set_time(&self, steady_ms: i64, revision: i64) {
         let time = &self.time;
         time.steady_ms.store(steady_ms, Ordering::Release);

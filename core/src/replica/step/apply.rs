@@ -1,5 +1,5 @@
 //! Applies committed entries: decides each of them, writes their changes together, and only then
-//! hands out events and answers.
+//! publishes events and outcomes.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -69,7 +69,7 @@ fn keys_of(group: &[Decoded]) -> Vec<Bytes> {
 }
 
 impl Replica {
-    /// The second part of a turn: applies the committed entries in groups, and returns whether
+    /// The second part of an iteration: applies the committed entries in groups, and returns whether
     /// there were any. An entry that must have a write of its own is a group by itself.
     pub fn apply_committed(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
         if self.committed.is_empty() {
@@ -103,7 +103,7 @@ impl Replica {
             }
             self.write_group(&decided)?;
             outputs.wrote = true;
-            self.answer_group(decided, outputs);
+            self.publish_group(decided, outputs);
         }
         Ok(())
     }
@@ -111,7 +111,7 @@ impl Replica {
     /// Decides one entry after the other, each on the state that the entries before it leave. Stops
     /// when the changes are enough for one write.
     fn decide(&mut self, left: &mut std::vec::IntoIter<Decoded>) -> Result<Vec<Decided>, Fault> {
-        // The board reports the whole function as a disk read. So the liveness probe would not
+        // `MemberStatus` reports the whole function as a disk read. So the liveness probe would not
         // notice a rule that never returns, but a restart would not help either: it applies the
         // same entry again.
         self.status.enter(Operation::StoreRead);
@@ -138,7 +138,7 @@ impl Replica {
                 decided.push(Decided { id, trace, effects });
             }
             *applied = position;
-            parts.0.borrow_mut().sums.entry_ended(position.index);
+            parts.0.borrow_mut().checksums.entry_ended(position.index);
             if bytes > GROUP_PARTS * sizes.bytes {
                 break;
             }
@@ -173,13 +173,13 @@ impl Replica {
         }
         self.status.make_visible(self.machine.revision, self.machine.compacted);
         self.status.set_apply(self.now_ms);
-        // Before the answers: a client that has its answer may ask for these numbers next.
+        // Before the outcomes: a client that has its response may request these numbers next.
         self.status.set_machine(&self.machine);
         Ok(())
     }
 
-    /// Hands out the events and the answers of a group that is written.
-    fn answer_group(&mut self, decided: Vec<Decided>, outputs: &mut Outputs) {
+    /// Publishes the events and the outcomes of a group that is written.
+    fn publish_group(&mut self, decided: Vec<Decided>, outputs: &mut Outputs) {
         let ReplicaConfig { member, boot, .. } = self.config;
         let is_own = |id: &ProposalId| id.member == member && id.boot == boot;
         let own = decided.iter().map(|entry| entry.id).filter(is_own);

@@ -1,4 +1,4 @@
-//! Sends the leader the sums of this member, and acts when the rows of the members differ.
+//! The consistency check: sends this member's checksums to the leader, and acts when the members' data differs.
 
 use std::collections::BTreeMap;
 
@@ -8,20 +8,22 @@ use super::replica::Replica;
 use crate::domain::Command;
 use crate::domain::alarm::{AlarmCause, AlarmKind};
 use crate::raft::{RaftStatus, Role};
-use crate::replica::cluster::checksums::{Comparison, Finding, Remedy, Vote, judge};
+use crate::replica::cluster::checksums::{
+    ConsistencyCheck, Finding, Remedy, Vote, find_difference,
+};
 use crate::replica::outputs::Outputs;
 
 impl Replica {
-    /// Sends the leader the new section sums. Without a leader, the sums wait until one is elected.
+    /// Sends the leader the new section checksums. Without a leader, they wait until one is elected.
     pub(super) fn send_checksums(&mut self, raft_status: &RaftStatus, outputs: &mut Outputs) {
         if raft_status.role != Role::Leader {
-            self.comparison = Comparison::default();
+            self.consistency = ConsistencyCheck::default();
         }
         if raft_status.leader == 0 {
             return;
         }
         let origin = self.status.integrity.origin();
-        for section in self.writer.sums.take_unsent(raft_status.term, raft_status.leader) {
+        for section in self.writer.checksums.take_unsent(raft_status.term, raft_status.leader) {
             if raft_status.role == Role::Leader {
                 self.compare((self.config.member, origin), section, outputs);
             } else {
@@ -32,21 +34,21 @@ impl Replica {
         }
     }
 
-    /// On the leader: compares a section sum with those of the other members. `from` is the id of
-    /// the member, and the origin of its rows.
+    /// On the leader: compares a section checksum with those of the other members. `from` is the id of
+    /// the member, and the origin of its data.
     pub(crate) fn compare(&mut self, from: (u64, u64), section: SectionSum, outputs: &mut Outputs) {
         let at = section.index;
-        let finding = self.comparison.add(from, section, &self.machine.membership.members);
+        let finding = self.consistency.add(from, section, &self.machine.membership.members);
         self.act_on(finding, at, outputs);
     }
 
-    /// On the leader: compares the members' hashes of all rows. `hashes` is keyed by member id.
+    /// On the leader: compares the members' hashes of all their data. `hashes` is keyed by member id.
     pub(super) fn compare_hashes(&mut self, hashes: &BTreeMap<u64, Vote>, outputs: &mut Outputs) {
-        let finding = judge(hashes, self.machine.membership.members.len());
+        let finding = find_difference(hashes, self.machine.membership.members.len());
         self.act_on(finding, self.applied.index, outputs);
     }
 
-    /// `at` is the newest entry that the compared rows may have.
+    /// `at` is the newest entry that the compared data may include.
     fn act_on(&mut self, finding: Option<Finding>, at: u64, outputs: &mut Outputs) {
         match finding {
             None => {}
@@ -54,15 +56,15 @@ impl Replica {
                 let members: Vec<_> = wrong.iter().map(|id| self.named(*id)).collect();
                 tracing::error!(
                     ?members,
-                    "the rows of these members differ from those of a majority, and are replaced; \
+                    "the data of these members differs from the majority's, and is replaced by a snapshot; \
                      check their disks and memory"
                 );
-                self.comparison.found_wrong(wrong, at);
-                self.tell_different(outputs);
+                self.consistency.found_wrong(wrong, at);
+                self.request_repair(outputs);
             }
             Some(Finding::Undecided) => {
                 tracing::error!(
-                    "the members have different rows, and no majority agrees which are right; \
+                    "the members have different data, and no majority agrees which is right; \
                      see docs/operations/recovery.md#clear-the-corrupt-alarm"
                 );
                 self.refuse_writes();
@@ -70,18 +72,18 @@ impl Replica {
         }
     }
 
-    /// Tells a member with wrong rows to replace them. Called on each tick: a packet may be lost.
-    pub(super) fn tell_different(&mut self, outputs: &mut Outputs) {
+    /// Tells a member with wrong data to fetch a snapshot. Called on each tick: a packet may be lost.
+    pub(super) fn request_repair(&mut self, outputs: &mut Outputs) {
         let own = self.config.member;
         let last = self.driver.last_index();
-        match self.comparison.remedy(own, &self.driver.followers(), last) {
+        match self.consistency.remedy(own, &self.driver.followers(), last) {
             None => {}
             Some(Remedy::Tell { member, .. }) if member == own => outputs.is_different = true,
             Some(Remedy::Tell { member, at }) => outputs.packet_to(member).different_at = at,
             Some(Remedy::RefuseWrites { member }) => {
                 tracing::error!(
                     member = self.named(member),
-                    "a member has wrong rows and every quorum needs it, so writes are refused; \
+                    "a member has wrong data and every quorum needs it, so writes are refused; \
                      see docs/operations/recovery.md#clear-the-corrupt-alarm"
                 );
                 self.refuse_writes();
@@ -89,9 +91,8 @@ impl Replica {
         }
     }
 
-    /// The leader says that the rows of this member were wrong at the entry `at`. It repeats that until it hears that
-    /// this member has started with new rows.
-    pub(super) fn hear_difference(&mut self, leader: u64, at: u64, outputs: &mut Outputs) {
+    /// The leader reports that this member's data was wrong at the entry `at`. It repeats the report until this member confirms that it has installed a snapshot.
+    pub(super) fn handle_difference(&mut self, leader: u64, at: u64, outputs: &mut Outputs) {
         if self.status.was_different() && at <= self.applied_at_open {
             outputs.packet_to(leader).different_at = at;
         } else {
@@ -151,9 +152,9 @@ mod tests {
         Replica::open(config, store, Box::new(log), status, leases).unwrap()
     }
 
-    /// Has the member apply the entries behind `before` up to `last` in one turn, and returns the ends of the sections
-    /// that it tells `leader`.
-    fn told_after(
+    /// Has the member apply the entries after `before` up to `last` in one iteration, and returns the ends of the sections
+    /// that it reports to `leader`.
+    fn reported_after(
         replica: &mut Replica,
         (term, leader): (u64, u64),
         (before, last): (u64, u64),
@@ -171,7 +172,7 @@ mod tests {
         let packet = Packet { messages: vec![append], ..Packet::default() };
         let mut outputs = Outputs::default();
         replica.step(Input::Packet { from: leader, packet }, &mut outputs).unwrap();
-        // The first turn syncs the entries, and the second one applies them.
+        // The first iteration syncs the entries, and the second one applies them.
         for _ in 0..2 {
             replica.begin(&mut outputs).unwrap();
             replica.apply_committed(&mut outputs).unwrap();
@@ -182,41 +183,49 @@ mod tests {
     }
 
     #[test]
-    fn a_member_tells_every_section_that_a_turn_has_ended() {
+    fn a_member_reports_every_section_that_an_iteration_has_ended() {
         let (leader, before) = ((FIRST_BASE.term, 2), FIRST_BASE.index);
         // The first section began before the start.
-        let told = told_after(&mut member(), leader, (before, 5 * SECTION));
-        assert_eq!(told, [2, 3, 4, 5].map(|number| number * SECTION));
+        let reported = reported_after(&mut member(), leader, (before, 5 * SECTION));
+        assert_eq!(reported, [2, 3, 4, 5].map(|number| number * SECTION));
         // The leader keeps no more.
         let newest: Vec<_> = (85..=100).map(|number| number * SECTION).collect();
-        assert_eq!(told_after(&mut member(), leader, (before, 100 * SECTION)), newest);
+        assert_eq!(reported_after(&mut member(), leader, (before, 100 * SECTION)), newest);
     }
 
     #[test]
-    fn a_member_that_has_new_rows_does_not_get_others_for_the_same_reason() {
+    fn a_member_fetches_only_one_snapshot_for_the_same_finding() {
         let (mut replica, leader, last) = (member(), 2, FIRST_BASE.index);
-        told_after(&mut replica, (FIRST_BASE.term, leader), (last, last));
-        let hear = |replica: &mut Replica, different_at| {
+        reported_after(&mut replica, (FIRST_BASE.term, leader), (last, last));
+        let receive = |replica: &mut Replica, different_at| {
             let packet = Packet { different_at, ..Packet::default() };
             let mut outputs = Outputs::default();
             replica.step(Input::Packet { from: leader, packet }, &mut outputs).unwrap();
             (outputs.is_different, outputs.packet_to(leader).different_at)
         };
-        assert_eq!(hear(&mut replica, last), (true, 0), "it has started again with its own rows");
+        assert_eq!(
+            receive(&mut replica, last),
+            (true, 0),
+            "it has started again with its own data"
+        );
         replica.status.set_was_different();
-        assert_eq!(hear(&mut replica, last), (false, last));
-        assert_eq!(hear(&mut replica, last + 1), (true, 0), "the new rows are wrong, too");
+        assert_eq!(receive(&mut replica, last), (false, last));
+        assert_eq!(receive(&mut replica, last + 1), (true, 0), "the snapshot is wrong, too");
     }
 
     #[test]
-    fn a_member_tells_its_newest_sums_again_if_the_leader_may_lack_them() {
+    fn a_member_sends_its_newest_checksums_again_if_the_leader_may_lack_them() {
         let (mut replica, first, next) = (member(), (FIRST_BASE.term, 2), (FIRST_BASE.term + 1, 3));
         let (last, all) = (3 * SECTION, [2 * SECTION, 3 * SECTION]);
-        assert_eq!(told_after(&mut replica, first, (FIRST_BASE.index, last)), all);
-        assert!(told_after(&mut replica, first, (last, last)).is_empty());
-        assert_eq!(told_after(&mut replica, next, (last, last)), all, "another member leads");
-        assert!(told_after(&mut replica, next, (last, last)).is_empty());
+        assert_eq!(reported_after(&mut replica, first, (FIRST_BASE.index, last)), all);
+        assert!(reported_after(&mut replica, first, (last, last)).is_empty());
+        assert_eq!(reported_after(&mut replica, next, (last, last)), all, "another member leads");
+        assert!(reported_after(&mut replica, next, (last, last)).is_empty());
         replica.step(Input::Connected { peer: next.1 }, &mut Outputs::default()).unwrap();
-        assert_eq!(told_after(&mut replica, next, (last, last)), all, "the connection was broken");
+        assert_eq!(
+            reported_after(&mut replica, next, (last, last)),
+            all,
+            "the connection was broken"
+        );
     }
 }

@@ -7,17 +7,17 @@ use crate::raft::{Follower, RaftStatus, Role, wire};
 use crate::replica::space::alarms;
 use crate::replica::status::reservations::Level;
 
-/// An entry takes space in the log, and again in the rows.
+/// An entry takes space in the log, and again in the store.
 const COPIES: u64 = 2;
 
 impl Replica {
-    /// On each tick: notes whether the disk is full. A leader also finds the spare members, and gives the lead away if it
+    /// On each tick: notes whether the disk is full. A leader also finds the spare members, and transfers the leadership if it
     /// is one of them and lacks space.
     pub(super) fn follow_space(&mut self, raft_status: &RaftStatus, followers: &[Follower]) {
         let lacks_space = self.status.space.level() == Level::Low;
         self.spares.record_space(self.config.member, lacks_space);
         if raft_status.role == Role::Leader {
-            self.judge_spares(raft_status, followers);
+            self.update_spares(raft_status, followers);
         }
         let is_spare = self.is_spare(raft_status);
         let is_aside = lacks_space && (is_spare || self.spares.drops_entries(self.now_ms));
@@ -40,24 +40,29 @@ impl Replica {
         }
     }
 
-    fn judge_spares(&mut self, raft_status: &RaftStatus, followers: &[Follower]) {
+    fn update_spares(&mut self, raft_status: &RaftStatus, followers: &[Follower]) {
         let (id, matched) = (self.config.member, self.driver.last_index());
         let own = Follower { id, votes: true, matched, is_active: true };
-        self.spares.judge(raft_status.term, self.now_ms, own, followers);
+        self.spares.update(raft_status.term, self.now_ms, own, followers);
     }
 
     fn is_spare(&self, raft_status: &RaftStatus) -> bool {
         !raft_status.is_sole_voter && self.spares.is_spare(raft_status.term, raft_status.leader)
     }
 
-    /// Adds what is known of space to a packet with raft messages for the member `to`.
-    pub(super) fn tell_space(&mut self, raft_status: &RaftStatus, to: u64, packet: &mut Packet) {
+    /// Adds the disk's state, and the leader's verdict, to a packet with raft messages for the member `to`.
+    pub(super) fn add_space_report(
+        &mut self,
+        raft_status: &RaftStatus,
+        to: u64,
+        packet: &mut Packet,
+    ) {
         packet.lacks_space = self.spares.lacks_space(self.config.member);
         if raft_status.role == Role::Leader {
-            if self.spares.word_for(raft_status.term, to).is_none() {
-                self.judge_spares(raft_status, &self.driver.followers());
+            if self.spares.verdict_for(raft_status.term, to).is_none() {
+                self.update_spares(raft_status, &self.driver.followers());
             }
-            packet.is_spare = self.spares.word_for(raft_status.term, to);
+            packet.is_spare = self.spares.verdict_for(raft_status.term, to);
         }
     }
 
@@ -91,7 +96,7 @@ impl Replica {
     /// may be down, or take no entries.
     pub(super) fn propose_disk_alarms(&mut self, raft_status: &RaftStatus, followers: &[Follower]) {
         let (own, level) = (self.config.member, self.status.space.level());
-        // Only a leader can say whether this member is spare.
+        // Only a leader can decide whether this member is spare.
         if self.is_recovered
             && raft_status.leader != 0
             && !(level == Level::Low && self.is_spare(raft_status))
@@ -105,7 +110,8 @@ impl Replica {
         // A member of an earlier release would raise its alarm again.
         let obeys = |it: &&Follower| !it.is_active || self.spares.lacks_space(it.id).is_some();
         let members = followers.iter().filter(obeys).map(|it| it.id).chain([own]);
-        let spare = members.filter(|id| self.spares.word_for(raft_status.term, *id) == Some(true));
+        let spare =
+            members.filter(|id| self.spares.verdict_for(raft_status.term, *id) == Some(true));
         let cleared: Vec<_> =
             spare.filter_map(|id| alarms::end_for_disk(id, &self.machine.alarms)).collect();
         cleared.into_iter().for_each(|command| self.propose_internal(command));

@@ -1,7 +1,7 @@
 //! What a member does with the packets of other members.
 //!
-//! Every program that reaches the port for peers can claim to be a member. So this member checks the role of the
-//! sender: a follower obeys only the leader, and the leader takes proposals and questions only from members.
+//! Every program that reaches the peer port can claim to be a member. So this member checks the role of the
+//! sender: a follower obeys only the leader, and the leader takes proposals and ReadIndex requests only from members.
 
 use std::fmt::Display;
 
@@ -45,7 +45,7 @@ impl Replica {
                 Ok(()) => {}
                 Err(lost @ Refused::Lost { .. }) if is_member => return Err(damaged(lost)),
                 Err(Refused::OtherHistory { has_majority }) if is_member => {
-                    self.meet_other_history(from, has_majority, outputs);
+                    self.handle_other_history(from, has_majority, outputs);
                     return Ok(());
                 }
                 Err(refused) => {
@@ -55,22 +55,22 @@ impl Replica {
             }
         }
         if let Some(ReadIndex { question, index }) = packet.read_index {
-            // This member asked as a follower, so only reads of its own wait for the answer.
-            self.read_index.answered(question, index);
+            // This member sent the request as a follower, so only its own reads wait for the response.
+            self.read_index.complete(question, index);
         }
         let raft_status = self.driver.raft_status();
         if raft_status.role != Role::Leader {
             if raft_status.leader == from {
                 if packet.different_at > 0 && is_member {
-                    self.hear_difference(from, packet.different_at, outputs);
+                    self.handle_difference(from, packet.different_at, outputs);
                 }
                 if let Some(is_spare) = packet.is_spare {
-                    self.spares.record_word(raft_status.term, is_spare);
+                    self.spares.record_verdict(raft_status.term, is_spare);
                 }
-                self.hear_leader(from, packet, outputs);
+                self.handle_leader_packet(from, packet, outputs);
             }
         } else if is_member {
-            self.hear_follower(from, packet, &raft_status, outputs);
+            self.handle_follower_packet(from, packet, &raft_status, outputs);
         } else if !packet.forwarded.is_empty() {
             // The sender's addition may not be applied here yet. It resends its proposals on reconnect.
             refuse(from, "proposal", "the sender is not a member yet", outputs);
@@ -79,8 +79,8 @@ impl Replica {
     }
 
     /// The volumes of several members were set back to copies of different moments, and `from` has another history.
-    /// If that is the history of a majority, this member must take it over.
-    fn meet_other_history(&mut self, from: u64, has_majority: bool, outputs: &mut Outputs) {
+    /// If that is the history of a majority, this member must adopt it.
+    fn handle_other_history(&mut self, from: u64, has_majority: bool, outputs: &mut Outputs) {
         if has_majority {
             self.status.set_diverged();
             outputs.is_different = true;
@@ -94,7 +94,7 @@ impl Replica {
         }
     }
 
-    fn hear_leader(&mut self, leader: u64, packet: Packet, outputs: &mut Outputs) {
+    fn handle_leader_packet(&mut self, leader: u64, packet: Packet, outputs: &mut Outputs) {
         let Packet { keep_from, is_behind, late_members, commit, mut progress, .. } = packet;
         self.status.set_leader_commit(commit);
         if let Some(first) = packet.resend_from {
@@ -123,7 +123,7 @@ impl Replica {
         }
     }
 
-    fn hear_follower(
+    fn handle_follower_packet(
         &mut self,
         from: u64,
         packet: Packet,
@@ -131,7 +131,7 @@ impl Replica {
         outputs: &mut Outputs,
     ) {
         if let Some(matched) = self.driver.matched(from) {
-            self.replications.answered(from, matched, (self.config.clock)());
+            self.replications.acknowledged(from, matched, (self.config.clock)());
         }
         let Packet {
             forwarded,
@@ -158,16 +158,16 @@ impl Replica {
             outputs.packet_to(from).resend_from = Some(first);
         }
         if question > 0 && raft_status.leads_with_commit && self.driver.is_majority_with(from) {
-            // When the follower asked, it had voted in no later term. The follower and this leader
+            // When the follower sent the request, it had voted in no later term. The follower and this leader
             // are a majority, so there was no later leader, and this member knows every entry that
             // was committed until then.
             outputs.packet_to(from).read_index =
                 Some(ReadIndex { question, index: raft_status.commit });
         } else if question > 0 {
-            self.read_index.add(Requester::Member { id: from, question });
+            self.read_index.add(Requester::Member { id: from, request: question });
         }
         if different_at > 0 {
-            self.comparison.came_back(from, different_at);
+            self.consistency.record_repaired(from, different_at);
         }
         for section in section_sums.into_iter().take(SECTIONS_MAX) {
             self.compare((from, origin), section, outputs);

@@ -1,10 +1,10 @@
 //! One member, step by step.
 //!
-//! Proposals and reads wait for the next turn; packets are taken at once. A turn has three parts:
+//! Proposals and reads wait for the next iteration; packets are taken at once. An iteration has three parts:
 //! [`Replica::begin`] appends the proposals to the log, [`Replica::apply_committed`] applies what is committed, and
 //! [`Replica::finish`] takes the result of the log's sync. A member that is alone waits for the sync: it commits the
-//! proposals of the turn, and the following turn applies them. With other members nothing waits for the disk: a
-//! later turn takes the result.
+//! proposals of the iteration, and the following iteration applies them. With other members nothing waits for the disk: a
+//! later iteration takes the result.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::raft::{
     Committed, Driver, DriverConfig, LogStore, RaftStatus, Role, Stored, TraceContext,
 };
 use crate::replica::cluster::behind::Behind;
-use crate::replica::cluster::checksums::{Checksums, Comparison};
+use crate::replica::cluster::checksums::{Checksums, ConsistencyCheck};
 use crate::replica::cluster::read_index::{ReadIndexQueue, Requester};
 use crate::replica::cluster::spares::Spares;
 use crate::replica::cluster::vacancies::Scan;
@@ -46,11 +46,11 @@ pub struct Replica {
     pub(crate) store: Store,
     pub(crate) machine: Machine,
     pub(crate) applied: Applied,
-    /// The newest entry that the rows had at the start.
+    /// The newest entry that the store had at the start.
     pub(super) applied_at_open: u64,
     pub(crate) writer: StoreWriter,
-    pub(super) comparison: Comparison,
-    /// The committed entries that the current turn has to apply.
+    pub(super) consistency: ConsistencyCheck,
+    /// The committed entries that the current iteration has to apply.
     pub(crate) committed: Vec<Committed>,
     /// When the newest entry of `committed` passed each stage.
     pub(super) stage_times: WriteTimes,
@@ -84,8 +84,8 @@ pub struct Replica {
     /// The members that were logged to have another history.
     pub(super) other_histories: BTreeSet<u64>,
     /// On the leader: the followers' progress, to be sent with the next raft messages.
-    pub(super) untold_progress: Vec<Progress>,
-    /// The newest entry that the turn before knew to be committed.
+    pub(super) unsent_progress: Vec<Progress>,
+    /// The newest entry that the previous iteration knew to be committed.
     last_commit: u64,
     /// Whether this member has applied all entries that it knew to be committed, at least once
     /// since its start.
@@ -97,7 +97,7 @@ pub struct Replica {
     /// When the commit index last advanced. It is the current time while this member does not lead,
     /// or has no uncommitted entries.
     commit_moved_at: i64,
-    /// When the last turn ended.
+    /// When the last iteration ended.
     followed_at: i64,
     /// On the monotonic clock.
     pub(crate) now_ms: i64,
@@ -105,7 +105,7 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// Opens the state machine and the log. The first turns replay the log.
+    /// Opens the state machine and the log. The first iterations replay the log.
     pub fn open(
         config: ReplicaConfig,
         store: Store,
@@ -139,7 +139,7 @@ impl Replica {
             scan: Scan::default(),
             spares: Spares::new(config.election_timeout_ms),
             other_histories: BTreeSet::new(),
-            untold_progress: Vec::new(),
+            unsent_progress: Vec::new(),
             last_commit: 0,
             driver,
             writer: StoreWriter::new(
@@ -148,7 +148,7 @@ impl Replica {
                 config.sizes,
                 Checksums::new(config.compared_entries, applied.index),
             ),
-            comparison: Comparison::default(),
+            consistency: ConsistencyCheck::default(),
             expiry: Expiry::new(store.clone(), Arc::clone(&status), Arc::clone(&leases)),
             store,
             machine,
@@ -179,7 +179,7 @@ impl Replica {
             // The loop runs several times per election timeout, so a longer gap is a pause.
             time: SteadyTime::open(newest_mark, config.unix_ms, config.election_timeout_ms),
         };
-        replica.show(&replica.driver.raft_status());
+        replica.publish(&replica.driver.raft_status());
         replica.set_time();
         Ok(replica)
     }
@@ -198,10 +198,10 @@ impl Replica {
             Input::Packet { from, packet } => self.take_packet(from, packet, outputs)?,
             Input::Connected { peer } => {
                 if self.forwards_to.1 == peer {
-                    // The next turn forwards all unapplied proposals of this term again.
+                    // The next iteration forwards all unapplied proposals of this term again.
                     self.forwards_to = (0, 0);
                 }
-                self.writer.sums.connected(peer);
+                self.writer.checksums.connected(peer);
             }
             Input::Unreachable { peer } => self.driver.unreachable(peer),
             Input::Hashes(hashes) => self.compare_hashes(&hashes, outputs),
@@ -220,16 +220,16 @@ impl Replica {
         self.set_time();
     }
 
-    /// The first part of a turn: appends to the log what was proposed, and starts to sync it if there is
-    /// something to do meanwhile. Answers whether there was anything to do.
+    /// The first part of an iteration: appends to the log what was proposed, and starts to sync it if there is
+    /// something to do meanwhile. Returns whether there was anything to do.
     pub fn begin(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
         let raft_status = self.driver.raft_status();
         self.submit_proposals(&raft_status, outputs);
         self.request_read_index(&raft_status, outputs);
         let taken = (self.config.clock)();
         self.status.enter(Operation::LogAppend);
-        let turn = self.driver.begin()?;
-        let Some(turn) = turn else {
+        let iteration = self.driver.begin()?;
+        let Some(iteration) = iteration else {
             // Entries that were appended during the previous sync still need a sync.
             if !self.driver.is_alone() {
                 self.driver.start_sync()?;
@@ -237,44 +237,44 @@ impl Replica {
             self.status.leave();
             return Ok(false);
         };
-        if !self.driver.is_alone() || !turn.committed.is_empty() {
+        if !self.driver.is_alone() || !iteration.committed.is_empty() {
             self.driver.start_sync()?;
         }
         self.status.leave();
         self.written.appended(self.driver.last_index(), taken, (self.config.clock)());
-        for (number, index) in turn.reads {
-            for (member, read_index) in self.read_index.answered(number, index) {
+        for (number, index) in iteration.reads {
+            for (member, read_index) in self.read_index.complete(number, index) {
                 outputs.packet_to(member).read_index = Some(read_index);
             }
         }
-        if let Some(last) = turn.committed.last() {
+        if let Some(last) = iteration.committed.last() {
             self.stage_times =
                 WriteTimes { committed: (self.config.clock)(), ..self.written.of(last.index) };
         }
-        self.committed = turn.committed;
-        if !turn.messages.is_empty() {
+        self.committed = iteration.committed;
+        if !iteration.messages.is_empty() {
             // Publish the role before the messages leave. They may let another member lead, and
             // then no reader may still treat this member as the sole voter.
-            self.show(&self.driver.raft_status());
+            self.publish(&self.driver.raft_status());
         }
-        if self.leads_in > 0 && !turn.messages.is_empty() {
+        if self.leads_in > 0 && !iteration.messages.is_empty() {
             self.keep_from = self.driver.durable_everywhere() + 1;
         }
         for member in self.driver.take_behind() {
             outputs.packet_to(member).is_behind = true;
         }
-        let progress = match turn.messages.is_empty() {
+        let progress = match iteration.messages.is_empty() {
             true => Vec::new(),
-            false => std::mem::take(&mut self.untold_progress),
+            false => std::mem::take(&mut self.unsent_progress),
         };
-        for (to, message) in turn.messages {
+        for (to, message) in iteration.messages {
             let packet = outputs.packet_to(to);
-            // The packet may still have the progress of an earlier turn.
+            // The packet may still have the progress of an earlier iteration.
             if !progress.is_empty() {
                 packet.progress.clone_from(&progress);
             }
             packet.messages.push(message);
-            self.tell_space(&raft_status, to, packet);
+            self.add_space_report(&raft_status, to, packet);
             if self.leads_in > 0 {
                 (packet.keep_from, packet.commit) = (self.keep_from, self.last_commit);
             }
@@ -300,7 +300,7 @@ impl Replica {
         index.min(self.keep_from.saturating_sub(1))
     }
 
-    /// Says that the entries of this turn are applied, before [`Self::apply_committed`] applies
+    /// Marks the entries of this iteration as applied, before [`Self::apply_committed`] applies
     /// them. Only the simulator calls it, as a planted bug that its checks must find.
     pub fn count_as_applied(&mut self) {
         if let Some(last) = self.committed.last() {
@@ -308,7 +308,7 @@ impl Replica {
         }
     }
 
-    /// The third part: takes the result of the log's sync, and publishes the new state. Answers
+    /// The third part: takes the result of the log's sync, and publishes the new state. Returns
     /// whether something has become durable, so that there may be more to do.
     pub fn finish(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
         let (status, wait) = (Arc::clone(&self.status), self.driver.is_alone());
@@ -333,14 +333,14 @@ impl Replica {
         self.status.set_syncing(self.syncing_since);
         self.driver.applied_to(self.applied.index);
         let raft_status = self.driver.raft_status();
-        self.follow_turn(&raft_status);
+        self.follow_iteration(&raft_status);
         self.set_vacancy(&raft_status)?;
         self.send_checksums(&raft_status, outputs);
         if !self.replications.is_empty() {
             let (followers, now) = (self.driver.followers(), (self.config.clock)());
             self.replications.follow(&followers, now, &mut outputs.replicated);
         }
-        self.show(&raft_status);
+        self.publish(&raft_status);
         self.read_index.take_ready(self.applied.index, &mut outputs.reads);
         Ok(synced.is_some())
     }
@@ -381,21 +381,21 @@ impl Replica {
         if !is_leader {
             self.read_index.forget_members();
         }
-        // The raft library drops a question that comes before the first commit of the term.
+        // The raft library drops a ReadIndex request that comes before the first commit of the term.
         if raft_status.leader == 0 || is_leader && !raft_status.leads_with_commit {
             return;
         }
-        let Some(question) = self.read_index.next(raft_status.term, self.now_ms) else { return };
+        let Some(request) = self.read_index.next(raft_status.term, self.now_ms) else { return };
         if is_leader {
-            self.driver.read_index(question);
+            self.driver.read_index(request);
         } else {
-            outputs.packet_to(raft_status.leader).question = question;
+            outputs.packet_to(raft_status.leader).question = request;
         }
     }
 
     /// Updates leadership, recovery and the right to renew leases, from the role and the applied
-    /// index after a turn.
-    fn follow_turn(&mut self, raft_status: &RaftStatus) {
+    /// index after an iteration.
+    fn follow_iteration(&mut self, raft_status: &RaftStatus) {
         let leads = raft_status.leads_with_commit;
         let has_all = self.applied.index >= self.replay_until.max(raft_status.commit);
         if !leads {
@@ -416,14 +416,13 @@ impl Replica {
         // A new leader does not know how much time each lease has left. So it restarts all
         // deadlines as soon as clients can renew their leases.
         if self.leads_in > 0 && !self.leases.is_kept_here() {
-            self.leases.take_over(self.now_ms, self.config.election_timeout_ms);
+            self.leases.restart_deadlines(self.now_ms, self.config.election_timeout_ms);
         }
         let step_ms = self.config.election_timeout_ms / 3;
         let has_slept = self.now_ms - self.followed_at > step_ms;
         self.followed_at = self.now_ms;
         if leads && has_slept {
-            // After a pause another member may lead. No lease is renewed until a quorum confirms
-            // the lead.
+            // After a pause another member may lead. No lease is renewed until a quorum confirms the leadership.
             self.read_index.confirm_leadership();
         }
         let renewals = match self.leads_in {
@@ -440,8 +439,8 @@ impl Replica {
         }
     }
 
-    /// Publishes the place of an announced voter that this member may give away. To be called in each turn, before an entry
-    /// of that turn is acknowledged.
+    /// Publishes the vacancy of an announced voter, if this member may assign its id. To be called in each iteration, before an entry
+    /// of that iteration is acknowledged.
     fn set_vacancy(&mut self, raft_status: &RaftStatus) -> Result<(), Fault> {
         let has_applied_all = self.is_recovered && self.applied.index >= raft_status.commit;
         // A leader binds the id with an entry, unless no entry can be committed without the vacant voter.
@@ -458,7 +457,7 @@ impl Replica {
         Ok(())
     }
 
-    fn show(&self, raft_status: &RaftStatus) {
+    fn publish(&self, raft_status: &RaftStatus) {
         self.status.set_raft_status(raft_status, self.applied, self.leads_in > 0);
         self.status.set_behind(self.behind.is_confirmed(self.now_ms));
         self.status.set_machine(&self.machine);
@@ -468,7 +467,7 @@ impl Replica {
             && raft_status.role == Role::Leader;
         self.status.set_has_roster(leads && !self.driver.is_changing_members());
         let own = self.machine.membership.members.get(&self.config.member);
-        self.status.set_place(raft_status, own.is_some_and(|member| member.is_joining));
+        self.status.set_voting(raft_status, own.is_some_and(|member| member.is_joining));
     }
 
     pub(crate) fn set_time(&self) {

@@ -1,7 +1,6 @@
-//! What holds during each call of the disk.
+//! What holds during each disk call.
 //!
-//! Liveness takes a consensus loop that does not move for a hang, unless the board says that it is
-//! inside a call of the disk. So each call has to be declared there.
+//! The liveness probe treats a consensus loop without progress as hung, unless `MemberStatus` reports a disk call. So each call has to be declared there.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -16,9 +15,9 @@ use crate::replica::{FIRST_BASE, Proposer, bootstrap};
 use crate::store::engine::memory::MemoryEngine;
 use crate::store::{Batch, Column, Cursor, Engine, Reads, TableFile};
 
-/// Notes at each call which one the board shows.
+/// Records at each call which operation `MemberStatus` reports.
 #[derive(Clone)]
-struct Witness {
+struct Recorder {
     status: Arc<MemberStatus>,
     calls: Arc<Mutex<Vec<(&'static str, Operation)>>>,
     leases: Arc<LeaseKeeper>,
@@ -26,21 +25,21 @@ struct Witness {
     leases_then: Arc<Mutex<Vec<Vec<i64>>>>,
 }
 
-impl Witness {
-    fn saw(&self, call: &'static str) {
+impl Recorder {
+    fn record(&self, call: &'static str) {
         self.calls.lock().push((call, self.status.operation().0));
     }
 }
 
 struct Disk {
     engine: MemoryEngine,
-    witness: Witness,
+    recorder: Recorder,
 }
 
 impl Engine for Disk {
     fn write(&self, batch: &Batch) -> Result<(), Fault> {
-        self.witness.saw("write");
-        self.witness.leases_then.lock().push(self.witness.leases.by_deadline());
+        self.recorder.record("write");
+        self.recorder.leases_then.lock().push(self.recorder.leases.by_deadline());
         self.engine.write(batch)
     }
 
@@ -57,7 +56,7 @@ impl Engine for Disk {
     }
 
     fn snapshot(&self) -> Box<dyn Reads + '_> {
-        self.witness.saw("snapshot");
+        self.recorder.record("snapshot");
         self.engine.snapshot()
     }
 
@@ -88,7 +87,7 @@ impl Engine for Disk {
 
 impl Reads for Disk {
     fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        self.witness.saw("get");
+        self.recorder.record("get");
         self.engine.newest().get(column, key)
     }
 
@@ -99,14 +98,14 @@ impl Reads for Disk {
         from: &[u8],
         to: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor + 'r>, Fault> {
-        self.witness.saw("cursor");
+        self.recorder.record("cursor");
         self.engine.newest().cursor_in(order, column, from, to)
     }
 }
 
 struct Log {
     log: MemoryLog,
-    witness: Witness,
+    recorder: Recorder,
 }
 
 impl LogStore for Log {
@@ -115,12 +114,12 @@ impl LogStore for Log {
     }
 
     fn append(&mut self, write: &LogWrite) -> Result<(), Fault> {
-        self.witness.saw("append");
+        self.recorder.record("append");
         self.log.append(write)
     }
 
     fn start_sync(&mut self) -> Result<(), Fault> {
-        self.witness.saw("start_sync");
+        self.recorder.record("start_sync");
         self.log.start_sync()
     }
 
@@ -129,45 +128,45 @@ impl LogStore for Log {
     }
 
     fn sync(&mut self) -> Result<(), Fault> {
-        self.witness.saw("sync");
+        self.recorder.record("sync");
         self.log.sync()
     }
 
     fn read(&self, low: u64, high: u64, bytes_max: u64) -> Result<Vec<LogEntry>, Fault> {
-        self.witness.saw("read");
+        self.recorder.record("read");
         self.log.read(low, high, bytes_max)
     }
 
     fn truncate(&mut self, index: u64) -> Result<u64, Fault> {
-        self.witness.saw("truncate");
+        self.recorder.record("truncate");
         self.log.truncate(index)
     }
 }
 
 /// A sole voter on such disks. It leads.
-fn member() -> (Replica, Witness) {
-    let witness = Witness {
+fn member() -> (Replica, Recorder) {
+    let recorder = Recorder {
         status: Arc::new(MemberStatus::new()),
         calls: Arc::default(),
         leases: Arc::default(),
         leases_then: Arc::default(),
     };
-    let disk = Disk { engine: MemoryEngine::default(), witness: witness.clone() };
+    let disk = Disk { engine: MemoryEngine::default(), recorder: recorder.clone() };
     let store = Store::new(Arc::new(disk));
     bootstrap(&store, vec![Member { id: 1, ..Member::default() }]).unwrap();
     let log = MemoryLog::starting_at(FIRST_BASE.index, FIRST_BASE.term);
     let config = ReplicaConfig::TEST;
-    let log = Box::new(Log { log, witness: witness.clone() });
-    let (status, leases) = (Arc::clone(&witness.status), Arc::clone(&witness.leases));
+    let log = Box::new(Log { log, recorder: recorder.clone() });
+    let (status, leases) = (Arc::clone(&recorder.status), Arc::clone(&recorder.leases));
     let mut replica = Replica::open(config, store, log, status, leases).unwrap();
-    turns(&mut replica);
-    witness.calls.lock().clear();
-    witness.leases_then.lock().clear();
-    (replica, witness)
+    settle(&mut replica);
+    recorder.calls.lock().clear();
+    recorder.leases_then.lock().clear();
+    (replica, recorder)
 }
 
 /// Whether there was anything to do.
-fn turn(replica: &mut Replica) -> bool {
+fn iterate(replica: &mut Replica) -> bool {
     let mut outputs = Outputs::default();
     let has_begun = replica.begin(&mut outputs).unwrap();
     let has_applied = replica.apply_committed(&mut outputs).unwrap();
@@ -175,8 +174,8 @@ fn turn(replica: &mut Replica) -> bool {
     has_begun || has_applied || has_synced
 }
 
-fn turns(replica: &mut Replica) {
-    while turn(replica) {}
+fn settle(replica: &mut Replica) {
+    while iterate(replica) {}
 }
 
 fn put(key: &str) -> Command {
@@ -191,8 +190,8 @@ fn put(key: &str) -> Command {
 }
 
 #[test]
-fn every_call_of_a_disk_is_declared() {
-    let (mut replica, witness) = member();
+fn every_disk_call_is_declared() {
+    let (mut replica, recorder) = member();
     let proposer = Proposer { member: 1, boot: 1 };
     // One command, a group, one that reads history, and then a truncation.
     let commands = [
@@ -207,25 +206,25 @@ fn every_call_of_a_disk_is_declared() {
             let proposal = proposer.proposal(counter, command);
             replica.step(Input::Propose(proposal), &mut Outputs::default()).unwrap();
         }
-        // The next group is appended while this one is not applied yet: their turns overlap.
-        turn(&mut replica);
+        // The next group is appended while this one is not applied yet: their iterations overlap.
+        iterate(&mut replica);
     }
-    turns(&mut replica);
+    settle(&mut replica);
     let index = replica.applied().index;
     replica.step(Input::Durable { index }, &mut Outputs::default()).unwrap();
 
-    let calls = witness.calls.lock();
+    let calls = recorder.calls.lock();
     let silent: Vec<_> = calls.iter().filter(|(_, inside)| *inside == Operation::None).collect();
     assert!(silent.is_empty(), "not declared: {silent:?}");
     for call in ["append", "start_sync", "sync", "get", "write", "truncate"] {
         assert!(calls.iter().any(|(name, _)| *name == call), "{call} was not tried");
     }
-    assert_eq!(witness.status.operation().0, Operation::None, "and each ends");
+    assert_eq!(recorder.status.operation().0, Operation::None, "and each ends");
 }
 
 #[test]
 fn a_lease_is_gone_before_its_keys_are() {
-    let (mut replica, witness) = member();
+    let (mut replica, recorder) = member();
     let proposer = Proposer { member: 1, boot: 1 };
     let grant = Command::LeaseGrant { id: 7, ttl: 60 };
     for (counter, command) in
@@ -233,7 +232,7 @@ fn a_lease_is_gone_before_its_keys_are() {
     {
         let proposal = proposer.proposal(counter as u64, command);
         replica.step(Input::Propose(proposal), &mut Outputs::default()).unwrap();
-        turns(&mut replica);
+        settle(&mut replica);
     }
-    assert_eq!(*witness.leases_then.lock(), [vec![7], vec![]]);
+    assert_eq!(*recorder.leases_then.lock(), [vec![7], vec![]]);
 }

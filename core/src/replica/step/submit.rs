@@ -62,7 +62,7 @@ impl Replica {
     }
 
     /// On a follower: asks the leader whether it lacks proposals, if one has waited for two heartbeats.
-    pub(super) fn ask_for_overdue(&mut self, raft_status: &RaftStatus, outputs: &mut Outputs) {
+    pub(super) fn check_overdue(&mut self, raft_status: &RaftStatus, outputs: &mut Outputs) {
         let since_ms = self.now_ms - 2 * self.config.heartbeat_ms();
         if raft_status.leader != 0
             && let Some(newest) = self.own.overdue(raft_status.term, since_ms)
@@ -79,13 +79,13 @@ impl Replica {
             let proposer = Proposer { member: self.config.member, boot: self.config.boot };
             let nothing = Command::LeaseCheckpoint(Vec::new());
             let entry = payload::entry(&proposer.proposal(self.internal_counters.issue(), nothing));
-            // If the entry is refused, the next turn tries again.
+            // If the entry is refused, the next iteration tries again.
             let _tried = self.driver.propose(vec![entry]);
         }
     }
 
     /// Whether the proposals that wait are worth a group of their own: each group costs every
-    /// member a sync, a write and several messages. So they wait for the answers to earlier groups,
+    /// member a sync, a write and several messages. So they wait for the acknowledgements of earlier groups,
     /// unless they are at least half as many as the entries that wait for a quorum. (This resembles
     /// Nagle's algorithm, RFC 896.)
     fn is_worth_a_group(&self, raft_status: &RaftStatus) -> bool {
@@ -124,7 +124,7 @@ impl Replica {
             }
         }
         let mut foreign = self.foreign.take(raft_status.term, &mut may_change);
-        // Appends the forwarded proposals in parts, because the log may never have room for all of
+        // Appends the forwarded proposals in parts, because the log may never have space for all of
         // them at once.
         while !foreign.is_empty() {
             let rest = foreign.split_off(foreign.len().min(PART_ENTRIES));
@@ -137,7 +137,7 @@ impl Replica {
         }
     }
 
-    /// Answers the proposal with `why`, and releases the disk space that it has reserved.
+    /// Fails the proposal with `why`, and releases the disk space that it has reserved.
     pub(super) fn give_up(&mut self, counter: u64, why: Unavailable, outputs: &mut Outputs) {
         self.expiry.proposal_ended(counter);
         self.status.space.release([counter].into_iter());

@@ -37,25 +37,25 @@ impl Replica {
             self.propose_disk_alarms(&raft_status, &followers);
         }
         if raft_status.role == Role::Leader {
-            self.leave_the_lead_if_stuck(&followers);
+            self.transfer_leadership_if_stuck(&followers);
             if is_due {
                 self.set_progress(&raft_status, &followers);
             }
             self.status.set_followers(followers);
-            self.tell_different(outputs);
+            self.request_repair(outputs);
         } else {
-            self.ask_for_overdue(&raft_status, outputs);
+            self.check_overdue(&raft_status, outputs);
         }
         if is_due {
             self.own_proposals_at = self.now_ms;
-            self.propose_by_itself()?;
+            self.propose_as_leader()?;
         }
         Ok(())
     }
 
     /// Transfers the leadership to the most advanced voter if a sync of the log takes longer than
     /// an election timeout. A leader appends no proposals while it syncs.
-    fn leave_the_lead_if_stuck(&mut self, followers: &[Follower]) {
+    fn transfer_leadership_if_stuck(&mut self, followers: &[Follower]) {
         let is_stuck =
             self.now_ms.saturating_sub(self.syncing_since) > self.config.election_timeout_ms;
         let durable = self.driver.durable();
@@ -65,7 +65,7 @@ impl Replica {
             && !self.driver.is_transferring()
         {
             tracing::warn!(
-                "a sync of the log takes longer than an election timeout, so another member is asked to lead"
+                "a sync of the log takes longer than an election timeout, so the leadership is transferred"
             );
             self.driver.transfer(next.id);
         }
@@ -88,12 +88,12 @@ impl Replica {
             return;
         }
         if raft_status.role == Role::Leader {
-            let told = late.iter().map(|late| LateMember {
+            let reported = late.iter().map(|late| LateMember {
                 id: late.member,
                 for_ms: (self.now_ms - late.since_ms).unsigned_abs(),
             });
             for follower in followers {
-                outputs.packet_to(follower.id).late_members = told.clone().collect();
+                outputs.packet_to(follower.id).late_members = reported.clone().collect();
             }
         }
         self.status.set_late(&late, self.now_ms);
@@ -103,7 +103,7 @@ impl Replica {
     /// operator sees it at any member.
     fn set_progress(&mut self, raft_status: &RaftStatus, followers: &[Follower]) {
         let first = self.driver.first_index();
-        // A follower's position is unknown until its first answer.
+        // A follower's position is unknown until its first response.
         let known = followers.iter().filter(|it| it.matched > 0);
         let progress = known.map(|it| Progress {
             id: it.id,
@@ -111,12 +111,12 @@ impl Replica {
             is_behind: it.matched + 1 < first,
         });
         let progress: Vec<_> = progress.collect();
-        self.untold_progress.clone_from(&progress);
+        self.unsent_progress.clone_from(&progress);
         self.status.set_progress(progress);
     }
 
     /// On the leader: proposes the steps of a join, lease checkpoints, and the revocation of expired leases.
-    fn propose_by_itself(&mut self) -> Result<(), Fault> {
+    fn propose_as_leader(&mut self) -> Result<(), Fault> {
         if !self.leases.is_kept_here() {
             return Ok(());
         }
@@ -167,7 +167,7 @@ impl Replica {
         Some(MemberChange::Promote { id: next.id })
     }
 
-    /// Proposes a command of this member. Nothing waits for its answer.
+    /// Proposes a command of this member. Nothing waits for its outcome.
     pub(super) fn propose_internal(&mut self, command: Command) {
         let counter = self.internal_counters.issue();
         self.propose_numbered(counter, command);

@@ -7,11 +7,11 @@ use crate::raft::{Follower, TraceContext};
 /// At most 256 traced entries are tracked at a time. Further entries are not measured.
 const ENTRIES_MAX: usize = 256;
 /// Follower acknowledgements that are kept. If an entry's is evicted, its time is overestimated.
-const ANSWERS_MAX: usize = 256;
+const ACKS_MAX: usize = 256;
 /// A follower that has not acknowledged an entry after 10 seconds counts as down.
 const TIMEOUT_US: i64 = 10_000_000;
 
-/// From sending an entry until a member has answered that it has synced it, in microseconds of the monotonic clock.
+/// From sending an entry until a member has acknowledged that it has synced it, in microseconds of the monotonic clock.
 #[derive(Debug, Clone, Copy)]
 pub struct Replicated {
     pub trace: TraceContext,
@@ -29,7 +29,7 @@ struct Entry {
     members: Vec<u64>,
 }
 
-/// A follower has answered that it has all entries up to `index`.
+/// A follower has acknowledged all entries up to `index`.
 #[derive(Debug)]
 struct Acknowledged {
     member: u64,
@@ -41,8 +41,8 @@ struct Acknowledged {
 pub(crate) struct ReplicationTimes {
     entries: Vec<Entry>,
     /// Recent acknowledgements, oldest first. The leader learns that an entry is traced when it
-    /// applies the entry, which on a slow disk is long after the followers have answered.
-    answers: VecDeque<Acknowledged>,
+    /// applies the entry, which on a slow disk is long after the followers have acknowledged it.
+    acks: VecDeque<Acknowledged>,
 }
 
 impl ReplicationTimes {
@@ -52,16 +52,16 @@ impl ReplicationTimes {
         }
     }
 
-    /// A follower has answered. It has all entries up to `index`.
-    pub(crate) fn answered(&mut self, member: u64, index: u64, at: i64) {
-        let last = self.answers.iter().rev().find(|it| it.member == member);
+    /// Records that a follower has acknowledged all entries up to `index`.
+    pub(crate) fn acknowledged(&mut self, member: u64, index: u64, at: i64) {
+        let last = self.acks.iter().rev().find(|it| it.member == member);
         if last.is_some_and(|last| last.index == index) {
             return;
         }
-        if self.answers.len() == ANSWERS_MAX {
-            self.answers.pop_front();
+        if self.acks.len() == ACKS_MAX {
+            self.acks.pop_front();
         }
-        self.answers.push_back(Acknowledged { member, index, at });
+        self.acks.push_back(Acknowledged { member, index, at });
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -71,7 +71,7 @@ impl ReplicationTimes {
     /// Appends a time to `to` for each follower that has newly acknowledged a tracked entry, or has
     /// not done so within 10 seconds.
     pub(crate) fn follow(&mut self, followers: &[Follower], now: i64, to: &mut Vec<Replicated>) {
-        let Self { entries, answers } = self;
+        let Self { entries, acks } = self;
         entries.retain_mut(|entry| {
             let is_late = now - entry.sent_at > TIMEOUT_US;
             for follower in followers {
@@ -79,7 +79,7 @@ impl ReplicationTimes {
                 if has_it && !entry.members.contains(&follower.id) {
                     entry.members.push(follower.id);
                     let Entry { index, trace, sent_at: from, .. } = *entry;
-                    let until = answered_at(answers, follower.id, index).unwrap_or(now);
+                    let until = acknowledged_at(acks, follower.id, index).unwrap_or(now);
                     // Entries that are applied together share the time at which the newest was sent.
                     to.push(Replicated { trace, member: follower.id, from, to: until.max(from) });
                 }
@@ -89,9 +89,9 @@ impl ReplicationTimes {
     }
 }
 
-/// When the member first answered that it has the entry.
-fn answered_at(answers: &VecDeque<Acknowledged>, member: u64, index: u64) -> Option<i64> {
-    let newest_first = answers.iter().rev().filter(|it| it.member == member);
+/// When the member first acknowledged the entry.
+fn acknowledged_at(acks: &VecDeque<Acknowledged>, member: u64, index: u64) -> Option<i64> {
+    let newest_first = acks.iter().rev().filter(|it| it.member == member);
     newest_first.take_while(|it| it.index >= index).last().map(|it| it.at)
 }
 
@@ -111,12 +111,12 @@ mod tests {
         };
         let (mut times, mut seen) = (ReplicationTimes::default(), Vec::new());
         for (member, index, at) in [(2, 6, 900), (3, 6, 950), (2, 7, 1100), (2, 8, 5000)] {
-            times.answered(member, index, at);
+            times.acknowledged(member, index, at);
         }
         // The leader applies the entry only now.
         times.watch(7, TraceContext([0; 25]), 1000);
         times.follow(&followers([8, 6]), 9000, &mut seen);
-        times.answered(3, 7, 9500);
+        times.acknowledged(3, 7, 9500);
         times.follow(&followers([8, 7]), 9600, &mut seen);
         let seen: Vec<_> = seen.iter().map(|it| (it.member, it.from, it.to)).collect();
         assert_eq!(seen, [(2, 1000, 1100), (3, 1000, 9500)]);

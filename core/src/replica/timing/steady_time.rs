@@ -32,7 +32,7 @@ impl SteadyTime {
         self.now_ms
     }
 
-    /// To be called in each round of the consensus loop. No time passes if `is_held`.
+    /// To be called in each iteration of the consensus loop. No time passes if `is_held`.
     pub(crate) fn advance(&mut self, monotonic_ms: i64, is_held: bool) {
         let before = self.advanced_at.replace(monotonic_ms).unwrap_or(monotonic_ms);
         let step_max_ms = if is_held { 0 } else { self.step_max_ms };
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn time_passes_with_the_loop_and_from_its_first_round_on() {
+    fn time_passes_with_the_loop_and_from_its_first_iteration_on() {
         let mut time = opened(Some(5_000), 0);
         assert_eq!(run(&mut time, [70_000]), 5_000, "the machine has been up for long");
         assert_eq!(run(&mut time, [70_100, 70_200, 70_250]), 5_250);
@@ -99,7 +99,7 @@ mod tests {
 
     /// The age of a mark is the time that has passed since it was applied here.
     #[test]
-    fn a_mark_says_what_time_it_is() {
+    fn a_mark_sets_the_time() {
         for (name, mark) in [
             ("made here, two seconds ago", 4_000),
             ("by a leader whose time went on while ours was down", 90_000),

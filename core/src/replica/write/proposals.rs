@@ -56,7 +56,7 @@ pub(crate) struct OwnProposals {
     /// The term of the newest given proposal, and the number of proposals given in that term.
     term: u64,
     issued: u64,
-    /// The leader was asked whether it lacks proposals. Only one answer counts: each costs all proposals again.
+    /// The leader was asked whether it lacks proposals. Only one response counts: each costs all proposals again.
     expects_resend: bool,
 }
 
@@ -96,7 +96,7 @@ impl OwnProposals {
         outdated.iter().map(|own| own.counter).collect()
     }
 
-    /// Takes proposals back, because the log has no room for them now.
+    /// Takes proposals back, because the log has no space for them now.
     pub(crate) fn put_back(&mut self, mut own: VecDeque<Own>) {
         own.append(&mut self.waiting);
         self.waiting = own;
@@ -159,8 +159,8 @@ impl OwnProposals {
     pub(crate) fn applied(&mut self, counter: u64) {
         // Almost always at the front: proposals enter the log in the order in which they were
         // given.
-        if let Some(place) = self.given.iter().position(|own| own.counter == counter) {
-            self.given.remove(place);
+        if let Some(position) = self.given.iter().position(|own| own.counter == counter) {
+            self.given.remove(position);
         }
     }
 
@@ -243,7 +243,7 @@ impl ForeignProposals {
         taken
     }
 
-    /// Takes proposals back, because the log has no room for them now.
+    /// Takes proposals back, because the log has no space for them now.
     pub(crate) fn put_back(&mut self, mut waiting: Vec<EntryData>) {
         waiting.append(&mut self.waiting);
         self.waiting = waiting;

@@ -1,10 +1,10 @@
 //! Makes a proposal of a command by adding its id: the member, its boot id, and a counter that also
-//! names the thread that waits for the answer.
+//! names the thread that waits for the outcome.
 
 use crate::domain::Command;
 use crate::raft::{Proposal, ProposalId};
 
-/// The lowest bits of a proposal's number name the serving thread that waits for the answer.
+/// The lowest bits of a proposal's number name the serving thread that waits for the outcome.
 const THREAD_BITS: u32 = 8;
 /// Stands for the replica itself: no serving thread has this number.
 const OWN_THREAD: u64 = (1 << THREAD_BITS) - 1;
@@ -50,7 +50,7 @@ pub(crate) fn is_internal(counter: u64) -> bool {
     counter & OWN_THREAD == OWN_THREAD
 }
 
-/// The serving thread that waits for the answer.
+/// The serving thread that waits for the outcome.
 pub fn thread_of(counter: u64) -> usize {
     (counter & OWN_THREAD) as usize
 }

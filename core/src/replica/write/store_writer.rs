@@ -37,7 +37,7 @@ pub(crate) struct StoreWriter {
     births: ChunkChanges,
     /// Rows of a large change that wait to be spilled.
     to_spill: Batch,
-    pub(crate) sums: Checksums,
+    pub(crate) checksums: Checksums,
 }
 
 impl StoreWriter {
@@ -45,11 +45,11 @@ impl StoreWriter {
         store: Store,
         status: Arc<MemberStatus>,
         sizes: PartSizes,
-        sums: Checksums,
+        checksums: Checksums,
     ) -> Self {
         let (batch, births, to_spill) =
             (Batch::default(), ChunkChanges::default(), Batch::default());
-        Self { store, status, sizes, batch, births, to_spill, sums }
+        Self { store, status, sizes, batch, births, to_spill, checksums }
     }
 
     /// Adds a mutation to the next write.
@@ -86,8 +86,8 @@ impl StoreWriter {
     }
 
     fn count(&mut self, mutation: &Mutation) -> Result<(), Fault> {
-        let Self { store, batch, births, sums, .. } = self;
-        sums.add(mutation);
+        let Self { store, batch, births, checksums, .. } = self;
+        checksums.add(mutation);
         store.counts().track(births, mutation, store.engine().newest(), batch)
     }
 

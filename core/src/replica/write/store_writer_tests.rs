@@ -15,7 +15,7 @@ use crate::replica::{
 use crate::store::engine::memory::MemoryEngine;
 use crate::store::{Column, Engine};
 
-struct Scene {
+struct Fixture {
     engine: Arc<MemoryEngine>,
     log: MemoryLog,
     sizes: PartSizes,
@@ -28,11 +28,11 @@ fn open(engine: &Arc<MemoryEngine>, log: &MemoryLog, sizes: PartSizes) -> Replic
     let store = Store::new(Arc::clone(engine) as _);
     let (status, leases) = (Arc::new(MemberStatus::new()), Arc::new(LeaseKeeper::default()));
     let mut replica = Replica::open(config, store, Box::new(log.clone()), status, leases).unwrap();
-    turns(&mut replica);
+    settle(&mut replica);
     replica
 }
 
-fn turns(replica: &mut Replica) {
+fn settle(replica: &mut Replica) {
     let mut outputs = Outputs::default();
     loop {
         let has_begun = replica.begin(&mut outputs).unwrap();
@@ -44,7 +44,7 @@ fn turns(replica: &mut Replica) {
     }
 }
 
-impl Scene {
+impl Fixture {
     /// Twelve keys; every second one has the lease 7.
     fn new(sizes: PartSizes) -> Self {
         let engine = Arc::new(MemoryEngine::default());
@@ -52,23 +52,24 @@ impl Scene {
         bootstrap(&store, vec![Member { id: 1, ..Member::default() }]).unwrap();
         let log = MemoryLog::starting_at(FIRST_BASE.index, FIRST_BASE.term);
         let replica = open(&engine, &log, sizes);
-        let mut scene = Self { engine, log, sizes, replica, proposals: 0 };
-        scene.ask(Command::LeaseGrant { id: 7, ttl: 60 });
-        scene.ask(Command::LeaseGrant { id: 8, ttl: 60 });
+        let mut fixture = Self { engine, log, sizes, replica, proposals: 0 };
+        fixture.propose(Command::LeaseGrant { id: 7, ttl: 60 });
+        fixture.propose(Command::LeaseGrant { id: 8, ttl: 60 });
         let keys = (0..6).flat_map(|number| [("a", number), ("z", number)]);
-        scene.ask(txn(keys.map(|(key, number)| put(key, number, 7 * (number % 2))).collect()));
-        scene.engine.flush().unwrap();
-        scene
+        fixture
+            .propose(txn(keys.map(|(key, number)| put(key, number, 7 * (number % 2))).collect()));
+        fixture.engine.flush().unwrap();
+        fixture
     }
 
-    fn ask(&mut self, command: Command) {
+    fn propose(&mut self, command: Command) {
         self.proposals += 1;
         let proposal = Proposer { member: 1, boot: 1 }.proposal(self.proposals << 8, command);
         self.replica.step(Input::Propose(proposal), &mut Outputs::default()).unwrap();
-        turns(&mut self.replica);
+        settle(&mut self.replica);
     }
 
-    /// The process ends, and of the writes since the last flush the first `kept` are on the disk.
+    /// The process exits, and of the writes since the last flush the first `kept` are on the disk.
     fn crash(&mut self, kept: usize) {
         self.engine.crash(kept);
         self.replica = open(&self.engine, &self.log, self.sizes);
@@ -80,8 +81,8 @@ impl Scene {
         for column in Column::ALL.into_iter().filter(|column| *column != Column::Meta) {
             let mut cursor = self.engine.newest().cursor(column, &[], None).unwrap();
             while let Some((key, row)) = cursor.row() {
-                let place = (column.name(), Bytes::copy_from_slice(key));
-                rows.insert(place, Bytes::copy_from_slice(row));
+                let key_in_column = (column.name(), Bytes::copy_from_slice(key));
+                rows.insert(key_in_column, Bytes::copy_from_slice(row));
                 cursor.advance().unwrap();
             }
         }
@@ -113,18 +114,18 @@ fn a_long_change_leaves_the_same_rows_however_it_is_cut() {
         // A key gets another lease, and is deleted.
         vec![delete("a", Some("m")), put("z", 1, 8), delete("m", None)],
     ] {
-        let mut expected = Scene::new(whole);
-        expected.ask(txn(operations.clone()));
+        let mut expected = Fixture::new(whole);
+        expected.propose(txn(operations.clone()));
         for bytes in [0, 50, 100, 161, 250] {
             let mut kept = 0;
             loop {
-                let mut scene = Scene::new(PartSizes { keys: 5, bytes, apart_bytes: 100 });
-                scene.ask(txn(operations.clone()));
-                let writes = scene.engine.unflushed();
-                assert_eq!(scene.rows(), expected.rows(), "pieces of {bytes} bytes");
-                scene.crash(kept);
-                let said = format!("pieces of {bytes} bytes, a crash after {kept} of {writes}");
-                assert_eq!(scene.rows(), expected.rows(), "{said}");
+                let mut fixture = Fixture::new(PartSizes { keys: 5, bytes, apart_bytes: 100 });
+                fixture.propose(txn(operations.clone()));
+                let writes = fixture.engine.unflushed();
+                assert_eq!(fixture.rows(), expected.rows(), "pieces of {bytes} bytes");
+                fixture.crash(kept);
+                let case = format!("pieces of {bytes} bytes, a crash after {kept} of {writes}");
+                assert_eq!(fixture.rows(), expected.rows(), "{case}");
                 kept += 1;
                 if kept > writes {
                     break;

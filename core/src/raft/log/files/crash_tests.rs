@@ -191,18 +191,18 @@ impl World {
     }
 
     /// Loses pages of the active segment; or of the one before it, if the active one is new.
-    fn lose_pages(&mut self, active: u64, random: &mut StdRng) {
+    fn lose_pages(&mut self, active: u64, rng: &mut StdRng) {
         let path =
             |number: u64| self.directory.path().join("log").join(format!("{number:010}.log"));
         let (newest, before) = (path(active), path(active - 1));
         let is_new = !self.durable.contains_key(&inode(&newest))
             || self.durable[&inode(&newest)][..Header::BYTES]
                 != fs::read(&newest).unwrap()[..Header::BYTES];
-        if is_new && before.exists() && random.random() {
-            self.tear(&before, &mut || random.random());
+        if is_new && before.exists() && rng.random() {
+            self.tear(&before, &mut || rng.random());
             self.tear(&newest, &mut || false);
         } else {
-            self.tear(&newest, &mut || random.random());
+            self.tear(&newest, &mut || rng.random());
         }
     }
 

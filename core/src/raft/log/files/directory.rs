@@ -76,7 +76,7 @@ impl LogDirectory {
     /// Takes a segment out of the log. It becomes a spare file if there are not enough of them.
     pub(super) fn retire(&self, segment: &Segment) -> Result<(), Fault> {
         let affordable = volume_bytes(&self.path) / SPARES_PART / self.segment_bytes;
-        // An entry of many megabytes makes a segment that takes too much room for a spare file.
+        // An entry of many megabytes makes a segment that takes too much space for a spare file.
         let is_usual = segment.bytes() < 2 * self.segment_bytes;
         if !is_usual || self.spares.lock().len() as u64 >= affordable.min(SPARES_MAX) {
             return self.remove(segment);

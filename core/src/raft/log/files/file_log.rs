@@ -87,8 +87,7 @@ impl FileLog {
         Ok(Self { directory, full, active, contents, ballast, syncer, retirer, last_sync_us: 0 })
     }
 
-    /// Removes every entry. The next one follows `base`, whose changes the store got by a transfer
-    /// of all rows. The hard state stays.
+    /// Removes every entry. The next one follows `base`, whose changes the store got from a snapshot. The hard state stays.
     pub fn reset(&mut self, base: LogPosition) -> Result<(), Fault> {
         self.sync()?;
         let hard_state = self.contents.hard_state.behind(base);
@@ -126,7 +125,7 @@ impl FileLog {
     /// thread on a hung disk. So it is deferred while a sync hangs, up to 16 times the segment
     /// size.
     fn may_begin_segment(&mut self) -> Result<bool, Fault> {
-        let (is_ended, done) = self.syncer.poll_patiently()?;
+        let (is_ended, done) = self.syncer.poll_with_timeout()?;
         if let Some(done) = done {
             self.take_sync(done)?;
         }

@@ -13,24 +13,24 @@ use crate::domain::fault::FaultKind;
 const SEGMENT_BYTES: u64 = 1 << 10;
 const BASE: LogPosition = LogPosition { index: 1, term: 1 };
 
-struct Place(TempDir);
+struct TestDir(TempDir);
 
-impl Place {
+impl TestDir {
     fn new() -> (Self, FileLog) {
-        let place = Self(tempfile::tempdir().unwrap());
-        let ballast = Arc::new(Ballast::new(place.0.path(), 0));
-        let log = FileLog::create_with(&place.path(), BASE, ballast, SEGMENT_BYTES).unwrap();
-        (place, log)
+        let dir = Self(tempfile::tempdir().unwrap());
+        let ballast = Arc::new(Ballast::new(dir.0.path(), 0));
+        let log = FileLog::create_with(&dir.path(), BASE, ballast, SEGMENT_BYTES).unwrap();
+        (dir, log)
     }
 
     /// A log of several segments: entries 2 to 100, each in a record of its own, and all synced.
     fn filled() -> (Self, FileLog) {
-        let (place, mut log) = Self::new();
+        let (dir, mut log) = Self::new();
         for index in 2..=100 {
             append(&mut log, &[entry(index, 1)]);
             log.sync().unwrap();
         }
-        (place, log)
+        (dir, log)
     }
 
     fn path(&self) -> PathBuf {
@@ -81,7 +81,7 @@ fn assert_names(fault: &Fault, path: &Path) {
 
 #[test]
 fn a_log_comes_back_as_it_was_written() {
-    let (place, mut log) = Place::new();
+    let (dir, mut log) = TestDir::new();
     assert_eq!(entries(&log), []);
     let hard_state = HardState { term: 2, vote: 3, commit: 2 };
     append(&mut log, &list(2, 4, 1));
@@ -89,7 +89,7 @@ fn a_log_comes_back_as_it_was_written() {
     log.sync().unwrap();
     drop(log);
 
-    let mut log = place.open().unwrap();
+    let mut log = dir.open().unwrap();
     assert_eq!(entries(&log), [entry(2, 1), entry(3, 2)]);
     let start = log.load().unwrap();
     assert_eq!((start.hard_state, start.terms.base()), (hard_state, BASE));
@@ -98,7 +98,7 @@ fn a_log_comes_back_as_it_was_written() {
 
 #[test]
 fn a_full_segment_grows_while_the_disk_hangs() {
-    let (_place, mut log) = Place::new();
+    let (_dir, mut log) = TestDir::new();
     let (disk_works, waits) = std::sync::mpsc::channel::<()>();
     log.syncer = Syncer::start_with(move |file, end| {
         waits.recv().ok();
@@ -122,12 +122,12 @@ fn a_full_segment_grows_while_the_disk_hangs() {
 
 #[test]
 fn entries_are_read_from_every_segment() {
-    let (place, mut log) = Place::filled();
+    let (dir, mut log) = TestDir::filled();
     // Some are replaced: by one record, and by one write that fills several segments.
     append(&mut log, &list(60, 80, 2));
     append(&mut log, &list(70, 200, 3));
     let expected = [list(2, 59, 1), list(60, 69, 2), list(70, 200, 3)].concat();
-    for log in [log, place.open().unwrap()] {
+    for log in [log, dir.open().unwrap()] {
         for low in 2..=200 {
             for high in [low, low + 1, low + 7, 201] {
                 let wanted = &expected[low as usize - 2..high.min(201) as usize - 2];
@@ -141,9 +141,9 @@ fn entries_are_read_from_every_segment() {
 
 #[test]
 fn records_that_begin_at_a_page_come_back() {
-    let place = Place(tempfile::tempdir().unwrap());
-    let ballast = Arc::new(Ballast::new(place.0.path(), 0));
-    let mut log = FileLog::create_with(&place.path(), BASE, ballast, 1 << 20).unwrap();
+    let dir = TestDir(tempfile::tempdir().unwrap());
+    let ballast = Arc::new(Ballast::new(dir.0.path(), 0));
+    let mut log = FileLog::create_with(&dir.path(), BASE, ballast, 1 << 20).unwrap();
     let long =
         |index: u64| LogEntry { data: vec![7; 100 * index as usize].into(), ..entry(index, 1) };
     let written: Vec<_> = (2..=90).map(long).collect();
@@ -153,59 +153,59 @@ fn records_that_begin_at_a_page_come_back() {
     }
     assert_eq!(entries(&log), written);
     drop(log);
-    assert_eq!(entries(&place.open().unwrap()), written);
+    assert_eq!(entries(&dir.open().unwrap()), written);
 }
 
 #[test]
 fn a_large_entry_has_a_large_file() {
-    let (place, mut log) = Place::filled();
+    let (dir, mut log) = TestDir::filled();
     let data = Bytes::from(vec![7; 3 << 20]);
     let large = LogEntry { data, ..entry(101, 1) };
     append(&mut log, &[large.clone(), entry(102, 1)]);
     append(&mut log, &list(103, 103, 1));
     drop(log);
-    let log = place.open().unwrap();
+    let log = dir.open().unwrap();
     assert_eq!(log.read(101, 104, u64::MAX).unwrap(), [vec![large], list(102, 103, 1)].concat());
 }
 
 #[test]
 fn segments_that_are_not_needed_are_used_again() {
-    let (place, mut log) = Place::filled();
-    let files = place.files("log").len();
+    let (dir, mut log) = TestDir::filled();
+    let files = dir.files("log").len();
     let gone = log.truncate(50).unwrap();
     log.retirer.flush().unwrap();
     assert!((30..=50).contains(&gone), "{gone}");
     assert_eq!(entries(&log), list(gone + 1, 100, 1));
-    let (kept, spares) = (place.files("log").len(), place.files("spare").len());
+    let (kept, spares) = (dir.files("log").len(), dir.files("spare").len());
     assert!(kept < files && spares > 0);
 
     // Records of their earlier use never come back, at any length of the log.
     for index in 101..=200 {
         append(&mut log, &[entry(index, 1)]);
         log.sync().unwrap();
-        assert_eq!(entries(&place.open().unwrap()), list(gone + 1, index, 1));
+        assert_eq!(entries(&dir.open().unwrap()), list(gone + 1, index, 1));
     }
-    assert!(place.files("spare").len() < spares);
+    assert!(dir.files("spare").len() < spares);
     assert_eq!(log.truncate(u64::MAX).unwrap(), log.active.header().base.index);
     log.retirer.flush().unwrap();
-    assert_eq!(place.files("log").len(), 1);
-    assert!(place.files("spare").len() as u64 <= 16);
+    assert_eq!(dir.files("log").len(), 1);
+    assert!(dir.files("spare").len() as u64 <= 16);
 }
 
 #[test]
 fn a_log_does_not_begin_with_a_segment_that_replaces_older_entries() {
-    let (place, mut log) = Place::filled();
+    let (dir, mut log) = TestDir::filled();
     let base = log.active.header().base.index;
     append(&mut log, &list(base, 101, 2));
     assert!(log.truncate(101).unwrap() < base);
     drop(log);
-    let log = place.open().unwrap();
+    let log = dir.open().unwrap();
     assert!(entries(&log).ends_with(&list(base, 101, 2)));
 }
 
 #[test]
 fn a_crash_may_come_at_any_moment_of_a_truncation() {
-    let (place, mut log) = Place::filled();
+    let (dir, mut log) = TestDir::filled();
     // The active segment replaces the last entry of the one before: the log cannot begin with it.
     let replaced = log.active.header().base.index;
     for index in replaced..=replaced + 60 {
@@ -214,161 +214,161 @@ fn a_crash_may_come_at_any_moment_of_a_truncation() {
     log.sync().unwrap();
     let removable = replaced + 40;
     let whole: Vec<_> =
-        place.files("log").into_iter().map(|path| (fs::read(&path).unwrap(), path)).collect();
+        dir.files("log").into_iter().map(|path| (fs::read(&path).unwrap(), path)).collect();
     let gone = log.truncate(removable).unwrap();
     drop(log);
-    let kept = place.files("log").len();
+    let kept = dir.files("log").len();
     for removed in 0..=whole.len() - kept {
-        fs::remove_dir_all(place.path()).unwrap();
-        fs::create_dir(place.path()).unwrap();
+        fs::remove_dir_all(dir.path()).unwrap();
+        fs::create_dir(dir.path()).unwrap();
         whole[removed..].iter().for_each(|(bytes, path)| fs::write(path, bytes).unwrap());
-        let mut log = place.open().unwrap();
+        let mut log = dir.open().unwrap();
         let base = log.load().unwrap().terms.base().index;
         assert!(base <= gone, "{removed} files: it begins after {base}");
         assert!(entries(&log).ends_with(&list(gone + 1, replaced + 60, 2)), "{removed} files");
         assert_eq!(log.truncate(removable).unwrap(), gone);
         log.retirer.flush().unwrap();
-        assert_eq!(place.files("log").len(), kept);
+        assert_eq!(dir.files("log").len(), kept);
     }
 }
 
 #[test]
 fn a_record_that_is_torn_at_any_byte_does_not_count() {
-    let (place, mut log) = Place::new();
+    let (dir, mut log) = TestDir::new();
     append(&mut log, &list(2, 3, 1));
     log.sync().unwrap();
     let begin = log.active.end() as usize;
     append(&mut log, &[entry(4, 1)]);
     drop(log);
-    let path = place.newest();
+    let path = dir.newest();
     let whole = fs::read(&path).unwrap();
     for torn in begin..whole.len() {
         let mut zeroed = whole.clone();
         zeroed[torn..].fill(0);
         for bytes in [&whole[..torn], &zeroed] {
             fs::write(&path, bytes).unwrap();
-            let mut log = place.open().unwrap();
+            let mut log = dir.open().unwrap();
             let kept = entries(&log);
             // A record is whole without the last bytes, which are padding.
             assert!(kept == list(2, 3, 1) || (torn > whole.len() - 8 && kept == list(2, 4, 1)));
             append(&mut log, &[entry(4, 2), entry(5, 2)]);
             drop(log);
-            assert_eq!(entries(&place.open().unwrap())[2..], list(4, 5, 2));
+            assert_eq!(entries(&dir.open().unwrap())[2..], list(4, 5, 2));
         }
     }
 }
 
 #[test]
 fn a_record_behind_a_torn_one_never_comes_back() {
-    let (place, mut log) = Place::new();
+    let (dir, mut log) = TestDir::new();
     append(&mut log, &[entry(2, 1)]);
     log.sync().unwrap();
     let torn = log.active.end() as usize + 40;
     append(&mut log, &[entry(3, 1)]);
     append(&mut log, &[entry(4, 1)]);
     drop(log);
-    let path = place.newest();
+    let path = dir.newest();
     let mut bytes = fs::read(&path).unwrap();
     bytes[torn] ^= 1;
     fs::write(&path, bytes).unwrap();
 
-    let mut log = place.open().unwrap();
+    let mut log = dir.open().unwrap();
     assert_eq!(entries(&log), [entry(2, 1)]);
     // The new record is as long as the torn one: the old record of entry 4 is right behind it.
     append(&mut log, &[entry(3, 2)]);
     log.sync().unwrap();
     drop(log);
-    assert_eq!(entries(&place.open().unwrap()), [entry(2, 1), entry(3, 2)]);
+    assert_eq!(entries(&dir.open().unwrap()), [entry(2, 1), entry(3, 2)]);
 }
 
 #[test]
 fn a_torn_record_never_becomes_whole_again() {
-    let (place, mut log) = Place::new();
+    let (dir, mut log) = TestDir::new();
     append(&mut log, &[entry(2, 1)]);
     log.sync().unwrap();
     let middle = log.active.end() as usize + 40;
     append(&mut log, &[entry(3, 1)]);
     append(&mut log, &[entry(4, 1)]);
     drop(log);
-    let path = place.newest();
+    let path = dir.newest();
     let written = fs::read(&path).unwrap();
     let mut torn = written.clone();
     torn[middle] ^= 1;
     fs::write(&path, torn).unwrap();
 
     // Entry 3 is written again, and the next crash keeps only the part that was torn.
-    drop(place.open().unwrap());
+    drop(dir.open().unwrap());
     let mut bytes = fs::read(&path).unwrap();
     bytes[middle..middle + 8].copy_from_slice(&written[middle..middle + 8]);
     fs::write(&path, bytes).unwrap();
-    assert_eq!(entries(&place.open().unwrap()), [entry(2, 1)]);
+    assert_eq!(entries(&dir.open().unwrap()), [entry(2, 1)]);
 }
 
 #[test]
 fn damage_is_noticed_and_its_file_named() {
-    let (place, log) = Place::filled();
+    let (dir, log) = TestDir::filled();
     let newest = log.active.header().number;
     // Damage to the last record looks like a crash.
     let last = log.active.end() as usize - 100;
     drop(log);
-    for (number, path) in (1..).zip(place.files("log")) {
+    for (number, path) in (1..).zip(dir.files("log")) {
         let whole = fs::read(&path).unwrap();
         let end = if number == newest { last } else { whole.len() };
-        for place_of in (0..end).step_by(23) {
+        for offset in (0..end).step_by(23) {
             let mut bytes = whole.clone();
-            bytes[place_of] ^= 0x10;
+            bytes[offset] ^= 0x10;
             fs::write(&path, &bytes).unwrap();
-            match place.open() {
+            match dir.open() {
                 Err(fault) => assert_names(&fault, &path),
-                Ok(log) => assert_eq!(entries(&log), list(2, 100, 1), "{path:?} {place_of}"),
+                Ok(log) => assert_eq!(entries(&log), list(2, 100, 1), "{path:?} {offset}"),
             }
         }
         if number < newest {
             fs::write(&path, &whole[..whole.len() / 2]).unwrap();
-            assert_names(&place.open().unwrap_err(), &path);
+            assert_names(&dir.open().unwrap_err(), &path);
         }
         fs::write(&path, whole).unwrap();
     }
-    place.open().unwrap();
+    dir.open().unwrap();
 }
 
 #[test]
 fn a_missing_file_is_named() {
-    let (place, log) = Place::filled();
+    let (dir, log) = TestDir::filled();
     drop(log);
-    let files = place.files("log");
-    let away = place.0.path().join("away");
+    let files = dir.files("log");
+    let away = dir.0.path().join("away");
     for path in &files[1..] {
         fs::rename(path, &away).unwrap();
-        assert_names(&place.open().unwrap_err(), path);
+        assert_names(&dir.open().unwrap_err(), path);
         fs::rename(&away, path).unwrap();
     }
     // The log does not know whether the oldest one is still needed. The store does.
     fs::remove_file(&files[0]).unwrap();
-    assert!(place.open().unwrap().load().unwrap().terms.base().index > 1);
+    assert!(dir.open().unwrap().load().unwrap().terms.base().index > 1);
     for path in &files[1..] {
         fs::remove_file(path).unwrap();
     }
-    assert_names(&place.open().unwrap_err(), &place.path());
+    assert_names(&dir.open().unwrap_err(), &dir.path());
 }
 
 #[test]
 fn a_next_segment_without_records_is_removed() {
-    let (place, log) = Place::filled();
+    let (dir, log) = TestDir::filled();
     let number = log.active.header().number + 1;
     let next = header(number, BASE, HardState::default(), false);
     log.directory.create(next).unwrap();
     drop(log);
-    let mut log = place.open().unwrap();
+    let mut log = dir.open().unwrap();
     assert_eq!(entries(&log), list(2, 100, 1));
     assert_eq!(log.active.header().number, number - 1);
     append(&mut log, &list(101, 300, 1));
-    assert_eq!(entries(&place.open().unwrap()), list(2, 300, 1));
+    assert_eq!(entries(&dir.open().unwrap()), list(2, 300, 1));
 }
 
 #[test]
-fn a_log_that_begins_anew_keeps_only_its_hard_state() {
-    let (place, mut log) = Place::filled();
+fn a_log_that_is_reset_keeps_only_its_hard_state() {
+    let (dir, mut log) = TestDir::filled();
     let hard_state = HardState { term: 9, vote: 2, commit: 90 };
     log.append(&LogWrite { entries: vec![], hard_state }).unwrap();
     let old = log.active.path().to_path_buf();
@@ -380,17 +380,17 @@ fn a_log_that_begins_anew_keeps_only_its_hard_state() {
     // As if a crash had come before the last of the old segments was removed.
     fs::write(&old, bytes).unwrap();
     for _ in 0..2 {
-        let mut log = place.open().unwrap();
+        let mut log = dir.open().unwrap();
         let start = log.load().unwrap();
         assert_eq!((start.hard_state, start.terms.base()), (hard_state, base));
         assert_eq!(entries(&log), list(1001, 1002, 9));
-        assert_eq!(place.files("log").len(), 1);
+        assert_eq!(dir.files("log").len(), 1);
     }
 }
 
 #[test]
 fn a_sync_also_covers_what_came_after_the_background_sync() {
-    let (_place, mut log) = Place::new();
+    let (_dir, mut log) = TestDir::new();
     append(&mut log, &[entry(2, 1)]);
     log.start_sync().unwrap();
     append(&mut log, &[entry(3, 1)]);

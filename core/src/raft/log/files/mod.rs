@@ -13,10 +13,10 @@
 //! | the crash came after | the next start finds | and |
 //! |---|---|---|
 //! | a part of a record was on disk | a torn record at the end | ends the log before it, and erases its remains |
-//! | the next segment was created | an empty segment behind one that is not marked as full | removes the empty one |
+//! | the next segment was created | an empty segment after one that is not marked as full | removes the empty one |
 //! | the full segment was marked as full | a complete log | has nothing to do |
 //! | some of the old segments were removed | a log that begins later | reads in the header of the oldest segment where it begins |
-//! | the first segment of a log that begins anew was created | older segments in front of it | removes them |
+//! | the first segment of a log that is reset was created | older segments in front of it | removes them |
 //!
 //! # How a crash is told from damage
 //!
@@ -24,21 +24,6 @@
 //! segment was durable when the record was written. If a later record says that the broken one was
 //! durable, the disk has damaged it: the member stops. A missing segment is noticed because the one
 //! before it is marked as full, which happens only after the next one exists.
-//!
-//! # Files
-//!
-//! | file | question |
-//! |---|---|
-//! | `file_log.rs` | how does the log grow, and what can be removed? [`FileLog`], the log of production |
-//! | `recovery.rs` | what does a start find? |
-//! | `contents.rs` | what is known of the entries without reading them? |
-//! | `directory.rs` | which files are there, and which can be used again? |
-//! | `segment.rs` | where does a segment end, and what of it is durable? |
-//! | `record.rs` | the bytes of headers and records |
-//! | `record_reader.rs` | how are records read back? |
-//! | `sparse_index.rs` | in which segment is an entry? |
-//! | `retirer.rs` | how do old segments go while the consensus thread works? |
-//! | `syncer.rs` | how is a segment synced while the consensus thread works? |
 
 mod contents;
 mod directory;

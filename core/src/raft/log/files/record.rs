@@ -1,6 +1,6 @@
 //! The bytes of a segment: a header, then records. Numbers are big endian, checksums are CRC-32C.
 //!
-//! A record begins behind the one before it, at a multiple of 8. It begins at the next page of 4096
+//! A record begins after the one before it, at a multiple of 8. It begins at the next page of 4096
 //! bytes instead when it touches fewer pages there: a sync writes whole pages, and most records are
 //! about as long as one.
 //!
@@ -10,7 +10,7 @@
 //! | number of the segment · salt | 8 + 8 |
 //! | base: index and term of the entry before the first one | 8 + 8 |
 //! | hard state when the segment was created: term, vote, commit | 8 + 8 + 8 |
-//! | 1 when the log begins anew here, 0 when it goes on | 4 |
+//! | 1 when the log is reset here, 0 when it continues | 4 |
 //! | checksum of all that | 4 |
 //!
 //! | record | bytes |
@@ -100,7 +100,7 @@ impl Header {
     }
 }
 
-/// The first bytes of a record. They tie its content to its place in the log.
+/// The first bytes of a record. They tie its content to its position in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Head {
     pub checksum: u32,
@@ -112,7 +112,7 @@ pub struct Head {
 /// What a record says of its segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Link {
-    /// Checksum of the record before it. An old record behind a torn end therefore never follows a
+    /// Checksum of the record before it. An old record after a torn end therefore never follows a
     /// new one.
     pub previous: u32,
     pub salt: u64,
@@ -136,7 +136,7 @@ impl Head {
         Some(Self { checksum, link, length: rest.try_get_u64().ok()? })
     }
 
-    /// The offset behind the record and its padding, when the record begins at `offset`.
+    /// The offset after the record and its padding, when the record begins at `offset`.
     pub fn end(&self, offset: u64) -> u64 {
         (offset + Self::BYTES as u64 + self.length).next_multiple_of(ALIGNMENT)
     }
@@ -271,7 +271,7 @@ mod tests {
             (4000, 8096, 4096),
             (8192, 5000, 8192),
         ] {
-            assert_eq!(record_start(end, length), begins, "{length} bytes behind {end}");
+            assert_eq!(record_start(end, length), begins, "{length} bytes after {end}");
         }
     }
 
@@ -280,10 +280,10 @@ mod tests {
         let mut bytes: [u8; Header::BYTES] = header().encode().try_into().unwrap();
         assert_eq!(Header::decode(&bytes), Some(header()));
         assert!(bytes.ends_with(&header().checksum().to_be_bytes()));
-        for place in 0..bytes.len() {
-            bytes[place] ^= 4;
-            assert_eq!(Header::decode(&bytes), None, "byte {place}");
-            bytes[place] ^= 4;
+        for offset in 0..bytes.len() {
+            bytes[offset] ^= 4;
+            assert_eq!(Header::decode(&bytes), None, "byte {offset}");
+            bytes[offset] ^= 4;
         }
     }
 
@@ -296,10 +296,10 @@ mod tests {
             assert_eq!(bytes.len() % 8, 0);
             assert_eq!(Head::decode(bytes.first_chunk().unwrap()), Some(head));
             assert_eq!(decode(&bytes), Some(record));
-            for place in 0..Head::BYTES + usize::try_from(head.length).unwrap() {
-                bytes[place] ^= 4;
-                assert_eq!(decode(&bytes), None, "byte {place}");
-                bytes[place] ^= 4;
+            for offset in 0..Head::BYTES + usize::try_from(head.length).unwrap() {
+                bytes[offset] ^= 4;
+                assert_eq!(decode(&bytes), None, "byte {offset}");
+                bytes[offset] ^= 4;
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Reads the records of one segment from an offset on, up to the first place without a whole one.
+//! Reads the records of one segment from an offset on, up to the first offset without a whole one.
 
 use std::fs::File;
 use std::io::{self, BufReader, ErrorKind, Read, Seek, SeekFrom};
@@ -35,7 +35,7 @@ impl RecordReader {
         Ok(Self { reader: reader(file, offset), file_bytes, offset, salt, previous: None })
     }
 
-    /// Accepts only a first record that was written behind the one with this checksum.
+    /// Accepts only a first record that was written after the one with this checksum.
     pub(super) fn behind(self, previous: u32) -> Self {
         Self { previous: Some(previous), ..self }
     }
@@ -44,7 +44,7 @@ impl RecordReader {
         self.offset
     }
 
-    /// The next record; `None` at the first place without a whole one. A record begins right behind
+    /// The next record; `None` at the first offset without a whole one. A record begins right after
     /// the one before it, or at the next page.
     pub(super) fn next(&mut self) -> io::Result<Option<FoundRecord>> {
         let (end, page) = (self.offset, self.offset.next_multiple_of(PAGE_BYTES));
@@ -97,7 +97,7 @@ impl RecordReader {
     }
 }
 
-/// Remains of records behind the place where the log ends.
+/// Remains of records after the end of the log.
 #[derive(Debug, Default)]
 pub(super) struct Remains {
     /// The offset after the salt of the last leftover record, intact or torn. Zeros up to this

@@ -65,7 +65,7 @@ pub(super) fn recover(directory: &LogDirectory, found: Vec<Segment>) -> Result<R
     Err(damaged(format!("{}: this file of the raft log is missing", missing.display())))
 }
 
-/// Removes segments that are older than the newest one with which the log begins anew.
+/// Removes segments that are older than the newest one that resets the log.
 fn without_replaced_log(
     directory: &LogDirectory,
     mut found: Vec<Segment>,
@@ -77,7 +77,7 @@ fn without_replaced_log(
     Ok(found.into())
 }
 
-/// Removes the segment behind `active`. It was created because `active` was nearly full, and it
+/// Removes the segment after `active`. It was created because `active` was nearly full, and it
 /// must be empty: records go there only after `active` is marked as full.
 fn remove_prepared(
     directory: &LogDirectory,

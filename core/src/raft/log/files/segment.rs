@@ -1,7 +1,7 @@
-//! One segment of the log: a header, then records up to the first place without a whole one.
+//! One segment of the log: a header, then records up to the first offset without a whole one.
 //!
 //! A crash keeps some pages of what was written after the last sync and loses others, in any order.
-//! So a segment may end in a torn record, and behind that there may be whole records that do not
+//! So a segment may end in a torn record, and after that there may be whole records that do not
 //! count. [`Segment::erase_torn_end`] tells that from damage.
 
 use std::fs::{File, OpenOptions};
@@ -24,7 +24,7 @@ pub(super) struct Segment {
     path: PathBuf,
     file: Arc<File>,
     header: Header,
-    /// The offset behind the last record.
+    /// The offset after the last record.
     end: u64,
     /// The checksum of the last record, or of the header. The next record repeats it.
     last_checksum: u32,
@@ -148,7 +148,7 @@ impl Segment {
         Ok(())
     }
 
-    /// Erases what a crash left behind the last whole record. It is a fault if the disk has damaged
+    /// Erases what a crash left after the last whole record. It is a fault if the disk has damaged
     /// a record there that was durable.
     ///
     /// Without this, a later crash could make an old record whole again: the next record may have
@@ -204,7 +204,7 @@ impl Segment {
         damaged(&self.path, offset, why)
     }
 
-    /// Writes a record behind the last one, and returns its offset.
+    /// Writes a record after the last one, and returns its offset.
     pub(super) fn append(&mut self, record: &Record<'_>) -> Result<u64, Fault> {
         let link = Link {
             previous: self.last_checksum,
@@ -219,7 +219,7 @@ impl Segment {
         Ok(offset)
     }
 
-    /// Makes the file longer by `bytes` zeros when the records have reached its end. Without room
+    /// Makes the file longer by `bytes` zeros when the records have reached its end. Without space
     /// on the disk it stays as it is.
     pub(super) fn preallocate(&mut self, bytes: usize) {
         if self.allocated <= self.end && self.file.write_all_at(&vec![0; bytes], self.end).is_ok() {

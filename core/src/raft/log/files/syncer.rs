@@ -132,7 +132,7 @@ impl Syncer {
     }
 
     /// Like [`Self::poll`], but waits up to 100 ms for the result, once for each sync.
-    pub(super) fn poll_patiently(&mut self) -> Result<(bool, Option<Synced>), Fault> {
+    pub(super) fn poll_with_timeout(&mut self) -> Result<(bool, Option<Synced>), Fault> {
         if self.is_requested && !self.is_late {
             match self.results.recv_timeout(TIMEOUT) {
                 Ok(done) => {

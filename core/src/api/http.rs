@@ -10,6 +10,7 @@ use tonic::body::Body;
 
 use super::limits::{Connection, TooMany};
 use super::version;
+use super::worker::context::{Context, ReplicaHandles, Telemetry};
 use super::worker::state::Worker;
 use crate::domain::alarm::AlarmKind;
 use crate::replica::{Phase, Role};
@@ -47,14 +48,15 @@ pub(super) async fn serve(
     {
         return too_many(refused);
     }
+    let Context { replica, telemetry, .. } = &*worker.context;
     match path {
         "/health" => health(worker, query).await,
         "/metrics" => text(StatusCode::OK, worker.context.metrics_text()),
         "/version" => json(StatusCode::OK, &versions()),
-        _ if is_probe(path, "/livez") => probe(worker, path, "/livez", query, live(worker)),
+        _ if is_probe(path, "/livez") => probe(telemetry, path, "/livez", query, live(replica)),
         _ => {
-            let reads = is_asked(path, "/readyz", query, LINEARIZABLE_READ);
-            probe(worker, path, "/readyz", query, ready(worker, reads).await)
+            let reads = is_requested(path, "/readyz", query, LINEARIZABLE_READ);
+            probe(telemetry, path, "/readyz", query, ready(worker, reads).await)
         }
     }
 }
@@ -96,7 +98,8 @@ async fn health(worker: &Worker, query: &str) -> Response<Body> {
 }
 
 async fn unhealthy(worker: &Worker, excluded: &[&str], is_local: bool) -> Option<String> {
-    let status = &worker.context.replica.status;
+    let replica = &worker.context.replica;
+    let status = &replica.status;
     for (kind, name) in [(AlarmKind::NoSpace, "NOSPACE"), (AlarmKind::Corrupt, "CORRUPT")] {
         if status.has_alarm(kind) && !excluded.contains(&name) {
             return Some(format!("ALARM {name}"));
@@ -106,26 +109,27 @@ async fn unhealthy(worker: &Worker, excluded: &[&str], is_local: bool) -> Option
         return Some(why.to_string());
     }
     if is_local {
-        return local_read(worker).err().map(|reason| format!("RANGE ERROR:{reason}"));
+        return local_read(replica).err().map(|reason| format!("RANGE ERROR:{reason}"));
     }
     if status.leader() == 0 {
         return Some("RAFT NO LEADER".to_owned());
     }
     let linear = worker.linearize().await.map_err(|status| status.message().to_owned());
-    linear.and_then(|()| local_read(worker)).err().map(|reason| format!("RANGE ERROR:{reason}"))
+    linear.and_then(|()| local_read(replica)).err().map(|reason| format!("RANGE ERROR:{reason}"))
 }
 
-fn local_read(worker: &Worker) -> Result<(), String> {
-    worker.context.replica.reader.get(b"\0").map(|_found| ()).map_err(|fault| fault.to_string())
+fn local_read(replica: &ReplicaHandles) -> Result<(), String> {
+    replica.reader.get(b"\0").map(|_found| ()).map_err(|fault| fault.to_string())
 }
 
-fn live(worker: &Worker) -> Vec<Check> {
-    vec![("serializable_read", local_read(worker))]
+fn live(replica: &ReplicaHandles) -> Vec<Check> {
+    vec![("serializable_read", local_read(replica))]
 }
 
-/// Without a quorum a linearizable read takes seconds, so it is made only if it is asked for.
+/// Without a quorum a linearizable read takes seconds, so it is made only if it is requested.
 async fn ready(worker: &Worker, reads: bool) -> Vec<Check> {
-    let status = &worker.context.replica.status;
+    let replica = &worker.context.replica;
+    let status = &replica.status;
     let linear = if reads { worker.linearize().await } else { Ok(()) };
     let linear = linear.map_err(|status| status.message().to_owned());
     let fails = |is_bad: bool, reason: &str| if is_bad { Err(reason.to_owned()) } else { Ok(()) };
@@ -134,7 +138,7 @@ async fn ready(worker: &Worker, reads: bool) -> Vec<Check> {
             "data_corruption",
             fails(status.has_alarm(AlarmKind::Corrupt), "alarm activated: CORRUPT"),
         ),
-        ("serializable_read", local_read(worker)),
+        ("serializable_read", local_read(replica)),
         (LINEARIZABLE_READ, linear),
         ("non_learner", fails(status.role() == Role::Learner, "not supported for learner")),
     ];
@@ -148,7 +152,7 @@ async fn ready(worker: &Worker, reads: bool) -> Vec<Check> {
 }
 
 /// Whether the path names the check, or names none and the query does not exclude it.
-fn is_asked(path: &str, root: &str, query: &str, check: &str) -> bool {
+fn is_requested(path: &str, root: &str, query: &str, check: &str) -> bool {
     match path.strip_prefix(root).and_then(|rest| rest.strip_prefix('/')) {
         Some(one) => one == check,
         None => !values(query, "exclude").any(|excluded| excluded == check),
@@ -158,28 +162,28 @@ fn is_asked(path: &str, root: &str, query: &str, check: &str) -> bool {
 /// Answers a probe with all checks, or with the one that the path names. The body lists them if one
 /// fails or the client asks for it. Each check is counted, as in etcd.
 fn probe(
-    worker: &Worker,
+    telemetry: &Telemetry,
     path: &str,
     root: &'static str,
     query: &str,
     checks: Vec<Check>,
 ) -> Response<Body> {
-    let asked = checks.into_iter().filter(|(name, _)| is_asked(path, root, query, name));
-    let asked: Vec<Check> = asked.collect();
-    if path != root && asked.is_empty() {
+    let requested = checks.into_iter().filter(|(name, _)| is_requested(path, root, query, name));
+    let requested: Vec<Check> = requested.collect();
+    if path != root && requested.is_empty() {
         return text(StatusCode::NOT_FOUND, "404 page not found\n");
     }
     let mut lines = String::new();
-    for (name, result) in &asked {
+    for (name, result) in &requested {
         let kind = root.trim_start_matches('/');
-        worker.context.telemetry.metrics.healthcheck(kind, name, result.is_ok());
+        telemetry.metrics.healthcheck(kind, name, result.is_ok());
         // Writing to a string cannot fail.
         let _written = match result {
             Ok(()) => writeln!(lines, "[+]{name} ok"),
             Err(reason) => writeln!(lines, "[-]{name} failed: {reason}"),
         };
     }
-    if asked.iter().any(|(_, result)| result.is_err()) {
+    if requested.iter().any(|(_, result)| result.is_err()) {
         return text(StatusCode::SERVICE_UNAVAILABLE, lines);
     }
     let is_verbose = query.split('&').any(|pair| pair.split('=').next() == Some("verbose"));

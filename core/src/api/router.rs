@@ -33,31 +33,31 @@ pub async fn serve(
 ) -> Result<Response<CountedBody>, Infallible> {
     let (head, incoming) = request.into_parts();
     if !is_grpc(&head) {
-        let answer = Box::pin(plain::serve(&worker, &connection, &head)).await;
-        return Ok(answer.map(CountedBody::from));
+        let response = Box::pin(plain::serve(&worker, &connection, &head)).await;
+        return Ok(response.map(CountedBody::from));
     }
     let body = RequestBody::new(&worker, &connection, incoming);
-    let Some(rpc) = worker.context.telemetry.metrics.find(head.uri.path()) else {
+    let telemetry = &worker.context.telemetry;
+    let Some(rpc) = telemetry.metrics.find(head.uri.path()) else {
         let text = format!("unknown method {}", head.uri.path());
         return Ok(Status::unimplemented(text).into_http());
     };
-    let trace = worker.context.telemetry.traces.ids(&head.headers, rpc.rpc);
+    let trace = telemetry.traces.ids(&head.headers, rpc.rpc);
     let record = CallRecord::new(rpc, connection, deadline(&head.headers), trace);
     let call = Call { worker, record: Arc::new(record), metadata: head };
     let counted = Counted::start(&call);
     let context = &call.worker.context;
+    let member = &context.replica.status;
     let response = if context.serves_as_learner() && !is_for_learners(rpc.rpc) {
         Status::from(status::NOT_FOR_LEARNER).into_http()
-    } else if call.needs_leader() && context.replica.status.leader() == 0 {
+    } else if call.needs_leader() && member.leader() == 0 {
         Status::from(status::NO_LEADER).into_http()
-    } else if let Some(refused) =
-        context.replica.status.unfit().and_then(|why| send_away(rpc.rpc, why))
-    {
+    } else if let Some(refused) = member.unfit().and_then(|why| refusal_when_unfit(rpc.rpc, why)) {
         refused.into_http()
     } else {
         dispatch(call, body).await
     };
-    Ok(counted.answered(response))
+    Ok(counted.attach(response))
 }
 
 /// Whether a learner serves this RPC, as in etcd. The handler of `Range` refuses linearizable reads
@@ -67,8 +67,8 @@ fn is_for_learners(rpc: &Rpc) -> bool {
 }
 
 /// The error for an RPC that a member does not serve while it is unfit. The others need no other member, or let an
-/// operator look and repair. A linearizable read is refused when it asks for its ReadIndex.
-fn send_away(rpc: &Rpc, why: Unfit) -> Option<Status> {
+/// operator inspect and repair the member. A linearizable read is refused at its ReadIndex request.
+fn refusal_when_unfit(rpc: &Rpc, why: Unfit) -> Option<Status> {
     match (rpc.service, rpc.method) {
         (KV, "Range" | "RangeStream") | (CLUSTER, "MemberList") | (HEALTH, _) => None,
         (MAINTENANCE, "Status" | "Hash" | "HashKV" | "Defragment" | "MoveLeader") => None,
@@ -87,9 +87,9 @@ fn is_grpc(head: &Parts) -> bool {
 /// A handler's future, boxed so that a call takes only the memory of its own RPC. Unboxed, the
 /// future of `serve` would be as large as the largest RPC's, and the HTTP library moves it several
 /// times.
-type Answering = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
+type ResponseFuture = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
 
-fn dispatch(call: Call, body: RequestBody) -> Answering {
+fn dispatch(call: Call, body: RequestBody) -> ResponseFuture {
     let Rpc { service, method, .. } = *call.record.rpc.rpc;
     match (service, method) {
         (KV, "Range") => Box::pin(rpc::unary(call, body, kv::range)),

@@ -174,7 +174,7 @@ pub fn unfit_to_write(why: Unfit) -> Status {
     Status::with_metadata(Code::Unavailable, "there is no connection available", metadata)
 }
 
-/// The error for a call that exceeds a rate limit, or finds no place in the queue. It tells gRPC's
+/// The error for a call that exceeds a rate limit, or gets no permit. It tells gRPC's
 /// clients when to try again.
 pub fn too_many(refused: TooMany) -> Status {
     let millis = refused.again_after.as_micros().div_ceil(1000);
@@ -205,7 +205,7 @@ pub fn unreadable(unreadable: &Unreadable) -> Status {
     }
 }
 
-/// The replica answered with the outcome of another kind of command: a bug.
+/// The replica returned the outcome of another kind of command: a bug.
 pub fn unexpected() -> Status {
     Status::internal("metastore: the outcome belongs to another command; please report this bug")
 }

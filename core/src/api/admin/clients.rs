@@ -1,10 +1,10 @@
-//! Reports to the sidecar what clients ask for: the use of each limit, the busiest clients, and slow calls.
+//! Reports to the sidecar the load from clients: the use of each limit, the busiest clients, and slow calls.
 
 use metastore_proto::admin as pb;
 
 use crate::api::limits::{ClientUse, RuleUse};
 use crate::api::telemetry::record::CallRecord;
-use crate::api::worker::context::Context;
+use crate::api::worker::context::{AdmissionControl, Context};
 use crate::clock;
 
 /// Adds the use of each rate limit, the busiest clients and the newest slow calls to `report`.
@@ -17,8 +17,9 @@ pub(super) fn add(context: &Context, report: &mut pb::ObserveResponse) {
         refused: rule.counts.refused,
         used: u32::try_from(rule.used).unwrap_or(u32::MAX),
     };
-    report.rate_rules = context.admission.rates.uses().into_iter().map(rule).collect();
-    report.clients = context.admission.busiest.clients().iter().map(client).collect();
+    let AdmissionControl { rates, busiest, .. } = &context.admission;
+    report.rate_rules = rates.uses().into_iter().map(rule).collect();
+    report.clients = busiest.clients().iter().map(client).collect();
     report.slow_calls =
         context.telemetry.slow.newest().iter().map(|call| slow_call(call)).collect();
 }

@@ -11,8 +11,7 @@ use crate::domain::cluster::member::Member;
 /// The most characters that are reported of a connection error. Another program may have written
 /// that text.
 const REASON_MAX: usize = 200;
-const BEHIND: &str =
-    "a full copy of the data: the leader has removed the log entries that it needs";
+const BEHIND: &str = "a snapshot: the leader has removed the log entries that it needs";
 
 /// All members by name, this one too.
 pub(super) fn members(context: &Context) -> Vec<pb::ClusterMember> {

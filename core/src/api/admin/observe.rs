@@ -1,4 +1,4 @@
-//! Reports the state of core to the sidecar. Everything is read from the board, so the answer never waits
+//! Reports the state of core to the sidecar. Everything is read from [`MemberStatus`], so the response never waits
 //! for the disk or for consensus.
 
 use std::sync::atomic::Ordering;

@@ -13,7 +13,7 @@ use crate::api::telemetry::metrics::Metrics;
 use crate::api::telemetry::rpc_metrics::RpcMetrics;
 
 /// The time between two samples of the counters.
-const LOOK_MS: i64 = 5_000;
+const SAMPLE_MS: i64 = 5_000;
 /// The request rate covers the last minute. The count of failed calls covers five minutes.
 const REQUESTS_MS: i64 = 60_000;
 const FAILURES_MS: i64 = 300_000;
@@ -23,11 +23,11 @@ const WRITES: [Request; 3] = [Request::Put, Request::DeleteRange, Request::Txn];
 
 /// The samples of the last five minutes and the last sample before them, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Requests(Mutex<VecDeque<Look>>);
+pub(super) struct Requests(Mutex<VecDeque<Sample>>);
 
 /// The counters at one time.
 #[derive(Debug)]
-struct Look {
+struct Sample {
     at_ms: i64,
     reads: Vec<Bucket>,
     writes: Vec<Bucket>,
@@ -41,27 +41,27 @@ type Bucket = (f64, u64);
 impl Requests {
     /// To be called about once a second.
     pub(super) fn report(&self, metrics: &Metrics, now_ms: i64) -> pb::Requests {
-        let mut looks = self.0.lock();
+        let mut samples = self.0.lock();
         // No sidecar has asked for five minutes, so the samples are stale.
-        if looks.back().is_some_and(|last| now_ms - last.at_ms > FAILURES_MS) {
-            looks.clear();
+        if samples.back().is_some_and(|last| now_ms - last.at_ms > FAILURES_MS) {
+            samples.clear();
         }
-        if looks.back().is_none_or(|last| now_ms - last.at_ms >= LOOK_MS) {
-            looks.push_back(Look {
+        if samples.back().is_none_or(|last| now_ms - last.at_ms >= SAMPLE_MS) {
+            samples.push_back(Sample {
                 at_ms: now_ms,
                 reads: buckets(&metrics.durations, &READS),
                 writes: buckets(&metrics.durations, &WRITES),
                 failed: RpcMetrics::failed(metrics.rpcs),
             });
         }
-        while looks.get(1).is_some_and(|second| now_ms - second.at_ms >= FAILURES_MS) {
-            looks.pop_front();
+        while samples.get(1).is_some_and(|second| now_ms - second.at_ms >= FAILURES_MS) {
+            samples.pop_front();
         }
-        let is_old = |look: &&Look| now_ms - look.at_ms >= REQUESTS_MS;
-        let (Some(first), Some(last)) = (looks.front(), looks.back()) else {
+        let is_old = |sample: &&Sample| now_ms - sample.at_ms >= REQUESTS_MS;
+        let (Some(first), Some(last)) = (samples.front(), samples.back()) else {
             return pb::Requests::default();
         };
-        let before = looks.iter().rfind(is_old).unwrap_or(first);
+        let before = samples.iter().rfind(is_old).unwrap_or(first);
         // Divides by at least a minute: a rate extrapolated from a few seconds would mislead.
         let span_ms = (last.at_ms - before.at_ms).max(REQUESTS_MS).unsigned_abs();
         pb::Requests {
@@ -111,7 +111,7 @@ fn rate(before: &[Bucket], last: &[Bucket], span_ms: u64) -> pb::RequestRate {
     }
 }
 
-fn failures(first: &Look, last: &Look) -> Vec<pb::Failure> {
+fn failures(first: &Sample, last: &Sample) -> Vec<pb::Failure> {
     let calls = last.failed.iter().zip(&first.failed);
     let calls = calls.map(|((code, now), (_, then))| (*code, now - then));
     let calls = calls.filter(|(_, calls)| *calls > 0);
@@ -145,7 +145,7 @@ mod tests {
         assert_eq!(writes(0), (0, None, None));
         put(&metrics, 98, Duration::ZERO).await;
         put(&metrics, 2, Duration::from_millis(3)).await;
-        assert_eq!(writes(LOOK_MS - 1), (0, None, None), "it has not looked again");
+        assert_eq!(writes(SAMPLE_MS - 1), (0, None, None), "there is no new sample yet");
         assert_eq!(writes(30_000), (100, Some(1), Some(4)));
         put(&metrics, 100, Duration::from_secs(10)).await;
         assert_eq!(writes(60_000), (200, Some(4), None));
@@ -170,9 +170,9 @@ mod tests {
             rpc.handled(code, None);
         }
         let both = [("Unavailable".to_owned(), 2), ("NotFound".to_owned(), 1)];
-        assert_eq!(failures(LOOK_MS), both);
+        assert_eq!(failures(SAMPLE_MS), both);
         assert_eq!(failures(FAILURES_MS), both);
-        assert_eq!(failures(LOOK_MS + FAILURES_MS), []);
+        assert_eq!(failures(SAMPLE_MS + FAILURES_MS), []);
         for second in 0..1000 {
             requests.report(&metrics, 1_000_000 + 1000 * second);
         }

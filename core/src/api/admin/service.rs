@@ -58,11 +58,11 @@ fn unknown() -> Process {
 
 /// A warning for the sidecar's page if the versions of core and the sidecar differ. The sidecar
 /// passes on only the variables that its own version knows.
-fn of_another_version(sidecar: &str) -> Option<String> {
+fn version_mismatch(sidecar: &str) -> Option<String> {
     let own = env!("CARGO_PKG_VERSION");
     let version = if sidecar.is_empty() { "an older version" } else { sidecar };
     let sentence = format!(
-        "core has version {own} and the sidecar {version}: settings that only core knows are not in force; use \
+        "core has version {own} and the sidecar {version}: settings that only core knows have no effect; use \
          images of the same version"
     );
     (sidecar != own).then_some(sentence)
@@ -134,18 +134,18 @@ impl Admin for AdminService {
         match worker.reload_settings(Some(lines.collect())).await {
             Ok((change, warnings)) => {
                 response.warnings = sentences(&warnings);
-                response.warnings.extend(of_another_version(&sidecar_version));
+                response.warnings.extend(version_mismatch(&sidecar_version));
                 response.at_next_start = change.later.into_iter().map(str::to_owned).collect();
             }
             Err(errors) => response.mistakes = sentences(&errors),
         }
         let settings = worker.context.settings();
-        let in_force = settings.effective.iter().filter(|it| it.variable.is_at_run_time());
+        let effective = settings.effective.iter().filter(|it| it.variable.is_at_run_time());
         let setting = |it: &Effective| pb::Setting {
             name: it.variable.name.to_owned(),
             text: it.redacted().unwrap_or_default(),
         };
-        response.in_force = in_force.map(setting).collect();
+        response.in_force = effective.map(setting).collect();
         Ok(Response::new(response))
     }
 

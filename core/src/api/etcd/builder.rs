@@ -20,7 +20,7 @@ use crate::replica::{Slices, Taken, Unreadable};
 
 /// Length of a part, unless a single row is longer.
 const PART_BYTES: usize = 64 << 10;
-/// An answer of up to this length is not charged to the budget for answers: the call itself takes
+/// A response of up to this length is not charged to the response budget: the call itself takes
 /// about as much memory.
 pub const UNCOUNTED_BYTES: usize = 4 << 10;
 /// The number of rows that are read at a time to add up their lengths.
@@ -69,7 +69,7 @@ impl Part {
 }
 
 impl ResponseBuilder {
-    /// All rows need room in `memory`, also those of the first part.
+    /// All rows are charged to `memory`, also those of the first part.
     pub fn new(memory: Share) -> Self {
         Self { fields: Fields::default(), held: 0, memory, is_full: false }
     }
@@ -112,7 +112,7 @@ impl ResponseBuilder {
             }
             count += 1;
             self.row(tag, row, len);
-            go_on(!is_enough(count, self.fields.len - before))
+            continue_if(!is_enough(count, self.fields.len - before))
         })
     }
 
@@ -131,7 +131,7 @@ impl ResponseBuilder {
             rows.read(Detail::Heads, &mut |row| {
                 let row_len = framed_len(row);
                 (seen, len, longest) = (seen + 1, len + row_len, longest.max(row_len));
-                go_on(seen < SLICE_ROWS)
+                continue_if(seen < SLICE_ROWS)
             })?;
         }
         self.fields.close();
@@ -220,7 +220,7 @@ fn in_slices(tag: u8, mut rows: impl Slices, (len, longest): (usize, usize)) -> 
         }
         let read = rows.read(Detail::Whole, &mut |row| {
             put_framed(&mut out, tag, row);
-            go_on(out.len() < LATER_PART_BYTES)
+            continue_if(out.len() < LATER_PART_BYTES)
         });
         read.map(|()| Some(out.freeze())).map_err(|error| status::unreadable(&error))
     };
@@ -247,6 +247,6 @@ fn joined(mut parts: VecDeque<Part>) -> Later {
     Later { len, longest, next: Box::new(next) }
 }
 
-fn go_on(has_space: bool) -> Taken {
+fn continue_if(has_space: bool) -> Taken {
     if has_space { Taken::More } else { Taken::Enough }
 }

@@ -61,9 +61,9 @@ pub async fn member_add(
 ) -> Result<EncodedResponse, Status> {
     let peer_urls = checked(request.peer_ur_ls)?;
     let is_learner = request.is_learner;
-    let id = change(&call, asked(Kind::Add, 0, peer_urls, is_learner)).await?;
+    let id = change(&call, members_request(Kind::Add, 0, peer_urls, is_learner)).await?;
     let members = listed(&call);
-    // Clients read the new member from the answer, and this member may not have applied it in time.
+    // Clients read the new member from the response, and this member may not have applied it in time.
     let member = members.iter().find(|member| member.id == id).ok_or(status::TIMED_OUT)?;
     let member = Some(member.clone());
     Ok(EncodedResponse::of(&pb::MemberAddResponse { header: Some(header(&call)), member, members }))
@@ -73,7 +73,7 @@ pub async fn member_remove(
     call: Call,
     request: pb::MemberRemoveRequest,
 ) -> Result<EncodedResponse, Status> {
-    change(&call, asked(Kind::Remove, request.id, Vec::new(), false)).await?;
+    change(&call, members_request(Kind::Remove, request.id, Vec::new(), false)).await?;
     let members = listed(&call);
     Ok(EncodedResponse::of(&pb::MemberRemoveResponse { header: Some(header(&call)), members }))
 }
@@ -83,7 +83,7 @@ pub async fn member_update(
     request: pb::MemberUpdateRequest,
 ) -> Result<EncodedResponse, Status> {
     let peer_urls = checked(request.peer_ur_ls)?;
-    change(&call, asked(Kind::Update, request.id, peer_urls, false)).await?;
+    change(&call, members_request(Kind::Update, request.id, peer_urls, false)).await?;
     let members = listed(&call);
     Ok(EncodedResponse::of(&pb::MemberUpdateResponse { header: Some(header(&call)), members }))
 }
@@ -92,25 +92,30 @@ pub async fn member_promote(
     call: Call,
     request: pb::MemberPromoteRequest,
 ) -> Result<EncodedResponse, Status> {
-    change(&call, asked(Kind::Promote, request.id, Vec::new(), false)).await?;
+    change(&call, members_request(Kind::Promote, request.id, Vec::new(), false)).await?;
     let members = listed(&call);
     Ok(EncodedResponse::of(&pb::MemberPromoteResponse { header: Some(header(&call)), members }))
 }
 
-fn asked(kind: Kind, id: u64, peer_urls: Vec<String>, is_learner: bool) -> MembersRequest {
+fn members_request(
+    kind: Kind,
+    id: u64,
+    peer_urls: Vec<String>,
+    is_learner: bool,
+) -> MembersRequest {
     MembersRequest { kind: kind.into(), id, peer_urls, is_learner, volume: 0 }
 }
 
 /// Has the leader make the change, and waits until this member has applied it. Returns the id of the member.
 async fn change(call: &Call, request: MembersRequest) -> Result<u64, Status> {
-    let (kind, asked_id) = (request.kind(), request.id);
+    let (kind, requested_id) = (request.kind(), request.id);
     let id = members::change(&call.worker, request).await?.id;
     let until = Instant::now() + call.worker.context.request_timeout();
     let status = &call.worker.context.replica.status;
     let is_there = |id| status.members().iter().any(|member| member.id == id);
     let is_applied = || match kind {
         Kind::Add => is_there(id),
-        Kind::Remove => !is_there(asked_id),
+        Kind::Remove => !is_there(requested_id),
         _ => true,
     };
     if matches!(kind, Kind::Update | Kind::Promote) {
@@ -141,7 +146,7 @@ fn checked(urls: Vec<String>) -> Result<Vec<String>, Status> {
 /// listens. If such a URL means every address of the host, or any port, it is replaced by the authority
 /// that the client has used.
 fn reachable(urls: &[String], used: Option<&Authority>) -> Vec<String> {
-    let replaced = |url: &String| used.and_then(|used| in_place_of(url, used));
+    let replaced = |url: &String| used.and_then(|used| replacement(url, used));
     let mut urls: Vec<_> = urls.iter().map(|url| replaced(url).unwrap_or(url.clone())).collect();
     urls.dedup();
     urls
@@ -149,7 +154,7 @@ fn reachable(urls: &[String], used: Option<&Authority>) -> Vec<String> {
 
 /// The replacement for a `url` with a wildcard address or port 0. `None` if clients can connect to
 /// `url` as it is.
-fn in_place_of(url: &str, used: &Authority) -> Option<String> {
+fn replacement(url: &str, used: &Authority) -> Option<String> {
     let url: Uri = url.parse().ok()?;
     let (host, port) = (url.host()?.trim_matches(['[', ']']), url.port_u16()?);
     let is_any = host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());

@@ -8,7 +8,7 @@ use crate::api::worker::call::Call;
 use crate::domain::command::Txn;
 
 /// Keys that the compares of a transaction may look at; that takes less than a second.
-const ROWS_MAX: i64 = 2_000_000;
+const KEYS_MAX: i64 = 2_000_000;
 /// The keys are not counted if a transaction has fewer expensive compares than this, and each of
 /// them reads a single key.
 const COUNTED_MIN: usize = 16;
@@ -23,15 +23,9 @@ pub async fn check_cost(call: &Call, txn: &Txn) -> Result<(), Status> {
     if long.len() < COUNTED_MIN && long.iter().all(|compare| compare.range.as_single().is_some()) {
         return Ok(());
     }
-    let reader = call.worker.context.replica.reader.clone();
-    let counting = move || Ok(reader.rows_compared(&long, ROWS_MAX)?);
-    let rows = call
-        .worker
-        .context
-        .admission
-        .read_pools
-        .compares
-        .read(call.record.deadline, counting)
-        .await?;
-    if rows > ROWS_MAX { Err(status::TOO_MUCH_COMPARED.into()) } else { Ok(()) }
+    let context = &call.worker.context;
+    let reader = context.replica.reader.clone();
+    let counting = move || Ok(reader.rows_compared(&long, KEYS_MAX)?);
+    let keys = context.admission.read_pools.compares.read(call.record.deadline, counting).await?;
+    if keys > KEYS_MAX { Err(status::TOO_MUCH_COMPARED.into()) } else { Ok(()) }
 }

@@ -27,7 +27,7 @@ use crate::replica::Slices;
 /// etcd limits the size of a request's entry in the raft log. An entry has this many bytes besides
 /// the request: header, field number, length.
 const PAYLOAD_OVERHEAD: usize = 20;
-/// The serving thread reads a list up to this number of rows and bytes. Its other clients wait meanwhile, so a pool
+/// The worker reads a list up to this number of rows and bytes. Its other clients wait meanwhile, so a pool
 /// thread reads the rest of a longer list.
 const SHORT_ROWS: usize = 1000;
 const SHORT_BYTES: usize = 256 << 10;
@@ -63,7 +63,7 @@ fn is_get(query: &Range) -> bool {
         && !query.is_filtered()
 }
 
-/// Reads one key. Returns `None` if the budget for answers has no memory for the value: the caller
+/// Reads one key. Returns `None` if the response budget has no memory for the value: the caller
 /// then uses `list`, which reads the value while it is sent.
 fn get(call: &Call, query: &Range) -> Result<Option<EncodedResponse>, Status> {
     let context = &call.worker.context;
@@ -108,20 +108,14 @@ async fn list(call: &Call, query: Range) -> Result<EncodedResponse, Status> {
         responses::range(&mut builder, &mut rows, |newest| header::at(&context, newest))?;
         Ok(builder.into_response())
     };
-    call.worker
-        .context
-        .admission
-        .read_pools
-        .lists
-        .read_here_if(is_short, call.record.deadline, make)
-        .await
+    let pool = &call.worker.context.admission.read_pools.lists;
+    pool.read_here_if(is_short, call.record.deadline, make).await
 }
 
 /// An empty response whose memory is charged to the calling client.
 fn empty_builder(call: &Call) -> ResponseBuilder {
-    ResponseBuilder::new(
-        call.worker.context.admission.response_memory.share(&call.record.connection.client),
-    )
+    let budget = &call.worker.context.admission.response_memory;
+    ResponseBuilder::new(budget.share(&call.record.connection.client))
 }
 
 pub async fn put(call: Call, request: pb::PutRequest) -> Result<EncodedResponse, Status> {
@@ -215,12 +209,8 @@ async fn read_txn(
     let response = if txn.compares_few_keys() {
         reader.txn(txn).map_err(|error| status::unreadable(&error))?
     } else {
-        context
-            .admission
-            .read_pools
-            .txns
-            .read(call.record.deadline, move || reader.txn(txn))
-            .await?
+        let pool = &context.admission.read_pools.txns;
+        pool.read(call.record.deadline, move || reader.txn(txn)).await?
     };
     call.record.pass(Stage::Read);
     timer.succeeded();

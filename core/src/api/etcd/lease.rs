@@ -51,7 +51,7 @@ pub async fn revoke(
     Ok(EncodedResponse::of(&pb::LeaseRevokeResponse { header }))
 }
 
-/// For a lease that has ended the answer is a time to live of 0, and the stream continues.
+/// For a lease that has ended the response has a time to live of 0, and the stream continues.
 ///
 /// The stream ends when this member cannot serve (`Context::dismissal`). Then the client renews its
 /// leases at another member before they run out.
@@ -61,7 +61,7 @@ pub async fn keep_alive(
 ) -> Result<ResponseStream, Status> {
     let (needs_leader, worker) = (call.needs_leader(), call.worker);
     let context = Arc::clone(&worker.context);
-    let answers = requests.then(move |request| {
+    let responses = requests.then(move |request| {
         let worker = Arc::clone(&worker);
         async move { renew(&worker, request?.id).await }
     });
@@ -70,8 +70,8 @@ pub async fn keep_alive(
         async move { Some(Err(context.dismissal(needs_leader).await)) }
     });
     // `None` is the end of the requests.
-    let answers = answers.map(Some).chain(tokio_stream::once(None));
-    Ok(Box::pin(answers.merge(dismissal).map_while(identity)))
+    let responses = responses.map(Some).chain(tokio_stream::once(None));
+    Ok(Box::pin(responses.merge(dismissal).map_while(identity)))
 }
 
 async fn renew(worker: &Worker, id: i64) -> Result<EncodedResponse, Status> {
@@ -86,7 +86,7 @@ async fn renew(worker: &Worker, id: i64) -> Result<EncodedResponse, Status> {
     Ok(EncodedResponse::of(&pb::LeaseKeepAliveResponse { header, id, ttl }))
 }
 
-/// For a lease that does not exist the answer is a time to live of −1.
+/// For a lease that does not exist the response has a time to live of −1.
 pub async fn time_to_live(
     call: Call,
     request: pb::LeaseTimeToLiveRequest,
@@ -111,9 +111,8 @@ pub async fn time_to_live(
     if !request.keys {
         return Ok(response);
     }
-    let is_short =
-        lease_keys::are_few(&context.replica.reader, id).map_err(|it| status::fault(&it))?;
     let reader = context.replica.reader.clone();
+    let is_short = lease_keys::are_few(&reader, id).map_err(|it| status::fault(&it))?;
     let memory = context.admission.response_memory.share(&call.record.connection.client);
     let read = move || Ok(lease_keys::append(response, reader, id, memory)?);
     context.admission.read_pools.lists.read_here_if(is_short, call.record.deadline, read).await

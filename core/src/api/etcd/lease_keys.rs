@@ -1,6 +1,6 @@
-//! The keys in the answer to LeaseTimeToLive. A lease may have more keys than fit in memory.
+//! The keys in the response to LeaseTimeToLive. A lease may have more keys than fit in memory.
 //!
-//! gRPC sends the length of a message first. So keys for which the budget for answers has no memory
+//! gRPC sends the length of a message first. So keys for which the response budget has no memory
 //! are read twice: once for their length, and again while the client takes them. The store keeps no
 //! history of a lease's keys, so the call fails if the second read finds other keys.
 
@@ -37,7 +37,7 @@ impl Digest {
     }
 }
 
-/// Whether the keys of a lease are few enough for the serving thread to read them, as most are.
+/// Whether the keys of a lease are few enough for the worker to read them, as most are.
 pub(super) fn are_few(reader: &Reader, lease: i64) -> Result<bool, Fault> {
     let mut len = 0;
     reader.lease_keys(lease, Bytes::new(), |key| {

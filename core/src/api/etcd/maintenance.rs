@@ -9,8 +9,8 @@ use super::convert::WireAlarm;
 use crate::api::leader::members;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
+use crate::api::worker::context::ReplicaHandles;
 use crate::api::worker::header;
-use crate::api::worker::state::Worker;
 use crate::api::{status, version};
 use crate::domain::Command;
 use crate::domain::alarm::{Alarm, AlarmCause, AlarmKind, Alarms};
@@ -62,7 +62,7 @@ pub async fn alarm(call: Call, request: pb::AlarmRequest) -> Result<EncodedRespo
         (Ok(AlarmAction::Get), kind) => {
             // etcdctl clears the alarms that it finds here.
             call.linearize().await?;
-            listed(worker, kind)
+            listed(&worker.context.replica, kind)
         }
         (Ok(AlarmAction::Activate), WireAlarm::One(kind)) => {
             propose(&call, Command::RaiseAlarm { member, kind, cause }).await?
@@ -79,8 +79,8 @@ pub async fn alarm(call: Call, request: pb::AlarmRequest) -> Result<EncodedRespo
     }))
 }
 
-fn listed(worker: &Worker, kind: WireAlarm) -> Vec<Alarm> {
-    let mut alarms = Alarms::new(worker.context.replica.status.alarms()).listed();
+fn listed(replica: &ReplicaHandles, kind: WireAlarm) -> Vec<Alarm> {
+    let mut alarms = Alarms::new(replica.status.alarms()).listed();
     if let WireAlarm::One(kind) = kind {
         alarms.retain(|alarm| alarm.kind == kind);
     }
@@ -94,7 +94,7 @@ async fn propose(call: &Call, command: Command) -> Result<Vec<Alarm>, Status> {
     }
 }
 
-/// Makes another member the leader. Only the present leader can do this.
+/// Transfers leadership to another member. Only the leader can do this.
 pub async fn move_leader(
     call: Call,
     request: pb::MoveLeaderRequest,
@@ -125,9 +125,8 @@ pub async fn defragment(
 pub async fn hash(call: Call, _request: pb::HashRequest) -> Result<EncodedResponse, Status> {
     let context = &call.worker.context;
     let reader = context.replica.reader.clone();
-    let hashing =
-        context.admission.read_pools.hashes.read(call.record.deadline, move || reader.hash_kv(0));
-    let (hashed, revision) = hashing.await?;
+    let pool = &context.admission.read_pools.hashes;
+    let (hashed, revision) = pool.read(call.record.deadline, move || reader.hash_kv(0)).await?;
     let header = Some(header::at(context, revision));
     Ok(EncodedResponse::of(&pb::HashResponse { header, hash: hashed.hash }))
 }
@@ -135,11 +134,8 @@ pub async fn hash(call: Call, _request: pb::HashRequest) -> Result<EncodedRespon
 pub async fn hash_kv(call: Call, request: pb::HashKvRequest) -> Result<EncodedResponse, Status> {
     let context = &call.worker.context;
     let (reader, revision) = (context.replica.reader.clone(), request.revision);
-    let hashing = context
-        .admission
-        .read_pools
-        .hashes
-        .read(call.record.deadline, move || reader.hash_kv(revision));
+    let pool = &context.admission.read_pools.hashes;
+    let hashing = pool.read(call.record.deadline, move || reader.hash_kv(revision));
     let (hashed, revision) = hashing.await?;
     Ok(EncodedResponse::of(&pb::HashKvResponse {
         header: Some(header::at(context, revision)),

@@ -1,14 +1,6 @@
-//! etcd's v3 API: the handlers, a file for each service, and what they share.
+//! The handlers of etcd's v3 API, a file for each service. They share the checks of requests (`check.rs`, `compares.rs`), the conversion to commands (`convert.rs`) and the encoding of responses (`responses.rs`, `builder.rs`).
 //!
 //! docs/reference/compatibility.md says what is served of each RPC.
-//!
-//! | question | file |
-//! |---|---|
-//! | which requests are malformed, or cost too much | `check.rs`, `compares.rs` |
-//! | how a request becomes a command | `convert.rs` |
-//! | how a response gets its rows and its header | `responses.rs`, `builder.rs`, `lease_keys.rs`, `api/worker/header.rs` |
-//! | which code and text an error has | `api/status.rs` |
-//! | which version of etcd clients are told | `api/version.rs` |
 
 pub mod auth;
 pub mod builder;

@@ -3,8 +3,8 @@
 //! Each message waits for its memory: a client may begin many streams and read none of them.
 //!
 //! All messages are read at one revision, which is in the header: a client that watches from the next
-//! revision on misses nothing. Header, `more` and `count` are in the last message. Every message has rows
-//! unless the range is empty: clients take a message without rows for an error.
+//! revision on misses nothing. Header, `more` and `count` are in the last message. Every message has keys
+//! unless the range is empty: clients take a message without keys for an error.
 
 use std::sync::Arc;
 
@@ -55,7 +55,7 @@ pub async fn range_stream(call: Call, request: pb::RangeRequest) -> Result<Respo
     Ok(Box::pin(ReceiverStream::new(receiver)))
 }
 
-/// Reads the next message whenever the queue has room for it.
+/// Reads the next message whenever the queue has space for it.
 async fn stream(
     context: Arc<Context>,
     client: Arc<Client>,
@@ -63,7 +63,7 @@ async fn stream(
     sender: mpsc::Sender<Result<EncodedResponse, Status>>,
 ) {
     // Reserving fails when the client has cancelled the call.
-    while let Ok(place) = sender.reserve().await {
+    while let Ok(slot) = sender.reserve().await {
         let (reading, mut left) = (Arc::clone(&context), rows);
         let mut memory = context.admission.response_memory.share(&client);
         let needed = context.settings().limits.max_request_bytes.min(COUNTED_MAX);
@@ -72,7 +72,7 @@ async fn stream(
             () = sender.closed() => return,
         };
         if !got {
-            return place.send(Err(status::overloaded()));
+            return slot.send(Err(status::overloaded()));
         }
         let read = on_pool(move || {
             let response = message(&reading, memory, &mut left)?;
@@ -82,12 +82,12 @@ async fn stream(
             Ok((response, left)) => {
                 let is_last = !left.has_more();
                 rows = left;
-                place.send(Ok(response));
+                slot.send(Ok(response));
                 if is_last {
                     return;
                 }
             }
-            Err(status) => return place.send(Err(status)),
+            Err(status) => return slot.send(Err(status)),
         }
     }
 }

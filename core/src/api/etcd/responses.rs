@@ -74,8 +74,8 @@ pub fn txn(
 ) -> Result<(), Unreadable> {
     let TxnResponse { succeeded, results } = response;
     builder.put(&pb::TxnResponse { header: Some(header), succeeded, responses: Vec::new() });
-    for answer in results {
-        builder.message(RESPONSES_TAG, |builder| operation(builder, rows, answer))?;
+    for outcome in results {
+        builder.message(RESPONSES_TAG, |builder| operation(builder, rows, outcome))?;
     }
     Ok(())
 }
@@ -84,11 +84,11 @@ pub fn txn(
 fn operation(
     builder: &mut ResponseBuilder,
     rows: (&Reader, &Kept),
-    answer: OperationOutcome,
+    outcome: OperationOutcome,
 ) -> Result<(), Unreadable> {
     let (reader, kept) = rows;
-    let header = pb::ResponseHeader { revision: answer.revision, ..Default::default() };
-    match answer.response {
+    let header = pb::ResponseHeader { revision: outcome.revision, ..Default::default() };
+    match outcome.response {
         OperationResponse::Range(at) => {
             let mut found = reader.list_at(at, kept);
             builder.message(RANGE_TAG, |builder| range(builder, &mut found, |_newest| header))

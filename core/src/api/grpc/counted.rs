@@ -1,4 +1,4 @@
-//! Counts a call: as started when its head has arrived, as handled after the last byte of its answer.
+//! Counts a call: as started when its head has arrived, as handled after the last byte of its response.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -46,11 +46,11 @@ impl Counted {
     }
 
     /// A response that is only an error ends the call here. Every other one ends it with its last byte.
-    pub(crate) fn answered(self, response: Response<Body>) -> Response<CountedBody> {
+    pub(crate) fn attach(self, response: Response<Body>) -> Response<CountedBody> {
         let code = code(response.headers());
-        let mut answer = response.map(|body| CountedBody { body, call: Some(self) });
-        answer.body_mut().end(code);
-        answer
+        let mut response = response.map(|body| CountedBody { body, call: Some(self) });
+        response.body_mut().end(code);
+        response
     }
 }
 

@@ -71,11 +71,8 @@ impl RequestBody {
                 Some(Ok(bytes)) => self.framing.push(&bytes),
                 Some(Err(refused)) => {
                     if refused != status::CANCELLED {
-                        rest.worker
-                            .context
-                            .telemetry
-                            .abuse
-                            .log(rest.connection.address, refused.text);
+                        let abuse = &rest.worker.context.telemetry.abuse;
+                        abuse.log(rest.connection.address, refused.text);
                     }
                     return Poll::Ready(Some(Err(refused.into())));
                 }
@@ -172,10 +169,9 @@ impl<M: FromWire> Stream for Messages<M> {
 pub trait FromWire: Sized {
     fn from_wire(bytes: Bytes) -> Result<Self, Status>;
 
-    /// The row that selects the rate limits for the call (`api/limits/rules.rs`); usually the row of
-    /// the RPC.
-    fn row(_bytes: &Bytes, rpc: &RpcMetrics) -> usize {
-        rpc.row
+    /// The call type, which selects the rate limits (`api/limits/rules.rs`); usually that of the RPC.
+    fn call_type(_bytes: &Bytes, rpc: &RpcMetrics) -> usize {
+        rpc.call_type
     }
 }
 
@@ -195,7 +191,7 @@ impl FromWire for EncodedTxn {
         Ok(Self(bytes))
     }
 
-    fn row(bytes: &Bytes, rpc: &RpcMetrics) -> usize {
-        if only_reads(bytes) { READING_TXN } else { rpc.row }
+    fn call_type(bytes: &Bytes, rpc: &RpcMetrics) -> usize {
+        if only_reads(bytes) { READING_TXN } else { rpc.call_type }
     }
 }

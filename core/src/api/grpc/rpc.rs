@@ -1,5 +1,5 @@
 //! The three shapes of a gRPC call. Each decodes the client's messages, calls the handler and sends its
-//! replies.
+//! responses.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::request_body::{FromWire, Messages, RequestBody};
-use crate::api::limits::{Admission, Asked};
+use crate::api::limits::{Admission, AdmissionRequest};
 use crate::api::status;
 use crate::api::telemetry::record::{CallRecord, Stage};
 use crate::api::wire::response::EncodedResponse;
@@ -20,7 +20,7 @@ use crate::clock;
 
 static ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
-/// One message from the client, one reply.
+/// One message from the client, one response.
 pub async fn unary<M, F, W>(call: Call, body: RequestBody, handler: F) -> Response<Body>
 where
     M: FromWire,
@@ -28,18 +28,18 @@ where
     W: Future<Output = Result<EncodedResponse, Status>> + Send + 'static,
 {
     let record = Arc::clone(&call.record);
-    let answered = async {
-        let (message, turn) = only_message(&call, body).await?;
+    let responding = async {
+        let (message, admission) = only_message(&call, body).await?;
         let response = handler(call, message).await?;
-        sent(&record, &turn, response.len());
+        sent(&record, &admission, response.len());
         ResponseBody::of(response)
     };
-    let answered = answered.await;
+    let body = responding.await;
     record.pass(Stage::Answered);
-    answered.map_or_else(Status::into_http, |body| served(Body::new(body)))
+    body.map_or_else(Status::into_http, |body| served(Body::new(body)))
 }
 
-/// One message from the client, a stream of replies.
+/// One message from the client, a stream of responses.
 pub async fn server_stream<M, F, W>(call: Call, body: RequestBody, handler: F) -> Response<Body>
 where
     M: FromWire,
@@ -47,15 +47,15 @@ where
     W: Future<Output = Result<ResponseStream, Status>> + Send + 'static,
 {
     let record = Arc::clone(&call.record);
-    let answered = async {
-        let (message, turn) = only_message(&call, body).await?;
+    let responding = async {
+        let (message, admission) = only_message(&call, body).await?;
         let responses = handler(call, message).await?;
-        Ok(StreamBody::new(responses, Box::new(move |bytes| sent(&record, &turn, bytes))))
+        Ok(StreamBody::new(responses, Box::new(move |bytes| sent(&record, &admission, bytes))))
     };
-    answered.await.map_or_else(Status::into_http, |body| served(Body::new(body)))
+    responding.await.map_or_else(Status::into_http, |body| served(Body::new(body)))
 }
 
-/// A stream of messages from the client, a stream of replies.
+/// A stream of messages from the client, a stream of responses.
 pub async fn streams<M, F, W>(call: Call, body: RequestBody, handler: F) -> Response<Body>
 where
     M: FromWire,
@@ -63,24 +63,24 @@ where
     W: Future<Output = Result<ResponseStream, Status>> + Send + 'static,
 {
     let record = Arc::clone(&call.record);
-    let answered = async {
+    let responding = async {
         is_uncompressed(&call)?;
         let rpc = call.record.rpc;
         let responses = handler(call, Messages::of(body, rpc)).await?;
         // Rate limits must not slow down a watch or keep-alive stream, so its bytes are not
         // charged.
-        let turn = Admission::default();
-        Ok(StreamBody::new(responses, Box::new(move |bytes| sent(&record, &turn, bytes))))
+        let admission = Admission::default();
+        Ok(StreamBody::new(responses, Box::new(move |bytes| sent(&record, &admission, bytes))))
     };
-    answered.await.map_or_else(Status::into_http, |body| served(Body::new(body)))
+    responding.await.map_or_else(Status::into_http, |body| served(Body::new(body)))
 }
 
 /// Counts a message that goes out: in the metrics, for the client, and against its limits.
-fn sent(record: &CallRecord, turn: &Admission, bytes: usize) {
+fn sent(record: &CallRecord, admission: &Admission, bytes: usize) {
     record.rpc.sent(bytes);
     record.connection.carried(bytes);
-    record.answer_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
-    turn.charge(&record.connection.client, bytes);
+    record.response_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    admission.charge(&record.connection.client, bytes);
 }
 
 fn served(body: Body) -> Response<Body> {
@@ -103,12 +103,13 @@ async fn only_message<M: FromWire>(
     record.rpc.received();
     record.request_bytes.store(bytes.len() as u64, Ordering::Relaxed);
     let client = &record.connection.client;
-    let asked = Asked { client, bytes: bytes.len(), deadline: record.deadline, received_us };
-    let row = || M::row(&bytes, record.rpc);
-    let turn =
-        call.worker.context.admission.rates.turn(asked, row, || record.pass(Stage::Admitted)).await;
-    let turn = turn.map_err(status::too_many)?;
-    Ok((M::from_wire(bytes)?, turn))
+    let request =
+        AdmissionRequest { client, bytes: bytes.len(), deadline: record.deadline, received_us };
+    let call_type = || M::call_type(&bytes, record.rpc);
+    let rates = &call.worker.context.admission.rates;
+    let admission = rates.admit(request, call_type, || record.pass(Stage::Admitted)).await;
+    let admission = admission.map_err(status::too_many)?;
+    Ok((M::from_wire(bytes)?, admission))
 }
 
 /// Compressed messages are refused: etcd's clients send none.

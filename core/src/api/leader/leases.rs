@@ -23,19 +23,19 @@ pub async fn ask(worker: &Worker, id: i64, renew: bool) -> Result<Option<(i64, i
     let until = Instant::now() + context.request_timeout();
     loop {
         if context.replica.leases.may_renew(clock::monotonic_ms()) {
-            let asked = ask_here(worker, id, renew).await;
-            // If this member has lost the lead meanwhile, the new leader is asked below.
-            if asked.is_ok() || context.replica.leases.may_renew(clock::monotonic_ms()) {
-                return asked;
+            let result = ask_here(worker, id, renew).await;
+            // If this member has lost leadership meanwhile, the new leader is asked below.
+            if result.is_ok() || context.replica.leases.may_renew(clock::monotonic_ms()) {
+                return result;
             }
         }
         if let Some(mut leader) = context.peers.client(context.replica.status.leader()) {
-            // A leader that has vanished does not answer, and soon there is another one.
+            // A leader that is gone does not answer, and a new one is elected soon.
             let limit = until.min(Instant::now() + context.settings().raft.election_timeout);
-            let asked = timeout_at(limit, leader.lease(LeaseRequest { id, renew })).await;
-            if let Ok(Ok(answer)) = asked {
-                let answer = answer.into_inner();
-                return Ok((answer.granted > 0).then_some((answer.granted, answer.left)));
+            let result = timeout_at(limit, leader.lease(LeaseRequest { id, renew })).await;
+            if let Ok(Ok(response)) = result {
+                let response = response.into_inner();
+                return Ok((response.granted > 0).then_some((response.granted, response.left)));
             }
         }
         if Instant::now() > until {

@@ -1,4 +1,4 @@
-//! Changes of the cluster's members: asked at any member, carried out by the leader.
+//! Changes of the cluster's members: requested at any member, carried out by the leader.
 //!
 //! This file asks, waits and proposes. It decides nothing: the rules are in `domain/cluster/admission.rs` and
 //! `domain/vacancy.rs`, where the simulator runs them.
@@ -43,36 +43,36 @@ pub async fn change(
         if request.kind() == Kind::Join
             && let Some(id) = fill_vacancy(context, &applicant(&request)).await
         {
-            return Ok(MembersResponse { is_needed: true, ..answer(context, id) });
+            return Ok(MembersResponse { is_needed: true, ..members_response(context, id) });
         }
-        let asked = if context.replica.status.role() == Role::Leader {
+        let result = if context.replica.status.role() == Role::Leader {
             change_as_leader(worker, request.clone()).await
         } else if let Some(mut leader) = context.peers.client(context.replica.status.leader()) {
-            let asked = timeout_at(until, leader.members(request.clone())).await;
-            asked.map_or_else(
+            let result = timeout_at(until, leader.members(request.clone())).await;
+            result.map_or_else(
                 |_late| Err(status::TIMED_OUT.into()),
                 |it| it.map(tonic::Response::into_inner),
             )
         } else {
             Err(status::NO_LEADER.into())
         };
-        match asked {
-            // An earlier attempt made the change, but its answer was lost.
+        match result {
+            // An earlier attempt made the change, but its response was lost.
             Err(refused) if may_be_done && means_already_done(&refused, request.kind()) => {
-                return Ok(answer(context, request.id));
+                return Ok(members_response(context, request.id));
             }
-            Err(refused) if Instant::now() < until && may_pass_on_retry(&refused) => {
+            Err(refused) if Instant::now() < until && is_retryable(&refused) => {
                 let is_lost =
                     ![status::NOT_LEADER.text, status::NO_LEADER.text].contains(&refused.message());
                 may_be_done |= is_lost;
                 sleep(RETRY).await;
             }
-            asked => return asked,
+            result => return result,
         }
     }
 }
 
-/// Whether the error says that the change is made already: the member is gone, or is a voter.
+/// Whether the error means that the change is made already: the member is gone, or is a voter.
 fn means_already_done(refused: &Status, kind: Kind) -> bool {
     match kind {
         Kind::Remove => refused.message() == status::MEMBER_NOT_FOUND.text,
@@ -82,7 +82,7 @@ fn means_already_done(refused: &Status, kind: Kind) -> bool {
 }
 
 /// Whether the error may come from a lost or changed leader, so that a retry may succeed.
-fn may_pass_on_retry(refused: &Status) -> bool {
+fn is_retryable(refused: &Status) -> bool {
     let is_unhealthy = refused.message() == status::UNHEALTHY.text;
     refused.message() == status::NOT_LEADER.text
         || refused.code() == Code::Unavailable && !is_unhealthy
@@ -115,12 +115,12 @@ pub async fn change_as_leader(
     for change in changes {
         worker.propose(None, Command::ChangeMember(change)).await?;
     }
-    Ok(answer(context, id))
+    Ok(members_response(context, id))
 }
 
 async fn admit(context: &Context, request: &MembersRequest) -> Result<Admitted, Status> {
     let (id, peer_urls) = (request.id, request.peer_urls.clone());
-    let asked = match request.kind() {
+    let change = match request.kind() {
         Kind::Add => Request::Add { id, peer_urls, is_learner: request.is_learner },
         Kind::Promote => Request::Promote { id },
         Kind::Remove => Request::Remove { id },
@@ -128,14 +128,12 @@ async fn admit(context: &Context, request: &MembersRequest) -> Result<Admitted, 
         Kind::Join => Request::Join(applicant(request)),
         Kind::Unspecified => return Err(Status::invalid_argument("unknown change of members")),
     };
-    // The board has the followers' progress of the last tick, and a learner may have caught up since.
+    // `MemberStatus` has the followers' progress of the last tick, and a learner may have caught up since.
     let until = Instant::now() + 2 * context.settings().raft.heartbeat_interval;
     loop {
-        let roster = context
-            .replica
-            .status
-            .roster(context.identity.member_id, |id| context.is_connected(id));
-        match roster.ok_or(status::NOT_LEADER)?.admit(asked.clone()) {
+        let own = context.identity.member_id;
+        let roster = context.replica.status.roster(own, |id| context.is_connected(id));
+        match roster.ok_or(status::NOT_LEADER)?.admit(change.clone()) {
             Err(Refusal::LearnerBehind) if Instant::now() < until => sleep(RETRY).await,
             Err(refusal) => {
                 if refusal == Refusal::RemovesLeader {
@@ -170,7 +168,7 @@ fn refused(refusal: Refusal, request: &MembersRequest) -> Status {
     }
 }
 
-fn answer(context: &Context, id: u64) -> MembersResponse {
+fn members_response(context: &Context, id: u64) -> MembersResponse {
     let own = context.identity.member_id;
     let members = context.replica.status.members();
     let listed = members.iter().find(|member| member.id == own).map(|member| &member.peer_urls);
@@ -180,32 +178,28 @@ fn answer(context: &Context, id: u64) -> MembersResponse {
     MembersResponse { id, cluster_id: context.identity.cluster_id, leader_urls, is_needed: false }
 }
 
-/// The id of the announced voter whose place the applicant gets without a leader, if enough voters confirm that.
+/// The id of the announced voter whose vacancy the applicant fills without a leader, if enough voters confirm that.
 async fn fill_vacancy(context: &Context, applicant: &Applicant) -> Option<u64> {
-    let vacancy = context
-        .replica
-        .status
-        .vacancy()
-        .filter(|it| it.is_for(applicant, &context.replica.status.members()))?;
-    let mut asked = JoinSet::new();
+    let status = &context.replica.status;
+    let vacancy = status.vacancy().filter(|it| it.is_for(applicant, &status.members()))?;
+    let mut calls = JoinSet::new();
     let others = vacancy.voters.iter().filter(|id| **id != vacancy.id);
     for mut voter in others.filter_map(|id| context.peers.client(*id)) {
-        asked.spawn(async move {
+        calls.spawn(async move {
             answered(RESPONSE_TIMEOUT, voter.meet(Introduction::default())).await
         });
     }
-    let mut log_ends =
-        BTreeMap::from([(context.identity.member_id, context.replica.status.log_end())]);
+    let mut log_ends = BTreeMap::from([(context.identity.member_id, status.log_end())]);
     while !vacancy.is_confirmed(&log_ends) {
-        // Earlier releases say neither their id nor the end of their log.
-        if let Ok(Ok(answer)) = asked.join_next().await? {
-            log_ends.insert(answer.member_id, (answer.last_term, answer.last_index));
+        // Earlier releases report neither their id nor the end of their log.
+        if let Ok(Ok(response)) = calls.join_next().await? {
+            log_ends.insert(response.member_id, (response.last_term, response.last_index));
         }
     }
     Some(vacancy.id)
 }
 
-/// Makes the voter that has most entries the leader.
+/// Transfers leadership to the voter that has most entries.
 pub async fn hand_over(context: &Context) -> Result<(), Status> {
     let followers = context.replica.status.followers();
     let can_lead = |it: &&Follower| it.votes && context.is_connected(it.id);
@@ -213,7 +207,7 @@ pub async fn hand_over(context: &Context) -> Result<(), Status> {
     transfer(context, next.ok_or(status::UNHEALTHY)?.id).await
 }
 
-/// Asks a member to lead, and waits until it does.
+/// Transfers leadership to `to`, and waits until that member leads.
 pub async fn transfer(context: &Context, to: u64) -> Result<(), Status> {
     let until = Instant::now() + context.settings().raft.election_timeout;
     context.replica.inbox.put(Input::Transfer { to }).map_err(status::unavailable)?;
@@ -231,7 +225,7 @@ async fn check_present(request: &MembersRequest) -> Result<(), Status> {
     let mut why = String::new();
     for url in request.peer_urls.iter().take(URLS_MAX) {
         why = match meet(url, Introduction::default()).await {
-            Ok(answer) if answer.volume == request.volume => return Ok(()),
+            Ok(response) if response.volume == request.volume => return Ok(()),
             Ok(_other) => "another process answers there".to_owned(),
             Err(why) => why,
         };

@@ -1,4 +1,4 @@
-//! The answers to a call that asks for its turn: a turn now, a turn later, or a refusal.
+//! The results of admission control: a call is admitted at once, gets a reservation, or is refused.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,13 +16,13 @@ pub struct TooMany {
     pub again_after: Duration,
 }
 
-/// An admitted call. Holds the rules about bytes to which its answer is charged: the enforced
+/// An admitted call. Holds the rules about bytes to which its response is charged: the enforced
 /// rules, then the trial rules.
 #[derive(Debug, Default)]
 pub struct Admission(pub(super) [Option<Arc<[Arc<Rate>]>>; 2]);
 
 impl Admission {
-    /// Charges bytes of the answer.
+    /// Charges bytes of the response.
     pub fn charge(&self, client: &Client, bytes: usize) {
         for rates in self.0.iter().flatten() {
             let now = limiter::now();
@@ -31,7 +31,7 @@ impl Admission {
     }
 }
 
-/// A turn that comes at the time `at`. Dropping the reservation before that time refunds the turn.
+/// Admission at the time `at`. Dropping the reservation before that time refunds its charge.
 #[derive(Debug)]
 pub struct Reservation {
     pub at: Instant,
@@ -48,18 +48,18 @@ impl Reservation {
         wait: Duration,
     ) -> Self {
         rates.iter().for_each(|rate| rate.wait_begins(client.number));
-        let waiting = Waiting::for_turn(client);
+        let waiting = Waiting::for_rate_limit(client);
         Self { at: Instant::now() + wait, rates: Arc::clone(rates), bytes, waiting }
     }
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        let (number, has_come) = (self.waiting.client.number, Instant::now() >= self.at);
+        let (number, is_due) = (self.waiting.client.number, Instant::now() >= self.at);
         for rate in self.rates.iter() {
             rate.wait_ends(number);
-            if !has_come {
-                rate.give_back(number, self.bytes);
+            if !is_due {
+                rate.refund(number, self.bytes);
             }
         }
     }
@@ -69,28 +69,28 @@ impl Drop for Reservation {
 #[derive(Debug)]
 pub(super) struct Waiting {
     client: Arc<Client>,
-    /// The call waits for a place in the queue to consensus, and not for a rate limit.
-    is_in_line: bool,
+    /// The call waits for a permit, and not for a rate limit.
+    is_for_permit: bool,
 }
 
 impl Waiting {
-    fn for_turn(client: &Arc<Client>) -> Self {
+    fn for_rate_limit(client: &Arc<Client>) -> Self {
         client.waiting.fetch_add(1, Ordering::Relaxed);
-        Self { client: Arc::clone(client), is_in_line: false }
+        Self { client: Arc::clone(client), is_for_permit: false }
     }
 
-    pub(super) fn in_line(client: &Arc<Client>) -> Self {
+    pub(super) fn for_permit(client: &Arc<Client>) -> Self {
         client.waiting.fetch_add(1, Ordering::Relaxed);
-        client.in_line.fetch_add(1, Ordering::Relaxed);
-        Self { client: Arc::clone(client), is_in_line: true }
+        client.waiting_for_permit.fetch_add(1, Ordering::Relaxed);
+        Self { client: Arc::clone(client), is_for_permit: true }
     }
 }
 
 impl Drop for Waiting {
     fn drop(&mut self) {
         self.client.waiting.fetch_sub(1, Ordering::Relaxed);
-        if self.is_in_line {
-            self.client.in_line.fetch_sub(1, Ordering::Relaxed);
+        if self.is_for_permit {
+            self.client.waiting_for_permit.fetch_sub(1, Ordering::Relaxed);
         }
     }
 }

@@ -1,8 +1,8 @@
 //! A budget of memory that requests share. A request that gets no more of it has to work with less.
 //!
 //! A client never holds more bytes than remain free. So one client gets at most half of the budget,
-//! and the next client still finds room. A budget may guarantee each client a minimum. An eighth is
-//! reserved for shares of up to 64 KiB, so that long answers do not block short answers.
+//! and the next client still gets memory. A budget may guarantee each client a minimum. An eighth is
+//! reserved for shares of up to 64 KiB, so that long responses do not block short responses.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,7 +17,7 @@ use super::clients::{Client, Held};
 const RETRY: Duration = Duration::from_millis(20);
 /// After this time without memory, a request lets the client's next request try, which may need
 /// less.
-const TURN: Duration = Duration::from_secs(1);
+const YIELD_AFTER: Duration = Duration::from_secs(1);
 /// A request waits for memory at most this long.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// A share grows in steps of this length. A share of at most one step is short.
@@ -96,16 +96,16 @@ impl Share {
         self.budget.share(&self.client)
     }
 
-    /// Waits until this share has grown by `bytes`. The requests of a client take turns. Otherwise
+    /// Waits until this share has grown by `bytes`. The requests of a client queue for memory. Otherwise
     /// a request that has just freed memory would take it again, and starve the other requests.
     ///
-    /// Returns `false` after a minute without memory: the client does not take the answers that it has asked for.
+    /// Returns `false` after a minute without memory: the client does not read its responses.
     pub async fn wait_for(&mut self, bytes: usize) -> bool {
         let client = Arc::clone(&self.client);
         let got = timeout(WAIT_MAX, async {
             loop {
-                let _turn = client.turn.lock().await;
-                if timeout(TURN, self.grow_when_free(bytes)).await.is_ok() {
+                let _first = client.memory_queue.lock().await;
+                if timeout(YIELD_AFTER, self.grow_when_free(bytes)).await.is_ok() {
                     return;
                 }
             }
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_gets_half_and_others_find_room() {
+    fn a_client_gets_half_and_leaves_memory_for_others() {
         let [one, other] = clients();
         let budget = Budget::new(100, 0, Held::Answers);
         let [mut first, mut second] = [(); 2].map(|()| budget.share(&one));
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn answers_of_a_client_take_turns() {
+    async fn a_response_does_not_starve_others_of_its_client() {
         let [client, _] = clients();
         let budget = Budget::new(100, 0, Held::Answers);
         let [mut one, mut other] = [(); 2].map(|()| budget.share(&client));
@@ -181,12 +181,12 @@ mod tests {
             biased;
             () = one_always_wants_more => {}
             () = other_has_some => {}
-            () = sleep(100 * RETRY) => panic!("one answer takes all memory"),
+            () = sleep(100 * RETRY) => panic!("one response takes all memory"),
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_answer_without_memory_lets_a_smaller_one_pass_and_ends_after_a_minute() {
+    async fn a_response_without_memory_lets_a_smaller_one_pass_and_ends_after_a_minute() {
         let [client, _] = clients();
         let budget = Budget::new(100, 0, Held::Answers);
         let [mut unread, mut large, mut small] = [(); 3].map(|()| budget.share(&client));
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_little_is_always_there() {
+    fn each_client_gets_its_minimum() {
         let [hog, modest] = clients();
         let budget = Budget::new(4, 10, Held::Answers);
         let _all = budget.take(&hog, 10).unwrap();
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn long_answers_leave_room_for_short_ones_of_the_same_client() {
+    fn long_responses_leave_memory_for_short_ones_of_the_same_client() {
         let [client, _] = clients();
         let budget = Budget::new(64 << 20, 0, Held::Answers);
         let mut long = budget.share(&client);

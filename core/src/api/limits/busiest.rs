@@ -11,8 +11,8 @@ use super::clients::{Address, Client, REMEMBERED_SECONDS, Used};
 use super::limiter;
 use super::rates::Rates;
 
-/// Clients that are shown for each measure.
-const SHOWN: usize = 10;
+/// Clients that are reported for each measure.
+const TOP: usize = 10;
 /// Seconds over which the calls and bytes of a client are averaged.
 const SPAN: usize = 10;
 /// About the seconds over which the use of a rule is averaged.
@@ -36,7 +36,7 @@ pub struct ClientUse {
 /// The busiest clients of the newest sample, and the recent counts of all clients.
 #[derive(Debug, Default)]
 pub struct Busiest {
-    shown: Mutex<Vec<ClientUse>>,
+    top: Mutex<Vec<ClientUse>>,
     past: Mutex<Past>,
 }
 
@@ -76,7 +76,7 @@ impl Busiest {
             let client = client.to_string();
             tracing::warn!(client, calls, "calls of a client were refused: too many requests");
         }
-        *self.shown.lock() = busiest(uses);
+        *self.top.lock() = busiest(uses);
         if second.is_multiple_of(RULE_SECONDS) {
             let now = limiter::now();
             rates.measure(now - std::mem::replace(&mut past.measured_at, now));
@@ -84,7 +84,7 @@ impl Busiest {
     }
 
     pub fn clients(&self) -> Vec<ClientUse> {
-        self.shown.lock().clone()
+        self.top.lock().clone()
     }
 }
 
@@ -96,7 +96,7 @@ impl Past {
         let before = known.sums.get_mut(at).map_or(used, |sum| std::mem::replace(sum, used));
         let per_second = |now: u64, before: u64| now.saturating_sub(before) / SPAN as u64;
         (known.seen, known.refused) = (second, refused);
-        let shown = ClientUse {
+        let top = ClientUse {
             address: client.address,
             calls_per_second: per_second(used.calls, before.calls),
             bytes_per_second: per_second(used.bytes, before.bytes),
@@ -107,7 +107,7 @@ impl Past {
         if second.is_multiple_of(60) {
             known.refused_before = refused;
         }
-        shown
+        top
     }
 
     /// The clients that the log names now, each with the calls that were refused since its last line. A client is
@@ -151,7 +151,7 @@ fn busiest(mut all: Vec<ClientUse>) -> Vec<ClientUse> {
     let mut found: Vec<ClientUse> = Vec::new();
     for measure in measures {
         all.sort_unstable_by_key(|client| std::cmp::Reverse(measure(client)));
-        let first = all.iter().take(SHOWN).filter(|client| measure(client) > 0);
+        let first = all.iter().take(TOP).filter(|client| measure(client) > 0);
         let new: Vec<_> = first.filter(|client| !found.contains(client)).cloned().collect();
         found.extend(new);
     }
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_is_shown_once_for_all_measures() {
+    fn a_client_is_listed_once_for_all_measures() {
         let client = |last, calls_per_second, bytes_per_second| ClientUse {
             address: IpAddr::from(Ipv4Addr::new(10, 0, 0, last)).into(),
             calls_per_second,
@@ -210,9 +210,9 @@ mod tests {
             refused: 0,
         };
         let all = (0..30).map(|number| client(number, number.into(), 100 - u64::from(number)));
-        let shown = busiest(all.collect());
-        assert_eq!(shown.len(), 20);
-        assert_eq!((shown[0].calls_per_second, shown[10].bytes_per_second), (29, 100));
+        let top = busiest(all.collect());
+        assert_eq!(top.len(), 20);
+        assert_eq!((top[0].calls_per_second, top[10].bytes_per_second), (29, 100));
         assert_eq!(busiest(vec![client(1, 0, 0)]), []);
     }
 }

@@ -43,11 +43,11 @@ impl fmt::Display for Address {
 /// The kinds of shared memory budget ([`super::Budget`]) of which a client can hold bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Held {
-    /// Answers that are not sent yet.
+    /// Responses that are not sent yet.
     Answers,
-    /// Requests that wait for their turn.
+    /// Requests that wait for admission.
     Requests,
-    /// Urgent requests that wait for a place in the queue to consensus.
+    /// Urgent requests that wait for a permit.
     Urgent,
 }
 
@@ -61,23 +61,22 @@ pub struct Client {
     pub is_exempt: AtomicBool,
     /// Seconds without a connection.
     gone_seconds: AtomicU64,
-    /// Calls that wait for their turn.
+    /// Calls that wait for admission.
     pub waiting: AtomicUsize,
-    /// Calls that were refused because the client asks too often.
+    /// Calls that were refused with "too many requests".
     pub refused: AtomicU64,
-    /// The places that this client holds in the queue to consensus, and how many of its calls wait
-    /// for a place ([`super::Permits`]).
+    /// The permits that this client holds, and how many of its calls wait for one ([`super::Permits`]).
     pub permits: AtomicUsize,
-    pub in_line: AtomicUsize,
+    pub waiting_for_permit: AtomicUsize,
     held: [AtomicUsize; 3],
-    /// Held by the one answer of this client that may ask for memory. Other answers queue for it.
-    pub(super) turn: tokio::sync::Mutex<()>,
+    /// Held by the one response of this client that may ask for memory. Other responses queue for it.
+    pub(super) memory_queue: tokio::sync::Mutex<()>,
     connections: Mutex<Vec<Arc<Usage>>>,
     /// The sum of the connections that have ended.
     past: Usage,
 }
 
-/// What a connection has asked for. Only its serving thread changes the numbers.
+/// The calls and bytes of a connection. Only its worker changes the numbers.
 #[derive(Debug, Default)]
 pub(super) struct Usage {
     started: AtomicU64,
@@ -103,9 +102,9 @@ impl Client {
             waiting: AtomicUsize::new(0),
             refused: AtomicU64::new(0),
             permits: AtomicUsize::new(0),
-            in_line: AtomicUsize::new(0),
+            waiting_for_permit: AtomicUsize::new(0),
             held: Default::default(),
-            turn: tokio::sync::Mutex::default(),
+            memory_queue: tokio::sync::Mutex::default(),
             connections: Mutex::default(),
             past: Usage::default(),
         }
@@ -113,9 +112,9 @@ impl Client {
 
     /// The bytes that this client holds of a budget.
     pub fn held(&self, of: Held) -> &AtomicUsize {
-        let [answers, requests, urgent] = &self.held;
+        let [responses, requests, urgent] = &self.held;
         match of {
-            Held::Answers => answers,
+            Held::Answers => responses,
             Held::Requests => requests,
             Held::Urgent => urgent,
         }
@@ -161,7 +160,7 @@ impl Connection {
         self.usage.ended.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Bytes of a request or an answer.
+    /// Bytes of a request or a response.
     pub fn carried(&self, bytes: usize) {
         self.usage.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }

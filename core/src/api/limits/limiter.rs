@@ -1,6 +1,6 @@
 //! One rate limit. The library `governor` decides whether a call is within the limit. This file
 //! supplies its state store, which has a fixed size and accepts later charges: for delayed calls,
-//! and for the bytes of answers.
+//! and for the bytes of responses.
 
 use std::cell::Cell;
 use std::num::NonZeroU32;
@@ -22,8 +22,7 @@ use crate::clock;
 const CELL_BYTES: u64 = 1 << 10;
 
 /// After a rule for all clients has delayed two different clients, the rule counts as shared for
-/// this time (see [`Rate::take`]). The time is long, so that a client that calls rarely also gets
-/// its turn.
+/// this time (see [`Rate::take`]). The time is long, so that a client that calls rarely is admitted too.
 const SHARED: Duration = Duration::from_secs(3600);
 
 /// The clock of all rules, in the time since the start of the process.
@@ -54,19 +53,19 @@ impl Clock for TimeOfCheck {
 }
 
 /// The state of a rule for one client, or for all clients together. Each call writes to it, so it
-/// has its own cache line: that avoids false sharing between serving threads.
+/// has its own cache line: that avoids false sharing between workers.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 struct Slot {
     /// `governor`'s state: the time, in nanoseconds, at which the full burst is available again.
     due: AtomicU64,
-    /// All calls. The calls admitted at once are `asked - delayed - refused`: another counter would
+    /// All calls. The calls admitted at once are `calls - delayed - refused`: another counter would
     /// slow down every call.
-    asked: AtomicU64,
+    calls: AtomicU64,
     delayed: AtomicU64,
     refused: AtomicU64,
-    /// Turns that were given back.
-    returned: AtomicU64,
+    /// Reservations that were refunded.
+    refunded: AtomicU64,
     /// Nanoseconds of the rate that bytes have taken.
     carried: AtomicU64,
     /// Nanoseconds of the rate that were taken up to the last measurement.
@@ -113,7 +112,7 @@ pub(super) struct Rate {
     pub name: String,
     limiter: RateLimiter<usize, Slots, TimeOfCheck, NoOpMiddleware<Duration>>,
     slots: Slots,
-    /// For a rule that holds for all clients together: the calls of each client that wait. No call
+    /// For a rule that applies to all clients together: the calls of each client that wait. No call
     /// waits for a trial rule.
     waiting: Box<[AtomicU64]>,
     /// The client whose call was delayed last, and until when the rule is shared, in nanoseconds.
@@ -121,15 +120,15 @@ pub(super) struct Rate {
     shared_until: AtomicU64,
     /// Nanoseconds of the rate that a call takes, or a byte for a rule about bytes.
     unit_nanos: f64,
-    /// Nanoseconds of the rate that the turn of a call takes.
-    turn_nanos: u64,
-    /// The highest number of admitted calls that was shown.
-    shown: AtomicU64,
+    /// Nanoseconds of the rate that the admission of a call takes.
+    call_nanos: u64,
+    /// The highest number of admitted calls that was reported.
+    reported: AtomicU64,
     /// The use at the last measurement, in thousandths of the rate.
     used: AtomicU64,
 }
 
-/// What a rule has counted since it is in force.
+/// What a rule has counted since it took effect.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
     pub admitted: u64,
@@ -158,18 +157,18 @@ impl Rate {
             last_delayed: AtomicUsize::new(usize::MAX),
             shared_until: AtomicU64::new(0),
             unit_nanos,
-            turn_nanos: (units * unit_nanos) as u64,
-            shown: AtomicU64::new(0),
+            call_nanos: (units * unit_nanos) as u64,
+            reported: AtomicU64::new(0),
             used: AtomicU64::new(0),
             rule,
         }
     }
 
-    /// Takes a turn for a call of this client. Returns how long the call has to wait for it. If it may not wait
+    /// Charges a call of this client. Returns how long the call has to wait. If it may not wait
     /// that long, the call takes nothing.
     ///
     /// When several clients share a rule, the time that the waiting calls of one client take counts twice. So one
-    /// client fills at most half of the longest wait, and the calls of the other clients still find room.
+    /// client fills at most half of the longest wait, and the calls of the other clients are still admitted.
     pub(super) fn take(
         &self,
         number: usize,
@@ -180,7 +179,7 @@ impl Rate {
         let slot = self.slots.get(number);
         // Writes first, to own the cache line. The limiter reads the slot and then writes it, which
         // would otherwise transfer the line from another core twice.
-        slot.asked.fetch_add(1, Ordering::Relaxed);
+        slot.calls.fetch_add(1, Ordering::Relaxed);
         let Err(not_until) = self.limiter.check_key(&number) else { return Ok(Duration::ZERO) };
         let wait = not_until.wait_time_from(now);
         if !may_wait(wait.saturating_add(self.own_part(number, now))) {
@@ -188,7 +187,7 @@ impl Rate {
             return Err(wait);
         }
         // The next call waits behind this one.
-        slot.charge(self.turn_nanos, now);
+        slot.charge(self.call_nanos, now);
         slot.delayed.fetch_add(1, Ordering::Relaxed);
         Ok(wait)
     }
@@ -207,23 +206,23 @@ impl Rate {
         if self.shared_until.load(Ordering::Relaxed) < nanos(now) {
             return Duration::ZERO;
         }
-        Duration::from_nanos(self.turn_nanos.saturating_mul(calls.load(Ordering::Relaxed)))
+        Duration::from_nanos(self.call_nanos.saturating_mul(calls.load(Ordering::Relaxed)))
     }
 
     /// Another rule has refused the call, so it takes nothing here and does not count. `delayed` is 1 if this rule has
     /// delayed it, else 0.
     pub(super) fn forget_call(&self, number: usize, delayed: u64) {
         let slot = self.slots.get(number);
-        slot.give_back(self.turn_nanos);
+        slot.refund(self.call_nanos);
         slot.delayed.fetch_sub(delayed, Ordering::Relaxed);
-        slot.asked.fetch_sub(1, Ordering::Relaxed);
+        slot.calls.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Refunds an abandoned call: its turn, or for a rule about bytes the `bytes` of its request.
-    pub(super) fn give_back(&self, number: usize, bytes: usize) {
+    /// Refunds an abandoned call: its charge, or for a rule about bytes the `bytes` of its request.
+    pub(super) fn refund(&self, number: usize, bytes: usize) {
         let slot = self.slots.get(number);
-        slot.give_back(if self.is_about_bytes() { self.nanos(bytes) } else { self.turn_nanos });
-        slot.returned.fetch_add(1, Ordering::Relaxed);
+        slot.refund(if self.is_about_bytes() { self.nanos(bytes) } else { self.call_nanos });
+        slot.refunded.fetch_add(1, Ordering::Relaxed);
     }
 
     /// A call of this client waits from now on.
@@ -247,11 +246,11 @@ impl Rate {
         slot.carried.fetch_add(nanos, Ordering::Relaxed);
     }
 
-    /// Charges the real bytes of a request in place of the 1 KiB that [`Self::take`] has charged;
+    /// Charges the real bytes of a request instead of the 1 KiB that [`Self::take`] has charged;
     /// only for rules about bytes.
     pub(super) fn charge_request(&self, number: usize, bytes: usize) {
         let (slot, nanos) = (self.slots.get(number), self.nanos(bytes));
-        let corrected = |due: u64| Some(due.saturating_add(nanos).saturating_sub(self.turn_nanos));
+        let corrected = |due: u64| Some(due.saturating_add(nanos).saturating_sub(self.call_nanos));
         let _before = slot.due.fetch_update(Ordering::Relaxed, Ordering::Relaxed, corrected);
         slot.carried.fetch_add(nanos, Ordering::Relaxed);
     }
@@ -281,21 +280,21 @@ impl Rate {
     pub(super) fn counts(&self) -> Counts {
         let of = |count: &AtomicU64| count.load(Ordering::Relaxed);
         let sum = self.slots.0.iter().fold(Counts::default(), |sum, slot| Counts {
-            admitted: sum.admitted + of(&slot.asked),
+            admitted: sum.admitted + of(&slot.calls),
             delayed: sum.delayed + of(&slot.delayed),
             refused: sum.refused + of(&slot.refused),
         });
         let admitted = sum.admitted.saturating_sub(sum.delayed + sum.refused);
-        // A call that is being refused looks admitted for a moment. The number that is shown must not go down.
-        let shown = self.shown.fetch_max(admitted, Ordering::Relaxed);
-        Counts { admitted: admitted.max(shown), ..sum }
+        // A call that is being refused looks admitted for a moment. The number that is reported must not go down.
+        let reported = self.reported.fetch_max(admitted, Ordering::Relaxed);
+        Counts { admitted: admitted.max(reported), ..sum }
     }
 
     /// Measures how much of the rate was taken since the last time, `time` ago, by the client that took most.
     pub(super) fn measure(&self, time: Duration) {
         // A rule about bytes counts its use in `carried`, not by calls.
-        let turn_nanos = if self.is_about_bytes() { 0 } else { self.turn_nanos };
-        let taken = self.slots.0.iter().map(|slot| slot.newly_taken(turn_nanos)).max();
+        let call_nanos = if self.is_about_bytes() { 0 } else { self.call_nanos };
+        let taken = self.slots.0.iter().map(|slot| slot.newly_taken(call_nanos)).max();
         let used = u128::from(taken.unwrap_or_default()) * 1000 / time.as_nanos().max(1);
         self.used.store(u64::try_from(used).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
@@ -307,7 +306,7 @@ impl Rate {
 }
 
 impl Slot {
-    fn give_back(&self, nanos: u64) {
+    fn refund(&self, nanos: u64) {
         let less = |due: u64| Some(due.saturating_sub(nanos));
         let _before = self.due.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
     }
@@ -318,11 +317,11 @@ impl Slot {
         let _before = self.due.fetch_update(Ordering::Relaxed, Ordering::Relaxed, charged);
     }
 
-    /// Nanoseconds of the rate that were taken since this was asked last.
-    fn newly_taken(&self, turn_nanos: u64) -> u64 {
+    /// Nanoseconds of the rate that were taken since the last measurement.
+    fn newly_taken(&self, call_nanos: u64) -> u64 {
         let of = |count: &AtomicU64| count.load(Ordering::Relaxed);
-        let calls = of(&self.asked).saturating_sub(of(&self.refused) + of(&self.returned));
-        let taken = calls.saturating_mul(turn_nanos).saturating_add(of(&self.carried));
+        let calls = of(&self.calls).saturating_sub(of(&self.refused) + of(&self.refunded));
+        let taken = calls.saturating_mul(call_nanos).saturating_add(of(&self.carried));
         taken.saturating_sub(self.measured.swap(taken, Ordering::Relaxed))
     }
 }
@@ -374,9 +373,9 @@ mod tests {
     fn small_requests_take_their_bytes_and_no_more() {
         let rate = rate("read=1MiB/1MiB");
         let small = |number: usize| {
-            let has_turn = take(&rate, 0, START, Duration::ZERO).is_some();
+            let is_admitted = take(&rate, 0, START, Duration::ZERO).is_some();
             rate.charge_request(0, 100);
-            has_turn && number > 0
+            is_admitted && number > 0
         };
         assert_eq!((1..10_000).filter(|number| small(*number)).count(), 9_999);
     }
@@ -386,7 +385,7 @@ mod tests {
         let rate = rate("client:write=1/1");
         let take = |number| take(&rate, number, START, Duration::ZERO).is_some();
         assert!(take(1) && !take(1) && take(2));
-        rate.give_back(2, 0);
+        rate.refund(2, 0);
         assert!(take(2));
         assert!(!rate.has_recovered(1, START) && rate.has_recovered(1, START + SECOND));
         rate.forget(1);
@@ -394,21 +393,21 @@ mod tests {
     }
 
     #[test]
-    fn a_client_waits_only_as_long_as_others_find_time() {
+    fn one_client_fills_at_most_half_of_the_wait_for_a_shared_rule() {
         let rate = rate("Put=10/1");
         let waits = |number| {
-            let has_turn = take(&rate, number, START, SECOND).is_some();
-            if has_turn {
+            let is_admitted = take(&rate, number, START, SECOND).is_some();
+            if is_admitted {
                 rate.wait_begins(number);
             }
-            has_turn
+            is_admitted
         };
         assert_eq!(take(&rate, 1, START, SECOND), Some(Duration::ZERO));
         assert_eq!((0..100).filter(|_| waits(1)).count(), 10, "alone it has all of the second");
         assert!(!waits(2), "another client comes");
         (0..10).for_each(|_| {
             rate.wait_ends(1);
-            rate.give_back(1, 0);
+            rate.refund(1, 0);
         });
         assert_eq!((0..100).filter(|_| waits(1)).count(), 5, "now it gets half");
         assert!(waits(2) && waits(3) && !waits(1));
@@ -423,7 +422,7 @@ mod tests {
             rate.used()
         };
         assert_eq!([used(1, 90), used(2, 50), used(1, 0)], [900, 500, 0]);
-        rate.give_back(1, 0);
-        assert_eq!(used(1, 11), 100, "a turn that is given back is not used");
+        rate.refund(1, 0);
+        assert_eq!(used(1, 11), 100, "a refunded call does not count");
     }
 }

@@ -1,12 +1,11 @@
-//! The places of the queue to consensus, shared by clients.
+//! Permits for the slots of the proposal queue, shared fairly among clients.
 //!
-//! A client gets another place only while it holds fewer places than are free, and at most 1,000 of
-//! the 5,000. So a client that comes later finds a place at once, and its write is not behind
-//! thousands of others. Calls that get no place wait in front of the queue, in a line for each client.
-//! Each place that becomes free goes to the next client in turn.
+//! A client gets another permit only while it holds fewer permits than are free, and at most 1,000 of
+//! the 5,000. So a client that comes later gets a permit at once, and its write is not behind
+//! thousands of others. Calls that get no permit join their client's wait list. Free permits go to the clients round-robin.
 //!
 //! Revocations of leases, compactions and alarms are urgent. They obey their client's limit of
-//! places too, but they go to the front of its line, and are not refused because the line is long.
+//! permits too, but they go to the front of its wait list, and are not refused because that is long.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,47 +20,47 @@ use super::admission::{TooMany, Waiting};
 use super::clients::Client;
 use crate::replica::inbox::{BYTES_MAX, INPUTS_MAX};
 
-/// Places in the queue: one for each command that fits.
+/// One for each command that fits into the proposal queue.
 const PERMITS: usize = INPUTS_MAX;
-/// The most places of one client. More writes in one group commit would not raise the throughput.
+/// The most permits of one client. More writes in one group commit would not raise the throughput.
 const CLIENT_MAX: usize = PERMITS / 5;
-/// A large command takes one more place for each part of this size. So all commands together never exceed the bytes
+/// A large command takes one more permit for each part of this size. So all commands together never exceed the bytes
 /// of the queue.
 const PERMIT_BYTES: usize = BYTES_MAX as usize / PERMITS;
-/// The most lines that are checked when a place becomes free.
-const LOOKS_MAX: usize = 8;
+/// The most wait lists that are checked when a permit becomes free.
+const LISTS_CHECKED_MAX: usize = 8;
 
-/// The places that are taken, and the calls that wait for one.
+/// The permits that are taken, and the calls that wait for one.
 #[derive(Debug, Default)]
 pub struct Permits {
     taken: AtomicUsize,
-    /// Calls in all lines.
+    /// Calls in all wait lists.
     waiting: AtomicUsize,
-    /// Freed places are reserved for the first call in line. Otherwise small commands, which need a
-    /// single place each, would starve a large command.
+    /// Freed permits are reserved for the first waiting call. Otherwise small commands, which need a
+    /// single permit each, would starve a large command.
     is_kept: AtomicBool,
-    /// Calls that got a place in this second.
+    /// Calls that got a permit in this second.
     served: AtomicUsize,
-    /// A call got its place without waiting in this second, so the store could have served more.
+    /// A call got its permit without waiting in this second, so the store could have served more.
     had_space: AtomicBool,
     /// The calls that the store serves in a second; 0: not known.
-    pace: AtomicUsize,
-    lines: Mutex<VecDeque<Line>>,
+    throughput: AtomicUsize,
+    lists: Mutex<VecDeque<WaitList>>,
 }
 
-/// The calls of one client that wait for a place.
+/// The calls of one client that wait for a permit.
 #[derive(Debug)]
-struct Line {
+struct WaitList {
     client: Arc<Client>,
     /// Urgent calls are served before `others`.
     urgent: Calls,
     others: Calls,
 }
 
-/// Calls in their order, with the number of places that each needs.
+/// Calls in their order, with the number of permits that each needs.
 type Calls = VecDeque<(usize, oneshot::Sender<Permit>)>;
 
-impl Line {
+impl WaitList {
     fn new(client: &Arc<Client>) -> Self {
         Self { client: Arc::clone(client), urgent: Calls::new(), others: Calls::new() }
     }
@@ -75,11 +74,11 @@ impl Line {
         if self.urgent.is_empty() { &mut self.others } else { &mut self.urgent }
     }
 
-    /// Removes abandoned calls from the front of the line, or from the whole line if more than half
+    /// Removes abandoned calls from the front of the list, or from the whole list if more than half
     /// of its calls are abandoned. Returns the number removed.
     fn skip_gone(&mut self) -> usize {
         let before = self.len();
-        let are_most = before > 2 * self.client.in_line.load(Ordering::Relaxed);
+        let are_most = before > 2 * self.client.waiting_for_permit.load(Ordering::Relaxed);
         for calls in [&mut self.urgent, &mut self.others] {
             if are_most {
                 calls.retain(|(_, call)| !call.is_closed());
@@ -92,7 +91,7 @@ impl Line {
     }
 }
 
-/// The places of one command. They are free again when this is dropped.
+/// The permits of one command. They are free again when this is dropped.
 #[derive(Debug)]
 pub struct Permit {
     permits: Arc<Permits>,
@@ -101,10 +100,10 @@ pub struct Permit {
 }
 
 impl Permits {
-    /// Takes a place for a command that has this number of bytes, if the client may have one now. A call does not
+    /// Takes a permit for a command that has this number of bytes, if the client may have one now. A call does not
     /// overtake the waiting calls of its client.
     pub fn take(self: &Arc<Self>, client: &Arc<Client>, bytes: usize) -> Option<Permit> {
-        let is_next = client.in_line.load(Ordering::Relaxed) == 0;
+        let is_next = client.waiting_for_permit.load(Ordering::Relaxed) == 0;
         is_next.then(|| self.take_urgent(client, bytes)).flatten()
     }
 
@@ -120,7 +119,7 @@ impl Permits {
         Some(permit)
     }
 
-    /// Waits for a place. A call that would wait too long is refused at once.
+    /// Waits for a permit. A call that would wait too long is refused at once.
     pub async fn wait(
         self: &Arc<Self>,
         client: &Arc<Client>,
@@ -132,14 +131,14 @@ impl Permits {
             client.refused.fetch_add(1, Ordering::Relaxed);
             return Err(TooMany { again_after: expected - max_wait });
         }
-        self.stand_in_line(client, bytes, false, max_wait).await.ok_or_else(|| {
+        self.acquire(client, bytes, false, max_wait).await.ok_or_else(|| {
             client.refused.fetch_add(1, Ordering::Relaxed);
             TooMany { again_after: max_wait }
         })
     }
 
-    /// Waits for a place, and returns `None` if there is none within this time.
-    pub async fn stand_in_line(
+    /// Waits for a permit, and returns `None` if there is none within this time.
+    pub async fn acquire(
         self: &Arc<Self>,
         client: &Arc<Client>,
         bytes: usize,
@@ -147,10 +146,10 @@ impl Permits {
         max_wait: Duration,
     ) -> Option<Permit> {
         let (sender, permit) = oneshot::channel();
-        let _waiting = Waiting::in_line(client);
+        let _waiting = Waiting::for_permit(client);
         self.add(client, is_urgent, (count(bytes), sender));
-        // A place may have become free before the call stood in line.
-        self.hand_out();
+        // A permit may have become free before the call was queued.
+        self.grant_to_waiting();
         timeout(max_wait, permit).await.ok().and_then(Result::ok)
     }
 
@@ -159,21 +158,21 @@ impl Permits {
     pub fn count_second(&self) {
         let served = self.served.swap(0, Ordering::Relaxed);
         let had_space = self.had_space.swap(false, Ordering::Relaxed);
-        self.pace.store(if had_space { 0 } else { served }, Ordering::Relaxed);
+        self.throughput.store(if had_space { 0 } else { served }, Ordering::Relaxed);
     }
 
     /// How long a call will probably wait. A call that gives up after a second of waiting has only cost
     /// time, so it is better refused at once.
     fn expected(&self, client: &Client) -> Duration {
-        // The clients take turns. In each round, one call of each client gets its place. The call needs a round for
+        // In each round, one call of each client gets its permit. The call needs a round for
         // each waiting call of its client, and one for itself.
-        let rounds = 1 + client.in_line.load(Ordering::Relaxed);
-        let turns = rounds * self.lines.lock().len();
-        let waiting = self.waiting.load(Ordering::Relaxed).min(turns) as f64;
-        match self.pace.load(Ordering::Relaxed) {
+        let rounds = 1 + client.waiting_for_permit.load(Ordering::Relaxed);
+        let calls_ahead = rounds * self.lists.lock().len();
+        let waiting = self.waiting.load(Ordering::Relaxed).min(calls_ahead) as f64;
+        match self.throughput.load(Ordering::Relaxed) {
             // The throughput is not known, or the disk has stalled.
             0 => Duration::ZERO,
-            pace => Duration::from_secs_f64(waiting / pace as f64),
+            throughput => Duration::from_secs_f64(waiting / throughput as f64),
         }
     }
 
@@ -198,50 +197,50 @@ impl Permits {
     }
 
     fn add(&self, client: &Arc<Client>, is_urgent: bool, call: (usize, oneshot::Sender<Permit>)) {
-        let mut lines = self.lines.lock();
+        let mut lists = self.lists.lock();
         self.waiting.fetch_add(1, Ordering::Relaxed);
-        let known = lines.iter().position(|line| Arc::ptr_eq(&line.client, client));
+        let known = lists.iter().position(|list| Arc::ptr_eq(&list.client, client));
         let at = known.unwrap_or_else(|| {
-            lines.push_back(Line::new(client));
-            lines.len() - 1
+            lists.push_back(WaitList::new(client));
+            lists.len() - 1
         });
-        if let Some(line) = lines.get_mut(at) {
-            self.waiting.fetch_sub(line.skip_gone(), Ordering::Relaxed);
-            let calls = if is_urgent { &mut line.urgent } else { &mut line.others };
+        if let Some(list) = lists.get_mut(at) {
+            self.waiting.fetch_sub(list.skip_gone(), Ordering::Relaxed);
+            let calls = if is_urgent { &mut list.urgent } else { &mut list.others };
             calls.push_back(call);
         }
     }
 
-    /// Gives places to calls that wait, one client after the other.
-    fn hand_out(self: &Arc<Self>) {
+    /// Gives permits to calls that wait, one client after the other.
+    fn grant_to_waiting(self: &Arc<Self>) {
         if self.waiting.load(Ordering::Relaxed) == 0 {
             return;
         }
         let mut unwanted = Vec::new();
-        let mut lines = self.lines.lock();
+        let mut lists = self.lists.lock();
         let mut is_kept = false;
-        for _ in 0..LOOKS_MAX {
-            let Some(mut line) = lines.pop_front() else { break };
-            self.waiting.fetch_sub(line.skip_gone(), Ordering::Relaxed);
-            let Some(count) = line.first().front().map(|(count, _)| *count) else { continue };
-            if let Some(permit) = self.try_take(&line.client, count) {
-                if let Some((_, call)) = line.first().pop_front() {
+        for _ in 0..LISTS_CHECKED_MAX {
+            let Some(mut list) = lists.pop_front() else { break };
+            self.waiting.fetch_sub(list.skip_gone(), Ordering::Relaxed);
+            let Some(count) = list.first().front().map(|(count, _)| *count) else { continue };
+            if let Some(permit) = self.try_take(&list.client, count) {
+                if let Some((_, call)) = list.first().pop_front() {
                     self.waiting.fetch_sub(1, Ordering::Relaxed);
                     // The call may have given up a moment ago.
                     unwanted.extend(call.send(permit).err());
                 }
-            } else if line.client.permits.load(Ordering::Relaxed) == 0 {
-                lines.push_front(line);
+            } else if list.client.permits.load(Ordering::Relaxed) == 0 {
+                lists.push_front(list);
                 is_kept = true;
                 break;
             }
-            if !line.first().is_empty() {
-                lines.push_back(line);
+            if !list.first().is_empty() {
+                lists.push_back(list);
             }
         }
         self.is_kept.store(is_kept, Ordering::Relaxed);
-        drop(lines);
-        // After the unlock: dropping a place calls `hand_out`, which locks `lines`.
+        drop(lists);
+        // After the unlock: dropping a permit calls `grant_to_waiting`, which locks `lists`.
         drop(unwanted);
     }
 }
@@ -251,7 +250,7 @@ fn count(bytes: usize) -> usize {
 }
 
 impl Permit {
-    /// Frees the places without handing them to waiting calls.
+    /// Frees the permits without handing them to waiting calls.
     fn undo(mut self) {
         self.free();
     }
@@ -267,7 +266,7 @@ impl Drop for Permit {
     fn drop(&mut self) {
         if self.count > 0 {
             self.free();
-            self.permits.hand_out();
+            self.permits.grant_to_waiting();
         }
     }
 }
@@ -287,7 +286,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_comes_later_finds_room() {
+    async fn a_client_that_comes_later_gets_a_permit() {
         let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
         let [greedy, modest] = [1, 2].map(|last| client(&clients, last));
         let mut held = Vec::new();
@@ -298,13 +297,13 @@ mod tests {
         assert!(permits.take(&modest, 1 << 20).is_some());
         let waiting = permits.wait(&greedy, 0, SECOND);
         let freed = async { drop(held.pop()) };
-        assert!(tokio::join!(waiting, freed).0.is_ok(), "a place has become free");
+        assert!(tokio::join!(waiting, freed).0.is_ok(), "a permit has become free");
         drop(held);
         assert!(permits.take(&greedy, 1 << 30).is_some(), "nothing else is in the queue");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn places_that_become_free_go_to_all_clients_in_turn() {
+    async fn free_permits_go_to_the_clients_round_robin() {
         let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
         let full = permits.hold(&client(&clients, 9), PERMITS);
         let [one, other] = [1, 2].map(|last| client(&clients, last));
@@ -328,7 +327,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_large_command_gets_its_places_beside_many_small_ones() {
+    async fn a_large_command_gets_its_permits_beside_many_small_ones() {
         let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
         let [busy, large] = [1, 2].map(|last| client(&clients, last));
         let mut held: VecDeque<_> = (0..100).filter_map(|_| permits.take(&busy, 0)).collect();
@@ -338,7 +337,7 @@ mod tests {
                 async move { permits.wait(&large, BYTES_MAX as usize, SECOND).await.is_ok() },
             )
         };
-        // The queue is never empty while the busy client gets a place for each that it gives back.
+        // The queue is never empty while the busy client gets a permit for each that it gives back.
         while !waiting.is_finished() {
             tokio::time::sleep(SECOND / 1000).await;
             held.extend(permits.take(&busy, 0));
@@ -349,10 +348,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_is_not_refused_because_others_have_long_lines() {
+    async fn a_client_is_not_refused_because_others_have_long_wait_lists() {
         let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
         let [greedy, modest, other] = [1, 2, 3].map(|last| client(&clients, last));
-        permits.pace.store(1, Ordering::Relaxed);
+        permits.throughput.store(1, Ordering::Relaxed);
         let full = permits.hold(&other, PERMITS);
         let wait = |client: &Arc<Client>, max_wait| {
             let (permits, client) = (Arc::clone(&permits), Arc::clone(client));
@@ -370,12 +369,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn urgent_calls_keep_to_the_places_of_their_client() {
+    async fn urgent_calls_keep_to_the_permits_of_their_client() {
         let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
         let [greedy, modest] = [1, 2].map(|last| client(&clients, last));
         let held: Vec<_> = std::iter::from_fn(|| permits.take_urgent(&greedy, 0)).collect();
         assert_eq!(held.len(), CLIENT_MAX);
-        assert!(permits.stand_in_line(&greedy, 0, true, SECOND).await.is_none());
+        assert!(permits.acquire(&greedy, 0, true, SECOND).await.is_none());
         assert_eq!(greedy.refused.load(Ordering::Relaxed), 0);
         assert!(permits.take(&modest, 0).is_some());
     }
@@ -388,11 +387,11 @@ mod tests {
         let wait = |is_urgent| {
             let (permits, client) = (Arc::clone(&permits), Arc::clone(&client));
             tokio::spawn(async move {
-                permits.stand_in_line(&client, 0, is_urgent, 10 * SECOND).await.expect("a place")
+                permits.acquire(&client, 0, is_urgent, 10 * SECOND).await.expect("a permit")
             })
         };
         let writes: Vec<_> = (0..100).map(|_| wait(false)).collect();
-        // The clock is paused, so all of them stand in line before it goes on.
+        // The clock is paused, so all of them are queued before it advances.
         tokio::time::sleep(SECOND).await;
         let urgent = wait(true);
         tokio::time::sleep(SECOND).await;
@@ -408,12 +407,12 @@ mod tests {
         let _full = permits.hold(&client, PERMITS);
         let hasty = async {
             for _ in 0..100 {
-                assert!(permits.stand_in_line(&client, 0, false, SECOND).await.is_none());
+                assert!(permits.acquire(&client, 0, false, SECOND).await.is_none());
             }
         };
         tokio::select! {
             biased;
-            _ = permits.stand_in_line(&client, 0, false, 1000 * SECOND) => panic!("it is full"),
+            _ = permits.acquire(&client, 0, false, 1000 * SECOND) => panic!("it is full"),
             () = hasty => {}
         }
         assert!(permits.waiting.load(Ordering::Relaxed) < 10);
@@ -435,7 +434,7 @@ mod tests {
     async fn a_call_that_would_wait_too_long_is_refused_at_once() {
         let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
         let client = client(&clients, 1);
-        permits.pace.store(1, Ordering::Relaxed);
+        permits.throughput.store(1, Ordering::Relaxed);
         let full = permits.hold(&client, PERMITS);
         let waits = || {
             let (permits, client) = (Arc::clone(&permits), Arc::clone(&client));
@@ -452,15 +451,15 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_second_in_which_calls_wait_shows_the_pace_of_the_store() {
+    async fn only_a_second_in_which_calls_wait_measures_the_throughput_of_the_store() {
         let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
         let client = client(&clients, 1);
-        let pace = || {
+        let throughput = || {
             permits.count_second();
-            permits.pace.load(Ordering::Relaxed)
+            permits.throughput.load(Ordering::Relaxed)
         };
         drop(permits.take(&client, 0));
-        assert_eq!(pace(), 0, "a quiet second");
+        assert_eq!(throughput(), 0, "a quiet second");
         let mut held: Vec<_> = std::iter::from_fn(|| permits.take(&client, 0)).collect();
         let waiting: Vec<_> = (0..100)
             .map(|_| {
@@ -469,9 +468,9 @@ mod tests {
             })
             .collect();
         tokio::time::sleep(SECOND).await;
-        assert_eq!(pace(), 0, "the second in which the burst began");
+        assert_eq!(throughput(), 0, "the second in which the burst began");
         held.truncate(held.len() - 3);
-        assert!(pace() >= 3, "calls waited the whole second");
+        assert!(throughput() >= 3, "calls waited the whole second");
         drop(held);
         for call in waiting {
             assert!(call.await.unwrap());

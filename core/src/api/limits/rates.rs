@@ -1,5 +1,5 @@
 //! The rate limits that an operator has configured for the clients of this member. A call passes,
-//! waits for its turn, or is refused.
+//! is delayed, or is refused.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,15 +17,15 @@ use super::limiter;
 use super::rules::{PLAIN, RuleUse, Rules};
 use crate::clock;
 
-/// Memory for requests that wait for their turn. A call that gets no memory is refused.
+/// Memory for requests that wait for admission. A call that gets no memory is refused.
 const WAITING_BYTES: usize = 96 << 20;
-/// Memory for urgent requests that wait for a place in the queue. It is separate, so that waiting
+/// Memory for urgent requests that wait for a permit. It is separate, so that waiting
 /// writes cannot use it up. One client may take half: 32,768 requests of 256 bytes.
 const URGENT_BYTES: usize = 16 << 20;
-/// How often a waiting call checks whether its rules are still in force.
+/// How often a waiting call checks whether its rules still apply.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The rules in force, and the clients that they hold for.
+/// The effective rules, and the clients to which they apply.
 #[derive(Debug)]
 pub struct Rates {
     pub clients: Clients,
@@ -34,9 +34,9 @@ pub struct Rates {
     urgent: Arc<Budget>,
 }
 
-/// A call that asks for its turn.
+/// A call that is to be admitted.
 #[derive(Debug, Clone, Copy)]
-pub struct Asked<'c> {
+pub struct AdmissionRequest<'c> {
     pub client: &'c Arc<Client>,
     /// The length of the request.
     pub bytes: usize,
@@ -57,7 +57,7 @@ impl Rates {
         rates
     }
 
-    /// Puts other rules into force.
+    /// Replaces the rules.
     pub fn change(&self, settings: &RateSettings) {
         self.rules.store(Arc::new(Rules::new(settings, &self.rules.load())));
         self.clients.exempt(&settings.exempt);
@@ -73,50 +73,50 @@ impl Rates {
         self.rules.load().max_wait(Duration::ZERO, None)
     }
 
-    /// Waits until it is the call's turn. `row` finds the RPC in the table, or [`super::READING_TXN`]; it is called
-    /// only if there are rules. `delayed` is called when the turn of a delayed call comes.
-    pub async fn turn(
+    /// Waits until the call is admitted. `call_type` returns the RPC's index in the table, or [`super::READING_TXN`]; it is called
+    /// only if there are rules. `delayed` is called when a delayed call is admitted.
+    pub async fn admit(
         &self,
-        asked: Asked<'_>,
-        row: impl Fn() -> usize,
+        request: AdmissionRequest<'_>,
+        call_type: impl Fn() -> usize,
         delayed: impl FnOnce(),
     ) -> Result<Admission, TooMany> {
-        let Asked { client, bytes, deadline, received_us } = asked;
+        let AdmissionRequest { client, bytes, deadline, received_us } = request;
         let received = limiter::at(received_us);
-        // Taken when a rule delays the call, and kept until its turn. Without memory the call must not wait.
+        // Taken when a rule delays the call, and kept until it is admitted. Without memory the call must not wait.
         let mut memory = None;
         let mut now = received;
         loop {
-            let (turn, later) = {
+            let (admission, reservation) = {
                 let rules = self.rules.load();
-                rules.decide(client, &row, bytes, now, |wait| {
+                rules.decide(client, &call_type, bytes, now, |wait| {
                     let has_waited = now.saturating_sub(received);
-                    let is_patient = wait <= rules.max_wait(has_waited, deadline);
-                    if is_patient && memory.is_none() {
+                    let may_wait = wait <= rules.max_wait(has_waited, deadline);
+                    if may_wait && memory.is_none() {
                         memory = self.waiting.take(client, bytes);
                     }
-                    is_patient && memory.is_some()
+                    may_wait && memory.is_some()
                 })?
             };
-            let Some(reservation) = later else {
+            let Some(reservation) = reservation else {
                 if now > received {
                     delayed();
                 }
-                return Ok(turn);
+                return Ok(admission);
             };
-            if self.has_come(client, &row, &reservation).await {
+            if self.wait_until_due(client, &call_type, &reservation).await {
                 delayed();
-                return Ok(turn);
+                return Ok(admission);
             }
             now = limiter::now();
         }
     }
 
-    /// Waits for the turn. `false`: the rules have changed meanwhile, and the call has to ask again.
-    async fn has_come(
+    /// Waits until the reservation is due. `false`: the rules have changed meanwhile, and the call needs a new decision.
+    async fn wait_until_due(
         &self,
         client: &Client,
-        row: impl Fn() -> usize,
+        call_type: impl Fn() -> usize,
         reservation: &Reservation,
     ) -> bool {
         loop {
@@ -124,7 +124,7 @@ impl Rates {
             if Instant::now() >= reservation.at {
                 return true;
             }
-            if !self.still_hold(client, row(), reservation) {
+            if !self.still_apply(client, call_type(), reservation) {
                 return false;
             }
         }
@@ -132,23 +132,34 @@ impl Rates {
 
     /// Waits until a plain HTTP request may be answered.
     pub async fn http(&self, client: &Arc<Client>) -> Result<(), TooMany> {
-        let asked = Asked { client, bytes: 0, deadline: None, received_us: clock::monotonic_us() };
-        self.turn(asked, || PLAIN, || ()).await.map(drop)
+        let request = AdmissionRequest {
+            client,
+            bytes: 0,
+            deadline: None,
+            received_us: clock::monotonic_us(),
+        };
+        self.admit(request, || PLAIN, || ()).await.map(drop)
     }
 
-    /// The turn of a new watcher; `None`: it may start now. It is never refused.
-    pub fn watcher(&self, client: &Arc<Client>, row: usize) -> Option<Reservation> {
+    /// The reservation of a new watcher; `None`: it may start now. It is never refused.
+    pub fn watcher(&self, client: &Arc<Client>, call_type: usize) -> Option<Reservation> {
         let rules = self.rules.load();
-        let decided = rules.decide(client, || row, 0, limiter::now(), |_wait| true);
-        decided.ok().and_then(|(_turn, later)| later)
+        let decided = rules.decide(client, || call_type, 0, limiter::now(), |_wait| true);
+        decided.ok().and_then(|(_admission, reservation)| reservation)
     }
 
-    /// Whether a call or a watcher still has to wait for this turn. Otherwise it asks for another one.
-    pub fn still_hold(&self, client: &Client, row: usize, reservation: &Reservation) -> bool {
-        !client.is_exempt.load(Ordering::Relaxed) && self.rules.load().hold(row, reservation)
+    /// Whether a call or a watcher still has to wait for this reservation. Otherwise it needs a new one.
+    pub fn still_apply(
+        &self,
+        client: &Client,
+        call_type: usize,
+        reservation: &Reservation,
+    ) -> bool {
+        !client.is_exempt.load(Ordering::Relaxed)
+            && self.rules.load().still_apply(call_type, reservation)
     }
 
-    /// Takes memory for a request that waits for a place in the queue to consensus.
+    /// Takes memory for a request that waits for a permit.
     pub fn reserve_waiting(
         &self,
         client: &Arc<Client>,
@@ -203,17 +214,18 @@ mod tests {
         (rates, Arc::clone(&connection.client))
     }
 
-    fn row(method: &str) -> usize {
+    fn call_type(method: &str) -> usize {
         RPCS.iter().position(|rpc| rpc.method == method).unwrap()
     }
 
-    async fn ask(
+    async fn admit(
         (rates, client): &(Rates, Arc<Client>),
         method: &str,
         bytes: usize,
     ) -> Result<Admission, TooMany> {
-        let asked = Asked { client, bytes, deadline: None, received_us: clock::monotonic_us() };
-        rates.turn(asked, || row(method), || ()).await
+        let request =
+            AdmissionRequest { client, bytes, deadline: None, received_us: clock::monotonic_us() };
+        rates.admit(request, || call_type(method), || ()).await
     }
 
     fn refused(rates: &Rates) -> Vec<u64> {
@@ -221,84 +233,85 @@ mod tests {
     }
 
     #[test]
-    fn a_watcher_that_goes_before_its_turn_gives_it_back() {
+    fn a_watcher_that_is_cancelled_early_refunds_its_reservation() {
         let (rates, client) = rates(REAL, "watch=1/1", "1s");
-        (0..1000).for_each(|_| drop(rates.watcher(&client, row("Watch"))));
-        let later = rates.watcher(&client, row("Watch"));
-        assert!(later.is_none_or(|turn| turn.at <= Instant::now() + SECOND));
+        (0..1000).for_each(|_| drop(rates.watcher(&client, call_type("Watch"))));
+        let reservation = rates.watcher(&client, call_type("Watch"));
+        assert!(reservation.is_none_or(|it| it.at <= Instant::now() + SECOND));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_call_that_gives_up_leaves_its_turn_to_the_next() {
-        let asking = rates(REAL, "Put=1/1", "1s");
-        ask(&asking, "Put", 0).await.unwrap();
-        assert!(timeout(SECOND / 10, ask(&asking, "Put", 0)).await.is_err());
-        ask(&asking, "Put", 0).await.expect("a turn within a second");
+    async fn a_call_that_gives_up_refunds_its_reservation() {
+        let setup = rates(REAL, "Put=1/1", "1s");
+        admit(&setup, "Put", 0).await.unwrap();
+        assert!(timeout(SECOND / 10, admit(&setup, "Put", 0)).await.is_err());
+        admit(&setup, "Put", 0).await.expect("admitted within a second");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_call_without_memory_to_wait_is_refused_by_its_rule_and_takes_no_turn() {
-        let asking = rates(REAL, "Put=1/1", "1s");
-        ask(&asking, "Put", 0).await.unwrap();
-        ask(&asking, "Put", WAITING_BYTES).await.unwrap_err();
-        assert_eq!(refused(&asking.0), [1]);
-        ask(&asking, "Put", 0).await.expect("a turn within a second");
+    async fn a_call_without_memory_to_wait_is_refused_by_its_rule_and_not_charged() {
+        let setup = rates(REAL, "Put=1/1", "1s");
+        admit(&setup, "Put", 0).await.unwrap();
+        admit(&setup, "Put", WAITING_BYTES).await.unwrap_err();
+        assert_eq!(refused(&setup.0), [1]);
+        admit(&setup, "Put", 0).await.expect("admitted within a second");
     }
 
     #[tokio::test]
-    async fn answers_count_for_a_trial_as_for_a_limit() {
+    async fn responses_count_for_a_trial_as_for_a_limit() {
         for name in [REAL, TRIAL] {
-            let asking = rates(name, "client:read=1MiB/1MiB", "0");
-            let turn = ask(&asking, "Range", 10).await.unwrap();
-            turn.charge(&asking.1, 100 << 20);
-            assert_eq!(ask(&asking, "Range", 10).await.is_err(), name == REAL);
-            assert_eq!(refused(&asking.0), [1], "{name}");
+            let setup = rates(name, "client:read=1MiB/1MiB", "0");
+            let admission = admit(&setup, "Range", 10).await.unwrap();
+            admission.charge(&setup.1, 100 << 20);
+            assert_eq!(admit(&setup, "Range", 10).await.is_err(), name == REAL);
+            assert_eq!(refused(&setup.0), [1], "{name}");
         }
     }
 
     #[tokio::test]
     async fn what_the_rule_of_a_client_refuses_takes_nothing_from_the_others() {
         for name in [REAL, TRIAL] {
-            let asking = rates(name, "write=1/2,client:write=1/1", "0");
+            let setup = rates(name, "write=1/2,client:write=1/1", "0");
             for _ in 0..4 {
-                // The counts are judged.
-                drop(ask(&asking, "Put", 0).await);
+                // Only the counts are checked.
+                drop(admit(&setup, "Put", 0).await);
             }
-            assert_eq!(refused(&asking.0), [0, 3], "{name}");
+            assert_eq!(refused(&setup.0), [0, 3], "{name}");
         }
     }
 
     #[test]
     fn watchers_do_not_hold_up_other_calls() {
         let (rates, client) = rates(REAL, "all=1/1", "0");
-        let waiting: Vec<_> = (0..1000).map(|_| rates.watcher(&client, row("Watch"))).collect();
+        let waiting: Vec<_> =
+            (0..1000).map(|_| rates.watcher(&client, call_type("Watch"))).collect();
         assert!(waiting.iter().all(Option::is_none));
     }
 
     #[test]
     fn a_watcher_does_not_wait_for_a_rule_that_is_gone() {
         let (rates, client) = rates(REAL, "watch=1/1", "1s");
-        let _first = rates.watcher(&client, row("Watch"));
-        let second = rates.watcher(&client, row("Watch")).expect("it waits");
-        assert!(rates.still_hold(&client, row("Watch"), &second));
+        let _first = rates.watcher(&client, call_type("Watch"));
+        let second = rates.watcher(&client, call_type("Watch")).expect("it waits");
+        assert!(rates.still_apply(&client, call_type("Watch"), &second));
         let (others, _) = self::rates(REAL, "write=1/1", "1s");
         rates.rules.store(others.rules.load_full());
-        assert!(!rates.still_hold(&client, row("Watch"), &second));
+        assert!(!rates.still_apply(&client, call_type("Watch"), &second));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_call_does_not_wait_for_a_rule_that_is_gone() {
-        let asking = rates(REAL, "Put=1/1", "100s");
-        let asking = Arc::new(asking);
+        let setup = rates(REAL, "Put=1/1", "100s");
+        let setup = Arc::new(setup);
         let calls: Vec<_> = (0..50)
             .map(|_| {
-                let asking = Arc::clone(&asking);
-                tokio::spawn(async move { ask(&asking, "Put", 0).await.is_ok() })
+                let setup = Arc::clone(&setup);
+                tokio::spawn(async move { admit(&setup, "Put", 0).await.is_ok() })
             })
             .collect();
         tokio::time::sleep(SECOND).await;
         let (others, _) = rates(REAL, "write=10000/10000", "100s");
-        asking.0.rules.store(others.rules.load_full());
+        setup.0.rules.store(others.rules.load_full());
         let changed = Instant::now();
         for call in calls {
             assert!(call.await.unwrap());
@@ -307,7 +320,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_rules_about_all_calls_hold_for_plain_http_and_it_waits() {
+    async fn only_rules_about_all_calls_apply_to_plain_http_and_it_waits() {
         for (rules, passes) in [("read=1/1,client:Range=1/1", true), ("all=1/1", false)] {
             let (rates, client) = rates(REAL, rules, "0");
             rates.http(&client).await.unwrap();

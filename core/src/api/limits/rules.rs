@@ -1,4 +1,4 @@
-//! Which rules hold for a call, and what they decide together.
+//! Which rules apply to a call, and what they decide together.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,23 +12,22 @@ use super::admission::{Admission, Reservation, TooMany};
 use super::clients::Client;
 use super::limiter::{Counts, Rate};
 
-/// A row number selects the rules for a call. Each RPC has its index in [`RPCS`] as its row. Two
-/// more rows follow: transactions that only read, and plain HTTP requests.
+/// The call type selects the rules for a call. The type of an RPC is its index in [`RPCS`]. Two more types follow: transactions that only read, and plain HTTP requests.
 pub const READING_TXN: usize = RPCS.len();
 pub(super) const PLAIN: usize = READING_TXN + 1;
 
-/// The rules in force.
+/// The effective rules.
 #[derive(Debug, Default)]
 pub(super) struct Rules {
     limits: Vec<Arc<Rate>>,
     trial: Vec<Arc<Rate>>,
     wait: Duration,
-    /// For each row the enforced rules, and the trial rules, which only count. Without any rule
-    /// there are no rows.
-    rows: Vec<[Group; 2]>,
+    /// For each call type the enforced rules, and the trial rules, which only count. Without any rule
+    /// this is empty.
+    groups: Vec<[Group; 2]>,
 }
 
-/// What a rule has counted, for people.
+/// What a rule has counted, for metrics and the status page.
 #[derive(Debug)]
 pub struct RuleUse {
     pub name: String,
@@ -38,20 +37,20 @@ pub struct RuleUse {
     pub used: u64,
 }
 
-/// The rules that hold for a row.
+/// The rules that apply to a call type.
 #[derive(Debug)]
 struct Group {
     /// Per-client rules come first, so that a call they refuse takes nothing from shared rules.
     rates: Arc<[Arc<Rate>]>,
     /// The rules about bytes. `None` instead of an empty list saves cloning an `Arc` that all
-    /// serving threads share, which costs as much as checking a rule.
+    /// workers share, which costs as much as checking a rule.
     of_bytes: Option<Arc<[Arc<Rate>]>>,
 }
 
-fn holds(rule: &RateRule, row: usize) -> bool {
-    match RPCS.get(row) {
+fn applies(rule: &RateRule, call_type: usize) -> bool {
+    match RPCS.get(call_type) {
         Some(rpc) => rule.names(rpc, rpc.class),
-        None if row == READING_TXN => {
+        None if call_type == READING_TXN => {
             RPCS.iter().any(|rpc| rpc.method == "Txn" && rule.names(rpc, Class::Read))
         }
         // Plain HTTP has no method and no class.
@@ -60,9 +59,9 @@ fn holds(rule: &RateRule, row: usize) -> bool {
 }
 
 impl Group {
-    fn new(rates: &[Arc<Rate>], row: usize) -> Self {
-        let holding = rates.iter().filter(|rate| holds(&rate.rule, row)).cloned();
-        let (mut rates, of_all): (Vec<_>, Vec<_>) = holding.partition(|rate| rate.rule.per_client);
+    fn new(rates: &[Arc<Rate>], call_type: usize) -> Self {
+        let applying = rates.iter().filter(|rate| applies(&rate.rule, call_type)).cloned();
+        let (mut rates, of_all): (Vec<_>, Vec<_>) = applying.partition(|rate| rate.rule.per_client);
         rates.extend(of_all);
         let is_of_bytes = |rate: &&Arc<Rate>| rate.is_about_bytes();
         let of_bytes: Arc<[_]> = rates.iter().filter(is_of_bytes).cloned().collect();
@@ -70,7 +69,7 @@ impl Group {
         Self { rates: rates.into(), of_bytes }
     }
 
-    /// Takes a turn under each rule, or under none of them. Returns the longest wait.
+    /// Charges the call to each rule, or to none of them. Returns the longest wait.
     fn take(
         &self,
         number: usize,
@@ -99,7 +98,7 @@ impl Group {
 }
 
 impl Rules {
-    /// A rule that was in force before keeps its state.
+    /// A rule that is also in `before` keeps its state.
     pub(super) fn new(settings: &RateSettings, before: &Self) -> Self {
         let keep = |rules: &[RateRule], before: &[Arc<Rate>]| -> Vec<Arc<Rate>> {
             let rate = |rule: &RateRule| {
@@ -110,19 +109,20 @@ impl Rules {
         };
         let limits = keep(&settings.limits, &before.limits);
         let trial = keep(&settings.trial, &before.trial);
-        let rows = if limits.is_empty() && trial.is_empty() { 0 } else { PLAIN + 1 };
-        let rows = (0..rows).map(|row| [&limits, &trial].map(|rates| Group::new(rates, row)));
-        Self { rows: rows.collect(), limits, trial, wait: settings.wait }
+        let count = if limits.is_empty() && trial.is_empty() { 0 } else { PLAIN + 1 };
+        let groups =
+            (0..count).map(|call_type| [&limits, &trial].map(|rates| Group::new(rates, call_type)));
+        Self { groups: groups.collect(), limits, trial, wait: settings.wait }
     }
 
     pub(super) fn every(&self) -> impl Iterator<Item = &Arc<Rate>> {
         self.limits.iter().chain(&self.trial)
     }
 
-    /// Whether the rules that made `reservation` are still in force for this row.
-    pub(super) fn hold(&self, row: usize, reservation: &Reservation) -> bool {
-        self.rows
-            .get(row)
+    /// Whether the rules that made `reservation` still apply to this call type.
+    pub(super) fn still_apply(&self, call_type: usize, reservation: &Reservation) -> bool {
+        self.groups
+            .get(call_type)
             .is_some_and(|[limits, _trial]| Arc::ptr_eq(&limits.rates, &reservation.rates))
     }
 
@@ -147,34 +147,37 @@ impl Rules {
         deadline.map_or(max_wait, |deadline| max_wait.min(left(deadline)))
     }
 
-    /// Admits, delays or refuses a call at the time `now`. Calls `row` only if there are rules, and
-    /// `may_wait` only if a rule delays the call. Returns the call's turn, and a reservation if the
+    /// Admits, delays or refuses a call at the time `now`. Calls `call_type` only if there are rules, and
+    /// `may_wait` only if a rule delays the call. Returns the call's admission, and a reservation if the
     /// call must wait.
     pub(super) fn decide(
         &self,
         client: &Arc<Client>,
-        row: impl FnOnce() -> usize,
+        call_type: impl FnOnce() -> usize,
         bytes: usize,
         now: Duration,
         mut may_wait: impl FnMut(Duration) -> bool,
     ) -> Result<(Admission, Option<Reservation>), TooMany> {
-        if self.rows.is_empty() || client.is_exempt.load(Ordering::Relaxed) {
+        if self.groups.is_empty() || client.is_exempt.load(Ordering::Relaxed) {
             return Ok(Default::default());
         }
-        let Some([limits, trial]) = self.rows.get(row()) else { return Ok(Default::default()) };
-        // If the trial rules refuse a call, they are not charged for its answer: under enforced
-        // rules the call would have no answer.
+        let Some([limits, trial]) = self.groups.get(call_type()) else {
+            return Ok(Default::default());
+        };
+        // If the trial rules refuse a call, they are not charged for its response: under enforced
+        // rules the call would have no response.
         let tried = trial.take(client.number, now, &mut may_wait);
         let wait = limits.take(client.number, now, &mut may_wait).map_err(|again_after| {
             client.refused.fetch_add(1, Ordering::Relaxed);
             TooMany { again_after }
         })?;
         let of_trial = tried.ok().and_then(|_wait| trial.of_bytes.clone());
-        let turn = Admission([limits.of_bytes.clone(), of_trial]);
-        for rate in turn.0.iter().flatten().flat_map(|rates| rates.iter()) {
+        let admission = Admission([limits.of_bytes.clone(), of_trial]);
+        for rate in admission.0.iter().flatten().flat_map(|rates| rates.iter()) {
             rate.charge_request(client.number, bytes);
         }
-        let later = (!wait.is_zero()).then(|| Reservation::new(client, &limits.rates, bytes, wait));
-        Ok((turn, later))
+        let reservation =
+            (!wait.is_zero()).then(|| Reservation::new(client, &limits.rates, bytes, wait));
+        Ok((admission, reservation))
     }
 }

@@ -33,10 +33,10 @@ pub async fn keep(context: Arc<Context>, peer: Arc<Peer>) {
         let since = Instant::now();
         let url = peer.urls.get(attempt % peer.urls.len().max(1)).cloned().unwrap_or_default();
         let ended = tokio::select! {
-            ended = talk(&context, &peer, &url) => ended,
+            ended = stream_packets(&context, &peer, &url) => ended,
             () = watch(&context, &peer) => break,
         };
-        // Another member may answer at the URL now, and refuse this one.
+        // The URL may belong to another member by now, which refuses this one.
         let is_refused = ended.code() == Code::PermissionDenied;
         let has_worked = peer.is_linked() && !is_refused && since.elapsed() > PAUSE_MAX;
         peer.outbox.close();
@@ -51,8 +51,8 @@ pub async fn keep(context: Arc<Context>, peer: Arc<Peer>) {
             // The first reason stays.
             drop(context.peers.duplicate.set(why.clone()));
         }
-        let said = std::mem::replace(&mut *peer.trouble.lock(), why.clone());
-        if why != said {
+        let previous = std::mem::replace(&mut *peer.trouble.lock(), why.clone());
+        if why != previous {
             let member = format!("{:x}", peer.id);
             tracing::warn!(member, url, reason = why, "no connection to another member");
         }
@@ -100,10 +100,10 @@ async fn measure(context: &Context, peer: &Peer, mut client: PeersClient<Channel
     loop {
         sleep(MEASURE).await;
         let (sent, since) = (peer.outbox.sent(), Instant::now());
-        if let Ok(answer) = answered(RESPONSE_TIMEOUT, client.meet(me.clone())).await {
-            peer.answered(&answer);
+        if let Ok(response) = answered(RESPONSE_TIMEOUT, client.meet(me.clone())).await {
+            peer.record_introduction(&response);
             context.telemetry.metrics.peers.round_trip(peer.id, since.elapsed());
-            delivery.answered(answer.frames_taken, sent.frames, Instant::now());
+            delivery.acknowledged(response.frames_taken, sent.frames, Instant::now());
         }
         if !peer.outbox.is_open() || delivery.is_stalled(sent, Instant::now()) {
             return Status::unavailable(
@@ -114,19 +114,19 @@ async fn measure(context: &Context, peer: &Peer, mut client: PeersClient<Channel
 }
 
 /// Opens one connection and sends packets on it. Returns why the connection has ended.
-async fn talk(context: &Arc<Context>, peer: &Arc<Peer>, url: &str) -> Status {
+async fn stream_packets(context: &Arc<Context>, peer: &Arc<Peer>, url: &str) -> Status {
     let mut client = match dial(url).await {
         Ok(client) => client,
         Err(why) => return Status::unavailable(why),
     };
     // A host that hangs still accepts connections.
-    let answer = match answered(RESPONSE_TIMEOUT, client.meet(Introduction::default())).await {
-        Ok(answer) => answer,
+    let response = match answered(RESPONSE_TIMEOUT, client.meet(Introduction::default())).await {
+        Ok(response) => response,
         Err(status) => return status,
     };
-    peer.answered(&answer);
-    // A member that has just begun to listen does not know its volume yet.
-    if answer.volume != 0 && answer.cluster_id == 0 {
+    peer.record_introduction(&response);
+    // A member that has just begun to listen does not know its incarnation yet.
+    if response.volume != 0 && response.cluster_id == 0 {
         return Status::unavailable("the member has no data yet");
     }
     *peer.client.lock() = Some(client.clone());

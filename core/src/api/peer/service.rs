@@ -37,12 +37,12 @@ use crate::replica::{Input, Role};
 
 /// How often a call checks whether the consensus thread has taken the queued packets, or whether
 /// the caller's `Peer` exists.
-const CROWDED: Duration = Duration::from_millis(1);
+const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// After this time without a packet, this member checks whether the caller was removed. Also the
 /// longest wait for the caller's `Peer`.
-const SILENT: Duration = Duration::from_secs(1);
-/// A caller must send its greeting within this time.
-const HANDSHAKE: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
+/// A caller must complete the handshake within this time.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a call checks whether this member has the revision that is to be hashed.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -66,7 +66,7 @@ struct Shared {
 struct Inbound {
     /// Random.
     number: u64,
-    /// With the greeting.
+    /// Including the `Hello`.
     frames_taken: u64,
     peer_urls: Vec<String>,
 }
@@ -77,14 +77,14 @@ fn caller<T>(request: &Request<T>) -> Result<&Arc<Caller>, Status> {
     caller.ok_or_else(|| Status::internal("the connection of the call is not known"))
 }
 
-/// Refuses a connection without a greeting. Members make such calls on the connection of their
+/// Refuses a connection without a handshake. Members make such calls on the connection of their
 /// packets. If that connection was lost, the error makes the caller retry.
 fn check_handshake<T>(request: &Request<T>) -> Result<(), Status> {
     if caller(request)?.has_handshake() { Ok(()) } else { Err(status::NO_LEADER.into()) }
 }
 
 impl PeerService {
-    /// Sets this member's answer to `Meet`. The values in `introduction` must be durable.
+    /// Sets this member's response to `Meet`. The values in `introduction` must be durable.
     pub fn introduce(&self, introduction: pb::Introduction) {
         *self.shared.introduction.lock() = introduction;
     }
@@ -101,7 +101,7 @@ impl PeerService {
         self.shared.worker.get().ok_or_else(starting)
     }
 
-    /// Checks the greeting of a caller. Returns the id of the member that calls.
+    /// Checks the `Hello` of a caller. Returns the id of the member that calls.
     async fn check(&self, hello: &pb::Hello) -> Result<u64, Status> {
         let pb::Hello { protocol, cluster_id, from, to, peer_urls, .. } = hello;
         let context = &self.worker()?.context;
@@ -127,7 +127,7 @@ impl PeerService {
         self.check_member(*from)?;
         check_single(context, hello).await?;
         let has_leader = context.replica.status.leader() != 0 && !context.has_lost_leader();
-        if from != to && context.peers.meet(*from, peer_urls.clone(), has_leader) {
+        if from != to && context.peers.accept(*from, peer_urls.clone(), has_leader) {
             Ok(*from)
         } else {
             Err(Status::permission_denied(format!(
@@ -160,7 +160,7 @@ impl PeerService {
                 peer.runs(version);
             }
             // A learner that was removed sends nothing: it has no leader to answer.
-            let frame = timeout(SILENT, frames.message()).await;
+            let frame = timeout(IDLE_TIMEOUT, frames.message()).await;
             self.count(from, number, frame.is_ok())?;
             self.check_member(from)?;
             let Ok(frame) = frame else { continue };
@@ -200,7 +200,7 @@ impl PeerService {
     /// Puts a packet into the queue of the consensus thread. The caller sends no more while that is full.
     async fn take(&self, from: u64, number: u64, packet: pb::Packet) -> Result<(), Status> {
         let context = &self.worker()?.context;
-        let peer = timeout(SILENT, peer_of(context, from)).await;
+        let peer = timeout(IDLE_TIMEOUT, peer_of(context, from)).await;
         let peer =
             peer.map_err(|_late| Status::unavailable("this member is busy; connect again"))?;
         peer.heard();
@@ -211,7 +211,7 @@ impl PeerService {
         }
         let stopping = |_refused| Status::unavailable("this member is stopping");
         while context.replica.inbox.has_many_packets() {
-            sleep(CROWDED).await;
+            sleep(BUSY_POLL_INTERVAL).await;
             // The caller may have given up this connection.
             self.count(from, number, false)?;
         }
@@ -222,7 +222,7 @@ impl PeerService {
 /// Refuses a second process with the id of a member, such as one on a copy of its data directory.
 ///
 /// The member is the process that this member's link reaches: only that one gets entries and requests
-/// for votes. If it answers after the caller has greeted, the caller is not its restart.
+/// for votes. If it answers after the caller's handshake, the caller is not its restart.
 async fn check_single(context: &Context, hello: &pb::Hello) -> Result<(), Status> {
     let is_other = |boot| boot != 0 && hello.boot != 0 && boot != hello.boot;
     let linked = context.peers.get(hello.from).filter(|it| it.is_linked() && is_other(it.boot()));
@@ -230,7 +230,7 @@ async fn check_single(context: &Context, hello: &pb::Hello) -> Result<(), Status
         return Ok(());
     };
     match answered(RESPONSE_TIMEOUT, client.meet(pb::Introduction::default())).await {
-        Ok(answer) if answer.member_id == hello.from && is_other(answer.boot) => {
+        Ok(response) if response.member_id == hello.from && is_other(response.boot) => {
             let (first, second) = (peer.urls.join(","), hello.peer_urls.join(","));
             tracing::error!(
                 member = format!("{:x}", hello.from),
@@ -245,46 +245,46 @@ async fn check_single(context: &Context, hello: &pb::Hello) -> Result<(), Status
     }
 }
 
-/// Waits for the `Peer` of a caller, which for a new caller is created shortly after its greeting.
+/// Waits for the `Peer` of a caller, which for a new caller is created shortly after its handshake.
 /// Packets must wait, because a refused packet ends the connection through a flag in the `Peer`.
 async fn peer_of(context: &Context, id: u64) -> Arc<Peer> {
     loop {
         if let Some(peer) = context.peers.get(id) {
             return peer;
         }
-        sleep(CROWDED).await;
+        sleep(BUSY_POLL_INTERVAL).await;
     }
 }
 
-/// Whether this member may send all its data to another one.
+/// Whether this member may send a snapshot.
 fn check_sender(context: &Context, request: &pb::FilesRequest) -> Result<(), Status> {
     let &pb::FilesRequest { room_bytes, kept_bytes, from_any_member, .. } = request;
     let (status, name) = (&context.replica.status, &context.settings().member.name);
     if status.integrity.is_damaged() || status.is_different() {
         return Err(Status::unavailable(format!(
-            "the files of {name} are damaged, and a sound member must send the data; the log of {name} says more"
+            "the files of {name} are damaged, and a healthy member must send the snapshot; the log of {name} says more"
         )));
     }
     if status.integrity.is_check_requested() {
         return Err(Status::unavailable(format!("{name} verifies its files before it sends them")));
     }
-    // Only the leader sends: a follower's rows may be stale or wrong. Without a leader any member
-    // sends, because the election may need the caller's vote, and the caller needs rows to vote.
+    // Only the leader sends: a follower's data may be stale or wrong. Without a leader any member
+    // sends, because the election may need the caller's vote, and the caller needs data to vote.
     if status.role() != Role::Leader && status.leader() != 0 && !from_any_member {
         return Err(status::NOT_LEADER.into());
     }
     let needed = context.replica.quota.physical_bytes().unsigned_abs();
-    // A nearly full volume has no room at all, also not for the data of an empty store.
+    // A nearly full volume has no free space at all, not even for the data of an empty store.
     if needed >= room_bytes {
         let [data, kept] = [needed, kept_bytes].map(|bytes| bytes.div_ceil(1 << 20));
         return Err(Status::failed_precondition(format!(
             "the volume of this member is too small: it needs {} MiB of free space, {data} MiB for the data and \
              {kept} MiB that must stay free; expand the volume, or, if it has old data of this member, empty the data \
-             directory: then the member begins anew",
+             directory: then the member starts without data",
             data + kept
         )));
     }
-    // A checkpoint flushes the rows in memory. On a full disk that flush would stop this member.
+    // A checkpoint flushes the memtables. On a full disk that flush would stop this member.
     context.replica.quota.make_space();
     let (_bytes, is_enough) = context.replica.status.space.left_for_deletes();
     if !is_enough {
@@ -293,10 +293,10 @@ fn check_sender(context: &Context, request: &pb::FilesRequest) -> Result<(), Sta
     Ok(())
 }
 
-/// The hash of all rows of this member at a revision.
+/// The hash of this member's data at a revision.
 pub async fn hash_at(context: &Context, revision: i64) -> Result<pb::HashResponse, Status> {
-    let (reader, origin) =
-        (context.replica.reader.clone(), context.replica.status.integrity.origin());
+    let replica = &context.replica;
+    let (reader, origin) = (replica.reader.clone(), replica.status.integrity.origin());
     let hashing = context.admission.read_pools.hashes.read(None, move || reader.hash_kv(revision));
     let (hashed, _) = hashing.await?;
     Ok(pb::HashResponse { revision, compacted: hashed.compacted, hash: hashed.hash, origin })
@@ -313,13 +313,13 @@ impl Peers for PeerService {
         let has_handshake = check_handshake(&request);
         let request = request.into_inner();
         // A member that joins does not know the leader.
-        let answer = if request.kind() == Kind::Join {
+        let response = if request.kind() == Kind::Join {
             members::change(self.worker()?, request).await?
         } else {
             has_handshake?;
             members::change_as_leader(self.worker()?, request).await?
         };
-        Ok(Response::new(answer))
+        Ok(Response::new(response))
     }
 
     async fn hash(
@@ -330,8 +330,9 @@ impl Peers for PeerService {
         let pb::HashRequest { revision, confirmed_origin } = request.into_inner();
         let context = &self.worker()?.context;
         if confirmed_origin != 0 {
-            if context.replica.status.integrity.origin() == confirmed_origin {
-                context.replica.status.integrity.set_origin(0);
+            let integrity = &context.replica.status.integrity;
+            if integrity.origin() == confirmed_origin {
+                integrity.set_origin(0);
             }
             return Ok(Response::new(pb::HashResponse::default()));
         }
@@ -366,7 +367,7 @@ impl Peers for PeerService {
         }
         let transfers = &self.shared.transfers;
         let parts = match request.has {
-            // Another member may lead by now. The files are as good as before.
+            // Another member may lead by now. The snapshot is still valid.
             Some(has) => transfers.resume(member_id, has)?,
             None => {
                 check_sender(context, &request)?;
@@ -374,9 +375,9 @@ impl Peers for PeerService {
             }
         };
         // The connection counts as a member's connection until the last part is sent.
-        let greeted = caller.greet();
+        let handshake = caller.complete_handshake();
         let parts = ReceiverStream::new(parts).map(move |part| {
-            let _greeted = &greeted;
+            let _handshake = &handshake;
             part
         });
         Ok(Response::new(Box::pin(parts)))
@@ -386,18 +387,19 @@ impl Peers for PeerService {
         &self,
         request: Request<pb::Introduction>,
     ) -> Result<Response<pb::Introduction>, Status> {
-        let mut answer = self.shared.introduction.lock().clone();
+        let mut response = self.shared.introduction.lock().clone();
         if let Some(context) = self.shared.worker.get().map(|worker| &worker.context) {
-            (answer.member_id, answer.boot) =
-                (context.identity.member_id, context.replica.proposer.boot);
-            (answer.last_term, answer.last_index) = context.replica.status.log_end();
-            let integrity = &context.replica.status.integrity;
-            (answer.is_damaged, answer.origin) = (integrity.is_damaged(), integrity.origin());
+            let replica = &context.replica;
+            (response.member_id, response.boot) =
+                (context.identity.member_id, replica.proposer.boot);
+            (response.last_term, response.last_index) = replica.status.log_end();
+            let integrity = &replica.status.integrity;
+            (response.is_damaged, response.origin) = (integrity.is_damaged(), integrity.origin());
             let newest = self.shared.newest.lock();
             let inbound = newest.get(&request.get_ref().member_id);
-            answer.frames_taken = Some(inbound.map_or(0, |it| it.frames_taken));
+            response.frames_taken = Some(inbound.map_or(0, |it| it.frames_taken));
         }
-        Ok(Response::new(answer))
+        Ok(Response::new(response))
     }
 
     async fn packets(
@@ -406,12 +408,13 @@ impl Peers for PeerService {
     ) -> Result<Response<pb::PacketsEnd>, Status> {
         let caller = Arc::clone(caller(&request)?);
         let mut frames = request.into_inner();
-        let first = timeout(HANDSHAKE, frames.message()).await;
-        let first = first.map_err(|_late| Status::deadline_exceeded("no greeting came"))??;
+        let first = timeout(HANDSHAKE_TIMEOUT, frames.message()).await;
+        let first =
+            first.map_err(|_late| Status::deadline_exceeded("the handshake timed out"))??;
         let hello = first.and_then(|frame| frame.hello);
-        let hello = hello.ok_or_else(|| Status::invalid_argument("no greeting"))?;
+        let hello = hello.ok_or_else(|| Status::invalid_argument("no handshake"))?;
         let (from, version) = (self.check(&hello).await?, Arc::new(readable(&hello.version)));
-        let (_greeted, number) = (caller.greet(), rand::random());
+        let (_handshake, number) = (caller.complete_handshake(), rand::random());
         let inbound = Inbound { number, frames_taken: 1, peer_urls: hello.peer_urls };
         self.shared.newest.lock().insert(from, inbound);
         let ended = self.receive(from, number, &version, frames).await;

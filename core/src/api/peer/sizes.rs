@@ -4,7 +4,7 @@
 //! `METASTORE_MAX_REQUEST_BYTES`, which may change while it runs, and a member that refused an entry
 //! could never catch up. So a frame may be as large as the highest value of that setting.
 //!
-//! The decoder reserves the memory that a message announces. So the greeting must be small, and so
+//! The decoder reserves the memory that a message announces. So the `Hello` must be small, and so
 //! must the messages of other calls.
 
 use std::convert::Infallible;

@@ -1,5 +1,5 @@
-//! Sends a checkpoint of the store's files to a member that has no data, is too far behind, or has
-//! wrong rows.
+//! Sends a snapshot (a checkpoint of the store's files) to a member that has no data, is too far behind, or has
+//! wrong data.
 //!
 //! When the connection breaks, the files stay for a minute. A receiver that connects again gets what it still
 //! lacks. When the transfer costs this member too much, it ends (`replica/space/transfer_cost.rs`). After that, and after a
@@ -71,7 +71,7 @@ struct Transfer {
     number: u64,
     /// The receiver.
     member: u64,
-    /// The origin of the rows that the receiver gets.
+    /// The origin of the snapshot that the receiver gets.
     origin: u64,
     cost: TransferCost,
     calls: mpsc::Receiver<Call>,
@@ -97,7 +97,7 @@ impl Transfers {
         wants_tables: bool,
     ) -> Result<mpsc::Receiver<Part>, Status> {
         let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_none| {
-            Status::unavailable("the leader sends its data to several members already")
+            Status::unavailable("the leader is sending snapshots to several members already")
         })?;
         let (number, runtime) = (rand::random(), Handle::current());
         let (called, calls) = mpsc::channel(1);
@@ -124,7 +124,7 @@ impl Transfers {
         Ok(sent)
     }
 
-    /// Goes on with a transfer that broke off.
+    /// Resumes an interrupted transfer.
     pub(super) fn resume(
         &self,
         member: u64,
@@ -154,7 +154,7 @@ impl Transfer {
         let sending = status.sent_snapshots.begin(status.applied_index(), clock::monotonic_ms());
         let checkpoint = reader.checkpoint(data_dir, self.number);
         let is_complete = match &checkpoint {
-            Ok(checkpoint) => self.answer_calls(call, checkpoint),
+            Ok(checkpoint) => self.serve_calls(call, checkpoint),
             Err(fault) => {
                 if fault.is_damaged_store() {
                     status.integrity.request_check();
@@ -167,7 +167,7 @@ impl Transfer {
 
     /// Answers the first call, and those that come after a broken connection. Returns whether the member has all
     /// files.
-    fn answer_calls(&mut self, mut call: Call, checkpoint: &Checkpoint) -> bool {
+    fn serve_calls(&mut self, mut call: Call, checkpoint: &Checkpoint) -> bool {
         loop {
             let (is_complete, kept_for) = match self.send_missing(&call, checkpoint) {
                 Ok(false) => (false, FILES_KEPT),
@@ -190,7 +190,7 @@ impl Transfer {
                 biased;
                 reason = excess(&self.cost) => {
                     let member = format!("{:x}", self.member);
-                    tracing::warn!(member, reason, "core ends the transfer of all data to another member");
+                    tracing::warn!(member, reason, "core aborts the snapshot transfer to another member");
                     None
                 }
                 called = timeout(kept_for, self.calls.recv()) => called.ok().flatten(),
@@ -260,7 +260,7 @@ impl Transfer {
     /// Logs the fault and sends it to the member. Returns `false`: the member does not have all
     /// files.
     fn fail(&mut self, call: &Call, fault: &Fault) -> bool {
-        tracing::error!("the files for another member cannot be read: {fault}");
+        tracing::error!("the snapshot for another member cannot be read: {fault}");
         self.send(call, Err(Status::internal(fault.to_string())));
         false
     }
@@ -283,8 +283,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_transfer_that_waits_for_the_receiver_ends_when_the_disk_fills() {
-        let place = tempfile::tempdir().unwrap();
-        std::fs::write(place.path().join("rows"), vec![0; (PARTS + 1) * PART_BYTES]).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("data"), vec![0; (PARTS + 1) * PART_BYTES]).unwrap();
         let status = Arc::new(MemberStatus::new());
         let (_called, calls) = mpsc::channel(1);
         let (parts, _not_taken) = mpsc::channel(PARTS);
@@ -298,8 +298,8 @@ mod tests {
             runtime: Handle::current(),
         };
         let call = Call { parts, has: Received::default(), wants_tables: false };
-        let checkpoint = Checkpoint::fake(place.path());
-        let sending = tokio::task::spawn_blocking(move || transfer.answer_calls(call, &checkpoint));
+        let checkpoint = Checkpoint::fake(dir.path());
+        let sending = tokio::task::spawn_blocking(move || transfer.serve_calls(call, &checkpoint));
         let low = Measured {
             level: Level::Low,
             for_growth: 0,

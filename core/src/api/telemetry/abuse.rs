@@ -11,7 +11,7 @@ pub struct Abuse(LogThrottle);
 impl Abuse {
     /// Logs a refusal, at most one in a second.
     pub fn log(&self, client: SocketAddr, reason: &str) {
-        if let Some(unlogged) = self.0.take_turn(clock::monotonic_ms()) {
+        if let Some(unlogged) = self.0.allow(clock::monotonic_ms()) {
             tracing::warn!(%client, reason, unlogged, "core refused a request or a connection");
         }
     }

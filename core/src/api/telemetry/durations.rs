@@ -100,7 +100,7 @@ impl Durations {
             return;
         }
         self.slow.inc();
-        if let Some(unlogged) = self.throttle.take_turn(clock::monotonic_ms()) {
+        if let Some(unlogged) = self.throttle.allow(clock::monotonic_ms()) {
             let took_ms = took.as_millis();
             tracing::warn!(took_ms, unlogged, "applying a group of writes was slow");
         }

@@ -15,7 +15,7 @@ pub(super) struct LogThrottle {
 impl LogThrottle {
     /// If the next line is due, returns how many lines were suppressed since the last one.
     /// Otherwise counts this line as suppressed.
-    pub(super) fn take_turn(&self, now_ms: i64) -> Option<u64> {
+    pub(super) fn allow(&self, now_ms: i64) -> Option<u64> {
         let next = self.next_ms.load(Ordering::Relaxed);
         let later = now_ms + INTERVAL_MS;
         let (order, is_due) = (Ordering::Relaxed, now_ms >= next);
@@ -34,7 +34,7 @@ mod tests {
     #[test]
     fn one_event_in_a_second_is_logged() {
         let throttle = LogThrottle::default();
-        let turns = [7, 8, 1006, 1007, 1008].map(|now_ms| throttle.take_turn(now_ms));
-        assert_eq!(turns, [Some(0), None, None, Some(2), None]);
+        let allowed = [7, 8, 1006, 1007, 1008].map(|now_ms| throttle.allow(now_ms));
+        assert_eq!(allowed, [Some(0), None, None, Some(2), None]);
     }
 }

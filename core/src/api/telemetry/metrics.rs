@@ -24,7 +24,7 @@ use crate::api::limits::{Rates, RuleUse};
 use crate::api::version;
 use crate::replica::{LeaseKeeper, MemberStatus, Role};
 
-/// Counters that other files increment, and gauges that are read from the board at each scrape.
+/// Counters that other files increment, and gauges that are read from [`MemberStatus`] at each scrape.
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
@@ -171,7 +171,7 @@ impl Metrics {
     }
 
     /// Copies the counts of the rate limits into the metric, and drops the series of removed rules.
-    fn show_rates(&self, rates: &Rates) {
+    fn update_rates(&self, rates: &Rates) {
         self.rate_limits.reset();
         for RuleUse { name, is_trial, counts, .. } in rates.uses() {
             let trial = is_trial.to_string();
@@ -208,8 +208,8 @@ impl Metrics {
         physical_bytes: i64,
     ) -> String {
         let gauges = self.gauges.lock();
-        gauges.show(status, leases);
-        self.show_rates(rates);
+        gauges.update(status, leases);
+        self.update_rates(rates);
         gauges.physical.set(physical_bytes);
         let mut out = Vec::new();
         let families = self.registry.gather();
@@ -223,7 +223,7 @@ impl Metrics {
 fn rate_limits(register: &Register) -> Registered<IntCounterVec> {
     register.counters(
         "metastore_rate_limit_calls_total",
-        "Calls under each limit of rates: admitted at once, delayed, or refused. The rules of the trial \
+        "Calls under each rate limit: admitted at once, delayed, or refused. The rules of the trial \
          only count.",
         &["rule", "trial", "outcome"],
     )
@@ -283,7 +283,7 @@ impl Gauges {
             )?,
             quota: gauge(
                 "etcd_server_quota_backend_bytes",
-                "Quota in force, in bytes; 0 if there is none.",
+                "Effective quota, in bytes; 0 if there is none.",
             )?,
             keys: gauge("etcd_debugging_mvcc_keys_total", "Live keys.")?,
             revision: gauge("etcd_debugging_mvcc_current_revision", "Newest revision.")?,
@@ -298,7 +298,7 @@ impl Gauges {
             connections: gauge("metastore_connections", "Open client connections.")?,
             was_different: gauge(
                 "metastore_wrong_rows_replaced",
-                "1 if this member has started with other rows, because its own were damaged or differed from those of a majority.",
+                "1 if this member has started from a snapshot, because its data was damaged or differed from the majority's.",
             )?,
             is_damaged: gauge(
                 "metastore_files_damaged",
@@ -307,18 +307,18 @@ impl Gauges {
         })
     }
 
-    fn show(&self, status: &MemberStatus, leases: &LeaseKeeper) {
+    fn update(&self, status: &MemberStatus, leases: &LeaseKeeper) {
         let int = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
         let count = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
         self.has_leader.set(i64::from(status.leader() != 0));
         self.is_leader.set(i64::from(status.role() == Role::Leader));
         self.is_learner.set(i64::from(status.role() == Role::Learner));
-        let show = |counter: &IntCounter, number: u64| {
+        let advance = |counter: &IntCounter, number: u64| {
             counter.inc_by(number.saturating_sub(counter.get()));
         };
-        show(&self.leader_changes, status.leader_changes());
-        show(&self.leases_granted, leases.grants.load(Ordering::Relaxed));
-        show(&self.leases_revoked, leases.revocations.load(Ordering::Relaxed));
+        advance(&self.leader_changes, status.leader_changes());
+        advance(&self.leases_granted, leases.grants.load(Ordering::Relaxed));
+        advance(&self.leases_revoked, leases.revocations.load(Ordering::Relaxed));
         self.committed.set(int(status.commit_index()));
         self.applied.set(int(status.applied_index()));
         let (last_term, last_index) = status.log_end();

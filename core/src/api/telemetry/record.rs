@@ -18,11 +18,11 @@ use crate::replica::{MemberStatus, WriteTimes};
 pub enum Stage {
     /// The whole request has arrived.
     Received,
-    /// The call's wait for a rate limit, or for a place in the queue, has ended.
+    /// The call's wait for a rate limit, or for a permit, has ended.
     Admitted,
     /// A read waited until it would see all acknowledged writes.
     Linear,
-    /// The rows were read, or the first of them.
+    /// The keys were read, or the first of them.
     Read,
     /// The command is in the queue to the thread `consensus`.
     Proposed,
@@ -34,7 +34,7 @@ pub enum Stage {
     Applied,
     /// The member or the client has given up waiting.
     NoOutcome,
-    /// The answer is made.
+    /// The response is made.
     Answered,
 }
 
@@ -91,7 +91,7 @@ impl Stage {
 pub struct CallRecord {
     pub rpc: &'static RpcMetrics,
     pub connection: Arc<Connection>,
-    /// When the client stops waiting for the answer.
+    /// When the client stops waiting for the response.
     pub deadline: Option<Instant>,
     /// `None`: the call is not traced, and its client has sent no trace either.
     pub trace: Option<TraceIds>,
@@ -100,7 +100,7 @@ pub struct CallRecord {
     /// For each stage, the microseconds from `received_at` to its end; 0: not passed.
     passed: [AtomicU32; Stage::COUNT],
     pub request_bytes: AtomicU64,
-    pub answer_bytes: AtomicU64,
+    pub response_bytes: AtomicU64,
     /// Of a slow call: the members for which the cluster waited meanwhile.
     pub late_members: OnceLock<Vec<String>>,
 }
@@ -143,7 +143,7 @@ impl CallRecord {
             received_at: clock::monotonic_us(),
             passed: [const { AtomicU32::new(0) }; Stage::COUNT],
             request_bytes: AtomicU64::new(0),
-            answer_bytes: AtomicU64::new(0),
+            response_bytes: AtomicU64::new(0),
             late_members: OnceLock::new(),
         }
     }
@@ -160,14 +160,14 @@ impl CallRecord {
         }
     }
 
-    /// How long the call has waited for rate limits and for a place in the queue.
+    /// How long the call has waited for rate limits and for a permit.
     pub fn waited(&self) -> Duration {
         let [received, admitted, ..] =
             self.passed.each_ref().map(|passed| passed.load(Ordering::Relaxed));
         Duration::from_micros(admitted.saturating_sub(received).into())
     }
 
-    /// Records that the client has given up, unless the answer was made already.
+    /// Records that the client has given up, unless the response was made already.
     pub fn abandon(&self) {
         let [.., answered] = &self.passed;
         if answered.load(Ordering::Relaxed) == 0 {

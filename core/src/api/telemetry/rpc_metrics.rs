@@ -40,8 +40,8 @@ static API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
 #[derive(Debug)]
 pub struct RpcMetrics {
     pub rpc: &'static Rpc,
-    /// The RPC's index in [`RPCS`].
-    pub row: usize,
+    /// The RPC's index in [`RPCS`], which selects its rate limits.
+    pub call_type: usize,
     started: IntCounter,
     /// By the number of the code.
     handled: Vec<IntCounter>,
@@ -55,7 +55,7 @@ pub struct RpcMetrics {
 
 impl RpcMetrics {
     /// The counters of all RPCs, in the table's order. They live as long as the process: a call refers to
-    /// them without counting references, which all serving threads would have to share.
+    /// them without counting references, which all workers would have to share.
     pub fn all(
         register: &Register,
         is_extensive: bool,
@@ -75,13 +75,13 @@ impl RpcMetrics {
         let handling =
             is_extensive.then(|| register.add(HistogramVec::new(seconds, &labels))).transpose()?;
         let [unary, stream] = Requests::both(register)?;
-        let rpcs = RPCS.iter().enumerate().map(|(row, rpc)| {
+        let rpcs = RPCS.iter().enumerate().map(|(call_type, rpc)| {
             let [kind, service, method] = [rpc.kind.name(), rpc.service, rpc.method];
             let labels = [kind, service, method];
             let code = |code| handled.with_label_values(&[kind, service, method, code]);
             Self {
                 rpc,
-                row,
+                call_type,
                 started: started.with_label_values(&labels),
                 handled: CODES.map(code).to_vec(),
                 handling: handling.as_ref().map(|it| it.with_label_values(&labels)),

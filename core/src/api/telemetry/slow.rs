@@ -16,7 +16,7 @@ use crate::clock;
 /// Calls that are kept for the page.
 const KEPT: usize = 10;
 /// Stages that took less are left out of the line.
-const SHOWN_US: i64 = 1000;
+const LOGGED_US: i64 = 1000;
 
 /// The newest slow calls.
 #[derive(Debug, Default)]
@@ -28,12 +28,12 @@ pub struct SlowCalls {
 impl SlowCalls {
     /// Takes a call that has ended, and logs it: at most one in a second. Keys are never logged.
     pub(crate) fn take(&self, record: &Arc<CallRecord>, code: Code) {
-        if let Some(unlogged) = self.throttle.take_turn(clock::monotonic_ms()) {
+        if let Some(unlogged) = self.throttle.allow(clock::monotonic_ms()) {
             let client = record.connection.address;
             let method = record.rpc.rpc.method;
             let took_ms = record.took_us() / 1000;
             let trace = record.trace.map(|ids| ids.to_string()).unwrap_or_default();
-            let [request_bytes, answer_bytes] = [&record.request_bytes, &record.answer_bytes]
+            let [request_bytes, response_bytes] = [&record.request_bytes, &record.response_bytes]
                 .map(|bytes| bytes.load(Ordering::Relaxed));
             tracing::warn!(
                 method,
@@ -42,7 +42,7 @@ impl SlowCalls {
                 stages = stages(record),
                 waited_for = record.waited_for(),
                 request_bytes,
-                answer_bytes,
+                answer_bytes = response_bytes,
                 ?code,
                 trace,
                 unlogged,
@@ -65,7 +65,7 @@ fn stages(record: &CallRecord) -> String {
     let mut text = String::new();
     for span in record.spans() {
         let took = span.to - span.from;
-        if took >= SHOWN_US {
+        if took >= LOGGED_US {
             let separator = if text.is_empty() { "" } else { ", " };
             // Writing to a string cannot fail.
             let _written = write!(text, "{separator}{} {}ms", span.stage.name(), took / 1000);

@@ -27,9 +27,9 @@ impl Delivery {
         Self { taken: 0, progress_at: now }
     }
 
-    /// The member has taken `taken` frames; `None`: its version does not say. `sent` frames were
+    /// The member has taken `taken` frames; `None`: its version does not report that. `sent` frames were
     /// sent before it was asked.
-    pub(crate) fn answered(&mut self, taken: Option<u64>, sent: u64, now: Instant) {
+    pub(crate) fn acknowledged(&mut self, taken: Option<u64>, sent: u64, now: Instant) {
         let taken = taken.unwrap_or(sent);
         if std::mem::replace(&mut self.taken, taken) != taken || taken == sent {
             self.progress_at = now;
@@ -58,8 +58,8 @@ mod tests {
             ("nothing arrives", Some(5), 9, 0, true),
         ] {
             let mut delivery = Delivery::new(start);
-            delivery.answered(Some(5), 5, start);
-            delivery.answered(taken, frames, later);
+            delivery.acknowledged(Some(5), 5, start);
+            delivery.acknowledged(taken, frames, later);
             assert_eq!(
                 delivery.is_stalled(Sent { frames, largest_bytes }, later),
                 is_stalled,

@@ -28,12 +28,12 @@ pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval of pings, and their timeout, after which the connection is closed. Raft notices a
 /// silent member earlier.
 const PING: Duration = Duration::from_secs(5);
-/// The longest answer to a single call, for example a part of a file.
-const ANSWER_BYTES_MAX: usize = 8 << 20;
+/// The longest response to a single call, for example a part of a file.
+const RESPONSE_BYTES_MAX: usize = 8 << 20;
 
 /// Connects to the member at `url`. The error says why that has failed, without the URL.
 pub async fn dial(url: &str) -> Result<PeersClient<Channel>, String> {
-    // A machine that vanishes does not close its connections: pings notice that.
+    // A host that crashes does not close its connections: pings notice that.
     let endpoint = Endpoint::from_shared(url.to_owned())
         .map_err(|error| cause::root(&error).to_string())?
         .initial_stream_window_size(WINDOW)
@@ -43,28 +43,28 @@ pub async fn dial(url: &str) -> Result<PeersClient<Channel>, String> {
         .keep_alive_while_idle(true);
     let channel = endpoint.connect_with_connector(Connector).await;
     let channel = channel.map_err(|error| cause::root(&error).to_string())?;
-    Ok(PeersClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX))
+    Ok(PeersClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX))
 }
 
 /// Asks the process at `url` what it is. Needs no further timeout: with a slow name server it may
 /// take 30 s. A caller may give up earlier, and its next attempt finds the address at once.
 pub async fn meet(url: &str, me: Introduction) -> Result<Introduction, String> {
-    let answer = answered(RESPONSE_TIMEOUT, dial(url).await?.meet(me)).await;
-    answer.map_err(|status| status.message().to_owned())
+    let response = answered(RESPONSE_TIMEOUT, dial(url).await?.meet(me)).await;
+    response.map_err(|status| status.message().to_owned())
 }
 
-/// Waits for the answer to a call. Pings are no bound: a process whose disk hangs, or a proxy,
+/// Waits for the response to a call. Pings are no bound: a process whose disk hangs, or a proxy,
 /// answers them.
 pub async fn answered<T>(
     limit: Duration,
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, Status> {
-    let answer = timeout(limit, call).await.map_err(|_late| {
+    let response = timeout(limit, call).await.map_err(|_late| {
         Status::deadline_exceeded(format!(
             "the member accepts connections, but does not answer: timeout after {limit:?}"
         ))
     })?;
-    answer.map(Response::into_inner).map_err(with_cause)
+    response.map(Response::into_inner).map_err(with_cause)
 }
 
 /// Replaces the text "transport error" by what has happened to the connection.

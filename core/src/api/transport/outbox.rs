@@ -74,7 +74,7 @@ impl Outbox {
         self.queue.lock().connection != 0
     }
 
-    /// What the present connection has sent, with its greeting.
+    /// What the present connection has sent, including its `Hello`.
     pub(crate) fn sent(&self) -> Sent {
         self.queue.lock().sent
     }
@@ -120,7 +120,7 @@ fn parts(mut packet: Packet) -> impl Iterator<Item = Packet> {
     parts.into_iter()
 }
 
-/// The frames of one connection: the greeting, and then the packets as they come. Ends when the outbox is
+/// The frames of one connection: the `Hello`, and then the packets as they come. Ends when the outbox is
 /// closed.
 pub(crate) struct Frames {
     pub(crate) hello: Option<Hello>,
@@ -206,8 +206,8 @@ mod tests {
         }
         let queue = outbox.queue.lock();
         assert!(queue.bytes < BYTES_MAX + (2 << 20), "{}", queue.bytes);
-        let questions = queue.packets.iter().filter(|it| it.question == 7).count();
-        assert_eq!(questions, 100, "the rest is never dropped");
+        let read_index_requests = queue.packets.iter().filter(|it| it.question == 7).count();
+        assert_eq!(read_index_requests, 100, "the rest is never dropped");
         drop(queue);
         assert!(outbox.take_dropped() && !outbox.take_dropped());
     }

@@ -32,12 +32,12 @@ pub struct Peer {
     /// When its last packet came, on the monotonic clock. 0: not yet.
     heard_at: AtomicI64,
     /// When it last answered a single call. That does not tell whether it takes part in consensus.
-    answered_at: AtomicI64,
-    /// These three are from its last answer to `Meet`.
+    responded_at: AtomicI64,
+    /// These three are from its last response to `Meet`.
     boot: AtomicU64,
     origin: AtomicU64,
     is_damaged: AtomicBool,
-    /// The metastore version from the peer's greeting; empty: not known.
+    /// The metastore version from the peer's handshake; empty: not known.
     version: ArcSwap<String>,
     /// Why there is no connection to it, if there is none.
     pub(crate) trouble: Mutex<String>,
@@ -60,7 +60,7 @@ impl Peer {
     /// When the peer last sent a packet or answered a call, on the monotonic clock. 0: not yet.
     /// Followers send each other few packets, but measure a round trip every 2 s.
     pub fn contact_at(&self) -> i64 {
-        self.heard_at().max(self.answered_at.load(Ordering::Relaxed))
+        self.heard_at().max(self.responded_at.load(Ordering::Relaxed))
     }
 
     pub fn version(&self) -> String {
@@ -77,19 +77,19 @@ impl Peer {
         self.heard_at.store(clock::monotonic_ms(), Ordering::Relaxed);
     }
 
-    /// Records the metastore version from the peer's greeting.
+    /// Records the metastore version from the peer's handshake.
     pub(crate) fn runs(&self, version: &Arc<String>) {
         if !Arc::ptr_eq(&self.version.load(), version) {
             self.version.store(Arc::clone(version));
         }
     }
 
-    /// Whether it has said that its files are damaged.
+    /// Whether it has reported that its files are damaged.
     pub fn is_damaged(&self) -> bool {
         self.is_damaged.load(Ordering::Relaxed)
     }
 
-    /// The member whose rows it has copied, while they are not confirmed; else 0.
+    /// The member whose snapshot it has installed, until a consistency check confirms the data; else 0.
     pub fn origin(&self) -> u64 {
         self.origin.load(Ordering::Relaxed)
     }
@@ -99,11 +99,11 @@ impl Peer {
         self.boot.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn answered(&self, answer: &Introduction) {
-        self.boot.store(answer.boot, Ordering::Relaxed);
-        self.origin.store(answer.origin, Ordering::Relaxed);
-        self.is_damaged.store(answer.is_damaged, Ordering::Relaxed);
-        self.answered_at.store(clock::monotonic_ms(), Ordering::Relaxed);
+    pub(crate) fn record_introduction(&self, introduction: &Introduction) {
+        self.boot.store(introduction.boot, Ordering::Relaxed);
+        self.origin.store(introduction.origin, Ordering::Relaxed);
+        self.is_damaged.store(introduction.is_damaged, Ordering::Relaxed);
+        self.responded_at.store(clock::monotonic_ms(), Ordering::Relaxed);
     }
 }
 
@@ -121,7 +121,7 @@ pub struct Peers {
     early: Mutex<BTreeMap<u64, Vec<String>>>,
     /// `early` has changed, or a link has broken.
     is_due: AtomicBool,
-    /// What a member has said when it refused this process as a second one with its id.
+    /// The error with which a member has refused this process as a second one with its id.
     pub(crate) duplicate: OnceLock<String>,
 }
 
@@ -164,7 +164,7 @@ impl Peers {
     /// Records that the caller `id` has connected and is reached at `urls`. Returns whether it is
     /// accepted. Up to 8 unknown callers are accepted, and only while this member has no leader: an
     /// unknown caller may then be the leader.
-    pub(crate) fn meet(&self, id: u64, urls: Vec<String>, has_leader: bool) -> bool {
+    pub(crate) fn accept(&self, id: u64, urls: Vec<String>, has_leader: bool) -> bool {
         let known = self.get(id);
         if let Some(peer) = &known {
             peer.arrived.notify_one();
@@ -173,8 +173,8 @@ impl Peers {
             return true;
         }
         let mut early = self.early.lock();
-        let has_place = !has_leader && early.len() < EARLY_MAX && !urls.is_empty();
-        let may_be = known.is_some() || has_place;
+        let has_space = !has_leader && early.len() < EARLY_MAX && !urls.is_empty();
+        let may_be = known.is_some() || has_space;
         if may_be {
             early.insert(id, urls);
             self.is_due.store(true, Ordering::Relaxed);
@@ -182,7 +182,7 @@ impl Peers {
         may_be
     }
 
-    /// The connection of a member has ended. Forgets the URLs from its greeting.
+    /// The connection of a member has ended. Forgets the URLs from its handshake.
     pub(crate) fn left(&self, id: u64) {
         self.early.lock().remove(&id);
     }
@@ -237,7 +237,7 @@ impl Peers {
                     outbox: Arc::default(),
                     client: Mutex::default(),
                     heard_at: AtomicI64::new(0),
-                    answered_at: AtomicI64::new(0),
+                    responded_at: AtomicI64::new(0),
                     boot: AtomicU64::new(0),
                     origin: AtomicU64::new(0),
                     is_damaged: AtomicBool::new(false),
@@ -282,10 +282,10 @@ mod tests {
     fn a_member_that_has_moved_is_reached_at_the_urls_that_it_names() {
         let (peers, old, new) = (Peers::default(), member(2, url("old")), member(2, url("new")));
         assert_eq!(followed(&peers, std::slice::from_ref(&old), &[]), [["old"]]);
-        assert!(peers.meet(2, url("old"), true) && !peers.take_due());
-        assert!(peers.meet(2, url("new"), true) && peers.take_due());
+        assert!(peers.accept(2, url("old"), true) && !peers.take_due());
+        assert!(peers.accept(2, url("new"), true) && peers.take_due());
         assert_eq!(followed(&peers, &[old], &[]), [["old", "new"]]);
-        assert!(peers.meet(2, url("new"), true) && !peers.take_due());
+        assert!(peers.accept(2, url("new"), true) && !peers.take_due());
         assert_eq!(followed(&peers, &[new], &[]), [["new"]]);
     }
 
@@ -301,7 +301,7 @@ mod tests {
         let (peers, members) = (Peers::default(), [member(2, url("old"))]);
         followed(&peers, &members, &[]);
         peers.get(2).unwrap().outbox.open();
-        assert!(peers.meet(2, url("false"), true));
+        assert!(peers.accept(2, url("false"), true));
         assert!(followed(&peers, &members, &[]).is_empty());
         peers.get(2).unwrap().outbox.close();
         peers.left(2);
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_has_the_version_of_its_newest_greeting() {
+    fn a_member_has_the_version_of_its_newest_handshake() {
         let (peers, members) = (Peers::default(), [member(2, url("a"))]);
         followed(&peers, &members, &[]);
         let peer = peers.get(2).unwrap();
@@ -325,8 +325,8 @@ mod tests {
     #[test]
     fn only_a_few_members_may_be_unknown_and_only_without_a_leader() {
         let peers = Peers::default();
-        assert!(!peers.meet(1, url("a"), true));
-        let met = (1..100).filter(|id| peers.meet(*id, vec![id.to_string()], false)).count();
-        assert_eq!(met, EARLY_MAX);
+        assert!(!peers.accept(1, url("a"), true));
+        let accepted = (1..100).filter(|id| peers.accept(*id, vec![id.to_string()], false)).count();
+        assert_eq!(accepted, EARLY_MAX);
     }
 }

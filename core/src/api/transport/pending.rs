@@ -1,8 +1,6 @@
-//! What a caller may use before it has greeted as a member.
+//! Limits for peer connections that have not finished the handshake.
 //!
-//! Every program that reaches the port for peers can connect to it. Until a connection has greeted,
-//! it is a *guest*: it may send 32 KiB, and there are at most 64 guests. A 65th guest closes the
-//! oldest. Members greet within a round trip, so a flood of connections does not lock them out.
+//! Every program that reaches the port for peers can connect to it. Until its handshake, a connection is *pending*: it may send 32 KiB, and at most 64 are pending. A 65th closes the oldest. Members finish the handshake within a round trip, so a flood of connections does not lock them out.
 
 use std::collections::VecDeque;
 use std::io::{Error, ErrorKind};
@@ -16,11 +14,11 @@ use tokio::net::TcpStream;
 use tonic::transport::server::Connected;
 
 const PENDING_MAX: usize = 64;
-/// Enough for an introduction, a request to join, or a greeting with the packets behind it in the same frame of HTTP/2,
+/// Enough for an `Introduction`, a request to join, or a `Hello` with the packets behind it in the same frame of HTTP/2,
 /// which has up to 16 KiB.
 const BYTES_MAX: usize = 32 << 10;
 
-/// The guests, the oldest first.
+/// The pending connections, the oldest first.
 #[derive(Debug, Default)]
 pub struct PendingConnections(Mutex<VecDeque<Arc<Caller>>>);
 
@@ -33,7 +31,7 @@ pub struct Caller {
 
 #[derive(Debug)]
 struct State {
-    /// Bytes that a guest may still send; `None`: it has greeted.
+    /// Bytes that a pending connection may still send; `None` after the handshake.
     left: Option<usize>,
     is_closed: bool,
     /// The task that reads from the connection.
@@ -70,8 +68,8 @@ impl PendingConnections {
 }
 
 impl Caller {
-    /// The caller is a member: it may send as much as it likes.
-    pub fn greet(self: &Arc<Self>) -> Handshaken {
+    /// The caller is a member: its bytes are not limited.
+    pub fn complete_handshake(self: &Arc<Self>) -> Handshaken {
         self.change(|state| state.left = None);
         Handshaken(Arc::clone(self))
     }
@@ -200,7 +198,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_guest_may_send_little_until_it_greets() {
+    async fn a_connection_may_send_little_before_its_handshake() {
         let pending = Arc::<PendingConnections>::default();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (mut client, mut served) = connected(&listener, &pending).await;
@@ -209,18 +207,18 @@ mod tests {
         served.read_exact(&mut read).await.unwrap();
         let more = timeout(Duration::from_millis(50), served.read_exact(&mut read)).await;
         assert!(more.is_err(), "it may not send more");
-        let greeted = served.caller.greet();
+        let handshake = served.caller.complete_handshake();
         served.read_exact(&mut read).await.unwrap();
-        drop(greeted);
+        drop(handshake);
         assert!(!served.caller.has_handshake());
     }
 
     #[tokio::test]
-    async fn many_guests_close_the_oldest_and_no_member() {
+    async fn many_pending_connections_close_the_oldest_and_no_member() {
         let pending = Arc::<PendingConnections>::default();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (_member, member) = connected(&listener, &pending).await;
-        let _greeted = member.caller.greet();
+        let _handshake = member.caller.complete_handshake();
         let mut all = Vec::new();
         for _ in 0..=PENDING_MAX {
             all.push(connected(&listener, &pending).await);

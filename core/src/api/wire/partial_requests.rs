@@ -1,9 +1,9 @@
 //! Bounds the memory of requests that have arrived only in part, over all clients of a member.
 //!
-//! A request has a place here while it waits for the rest of its body. It is refused if no byte arrives
+//! A request holds a permit while it waits for the rest of its body. It is refused if no byte arrives
 //! for 10 s, or if all such requests together hold too much and it is the oldest: a client that
 //! works properly finishes a request within milliseconds. A request that arrives in one piece needs no
-//! place.
+//! permit.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -46,11 +46,11 @@ struct Unfinished {
 #[derive(Debug)]
 struct Held {
     bytes: usize,
-    /// When this is dropped, the request learns that it has lost its place.
+    /// When this is dropped, the request learns that it has lost its permit.
     _permit: oneshot::Sender<Infallible>,
 }
 
-/// The place of one request. It is free again when this is dropped.
+/// The permit of one request. It is free again when this is dropped.
 #[derive(Debug)]
 pub struct Permit {
     partial_requests: Arc<PartialRequests>,
@@ -105,7 +105,7 @@ impl Drop for Permit {
 }
 
 impl Unfinished {
-    /// A request now holds `bytes`. While all requests hold too much, the oldest loses its place.
+    /// A request now holds `bytes`. While all requests hold too much, the oldest loses its permit.
     fn resize(&mut self, number: u64, bytes: usize) {
         let Some(held) = self.requests.get_mut(&number) else { return };
         self.bytes = self.bytes - held.bytes + bytes;
@@ -142,7 +142,7 @@ mod tests {
         }
         assert_eq!(is_refused(&mut permits[2], third + 3), None);
         assert_eq!(is_refused(&mut permits[0], third), Some(status::TOO_MUCH_UNFINISHED));
-        assert_eq!(is_refused(&mut permits[1], 2 * third), None, "there is room again");
+        assert_eq!(is_refused(&mut permits[1], 2 * third), None, "there is memory again");
         drop(permits);
         let unfinished = partial_requests.0.lock();
         assert_eq!((unfinished.bytes, unfinished.requests.len()), (0, 0));

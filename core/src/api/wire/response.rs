@@ -9,24 +9,24 @@ use tonic::Status;
 
 use crate::api::limits::Share;
 
-/// An encoded message in parts. Several replies can share one `body`, and a long message is not moved
+/// An encoded message in parts. Several responses can share one `body`, and a long message is not moved
 /// while parts are added.
 #[derive(Debug, Default)]
 pub struct EncodedResponse {
     pub head: Bytes,
     pub body: Bytes,
-    /// The parts after `body`. Most replies have none.
+    /// The parts after `body`. Most responses have none.
     pub rest: Vec<Bytes>,
     /// The end of a message that is too long to be kept in memory.
     pub later: Option<Later>,
-    /// This message's share of the budget for answers.
+    /// This message's share of the response budget.
     pub memory: Option<Share>,
 }
 
 /// About the length of each part that is read later, unless a single row is longer.
 pub const LATER_PART_BYTES: usize = 256 << 10;
 
-/// A longer part is charged to the budget for answers with only this many bytes, so that a single
+/// A longer part is charged to the response budget with only this many bytes, so that a single
 /// very long value can be sent.
 pub const COUNTED_MAX: usize = 8 << 20;
 

@@ -25,7 +25,7 @@ use crate::api::status;
 /// A part of up to this length is copied into the buffer of the gRPC prefix: a copy costs less than
 /// a frame.
 const COPIED_MAX: usize = 4 << 10;
-/// The longest frame. The connection takes a whole frame as soon as the client has room for one byte.
+/// The longest frame. The connection takes a whole frame as soon as the client's window has one free byte.
 const FRAME_BYTES: usize = 64 << 10;
 /// A frame takes no further message once it has this many bytes.
 const JOINED_BYTES: usize = 32 << 10;
@@ -75,7 +75,7 @@ impl AsRef<[u8]> for Counted {
 impl Parts {
     fn of(response: EncodedResponse) -> Result<Self, Status> {
         let Ok(len) = u32::try_from(response.len()) else {
-            let text = "metastore: the answer is longer than 4 GiB; ask for fewer keys";
+            let text = "metastore: the response is longer than 4 GiB; ask for fewer keys";
             return Err(Status::out_of_range(text));
         };
         let EncodedResponse { head, body, rest, later, memory } = response;
@@ -94,7 +94,7 @@ impl Parts {
         let more = memory.as_ref().map(Share::another);
         let later = later.map(|later| Box::pin(made_later(later, more)) as _);
         let (first, held) = (Some(first.freeze()), held.into_iter());
-        // Most answers are short and have no share.
+        // Most responses are short and have no share.
         let memory = memory.filter(|memory| !memory.is_empty()).map(Arc::new);
         Ok(Self { open: Bytes::new(), memory, first, held, later })
     }
@@ -138,7 +138,7 @@ fn made_later(
         if let Some(own) = &mut own
             && !own.wait_for(part_len).await
         {
-            // `TIMED_OUT`, so that the client does not retry: this may answer an applied write.
+            // `TIMED_OUT`, so that the client does not retry: this may be the response to an applied write.
             return Err(status::TIMED_OUT.into());
         }
         // A separate task acquires the permit. This stream is not polled while the client does not
@@ -161,7 +161,7 @@ fn made_later(
             (Some(left), Some(part)) => Ok(Some(((part, own), (left, next, memory)))),
             (Some(0), None) => Ok(None),
             _ => {
-                let text = "metastore: an answer does not have its announced length; please report this bug";
+                let text = "metastore: a response does not have its announced length; please report this bug";
                 Err(Status::internal(text))
             }
         }

@@ -99,17 +99,17 @@ fn a_message_of_another_length_than_announced_ends_the_call_with_an_error() {
 }
 
 #[tokio::test]
-async fn a_client_that_takes_nothing_keeps_no_place_from_the_others() {
+async fn a_client_that_reads_nothing_keeps_no_permit_from_the_others() {
     let body = || ResponseBody::of(with_later(1, &["b"])).unwrap();
     let all = READERS.acquire_many(READERS_MAX).await.unwrap();
     let mut stopped: Vec<_> = (0..READERS_MAX).map(|_| body()).collect();
     for body in &mut stopped {
         assert!(body.frame().await.unwrap().unwrap().is_data());
-        assert!(body.frame().now_or_never().is_none(), "it waits for a place");
+        assert!(body.frame().now_or_never().is_none(), "it waits for a permit");
     }
     drop(all);
     let other = timeout(Duration::from_secs(10), body().collect()).await;
-    assert_eq!(other.expect("there is a place").unwrap().to_bytes(), "\0\0\0\0\x02ab");
+    assert_eq!(other.expect("there is a permit").unwrap().to_bytes(), "\0\0\0\0\x02ab");
 }
 
 #[test]

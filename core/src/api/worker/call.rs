@@ -20,10 +20,10 @@ static HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 /// One call of an RPC.
 #[derive(Debug)]
 pub struct Call {
-    /// The serving thread of the client's connection.
+    /// The worker of the client's connection.
     pub worker: Arc<Worker>,
     /// The RPC, the client's address (`connection`), the deadline, the trace, and the stages that
-    /// the call has passed. The record lives until the last byte of the answer is sent.
+    /// the call has passed. The record lives until the last byte of the response is sent.
     pub record: Arc<CallRecord>,
     /// gRPC's metadata are the headers; `:authority` is in the URI.
     pub metadata: Parts,
@@ -36,7 +36,7 @@ impl Call {
         self.worker.propose(Some(&self.record), command).await
     }
 
-    /// Waits until the newest rows show every write that was acknowledged before this call.
+    /// Waits until the store has every write that was acknowledged before this call.
     pub async fn linearize(&self) -> Result<(), Status> {
         let outcome = self.worker.linearize().await;
         self.record.pass(Stage::Linear);
@@ -49,7 +49,7 @@ impl Call {
     }
 }
 
-/// When the client stops waiting for the answer.
+/// When the client stops waiting for the response.
 pub(crate) fn deadline(metadata: &HeaderMap) -> Option<Instant> {
     let timeout = metadata.get(&TIMEOUT).and_then(timeout)?;
     Instant::now().checked_add(timeout)

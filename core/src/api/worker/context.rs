@@ -1,4 +1,4 @@
-//! What all serving threads share: the member's identity and settings, and the parts of the replica that
+//! What all workers share: the member's identity and settings, and the parts of the replica that
 //! requests use.
 
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use crate::clock;
 use crate::domain::cluster::member::Member;
 use crate::replica::{Inbox, LeaseKeeper, MemberStatus, Proposer, Quota, Reader, Role, Unfit};
 
-/// Memory for answers that wait for their clients.
+/// Memory for responses that wait for their clients.
 const RESPONSE_BYTES: usize = 64 << 20;
 /// The part of [`RESPONSE_BYTES`] that each client gets, however much other clients hold.
 const RESPONSE_BYTES_ALWAYS: usize = 64 << 10;
@@ -47,10 +47,10 @@ pub struct Context {
     is_unfit: Notify,
     pub hooks: Hooks,
     /// The variables that the sidecar sent last. Locked while settings change.
-    pub(super) handed: Mutex<Option<Variables>>,
+    pub(super) sidecar_variables: Mutex<Option<Variables>>,
 }
 
-/// The ways into the replica from other threads.
+/// Handles through which other threads use the replica.
 #[derive(Debug)]
 pub struct ReplicaHandles {
     pub proposer: Proposer,
@@ -88,13 +88,13 @@ pub struct Telemetry {
 /// Names and texts of variables.
 pub type Variables = Vec<(String, String)>;
 
-/// Settings with warnings, or every mistake in them.
+/// Settings with warnings, or all their errors.
 pub type Reading = Result<(Settings, Vec<Warning>), Vec<ConfigError>>;
 
 /// Callbacks into the process, which has the environment and the log.
 #[derive(Debug, Clone, Copy)]
 pub struct Hooks {
-    /// Reads the environment again, with these lines in place of the file.
+    /// Reads the environment again, with these variables instead of the file.
     pub read: fn(Option<Variables>) -> Reading,
     pub log_level: fn(LogLevel),
     /// Takes the revision when the log is replayed.
@@ -136,7 +136,7 @@ impl Context {
             is_leaderless: Notify::new(),
             is_unfit: Notify::new(),
             hooks,
-            handed: Mutex::default(),
+            sidecar_variables: Mutex::default(),
             settings: ArcSwap::from_pointee(settings),
         }
     }
@@ -146,8 +146,8 @@ impl Context {
     pub fn is_connected(&self, member: u64) -> bool {
         let timeout = 2 * self.settings().raft.election_timeout.as_millis();
         let since = clock::monotonic_ms() - i64::try_from(timeout).unwrap_or(i64::MAX);
-        let speaks = |peer: Arc<Peer>| peer.is_linked() && peer.heard_at() > since.max(0);
-        self.peers.get(member).is_some_and(speaks)
+        let is_active = |peer: Arc<Peer>| peer.is_linked() && peer.heard_at() > since.max(0);
+        self.peers.get(member).is_some_and(is_active)
     }
 
     /// Whether another member leads, as far as this one knows, and cannot be reached.
@@ -216,15 +216,16 @@ impl Context {
 
     /// Updates the statistics of clients once a second. Never returns.
     pub async fn count_seconds(self: Arc<Self>) {
+        let AdmissionControl { rates, permits, busiest, .. } = &self.admission;
         loop {
             sleep(Duration::from_secs(1)).await;
-            self.admission.rates.tidy();
-            self.admission.permits.count_second();
-            self.admission.busiest.sample(&self.admission.rates);
+            rates.tidy();
+            permits.count_second();
+            busiest.sample(rates);
         }
     }
 
-    /// The settings in force. Some may change while core runs, so a value must not be kept for long.
+    /// The effective settings. Some may change while core runs, so a value must not be kept for long.
     pub fn settings(&self) -> Guard<Arc<Settings>> {
         self.settings.load()
     }
@@ -248,21 +249,18 @@ impl Context {
     }
 
     /// Whether this member is a learner that waits for an operator to promote it. A learner that
-    /// replaces a lost volume does not count: it is unfit until it is promoted automatically.
+    /// replaces a member with lost data does not count: it is unfit until it is promoted automatically.
     pub fn serves_as_learner(&self) -> bool {
         let own = |member: &Member| member.id == self.identity.member_id;
-        self.replica.status.role() == Role::Learner
-            && self.replica.status.members().iter().any(|member| own(member) && !member.is_joining)
+        let status = &self.replica.status;
+        status.role() == Role::Learner
+            && status.members().iter().any(|member| own(member) && !member.is_joining)
     }
 
     /// All metrics in the Prometheus text format.
     pub fn metrics_text(&self) -> String {
-        self.telemetry.metrics.render(
-            &self.replica.status,
-            &self.replica.leases,
-            &self.admission.rates,
-            self.replica.quota.physical_bytes(),
-        )
+        let ReplicaHandles { status, leases, quota, .. } = &self.replica;
+        self.telemetry.metrics.render(status, leases, &self.admission.rates, quota.physical_bytes())
     }
 
     /// How long a request may wait for consensus: as in etcd, 5 s and two election timeouts.

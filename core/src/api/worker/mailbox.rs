@@ -1,4 +1,4 @@
-//! What the consensus thread has for one serving thread: answers, events, and reads that may go on.
+//! What the consensus thread sends to one worker: outcomes, events, and finished rounds of reads.
 
 use std::sync::Arc;
 
@@ -12,8 +12,7 @@ use crate::replica::{EventBatch, ProposalOutcome};
 /// thread read them from the store.
 const EVENT_BYTES_MAX: usize = 64 << 20;
 
-/// The mailbox of a serving thread. The consensus thread may fill it several times before the serving
-/// thread empties it.
+/// The mailbox of a worker. The consensus thread may fill it several times before the worker empties it.
 #[derive(Debug, Default)]
 pub struct Mailbox {
     mail: Mutex<Mail>,
@@ -22,7 +21,7 @@ pub struct Mailbox {
 
 #[derive(Debug, Default)]
 pub(crate) struct Mail {
-    pub(crate) answers: Vec<ProposalOutcome>,
+    pub(crate) outcomes: Vec<ProposalOutcome>,
     /// Rounds of linearizable reads that have ended.
     pub(super) rounds: Vec<u64>,
     pub(super) batches: Vec<Arc<EventBatch>>,
@@ -32,15 +31,15 @@ pub(crate) struct Mail {
 }
 
 impl Mailbox {
-    /// Adds answers and events. If the events exceed the bound, all that wait are dropped.
+    /// Adds outcomes and events. If the events exceed the bound, all that wait are dropped.
     pub fn deliver(
         &self,
-        answers: Vec<ProposalOutcome>,
+        outcomes: Vec<ProposalOutcome>,
         round: Option<u64>,
         batches: &[Arc<EventBatch>],
     ) {
         let mut mail = self.mail.lock();
-        mail.answers.extend(answers);
+        mail.outcomes.extend(outcomes);
         mail.rounds.extend(round);
         for batch in batches {
             mail.event_bytes += batch.events.iter().map(Event::weight).sum::<usize>();

@@ -1,4 +1,4 @@
-//! Long reads run on pool threads beside the serving threads. Each kind of read has its own queue
+//! Long reads run on pool threads beside the workers. Each kind of read has its own queue
 //! (a [`ReadPool`]), so that reads that take seconds delay only reads of the same kind.
 
 use std::sync::Arc;
@@ -13,18 +13,18 @@ use crate::replica::Unreadable;
 /// At least this many reads of a kind run at the same time.
 const PERMITS_MIN: usize = 4;
 
-/// The lines of a member.
+/// The read pools of a member.
 #[derive(Debug)]
 pub struct ReadPools {
     /// Hashes of all keys: one at a time.
     pub hashes: ReadPool,
-    /// Answers with many rows.
+    /// Responses with many keys.
     pub lists: ReadPool,
-    /// Transactions that only read, and the answers of transactions that write.
+    /// Transactions that only read, and the responses of transactions that write.
     pub txns: ReadPool,
     /// Counts of the keys that the compares of a transaction look at.
     pub compares: ReadPool,
-    /// Pool threads of each serving thread: one for each read that the lines may run at once, and
+    /// Pool threads of each worker: one for each read that the pools may run at once, and
     /// at least 4 more for other blocking work.
     pub threads: usize,
 }
@@ -33,9 +33,9 @@ impl Default for ReadPools {
     fn default() -> Self {
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let permits = cores.max(PERMITS_MIN);
-        let line = |permits| ReadPool(Arc::new(Semaphore::new(permits)));
-        let [lists, txns, compares] = [permits; 3].map(line);
-        Self { hashes: line(1), lists, txns, compares, threads: 1 + 4 * permits }
+        let pool = |permits| ReadPool(Arc::new(Semaphore::new(permits)));
+        let [lists, txns, compares] = [permits; 3].map(pool);
+        Self { hashes: pool(1), lists, txns, compares, threads: 1 + 4 * permits }
     }
 }
 
@@ -57,7 +57,7 @@ impl ReadPool {
         self.read(deadline, read).await
     }
 
-    /// Waits for a place, then reads on a pool thread. The wait ends when the client cancels the call, and
+    /// Waits for a permit, then reads on a pool thread. The wait ends when the client cancels the call, and
     /// at its deadline.
     pub async fn read<T: Send + 'static>(
         &self,
@@ -72,7 +72,7 @@ impl ReadPool {
             None => waiting.await,
         };
         on_pool(move || {
-            // The place is taken until the read ends, even if the client cancels the call before.
+            // The permit is held until the read ends, even if the client cancels the call before.
             let _permit = permit;
             read()
         })
@@ -107,7 +107,7 @@ mod tests {
             tokio::select! {
                 biased;
                 _ended = &mut long => panic!("it still waits"),
-                _done = &mut same_kind => panic!("there is no place"),
+                _done = &mut same_kind => panic!("there is no permit"),
                 other = read_pools.lists.read(None, || Ok("done")) => assert_eq!(other.unwrap(), "done"),
             }
         }

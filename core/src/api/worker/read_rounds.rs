@@ -15,11 +15,11 @@ pub struct ReadRounds(Mutex<Rounds>);
 
 #[derive(Debug, Default)]
 struct Rounds {
-    /// The newest round that has asked for a read index.
-    asked: u64,
-    /// The serving threads with reads of that round. Empty: the round has its answer.
+    /// The newest round that has requested a read index.
+    requested: u64,
+    /// The workers with reads of that round. Empty: the round has its read index.
     threads: Vec<usize>,
-    /// The serving threads with reads of the next round.
+    /// The workers with reads of the next round.
     next: Vec<usize>,
 }
 
@@ -27,12 +27,12 @@ struct Rounds {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Joined {
     pub round: u64,
-    /// No round waits for its answer, and no read of this thread waits: the caller has to call [`ReadRounds::ask`] soon.
+    /// No round waits for its read index, and no read of this thread waits: the caller has to call [`ReadRounds::ask`] soon.
     pub is_first: bool,
 }
 
 impl ReadRounds {
-    /// A read begins on a serving thread.
+    /// A read begins on a worker.
     pub fn join(&self, thread: usize) -> Joined {
         let mut rounds = self.0.lock();
         let is_new = !rounds.next.contains(&thread);
@@ -41,16 +41,15 @@ impl ReadRounds {
         }
         // The first read of each thread asks, because the thread with the round's first read may be
         // busy.
-        Joined { round: rounds.asked + 1, is_first: is_new && rounds.threads.is_empty() }
+        Joined { round: rounds.requested + 1, is_first: is_new && rounds.threads.is_empty() }
     }
 
-    /// Asks for the read index of the next round, unless an earlier round waits for its answer.
+    /// Asks for the read index of the next round, unless an earlier round waits for its own.
     pub fn ask(&self, inbox: &Inbox) -> Result<(), Unavailable> {
         self.0.lock().ask(inbox)
     }
 
-    /// Ends the newest round, and asks for the read index of the next round. Returns the serving
-    /// threads with reads of the round that ended.
+    /// Ends the newest round, and asks for the read index of the next round. Returns the workers with reads of the round that ended.
     pub fn end(&self, inbox: &Inbox) -> Vec<usize> {
         let mut rounds = self.0.lock();
         let ended = std::mem::take(&mut rounds.threads);
@@ -62,21 +61,21 @@ impl ReadRounds {
 impl Rounds {
     fn ask(&mut self, inbox: &Inbox) -> Result<(), Unavailable> {
         if self.threads.is_empty() && !self.next.is_empty() {
-            inbox.put(Input::Read { round: self.asked + 1 })?;
-            self.asked += 1;
+            inbox.put(Input::Read { round: self.requested + 1 })?;
+            self.requested += 1;
             self.threads = std::mem::take(&mut self.next);
         }
         Ok(())
     }
 }
 
-/// The reads of one serving thread that wait for the end of their round.
+/// The reads of one worker that wait for the end of their round.
 #[derive(Debug, Default)]
 pub(super) struct WaitingReads {
     /// The newest round that has ended.
     ended: AtomicU64,
     /// For rounds with even and with odd numbers: only two rounds have reads that wait.
-    bells: [Notify; 2],
+    notifiers: [Notify; 2],
 }
 
 impl WaitingReads {
@@ -84,22 +83,22 @@ impl WaitingReads {
     pub(crate) async fn until(&self, round: u64) {
         loop {
             // A notification counts from now on, also before this is polled.
-            let rung = self.bell(round).notified();
+            let notified = self.notifier(round).notified();
             if self.ended.load(Ordering::Acquire) >= round {
                 return;
             }
-            rung.await;
+            notified.await;
             // The notification may be for the round before the last one.
         }
     }
 
     pub(crate) fn end(&self, round: u64) {
         self.ended.store(round, Ordering::Release);
-        self.bell(round).notify_waiters();
+        self.notifier(round).notify_waiters();
     }
 
-    fn bell(&self, round: u64) -> &Notify {
-        let [even, odd] = &self.bells;
+    fn notifier(&self, round: u64) -> &Notify {
+        let [even, odd] = &self.notifiers;
         if round.is_multiple_of(2) { even } else { odd }
     }
 }
@@ -110,7 +109,7 @@ mod tests {
 
     use super::*;
 
-    fn asked(inbox: &Inbox) -> Vec<u64> {
+    fn requested(inbox: &Inbox) -> Vec<u64> {
         let mut inputs = Vec::new();
         inbox.take(&mut inputs, Duration::ZERO);
         let round = |input| match input {
@@ -129,12 +128,12 @@ mod tests {
         };
         assert_eq!([join(0), join(1), join(0)], [(1, true), (1, true), (1, false)]);
         rounds.ask(&inbox).unwrap();
-        assert_eq!(asked(&inbox), [1]);
+        assert_eq!(requested(&inbox), [1]);
         assert_eq!([join(1), join(2)], [(2, false); 2], "it asks as soon as the first one ends");
         rounds.ask(&inbox).unwrap();
-        assert!(asked(&inbox).is_empty(), "one waits for its answer");
+        assert!(requested(&inbox).is_empty(), "one waits for its read index");
         assert_eq!(rounds.end(&inbox), [0, 1]);
-        assert_eq!(asked(&inbox), [2]);
+        assert_eq!(requested(&inbox), [2]);
         assert_eq!(rounds.end(&inbox), [1, 2]);
         assert_eq!(join(0), (3, true));
     }
@@ -157,7 +156,7 @@ mod tests {
         reads.until(2).await;
         assert!(
             tokio::time::timeout(none, &mut fourth).await.is_err(),
-            "it has the bell of round 2"
+            "it shares the notifier of round 2"
         );
     }
 }

@@ -11,18 +11,17 @@ use super::state::Worker;
 const QUOTA: [&str; 2] = ["METASTORE_QUOTA_BACKEND_BYTES", "METASTORE_DISK_CAPACITY_BYTES"];
 
 impl Context {
-    /// Applies the settings that may change without a restart. After a mistake, all old settings
-    /// stay. If `read_pools` is `None` and core has no settings file, core reuses the variables that the
+    /// Applies the settings that may change without a restart. After a configuration error, all old settings stay. If `variables` is `None` and core has no settings file, core reuses the variables that the
     /// sidecar sent last.
     fn change_settings(
         &self,
-        read_pools: Option<Variables>,
+        variables: Option<Variables>,
     ) -> Result<(Change, Vec<Warning>), Vec<ConfigError>> {
-        let mut handed = self.handed.lock();
+        let mut last_sent = self.sidecar_variables.lock();
         let has_file = self.settings().env_file.is_some();
-        let read_pools = read_pools.or_else(|| handed.clone().filter(|_| !has_file));
-        let (fresh, warnings) = (self.hooks.read)(read_pools.clone())?;
-        *handed = read_pools;
+        let variables = variables.or_else(|| last_sent.clone().filter(|_| !has_file));
+        let (fresh, warnings) = (self.hooks.read)(variables.clone())?;
+        *last_sent = variables;
         let change = self.settings().change_to(&fresh);
         let Settings { store, rates, traces, log, .. } = &change.settings;
         self.replica.quota.change(store.quota_backend_bytes, store.disk_capacity_bytes);
@@ -39,23 +38,23 @@ impl Worker {
     /// into the new quota.
     pub async fn reload_settings(
         &self,
-        read_pools: Option<Variables>,
+        variables: Option<Variables>,
     ) -> Result<(Change, Vec<Warning>), Vec<ConfigError>> {
-        let taken = self.context.change_settings(read_pools).inspect_err(|errors| {
-            tracing::error!("the new settings have mistakes: the old ones stay in force");
+        let reloaded = self.context.change_settings(variables).inspect_err(|errors| {
+            tracing::error!("the new settings have errors: the old ones stay in effect");
             errors.iter().for_each(|error| tracing::warn!("{error}"));
         })?;
-        let Change { now, later, lost, .. } = &taken.0;
+        let Change { now, later, lost, .. } = &reloaded.0;
         let is_own = |it: &&Warning| {
             Variable::find(&it.variable).is_some_and(|it| it.process.concerns(Process::Core))
         };
         lost.iter().filter(is_own).for_each(|warning| tracing::warn!("{warning}"));
         if !(now.is_empty() && later.is_empty()) {
-            tracing::info!(?now, at_next_start = ?later, "settings were taken over");
+            tracing::info!(?now, at_next_start = ?later, "settings were reloaded");
         }
         let has_new_quota = now.iter().any(|name| QUOTA.contains(name));
-        if let Some(command) = self.context.replica.quota.alarm_to_clear().filter(|_| has_new_quota)
-        {
+        let quota = &self.context.replica.quota;
+        if let Some(command) = quota.alarm_to_clear().filter(|_| has_new_quota) {
             let cleared: Result<_, Status> = self.propose(None, command).await;
             if let Err(status) = cleared {
                 tracing::warn!(
@@ -64,6 +63,6 @@ impl Worker {
                 );
             }
         }
-        Ok(taken)
+        Ok(reloaded)
     }
 }

@@ -1,4 +1,4 @@
-//! Connects one serving thread with the replica. Holds the requests that wait for an outcome, the
+//! Connects one worker with the replica. Holds the requests that wait for an outcome, the
 //! watchers, and the mail of the consensus thread.
 
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 
-use super::context::{AdmissionControl, Context};
+use super::context::{AdmissionControl, Context, ReplicaHandles};
 use super::mailbox::Mailbox;
 use super::read_rounds::{Joined, WaitingReads};
 use super::waiting::Waiting;
@@ -23,14 +23,14 @@ use crate::clock;
 use crate::domain::alarm::{AlarmCause, Alarms};
 use crate::domain::effects::Response;
 use crate::domain::{Command, Rejection};
-use crate::replica::{Input, MemberStatus, Outcome, Unavailable, Unfit};
+use crate::replica::{Input, MemberStatus, Outcome, ProposalOutcome, Unavailable, Unfit};
 
-/// The timeout for a place in the queue, unless METASTORE_RATE_LIMIT_WAIT is longer. A client that
+/// The timeout for a permit, unless METASTORE_RATE_LIMIT_WAIT is longer. A client that
 /// sends a burst exceeds no rate limit, and a disk may stall for seconds.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The state of one serving thread. Other threads use only its mailbox. The threads `admin` and
-/// `peers` each have an edge too, without watchers. The main thread shares the edge of `admin`.
+/// The state of one worker. Other threads use only its mailbox. The threads `admin` and
+/// `peers` each have one too, without watchers. The main thread shares that of `admin`.
 #[derive(Debug)]
 pub struct Worker {
     pub context: Arc<Context>,
@@ -58,12 +58,12 @@ impl Worker {
         })
     }
 
-    /// Passes events from the mailbox to the watchers, and answers to the waiting requests. Never
+    /// Passes events from the mailbox to the watchers, and outcomes to the waiting requests. Never
     /// returns.
     pub async fn hand_out(self: Arc<Self>) {
         loop {
             let mail = self.mailbox.take().await;
-            // Events first: a client that has the answer to its write may ask for the progress of its
+            // Events first: a client that has the response to its write may ask for the progress of its
             // watchers at once, and they must have the event by then.
             if mail.gap > 0 {
                 self.watching.gap(mail.gap);
@@ -71,8 +71,8 @@ impl Worker {
             for batch in &mail.batches {
                 self.watching.deliver(batch);
             }
-            for answer in mail.answers {
-                self.proposals.answer(answer.counter, answer.outcome);
+            for ProposalOutcome { counter, outcome } in mail.outcomes {
+                self.proposals.complete(counter, outcome);
             }
             for round in mail.rounds {
                 self.reads.end(round);
@@ -84,18 +84,17 @@ impl Worker {
     /// revision at that moment. A command for which there is no space is refused here, so that it
     /// takes no space in the raft log.
     ///
-    /// If `call` is `None`, the member itself proposes the command, and does not wait for a place
-    /// in the queue.
+    /// If `call` is `None`, the member itself proposes the command, and does not wait for a permit.
     pub async fn propose(
         &self,
         call: Option<&CallRecord>,
         command: Command,
     ) -> Result<(Response, i64), Status> {
-        let status = &self.context.replica.status;
+        let ReplicaHandles { status, quota, .. } = &self.context.replica;
         if status.has_alarms() && command.grows() {
             Alarms::new(status.alarms()).refuse_growth().map_err(status::rejected)?;
         }
-        if let Err(cause) = self.context.replica.quota.reserve_growth(&command) {
+        if let Err(cause) = quota.reserve_growth(&command) {
             if cause == AlarmCause::Disk && status.is_spare() {
                 return Err(status::unfit_to_write(Unfit::DiskFull));
             }
@@ -151,29 +150,29 @@ impl Worker {
         needed: u64,
     ) -> Result<(Result<Response, Rejection>, i64), Status> {
         let context = &self.context;
+        let (replica, metrics) = (&context.replica, &context.telemetry.metrics);
         let permit = match call {
             Some(call) => Some(self.permit(call, &command).await?),
             None => None,
         };
         let mut ticket = self.proposals.issue(permit);
-        if needed > 0 && !context.replica.quota.reserve_deletes(ticket.counter, needed) {
+        if needed > 0 && !replica.quota.reserve_deletes(ticket.counter, needed) {
             self.proposals.withdraw(ticket.counter);
             return Err(self.no_space());
         }
-        let _pending = Pending::on(&context.replica.status);
-        let leaders = context.replica.status.leader_changes();
-        let timer = context.telemetry.metrics.durations.start(Request::from(&command));
-        let mut proposal = context.replica.proposer.proposal(ticket.counter, command);
+        let _pending = Pending::on(&replica.status);
+        let leaders = replica.status.leader_changes();
+        let timer = metrics.durations.start(Request::from(&command));
+        let mut proposal = replica.proposer.proposal(ticket.counter, command);
         if let Some(call) = call {
             proposal.trace = call.trace.filter(|trace| trace.is_sampled).map(|it| it.context());
             call.pass(Stage::Proposed);
         }
-        let is_idle =
-            context.replica.inbox.add(Input::Propose(proposal)).map_err(|unavailable| {
-                self.proposals.withdraw(ticket.counter);
-                context.replica.status.space.release([ticket.counter].into_iter());
-                status::unavailable(unavailable)
-            })?;
+        let is_idle = replica.inbox.add(Input::Propose(proposal)).map_err(|unavailable| {
+            self.proposals.withdraw(ticket.counter);
+            replica.status.space.release([ticket.counter].into_iter());
+            status::unavailable(unavailable)
+        })?;
         if is_idle && !self.is_waking.swap(true, Ordering::Relaxed) {
             let is_waking = Arc::clone(&self.is_waking);
             self.after_batching(move |context| {
@@ -181,7 +180,7 @@ impl Worker {
                 context.replica.inbox.wake();
             });
         }
-        let unavailable = match timeout(context.request_timeout(), ticket.answer()).await {
+        let unavailable = match timeout(context.request_timeout(), ticket.outcome()).await {
             Ok(Some(Outcome::Decided { result, revision, times })) => {
                 timer.succeeded();
                 if let Some(call) = call {
@@ -191,13 +190,13 @@ impl Worker {
             }
             Ok(Some(Outcome::Unavailable(unavailable))) => unavailable,
             Ok(None) => Unavailable::Stopping,
-            Err(_elapsed) if context.replica.status.leader_changes() != leaders => {
+            Err(_elapsed) if replica.status.leader_changes() != leaders => {
                 Unavailable::LeaderFailed
             }
             Err(_elapsed) if context.has_lost_leader() => Unavailable::ConnectionLost,
             Err(_elapsed) => Unavailable::TimedOut,
         };
-        context.telemetry.metrics.proposals_failed.inc();
+        metrics.proposals_failed.inc();
         if let Some(call) = call {
             call.pass(Stage::NoOutcome);
         }
@@ -215,7 +214,7 @@ impl Worker {
         });
     }
 
-    /// Takes a place in the queue to consensus.
+    /// Acquires a permit for the proposal queue.
     async fn permit(&self, call: &CallRecord, command: &Command) -> Result<Permit, Status> {
         let AdmissionControl { permits, rates, .. } = &self.context.admission;
         let client = &call.connection.client;
@@ -236,7 +235,7 @@ impl Worker {
         permit.map_err(status::too_many)
     }
 
-    /// Takes a place in the queue for an urgent call, to which no rate limit applies. Waits at most
+    /// Acquires a permit for an urgent call, to which no rate limit applies. Waits at most
     /// for the request timeout. If the client's deadline comes first, the client cancels the call.
     async fn urgent_permit(&self, call: &CallRecord, bytes: usize) -> Result<Permit, Status> {
         let AdmissionControl { permits, rates, .. } = &self.context.admission;
@@ -246,21 +245,22 @@ impl Worker {
         }
         let _memory = rates.reserve_waiting(client, bytes, true).map_err(status::too_many)?;
         let max_wait = self.context.request_timeout();
-        let permit = permits.stand_in_line(client, bytes, true, max_wait).await;
+        let permit = permits.acquire(client, bytes, true, max_wait).await;
         call.pass(if permit.is_some() { Stage::Admitted } else { Stage::NoOutcome });
         permit.ok_or_else(|| status::unavailable(Unavailable::TimedOut))
     }
 
-    /// Waits until the newest rows show every write that was acknowledged before this call.
+    /// Waits until the store has every write that was acknowledged before this call.
     pub async fn linearize(&self) -> Result<(), Status> {
         let context = &self.context;
-        if context.replica.status.reads_are_linear() {
+        let replica = &context.replica;
+        if replica.status.reads_are_linear() {
             return Ok(());
         }
-        if let Some(why) = context.replica.status.unfit() {
+        if let Some(why) = replica.status.unfit() {
             return Err(status::unfit(why));
         }
-        let Joined { round, is_first } = context.replica.reads.join(self.thread);
+        let Joined { round, is_first } = replica.reads.join(self.thread);
         if is_first {
             self.after_batching(|context| {
                 if context.replica.reads.ask(&context.replica.inbox).is_err() {

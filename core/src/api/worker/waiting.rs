@@ -1,4 +1,4 @@
-//! Requests of one serving thread that wait for an answer of the replica.
+//! Requests of one worker that wait for the outcome of their proposal.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,8 +8,7 @@ use tokio::sync::oneshot;
 
 use crate::replica::write::proposer::counter;
 
-/// The waiting requests, by the counter that their answer will carry. Each keeps a `K` until the answer
-/// comes, also when the client has given up: the replica still works on it.
+/// The waiting requests, by the counter that their outcome will carry. Each keeps a `K` until the outcome comes, also when the client has given up: the replica still works on it.
 #[derive(Debug)]
 pub struct Waiting<T, K> {
     thread: usize,
@@ -19,12 +18,12 @@ pub struct Waiting<T, K> {
 #[derive(Debug)]
 struct Inner<T, K> {
     issued: u64,
-    unanswered: HashMap<u64, Unanswered<T, K>>,
+    pending: HashMap<u64, Pending<T, K>>,
 }
 
 #[derive(Debug)]
-struct Unanswered<T, K> {
-    /// Nothing receives the answer if the request was cancelled.
+struct Pending<T, K> {
+    /// Nothing receives the outcome if the request was cancelled.
     sender: oneshot::Sender<T>,
     _kept: K,
 }
@@ -38,7 +37,7 @@ pub struct Ticket<T> {
 
 impl<T, K> Waiting<T, K> {
     pub fn new(thread: usize) -> Arc<Self> {
-        let inner = Inner { issued: 0, unanswered: HashMap::new() };
+        let inner = Inner { issued: 0, pending: HashMap::new() };
         Arc::new(Self { thread, inner: Mutex::new(inner) })
     }
 
@@ -47,30 +46,30 @@ impl<T, K> Waiting<T, K> {
         let mut inner = self.inner.lock();
         inner.issued += 1;
         let counter = counter(self.thread, inner.issued);
-        inner.unanswered.insert(counter, Unanswered { sender, _kept: kept });
+        inner.pending.insert(counter, Pending { sender, _kept: kept });
         drop(inner);
         Ticket { counter, receiver }
     }
 
-    /// Expects no answer to this request any more.
+    /// Expects no outcome for this request any more.
     pub fn withdraw(&self, counter: u64) {
-        let withdrawn = self.inner.lock().unanswered.remove(&counter);
+        let withdrawn = self.inner.lock().pending.remove(&counter);
         // Dropped after the unlock, because dropping the `K` may wake other requests.
         drop(withdrawn);
     }
 
-    pub fn answer(&self, counter: u64, answer: T) {
-        let waiting = self.inner.lock().unanswered.remove(&counter);
+    pub fn complete(&self, counter: u64, outcome: T) {
+        let waiting = self.inner.lock().pending.remove(&counter);
         if let Some(waiting) = waiting {
             // The request may have been cancelled.
-            drop(waiting.sender.send(answer));
+            drop(waiting.sender.send(outcome));
         }
     }
 }
 
 impl<T> Ticket<T> {
-    /// `None` if the serving thread ends before the answer comes.
-    pub async fn answer(&mut self) -> Option<T> {
+    /// `None` if the worker ends before the outcome comes.
+    pub async fn outcome(&mut self) -> Option<T> {
         (&mut self.receiver).await.ok()
     }
 }

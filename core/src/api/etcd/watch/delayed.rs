@@ -66,26 +66,26 @@ mod tests {
     }
 
     #[test]
-    fn many_usual_watchers_find_room_and_few_large_ones() {
+    fn the_queue_holds_many_usual_watchers_or_few_large_ones() {
         for (len, expected) in [(100, 50_000..100_000), (1 << 20, 10..20)] {
-            let (mut later, mut count) = (DelayedCreates::default(), 0);
-            while later.has_space() {
-                later.push(create(0, len));
+            let (mut delayed, mut count) = (DelayedCreates::default(), 0);
+            while delayed.has_space() {
+                delayed.push(create(0, len));
                 count += 1;
             }
             assert!(expected.contains(&count), "{count} with keys of {len} bytes");
-            while later.pop().is_some() {}
-            assert_eq!(later.bytes, 0);
+            while delayed.pop().is_some() {}
+            assert_eq!(delayed.bytes, 0);
         }
     }
 
     #[test]
     fn a_watcher_is_taken_by_the_id_that_its_client_has_chosen() {
-        let mut later = DelayedCreates::default();
-        [0, 5, 6].into_iter().for_each(|watch_id| later.push(create(watch_id, 1)));
-        assert!(later.take(0).is_none() && later.take(7).is_none());
-        assert_eq!(later.take(5).map(|it| it.watch_id), Some(5));
-        let rest = std::iter::from_fn(|| later.pop()).map(|it| it.watch_id);
+        let mut delayed = DelayedCreates::default();
+        [0, 5, 6].into_iter().for_each(|watch_id| delayed.push(create(watch_id, 1)));
+        assert!(delayed.take(0).is_none() && delayed.take(7).is_none());
+        assert_eq!(delayed.take(5).map(|it| it.watch_id), Some(5));
+        let rest = std::iter::from_fn(|| delayed.pop()).map(|it| it.watch_id);
         assert_eq!(rest.collect::<Vec<_>>(), [0, 6]);
     }
 }

@@ -44,26 +44,26 @@ pub async fn watch(
     worker.context.replica.status.watch_streams.fetch_add(1, Ordering::Relaxed);
     worker.watching.opened(&outbox);
     let ids = Arc::new(Mutex::new(Ids::default()));
-    let reading = Reading {
+    let stream_reader = StreamReader {
         worker: Arc::clone(&worker),
         record: call.record,
         outbox: Arc::clone(&outbox),
         ids: Arc::clone(&ids),
-        later: DelayedCreates::default(),
-        turn: None,
+        delayed: DelayedCreates::default(),
+        reservation: None,
         needs_leader,
-        asking: None,
-        asks_again: false,
+        progress_request: None,
+        has_next_progress_request: false,
     };
-    let reader = tokio::spawn(reading.run(requests)).abort_handle();
+    let reader = tokio::spawn(stream_reader.run(requests)).abort_handle();
     let lagging = Arc::clone(&worker);
-    let ample = move || lagging.watching.lagging.notify_one();
-    let gone = move || {
+    let on_space = move || lagging.watching.lagging.notify_one();
+    let on_end = move || {
         reader.abort();
         worker.context.replica.status.watch_streams.fetch_sub(1, Ordering::Relaxed);
         worker.watching.cancel(ids.lock().known.drain().map(|(_, watcher)| watcher));
     };
-    Ok(Box::pin(Drain::new(outbox, Box::new(ample), Box::new(gone))))
+    Ok(Box::pin(Drain::new(outbox, Box::new(on_space), Box::new(on_end))))
 }
 
 /// The watchers of a stream, by the client's ids.
@@ -75,22 +75,21 @@ struct Ids {
     tidy_at: usize,
 }
 
-struct Reading {
+struct StreamReader {
     worker: Arc<Worker>,
     record: Arc<CallRecord>,
     outbox: Arc<Outbox>,
     ids: Arc<Mutex<Ids>>,
-    /// New watchers that wait for their turn. The stream is read meanwhile: no limit holds for its other requests.
-    later: DelayedCreates,
-    /// The turn of the first watcher in `later`. Each of the others asks for a turn when it is the first. So the
-    /// streams take turns, and thousands of watchers of one stream do not delay a new watcher of another stream.
-    turn: Option<Reservation>,
+    /// New watchers that a rate limit delays. The stream is read meanwhile: no limit applies to its other requests.
+    delayed: DelayedCreates,
+    /// The reservation of the first watcher in `delayed`. Each of the others makes one when it is the first. So the streams alternate, and thousands of watchers of one stream do not delay a new watcher of another stream.
+    reservation: Option<Reservation>,
     /// The client wants an error when this member has had no leader for three election timeouts.
     needs_leader: bool,
     /// A progress request that waits for the read index.
-    asking: Option<JoinHandle<bool>>,
+    progress_request: Option<JoinHandle<bool>>,
     /// Another progress request came while the first one waits.
-    asks_again: bool,
+    has_next_progress_request: bool,
 }
 
 /// How often a delayed watcher checks whether the rate limits have changed.
@@ -103,32 +102,32 @@ async fn until(time: Option<Instant>) {
     }
 }
 
-impl Reading {
+impl StreamReader {
     async fn run(mut self, mut requests: Messages<pb::WatchRequest>) {
         let mut is_open = true;
         let context = Arc::clone(&self.worker.context);
         let dismissal = context.dismissal(self.needs_leader);
         tokio::pin!(dismissal);
         loop {
-            self.outbox.room().await;
-            let turn = self.turn.as_ref().map(|turn| turn.at);
+            self.outbox.wait_for_space().await;
+            let due_at = self.reservation.as_ref().map(|it| it.at);
             tokio::select! {
                 biased;
-                () = until(turn), if !self.later.is_empty() => self.create_first(),
+                () = until(due_at), if !self.delayed.is_empty() => self.create_first(),
                 error = &mut dismissal => {
                     self.outbox.end(Some(error));
                     return;
                 }
-                is_linear = async { self.asking.as_mut()?.await.ok() }, if self.asking.is_some() => {
-                    self.asking = None;
+                is_linear = async { self.progress_request.as_mut()?.await.ok() }, if self.progress_request.is_some() => {
+                    self.progress_request = None;
                     if is_linear == Some(true) {
-                        self.worker.watching.ask_progress(&self.outbox);
+                        self.worker.watching.request_progress(&self.outbox);
                     }
-                    if std::mem::take(&mut self.asks_again) {
-                        self.ask_progress();
+                    if std::mem::take(&mut self.has_next_progress_request) {
+                        self.request_progress();
                     }
                 }
-                request = requests.next(), if is_open && self.later.has_space() => {
+                request = requests.next(), if is_open && self.delayed.has_space() => {
                     match request {
                         Some(Ok(request)) => self.take(request),
                         None => is_open = false,
@@ -144,58 +143,59 @@ impl Reading {
 
     fn take(&mut self, request: pb::WatchRequest) {
         match request.request_union {
-            Some(RequestUnion::CreateRequest(create)) => self.create_in_turn(create),
+            Some(RequestUnion::CreateRequest(create)) => self.create_or_delay(create),
             Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id),
-            Some(RequestUnion::ProgressRequest(_)) => self.ask_progress(),
+            Some(RequestUnion::ProgressRequest(_)) => self.request_progress(),
             None => {}
         }
     }
 
     /// Answers a progress request after a read index: the client may have read a newer revision at
     /// another member. Requests that arrive during the wait share the next read index.
-    fn ask_progress(&mut self) {
+    fn request_progress(&mut self) {
         if self.worker.context.replica.status.reads_are_linear() {
-            self.worker.watching.ask_progress(&self.outbox);
-        } else if self.asking.is_some() {
-            self.asks_again = true;
+            self.worker.watching.request_progress(&self.outbox);
+        } else if self.progress_request.is_some() {
+            self.has_next_progress_request = true;
         } else {
             let worker = Arc::clone(&self.worker);
-            self.asking = Some(tokio::spawn(async move { worker.linearize().await.is_ok() }));
+            self.progress_request =
+                Some(tokio::spawn(async move { worker.linearize().await.is_ok() }));
         }
     }
 
-    fn create_in_turn(&mut self, create: pb::WatchCreateRequest) {
-        if self.later.is_empty() {
-            self.turn = self.next_turn();
-            if self.turn.is_none() {
+    fn create_or_delay(&mut self, create: pb::WatchCreateRequest) {
+        if self.delayed.is_empty() {
+            self.reservation = self.reserve();
+            if self.reservation.is_none() {
                 return self.create(create);
             }
         }
-        self.later.push(create);
+        self.delayed.push(create);
     }
 
-    /// Creates the first watcher in line if its turn has come.
+    /// Creates the first watcher in the queue if its reservation is due.
     fn create_first(&mut self) {
         let CallRecord { connection, rpc, .. } = &*self.record;
         let rates = &self.worker.context.admission.rates;
-        if let Some(turn) = self.turn.as_ref().filter(|turn| turn.at > Instant::now()) {
-            if !rates.still_hold(&connection.client, rpc.row, turn) {
-                self.turn = None;
-                self.turn = self.next_turn();
+        if let Some(reservation) = self.reservation.as_ref().filter(|it| it.at > Instant::now()) {
+            if !rates.still_apply(&connection.client, rpc.call_type, reservation) {
+                self.reservation = None;
+                self.reservation = self.reserve();
             }
-            if self.turn.is_some() {
+            if self.reservation.is_some() {
                 return;
             }
         }
-        if let Some(create) = self.later.pop() {
+        if let Some(create) = self.delayed.pop() {
             self.create(create);
         }
-        self.turn = if self.later.is_empty() { None } else { self.next_turn() };
+        self.reservation = if self.delayed.is_empty() { None } else { self.reserve() };
     }
 
-    fn next_turn(&self) -> Option<Reservation> {
+    fn reserve(&self) -> Option<Reservation> {
         let CallRecord { connection, rpc, .. } = &*self.record;
-        self.worker.context.admission.rates.watcher(&connection.client, rpc.row)
+        self.worker.context.admission.rates.watcher(&connection.client, rpc.call_type)
     }
 
     fn create(&self, request: pb::WatchCreateRequest) {
@@ -252,12 +252,12 @@ impl Reading {
         }));
     }
 
-    /// As in etcd, an unknown id gets no answer.
+    /// As in etcd, an unknown id gets no response.
     fn cancel(&mut self, watch_id: i64) {
-        // A client that has chosen the id may cancel a watcher that still waits. The next in line gets its turn.
-        if let Some(create) = self.later.take(watch_id) {
+        // A client that has chosen the id may cancel a watcher that still waits. The next in the queue gets its reservation.
+        if let Some(create) = self.delayed.take(watch_id) {
             self.create(create);
-            self.turn = self.turn.take().filter(|_| !self.later.is_empty());
+            self.reservation = self.reservation.take().filter(|_| !self.delayed.is_empty());
         }
         let watcher = self.ids.lock().known.remove(&watch_id);
         let Some(watcher) = watcher.filter(|it| !self.worker.watching.is_gone(*it)) else {

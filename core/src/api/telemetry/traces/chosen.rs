@@ -26,8 +26,8 @@ use crate::replica::{Replicated, TraceContext, WriteTimes};
 /// The most open traces. A trace is open from the start of its call until the thread `traces` has taken the record of
 /// the call. Further calls are not traced: if their records were dropped later, spans would lack their parents.
 const OPEN_MAX: usize = 4096;
-/// Places in the queue. An open trace takes up to two, for its call and for its write. Writes leave
-/// [`OPEN_MAX`] places free, so that the record of each call fits: it makes the parent span of the
+/// Slots in the queue. An open trace takes up to two, for its call and for its write. Writes leave
+/// [`OPEN_MAX`] slots free, so that the record of each call fits: it makes the parent span of the
 /// write's spans.
 const QUEUE: usize = 3 * OPEN_MAX;
 /// Traces per second that clients can request with `traceparent`: about 1 MB/s for the collector.
@@ -96,7 +96,7 @@ impl Traces {
         (traces, Outgoing { parts: taken, settings: changed })
     }
 
-    /// Takes over other settings.
+    /// Applies reloaded settings.
     pub fn change(&self, settings: &TraceSettings) {
         self.is_on.store(settings.enable_distributed_tracing, Ordering::Relaxed);
         self.sampling_rate.store(settings.sampling_rate, Ordering::Relaxed);
@@ -171,7 +171,7 @@ impl Traces {
 
     fn put(&self, part: Part) {
         self.unsent.fetch_add(1, Ordering::Relaxed);
-        // The queue always has room. Sending fails only when the process ends and the thread
+        // The queue always has space. Sending fails only when the process ends and the thread
         // `traces` is gone.
         if self.parts.try_send(part).is_err() {
             self.sent(1);

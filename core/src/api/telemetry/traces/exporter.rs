@@ -124,7 +124,7 @@ impl Exporter {
             }
         };
         let exported = timeout(TIMEOUT, collector.export(spans)).await;
-        let exported = exported.map_err(|_elapsed| format!("no answer within {TIMEOUT:?}"))?;
+        let exported = exported.map_err(|_elapsed| format!("no response within {TIMEOUT:?}"))?;
         exported.map_err(|error| error.to_string())
     }
 }

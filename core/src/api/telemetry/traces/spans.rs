@@ -123,14 +123,14 @@ impl Spans {
 fn attributes(record: &CallRecord, is_slow: bool) -> Vec<KeyValue> {
     let Rpc { service, method, .. } = *record.rpc.rpc;
     let client = record.connection.address;
-    let [request_bytes, answer_bytes] = [&record.request_bytes, &record.answer_bytes]
+    let [request_bytes, response_bytes] = [&record.request_bytes, &record.response_bytes]
         .map(|bytes| i64::try_from(bytes.load(Ordering::Relaxed)).unwrap_or(i64::MAX));
     let mut attributes = vec![
         KeyValue::new("rpc.system.name", "grpc"),
         KeyValue::new("network.peer.address", client.ip().to_string()),
         KeyValue::new("network.peer.port", i64::from(client.port())),
         KeyValue::new("metastore.request_bytes", request_bytes),
-        KeyValue::new("metastore.answer_bytes", answer_bytes),
+        KeyValue::new("metastore.answer_bytes", response_bytes),
     ];
     if service == KV {
         attributes.push(KeyValue::new("db.system.name", "etcd"));

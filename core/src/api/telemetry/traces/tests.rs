@@ -150,7 +150,7 @@ fn clients_cannot_demand_as_many_traces_as_they_want() {
 }
 
 #[test]
-fn a_trace_that_has_begun_always_finds_its_place() {
+fn a_trace_that_has_begun_always_fits_into_the_queue() {
     let (traces, mut outgoing, metrics) = traces(true, 1_000_000);
     let rpc = rpc(&metrics, "/etcdserverpb.KV/Put").rpc;
     let chosen = || traces.ids(&HeaderMap::new(), rpc).filter(|ids| ids.is_sampled);

@@ -17,7 +17,7 @@ use crate::domain::watch::{GroupId, Registry, Spec, WatcherId};
 use crate::replica::Wanted;
 use crate::replica::{LongEvents, Reader, Unreadable};
 
-/// Adds up the lengths of the messages that the watchers of a serving thread will get.
+/// Adds up the lengths of the messages that the watchers of a worker will get.
 #[derive(Debug)]
 pub(super) struct Measuring {
     /// All watchers that wait for the revision.

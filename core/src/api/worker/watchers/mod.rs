@@ -1,4 +1,4 @@
-//! The watchers of one serving thread, and how events reach their streams.
+//! The watchers of one worker, and how events reach their streams.
 
 mod encode;
 mod long;

@@ -20,7 +20,7 @@ const BYTES_MAX: usize = 1 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     inner: Mutex<Inner>,
-    ample: Notify,
+    drained: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -37,11 +37,11 @@ impl Outbox {
         self.inner.lock().bytes < BYTES_MAX
     }
 
-    /// Waits for room. The stream's next request is read after that, so a client that does not read cannot
-    /// fill the outbox with answers.
-    pub(crate) async fn room(&self) {
+    /// Waits until the outbox has space. The stream's next request is read after that, so a client that does not read cannot
+    /// fill the outbox with responses.
+    pub(crate) async fn wait_for_space(&self) {
         while !self.has_space() {
-            self.ample.notified().await;
+            self.drained.notified().await;
         }
     }
 
@@ -64,21 +64,21 @@ impl Outbox {
     }
 }
 
-/// The responses in the order in which they are sent. Calls `ample` when a full outbox has room again, and
-/// `gone` when the stream has ended.
+/// The responses in the order in which they are sent. Calls `on_space` when a full outbox has space again, and
+/// `on_end` when the stream has ended.
 pub(crate) struct Drain {
     outbox: Arc<Outbox>,
-    ample: Box<dyn Fn() + Send>,
-    gone: Box<dyn Fn() + Send>,
+    on_space: Box<dyn Fn() + Send>,
+    on_end: Box<dyn Fn() + Send>,
 }
 
 impl Drain {
     pub(crate) fn new(
         outbox: Arc<Outbox>,
-        ample: Box<dyn Fn() + Send>,
-        gone: Box<dyn Fn() + Send>,
+        on_space: Box<dyn Fn() + Send>,
+        on_end: Box<dyn Fn() + Send>,
     ) -> Self {
-        Self { outbox, ample, gone }
+        Self { outbox, on_space, on_end }
     }
 }
 
@@ -93,8 +93,8 @@ impl Stream for Drain {
             let has_space = was_full && inner.bytes < BYTES_MAX;
             drop(inner);
             if has_space {
-                self.outbox.ample.notify_one();
-                (self.ample)();
+                self.outbox.drained.notify_one();
+                (self.on_space)();
             }
             return Poll::Ready(Some(Ok(response)));
         }
@@ -110,6 +110,6 @@ impl Stream for Drain {
 
 impl Drop for Drain {
     fn drop(&mut self) {
-        (self.gone)();
+        (self.on_end)();
     }
 }

@@ -1,4 +1,4 @@
-//! The watchers of one serving thread, and the streams to which they belong.
+//! The watchers of one worker, and the streams to which they belong.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -20,7 +20,7 @@ use crate::domain::{Event, Fault};
 use crate::replica::read::watch_hub::{Delivery, PASS, WatchHub};
 use crate::replica::{EventBatch, Unreadable};
 
-/// All watchers of a serving thread.
+/// All watchers of a worker.
 #[derive(Debug)]
 pub struct Watching {
     inner: Mutex<Inner>,
@@ -40,8 +40,8 @@ struct Inner {
     /// Revisions with too many events for memory that are being sent in fragments.
     fragments: VecDeque<Fragments>,
     /// Streams whose client has requested the progress, with the revision that their watchers must have
-    /// reached before the answer.
-    asked: Vec<(Arc<Outbox>, i64)>,
+    /// reached before the response.
+    progress_requests: Vec<(Arc<Outbox>, i64)>,
 }
 
 /// The stream of a watcher, and what the client has asked for.
@@ -76,7 +76,7 @@ impl Watching {
             streams: Vec::new(),
             measuring: VecDeque::new(),
             fragments: VecDeque::new(),
-            asked: Vec::new(),
+            progress_requests: Vec::new(),
         };
         Self { inner: Mutex::new(inner), lagging: Notify::new() }
     }
@@ -148,11 +148,11 @@ impl Watching {
     }
 
     /// Answers a progress request as soon as the stream's watchers have every event that a client can have
-    /// seen by now. There is no answer if one of them lags at that moment.
-    pub(crate) fn ask_progress(&self, outbox: &Arc<Outbox>) {
+    /// seen by now. There is no response if one of them lags at that moment.
+    pub(crate) fn request_progress(&self, outbox: &Arc<Outbox>) {
         let mut inner = self.inner.lock();
         let target = inner.context.replica.status.writing_revision();
-        inner.asked.push((Arc::clone(outbox), target));
+        inner.progress_requests.push((Arc::clone(outbox), target));
         inner.answer_progress();
     }
 
@@ -221,7 +221,7 @@ impl Inner {
             }
             return Ok(true);
         }
-        // Tries each watcher in turn: a client that does not read must not delay the others.
+        // Round-robin: a client that does not read must not delay the others.
         for _ in 0..self.fragments.len() {
             if let Some(fragments) = self.fragments.pop_front()
                 && self.send_fragment(fragments)?
@@ -340,8 +340,9 @@ impl Inner {
 
     fn answer_progress(&mut self) {
         let revision = self.hub.revision();
-        let (due, later) = self.asked.drain(..).partition(|(_, target)| *target <= revision);
-        self.asked = later;
+        let (due, later) =
+            self.progress_requests.drain(..).partition(|(_, target)| *target <= revision);
+        self.progress_requests = later;
         let due: Vec<(Arc<Outbox>, i64)> = due;
         for (outbox, _) in due {
             let mut own = self.owners.iter().filter(|(_, it)| Arc::ptr_eq(&it.outbox, &outbox));

@@ -22,7 +22,7 @@ const MODE: u32 = 0o660;
 /// Accepted connections that may wait for the thread. Others wait in the kernel.
 const QUEUE: usize = 16;
 
-/// The service, and the channel through which its thread gets an edge.
+/// The service, and the channel through which its thread gets its worker.
 pub(super) struct AdminThread {
     pub service: AdminService,
     worker: oneshot::Sender<Arc<Worker>>,
@@ -82,10 +82,10 @@ async fn serve(
     listener: StdListener,
     connected: oneshot::Receiver<Arc<Worker>>,
 ) {
-    let edged = service.clone();
+    let shared = service.clone();
     tokio::spawn(async move {
         if let Ok(worker) = connected.await {
-            edged.connect(Arc::clone(&worker));
+            shared.connect(Arc::clone(&worker));
             worker.hand_out().await;
         }
     });

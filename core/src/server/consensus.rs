@@ -1,4 +1,4 @@
-//! The thread `consensus`: steps the replica, and hands its answers and events to the serving
+//! The thread `consensus`: steps the replica, and hands its outcomes and events to the serving
 //! threads.
 
 use std::sync::Arc;
@@ -40,7 +40,7 @@ pub(super) fn start(consensus: Consensus) -> Result<JoinHandle<()>, Fault> {
 }
 
 impl Consensus {
-    /// The main loop: gives all queued inputs to the replica, and runs [`Self::turn`]. The loop
+    /// The main loop: gives all queued inputs to the replica, and runs [`Self::iterate`]. The loop
     /// waits for inputs only when the replica has no more work.
     fn run(mut self) -> Result<(), Fault> {
         let mut inputs = Vec::new();
@@ -59,11 +59,11 @@ impl Consensus {
             for input in inputs.drain(..) {
                 self.replica.step(input, &mut outputs)?;
             }
-            has_more = self.turn(&mut outputs)?;
-            // With a member that is alone, a turn commits what it appends: so the clients of a whole group get
-            // their answers before the next group is taken, which makes groups large.
+            has_more = self.iterate(&mut outputs)?;
+            // In a single member, an iteration commits what it appends: so the clients of a whole group get
+            // their responses before the next group is taken, which makes groups large.
             while has_more && self.replica.is_alone() {
-                has_more = self.turn(&mut outputs)?;
+                has_more = self.iterate(&mut outputs)?;
             }
             self.deliver(&mut outputs);
             if is_last && !has_more {
@@ -72,9 +72,9 @@ impl Consensus {
         }
     }
 
-    /// Appends new entries, applies committed entries, and syncs the log. Delivers the answers of
+    /// Appends new entries, applies committed entries, and syncs the log. Delivers the outcomes of
     /// applied entries before it waits for the sync. Returns whether the replica did any work.
-    fn turn(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
+    fn iterate(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
         let has_begun = self.replica.begin(outputs)?;
         // Other members sync their logs while this one does.
         self.context.peers.send(std::mem::take(&mut outputs.packets));

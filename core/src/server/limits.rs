@@ -14,7 +14,7 @@ use crate::domain::Fault;
 const OPEN_FILES_MIN: u64 = 8192;
 /// Open files of the store and the log.
 const STORE_FILES: u64 = 576;
-/// Connections with other members, and with callers that have not greeted (`api/transport/pending.rs`).
+/// Connections with other members, and pending connections (`api/transport/pending.rs`).
 const PEER_FILES: u64 = 96;
 /// Open files of a thread that waits for the network.
 const THREAD_FILES: u64 = 4;
@@ -24,7 +24,7 @@ const MORE_FILES: &str =
     "raise it to 65536 (LimitNOFILE= of systemd, ulimits of the container runtime)";
 /// The memory of core besides its cache: 112 MiB for rows and log that are not in files yet, 32 MiB
 /// for the queue to consensus, 96 MiB for requests that wait for it, 64 MiB for requests that arrive, as
-/// much for answers, and the program. They are seldom all in use.
+/// much for responses, and the program. They are seldom all in use.
 const MEMORY_BESIDES: u64 = 256 << 20;
 /// One processor, in thousandths.
 const ONE_CPU: u64 = 1000;
@@ -263,9 +263,9 @@ mod tests {
         let ms = Duration::from_millis;
         assert_eq!(slow_disk(&settings("64MiB"), ms(10)), None);
         let warning = slow_disk(&settings("64MiB"), Duration::from_micros(12_340)).unwrap();
-        let said = warning.to_string();
-        assert!(said.starts_with("METASTORE_DATA_DIR=\"/data\": a synced write"), "{said}");
-        assert!(said.contains("12.3ms"), "{said}");
+        let text = warning.to_string();
+        assert!(text.starts_with("METASTORE_DATA_DIR=\"/data\": a synced write"), "{text}");
+        assert!(text.contains("12.3ms"), "{text}");
     }
 
     /// Files below a directory that stands for `/sys/fs/cgroup`.

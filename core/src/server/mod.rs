@@ -5,15 +5,15 @@
 //! | main | `run.rs`, `net/listener.rs` | starts and stops the others, accepts client connections, samples their rates, waits for signals |
 //! | `serve-N` | `net/serving.rs` | serves the gRPC connections that it was given |
 //! | `http` | `net/serving.rs` | serves probes, metrics and other plain HTTP |
-//! | `consensus` | `consensus.rs` | steps the replica: appends to the log, syncs it, applies, answers |
+//! | `consensus` | `consensus.rs` | steps the replica: appends to the log, syncs it, applies, returns outcomes |
 //! | `log-sync` | `raft/log/files/syncer.rs` | syncs the log while `consensus` applies; a single member waits for each sync |
 //! | `log-retire` | `raft/log/files/retirer.rs` | removes old files of the log |
 //! | `admin` | `admin.rs` | serves the admin socket, also while the store is being opened |
 //! | `peers` | `peers.rs` | serves the port for other members, and keeps a connection to each |
-//! | `upkeep` | `maintenance/upkeep.rs`, `maintenance/flushes.rs` | each second: measures the disk, flushes rows, lets the log be cut |
-//! | `reclaim` | `maintenance/reclaim.rs` | gives back the disk space of compacted history |
+//! | `upkeep` | `maintenance/upkeep.rs`, `maintenance/flushes.rs` | each second: measures the disk, flushes the store, allows log truncation |
+//! | `reclaim` | `maintenance/reclaim.rs` | frees the disk space of compacted history |
 //! | `traces` | `traces.rs` | sends traces to a collector |
-//! | `files` | `api/peer/snapshot.rs` | sends the rows to another member; one thread for each transfer |
+//! | `files` | `api/peer/snapshot.rs` | sends a snapshot to another member; one thread for each transfer |
 //! | `verify` | `cluster/block_check.rs` | reads every block of the store or of a snapshot; one thread for each check |
 //! | `lookup` | `api/transport/names.rs` | looks up the name of another member; one thread for each look-up |
 //!
@@ -25,36 +25,24 @@
 //! |---|---|---|
 //! | binds the client port, without listening | `net/listener.rs` | 69 if the port stays taken for 2 s |
 //! | takes the data directory | `store/directory.rs` | 69 if it is in use, 65 if it is another program's |
-//! | starts the admin socket: from here on the sidecar gets answers | `admin.rs` | 69 |
+//! | starts the admin socket: from here on the sidecar can call core | `admin.rs` | 69 |
 //! | migrates data of storage format 1 | `format1/steps.rs` | 65 if the data is damaged, 74 without the space |
 //! | with other members: binds the peer port, and serves it | `peers.rs` | 69 if the port stays taken for 2 s |
 //! | without data and with other members: agrees with them on the first members | `cluster/bootstrap.rs` | waits |
 //! | measures how fast the disk syncs | `disk/write_probe.rs` | 74 |
-//! | opens the rows and the log, or makes those of a new cluster | `open.rs` | 65 if the data is damaged or newer |
+//! | installs a complete snapshot; opens the store and the log, or creates them for a new cluster | `open.rs` | 65 if the data is damaged or newer |
 //! | starts the threads | `running.rs` | 71 |
-//! | applies the entries of the log whose rows were not flushed | `consensus.rs` | as for any fault |
+//! | applies the entries of the log whose changes were not flushed | `consensus.rs` | as for any fault |
 //! | waits for a leader, and proposes the member's name and URLs, if they are new | `cluster/publishing.rs` | 74 |
 //! | listens for clients | `net/listener.rs` | 69 |
 //!
 //! # A stop
 //!
 //! Core transfers the leadership if it leads, accepts no more connections, and gives the requests
-//! under way `METASTORE_SHUTDOWN_GRACE` to finish. Then the thread `consensus` ends, and all rows
-//! are flushed, so that the next start has nothing to apply. After a fault core waits for nothing:
+//! under way `METASTORE_SHUTDOWN_GRACE` to finish. Then the thread `consensus` ends, and the store
+//! is flushed, so that the next start has nothing to apply. After a fault core waits for nothing:
 //! it exits with the code of the fault. Nor does it wait if it is stopped before its data is open:
 //! there is nothing to finish.
-//!
-//! # The other files
-//!
-//! | question | file |
-//! |---|---|
-//! | how a member without data joins a cluster | `cluster/join.rs`, `cluster/transfer.rs` |
-//! | how wrong rows are found, and replaced | `cluster/hash_check.rs`, `cluster/resync.rs` |
-//! | how damaged files are found, and replaced | `cluster/block_check.rs`, `cluster/repair.rs` |
-//! | how a member goes on when the majority is lost | `cluster/force.rs` |
-//! | why a member ends | `signals.rs`, `cluster/leaving.rs`, `cluster/duplicate.rs`, `maintenance/stall.rs` |
-//! | whether the process has enough open files, memory and CPU | `limits.rs` |
-//! | how connections share a serving thread | `net/yielding.rs` |
 
 mod admin;
 mod cluster;

@@ -1,4 +1,4 @@
-//! Opens the data of a member, or makes a new cluster in an empty directory.
+//! Opens the data of a member, or bootstraps a new cluster in an empty directory.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ const SIZES: PartSizes = PartSizes { keys: 1000, bytes: 4 << 20, apart_bytes: AP
 
 /// How often the leader writes the remaining time of long leases to the log, as in etcd.
 const LEASE_CHECKPOINT_MS: i64 = 300_000;
-/// The number of log entries between two comparisons of the members. All members must use the same number.
+/// The number of log entries between two consistency checks. All members must use the same number.
 const COMPARED_ENTRIES: u64 = 1024;
 
 /// The parts of a member whose data is open.
@@ -48,7 +48,7 @@ pub(super) struct Opened {
     pub quota: Arc<Quota>,
 }
 
-/// Opens the data. `volumes` are those of the first members, for a directory that has none.
+/// Opens the data. `incarnations` are those of the first members, for a directory that has none.
 pub(super) fn open(
     settings: &Settings,
     directory: &Directory,
@@ -143,7 +143,7 @@ fn reopen(
 }
 
 /// Frees the ballast if the fault is a full disk. The next attempt to open the store needs space,
-/// and so do the deletes that free more space. Answers whether there was a ballast.
+/// and so do the deletes that free more space. Returns whether there was a ballast.
 pub(super) fn free_ballast(ballast: &Ballast, fault: &Fault) -> bool {
     if !fault.is_disk_full() {
         return false;
@@ -162,7 +162,7 @@ pub(super) fn free_ballast(ballast: &Ballast, fault: &Fault) -> bool {
     }
 }
 
-/// Removes unfinished files of the store if the fault is a full disk. Answers whether that has freed space.
+/// Removes unfinished files of the store if the fault is a full disk. Returns whether that has freed space.
 fn free_leftovers(directory: &Directory, fault: &Fault) -> bool {
     if !fault.is_disk_full() {
         return false;
@@ -196,14 +196,14 @@ pub(super) fn as_agreed(settings: &Settings, incarnation: &Incarnation) -> Setti
         peer_urls: peer_urls.clone(),
     };
     member.cluster = members.iter().map(listed).collect();
-    let place = incarnation.agreed.iter().position(|it| *it == incarnation.number);
-    if let Some(own) = place.and_then(|place| member.cluster.get(place)) {
+    let index = incarnation.agreed.iter().position(|it| *it == incarnation.number);
+    if let Some(own) = index.and_then(|index| member.cluster.get(index)) {
         member.name.clone_from(&own.name);
     }
     settings
 }
 
-/// Makes the data of a first member. All first members make the same rows. After a crash in between, the next
+/// Creates the data of a first member. All first members create the same state. After a crash in between, the next
 /// start begins again.
 fn create(
     settings: &Settings,
@@ -244,7 +244,7 @@ fn create(
     Ok((identity, store, log))
 }
 
-/// Reads from the rows in `state` the newest log entry that they include, and the members of the cluster.
+/// Reads the applied entry and the cluster's members from the store in `state`.
 pub(super) fn peek(settings: &Settings, state: &Path) -> Result<(Applied, Vec<Member>), Fault> {
     let cache = usize::try_from(settings.store.block_cache_bytes).unwrap_or(usize::MAX);
     let engine = RocksEngine::open(state, false, cache)?;

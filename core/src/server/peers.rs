@@ -23,7 +23,7 @@ use crate::domain::Fault;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause after the port could not be bound.
 const RETRY: Duration = Duration::from_secs(1);
-/// Threads for work that blocks, such as a hash of all rows.
+/// Threads for work that blocks, such as a hash of all keys.
 const POOL: usize = 4;
 /// Accepted connections that may wait.
 const QUEUE: usize = 16;
@@ -31,7 +31,7 @@ const QUEUE: usize = 16;
 const PING: Duration = Duration::from_secs(10);
 const PONG_WITHIN: Duration = Duration::from_secs(60);
 
-/// The service, and the channel through which its thread gets an edge.
+/// The service, and the channel through which its thread gets its worker.
 pub(super) struct PeerThread {
     pub service: PeerService,
     worker: oneshot::Sender<Arc<Worker>>,

@@ -47,7 +47,7 @@ pub fn run(settings: &Settings, warnings: &[Finding], hooks: Hooks) -> Result<()
     runtime.shutdown_background();
     match outcome? {
         End::Stopped => Ok(()),
-        End::StartsAgain => Err(leaving::start_again()),
+        End::Restart => Err(leaving::restart()),
     }
 }
 
@@ -64,9 +64,9 @@ async fn serve(
         limits.connections_max(serving::threads(settings.listen.serving_threads))?;
     warnings.iter().chain(&limits.warnings(settings)).for_each(|it| warn(&status, it));
     status.set_memory_limit(limits.memory_bytes.unwrap_or(0));
-    let bind = |urls, variable| take_patiently(move || listener::bind(urls, variable));
+    let bind = |urls, variable| take_with_retry(move || listener::bind(urls, variable));
     let sockets = bind(&settings.listen.client_urls, "METASTORE_LISTEN_CLIENT_URLS").await?;
-    let directory = take_patiently(|| Directory::take(&settings.member.data_dir)).await?;
+    let directory = take_with_retry(|| Directory::take(&settings.member.data_dir)).await?;
     let directory = Arc::new(directory);
     let (faults, mut faulted) = mpsc::channel(FAULTS);
     let admin = admin::start(&settings.admin.socket, Arc::clone(&status))?;
@@ -118,7 +118,7 @@ async fn serve(
         Err(fault) => return failed(fault),
     };
     match finish(running, settings, &mut faulted).await {
-        // A stop that was asked for stays a stop.
+        // A requested stop does not become a restart.
         Some(fault) => failed(fault).map(|_again| end),
         None => {
             tracing::info!("core has stopped");
@@ -177,7 +177,7 @@ async fn until_end(
     };
     context.replica.status.set_phase(Phase::Draining);
     tracing::info!("core is stopping: it finishes the requests that it has");
-    leaving::hand_over(context).await;
+    leaving::transfer_leadership(context).await;
     acceptor.stop();
     Ok(end)
 }
@@ -287,7 +287,7 @@ fn probe_disk(
 
 /// Tries for two seconds to take a port or a directory: a process that was killed a moment ago
 /// still has them.
-async fn take_patiently<T>(take: impl Fn() -> Result<T, Fault>) -> Result<T, Fault> {
+async fn take_with_retry<T>(take: impl Fn() -> Result<T, Fault>) -> Result<T, Fault> {
     let until = Instant::now() + TAKEN_TIMEOUT;
     loop {
         match take() {
@@ -307,7 +307,7 @@ async fn follow_hangups(mut hangups: Hangups, worker: Arc<Worker>) {
     }
 }
 
-/// Damaged rows make a member of a cluster start again. Every other fault ends the process.
+/// A damaged store restarts a member of a cluster. Every other fault ends the process.
 fn after_fault(
     fault: Fault,
     settings: &Settings,
@@ -318,5 +318,5 @@ fn after_fault(
     status.set_fault(&fault.to_string());
     // Frees the ballast if the disk is full, so that the next start has space.
     free_ballast(ballast, &fault);
-    repair::after(fault, settings, directory, status).map(|()| End::StartsAgain)
+    repair::after(fault, settings, directory, status).map(|()| End::Restart)
 }

@@ -87,7 +87,7 @@ impl Running {
     }
 
     /// Waits for the requests under way, at most for `grace`. Then refuses new proposals, ends the
-    /// threads, and flushes all rows and traces.
+    /// threads, and flushes the store and the traces.
     pub(super) async fn stop(self, grace: Duration) {
         let context = Arc::clone(&self.workers.admin.context);
         self.workers.stop(grace).await;

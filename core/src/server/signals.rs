@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use crate::domain::Fault;
 
 const STOPS: [libc::c_int; 2] = [libc::SIGTERM, libc::SIGINT];
-/// Time for the runtime to hand over a signal that its handler has got.
+/// Time for the runtime to deliver a signal that its handler has received.
 const DELIVERY: Duration = Duration::from_millis(10);
 
 pub(super) struct Signals {

@@ -18,7 +18,7 @@ pub(super) fn spawn(
 }
 
 /// Starts a thread that serves the network. Returns when its runtime is there: without one the
-/// thread would leave its clients without an answer.
+/// thread would leave its clients without a response.
 pub(super) fn spawn_serving(
     name: String,
     pool_threads: usize,

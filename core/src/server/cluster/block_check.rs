@@ -22,7 +22,7 @@ const PAUSE_FACTOR: u32 = 9;
 /// Never returns. If `every` is 0, only requested checks run.
 pub(crate) async fn run(context: Arc<Context>, every: Duration) {
     let integrity = &context.replica.status.integrity;
-    // The first check comes early: members that start again each night are checked, too.
+    // The first check comes early: members that restart each night are checked, too.
     let (mut interval, mut pause, mut ended) = (every / 24, Duration::ZERO, Instant::now());
     loop {
         sleep(POLL_INTERVAL).await;
@@ -52,7 +52,7 @@ async fn check(context: &Context) -> bool {
         Err(fault) if fault.is_damaged_store() => {
             let remedy = match context.replica.status.members().len() {
                 0 | 1 => "it has no other member to copy from; restore a backup",
-                _ => "it replaces them with those of a sound member; check the disk",
+                _ => "it replaces them with those of a healthy member; check the disk",
             };
             tracing::error!(
                 damage = cause(&fault),

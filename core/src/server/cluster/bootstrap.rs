@@ -1,5 +1,5 @@
 //! The first start with several members: they find each other, agree on the list of first members, and each
-//! makes the same data. `domain/cluster/bootstrap.rs` has the rules.
+//! creates the same data. `domain/cluster/bootstrap.rs` has the rules.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,17 +26,17 @@ const ROUND: Duration = Duration::from_millis(250);
 /// Once a member with data has answered, the others get this time: a dead one must not delay a join.
 const REST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The answers of one round.
+/// The responses of one round.
 #[derive(Default)]
-struct Answers {
+struct Responses {
     by_name: BTreeMap<String, Introduction>,
     /// The URLs at which members with data have answered.
     with_data: Vec<String>,
-    /// Each URL without an answer, with the reason.
+    /// Each URL without a response, with the reason.
     failures: Vec<String>,
 }
 
-/// The volume numbers of the first members, in the order of their names. Waits until the listed
+/// The incarnations of the first members, in the order of their names. Waits until the listed
 /// members may begin. Empty: the directory has data.
 pub(crate) async fn first_members(
     settings: &Settings,
@@ -49,7 +49,7 @@ pub(crate) async fn first_members(
         return Ok(Vec::new());
     }
     if open::as_agreed(settings, &directory.incarnation()?).member.cluster.len() > 1 {
-        return meet(settings, directory, service, status, ballast).await;
+        return bootstrap_or_join(settings, directory, service, status, ballast).await;
     }
     if settings.member.initial_cluster_state == ClusterState::Existing {
         return Err(Fault::corrupt(format!(
@@ -61,7 +61,7 @@ pub(crate) async fn first_members(
     Ok(vec![directory.incarnation()?.number])
 }
 
-async fn meet(
+async fn bootstrap_or_join(
     settings: &Settings,
     directory: &Arc<Directory>,
     service: &PeerService,
@@ -69,30 +69,30 @@ async fn meet(
     ballast: &Arc<Ballast>,
 ) -> Result<Vec<u64>, Fault> {
     let mut incarnation = directory.incarnation()?;
-    let mut said = String::new();
+    let mut logged = String::new();
     loop {
-        let (listed, place) = first_list(settings, &incarnation);
+        let (listed, own) = first_list(settings, &incarnation);
         let me = introduction(settings, &incarnation);
         service.introduce(me.clone());
-        let others = listed.iter().enumerate().filter(|(at, _)| *at != place);
+        let others = listed.iter().enumerate().filter(|(at, _)| *at != own);
         let others: Vec<_> = others.map(|(_, member)| member).collect();
-        let Answers { by_name: heard, with_data, failures } = ask_all(&others, &me).await;
+        let Responses { by_name: heard, with_data, failures } = ask_all(&others, &me).await;
         let members: Vec<_> = (0..)
             .zip(&listed)
             .map(|(at, member)| {
-                let newest = if at == place { Some(&me) } else { heard.get(&member.name) };
+                let newest = if at == own { Some(&me) } else { heard.get(&member.name) };
                 (member.name.clone(), newest.map(candidate))
             })
             .collect();
-        let has_cluster = heard.values().any(|answer| answer.cluster_id != 0);
+        let has_cluster = heard.values().any(|response| response.cluster_id != 0);
         let may_begin = has_cluster || settings.member.initial_cluster_state == ClusterState::New;
-        let waits = match bootstrap::next(place, &members) {
+        let waits = match bootstrap::next(own, &members) {
             Step::Agree(_) | Step::Begin(_) if !may_begin => {
                 "no listed member has a cluster, and METASTORE_INITIAL_CLUSTER_STATE=existing allows no new one"
                     .to_owned()
             }
             Step::Agree(list) => {
-                let other = heard.values().find(|answer| answer.agreed == list);
+                let other = heard.values().find(|response| response.agreed == list);
                 incarnation.environment = Some(other.map_or_else(|| environment(settings), agreed));
                 incarnation.agreed = list;
                 directory.write_incarnation(&incarnation)?;
@@ -112,7 +112,7 @@ async fn meet(
                 }
             }
             Step::Wait(Reason::Silent(names)) => format!(
-                "no answer yet from {names}: {}; each must run, and be reached at its URL in \
+                "no response yet from {names}: {}; each must run, and be reached at its URL in \
                  METASTORE_INITIAL_CLUSTER",
                 failures.join("; ")
             ),
@@ -120,9 +120,9 @@ async fn meet(
         };
         // Set in every round, because an attempt to join overwrites the text.
         status.set_waiting(&waits);
-        if waits != said {
+        if waits != logged {
             tracing::info!(reason = waits, "the first start waits");
-            said = waits;
+            logged = waits;
         }
         sleep(ROUND).await;
     }
@@ -137,8 +137,8 @@ fn first_list(settings: &Settings, incarnation: &Incarnation) -> (Vec<ListedMemb
         now.cloned().unwrap_or(member)
     };
     let listed: Vec<_> = agreed.cluster.into_iter().map(now).collect();
-    let place = listed.iter().position(|member| member.name == agreed.name).unwrap_or_default();
-    (listed, place)
+    let own = listed.iter().position(|member| member.name == agreed.name).unwrap_or_default();
+    (listed, own)
 }
 
 /// What a member without data says of itself.
@@ -158,45 +158,46 @@ pub(crate) fn introduction(settings: &Settings, incarnation: &Incarnation) -> In
 }
 
 /// Asks the other listed members, each at all of its URLs.
-async fn ask_all(others: &[&ListedMember], me: &Introduction) -> Answers {
-    let mut asked = JoinSet::new();
+async fn ask_all(others: &[&ListedMember], me: &Introduction) -> Responses {
+    let mut calls = JoinSet::new();
     for ListedMember { name, peer_urls } in others {
         for url in peer_urls {
             let (name, url, me) = (name.clone(), url.clone(), me.clone());
-            asked.spawn(async move { (ask(&url, me).await, name, url) });
+            calls.spawn(async move { (ask(&url, me).await, name, url) });
         }
     }
-    let (mut answers, mut until) = (Answers::default(), None);
-    while answers.by_name.len() < others.len() {
+    let (mut responses, mut until) = (Responses::default(), None);
+    while responses.by_name.len() < others.len() {
         let next = match until {
-            Some(until) => timeout_at(until, asked.join_next()).await.ok().flatten(),
-            None => asked.join_next().await,
+            Some(until) => timeout_at(until, calls.join_next()).await.ok().flatten(),
+            None => calls.join_next().await,
         };
-        let Some(Ok((answer, name, url))) = next else { break };
-        match answer {
-            Ok(answer) => {
-                if answer.cluster_id != 0 {
+        let Some(Ok((response, name, url))) = next else { break };
+        match response {
+            Ok(response) => {
+                if response.cluster_id != 0 {
                     until.get_or_insert_with(|| Instant::now() + REST_TIMEOUT);
-                    answers.with_data.push(url);
+                    responses.with_data.push(url);
                 }
-                answers.by_name.insert(name, answer);
+                responses.by_name.insert(name, response);
             }
-            Err(why) => answers.failures.push(format!("{url}: {why}")),
+            Err(why) => responses.failures.push(format!("{url}: {why}")),
         }
     }
     // The same order in each round, so that the log has one line for one state.
-    answers.failures.sort();
-    answers.with_data.sort();
-    answers
+    responses.failures.sort();
+    responses.with_data.sort();
+    responses
 }
 
 async fn ask(url: &str, me: Introduction) -> Result<Introduction, String> {
-    let answer = transport::meet(url, me).await?;
-    // Ignores incomplete answers: a member that has just begun to listen has no volume number yet,
+    let response = transport::meet(url, me).await?;
+    // Ignores incomplete responses: a member that has just begun to listen has no incarnation yet,
     // and an older version does not send `agreed_members`.
-    let is_whole = answer.cluster_id != 0 || answer.agreed.len() == answer.agreed_members.len();
-    if answer.volume != 0 && is_whole {
-        Ok(answer)
+    let is_whole =
+        response.cluster_id != 0 || response.agreed.len() == response.agreed_members.len();
+    if response.volume != 0 && is_whole {
+        Ok(response)
     } else {
         Err("the member is starting".to_owned())
     }

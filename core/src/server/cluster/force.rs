@@ -6,10 +6,10 @@
 //! | all other members count as removed, also those that the log would still add | the next start repeats this |
 //! | the file `FORCED` is written | later starts do not force, although the variable is set |
 //!
-//! Without the file, a restart would remove the members that an operator has added since. It goes when the operator can
+//! Without the file, a restart would remove the members that an operator has added since. It is removed when the operator can
 //! only mean a new recovery:
 //!
-//! | the variable is in | `FORCED` goes |
+//! | the variable is in | `FORCED` is removed |
 //! |---|---|
 //! | the settings file | as soon as core, running or starting, finds the variable unset |
 //! | the environment, whose changes a running process does not see | at a start without the variable, or at a start during which each other member is plainly absent |
@@ -74,9 +74,9 @@ pub(crate) async fn renew_if_lost(
     let identity =
         directory.identity()?.filter(|_| is_repeated && std::env::var_os(VARIABLE).is_some());
     let Some(identity) = identity else { return Ok(()) };
-    let (own, place, ballast) = (settings.clone(), Arc::clone(directory), Arc::clone(ballast));
+    let (own, shared, ballast) = (settings.clone(), Arc::clone(directory), Arc::clone(ballast));
     // If the data does not open, the start says why.
-    let Ok(Ok(mut others)) = spawn_blocking(move || all_members(&own, &place, &ballast)).await
+    let Ok(Ok(mut others)) = spawn_blocking(move || all_members(&own, &shared, &ballast)).await
     else {
         return Ok(());
     };
@@ -98,11 +98,11 @@ pub(crate) async fn renew_if_lost(
     let urls =
         others.iter().flat_map(|it| &it.peer_urls).chain(listed.flat_map(|it| &it.peer_urls));
     let until = Instant::now() + OTHERS_TIMEOUT;
-    let mut asked: JoinSet<_> =
+    let mut probes: JoinSet<_> =
         urls.map(|url| stays_absent(url.clone(), identity.cluster_id, until)).collect();
     let mut are_absent = true;
-    while are_absent && let Some(answered) = asked.join_next().await {
-        are_absent = answered.unwrap_or(false);
+    while are_absent && let Some(probed) = probes.join_next().await {
+        are_absent = probed.unwrap_or(false);
     }
     status.set_waiting("");
     if are_absent { remove_mark(directory.path(), DONE) } else { Ok(()) }
@@ -114,9 +114,9 @@ async fn stays_absent(url: String, cluster_id: u64, until: Instant) -> bool {
     let mut is_absent = false;
     while Instant::now() < until {
         is_absent = match meet(&url, Introduction::default()).await {
-            Ok(answer) if answer.cluster_id == cluster_id => return false,
-            // A process that is opening its data names no volume yet.
-            Ok(answer) => answer.volume != 0,
+            Ok(response) if response.cluster_id == cluster_id => return false,
+            // A process that is opening its data names no incarnation yet.
+            Ok(response) => response.volume != 0,
             Err(why) if why == REFUSED => true,
             Err(_silent) => return false,
         };
@@ -177,7 +177,7 @@ pub(crate) fn new_cluster(
     make_mark(directory.path(), DONE)
 }
 
-/// The members that the rows have, and those that the log adds. Removals in the log do not count: they may not be
+/// The members that the store has, and those that the log adds. Removals in the log do not count: they may not be
 /// committed.
 fn all_members(
     settings: &Settings,

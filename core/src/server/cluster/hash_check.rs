@@ -1,5 +1,5 @@
-//! Every `METASTORE_CORRUPT_CHECK_TIME` the leader compares a hash of all rows at one revision with those of the other
-//! members: so rows that no write touches are compared, too. `replica/cluster/checksums.rs` decides what follows from it.
+//! Every `METASTORE_CORRUPT_CHECK_TIME` the leader compares a hash of all keys at one revision with those of the other
+//! members: so keys that no write touches are compared, too. `replica/cluster/checksums.rs` decides what follows from it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const POLLS_PER_COMPARISON: u32 = 100;
 /// The pause before the next attempt, if a member could not be compared: it was starting, or has compacted a moment
 /// later.
 const RETRY: Duration = Duration::from_secs(60);
-/// A comparison reads all rows of all members. So the pause after it is at least this many times as long.
+/// A comparison reads all data of all members. So the pause after it is at least this many times as long.
 const PAUSE_FACTOR: i64 = 9;
 /// Another member gets a minute for its hash, and ten times as long as this member has taken.
 const HASH_WITHIN: Duration = Duration::from_secs(60);
@@ -37,19 +37,19 @@ struct Schedule {
     pause_until: i64,
     /// Comparisons since all members were compared.
     misses: u32,
-    /// The members whose rows are snapshots that no comparison has confirmed.
-    copies: BTreeSet<u64>,
+    /// The members whose data came from a snapshot that no comparison has confirmed.
+    unconfirmed: BTreeSet<u64>,
 }
 
 impl Schedule {
     fn new(every: Duration) -> Self {
         let ms = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
         let (every_ms, retry_ms) = (ms(every), ms(RETRY.min(every)));
-        let (due_at, copies) = Default::default();
-        Self { every_ms, retry_ms, due_at, pause_until: 0, misses: 0, copies }
+        let (due_at, unconfirmed) = Default::default();
+        Self { every_ms, retry_ms, due_at, pause_until: 0, misses: 0, unconfirmed }
     }
 
-    /// Follows the list of the other members. The first comparison comes early: members that start again each night
+    /// Follows the list of the other members. The first comparison comes early: members that restart each night
     /// are compared, too.
     fn follow(&mut self, members: impl Iterator<Item = u64>, now_ms: i64) {
         let first_at = now_ms.saturating_add(self.every_ms / 24);
@@ -58,11 +58,11 @@ impl Schedule {
     }
 
     /// All members are due when one has got a snapshot: until a comparison it has no vote of its own.
-    fn follow_copies(&mut self, copies: BTreeSet<u64>, now_ms: i64) {
-        if !copies.is_subset(&self.copies) {
+    fn follow_unconfirmed(&mut self, unconfirmed: BTreeSet<u64>, now_ms: i64) {
+        if !unconfirmed.is_subset(&self.unconfirmed) {
             self.due_at.values_mut().for_each(|due_at| *due_at = now_ms.min(*due_at));
         }
-        self.copies = copies;
+        self.unconfirmed = unconfirmed;
     }
 
     /// Whether a connected member is due. A member that is down triggers no comparison.
@@ -71,7 +71,7 @@ impl Schedule {
         now_ms >= self.pause_until && due.any(|(id, _)| is_connected(*id))
     }
 
-    /// A comparison has ended. `equal` are the members with the same rows. Each other one is compared again after the
+    /// A comparison has ended. `equal` are the members with the same data. Each other one is compared again after the
     /// pause.
     fn compared(&mut self, equal: &[u64], began_ms: i64, now_ms: i64) {
         for id in equal {
@@ -79,7 +79,7 @@ impl Schedule {
                 *due_at = now_ms.saturating_add(self.every_ms);
             }
         }
-        // All members read all rows again, so the pause becomes longer each time.
+        // All members read all data again, so the pause becomes longer each time.
         let is_complete = self.due_at.values().all(|due_at| *due_at > now_ms);
         self.misses = if is_complete { 0 } else { self.misses + 1 };
         let retry_ms = self.retry_ms << self.misses.saturating_sub(1).min(20);
@@ -97,36 +97,36 @@ pub(crate) async fn run(worker: Arc<Worker>, every: Duration) {
         let (members, now_ms) = (context.replica.status.members(), clock::monotonic_ms());
         schedule.follow(members.iter().map(|member| member.id).filter(|id| *id != own), now_ms);
         let origin = |id| context.peers.get(id).map_or(0, |peer| peer.origin());
-        let copies = members.iter().map(|member| member.id).filter(|id| origin(*id) != 0);
-        let own_copy = (context.replica.status.integrity.origin() != 0).then_some(own);
-        schedule.follow_copies(copies.chain(own_copy).collect(), now_ms);
+        let unconfirmed = members.iter().map(|member| member.id).filter(|id| origin(*id) != 0);
+        let own_unconfirmed = (context.replica.status.integrity.origin() != 0).then_some(own);
+        schedule.follow_unconfirmed(unconfirmed.chain(own_unconfirmed).collect(), now_ms);
         let leads = context.replica.status.role() == Role::Leader;
         if !leads || !schedule.is_due(now_ms, |id| context.is_connected(id)) {
             continue;
         }
         let mut equal = Vec::new();
         match hashes(&worker).await {
-            Ok(sums) => {
-                let own = sums.get(&own).map(|vote| vote.sum);
-                equal.extend(sums.iter().filter(|(_, it)| Some(it.sum) == own).map(|(id, _)| *id));
-                if is_confirmed(&sums, members.len()) {
-                    confirm(context, &sums).await;
+            Ok(votes) => {
+                let own = votes.get(&own).map(|vote| vote.sum);
+                equal.extend(votes.iter().filter(|(_, it)| Some(it.sum) == own).map(|(id, _)| *id));
+                if is_confirmed(&votes, members.len()) {
+                    confirm(context, &votes).await;
                 }
                 tracing::info!(
-                    members = sums.len(),
-                    "this member has compared all rows with those of the other members"
+                    members = votes.len(),
+                    "this member has compared its data with the other members'"
                 );
-                let _stopping = context.replica.inbox.put(Input::Hashes(sums));
+                let _stopping = context.replica.inbox.put(Input::Hashes(votes));
             }
             Err(status) => {
-                tracing::warn!(error = status.message(), "cannot compare the rows of the members");
+                tracing::warn!(error = status.message(), "cannot compare the data of the members");
             }
         }
         schedule.compared(&equal, now_ms, clock::monotonic_ms());
     }
 }
 
-/// Tells the members whose rows are snapshots that these are confirmed. A member that does not hear
+/// Tells the members whose data came from a snapshot that it is confirmed. A member that does not hear
 /// it is told after the next comparison.
 async fn confirm(context: &Context, hashes: &BTreeMap<u64, Vote>) {
     context.replica.status.integrity.set_origin(0);
@@ -142,15 +142,15 @@ async fn hashes(worker: &Arc<Worker>) -> Result<BTreeMap<u64, Vote>, Status> {
     let (context, began) = (&worker.context, Instant::now());
     let own = hash_at(context, context.replica.status.visible_revision()).await?;
     let limit = HASH_WITHIN + SLOWER_MAX * began.elapsed();
-    let vote = |answer: HashResponse| Vote { sum: answer.hash.into(), origin: answer.origin };
+    let vote = |response: HashResponse| Vote { sum: response.hash.into(), origin: response.origin };
     let mut hashes = BTreeMap::from([(context.identity.member_id, vote(own))]);
     for member in context.replica.status.members().iter() {
         let Some(mut client) = context.peers.client(member.id) else { continue };
         let request = HashRequest { revision: own.revision, confirmed_origin: 0 };
         // A member whose disk hangs never answers, but its connection stays alive.
         match answered(limit, client.hash(request)).await {
-            Ok(answer) if answer.compacted == own.compacted => {
-                hashes.insert(member.id, vote(answer));
+            Ok(response) if response.compacted == own.compacted => {
+                hashes.insert(member.id, vote(response));
             }
             Ok(_compacted_meanwhile) => {}
             Err(status) => tracing::warn!(
@@ -201,7 +201,7 @@ mod tests {
     fn a_snapshot_is_compared_at_once_and_only_once() {
         let mut schedule = schedule();
         for is_due in [true, false] {
-            schedule.follow_copies(BTreeSet::from([2]), 5 * MINUTE);
+            schedule.follow_unconfirmed(BTreeSet::from([2]), 5 * MINUTE);
             assert_eq!(schedule.is_due(5 * MINUTE, |_| true), is_due);
             schedule.compared(&[1, 2, 3], MINUTE, MINUTE);
         }

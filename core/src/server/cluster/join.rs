@@ -1,4 +1,4 @@
-//! A member without data joins a cluster: the leader gives it an id and all rows.
+//! A member without data joins a cluster: the leader gives it an id and a snapshot.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +18,8 @@ use crate::store::columns::FORMAT;
 use crate::store::directory::{Directory, Identity};
 use crate::store::snapshot::Incoming;
 
-/// What the log and the page say while this member copies the data.
-const COPIES: &str = "this member joins the cluster, and gets its data from the leader";
+/// What the log and the page say while this member fetches its snapshot.
+const JOINING: &str = "this member joins the cluster, and gets its data from the leader";
 
 /// The member that is asked may wait for a leader, and the leader for several commits.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -41,11 +41,11 @@ pub(crate) async fn join(
     };
     let mut reasons = Vec::new();
     for url in urls {
-        let asked = async {
+        let response = async {
             let mut client = dial(url).await.map_err(Status::unavailable)?;
             answered(JOIN_TIMEOUT, client.members(request.clone())).await
         };
-        match asked.await {
+        match response.await {
             Ok(joined) => return receive(settings, directory, joined, status, ballast).await,
             Err(status) => reasons.push(reason(url, &status)),
         }
@@ -66,7 +66,7 @@ fn reason(url: &str, refusal: &Status) -> String {
     format!("{text} (at {url})")
 }
 
-/// Makes the data of this member from that of the leader. If this fails, or if the process ends, complete files stay,
+/// Creates this member's data from the leader's snapshot. If this fails, or if the process ends, complete files stay,
 /// and the next attempt gets the rest.
 async fn receive(
     settings: &Settings,
@@ -87,8 +87,8 @@ async fn receive(
     let kept = if is_needed { BESIDE_SNAPSHOT } else { share.keep_free_bytes() + BESIDE_SNAPSHOT };
     let space = Space { free: share.left(incoming.available_bytes(), 0), kept };
     let begins = || {
-        tracing::info!(member = format!("{id:x}"), "{COPIES}");
-        status.set_waiting(COPIES);
+        tracing::info!(member = format!("{id:x}"), "{JOINING}");
+        status.set_waiting(JOINING);
     };
     resync::get(&incoming, &leader_urls, (cluster_id, id), space, begins).await?;
     let peeked = resync::peek(&incoming, settings).await?;

@@ -18,19 +18,19 @@ const REPLACED: &str = " (deleted)";
 /// How often core checks whether it was removed from the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How the process goes on after an orderly stop.
+/// What the process does after an orderly stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum End {
     Stopped,
-    /// The process restarts itself to replace its rows with the leader's (`resync.rs`).
-    StartsAgain,
+    /// The process restarts itself to replace its data with a snapshot (`resync.rs`).
+    Restart,
 }
 
 /// Returns when the member must end by itself.
 pub(crate) async fn due(context: &Arc<Context>) -> Result<End, Fault> {
     tokio::select! {
-        () = snapshot_complete(context) => Ok(End::StartsAgain),
-        marked = resync::when_different(context) => marked.map(|()| End::StartsAgain),
+        () = snapshot_complete(context) => Ok(End::Restart),
+        marked = resync::when_different(context) => marked.map(|()| End::Restart),
         () = removed(&context.replica.status) => Err(Fault::corrupt(format!(
             "this member was removed from the cluster; if METASTORE_FORCE_NEW_CLUSTER at another member did that by mistake, \
              keep this directory, which may have newer writes; to join the cluster again, empty METASTORE_DATA_DIR and run: \
@@ -42,7 +42,7 @@ pub(crate) async fn due(context: &Arc<Context>) -> Result<End, Fault> {
 }
 
 /// Returns when this member has needed a snapshot, and has got it. One loop serves both reasons,
-/// because their files go to the same place.
+/// because their files go to the same directory.
 async fn snapshot_complete(context: &Arc<Context>) {
     loop {
         tokio::select! {
@@ -65,7 +65,7 @@ async fn removed(status: &MemberStatus) {
 
 /// Transfers the leadership if this member leads. Clients then wait a few milliseconds for a new
 /// leader instead of an election timeout.
-pub(crate) async fn hand_over(context: &Context) {
+pub(crate) async fn transfer_leadership(context: &Context) {
     let is_alone = context.replica.status.members().len() < 2;
     if is_alone || context.replica.status.role() != Role::Leader {
         return;
@@ -79,7 +79,7 @@ pub(crate) async fn hand_over(context: &Context) {
 }
 
 /// Replaces this process by a new one. Returns only if that fails.
-pub(crate) fn start_again() -> Fault {
+pub(crate) fn restart() -> Fault {
     let program =
         std::env::current_exe().map(|path| match path.to_string_lossy().strip_suffix(REPLACED) {
             Some(path) => path.into(),

@@ -1,4 +1,6 @@
-//! How a member bootstraps, joins, repairs itself from and leaves its cluster.
+//! A member's life in its cluster: bootstrap, join, consistency checks, repair, and leaving.
+//!
+//! `join.rs`, `resync.rs` and `repair.rs` decide when a member needs a snapshot, `transfer.rs` fetches it, and `store/snapshot/` installs it. `force.rs` recovers from a lost majority.
 
 pub(super) mod block_check;
 pub(super) mod bootstrap;

@@ -56,7 +56,7 @@ pub(crate) async fn prepare_to_serve(
         follow_peer_urls(worker, directory).await?;
         let published = tokio::spawn(publish_when_led(Arc::clone(worker), command));
         status.set_waiting("it has its data, and no leader yet");
-        // When the time is over, the task goes on.
+        // When the time is over, the task continues.
         drop(timeout(worker.context.request_timeout(), published).await);
         status.set_waiting("");
         return Ok(());
@@ -71,7 +71,7 @@ pub(crate) async fn prepare_to_serve(
     })
 }
 
-/// Waits for a leader, and proposes the command again and again until it is applied. A member that replaces a lost one
+/// Waits for a leader, and proposes the command until it is applied. A member that replaces a lost one
 /// then waits until it votes.
 async fn publish_when_led(worker: Arc<Worker>, command: Option<Command>) {
     let mut pause = POLL_INTERVAL;
@@ -122,11 +122,12 @@ async fn publish_peer_urls(
         members.iter().any(|it| it.id == id && urls(&it.peer_urls) == urls(&peer_urls))
     };
     let update = MemberChange::Update { id, peer_urls: peer_urls.clone() };
-    let mut is_told = false;
+    let mut has_warned = false;
     while !is_listed() {
-        let asked = worker.propose(None, Command::ChangeMember(update.clone())).await;
-        let is_taken = asked.is_err_and(|status| status.message() == status::PEER_URL_EXISTS.text);
-        if is_taken && !std::mem::replace(&mut is_told, true) {
+        let outcome = worker.propose(None, Command::ChangeMember(update.clone())).await;
+        let is_taken =
+            outcome.is_err_and(|status| status.message() == status::PEER_URL_EXISTS.text);
+        if is_taken && !std::mem::replace(&mut has_warned, true) {
             tracing::warn!(
                 urls = peer_urls.join(","),
                 "this member has moved, and the list has another member at its URL: run etcdctl member update"

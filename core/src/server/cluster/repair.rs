@@ -1,14 +1,14 @@
-//! A member of a cluster replaces damaged rows with a snapshot of a sound member. Its raft log, term
+//! A member of a cluster replaces a damaged store with a snapshot of a healthy member. Its raft log, term
 //! and vote stay, so it keeps its id.
 //!
 //! | the damage is found by | the member |
 //! |---|---|
-//! | `block_check.rs` | gives up the lead, gets the snapshot while it serves and votes, and starts again |
-//! | a read, a write, a compaction or the start | starts again, and gets the snapshot before it opens its rows |
+//! | `block_check.rs` | transfers leadership, fetches the snapshot while it serves and votes, and restarts |
+//! | a read, a write, a compaction or the start | restarts, and fetches the snapshot before it opens its store |
 //!
-//! Several members may be damaged, each in another block. So a member that gets no snapshot goes on
-//! with its own rows if they open, and keeps trying. `incoming/DAMAGED` tells the next start of the
-//! damage, and has the URLs of the other members, because the rows may not open. The snapshot is
+//! Several members may be damaged, each in another block. So a member that gets no snapshot continues
+//! with its own store if it opens, and keeps trying. `incoming/DAMAGED` tells the next start of the
+//! damage, and has the URLs of the other members, because the store may not open. The snapshot is
 //! installed by `store/snapshot/incoming.rs`.
 
 use std::collections::BTreeSet;
@@ -34,10 +34,10 @@ use crate::store::snapshot::{Incoming, Marker};
 
 const RETRY: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// After this time without a snapshot, a start goes on with damaged rows that open.
+/// After this time without a snapshot, a start continues with a damaged store that opens.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
-const NO_SNAPSHOT: &str = "the files of this member are damaged, and no sound member sends a snapshot; core \
-     tries again; if no member is sound: docs/operations/recovery.md, \"Damaged data\"";
+const NO_SNAPSHOT: &str = "the files of this member are damaged, and no healthy member sends a snapshot; core \
+     tries again; if no member is healthy: docs/operations/recovery.md, \"Damaged data\"";
 
 /// Returns when this member's files are damaged, and there are other members.
 pub(crate) async fn found(status: &MemberStatus) {
@@ -50,8 +50,8 @@ fn is_repairable(status: &MemberStatus) -> bool {
     status.integrity.is_damaged() && status.members().len() > 1
 }
 
-/// Gets a snapshot while the member serves. Returns `true` when it is complete: then the process is
-/// to start again. `false`: a later check found no damage, or the other members were removed.
+/// Gets a snapshot while the member serves. Returns `true` when it is complete: the process
+/// must then restart. `false`: a later check found no damage, or the other members were removed.
 pub(super) async fn while_serving(context: &Arc<Context>) -> bool {
     let incoming = Incoming::of(&context.settings().member.data_dir);
     let others = urls_of_others(&context.replica.status.members(), context.identity.member_id);
@@ -60,7 +60,7 @@ pub(super) async fn while_serving(context: &Arc<Context>) -> bool {
     }
     tokio::select! {
         () = keep_trying(context, &incoming) => return true,
-        () = give_up_lead(context) => {}
+        () = transfer_leadership(context) => {}
     }
     context.replica.status.integrity.hold_log(false);
     // If the file stays, the next start gets a snapshot that it does not need.
@@ -69,14 +69,14 @@ pub(super) async fn while_serving(context: &Arc<Context>) -> bool {
 }
 
 async fn keep_trying(context: &Context, incoming: &Incoming) {
-    let mut said = String::new();
+    let mut logged = String::new();
     loop {
         context.replica.status.integrity.hold_log(true);
         let Err(why) = get(context, incoming).await else { return };
         context.replica.status.integrity.hold_log(false);
-        if why != said {
+        if why != logged {
             tracing::error!(reason = why, "{NO_SNAPSHOT}");
-            said = why;
+            logged = why;
         }
         sleep(RETRY).await;
     }
@@ -86,7 +86,7 @@ async fn get(context: &Context, incoming: &Incoming) -> Result<(), String> {
     let (status, settings) = (&context.replica.status, context.settings().clone());
     let members = status.members();
     let mut peers: Vec<_> = members.iter().filter_map(|it| context.peers.get(it.id)).collect();
-    // The leader has the newest rows.
+    // The leader has the newest data.
     peers.sort_by_key(|peer| (!peer.is_linked(), peer.id != status.leader()));
     let urls: Vec<_> = peers.iter().flat_map(|peer| peer.urls.clone()).collect();
     let wanted = Wanted {
@@ -100,16 +100,17 @@ async fn get(context: &Context, incoming: &Incoming) -> Result<(), String> {
     incoming.mark(Marker::Complete).map_err(|fault| fault.to_string())
 }
 
-/// Hands the lead to a sound voter whenever this member has it: new members get their snapshots from
+/// Transfers leadership to a healthy voter whenever this member leads: new members get their snapshots from
 /// the leader. Returns when there is nothing to repair any more.
-async fn give_up_lead(context: &Context) {
+async fn transfer_leadership(context: &Context) {
     while is_repairable(&context.replica.status) {
-        let is_sound = |id: &u64| context.peers.get(*id).is_some_and(|peer| !peer.is_damaged());
+        let is_healthy = |id: &u64| context.peers.get(*id).is_some_and(|peer| !peer.is_damaged());
         let voters =
             context.replica.status.followers().into_iter().filter(|it| it.votes).map(|it| it.id);
-        // Any of them: one that cannot take over must not be asked each time.
-        let next =
-            voters.filter(|id| is_sound(id) && context.is_connected(*id)).choose(&mut rand::rng());
+        // Any of them: one that cannot become leader must not be asked each time.
+        let next = voters
+            .filter(|id| is_healthy(id) && context.is_connected(*id))
+            .choose(&mut rand::rng());
         if let Some(next) = next.filter(|_| context.replica.status.role() == Role::Leader) {
             tracing::warn!(
                 member = format!("{next:x}"),
@@ -122,8 +123,8 @@ async fn give_up_lead(context: &Context) {
     }
 }
 
-/// Decides what follows from a fault that stops the member. `Ok`: the rows are damaged and other
-/// members may have sound ones, so the process is to start again.
+/// Decides what follows from a fault that stops the member. `Ok`: the store is damaged and other
+/// members may be healthy, so the process must restart.
 pub(crate) fn after(
     fault: Fault,
     settings: &Settings,
@@ -148,13 +149,13 @@ pub(crate) fn after(
     }
     tracing::error!(
         damage = cause(&fault),
-        "the files of this member are damaged; it starts again and replaces them with those of a sound member; \
+        "the files of this member are damaged; it restarts and replaces them with a snapshot of a healthy member; \
          check the disk"
     );
     Ok(())
 }
 
-/// To be called before the data is opened: if the rows are known to be damaged, gets a snapshot.
+/// To be called before the data is opened: if the store is known to be damaged, fetches a snapshot.
 pub(crate) async fn before_opening(
     settings: &Settings,
     directory: &Directory,
@@ -164,7 +165,7 @@ pub(crate) async fn before_opening(
     let incoming = Incoming::of(directory.path());
     let identity = directory.identity()?.filter(|_| incoming.has(Marker::Damaged));
     let Some(identity) = identity else { return Ok(()) };
-    // Whichever rows the member goes on with, a check says whether they are sound.
+    // Whichever files the member continues with, a check says whether they are intact.
     status.integrity.request_check();
     if !incoming.has(Marker::Complete) && !force::is_pending(settings, directory) {
         let Remains { urls, opens } = inspect(settings, directory, identity.member_id);
@@ -175,16 +176,18 @@ pub(crate) async fn before_opening(
             kept_bytes: BESIDE_SNAPSHOT,
             from_any_member: true,
         };
-        status.set_waiting("the files of this member are damaged; it gets those of a sound member");
-        let (until, mut said) = (Instant::now() + START_TIMEOUT, String::new());
+        status.set_waiting(
+            "the files of this member are damaged; fetching a snapshot from a healthy member",
+        );
+        let (until, mut logged) = (Instant::now() + START_TIMEOUT, String::new());
         while !urls.is_empty() && (!opens || Instant::now() < until) {
             let Err(why) = resync::get_newer(settings, &incoming, &urls, wanted).await else {
                 incoming.mark(Marker::Complete)?;
                 break;
             };
-            if why != said {
+            if why != logged {
                 tracing::error!(reason = why, "{NO_SNAPSHOT}");
-                said = why;
+                logged = why;
             }
             sleep(RETRY).await;
         }
@@ -196,7 +199,7 @@ pub(crate) async fn before_opening(
     Ok(())
 }
 
-/// What a start can learn in spite of damaged rows.
+/// What a start can learn in spite of a damaged store.
 struct Remains {
     /// The peer URLs of the other members. Empty: this member is alone.
     urls: Vec<String>,

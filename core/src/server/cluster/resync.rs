@@ -1,10 +1,10 @@
-//! A member gets the leader's rows anew, beside its own, and starts again with them.
+//! A member fetches a snapshot beside its own data, and restarts to install it.
 //!
-//! | because | the files come |
+//! | because | the snapshot is fetched |
 //! |---|---|
 //! | the leader has removed the log entries that this member needs next | while it runs: it still votes |
-//! | its rows differ from those of a majority (`replica/cluster/checksums.rs`) | after it has stopped: it must not serve them |
-//! | a majority has another history (`raft/log/lineage.rs`) | the same; the mark is `DIVERGED`, and the log does not stay |
+//! | its data differs from the majority's (`replica/cluster/checksums.rs`) | after it has stopped: it must not serve that data |
+//! | a majority has another history (`raft/log/lineage.rs`) | the same; the marker is `DIVERGED`, and the log is dropped |
 //!
 //! A member whose data differs writes `incoming/DIFFERS` and restarts; every start that finds the marker fetches a snapshot.
 //! `store/snapshot/incoming.rs` has the steps from there on. A member that catches up without the snapshot removes it.
@@ -35,16 +35,16 @@ use crate::store::directory::Directory;
 use crate::store::snapshot::{Incoming, Marker, origin};
 
 const RETRY: Duration = Duration::from_secs(1);
-/// How often a task that waits for a change of the board reads it.
+/// How often a task that waits for a change of the member's status reads it.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A sender that is silent for 10 s counts as gone. A live member answers a call every 2 s.
 const SENDER_SILENT: Duration = Duration::from_secs(10);
 const ORIGIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Bytes that a member writes besides its new rows when it opens them: the log, and the files in
+/// Bytes that a member writes besides the snapshot when it opens it: the log, and the files in
 /// which RocksDB lists its tables.
 pub(super) const BESIDE_SNAPSHOT: u64 = 16 << 20;
 
-/// The space for new rows, in bytes.
+/// The space for a snapshot, in bytes.
 #[derive(Clone, Copy)]
 pub(super) struct Space {
     pub free: u64,
@@ -52,12 +52,12 @@ pub(super) struct Space {
     pub kept: u64,
 }
 
-/// Which rows a member that has data accepts in place of its own.
+/// Which snapshot a member that has data accepts.
 #[derive(Clone, Copy)]
 pub(super) struct Wanted {
     /// The cluster id and this member's id.
     pub identity: (u64, u64),
-    /// The rows must have this entry: the log may not have earlier ones any more.
+    /// The snapshot must include this entry: the log may not have earlier ones any more.
     pub applied_min: u64,
     /// Bytes that must stay free.
     pub kept_bytes: u64,
@@ -65,7 +65,7 @@ pub(super) struct Wanted {
     pub from_any_member: bool,
 }
 
-/// `identity` is the cluster id and this member's id. The sender refuses if its rows do not fit into
+/// `identity` is the cluster id and this member's id. The sender refuses if its snapshot does not fit into
 /// `space`.
 fn request((cluster_id, member_id): (u64, u64), space: Space) -> FilesRequest {
     FilesRequest {
@@ -77,9 +77,9 @@ fn request((cluster_id, member_id): (u64, u64), space: Space) -> FilesRequest {
     }
 }
 
-/// Copies and verifies the rows of the leader, which is at one of `urls`. `identity` is the cluster id and
-/// this member's id. Calls `begins` when the leader has agreed. The leader refuses if the rows
-/// do not fit into `space`.
+/// Fetches and verifies a snapshot of the leader, which is at one of `urls`. `identity` is the cluster id and
+/// this member's id. Calls `begins` when the leader has agreed. The leader refuses if the snapshot
+/// does not fit into `space`.
 pub(super) async fn get(
     incoming: &Incoming,
     urls: &[String],
@@ -90,7 +90,7 @@ pub(super) async fn get(
     get_verified(incoming, urls, request(identity, space), begins).await
 }
 
-/// Every way to a snapshot leads through here. Damaged files are removed, and their sender is told.
+/// Every snapshot is fetched by this function. Damaged files are removed, and their sender is told.
 async fn get_verified(
     incoming: &Incoming,
     urls: &[String],
@@ -124,7 +124,7 @@ async fn get_verified(
     }
 }
 
-/// Opens the new rows, and answers as [`open::peek`] does. Removes damaged files, so that the
+/// Runs [`open::peek`] on the snapshot. Removes damaged files, so that the
 /// next attempt does not keep them.
 pub(super) async fn peek(
     incoming: &Incoming,
@@ -141,7 +141,7 @@ pub(super) async fn peek(
     opened.await.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())
 }
 
-/// Whether the partial copy can be deleted: this member has applied the entry `goal` without it, or the disk needs
+/// Whether the partial snapshot can be deleted: this member has applied the entry `goal` without it, or the disk needs
 /// the space.
 fn is_dispensable(incoming: &Incoming, status: &MemberStatus, goal: Option<u64>) -> bool {
     goal.is_some_and(|goal| status.applied_index() >= goal)
@@ -159,7 +159,7 @@ pub(super) fn free_bytes_to_keep(status: &MemberStatus) -> u64 {
     2 * status.keep_free_bytes()
 }
 
-/// Returns when this member is behind, and the new rows are complete: then the process is to start again.
+/// Returns when this member is behind, and its snapshot is complete: the process must then restart.
 pub(super) async fn when_behind(context: &Arc<Context>) {
     let incoming = Incoming::of(&context.settings().member.data_dir);
     loop {
@@ -174,13 +174,16 @@ pub(super) async fn when_behind(context: &Arc<Context>) {
             sleep(POLL_INTERVAL).await;
         }
         tracing::warn!(
-            "the leader has removed log entries that this member needs next, so this member copies \
-             all data of the leader"
+            "the leader has removed log entries that this member needs next, so this member fetches \
+             a snapshot from the leader"
         );
         // Checks before each attempt, because a new leader may still have the entries.
         while context.replica.status.is_behind() {
             let Err(why) = get_while_serving(context).await else { return };
-            tracing::warn!(reason = why, "cannot get the data of the leader, core tries again");
+            tracing::warn!(
+                reason = why,
+                "cannot fetch a snapshot from the leader, core tries again"
+            );
             sleep(RETRY).await;
         }
     }
@@ -200,7 +203,7 @@ async fn get_while_serving(context: &Arc<Context>) -> Result<(), String> {
         got = get(&incoming, &leader.urls, identity, space, || {}) => got?,
         () = another_leads(context, leader.id) => return Err("another member leads now".to_owned()),
     }
-    // Checks that the new rows open before marking them complete: the next start relies on them.
+    // Checks that the snapshot opens before marking it complete: the next start relies on it.
     let settings = context.settings().clone();
     peek(&incoming, &settings).await?;
     incoming.mark(Marker::Complete).map_err(|fault| fault.to_string())
@@ -219,7 +222,7 @@ async fn another_leads(context: &Context, sender: u64) {
     }
 }
 
-/// Returns when the rows of this member differ from those of a majority: then the process is to start again.
+/// Returns when this member's data differs from the majority's: the process must then restart.
 pub(super) async fn when_different(context: &Arc<Context>) -> Result<(), Fault> {
     while !context.replica.status.is_different() {
         sleep(POLL_INTERVAL).await;
@@ -229,18 +232,18 @@ pub(super) async fn when_different(context: &Arc<Context>) -> Result<(), Fault> 
     if context.replica.status.has_diverged() {
         tracing::error!(
             "a majority of the members has a different history; this member stops serving, drops the writes that only \
-             it has, and copies the leader's data"
+             it has, and fetches a snapshot from the leader"
         );
         return incoming.mark(Marker::Diverged);
     }
     tracing::error!(
-        "this member has different rows than a majority of the members; it stops serving and copies the leader's \
-         data; check the disk"
+        "this member's data differs from the majority's; it stops serving and fetches a snapshot from the \
+         leader; check the disk"
     );
     incoming.mark(Marker::Differs)
 }
 
-/// To be called before the data is opened: if its rows are known to differ, gets those of the leader.
+/// To be called before the data is opened: if it is known to differ, fetches a snapshot from the leader.
 pub(crate) async fn replace_different(
     settings: &Settings,
     directory: &Directory,
@@ -275,9 +278,11 @@ pub(crate) async fn replace_different(
     let applied_min = if has_diverged { 0 } else { applied_min };
     let wanted =
         Wanted { identity, applied_min, kept_bytes: BESIDE_SNAPSHOT, from_any_member: false };
-    status.set_waiting("the rows of this member differed; it gets those of the leader");
+    status.set_waiting(
+        "this member's data differs from the majority's; fetching a snapshot from the leader",
+    );
     while let Err(why) = get_newer(settings, &incoming, &urls, wanted).await {
-        tracing::warn!(reason = why, "cannot get the data of the leader, core tries again");
+        tracing::warn!(reason = why, "cannot fetch a snapshot from the leader, core tries again");
         sleep(RETRY).await;
     }
     status.set_waiting("");
@@ -289,7 +294,7 @@ pub(super) fn log_base(directory: &Directory, ballast: &Arc<Ballast>) -> Result<
     Ok(FileLog::open(&directory.log(), Arc::clone(ballast))?.load()?.terms.base().index)
 }
 
-/// Gets the rows of the first member that sends fitting ones. The error has the reason of each URL.
+/// Fetches a snapshot from the first member that has a suitable one. The error has the reason of each URL.
 pub(super) async fn get_newer(
     settings: &Settings,
     incoming: &Incoming,

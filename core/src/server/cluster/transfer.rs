@@ -1,8 +1,8 @@
-//! Gets the files of the leader's store. When the connection breaks, the transfer goes on where it stopped.
+//! Fetches the files of a snapshot from another member. When the connection breaks, the transfer resumes where it stopped.
 //!
 //! A file gets its name when it is complete and durable. After a crash, or when the leader has ended the transfer, the
 //! next one keeps the tables that are here with their names, if the leader still has them (`store/snapshot/tables.rs`).
-//! Only the files that were on their way come again.
+//! Only the files that were in flight are fetched again.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -23,17 +23,17 @@ use crate::store::snapshot::tables;
 
 /// The pause before the leader is asked again after a broken connection.
 const RETRY: Duration = Duration::from_millis(200);
-/// The longest wait for a part of at most 1 MiB. The first one comes after a flush of the sender's rows.
+/// The longest wait for a part of at most 1 MiB. The first one comes after a flush of the sender's store.
 const PART_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The member that has sent the files.
 pub(crate) struct Sender {
     pub url: String,
-    /// The origin of its rows (`store/snapshot/origin.rs`).
+    /// The origin of its data (`store/snapshot/origin.rs`).
     pub origin: u64,
 }
 
-/// The files that have come so far.
+/// The files that have arrived so far.
 struct Files<'d> {
     directory: &'d Path,
     has: Received,
@@ -49,7 +49,7 @@ fn unfinished(name: &str) -> String {
     format!("{name}.part")
 }
 
-/// Gets the files into a directory, which may have some of them already. They are durable on return. Calls `begins` when
+/// Fetches the files into a directory, which may have some of them already. They are durable on return. Calls `begins` when
 /// the leader has agreed to send them.
 pub(super) async fn fetch(
     urls: &[String],
@@ -101,8 +101,8 @@ async fn ask(
     request: &FilesRequest,
 ) -> Result<(String, Streaming<FilePart>), Status> {
     let (mut code, mut reasons) = (Code::Unavailable, Vec::new());
-    let mut asked = HashSet::new();
-    for url in urls.iter().filter(|url| asked.insert(*url)) {
+    let mut tried = HashSet::new();
+    for url in urls.iter().filter(|url| tried.insert(*url)) {
         match call(url, request.clone()).await {
             Ok(parts) => return Ok((url.clone(), parts)),
             Err(status) => {
@@ -125,7 +125,7 @@ async fn ask_again(
     loop {
         match ask(urls, request).await {
             Err(status) if !is_final(&status) && Instant::now() < until => sleep(RETRY).await,
-            asked => return asked,
+            result => return result,
         }
     }
 }
@@ -136,7 +136,7 @@ fn is_final(status: &Status) -> bool {
 }
 
 impl Files<'_> {
-    /// Writes what comes. Answers `false` if the leader is to be asked for the rest.
+    /// Writes the parts that arrive. Returns `false` if the leader is to be asked for the rest.
     async fn take(&mut self, parts: &mut Streaming<FilePart>) -> Result<bool, String> {
         loop {
             let next = timeout(PART_TIMEOUT, parts.message()).await.map_err(|_late| {

@@ -12,7 +12,7 @@ const REPLAY_MAX: u64 = 50_000;
 /// Bytes of the log that a restart may have to read again. Entries that change nothing fill no
 /// memory of the store.
 const REPLAY_BYTES_MAX: u64 = 256 << 20;
-/// The limit in place of [`REPLAY_BYTES_MAX`] while free space is low: the log gives its space back
+/// The limit in place of [`REPLAY_BYTES_MAX`] while free space is low: the log frees its space
 /// only after a flush.
 const LOW_DISK_REPLAY_BYTES_MAX: u64 = 2 << 20;
 
@@ -36,7 +36,7 @@ impl Flushes {
         Self { status, durable, applied: (0, 0), flushed_bytes: 0, keys, was_low: false }
     }
 
-    /// Whether rows should be flushed now. To be asked once in each round.
+    /// Whether rows should be flushed now. To be called once in each round.
     pub(super) fn are_due(&mut self) -> bool {
         let is_replay_long = self.is_replay_long();
         self.has_become_low() || is_replay_long

@@ -1,4 +1,4 @@
-//! Gives back the disk space of compacted history. The thread `upkeep` decides when that is due,
+//! Frees the disk space of compacted history. The thread `upkeep` decides when that is due,
 //! and the thread `reclaim` does it, because it may take long.
 
 use std::sync::Arc;
@@ -90,7 +90,7 @@ pub(crate) fn start(
 
 impl Reclamation {
     /// Whether to reclaim space now: enough history was compacted, a client waits for it, space is
-    /// short, or the last attempt failed. To be asked once in each round.
+    /// short, or the last attempt failed. To be called once in each round.
     pub(super) fn is_due(&mut self) -> bool {
         let reclaim = &self.context.replica.reclaim;
         let is_waited_for = reclaim.wanted.load(Ordering::Acquire) > reclaim.done.borrow().revision;
@@ -125,12 +125,12 @@ impl Reclamation {
         u64::try_from(kept + unreclaimed).unwrap_or(0) * HISTORY_COPIES
     }
 
-    /// Records that the disk had room for a flush, which must come before space is reclaimed.
+    /// Records that the disk had space for a flush, which must come before space is reclaimed.
     pub(super) fn note_space(&self) {
         self.freed.send_if_modified(|it| std::mem::take(&mut it.lacks_space));
     }
 
-    /// Records that the disk has no room for a flush. The next round tries again.
+    /// Records that the disk has no space for a flush. The next round tries again.
     pub(super) fn note_no_space(&self) {
         self.task.note_no_space(&self.freed);
     }
@@ -191,7 +191,7 @@ impl Thread {
                         "the space of compacted history is reclaimed"
                     );
                 }
-                // No write of a client has failed. If RocksDB cannot go on by itself, the next
+                // No write of a client has failed. If RocksDB cannot recover by itself, the next
                 // write says so.
                 Err(fault) if fault.is_disk_full() => {
                     tracing::warn!(

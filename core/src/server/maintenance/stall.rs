@@ -2,7 +2,7 @@
 //!
 //! When RocksDB's memtables are full, a write waits for a flush. If that flush finds no space on
 //! the disk, RocksDB tries it again, but first waits for the writes that have begun. So neither
-//! goes on, also when space is freed meanwhile. A restart helps: the memtables are then empty, and
+//! proceeds, even if space is freed meanwhile. A restart helps: the memtables are then empty, and
 //! the freed ballast gives space.
 
 use std::sync::Arc;

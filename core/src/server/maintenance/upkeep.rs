@@ -23,12 +23,12 @@ const ALONE_MS: i64 = 10 * 60 * 1000;
 /// Wakes and stops the thread.
 #[derive(Debug, Default)]
 pub(crate) struct Upkeep {
-    asked: Mutex<Asked>,
+    requests: Mutex<Requests>,
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct Asked {
+struct Requests {
     is_compacted: bool,
     stop: bool,
 }
@@ -36,23 +36,23 @@ struct Asked {
 impl Upkeep {
     /// History was compacted: its space can be reclaimed.
     pub(crate) fn compacted(&self) {
-        self.asked.lock().is_compacted = true;
+        self.requests.lock().is_compacted = true;
         self.changed.notify_one();
     }
 
     pub(crate) fn stop(&self) {
-        self.asked.lock().stop = true;
+        self.requests.lock().stop = true;
         self.changed.notify_one();
     }
 
-    /// Waits for the next round. Answers `false` if the thread is to end.
+    /// Waits for the next round. Returns `false` if the thread is to end.
     fn wait(&self) -> bool {
-        let mut asked = self.asked.lock();
-        if !asked.stop && !asked.is_compacted {
-            self.changed.wait_for(&mut asked, INTERVAL);
+        let mut requests = self.requests.lock();
+        if !requests.stop && !requests.is_compacted {
+            self.changed.wait_for(&mut requests, INTERVAL);
         }
-        asked.is_compacted = false;
-        !asked.stop
+        requests.is_compacted = false;
+        !requests.stop
     }
 }
 
@@ -74,9 +74,9 @@ pub(crate) fn start(
         has_warned: false,
     };
     rounds.check_store()?;
-    let asked = Arc::clone(&upkeep);
+    let shared = Arc::clone(&upkeep);
     spawn("upkeep".to_owned(), move || {
-        while asked.wait() {
+        while shared.wait() {
             if let Err(fault) = rounds.round() {
                 drop(faults.blocking_send(fault));
                 return;
@@ -127,7 +127,7 @@ impl Rounds {
         Ok(())
     }
 
-    /// Answers whether there was space. If not, the rows stay in memory, and the next round tries again.
+    /// Returns whether there was space. If not, the rows stay in memory, and the next round tries again.
     fn flush(&self) -> Result<bool, Fault> {
         // A flush that fails ends the member, because RocksDB takes no writes after it.
         let has_space = self.context.replica.status.space.free() > 0;
@@ -140,7 +140,7 @@ impl Rounds {
         Ok(has_space)
     }
 
-    /// Reads a key, measures the disk, and shows both on the board.
+    /// Reads a key, measures the disk, and records both in the member's status.
     fn check_store(&self) -> Result<(), Fault> {
         let context = &self.context;
         let read = context.replica.reader.get(b"\0");

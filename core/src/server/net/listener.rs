@@ -67,8 +67,8 @@ fn bind_one(address: SocketAddr) -> std::io::Result<Socket> {
         socket.set_only_v6(!address.ip().is_unspecified())?;
     }
     // Accepted sockets inherit these.
-    let asking = TcpKeepalive::new().with_time(GONE / 2).with_interval(GONE / 8);
-    socket.set_tcp_keepalive(&asking)?;
+    let keepalive = TcpKeepalive::new().with_time(GONE / 2).with_interval(GONE / 8);
+    socket.set_tcp_keepalive(&keepalive)?;
     socket.set_tcp_user_timeout(Some(GONE))?;
     socket.bind(&address.into())?;
     Ok(socket)

@@ -42,9 +42,9 @@ const PONG_WITHIN: Duration = Duration::from_secs(60);
 /// rounds after the last call.
 const ROUND: Duration = Duration::from_millis(10);
 const QUIET_ROUNDS: usize = 20;
-/// Rounds after the last call in which its connection may still be sending the answer.
+/// Rounds after the last call in which its connection may still be sending the response.
 const SENDING_ROUNDS: usize = 200;
-/// A connection that had answers to send stays open for this time after the last of them.
+/// A connection that had responses to send stays open for this time after the last of them.
 const LINGER: Duration = Duration::from_secs(1);
 
 /// The mailboxes by the numbers of their threads: those for gRPC, and then those of `http`, `admin` and `peers`.
@@ -59,9 +59,9 @@ pub(crate) struct Mailboxes {
 pub(crate) struct Workers {
     pub threads: ServingThreads,
     pub mailboxes: Mailboxes,
-    /// The edge of the admin API. It has no client connections.
+    /// The worker of the admin API. It has no client connections.
     pub admin: Arc<Worker>,
-    /// The edge of the thread `peers`.
+    /// The worker of the thread `peers`.
     pub peers: Arc<Worker>,
     ended: Vec<oneshot::Receiver<()>>,
     stop: watch::Sender<bool>,
@@ -121,13 +121,13 @@ impl ServingThreads {
     }
 }
 
-/// The number of threads that serve gRPC. `asked` is the setting; 0 means that core chooses.
-pub(crate) fn threads(asked: usize) -> usize {
-    if asked == 0 { default_threads() } else { asked }.min(THREADS_MAX - 3)
+/// The number of threads that serve gRPC. `configured` is the setting; 0 means that core chooses.
+pub(crate) fn threads(configured: usize) -> usize {
+    if configured == 0 { default_threads() } else { configured }.min(THREADS_MAX - 3)
 }
 
-pub(crate) fn start(asked: usize, context: &Arc<Context>) -> Result<Workers, Fault> {
-    let count = threads(asked);
+pub(crate) fn start(configured: usize, context: &Arc<Context>) -> Result<Workers, Fault> {
+    let count = threads(configured);
     let (stop, stopping) = watch::channel(false);
     let mut mailboxes = Vec::new();
     let mut next_worker = || {
@@ -157,7 +157,7 @@ pub(crate) fn start(asked: usize, context: &Arc<Context>) -> Result<Workers, Fau
 }
 
 /// Half of the cores: the others are for consensus and the disk. With two or three cores there are two
-/// threads, so that a long answer on one does not delay all others.
+/// threads, so that a long response on one does not delay all others.
 fn default_threads() -> usize {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     (cores / 2).max(cores.min(2))
@@ -261,7 +261,7 @@ async fn connection(worker: Arc<Worker>, accepted: Accepted, mut stopping: watch
                 let since = tokio::time::Instant::now();
                 serving.as_mut().graceful_shutdown();
                 drop(serving.as_mut().await);
-                // While the client reads its last answers it may still send. If the connection were
+                // While the client reads its last responses it may still send. If the connection were
                 // closed now, it would be reset, and the client would lose what it has not read.
                 if since.elapsed() > ROUND {
                     tokio::time::sleep(LINGER).await;
@@ -302,11 +302,11 @@ fn protocol(streams_max: u32) -> auto::Builder<TokioExecutor> {
 
 /// Puts the outputs of consensus into the mailboxes of the serving threads.
 pub(crate) fn deliver(context: &Context, mailboxes: &Mailboxes, outputs: &mut Outputs) {
-    let mut answers: Vec<Vec<_>> = mailboxes.all.iter().map(|_| Vec::new()).collect();
+    let mut outcomes: Vec<Vec<_>> = mailboxes.all.iter().map(|_| Vec::new()).collect();
     let mut rounds = vec![None; mailboxes.all.len()];
-    for answer in outputs.answers.drain(..) {
-        if let Some(of_thread) = answers.get_mut(thread_of(answer.counter)) {
-            of_thread.push(answer);
+    for outcome in outputs.answers.drain(..) {
+        if let Some(of_thread) = outcomes.get_mut(thread_of(outcome.counter)) {
+            of_thread.push(outcome);
         }
     }
     for round in outputs.reads.drain(..) {
@@ -316,11 +316,11 @@ pub(crate) fn deliver(context: &Context, mailboxes: &Mailboxes, outputs: &mut Ou
             }
         }
     }
-    let all = mailboxes.all.iter().zip(answers).zip(rounds).enumerate();
-    for (number, ((mailbox, answers), round)) in all {
+    let all = mailboxes.all.iter().zip(outcomes).zip(rounds).enumerate();
+    for (number, ((mailbox, outcomes), round)) in all {
         let events = if number < mailboxes.grpc { outputs.events.as_slice() } else { &[] };
-        if !(answers.is_empty() && round.is_none() && events.is_empty()) {
-            mailbox.deliver(answers, round, events);
+        if !(outcomes.is_empty() && round.is_none() && events.is_empty()) {
+            mailbox.deliver(outcomes, round, events);
         }
     }
     outputs.events.clear();

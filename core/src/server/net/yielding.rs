@@ -1,7 +1,7 @@
-//! Reads a client's bytes in short turns.
+//! Reads a client's bytes in short bursts, and yields between them.
 //!
 //! The HTTP/2 library reads as long as bytes are there, and only then are the requests served. Without
-//! turns a burst of requests would be in memory as a whole, and delay the other clients of the thread.
+//! yielding, a flood of requests would be in memory as a whole, and delay the other clients of the thread.
 
 use std::io;
 use std::pin::Pin;
@@ -13,7 +13,7 @@ use tokio::net::tcp::OwnedReadHalf;
 use tokio::task::coop;
 
 /// tokio's cooperative budget gives a task 128 steps before the task must yield. A read takes 32 of
-/// them, so a turn has 4 reads of about 8 KiB: some hundred small requests, which take a few
+/// them, so the task yields after 4 reads of about 8 KiB: some hundred small requests, which take a few
 /// milliseconds.
 const STEPS: usize = 32;
 

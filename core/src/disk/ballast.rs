@@ -1,10 +1,10 @@
-//! Room that is kept back for a full disk: files without content that are deleted when something
-//! must be written and no other room is left. Deletes and compactions need room before they give
-//! some back.
+//! Space reserved for a full disk: files without content that are deleted when something
+//! must be written and no other space is left. Deletes and compactions need space before they free
+//! any.
 //!
 //! There are 64 files, because a disk can also run out of inodes, and RocksDB creates new files to
 //! write. The ballast is deleted as late as possible: another program that fills the disk would
-//! take that room, too.
+//! take that space, too.
 
 use std::fs::{DirBuilder, File};
 use std::io::{self, ErrorKind};
@@ -64,7 +64,7 @@ impl Ballast {
         (self.file_bytes * FILES).saturating_sub(self.bytes())
     }
 
-    /// Says whether the disk is so full that the next write needs the room of the ballast.
+    /// Says whether the disk is so full that the next write needs the space of the ballast.
     pub fn set_due(&self, is_due: bool) {
         self.is_due.store(is_due, Ordering::Relaxed);
     }
@@ -77,9 +77,9 @@ impl Ballast {
         }
         match self.release() {
             Ok(_) => tracing::warn!(
-                "the disk is nearly full: the ballast was deleted to make room for a write"
+                "the disk is nearly full: the ballast was deleted to free space for a write"
             ),
-            // If the write finds no room, its error stops the member.
+            // If the write finds no space, its error stops the member.
             Err(fault) => tracing::warn!("the ballast cannot be deleted: {fault}"),
         }
     }
@@ -91,14 +91,14 @@ impl Ballast {
         Ok(self.held.swap(0, Ordering::Relaxed) > 0)
     }
 
-    /// Creates the ballast. The caller has checked that the disk has room for it. If there is none
+    /// Creates the ballast. The caller has checked that the disk has space for it. If there is none
     /// after all, there is no ballast until the next call.
     pub fn fill(&self) {
         let _alone = self.changing.lock();
         match self.remove().and_then(|()| self.allocate()) {
             Ok(()) => self.held.store(self.file_bytes * FILES, Ordering::Relaxed),
             Err(error) => {
-                // A part of the ballast would take room without being enough.
+                // A part of the ballast would take space without being enough.
                 drop(self.remove());
                 self.held.store(found(&self.path), Ordering::Relaxed);
                 if error.raw_os_error() != Some(Errno::NOSPC.raw_os_error()) {
@@ -147,19 +147,19 @@ mod tests {
 
     #[test]
     fn a_write_on_a_full_disk_deletes_it_and_it_can_be_made_again() {
-        let place = tempfile::tempdir().unwrap();
-        let ballast = Ballast::new(place.path(), BYTES);
+        let dir = tempfile::tempdir().unwrap();
+        let ballast = Ballast::new(dir.path(), BYTES);
         assert_eq!((ballast.bytes(), ballast.missing()), (0, BYTES));
         ballast.fill();
         assert_eq!((ballast.bytes(), ballast.missing()), (BYTES, 0));
-        assert_eq!(found(&place.path().join("ballast")), BYTES);
+        assert_eq!(found(&dir.path().join("ballast")), BYTES);
 
         ballast.before_write();
-        assert_eq!(ballast.bytes(), BYTES, "there is room");
+        assert_eq!(ballast.bytes(), BYTES, "there is space");
         ballast.set_due(true);
         ballast.before_write();
         assert_eq!(ballast.bytes(), 0);
-        assert!(!place.path().join("ballast").exists());
+        assert!(!dir.path().join("ballast").exists());
 
         ballast.set_due(false);
         ballast.fill();
@@ -169,29 +169,29 @@ mod tests {
 
     #[test]
     fn the_ballast_of_an_earlier_start_is_found() {
-        let place = tempfile::tempdir().unwrap();
-        Ballast::new(place.path(), BYTES).fill();
-        assert_eq!(Ballast::new(place.path(), BYTES).bytes(), BYTES);
-        let larger = Ballast::new(place.path(), 2 * BYTES);
+        let dir = tempfile::tempdir().unwrap();
+        Ballast::new(dir.path(), BYTES).fill();
+        assert_eq!(Ballast::new(dir.path(), BYTES).bytes(), BYTES);
+        let larger = Ballast::new(dir.path(), 2 * BYTES);
         assert_eq!(larger.missing(), BYTES);
         larger.fill();
         assert_eq!(larger.bytes(), 2 * BYTES);
-        assert_eq!(Ballast::new(place.path(), 0).missing(), 0);
+        assert_eq!(Ballast::new(dir.path(), 0).missing(), 0);
     }
 
     #[test]
     fn the_single_file_of_earlier_versions_becomes_a_directory() {
-        let place = tempfile::tempdir().unwrap();
-        std::fs::write(place.path().join("ballast"), "aside").unwrap();
-        let ballast = Ballast::new(place.path(), BYTES);
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("ballast"), "aside").unwrap();
+        let ballast = Ballast::new(dir.path(), BYTES);
         ballast.fill();
-        assert_eq!(found(&place.path().join("ballast")), BYTES);
+        assert_eq!(found(&dir.path().join("ballast")), BYTES);
     }
 
     #[test]
     fn it_is_not_tried_again_where_it_is_impossible() {
-        let place = tempfile::tempdir().unwrap();
-        let ballast = Ballast::new(&place.path().join("missing"), BYTES);
+        let dir = tempfile::tempdir().unwrap();
+        let ballast = Ballast::new(&dir.path().join("missing"), BYTES);
         ballast.fill();
         assert_eq!((ballast.bytes(), ballast.missing()), (0, 0));
     }

@@ -77,7 +77,7 @@ mod tests {
 
     #[test]
     fn an_error_says_what_to_do_and_its_label_fits_the_cause() {
-        for (code, label, said) in [
+        for (code, label, expected) in [
             (13, "/data/LOCK: not allowed to write; ", "fsGroup"),
             (30, "/data/LOCK: cannot write: Read-only", "mounted read-only"),
             (28, "full disk: /data/LOCK: cannot write: No space left", "\"Full disk\""),
@@ -87,7 +87,7 @@ mod tests {
             let error = io::Error::from_raw_os_error(code);
             let fault = io_fault(Path::new("/data/LOCK"), "write", &error);
             let text = fault.to_string();
-            assert!(text.starts_with(label) && text.contains(said), "{text}");
+            assert!(text.starts_with(label) && text.contains(expected), "{text}");
             assert_eq!(fault.is_disk_full(), code == 28);
         }
     }

@@ -64,17 +64,17 @@ mod tests {
 
     #[test]
     fn a_probe_takes_time_and_leaves_nothing() {
-        let place = tempfile::tempdir().unwrap();
-        assert!(probe(place.path()).unwrap().unwrap() > Duration::ZERO);
-        assert_eq!(std::fs::read_dir(place.path()).unwrap().count(), 0);
+        let dir = tempfile::tempdir().unwrap();
+        assert!(probe(dir.path()).unwrap().unwrap() > Duration::ZERO);
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 
     #[test]
     fn a_directory_that_cannot_be_written_is_a_fault() {
-        let place = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         // A directory of that name is in the way of every user, of root too.
-        std::fs::create_dir(place.path().join("PROBE")).unwrap();
-        let fault = probe(place.path()).unwrap_err();
+        std::fs::create_dir(dir.path().join("PROBE")).unwrap();
+        let fault = probe(dir.path()).unwrap_err();
         assert_eq!(fault.kind, FaultKind::Disk);
         assert!(fault.detail.contains("PROBE: cannot write"), "{fault}");
     }

@@ -16,7 +16,7 @@ pub enum AlarmCause {
     Quota = 1,
     Disk = 2,
     Operator = 3,
-    /// Members have different rows, and no majority agrees.
+    /// Members have different data, and no majority agrees.
     Comparison = 4,
 }
 
@@ -55,8 +55,8 @@ impl Alarms {
     }
 
     pub fn raise(&mut self, alarm: Alarm) {
-        if let Err(place) = self.raised.binary_search(&alarm) {
-            self.raised.insert(place, alarm);
+        if let Err(index) = self.raised.binary_search(&alarm) {
+            self.raised.insert(index, alarm);
         }
     }
 
@@ -72,7 +72,7 @@ impl Alarms {
         cleared
     }
 
-    /// Removes the alarms of a removed member. Answers whether it had any.
+    /// Removes the alarms of a removed member. Returns whether it had any.
     pub fn forget(&mut self, member: u64) -> bool {
         let before = self.raised.len();
         self.raised.retain(|alarm| alarm.member != member);

@@ -1,4 +1,4 @@
-//! What one command causes, as data: its answer, the rows to write, and the events for watchers.
+//! What one command causes, as data: its outcome, the rows to write, and the events for watchers.
 
 use bytes::Bytes;
 
@@ -7,8 +7,8 @@ use super::cluster::member::Member;
 use super::command::Range;
 use super::{Fault, KeyValue, Rejection, Revision, Version};
 
-/// The result of a command. The caller first writes the mutations, and only then hands out the
-/// events and answers the client.
+/// What a command causes. The caller first writes the mutations, and only then delivers the
+/// events and responds to the client.
 #[derive(Debug)]
 pub struct Effects {
     pub outcome: Result<Response, Rejection>,
@@ -23,13 +23,13 @@ pub struct Effects {
 
 /// Takes parts of a large change while it is decided, so that memory need not hold all of it.
 pub trait Spill {
-    /// Keys that a rule handles before it hands over a part.
+    /// Keys that a rule handles before it spills a part.
     fn keys_per_part(&self) -> usize;
 
     fn take(&self, part: Vec<Mutation>) -> Result<(), Fault>;
 }
 
-/// The answer to a command.
+/// The result of a command that was not rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Response {
     /// `previous` may lack its value: large values are stored apart from their rows (`kv/version.rs`).
@@ -55,13 +55,13 @@ pub enum Response {
 pub struct Deleted {
     pub count: i64,
     /// If the request asks for the deleted versions: where the first of them is in the event log.
-    /// The others follow it there. They are read for the answer, because they may be too many for
+    /// The others follow it there. They are read for the response, because they may be too many for
     /// memory.
     pub previous: Option<Revision>,
 }
 
 impl Deleted {
-    /// Whether the answer needs at most one row.
+    /// Whether the response needs at most one row.
     pub fn is_short(&self) -> bool {
         self.previous.is_none() || self.count <= 1
     }
@@ -79,10 +79,10 @@ pub struct TxnResponse {
 }
 
 impl TxnResponse {
-    /// Whether the answer needs at most a few single rows.
+    /// Whether the response needs at most a few single rows.
     pub fn is_short(&self) -> bool {
         self.results.len() <= SHORT_RESULTS
-            && self.results.iter().all(|answer| match &answer.response {
+            && self.results.iter().all(|result| match &result.response {
                 OperationResponse::Range(range) => range.query.range.as_single().is_some(),
                 OperationResponse::Put { .. } => true,
                 OperationResponse::DeleteRange(deleted) => deleted.is_short(),

@@ -1,6 +1,6 @@
 //! Why a member stops.
 
-/// A failure after which a member cannot go on: it stops. The text names the place, says what is
+/// A failure after which a member cannot continue: it stops. The text names the file or row, says what is
 /// wrong, and ends with what to do where that is known.
 ///
 /// A refusal that all members agree on is a [`super::Rejection`], and never a fault.
@@ -81,7 +81,7 @@ impl Fault {
         Self { kind: FaultKind::Unusable, detail: detail.into() }
     }
 
-    /// The same fault, if it is damage that a snapshot of another member's rows repairs.
+    /// The same fault, if it is damage that a snapshot from another member repairs.
     #[must_use]
     pub fn of_rows(self) -> Self {
         match self.kind {

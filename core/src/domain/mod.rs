@@ -1,21 +1,10 @@
 //! The rules of the store, as pure functions.
 //!
 //! A [`Machine`] takes a [`Command`] and a [`View`] of the stored rows, and returns [`Effects`]:
-//! the answer, the rows to write and the events for watchers. Nothing here reads a clock, a disk or
+//! the outcome, the rows to write and the events for watchers. Nothing here reads a clock, a disk or
 //! a random number, so all members that apply the same commands reach the same state.
 //!
-//! | question | file |
-//! |---|---|
-//! | what a command changes | `machine/state_machine.rs`, then `mvcc/put.rs`, `mvcc/delete.rs`, `txn/evaluate.rs` |
-//! | which rows, totals and events a change makes | `mvcc/writer.rs` |
-//! | which keys a range answers | `mvcc/range.rs` |
-//! | which revisions can be read | `mvcc/compact.rs` |
-//! | which watchers get an event | `watch/registry.rs` |
-//! | when a lease ends | `lease/expiry.rs`, `lease/clock.rs` |
-//! | what an alarm forbids | `alarm.rs` |
-//! | which changes of the members are allowed | `cluster/admission.rs` (the leader, before it proposes), `cluster/membership.rs` |
-//! | when a voter gets its id without a leader | `vacancy.rs` |
-//! | when may a new cluster of several members begin | `cluster/bootstrap.rs` |
+//! A command starts in `machine/state_machine.rs`.
 
 pub mod alarm;
 pub mod cluster;

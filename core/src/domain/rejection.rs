@@ -1,6 +1,6 @@
 //! Refusals that every member agrees on.
 
-/// A refusal: the answer to a command, the same on every member. Never a fault.
+/// A refusal: the outcome of a command, the same on every member. Never a fault.
 ///
 /// The texts that clients see are in `api/status.rs`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

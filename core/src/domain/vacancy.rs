@@ -55,12 +55,12 @@ impl Vacancy {
         }
     }
 
-    /// Whether the applicant asks for this place.
+    /// Whether the applicant asks for this vacancy.
     pub fn is_for(&self, applicant: &Applicant, members: &[Member]) -> bool {
         applicant.announced(members).is_some_and(|member| member.id == self.id)
     }
 
-    /// Whether the place may be given away. `log_ends` has what members have answered since the applicant has asked.
+    /// Whether the vacancy may be filled. `log_ends` has what members have answered since the applicant has asked.
     pub fn is_confirmed(&self, log_ends: &BTreeMap<u64, LogEnd>) -> bool {
         let confirms =
             |id: &&u64| **id != self.id && log_ends.get(id).is_some_and(|end| *end <= self.log_end);

@@ -233,7 +233,8 @@ impl<V: View> View for Overlay<'_, V> {
     }
 
     fn scan(&self, range: &KeyRange, detail: Detail, visit: Visit<'_>) -> Result<(), Fault> {
-        let show = |key: &Bytes, version: Option<&Version>, visit: Visit<'_>| match version {
+        let visit_pending = |key: &Bytes, version: Option<&Version>, visit: Visit<'_>| match version
+        {
             Some(version) => {
                 let Version { modified, fields } = self.detailed(version, detail);
                 visit(RowRef { key, modified, fields: &fields })
@@ -244,13 +245,13 @@ impl<V: View> View for Overlay<'_, V> {
         let mut stopped = false;
         self.base.scan(range, detail, &mut |row| {
             while let Some((key, version)) = pending.next_if(|(key, _)| key.as_ref() < row.key) {
-                if show(key, version, visit).is_break() {
+                if visit_pending(key, version, visit).is_break() {
                     stopped = true;
                     return ControlFlow::Break(());
                 }
             }
             let flow = match pending.next_if(|(key, _)| key.as_ref() == row.key) {
-                Some((key, version)) => show(key, version, visit),
+                Some((key, version)) => visit_pending(key, version, visit),
                 None if self.is_removed(row.key) => ControlFlow::Continue(()),
                 None => visit(row),
             };
@@ -259,7 +260,7 @@ impl<V: View> View for Overlay<'_, V> {
         })?;
         if !stopped {
             for (key, version) in pending {
-                if show(key, version, visit).is_break() {
+                if visit_pending(key, version, visit).is_break() {
                     break;
                 }
             }

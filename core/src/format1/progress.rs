@@ -1,4 +1,4 @@
-//! Shows how far a migration is: on the board for the sidecar, and in the log for people.
+//! Reports the progress of a migration: in the member's status for the sidecar, and in the log for people.
 
 use crate::clock::monotonic_ms;
 use crate::replica::{MemberStatus, Phase};
@@ -20,11 +20,11 @@ impl<'b> Progress<'b> {
         Self { status, total, logged_at: monotonic_ms() }
     }
 
-    pub(super) fn show(&mut self, rows: u64) {
+    pub(super) fn report(&mut self, rows: u64) {
         self.status.set_replay(rows, self.total);
         if monotonic_ms() - self.logged_at >= LOG_INTERVAL_MS {
             self.logged_at = monotonic_ms();
-            tracing::info!(rows, total = self.total, "the migration of the data goes on");
+            tracing::info!(rows, total = self.total, "the migration of the data is in progress");
         }
     }
 }

@@ -231,7 +231,7 @@ fn decode_state(row: &[u8]) -> Option<StateRow> {
     // Far above any store, and low enough that sums of these numbers do not overflow.
     let is_possible = |number: &i64| (0..1 << 60).contains(number);
     let [live_rows, live_bytes, dead_rows, dead_bytes, forgotten_rows, forgotten_bytes] = totals;
-    let is_sound = (Revision::FIRST..i64::MAX).contains(&revision)
+    let is_valid = (Revision::FIRST..i64::MAX).contains(&revision)
         && (-1..=revision).contains(&compacted)
         && totals.iter().all(is_possible);
     let totals = Totals {
@@ -241,5 +241,5 @@ fn decode_state(row: &[u8]) -> Option<StateRow> {
         dead: DeadTotals { rows: dead_rows, bytes: dead_bytes },
         forgotten: DeadTotals { rows: forgotten_rows, bytes: forgotten_bytes },
     };
-    is_sound.then_some(StateRow { applied_index, applied_term, revision, compacted, totals })
+    is_valid.then_some(StateRow { applied_index, applied_term, revision, compacted, totals })
 }

@@ -91,11 +91,11 @@ fn a_missing_row_is_damage() {
         (Column::Meta, b"state", "the row state does not decode"),
         (Column::Meta, b"format", "IDENTITY names format 1"),
     ];
-    for (column, key, said) in rows {
+    for (column, key, expected) in rows {
         let mut old = two_puts(-1);
         old.delete(column, &[key]);
         let fault = converted(&old).unwrap_err();
-        assert!(fault.kind.exit_code() == 65 && fault.detail.contains(said), "{fault}");
+        assert!(fault.kind.exit_code() == 65 && fault.detail.contains(expected), "{fault}");
     }
 }
 

@@ -121,10 +121,10 @@ mod tests {
         for (capacity, is_reserved, is_kept) in
             [(28, false, true), (30, true, false), (34, true, true)]
         {
-            let place = tempfile::tempdir().unwrap();
-            let ballast = Ballast::new(place.path(), 4 * MIB);
+            let dir = tempfile::tempdir().unwrap();
+            let ballast = Ballast::new(dir.path(), 4 * MIB);
             ballast.fill();
-            let space = Space::reserve(place.path(), SIZES, capacity * MIB, &ballast);
+            let space = Space::reserve(dir.path(), SIZES, capacity * MIB, &ballast);
             assert_eq!((space.is_ok(), ballast.bytes() > 0), (is_reserved, is_kept), "{capacity}");
         }
     }

@@ -3,9 +3,9 @@
 //!
 //! | step | after a crash in it |
 //! |---|---|
-//! | the new `state/` and `log/` are written to `migration/`, then the mark `COMPLETE` | the next start deletes `migration/` and begins again; the earlier release ignores it |
+//! | the new `state/` and `log/` are written to `migration/`, then the marker `COMPLETE` | the next start deletes `migration/` and begins again; the earlier release ignores it |
 //! | `IDENTITY` is replaced by one with the new format | one of the two files is there |
-//! | each old directory is deleted, and the new one takes its name | the next start goes on |
+//! | each old directory is deleted, and the new one takes its name | the next start continues |
 //! | `migration/` is deleted | the next start deletes it |
 
 use std::fs;
@@ -62,9 +62,9 @@ pub fn migrate(
         return Ok(());
     }
     if exists(&new.join(COMPLETE))? {
-        // The rows come last: no release opens the directory while it has the old ones.
-        take_over(directory, &new.join("log"), &directory.log())?;
-        take_over(directory, &new.join("state"), &directory.state())?;
+        // `state/` comes last: no release opens the directory while it has the old one.
+        install(directory, &new.join("log"), &directory.log())?;
+        install(directory, &new.join("state"), &directory.state())?;
     }
     remove_if_exists(&new)
 }
@@ -106,7 +106,7 @@ fn write_new(
         drop(log);
         let engine = Arc::new(RocksEngine::open(&new.join("state"), true, CACHE_BYTES)?);
         rows.convert(&Store::new(engine.clone()), &mut |done| {
-            progress.show(done);
+            progress.report(done);
             let files = engine.physical_bytes().saturating_sub(engine.unflushed_bytes());
             space.check(files + unapplied.bytes)
         })?;
@@ -120,7 +120,7 @@ fn write_new(
 }
 
 /// Replaces `old` with `new`, unless an earlier start has done that. Durable on return.
-fn take_over(directory: &Directory, new: &Path, old: &Path) -> Result<(), Fault> {
+fn install(directory: &Directory, new: &Path, old: &Path) -> Result<(), Fault> {
     if exists(new)? {
         remove_if_exists(old)?;
         fs::rename(new, old).map_err(|error| io_fault(new, "rename", &error))?;

@@ -38,7 +38,7 @@ struct Write {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Put,
-    /// The value is in `shared`. Its place there is the start of the range `value`.
+    /// The value is in `shared`. Its index there is the start of the range `value`.
     PutShared,
     Delete,
     DeleteRange,
@@ -68,7 +68,7 @@ impl Batch {
         self.buffer.len() + shared + self.writes.len() * WRITE_HEAD_BYTES + BATCH_HEAD_BYTES
     }
 
-    /// Sorts the writes by column and key, which makes them cheaper: RocksDB finds the place of
+    /// Sorts the writes by column and key, which makes them cheaper: RocksDB finds the position of
     /// each key near that of the one before. Writes of the same key stay in order. A batch that
     /// deletes a range stays as it is.
     pub fn sort(&mut self) {
@@ -77,11 +77,11 @@ impl Batch {
             // Sorting could move a write across a range delete that covers its key.
             return;
         }
-        let place = |write: &Write| (write.column as u8, buffer.get(write.key.clone()));
-        writes.sort_by(|a, b| place(a).cmp(&place(b)));
+        let sort_key = |write: &Write| (write.column as u8, buffer.get(write.key.clone()));
+        writes.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
     }
 
-    /// Removes all writes, and gives most of the memory back.
+    /// Removes all writes, and frees most of the memory.
     pub fn clear(&mut self) {
         self.buffer.clear();
         self.writes.clear();
@@ -95,9 +95,9 @@ impl Batch {
     }
 
     fn put_shared(&mut self, column: Column, key: &[u8], value: &Bytes) {
-        let (key, place) = (self.append(&[key]), self.shared.len());
+        let (key, index) = (self.append(&[key]), self.shared.len());
         self.shared.push(value.clone());
-        self.writes.push(Write { column, kind: Kind::PutShared, key, value: place..place });
+        self.writes.push(Write { column, kind: Kind::PutShared, key, value: index..index });
     }
 
     pub fn delete(&mut self, column: Column, key: &[&[u8]]) {

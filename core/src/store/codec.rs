@@ -314,12 +314,13 @@ mod tests {
 
     #[test]
     fn an_error_never_shows_a_user_key() {
-        let said = |column, key: &[u8]| damaged_row(column, key).detail;
-        assert!(said(Column::Latest, b"secret").contains("a row with a key of 6 bytes does not"));
-        assert!(said(Column::Lease, &[0, 0x1f]).contains("column lease: the row 001f does not"));
-        assert!(said(Column::Meta, b"state").contains("column meta: the row state does not"));
+        let detail = |column, key: &[u8]| damaged_row(column, key).detail;
+        assert!(detail(Column::Latest, b"secret").contains("a row with a key of 6 bytes does not"));
+        assert!(detail(Column::Lease, &[0, 0x1f]).contains("column lease: the row 001f does not"));
+        assert!(detail(Column::Meta, b"state").contains("column meta: the row state does not"));
     }
 
+    /// The bytes of a negative position sort after all others, so a cursor over `history` would never pass the row.
     #[test]
     fn a_negative_position_is_refused() {
         for (main, sub) in [(-1, 0), (1, -1), (i64::MIN, i64::MIN)] {

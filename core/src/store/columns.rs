@@ -7,7 +7,7 @@
 //!
 //! Words of the table:
 //!
-//! * *position*: the revision of a change and its place in that revision, 8 + 8 bytes;
+//! * *position*: the revision of a change and its index in that revision, 8 + 8 bytes;
 //! * *row*: a position, then fields 2 to 6 of `mvccpb.KeyValue`. In place of a large value it has
 //!   the length and the checksum, and the value is in `values` (`domain/kv/version.rs`);
 //! * *escaped key*: each byte 00 is written as 00 FF, and 00 01 follows at the end. So the order
@@ -31,7 +31,7 @@
 /// The format of a data directory. Older formats are migrated to it before the store is opened.
 pub const FORMAT: u32 = 2;
 
-/// A column. Its number is its place in [`Column::ALL`].
+/// A column. Its number is its index in [`Column::ALL`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Column {
@@ -107,7 +107,7 @@ pub const META_LINEAGE: &[u8] = b"lineage";
 pub const META_ALARMS: &[u8] = b"alarms";
 /// `meta`: [`FORMAT`], 4 bytes.
 pub const META_FORMAT: &[u8] = b"format";
-/// `meta`: [`LEVEL`], 4 bytes. Directories of early versions lack the row and have level 1.
+/// `meta`: [`LEVEL`], 4 bytes. A missing row means level 1.
 pub const META_LEVEL: &[u8] = b"level";
 
 /// The version of the rules by which a cluster applies commands. All members must get the same

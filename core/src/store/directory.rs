@@ -4,9 +4,9 @@
 //! |---|---|
 //! | `LOCK` | locked by the process that uses the directory |
 //! | `IDENTITY` | cluster and member; written once, when all other data of a new member is durable |
-//! | `VOLUME` | a number that no other data directory has, and the first members of the cluster |
+//! | `VOLUME` | the incarnation, a number that no other data directory has, and the first members of the cluster |
 //! | `CREATING` | there until `IDENTITY` is durable; data without an identity is an unfinished start then |
-//! | `log/`, `state/`, `ballast/` | the raft log, the rows, and room that is kept back for a full disk |
+//! | `log/`, `state/`, `ballast/` | the raft log, the store, and space reserved for a full disk |
 
 use std::cmp::Ordering;
 use std::fs::{File, OpenOptions};
@@ -46,18 +46,18 @@ struct Sealed {
     checksum: u32,
 }
 
-/// Identifies a data directory. A new directory at the same path is a different volume.
+/// Identifies a data directory. A new directory at the same path is a different incarnation.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Incarnation {
     /// Random.
     pub number: u64,
-    /// The volumes of the cluster's first members, in the order of their names. Empty: not agreed yet.
+    /// The incarnations of the cluster's first members, in the order of their names. Empty: not agreed yet.
     pub agreed: Vec<u64>,
-    /// The settings that the first members agreed on. They determine the ids and the first rows,
+    /// The settings that the first members agreed on. They determine the ids and the initial state,
     /// even if the settings change later.
     #[serde(default)]
     pub environment: Option<Environment>,
-    /// The directory has had data. Without that data it must not pass for the same volume: its member may have
+    /// The directory has had data. Without that data it must not pass for the same incarnation: its member may have
     /// acknowledged entries.
     #[serde(default)]
     pub is_used: bool,
@@ -158,7 +158,7 @@ impl Directory {
         Ok(Some(sealed.identity))
     }
 
-    /// The volume of this directory. Its number is drawn at the first call, and again if the data was lost.
+    /// The incarnation of this directory. Its number is drawn at the first call, and again if the data was lost.
     pub fn incarnation(&self) -> Result<Incarnation, Fault> {
         let path = self.path.join("VOLUME");
         let known: Option<Incarnation> = match std::fs::read(&path) {
@@ -200,7 +200,7 @@ impl Directory {
         self.replace("VOLUME", &text)
     }
 
-    /// Removes the data of a first start that a crash has interrupted. Without the mark of such a
+    /// Removes the data of a first start that a crash has interrupted. Without the marker of such a
     /// start, the data is refused.
     fn unfinished(&self, path: &Path) -> Result<Option<Identity>, Fault> {
         if !self.mark().exists() {
@@ -316,22 +316,22 @@ mod tests {
 
     #[test]
     fn an_identity_comes_back_and_damage_is_named() {
-        let place = tempfile::tempdir().unwrap();
-        let directory = Directory::take(place.path()).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let directory = Directory::take(dir.path()).unwrap();
         assert_eq!(directory.identity().unwrap(), None);
         directory.begin().unwrap();
         directory.finish(&identity()).unwrap();
         assert_eq!(directory.identity().unwrap(), Some(identity()));
 
-        let path = place.path().join("IDENTITY");
+        let path = dir.path().join("IDENTITY");
         let mut text = std::fs::read(&path).unwrap();
-        for place in 0..text.len() {
-            text[place] ^= 1;
+        for at in 0..text.len() {
+            text[at] ^= 1;
             std::fs::write(&path, &text).unwrap();
             if let Ok(Some(read)) = directory.identity() {
-                assert_eq!(read, identity(), "a flip at {place} went unnoticed");
+                assert_eq!(read, identity(), "a flip at {at} went unnoticed");
             }
-            text[place] ^= 1;
+            text[at] ^= 1;
         }
         std::fs::write(&path, &text[..text.len() / 2]).unwrap();
         assert_eq!(directory.identity().unwrap_err().kind, FaultKind::Corrupt);
@@ -339,55 +339,57 @@ mod tests {
 
     #[test]
     fn data_without_an_identity_is_refused() {
-        let place = tempfile::tempdir().unwrap();
-        let directory = Directory::take(place.path()).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let directory = Directory::take(dir.path()).unwrap();
         std::fs::create_dir(directory.state()).unwrap();
         assert_eq!(directory.identity().unwrap_err().kind, FaultKind::Corrupt);
     }
 
     #[test]
     fn data_that_was_finished_is_never_taken_for_an_unfinished_start() {
-        let place = tempfile::tempdir().unwrap();
-        let directory = Directory::take(place.path()).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let directory = Directory::take(dir.path()).unwrap();
         directory.begin().unwrap();
         std::fs::create_dir(directory.state()).unwrap();
         let mark = std::fs::read(directory.mark()).unwrap();
         directory.finish(&identity()).unwrap();
-        // As if a crash had come before the mark went.
+        // As if a crash had come before the marker was removed.
         std::fs::write(directory.mark(), mark).unwrap();
         assert_eq!(directory.identity().unwrap(), Some(identity()));
-        std::fs::remove_file(place.path().join("IDENTITY")).unwrap();
+        std::fs::remove_file(dir.path().join("IDENTITY")).unwrap();
         assert_eq!(directory.identity().unwrap_err().kind, FaultKind::Corrupt);
         assert!(directory.state().exists());
     }
 
     #[test]
     fn nothing_is_written_where_another_program_keeps_its_data() {
-        for (name, said) in [("member", "data of etcd"), ("PG_VERSION", "PG_VERSION belongs to")] {
-            let place = tempfile::tempdir().unwrap();
-            std::fs::create_dir(place.path().join(name)).unwrap();
-            let fault = Directory::take(place.path()).unwrap_err();
+        for (name, expected) in
+            [("member", "data of etcd"), ("PG_VERSION", "PG_VERSION belongs to")]
+        {
+            let dir = tempfile::tempdir().unwrap();
+            std::fs::create_dir(dir.path().join(name)).unwrap();
+            let fault = Directory::take(dir.path()).unwrap_err();
             assert_eq!(fault.kind, FaultKind::Corrupt);
-            assert!(fault.detail.contains(said), "{fault}");
-            assert_eq!(std::fs::read_dir(place.path()).unwrap().count(), 1);
+            assert!(fault.detail.contains(expected), "{fault}");
+            assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
         }
     }
 
     #[test]
     fn what_a_refused_start_or_a_file_system_leaves_is_no_data() {
-        let place = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         for name in ["lost+found", ".snapshot"] {
-            std::fs::create_dir(place.path().join(name)).unwrap();
+            std::fs::create_dir(dir.path().join(name)).unwrap();
         }
-        let _socket = UnixListener::bind(place.path().join("core.sock")).unwrap();
-        drop(Directory::take(place.path()).unwrap());
-        assert_eq!(Directory::take(place.path()).unwrap().identity().unwrap(), None);
+        let _socket = UnixListener::bind(dir.path().join("core.sock")).unwrap();
+        drop(Directory::take(dir.path()).unwrap());
+        assert_eq!(Directory::take(dir.path()).unwrap().identity().unwrap(), None);
     }
 
     #[test]
-    fn a_second_process_is_turned_away() {
-        let place = tempfile::tempdir().unwrap();
-        let _first = Directory::take(place.path()).unwrap();
-        assert_eq!(Directory::take(place.path()).unwrap_err().kind, FaultKind::Taken);
+    fn a_second_process_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let _first = Directory::take(dir.path()).unwrap();
+        assert_eq!(Directory::take(dir.path()).unwrap_err().kind, FaultKind::Taken);
     }
 }

@@ -1,6 +1,6 @@
 //! Keeps compacted history on the disk while readers still need it.
 //!
-//! A compaction removes rows for good, also from a snapshot. So a reader whose answer takes several
+//! A compaction removes rows for good, also from a RocksDB snapshot. So a reader whose response takes several
 //! reads holds a [`Kept`], and [`super::Store::reclaim`] waits for all readers that came before it.
 //! It waits a minute at most: a client that stops reading must not fill the disk.
 

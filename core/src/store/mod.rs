@@ -1,4 +1,4 @@
-//! The rows of the state machine: what is kept on the disk, and how it is read back.
+//! The state machine's storage: what is kept on the disk, and how it is read back.
 //!
 //! # Columns
 //!
@@ -41,7 +41,7 @@
 //!    revision. At this moment the whole delete becomes visible.
 //! 4. After a crash before step 3 some of the early rows may be on the disk. The entry is applied
 //!    again and makes the same rows. Batches that are there already are not written a second time:
-//!    the disk may have no room for that.
+//!    the disk may have no space for that.
 //!
 //! So a reader of `events`, `history` or `births` must stop at the newest revision.
 //!
@@ -49,31 +49,14 @@
 //!
 //! * Only the consensus thread writes batches of changes. The only other batches come from the
 //!   thread `reclaim`, and delete rows of `garbage`.
-//! * [`Store::reclaim`] removes rows for good, and a snapshot does not protect them. The record of
-//!   the compaction must be durable before that. A reader whose answer takes several reads holds a
+//! * [`Store::reclaim`] removes rows for good, and a RocksDB snapshot does not protect them. The record of
+//!   the compaction must be durable before that. A reader whose response takes several reads holds a
 //!   [`Kept`] meanwhile.
 //! * A row that does not decode is a fault, and the member stops. Readers never skip it.
 //!
-//! # Files
+//! # Folders
 //!
-//! | file | question |
-//! |---|---|
-//! | `columns.rs`, `codec.rs` | the bytes of each row |
-//! | `batch.rs` | which rows does a change write? |
-//! | `state.rs` | which entry and which revision do the rows include? |
-//! | `store.rs` | how do other modules reach the rows? [`Store`] |
-//! | `read/rows.rs`, `read/past.rs` | reads of the newest and of an older revision |
-//! | `read/prefetch.rs`, `read/fetch.rs` | one read for many rows |
-//! | `read/counts.rs`, `read/births.rs`, `read/fenwick.rs` | how many keys does a range have? |
-//! | `read/hash.rs`, `read/crc.rs` | etcd's hash of all versions |
-//! | `recovery.rs` | what does a start find? |
-//! | `reclaim.rs`, `kept.rs` | how does compacted history leave the disk, and which readers hold it back? |
-//! | `engine/interface.rs` | the port to the disk |
-//! | `engine/rocks.rs`, `engine/rocks_options.rs` | the engine of production, RocksDB |
-//! | `engine/rocks_verify.rs` | is every block of RocksDB's files intact? |
-//! | `engine/memory.rs` | the engine of tests and of the simulator |
-//! | `directory.rs` | is this our data directory, and does another process use it? |
-//! | `engine/leftovers.rs` | which files has a full disk left unfinished? |
+//! [`Store`] is the entry for other modules. `engine/` is the port to RocksDB, `read/` builds reads of keys on it, and `snapshot/` copies a whole store. `directory.rs` guards the data directory.
 
 pub mod batch;
 pub mod codec;

@@ -1,16 +1,16 @@
-//! Gives back the space of history that a compaction made unreadable.
+//! Frees the space of history that a compaction made unreadable.
 //!
-//! Rows vanish at once and for good, also from snapshots. So the record of the compaction must be
+//! Rows vanish at once and for good, also from RocksDB snapshots. So the record of the compaction must be
 //! durable first: a member must not go back, after a crash, to a revision whose rows are gone.
 //!
-//! Each column gives its space back in its own way:
+//! Each column frees its space in its own way:
 //!
 //! * `events` and `births` are in the order of revisions. Whole files are deleted.
 //! * `history` is in the order of keys. It is small, so its files are written again without the old
 //!   rows.
 //! * `values` is in the order of revisions, but a value of an old revision may still be the live
 //!   one. `garbage` names the values whose versions have ended. A file is written again without
-//!   them when they are many, one file at a time: a full disk has room for one.
+//!   them when they are many, one file at a time: a full disk has space for one.
 
 use bytes::Bytes;
 
@@ -38,7 +38,7 @@ impl Store {
         self.readers.keep()
     }
 
-    /// Gives back the space of all that no read at the revision `compacted` or later needs. The
+    /// Frees the space of all that no read at the revision `compacted` or later needs. The
     /// record of that compaction must be durable. May take a minute and more.
     pub fn reclaim(&self, compacted: i64, thoroughness: Thoroughness) -> Result<(), Fault> {
         if compacted <= 0 {

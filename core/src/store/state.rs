@@ -1,6 +1,6 @@
 //! The row `meta/state`: which log entry and which revision the rows include.
 //!
-//! Every batch with changes of log entries has this row. So after a crash the rows still say which
+//! Every batch that completes log entries has this row. So after a crash the rows still say which
 //! entries they include.
 
 use super::batch::Batch;

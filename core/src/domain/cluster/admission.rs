@@ -21,7 +21,7 @@ pub struct Roster {
     pub commit: u64,
 }
 
-/// A data directory without data that asks for the place of the member at its URLs.
+/// A data directory without data that asks to become the member at its URLs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applicant {
     /// The id that it gets if it replaces a member.

@@ -1,19 +1,19 @@
-//! The first start of a cluster of several members: when may a member without data begin, and with which others?
+//! Bootstrap of a cluster of several members: when a member without data may create it, and with which others.
 //!
-//! Each data directory has a *volume number*, drawn once. A *list* names the volume of every listed member.
+//! Each data directory has an *incarnation*: a random number, drawn once. A *list* names the incarnation of every listed member.
 //!
 //! | state | condition | next |
 //! |---|---|---|
 //! | new | a listed member has data | join its cluster |
-//! | new | another one has agreed to a list with this volume | agree to the same list |
-//! | new | every listed member answers, is new, has a volume of its own, and the same environment | agree to the list of their volumes |
-//! | agreed | every volume of the list has agreed to it, or one of them has data already | begin with that list |
+//! | new | another one has agreed to a list with this incarnation | agree to the same list |
+//! | new | every listed member answers, is new, has an incarnation of its own, and the same environment | agree to the list of their incarnations |
+//! | agreed | every incarnation of the list has agreed to it, or one of them has data already | begin with that list |
 //!
-//! **Two clusters cannot begin.** (a) A volume agrees to one list in its life. (b) A member has data only after
-//! all volumes of its list have agreed. (c) Two lists of equal environments name the same addresses, and by (a)
-//! and (b) they have no volume in common: so every address would have had two volumes. While one volume that
-//! has agreed answers at its address, no other list can be completed. Late, lost and repeated answers do no
-//! harm: each rule rests on facts that are durable before they are told, and never change.
+//! **Two clusters cannot begin.** (a) An incarnation agrees to one list in its life. (b) A member has data only after
+//! all incarnations of its list have agreed. (c) Two lists of equal environments name the same addresses, and by (a)
+//! and (b) they have no incarnation in common: so every address would have had two incarnations. While one incarnation that
+//! has agreed answers at its address, no other list can be completed. Late, lost and repeated responses do no
+//! harm: each rule rests on facts that are durable before they are reported, and never change.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ pub struct Candidate {
     pub environment: String,
     pub name: String,
     pub incarnation: u64,
-    /// The list that it has agreed to: volumes in the order of the members' names. Empty: none yet.
+    /// The list that it has agreed to: incarnations in the order of the members' names. Empty: none yet.
     pub agreed: Vec<u64>,
     /// 0: it has no data.
     pub cluster_id: u64,
@@ -36,7 +36,7 @@ pub struct Candidate {
 pub enum Step {
     /// Remember this list for ever, and tell the others.
     Agree(Vec<u64>),
-    /// Create this member's data for the cluster of these volumes.
+    /// Create this member's data for the cluster of these incarnations.
     Begin(Vec<u64>),
     /// There is a cluster already.
     Join,
@@ -46,7 +46,7 @@ pub enum Step {
 /// What a member waits for. The texts are in the log and on the sidecar's page.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Reason {
-    #[error("no answer yet from {0}; start them, or correct METASTORE_INITIAL_CLUSTER")]
+    #[error("no response yet from {0}; start them, or correct METASTORE_INITIAL_CLUSTER")]
     Silent(String),
     #[error(
         "{0} has another METASTORE_INITIAL_CLUSTER or METASTORE_INITIAL_CLUSTER_TOKEN; write the same at every \
@@ -71,40 +71,40 @@ pub enum Reason {
     Lost(String),
 }
 
-/// The next step of the member at index `place`. `members` has every listed member, including this
-/// member, sorted by name and with its newest answer.
-pub fn next(place: usize, members: &[(String, Option<Candidate>)]) -> Step {
-    let Some((_, Some(me))) = members.get(place) else {
+/// The next step of the member at index `index`. `members` has every listed member, including this
+/// member, sorted by name and with its newest response.
+pub fn next(index: usize, members: &[(String, Option<Candidate>)]) -> Step {
+    let Some((_, Some(me))) = members.get(index) else {
         return Step::Wait(Reason::Silent("this member".to_owned()));
     };
-    let answers = || members.iter().filter_map(|(_, candidate)| candidate.as_ref());
+    let responses = || members.iter().filter_map(|(_, candidate)| candidate.as_ref());
     let same = |it: &&Candidate| it.environment == me.environment;
-    let mut begun = answers().filter(|it| it.cluster_id != 0).peekable();
+    let mut begun = responses().filter(|it| it.cluster_id != 0).peekable();
     if begun.peek().is_some() {
         let is_mine = !me.agreed.is_empty() && begun.any(|it| it.agreed == me.agreed && same(&it));
         return if is_mine { Step::Begin(me.agreed.clone()) } else { Step::Join };
     }
     // A member that answers at two listed URLs must not count as two members.
-    let mut places: BTreeMap<u64, &String> = BTreeMap::new();
+    let mut seen: BTreeMap<u64, &String> = BTreeMap::new();
     for (name, candidate) in members {
         let Some(candidate) = candidate else { continue };
-        if let Some(first) = places.insert(candidate.incarnation, name) {
+        if let Some(first) = seen.insert(candidate.incarnation, name) {
             return Step::Wait(Reason::Same(first.clone(), name.clone()));
         }
     }
-    let lists = || answers().map(|it| &it.agreed).filter(|list| !list.is_empty());
+    let lists = || responses().map(|it| &it.agreed).filter(|list| !list.is_empty());
     // Agree even if the settings differ now: they were equal when the list was made.
     if me.agreed.is_empty()
         && let Some(list) = lists().find(|list| list.contains(&me.incarnation))
     {
         return Step::Agree(list.clone());
     }
-    if let Some(other) = answers().find(|it| !same(it)) {
+    if let Some(other) = responses().find(|it| !same(it)) {
         return Step::Wait(Reason::Differs(other.name.clone()));
     }
     // A member that is silent may have data.
-    let all_answer = members.iter().all(|(_, candidate)| candidate.is_some());
-    if me.agreed.is_empty() && all_answer && lists().next().is_some() {
+    let all_respond = members.iter().all(|(_, candidate)| candidate.is_some());
+    if me.agreed.is_empty() && all_respond && lists().next().is_some() {
         return Step::Wait(Reason::Lost(me.name.clone()));
     }
     let names = |is: &dyn Fn(&Option<Candidate>) -> bool| {
@@ -120,9 +120,10 @@ pub fn next(place: usize, members: &[(String, Option<Candidate>)]) -> Step {
         return Step::Wait(Reason::TooMany(members.len()));
     }
     if me.agreed.is_empty() {
-        return Step::Agree(answers().map(|it| it.incarnation).collect());
+        return Step::Agree(responses().map(|it| it.incarnation).collect());
     }
-    let lost = answers().zip(&me.agreed).find(|(it, incarnation)| it.incarnation != **incarnation);
+    let lost =
+        responses().zip(&me.agreed).find(|(it, incarnation)| it.incarnation != **incarnation);
     if let Some((lost, _)) = lost {
         return Step::Wait(Reason::Lost(lost.name.clone()));
     }
@@ -142,8 +143,8 @@ mod tests {
 
     const COUNT: usize = 3;
 
-    /// Members that follow the rules, with disks that may be lost and answers that may be late.
-    struct Scene {
+    /// Members that follow the rules, with disks that may be lost and responses that may be late.
+    struct Scenario {
         members: Vec<Candidate>,
         /// What each member has last heard of each other one.
         heard: Vec<Vec<Option<Candidate>>>,
@@ -151,37 +152,37 @@ mod tests {
         clusters: Vec<Vec<u64>>,
     }
 
-    impl Scene {
+    impl Scenario {
         fn new() -> Self {
-            let mut scene = Self {
+            let mut scenario = Self {
                 members: Vec::new(),
                 heard: vec![vec![None; COUNT]; COUNT],
                 incarnations: 0,
                 clusters: Vec::new(),
             };
-            scene.members = (0..COUNT).map(|place| scene.blank(place)).collect();
-            scene
+            scenario.members = (0..COUNT).map(|index| scenario.blank(index)).collect();
+            scenario
         }
 
-        fn blank(&mut self, place: usize) -> Candidate {
+        fn blank(&mut self, index: usize) -> Candidate {
             self.incarnations += 1;
-            let (environment, name) = ("same".to_owned(), place.to_string());
+            let (environment, name) = ("same".to_owned(), index.to_string());
             Candidate { environment, name, incarnation: self.incarnations, ..Candidate::default() }
         }
 
-        fn decide(&mut self, place: usize) -> Step {
-            let mut heard = self.heard[place].clone();
-            heard[place] = Some(self.members[place].clone());
+        fn decide(&mut self, index: usize) -> Step {
+            let mut heard = self.heard[index].clone();
+            heard[index] = Some(self.members[index].clone());
             let named = heard.into_iter().enumerate().map(|(at, it)| (at.to_string(), it));
-            next(place, &named.collect::<Vec<_>>())
+            next(index, &named.collect::<Vec<_>>())
         }
 
-        fn step(&mut self, place: usize) -> Step {
-            let step = self.decide(place);
-            let member = &mut self.members[place];
+        fn step(&mut self, index: usize) -> Step {
+            let step = self.decide(index);
+            let member = &mut self.members[index];
             match &step {
                 Step::Agree(list) => {
-                    assert!(member.agreed.is_empty(), "a volume agrees once");
+                    assert!(member.agreed.is_empty(), "an incarnation agrees once");
                     member.agreed.clone_from(list);
                 }
                 Step::Begin(list) => {
@@ -198,46 +199,46 @@ mod tests {
 
     #[test]
     fn members_that_hear_each_other_begin_one_cluster() {
-        let mut scene = Scene::new();
+        let mut scenario = Scenario::new();
         for _ in 0..4 {
-            for place in 0..COUNT {
-                if scene.members[place].cluster_id == 0 {
-                    scene.step(place);
+            for index in 0..COUNT {
+                if scenario.members[index].cluster_id == 0 {
+                    scenario.step(index);
                 }
                 for other in 0..COUNT {
-                    scene.heard[other][place] = Some(scene.members[place].clone());
+                    scenario.heard[other][index] = Some(scenario.members[index].clone());
                 }
             }
         }
-        assert!(scene.members.iter().all(|it| it.cluster_id == 1));
-        assert_eq!(scene.clusters, [[1, 2, 3]]);
+        assert!(scenario.members.iter().all(|it| it.cluster_id == 1));
+        assert_eq!(scenario.clusters, [[1, 2, 3]]);
     }
 
-    /// Answers are late or lost, and now and then a member loses its directory. No second cluster
+    /// Responses are late or lost, and now and then a member loses its directory. No second cluster
     /// begins as long as some member keeps its data or its agreed list.
     #[test]
     fn two_clusters_never_begin() {
         let mut begun = 0;
         let mut rng = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
-        let mut roll = |below| rng.next_u32() as usize % below;
+        let mut random = |below| rng.next_u32() as usize % below;
         for round in 1..3000 {
-            let mut scene = Scene::new();
+            let mut scenario = Scenario::new();
             let mut is_wiped = false;
             for _ in 0..200 {
-                let (place, other) = (roll(COUNT), roll(COUNT));
-                match roll(20) {
-                    0..10 => scene.heard[place][other] = Some(scene.members[other].clone()),
-                    10..19 if scene.members[place].cluster_id == 0 => _ = scene.step(place),
+                let (index, other) = (random(COUNT), random(COUNT));
+                match random(20) {
+                    0..10 => scenario.heard[index][other] = Some(scenario.members[other].clone()),
+                    10..19 if scenario.members[index].cluster_id == 0 => _ = scenario.step(index),
                     19 if !is_wiped => {
                         is_wiped = true;
-                        scene.members[place] = scene.blank(place);
-                        scene.heard[place] = vec![None; COUNT];
+                        scenario.members[index] = scenario.blank(index);
+                        scenario.heard[index] = vec![None; COUNT];
                     }
                     _ => {}
                 }
             }
-            assert!(scene.clusters.len() <= 1, "round {round}: {:?}", scene.clusters);
-            begun += scene.clusters.len();
+            assert!(scenario.clusters.len() <= 1, "round {round}: {:?}", scenario.clusters);
+            begun += scenario.clusters.len();
         }
         assert!(begun > 1000, "only {begun} have begun");
     }
@@ -258,7 +259,7 @@ mod tests {
                 other => panic!("{other:?}"),
             }
         };
-        assert!(wait([None, None]).starts_with("no answer yet from b, c; "));
+        assert!(wait([None, None]).starts_with("no response yet from b, c; "));
         let again = wait([Some(candidate("a", 1)), None]);
         assert!(again.starts_with("the URLs of a and b lead to the same member"), "{again}");
         let other = Candidate { environment: "other".to_owned(), ..candidate("b", 2) };
@@ -268,7 +269,7 @@ mod tests {
         let step = next(0, &[me(), ("b".to_owned(), Some(corrected)), ("c".to_owned(), None)]);
         assert_eq!(step, Step::Agree(vec![1, 2, 3]), "the list was corrected after b had agreed");
         let agreed = || Some(Candidate { agreed: vec![9, 2, 3], ..candidate("b", 2) });
-        assert!(wait([agreed(), None]).starts_with("no answer yet from c; "), "it may have data");
+        assert!(wait([agreed(), None]).starts_with("no response yet from c; "), "it may have data");
         let lost = wait([agreed(), Some(candidate("c", 3))]);
         assert!(lost.starts_with("a has lost its data directory"));
         let member = Candidate { cluster_id: 7, agreed: vec![9, 2, 3], ..candidate("b", 2) };

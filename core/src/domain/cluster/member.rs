@@ -11,7 +11,7 @@ pub struct Member {
     pub is_learner: bool,
     /// The member is a learner that is promoted automatically when it has caught up.
     pub is_joining: bool,
-    /// The number of its data directory (`bootstrap.rs`). 0: it was announced, and has not started.
+    /// The incarnation of its data directory (`bootstrap.rs`). 0: it was announced, and has not started.
     pub incarnation: u64,
 }
 

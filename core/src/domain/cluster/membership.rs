@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::member::Member;
 use crate::domain::Rejection;
 
-/// A cluster has at most one learner, as in etcd. A member that rejoins with a new volume is
+/// A cluster has at most one learner, as in etcd. A member that rejoins with a new incarnation is
 /// exempt.
 const LEARNERS_MAX: usize = 1;
 /// More than 7 voters make each write wait for more disks, and add little fault tolerance.
@@ -53,8 +53,8 @@ impl Membership {
         let id = match change {
             MemberChange::Add(member) => {
                 let id = member.id;
-                // A member that asks to join with a new volume replaces the members at its URL,
-                // which are removed next. A repeated request must not give the volume a second id.
+                // A member that asks to join with a new incarnation replaces the members at its URL,
+                // which are removed next. A repeated request must not give the incarnation a second id.
                 let is_successor = member.incarnation != 0;
                 let is_again = is_successor
                     && self
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn impossible_changes_are_refused() {
         let mut cluster = with(&[1, 2]);
         let same_url = Member { id: 9, ..member(2, false) };
         for (change, rejection) in [

@@ -1,6 +1,6 @@
 //! Positions in the history of the store.
 
-/// A position: the revision of a transaction, and the place of one write inside it.
+/// A position: the revision of a transaction, and the index of one write inside it.
 ///
 /// An empty store is at revision 1; the first write makes 2. All writes of one transaction share
 /// `main` and are numbered 0, 1, 2… in `sub`.

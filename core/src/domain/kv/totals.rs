@@ -62,7 +62,7 @@ fn row_bytes(key: &[u8], version: &Version) -> i64 {
 }
 
 /// The most bytes of the disk that deleting a key takes, when its row has these fields. The row is
-/// copied to the event log, and only a compaction gives space back. A value that lies apart is not
+/// copied to the event log, and only a compaction frees space. A value that lies apart is not
 /// copied.
 pub fn end_bytes(key: &[u8], fields: &[u8]) -> u64 {
     ROWS_OF_AN_END * key.len() as u64 + fields.len() as u64 + END_OVERHEAD

@@ -2,7 +2,7 @@
 //!
 //! The bytes are fields 2 to 6 of etcd's `mvccpb.KeyValue` in canonical order (`create_revision`,
 //! `mod_revision`, `version`, `value`, `lease`; zero fields left out). They are encoded once, when
-//! the put is applied; the row on disk, the answer to a range, the watch event and HashKV all copy
+//! the put is applied; the row on disk, the response to a range, the watch event and HashKV all copy
 //! them. In front of them the key makes a whole `KeyValue`.
 //!
 //! A large value *lies apart*: it is stored in the column `values`, not in its row. Instead of the
@@ -72,7 +72,7 @@ pub struct Fields<'a> {
     pub value: &'a [u8],
     pub apart: Option<Apart>,
     pub lease: i64,
-    /// Length of the fields before the value. A keys-only answer has these fields and no others.
+    /// Length of the fields before the value. A keys-only response has these fields and no others.
     pub head_len: usize,
 }
 
@@ -147,7 +147,7 @@ impl RowRef<'_> {
     }
 
     /// Whether the value is among the fields, or empty. Reads only the tags, because this is called
-    /// for each row of each answer.
+    /// for each row of each response.
     pub fn is_whole(&self) -> bool {
         let mut rest = self.fields.iter().peekable();
         for tag in [CREATE_TAG, MODIFIED_TAG, VERSION_TAG] {

@@ -10,7 +10,7 @@ pub struct LeaseClock {
 }
 
 impl LeaseClock {
-    /// What this clock shows at the monotonic time `now`.
+    /// This clock's reading at the monotonic time `now`.
     pub fn at(&self, now: i64) -> i64 {
         self.runs_until.map_or(now, |until| now.min(until)) - self.skipped
     }

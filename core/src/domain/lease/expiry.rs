@@ -30,7 +30,7 @@ pub struct Deadlines {
 
 impl Deadlines {
     /// Starts the countdown of a lease. `ttl` 0 marks a partly revoked lease: a deadline that has
-    /// passed is kept, so the lease keeps its place in the order of expiry.
+    /// passed is kept, so the lease keeps its position in the order of expiry.
     pub fn start(&mut self, id: i64, ttl: i64, now: i64) {
         let ttl_ms = ttl.saturating_mul(1000);
         let before = self.running.get(&id).filter(|_| ttl == 0).map(|running| running.deadline);

@@ -34,7 +34,7 @@ fn keys_of_txn(txn: &Txn, take: &mut dyn FnMut(&Bytes)) {
             Operation::Put(put) => take(&put.key),
             Operation::DeleteRange(delete) => single(delete.range.as_single(), take),
             Operation::Txn(nested) => keys_of_txn(nested, take),
-            // The rows of a range are read later, for the answer.
+            // The rows of a range are read later, for the response.
             Operation::Range(_) => {}
         }
     }
@@ -65,22 +65,22 @@ mod tests {
         KeyRange::single(Bytes::from(key))
     }
 
-    fn told(command: &Command) -> Vec<String> {
-        let mut told = Vec::new();
-        keys(command, &mut |key| told.push(String::from_utf8_lossy(key).into_owned()));
-        told
+    fn looked_up(command: &Command) -> Vec<String> {
+        let mut looked_up = Vec::new();
+        keys(command, &mut |key| looked_up.push(String::from_utf8_lossy(key).into_owned()));
+        looked_up
     }
 
     #[test]
     fn a_put_looks_up_its_key() {
-        assert_eq!(told(&Command::Put(put("a"))), ["a"]);
+        assert_eq!(looked_up(&Command::Put(put("a"))), ["a"]);
     }
 
     #[test]
     fn a_delete_of_one_key_looks_it_up_and_one_of_a_range_scans() {
         let delete = |range| Command::DeleteRange(DeleteRange { range, prev_kv: false });
-        assert_eq!(told(&delete(one("a"))), ["a"]);
-        assert!(told(&delete(KeyRange::all())).is_empty());
+        assert_eq!(looked_up(&delete(one("a"))), ["a"]);
+        assert!(looked_up(&delete(KeyRange::all())).is_empty());
     }
 
     #[test]
@@ -96,11 +96,11 @@ mod tests {
             ],
             failure: vec![Operation::Put(put("never mind"))],
         };
-        assert_eq!(told(&Command::Txn(txn)), ["a", "b", "c"]);
+        assert_eq!(looked_up(&Command::Txn(txn)), ["a", "b", "c"]);
     }
 
     #[test]
     fn commands_without_keys_look_up_nothing() {
-        assert!(told(&Command::LeaseGrant { id: 1, ttl: 9 }).is_empty());
+        assert!(looked_up(&Command::LeaseGrant { id: 1, ttl: 9 }).is_empty());
     }
 }

@@ -1,6 +1,6 @@
 //! Delete: removes the keys of a range, or of a lease.
 //!
-//! There may be more keys than memory should hold. So a delete reads them in parts, and hands over
+//! There may be more keys than memory should hold. So a delete reads them in parts, and spills
 //! the changes of one part before it reads the next one. All keys stay live until the whole change
 //! is written: its last mutation removes them together.
 
@@ -48,7 +48,7 @@ pub fn range<V: View>(
     Ok(Deleted { count, previous })
 }
 
-/// Deletes the first `most` keys of a lease. Answers whether the lease has no other keys.
+/// Deletes the first `most` keys of a lease. Returns whether the lease has no other keys.
 ///
 /// The keys stay attached to the lease until the whole change is written. After a crash in between,
 /// the change is applied again and must find them.

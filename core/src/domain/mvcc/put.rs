@@ -6,7 +6,7 @@ use crate::domain::{Fault, KeyValue, Rejection, Version, View};
 
 use super::Writer;
 
-/// Checks the put, then writes it. Answers the previous version if the put asks for it.
+/// Checks the put, then writes it. Returns the previous version if the put asks for it.
 pub fn apply<V: View>(
     writer: &mut Writer<'_, '_, V>,
     leases: &Leases,
@@ -30,11 +30,11 @@ pub fn check(view: &impl View, leases: &Leases, put: &Put) -> Result<Result<(), 
     Ok(Ok(()))
 }
 
-/// Writes a put that was checked. Answers the previous version if the put asks for it.
+/// Writes a put that was checked. Returns the previous version if the put asks for it.
 pub fn write<V: View>(writer: &mut Writer<'_, '_, V>, put: Put) -> Result<Option<KeyValue>, Fault> {
     let old = writer.view().live(&put.key)?;
     let previous = match &old {
-        // The new version takes over its value.
+        // The new version keeps its value.
         Some(version) if put.ignore_value => Some(writer.view().whole(version.clone())?),
         version => version.clone(),
     };

@@ -1,4 +1,4 @@
-//! Range: which rows a read answers, in which order, and how many there are in all.
+//! Range: which rows a read returns, in which order, and how many there are in all.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -12,10 +12,10 @@ use crate::domain::kv::version::{KEY_TAG, put_varint, varint_len};
 use crate::domain::view::{Detail, Visit};
 use crate::domain::{At, Fault, KeyValue, Order, RowRef, Timeline, Version};
 
-/// Memory for the rows that are sorted for one answer. A range that needs more is refused.
+/// Memory for the rows that are sorted for one response. A range that needs more is refused.
 pub const SORTED_BYTES_MAX: usize = 64 << 20;
 
-/// What the answer to a range has beside its rows.
+/// What the response to a range has beside its rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Summary {
     /// Rows were left out because of the limit.
@@ -24,21 +24,21 @@ pub struct Summary {
     pub count: i64,
 }
 
-/// Whether the rows come out of the store in the order of the answer.
+/// Whether the rows come out of the store in the order of the response.
 pub fn is_by_key(query: &Range) -> bool {
     query.sort.is_none_or(|sort| sort.target == SortTarget::Key)
 }
 
-/// The order of keys in an answer that comes by key.
+/// The order of keys in a response that comes by key.
 pub fn order(query: &Range) -> Order {
     let is_descending = query.sort.is_some_and(|sort| sort.descending);
     if is_descending { Order::Descending } else { Order::Ascending }
 }
 
-/// The `count` of an answer. `all` is the number of matching rows if the whole range was read.
+/// The `count` of a response. `all` is the number of matching rows if the whole range was read.
 pub fn count(view: &impl Timeline, query: &Range, at: At, all: Option<i64>) -> Result<i64, Fault> {
     match all {
-        // etcd answers keys-only reads from its index, and counts 0 when no row is left.
+        // etcd serves keys-only reads from its index, and counts 0 when no row is left.
         Some(0) if query.keys_only => Ok(0),
         Some(taken) if !query.is_filtered() => Ok(taken),
         _ => view.count(&query.range, at),
@@ -46,7 +46,7 @@ pub fn count(view: &impl Timeline, query: &Range, at: At, all: Option<i64>) -> R
 }
 
 /// Reads the rows of a query in the order of their keys, up to its limit or until `take` breaks.
-/// Answers whether there are more.
+/// Returns whether there are more.
 pub fn read_page(
     view: &impl Timeline,
     query: &Range,
@@ -92,62 +92,62 @@ pub fn arrange(
         }
         passed += 1;
         if first.len() == limit {
-            let is_later = |last: &Placed| compare(row, last.kv.as_row(), sort).is_gt();
+            let is_later = |last: &Sorted| compare(row, last.kv.as_row(), sort).is_gt();
             if first.peek().is_some_and(is_later) {
                 return ControlFlow::Continue(());
             }
             bytes -= first.pop().map_or(0, |last| last.bytes());
         }
         let row = if query.keys_only && !by_value { without_value(row) } else { row };
-        let placed = Placed { kv: row.to_owned(), sort };
-        bytes += placed.bytes();
-        first.push(placed);
+        let sorted = Sorted { kv: row.to_owned(), sort };
+        bytes += sorted.bytes();
+        first.push(sorted);
         if bytes > SORTED_BYTES_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
     if bytes > SORTED_BYTES_MAX {
         return Ok(None);
     }
-    let mut kvs: Vec<_> = first.into_sorted_vec().into_iter().map(|placed| placed.kv).collect();
+    let mut kvs: Vec<_> = first.into_sorted_vec().into_iter().map(|sorted| sorted.kv).collect();
     if query.keys_only && by_value {
         kvs = kvs.iter().map(with_lease_only).collect();
     }
-    // etcd answers keys-only reads from its index, and counts 0 when no row is left.
+    // etcd serves keys-only reads from its index, and counts 0 when no row is left.
     let count = if query.keys_only && kvs.is_empty() { 0 } else { count };
     Ok(Some((kvs, Summary { more: passed > limit, count })))
 }
 
-/// A row that is ordered by its position in a sorted answer.
-struct Placed {
+/// A row that is ordered by its position in a sorted response.
+struct Sorted {
     kv: KeyValue,
     sort: Sort,
 }
 
-impl Placed {
+impl Sorted {
     /// The approximate size of the row in memory, in bytes.
     fn bytes(&self) -> usize {
         size_of::<Self>() + self.kv.key.len() + self.kv.version.fields.len()
     }
 }
 
-impl Ord for Placed {
+impl Ord for Sorted {
     fn cmp(&self, other: &Self) -> Ordering {
         compare(self.kv.as_row(), other.kv.as_row(), self.sort)
     }
 }
 
-impl PartialOrd for Placed {
+impl PartialOrd for Sorted {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Placed {
+impl PartialEq for Sorted {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl Eq for Placed {}
+impl Eq for Sorted {}
 
 fn passes(query: &Range, fields: &Fields<'_>) -> bool {
     (query.max_modified == 0 || fields.modified <= query.max_modified)
@@ -170,13 +170,13 @@ fn compare(a: RowRef<'_>, b: RowRef<'_>, sort: Sort) -> Ordering {
     order.then_with(|| a.key.cmp(b.key))
 }
 
-/// The fields before the value: etcd's keys-only answer has no lease either.
+/// The fields before the value: etcd's keys-only response has no lease either.
 fn without_value(row: RowRef<'_>) -> RowRef<'_> {
     let head_len = row.fields().head_len;
     RowRef { fields: row.fields.get(..head_len).unwrap_or_default(), ..row }
 }
 
-/// The row without its value but with its lease, as in etcd's keys-only answer sorted by value.
+/// The row without its value but with its lease, as in etcd's keys-only response sorted by value.
 fn with_lease_only(kv: &KeyValue) -> KeyValue {
     let fields = kv.version.fields();
     let (modified, lease) = (kv.version.modified, fields.lease);

@@ -103,12 +103,12 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
     }
 
     /// Keys that a rule may handle before it calls [`Self::spill`]. No limit if parts cannot be
-    /// handed over.
+    /// spilled.
     pub(super) fn keys_per_part(&self) -> usize {
         self.overlay.spill().map_or(usize::MAX, |spill| spill.keys_per_part().max(1))
     }
 
-    /// Hands over the mutations so far, which frees their memory.
+    /// Spills the mutations so far, which frees their memory.
     pub(super) fn spill(&mut self) -> Result<(), Fault> {
         if let Some(spill) = self.overlay.spill() {
             spill.take(std::mem::take(&mut self.change.mutations))?;

@@ -109,7 +109,7 @@ fn execute<V: View>(writer: &mut Writer<'_, '_, V>, chosen: Chosen) -> Result<Tx
 }
 
 /// The position at which a range is read: after the earlier writes of the transaction, or at the
-/// revision that it names. The rows are read later, for the answer, because they may be too many
+/// revision that it names. The rows are read later, for the response, because they may be too many
 /// for memory.
 fn position_of<V: View>(writer: &Writer<'_, '_, V>, query: Range) -> RangeAt {
     let before = match query.revision {

@@ -30,8 +30,8 @@ impl RangeIndex {
 
     pub(super) fn remove(&mut self, id: GroupId) {
         match self.recent.iter().position(|(_, other)| *other == id) {
-            Some(place) => {
-                self.recent.swap_remove(place);
+            Some(index) => {
+                self.recent.swap_remove(index);
             }
             None => self.removed += 1,
         }

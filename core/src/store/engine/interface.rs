@@ -13,7 +13,7 @@ use crate::store::columns::Column;
 
 /// Sorted rows. An error is a [`Fault`]: the member stops.
 ///
-/// Functions whose names begin with `drop` remove rows from the disk for good, also from snapshots,
+/// Functions whose names begin with `drop` remove rows from the disk for good, also from RocksDB snapshots,
 /// and no crash brings them back. So the record of the compaction that allows it must be durable
 /// before.
 pub trait Engine: Send + Sync {
@@ -58,7 +58,7 @@ pub trait Engine: Send + Sync {
     }
 
     /// Reads every block of every column from the disk, and checks it. Damage is a fault of the kind
-    /// `DamagedRows`. Takes as long as reading all files does; reads and writes go on meanwhile. An
+    /// `DamagedRows`. Takes as long as reading all files does; reads and writes continue meanwhile. An
     /// engine whose rows cannot be damaged has nothing to do.
     fn verify(&self) -> Result<(), Fault> {
         Ok(())
@@ -123,7 +123,7 @@ pub trait Reads {
     ) -> Result<Box<dyn Cursor + 'r>, Fault>;
 }
 
-/// A place in a column. "Next" and "after" are meant in the order of the cursor.
+/// A position in a column. "Next" and "after" are meant in the order of the cursor.
 pub trait Cursor {
     /// The row under the cursor. `None` behind the last one.
     fn row(&self) -> Option<(&[u8], &[u8])>;

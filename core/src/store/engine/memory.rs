@@ -34,7 +34,7 @@ fn check(damage: &Damage, column: Column, key: &[u8]) -> Result<(), Fault> {
 }
 
 const COLUMNS: usize = Column::ALL.len();
-/// Four neighbouring rows play the part of a file.
+/// Four neighbouring rows count as a file.
 const FILE_ROWS: usize = 4;
 
 #[derive(Debug, Default)]
@@ -112,12 +112,12 @@ impl MemoryEngine {
 }
 
 impl Columns {
-    #[expect(clippy::indexing_slicing, reason = "the array has a place for every column")]
+    #[expect(clippy::indexing_slicing, reason = "the array has an element for every column")]
     fn rows(&self, column: Column) -> &Arc<Rows> {
         &self.0[column as usize]
     }
 
-    #[expect(clippy::indexing_slicing, reason = "the array has a place for every column")]
+    #[expect(clippy::indexing_slicing, reason = "the array has an element for every column")]
     fn rows_mut(&mut self, column: Column) -> &mut Rows {
         Arc::make_mut(&mut self.0[column as usize])
     }

@@ -242,7 +242,7 @@ impl Engine for RocksEngine {
 
     fn drop_released_history(&self) -> Result<(), Fault> {
         self.flush()?;
-        // One file at a time, so that other work of the disk has its turn in between.
+        // One file at a time, so that other disk work can run in between.
         for file in self.files(Column::History)? {
             self.rewrite(Column::History, &file)?;
         }

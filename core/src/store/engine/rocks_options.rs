@@ -26,7 +26,7 @@ const BLOCK_BYTES: usize = 16 << 10;
 /// The part of a memtable for its Bloom filter, which tells that a key is not there without a
 /// search.
 const MEMTABLE_BLOOM: f64 = 0.02;
-/// Lets a sorted read of many keys continue from the place of the last one. The crate has no
+/// Lets a sorted read of many keys continue from the position of the last one. The crate has no
 /// function for this option.
 const SORTED_LOOKUPS: &str = "memtable_batch_lookup_optimization=true";
 /// Stops RocksDB from writing each file of the last level a second time to remove its sequence

@@ -7,8 +7,8 @@ use super::*;
 
 #[test]
 fn a_program_with_one_column_more_keeps_the_data_and_this_one_refuses_that_column() {
-    let place = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(place.path(), true, 1 << 20).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), true, 1 << 20).unwrap();
     let mut batch = Batch::default();
     batch.put(Column::Latest, &[b"key"], &[b"row"]);
     engine.write(&batch).unwrap();
@@ -17,13 +17,13 @@ fn a_program_with_one_column_more_keeps_the_data_and_this_one_refuses_that_colum
 
     let names = Column::ALL.iter().map(|column| column.name()).chain(["later"]);
     let columns = names.map(|name| (name, Options::default())).collect();
-    let newer = open_columns(place.path(), false, columns).unwrap();
+    let newer = open_columns(dir.path(), false, columns).unwrap();
     let of = |name: &str| newer.cf_handle(name).unwrap();
     assert_eq!(newer.get_cf(of("latest"), b"key").unwrap().as_deref(), Some(&b"row"[..]));
     newer.put_cf(of("later"), b"new", b"row").unwrap();
     drop(newer);
 
-    let refused = RocksEngine::open(place.path(), false, 1 << 20).unwrap_err();
+    let refused = RocksEngine::open(dir.path(), false, 1 << 20).unwrap_err();
     assert!(refused.detail.contains("the column later is unknown"), "{refused}");
 }
 
@@ -39,8 +39,8 @@ fn a_lost_column_does_not_come_back_empty() {
 
 #[test]
 fn what_is_flushed_is_of_one_moment_and_comes_back() {
-    let place = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(place.path(), true, 1 << 20).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), true, 1 << 20).unwrap();
     let write = |row: &[u8]| {
         let mut batch = Batch::default();
         batch.put(Column::Latest, &[b"key"], &[row]);
@@ -57,8 +57,8 @@ fn what_is_flushed_is_of_one_moment_and_comes_back() {
 
 #[test]
 fn rows_are_dropped_from_a_file_and_a_file_without_others_goes() {
-    let place = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(place.path(), true, 1 << 20).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), true, 1 << 20).unwrap();
     let key = |number: u8| [number; 16];
     let fill = |numbers: std::ops::Range<u8>| {
         let mut batch = Batch::default();
@@ -82,8 +82,8 @@ fn rows_are_dropped_from_a_file_and_a_file_without_others_goes() {
 
 #[test]
 fn rows_that_are_gone_already_take_no_others_with_them() {
-    let place = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(place.path(), true, 1 << 20).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), true, 1 << 20).unwrap();
     let mut batch = Batch::default();
     [1, 4].iter().for_each(|it| batch.put(Column::Values, &[&[*it; 16]], &[b"value"]));
     engine.write(&batch).unwrap();
@@ -98,9 +98,9 @@ fn rows_that_are_gone_already_take_no_others_with_them() {
 }
 
 #[test]
-fn rows_of_a_file_that_cannot_be_written_again_are_not_said_to_be_gone() {
-    let place = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(place.path(), true, 1 << 20).unwrap();
+fn rows_of_a_file_that_cannot_be_written_again_are_not_reported_as_gone() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), true, 1 << 20).unwrap();
     let key = |number: u8| Bytes::copy_from_slice(&[number; 16]);
     let mut batch = Batch::default();
     (0..10).for_each(|it| batch.put(Column::Values, &[&key(it)], &[b"value"]));
@@ -116,8 +116,8 @@ fn rows_of_a_file_that_cannot_be_written_again_are_not_said_to_be_gone() {
 
 #[test]
 fn files_of_events_go_whole_however_few_there_are() {
-    let place = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(place.path(), true, 1 << 20).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), true, 1 << 20).unwrap();
     for number in 0..3 {
         let mut batch = Batch::default();
         (0..10).for_each(|it| batch.put(Column::Events, &[&[number, it]], &[&[it; 100]]));
@@ -131,8 +131,8 @@ fn files_of_events_go_whole_however_few_there_are() {
 
 #[test]
 fn many_rows_read_at_once_are_what_each_is_by_itself() {
-    let place = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(place.path(), true, 1 << 20).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), true, 1 << 20).unwrap();
     let mut rng = StdRng::seed_from_u64(7);
     for round in 0..60 {
         let mut batch = Batch::default();
@@ -163,8 +163,8 @@ fn many_rows_read_at_once_are_what_each_is_by_itself() {
 
 #[test]
 fn rows_come_from_the_end_within_their_bounds() {
-    let place = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(place.path(), true, 1 << 20).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), true, 1 << 20).unwrap();
     for keys in [["a", "c", "e"], ["b", "d", "f"]] {
         let mut batch = Batch::default();
         keys.iter().for_each(|key| batch.put(Column::Latest, &[key.as_bytes()], &[b"row"]));

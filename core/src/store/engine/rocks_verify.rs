@@ -93,8 +93,8 @@ mod tests {
     fn a_flipped_bit_is_found_in_every_column_although_all_blocks_are_cached() {
         /// The footer of a table has padding, which nothing reads.
         const FOOTER_BYTES: u64 = 53;
-        let place = tempfile::tempdir().unwrap();
-        let state = place.path().join("state");
+        let dir = tempfile::tempdir().unwrap();
+        let state = dir.path().join("state");
         let engine = RocksEngine::open(&state, true, 8 << 20).unwrap();
         let mut batch = Batch::default();
         for column in Column::ALL {
@@ -121,7 +121,7 @@ mod tests {
             }
         }
         engine.verify().unwrap();
-        assert_eq!(fs::read_dir(place.path().join(CHECKPOINTS)).unwrap().count(), 0);
+        assert_eq!(fs::read_dir(dir.path().join(CHECKPOINTS)).unwrap().count(), 0);
         fs::remove_file(&tables[0]).unwrap();
         assert!(engine.verify().unwrap_err().is_damaged_store());
         drop(engine);

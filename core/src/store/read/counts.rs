@@ -210,7 +210,7 @@ fn visit_live(
 }
 
 impl Chunks {
-    /// The place of the chunk that `key` belongs to.
+    /// The index of the chunk that `key` belongs to.
     fn chunk_of(&self, key: &[u8]) -> usize {
         self.starts.partition_point(|start| start.as_ref() <= key).saturating_sub(1)
     }

@@ -10,7 +10,7 @@ const POLYNOMIAL: u32 = 0x82f6_3b78;
 /// The polynomial 1.
 const ONE: u32 = 1 << 31;
 
-/// Row k has x^(8 · n · 256^k) at place n.
+/// Row k has x^(8 · n · 256^k) at index n.
 #[expect(clippy::indexing_slicing, reason = "the loops end with the arrays, at compile time")]
 static FACTORS: [[u32; 256]; 4] = {
     let mut factors = [[ONE; 256]; 4];

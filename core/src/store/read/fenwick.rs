@@ -14,8 +14,8 @@ pub(super) struct Fenwick {
 impl Fenwick {
     pub(crate) fn new(numbers: &[i64]) -> Self {
         let mut tree = vec![0; numbers.len() + 1];
-        for (place, number) in numbers.iter().enumerate() {
-            let node = place + 1;
+        for (index, number) in numbers.iter().enumerate() {
+            let node = index + 1;
             let parent = node + (node & node.wrapping_neg());
             let sum = tree.get(node).copied().unwrap_or_default() + number;
             if let Some(slot) = tree.get_mut(node) {
@@ -28,9 +28,9 @@ impl Fenwick {
         Self { tree }
     }
 
-    /// Adds `change` to the number at `place`, counted from 0.
-    pub(super) fn add(&mut self, place: usize, change: i64) {
-        let mut node = place + 1;
+    /// Adds `change` to the number at `index`, counted from 0.
+    pub(super) fn add(&mut self, index: usize, change: i64) {
+        let mut node = index + 1;
         while let Some(sum) = self.tree.get_mut(node) {
             *sum += change;
             node += node & node.wrapping_neg();
@@ -63,10 +63,10 @@ mod tests {
         ) {
             let mut numbers = numbers;
             let mut tree = Fenwick::new(&numbers);
-            for (place, change) in changes {
-                if let Some(number) = numbers.get_mut(place) {
+            for (index, change) in changes {
+                if let Some(number) = numbers.get_mut(index) {
                     *number += change;
-                    tree.add(place, change);
+                    tree.add(index, change);
                 }
             }
             for count in 0..=numbers.len() {

@@ -38,10 +38,10 @@ pub(super) struct Fetcher<'f> {
 
 struct Waiting {
     key: Vec<u8>,
-    version: Place,
+    version: Location,
 }
 
-enum Place {
+enum Location {
     /// In memory, perhaps without its value.
     Here(Version),
     /// In the event of the change that ended it.
@@ -64,12 +64,12 @@ impl<'f> Fetcher<'f> {
         let version =
             Version { modified: row.modified, fields: Bytes::copy_from_slice(row.fields) };
         self.waiting_bytes += version.whole_len();
-        self.wait(row.key, Place::Here(version))
+        self.wait(row.key, Location::Here(version))
     }
 
     /// Adds the version of `key` that the change at `at` ended.
     pub(super) fn add_ended(&mut self, key: &[u8], at: Revision) -> ControlFlow<()> {
-        self.wait(key, Place::EndedBy(at))
+        self.wait(key, Location::EndedBy(at))
     }
 
     /// Passes on the rows that still wait. Must be called at the end, also after a `Break`: it
@@ -82,7 +82,7 @@ impl<'f> Fetcher<'f> {
         self.fault.map_or(Ok(()), Err)
     }
 
-    fn wait(&mut self, key: &[u8], version: Place) -> ControlFlow<()> {
+    fn wait(&mut self, key: &[u8], version: Location) -> ControlFlow<()> {
         self.waiting.push(Waiting { key: key.to_vec(), version });
         if self.waiting.len() < self.rows && self.waiting_bytes < self.bytes {
             return ControlFlow::Continue(());
@@ -104,7 +104,7 @@ impl<'f> Fetcher<'f> {
         }
     }
 
-    /// Reads values and shows the rows, about 4 MiB of them at a time.
+    /// Reads values and visits the rows, about 4 MiB of them at a time.
     fn visit_versions(
         &mut self,
         mut rows: Vec<(Vec<u8>, Version)>,
@@ -134,15 +134,15 @@ impl<'f> Fetcher<'f> {
 /// The versions of the waiting rows. Large values are still missing.
 fn read_ended(reads: &dyn Reads, waiting: Vec<Waiting>) -> Result<Vec<(Vec<u8>, Version)>, Fault> {
     let ended = waiting.iter().filter_map(|it| match it.version {
-        Place::EndedBy(at) => Some(at),
-        Place::Here(_) => None,
+        Location::EndedBy(at) => Some(at),
+        Location::Here(_) => None,
     });
     let mut ended = get_at_positions(reads, Column::Events, ended.collect())?.into_iter();
     let mut rows = Vec::with_capacity(waiting.len());
     for Waiting { key, version } in waiting {
         let version = match version {
-            Place::Here(version) => version,
-            Place::EndedBy(at) => ended_version(at, ended.next().flatten())?,
+            Location::Here(version) => version,
+            Location::EndedBy(at) => ended_version(at, ended.next().flatten())?,
         };
         rows.push((key, version));
     }
@@ -183,7 +183,7 @@ fn get_at_positions(
     let keys: Vec<[u8; POSITION_LEN]> = sorted.iter().map(encode).collect();
     let wanted: Vec<&[u8]> = keys.iter().map(<[u8; POSITION_LEN]>::as_slice).collect();
     let found = reads.get_many(column, &wanted)?;
-    let mut placed: Vec<_> = sorted.into_iter().map(|(place, _)| place).zip(found).collect();
-    placed.sort_unstable_by_key(|(place, _)| *place);
-    Ok(placed.into_iter().map(|(_, row)| row).collect())
+    let mut indexed: Vec<_> = sorted.into_iter().map(|(index, _)| index).zip(found).collect();
+    indexed.sort_unstable_by_key(|(index, _)| *index);
+    Ok(indexed.into_iter().map(|(_, row)| row).collect())
 }

@@ -36,7 +36,7 @@ struct Entry<'r> {
 }
 
 /// The checksum of one row.
-struct RowSum {
+struct RowChecksum {
     at: Revision,
     crc: u32,
     len: u32,
@@ -47,7 +47,7 @@ struct RowSum {
 struct Pass {
     after: Revision,
     before: Revision,
-    sums: Vec<RowSum>,
+    checksums: Vec<RowChecksum>,
     versions_max: usize,
 }
 
@@ -69,23 +69,26 @@ fn hash_in_passes(
     // When no key is live, etcd also hashes old versions that it has not removed yet.
     let mut keeps_old = false;
     loop {
-        let mut pass = Pass { after, before: end, sums: Vec::new(), versions_max };
+        let mut pass = Pass { after, before: end, checksums: Vec::new(), versions_max };
         let mut is_any_live = false;
         let mut bytes = BytesMut::new();
         visit_entries(rows, revision, compacted, &mut |entry| {
             let at = entry.row.modified;
             is_any_live |= entry.is_live && at < end;
             if pass.wants(at) && (entry.is_live || keeps_old || at.main > compacted) {
-                pass.add(row_sum(&entry, &mut bytes));
+                pass.add(row_checksum(&entry, &mut bytes));
             }
         })?;
         if !is_any_live && !keeps_old {
             keeps_old = true;
             continue;
         }
-        pass.sums.sort_unstable_by_key(|sum| sum.at);
-        hash = pass.sums.iter().fold(hash, |hash, sum| combined(hash, sum.crc, sum.len));
-        match pass.sums.last() {
+        pass.checksums.sort_unstable_by_key(|checksum| checksum.at);
+        hash = pass
+            .checksums
+            .iter()
+            .fold(hash, |hash, checksum| combined(hash, checksum.crc, checksum.len));
+        match pass.checksums.last() {
             Some(last) if pass.before < end => after = last.at,
             _ => return Ok(KvHash { hash, compacted, revision }),
         }
@@ -97,20 +100,21 @@ impl Pass {
         self.after < at && at < self.before
     }
 
-    fn add(&mut self, sum: RowSum) {
-        self.sums.push(sum);
-        if self.sums.len() == self.versions_max {
+    fn add(&mut self, checksum: RowChecksum) {
+        self.checksums.push(checksum);
+        if self.checksums.len() == self.versions_max {
             let half = self.versions_max / 2;
-            let (_, first_left_out, _) = self.sums.select_nth_unstable_by_key(half, |sum| sum.at);
+            let (_, first_left_out, _) =
+                self.checksums.select_nth_unstable_by_key(half, |checksum| checksum.at);
             self.before = first_left_out.at;
-            self.sums.truncate(half);
+            self.checksums.truncate(half);
         }
     }
 }
 
 /// The checksum of a row as etcd stores it: position, then `KeyValue`. A large value is not read,
 /// because its row has the checksum of the value. `bytes` is a buffer that all calls share.
-fn row_sum(entry: &Entry<'_>, bytes: &mut BytesMut) -> RowSum {
+fn row_checksum(entry: &Entry<'_>, bytes: &mut BytesMut) -> RowChecksum {
     let (row, at) = (&entry.row, entry.row.modified);
     bytes.clear();
     bytes.extend_from_slice(&codec::encode_number(at.main));
@@ -125,12 +129,12 @@ fn row_sum(entry: &Entry<'_>, bytes: &mut BytesMut) -> RowSum {
     // No version is as long as 4 GiB.
     let Some((before, value, after)) = row.around_value() else {
         bytes.extend_from_slice(row.fields);
-        return RowSum { at, crc: crc32c::crc32c(bytes), len: bytes.len() as u32 };
+        return RowChecksum { at, crc: crc32c::crc32c(bytes), len: bytes.len() as u32 };
     };
     bytes.extend_from_slice(&before);
     let crc = combined(crc32c::crc32c(bytes), value.crc, value.len as u32);
     let len = bytes.len() + value.len + after.len();
-    RowSum { at, crc: crc32c::crc32c_append(crc, after), len: len as u32 }
+    RowChecksum { at, crc: crc32c::crc32c_append(crc, after), len: len as u32 }
 }
 
 /// Visits every version that is live or ended after the revision `compacted`, and every tombstone

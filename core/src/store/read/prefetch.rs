@@ -61,8 +61,8 @@ impl Prefetched {
 
     /// The row of `key`. `None`: it was not read.
     pub fn find(&self, key: &[u8]) -> Option<&PrefetchedRow> {
-        let place = self.rows.binary_search_by(|row| row.key.as_ref().cmp(key)).ok()?;
-        self.rows.get(place)
+        let index = self.rows.binary_search_by(|row| row.key.as_ref().cmp(key)).ok()?;
+        self.rows.get(index)
     }
 }
 

@@ -209,7 +209,7 @@ fn the_last_keys_are_read_from_the_end() {
 }
 
 #[test]
-fn only_rows_of_the_answer_get_their_values() {
+fn only_rows_of_the_response_get_their_values() {
     let engine = hundred();
     for target in [SortTarget::Version, SortTarget::Create, SortTarget::Modified] {
         let (keys, rows, values) = read(&engine, &sorted(target, 3), At::Now);

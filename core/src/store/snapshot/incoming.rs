@@ -142,9 +142,9 @@ impl Incoming {
         if is_complete && new.exists() {
             if move_log()? {
                 self.replace_state(directory)?;
-                tracing::info!("this member has taken over the data of the leader");
+                tracing::info!("this member has installed a snapshot");
             } else {
-                tracing::info!("this member has caught up without the data of the leader");
+                tracing::info!("this member has caught up without the snapshot");
             }
         }
         // Markers go first, so that a crash cannot leave a half-deleted snapshot marked.

@@ -1,7 +1,7 @@
-//! Remembers whose snapshot the rows are, until a comparison has confirmed them
+//! Records whose snapshot the state came from, until a consistency check has confirmed it
 //! (`replica/cluster/checksums.rs`).
 //!
-//! The file `ORIGIN` lies among the files of the rows, so one rename installs both.
+//! The file `ORIGIN` lies among the snapshot's files, so one rename installs both.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -23,7 +23,7 @@ pub fn write(state: &Path, origin: u64) -> Result<(), Fault> {
     written.map_err(|error| io_fault(&path, "write", &error))
 }
 
-/// 0: the rows are no snapshot, or are confirmed.
+/// 0: the state did not come from a snapshot, or is confirmed.
 pub fn read(state: &Path) -> u64 {
     let text = fs::read_to_string(state.join(ORIGIN)).unwrap_or_default();
     u64::from_str_radix(text.trim(), 16).unwrap_or(0)

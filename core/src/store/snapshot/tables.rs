@@ -20,7 +20,7 @@ const END_BYTES: u64 = 16 << 10;
 const LISTED_MAX: usize = 50_000;
 
 /// The names of all files, in the order in which they are sent: the tables first, by their numbers. New tables have
-/// higher numbers than old ones. So a receiver whose transfer broke off has the first tables of the next one.
+/// higher numbers than old ones. So a receiver whose transfer was interrupted has the first tables of the next one.
 pub(super) fn names(directory: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(directory)? {
@@ -80,18 +80,18 @@ mod tests {
 
     /// A directory with files of 100,000 bytes. Their last bytes differ.
     fn directory(files: &[(&str, u8)]) -> TempDir {
-        let place = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         for (name, last) in files {
             let mut bytes = vec![7; 100_000];
             bytes[99_000] = *last;
-            fs::write(place.path().join(name), bytes).unwrap();
+            fs::write(dir.path().join(name), bytes).unwrap();
         }
-        place
+        dir
     }
 
     #[test]
     fn tables_are_sent_first_by_their_numbers() {
-        let place = directory(&[
+        let dir = directory(&[
             ("1000000.sst", 0),
             ("CURRENT", 0),
             ("000007.sst", 0),
@@ -99,7 +99,7 @@ mod tests {
             ("999999.sst", 0),
         ]);
         let expected = ["000007.sst", "999999.sst", "1000000.sst", "CURRENT", "MANIFEST-000005"];
-        assert_eq!(names(place.path()).unwrap(), expected);
+        assert_eq!(names(dir.path()).unwrap(), expected);
     }
 
     #[test]
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_is_too_short_comes_again() {
+    fn a_table_that_is_too_short_is_sent_again() {
         let [sender, receiver] = [(); 2].map(|()| directory(&[("000007.sst", 1)]));
         let file = File::options().write(true).open(receiver.path().join("000007.sst")).unwrap();
         file.set_len(50_000).unwrap();

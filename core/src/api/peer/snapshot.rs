@@ -165,7 +165,7 @@ impl Transfer {
         status.sent_snapshots.end(sending, is_complete, clock::monotonic_ms());
     }
 
-    /// Answers the first call, and those that come after a broken connection. Returns whether the member has all
+    /// Serves the first call, and those that come after a broken connection. Returns whether the member has all
     /// files.
     fn serve_calls(&mut self, mut call: Call, checkpoint: &Checkpoint) -> bool {
         loop {

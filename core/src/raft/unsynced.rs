@@ -15,8 +15,8 @@ pub(super) struct Unsynced {
     appended: u64,
     /// The newest iteration with a new term or vote.
     voted: u64,
-    /// The newest iteration that the sync under way makes durable; 0: no sync is under way.
-    covered: u64,
+    /// The newest iteration that the sync under way makes durable; `None`: no sync is under way.
+    covered: Option<u64>,
     synced: u64,
     /// Messages, each with the iteration that must be durable before it leaves.
     held: VecDeque<(u64, Addressed)>,
@@ -61,25 +61,25 @@ impl Unsynced {
 
     /// Returns whether a sync is to start: there is something to sync, and none is under way.
     pub(super) fn start(&mut self) -> bool {
-        let starts = self.covered == 0 && !self.is_empty();
+        let starts = self.covered.is_none() && !self.is_empty();
         if starts {
-            self.covered = self.appended;
+            self.covered = Some(self.appended);
         }
         starts
     }
 
     pub(super) fn is_under_way(&self) -> bool {
-        self.covered > 0
+        self.covered.is_some()
     }
 
     /// Records that a blocking sync begins, which covers everything that was appended.
     pub(super) fn cover_all(&mut self) {
-        self.covered = self.appended;
+        self.covered = Some(self.appended);
     }
 
     /// The sync has ended. Returns the newest iteration that is durable.
     pub(super) fn synced(&mut self) -> u64 {
-        self.synced = std::mem::take(&mut self.covered);
+        self.synced = self.covered.take().unwrap_or(self.synced);
         self.synced
     }
 }

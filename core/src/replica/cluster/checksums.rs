@@ -43,7 +43,7 @@ pub(crate) struct Checksums {
     /// The number of sums at the end of `ended` that were not sent to the leader yet.
     unsent: usize,
     /// The term and the id of the leader to which sums were sent last.
-    sent_to: (u64, u64),
+    sent_to: Option<(u64, u64)>,
 }
 
 impl Checksums {
@@ -61,7 +61,7 @@ impl Checksums {
     /// Returns the sums that were not yet sent to this leader in this term, and marks them as sent.
     pub(crate) fn take_unsent(&mut self, term: u64, leader: u64) -> Vec<SectionSum> {
         let to = (term, leader);
-        if std::mem::replace(&mut self.sent_to, to) != to {
+        if self.sent_to.replace(to) != Some(to) {
             self.unsent = self.ended.len();
         }
         let sent = self.ended.len() - std::mem::take(&mut self.unsent);
@@ -71,9 +71,7 @@ impl Checksums {
     /// Handles a reconnect to `peer`. If `peer` is the leader, all sums are sent again, because the
     /// last ones may be lost.
     pub(crate) fn connected(&mut self, peer: u64) {
-        if self.sent_to.1 == peer {
-            self.sent_to = (0, 0);
-        }
+        self.sent_to.take_if(|(_, leader)| *leader == peer);
     }
 
     /// All changes of this entry were added.

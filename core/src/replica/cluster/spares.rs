@@ -27,19 +27,30 @@ pub(crate) struct Spares {
     verdict: (u64, bool),
     /// When this member last had no space for entries although it is not spare.
     dropped_at: Option<i64>,
-    leading: Leading,
 }
 
 /// What this member has found as the leader of `term`.
 #[derive(Debug, Default)]
-struct Leading {
-    term: u64,
+pub(crate) struct Survey {
+    pub(crate) term: u64,
     since_ms: i64,
     /// The entry that a voter must have, the one that it must have next, and when that one was the newest.
     due: (u64, u64, i64),
     spare: BTreeSet<u64>,
     /// The voters that have space and keep up.
     healthy: Vec<Follower>,
+}
+
+impl Survey {
+    pub(crate) fn is_spare(&self, member: u64) -> bool {
+        self.spare.contains(&member)
+    }
+
+    /// The voter that should lead in place of one that lacks space.
+    pub(crate) fn successor(&self) -> Option<u64> {
+        let active = self.healthy.iter().filter(|it| it.is_active);
+        active.max_by_key(|it| it.matched).map(|it| it.id)
+    }
 }
 
 impl Spares {
@@ -78,36 +89,31 @@ impl Spares {
         self.dropped_at.is_some_and(|at| now_ms - at <= LAG_TIMEOUTS * self.election_timeout_ms)
     }
 
-    /// On the leader of `term`: whether `member` is spare. `None`: the spare members of this term are not known yet.
-    pub(crate) fn verdict_for(&self, term: u64, member: u64) -> Option<bool> {
-        (self.leading.term == term).then(|| self.leading.spare.contains(&member))
-    }
-
-    /// On the leader: the voter that should lead in place of one that lacks space.
-    pub(crate) fn successor(&self) -> Option<u64> {
-        let active = self.leading.healthy.iter().filter(|it| it.is_active);
-        active.max_by_key(|it| it.matched).map(|it| it.id)
-    }
-
     /// On the leader of `term`: finds the spare members. `own` is the leader, with the newest entry of its log.
-    pub(crate) fn update(&mut self, term: u64, now_ms: i64, own: Follower, followers: &[Follower]) {
-        let Self { leading, lacks_space, election_timeout_ms, .. } = self;
-        if leading.term != term {
-            *leading = Leading {
-                term,
-                since_ms: now_ms,
-                due: (0, own.matched, now_ms),
-                ..Leading::default()
-            };
-        }
-        if now_ms - leading.due.2 > LAG_TIMEOUTS * *election_timeout_ms {
-            leading.due = (leading.due.1, own.matched, now_ms);
+    /// `previous` is the last result; one of another term is ignored.
+    pub(crate) fn update(
+        &mut self,
+        previous: Option<Survey>,
+        term: u64,
+        now_ms: i64,
+        own: Follower,
+        followers: &[Follower],
+    ) -> Survey {
+        let Self { lacks_space, election_timeout_ms, .. } = self;
+        let mut survey = previous.filter(|it| it.term == term).unwrap_or_else(|| Survey {
+            term,
+            since_ms: now_ms,
+            due: (0, own.matched, now_ms),
+            ..Survey::default()
+        });
+        if now_ms - survey.due.2 > LAG_TIMEOUTS * *election_timeout_ms {
+            survey.due = (survey.due.1, own.matched, now_ms);
         }
         let members = || followers.iter().chain([&own]);
         lacks_space.retain(|id, _| members().any(|it| it.id == *id));
         // A new leader has not heard from its followers yet.
-        let is_new = now_ms - leading.since_ms <= *election_timeout_ms;
-        let keeps_up = |it: &Follower| is_new || it.is_active && it.matched >= leading.due.0;
+        let is_new = now_ms - survey.since_ms <= *election_timeout_ms;
+        let keeps_up = |it: &Follower| is_new || it.is_active && it.matched >= survey.due.0;
         let is_healthy = |it: &Follower| keeps_up(it) && lacks_space.get(&it.id) != Some(&true);
         let voters = || members().filter(|it| it.votes);
         let is_majority_without = |member: &Follower, is: &dyn Fn(&Follower) -> bool| {
@@ -121,8 +127,9 @@ impl Spares {
         };
         let spare = members().filter(is_spare).map(|it| it.id).collect();
         let healthy = voters().filter(|it| is_healthy(it)).copied().collect();
-        (leading.spare, leading.healthy) = (spare, healthy);
-        self.verdict = (term, leading.spare.contains(&own.id));
+        (survey.spare, survey.healthy) = (spare, healthy);
+        self.verdict = (term, survey.is_spare(own.id));
+        survey
     }
 }
 
@@ -135,15 +142,12 @@ mod tests {
         let mut spares = Spares::new(1000);
         lack_space.iter().for_each(|id| spares.record_space(*id, true));
         let voter = |id, (matched, is_active)| Follower { id, votes: true, matched, is_active };
+        let followers = [voter(2, followers[0]), voter(3, followers[1])];
+        let mut survey = None;
         for now_ms in [0, 5000, 10_000] {
-            spares.update(
-                1,
-                now_ms,
-                voter(1, (100, true)),
-                &[voter(2, followers[0]), voter(3, followers[1])],
-            );
+            survey = Some(spares.update(survey, 1, now_ms, voter(1, (100, true)), &followers));
         }
-        (1..=3).filter(|id| spares.verdict_for(1, *id) == Some(true)).collect()
+        survey.unwrap().spare.into_iter().collect()
     }
 
     #[test]

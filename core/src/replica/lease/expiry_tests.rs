@@ -23,20 +23,27 @@ const MANY: usize = 2000;
 
 struct Fixture {
     replica: Replica,
+    status: Arc<MemberStatus>,
+    leases: Arc<LeaseKeeper>,
     engine: Arc<MemoryEngine>,
     log: MemoryLog,
     now_ms: i64,
     proposals: u64,
 }
 
-fn open(engine: &Arc<MemoryEngine>, log: &MemoryLog) -> Replica {
+fn open(
+    engine: &Arc<MemoryEngine>,
+    log: &MemoryLog,
+) -> (Replica, Arc<MemberStatus>, Arc<LeaseKeeper>) {
     let config = ReplicaConfig {
         sizes: PartSizes { keys: 100, bytes: 1000, apart_bytes: 1000 },
         ..ReplicaConfig::TEST
     };
     let (status, leases) = (Arc::new(MemberStatus::new()), Arc::new(LeaseKeeper::default()));
     let store = Store::new(Arc::clone(engine) as _);
-    Replica::open(config, store, Box::new(log.clone()), status, leases).unwrap()
+    let log = Box::new(log.clone());
+    let replica = Replica::open(config, store, log, Arc::clone(&status), Arc::clone(&leases));
+    (replica.unwrap(), status, leases)
 }
 
 impl Fixture {
@@ -45,8 +52,8 @@ impl Fixture {
         let store = Store::new(Arc::clone(&engine) as _);
         bootstrap(&store, vec![Member { id: 1, ..Member::default() }]).unwrap();
         let log = MemoryLog::starting_at(FIRST_BASE.index, FIRST_BASE.term);
-        let replica = open(&engine, &log);
-        let mut fixture = Self { replica, engine, log, now_ms: 0, proposals: 0 };
+        let (replica, status, leases) = open(&engine, &log);
+        let mut fixture = Self { replica, status, leases, engine, log, now_ms: 0, proposals: 0 };
         fixture.settle();
         fixture
     }
@@ -97,11 +104,11 @@ impl Fixture {
             for_deletes,
             for_rewriting,
         };
-        self.replica.status.space.measure(|| measured);
+        self.status.space.measure(|| measured);
     }
 
     fn pass(&mut self, ms: i64) {
-        self.replica.leases.keep_running(self.now_ms, ms);
+        self.leases.keep_running(self.now_ms, ms);
         self.now_ms += ms;
         self.replica.set_now(self.now_ms);
         self.replica.tick(&mut Outputs::default()).unwrap();
@@ -123,7 +130,7 @@ fn a_lease_without_space_waits_and_smaller_ones_go_on() {
     fixture.has_space(4 * SMALL_BYTES, u64::MAX);
     fixture.pass(5 * SECOND);
     assert_eq!(fixture.left(), (vec![1], MANY as i64));
-    assert!(fixture.replica.status.space.has_refused_lately(fixture.now_ms), "a compaction is due");
+    assert!(fixture.status.space.has_refused_lately(fixture.now_ms), "a compaction is due");
     let revision = fixture.replica.machine().revision;
     fixture.has_space(1 << 30, 0);
     fixture.pass(SECOND);
@@ -145,7 +152,7 @@ fn a_lease_that_needs_more_than_all_space_ends_in_several_revisions() {
     assert_eq!(leases, [1]);
     assert!(0 < keys && keys < MANY as i64, "{keys} keys are left");
     assert_eq!(fixture.put("late".to_owned(), 1), Err(Rejection::LeaseNotFound(1)));
-    assert_eq!(fixture.replica.leases.renew(1, fixture.now_ms), Ok(None));
+    assert_eq!(fixture.leases.renew(1, fixture.now_ms), Ok(None));
     while !fixture.left().0.is_empty() {
         fixture.has_space(2 * SMALL_BYTES, SMALL_BYTES);
         fixture.pass(SECOND);
@@ -173,7 +180,7 @@ fn no_lease_expires_while_the_log_is_replayed() {
     let mut fixture = Fixture::new();
     fixture.lease(1, 5, 1);
     fixture.engine.crash(0);
-    fixture.replica = open(&fixture.engine, &fixture.log);
+    (fixture.replica, fixture.status, fixture.leases) = open(&fixture.engine, &fixture.log);
     // The replay takes a minute.
     fixture.replica.set_now(0);
     fixture.iterate(&mut Outputs::default());
@@ -196,7 +203,7 @@ fn the_disk_alarm_is_raised_and_cleared() {
     ] {
         let measured =
             Measured { level, for_growth: 0, for_following: 0, for_deletes: 0, for_rewriting: 0 };
-        fixture.replica.status.space.measure(|| measured);
+        fixture.status.space.measure(|| measured);
         fixture.pass(SECOND);
         let alarms = &fixture.replica.machine().alarms;
         assert_eq!(alarms.is_raised(AlarmKind::NoSpace), is_raised, "{level:?}");

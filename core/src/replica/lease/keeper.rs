@@ -12,16 +12,46 @@ use crate::domain::lease::expiry::{Checkpointed, Deadlines};
 /// Leases in one checkpoint.
 const CHECKPOINTS_MAX: usize = 1000;
 
-/// Which member renews leases.
+/// Whether this member may renew leases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Renewals {
-    /// This member does not lead.
-    Elsewhere,
+pub(crate) enum Renewal {
+    NotLeader,
     /// This member leads, but another one may have been elected.
     Suspended,
-    Here,
     /// No other member can lead.
-    AlwaysHere,
+    Always,
+    /// This member leads, and may renew leases until this time of the monotonic clock.
+    Until(i64),
+}
+
+/// A [`Renewal`] that the workers read without a lock. The default is [`Renewal::NotLeader`].
+#[derive(Debug, Default)]
+struct AtomicRenewal(AtomicI64);
+
+impl AtomicRenewal {
+    const NOT_LEADER: i64 = 0;
+    const SUSPENDED: i64 = 1;
+    const ALWAYS: i64 = i64::MAX;
+
+    fn load(&self) -> Renewal {
+        match self.0.load(Ordering::Acquire) {
+            Self::NOT_LEADER => Renewal::NotLeader,
+            Self::SUSPENDED => Renewal::Suspended,
+            Self::ALWAYS => Renewal::Always,
+            until_ms => Renewal::Until(until_ms),
+        }
+    }
+
+    fn store(&self, renewal: Renewal) {
+        let encoded = match renewal {
+            Renewal::NotLeader => Self::NOT_LEADER,
+            Renewal::Suspended => Self::SUSPENDED,
+            Renewal::Always => Self::ALWAYS,
+            // An election takes longer than 1 ms, so a time is never one of the constants.
+            Renewal::Until(until_ms) => until_ms,
+        };
+        self.0.store(encoded, Ordering::Release);
+    }
 }
 
 /// The replica grants and revokes leases here, and the serving threads renew them.
@@ -30,8 +60,7 @@ pub struct LeaseKeeper {
     /// In the time of `clock`.
     deadlines: Mutex<Deadlines>,
     clock: Mutex<LeaseClock>,
-    /// This member leads, and may renew leases until then, on the monotonic clock. 0: it does not lead.
-    kept_until: AtomicI64,
+    renewal: AtomicRenewal,
     /// Leases granted since the start.
     pub grants: AtomicU64,
     /// Leases revoked since the start, by clients or because they had expired.
@@ -44,13 +73,17 @@ pub struct LeaseKeeper {
 impl LeaseKeeper {
     /// Whether this member leads, so that its clock decides when leases end.
     pub fn is_kept_here(&self) -> bool {
-        self.kept_until.load(Ordering::Acquire) != 0
+        self.renewal.load() != Renewal::NotLeader
     }
 
     /// Whether a lease may be renewed now. A leader that was stopped for a while does not know whether
     /// another member leads.
     pub fn may_renew(&self, now_ms: i64) -> bool {
-        self.kept_until.load(Ordering::Acquire) > now_ms
+        match self.renewal.load() {
+            Renewal::NotLeader | Renewal::Suspended => false,
+            Renewal::Always => true,
+            Renewal::Until(until_ms) => now_ms < until_ms,
+        }
     }
 
     /// Renews a lease. Returns its time to live in seconds, or `None` if it has ended.
@@ -116,22 +149,18 @@ impl LeaseKeeper {
         }
     }
 
-    /// Sets which member renews leases from `now_ms` on. It holds for `span_ms`, and the next iteration sets it again.
-    pub(crate) fn keep(&self, renewals: Renewals, now_ms: i64, span_ms: i64) {
-        let (until_ms, span_ms) = match renewals {
-            Renewals::Elsewhere => (0, span_ms),
-            Renewals::Suspended => (1, 0),
-            Renewals::Here => (now_ms + span_ms, span_ms),
-            Renewals::AlwaysHere => (i64::MAX, span_ms),
-        };
+    /// Sets whether this member renews leases. Unless that is suspended, the lease clock runs for
+    /// `span_ms` from `now_ms` on. Each iteration calls this again.
+    pub(crate) fn set_renewal(&self, renewal: Renewal, now_ms: i64, span_ms: i64) {
+        let span_ms = if renewal == Renewal::Suspended { 0 } else { span_ms };
         self.clock.lock().run(now_ms, span_ms);
-        self.kept_until.store(until_ms, Ordering::Release);
+        self.renewal.store(renewal);
     }
 
     /// Records that the process runs. A sole voter renews leases also while its consensus thread is busy, so that time
     /// counts; a pause of the whole process does not.
     pub fn keep_running(&self, now_ms: i64, span_ms: i64) {
-        if self.kept_until.load(Ordering::Acquire) == i64::MAX {
+        if self.renewal.load() == Renewal::Always {
             self.clock.lock().run(now_ms, span_ms);
         }
     }
@@ -140,6 +169,23 @@ impl LeaseKeeper {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_confirmed_leader_renews_leases() {
+        let keeper = LeaseKeeper::default();
+        assert!(!keeper.is_kept_here());
+        for (renewal, is_kept_here, may_renew) in [
+            (Renewal::NotLeader, false, false),
+            (Renewal::Suspended, true, false),
+            (Renewal::Until(1000), true, false),
+            (Renewal::Until(1001), true, true),
+            (Renewal::Always, true, true),
+        ] {
+            keeper.set_renewal(renewal, 900, 100);
+            let found = (keeper.is_kept_here(), keeper.may_renew(1000));
+            assert_eq!(found, (is_kept_here, may_renew), "{renewal:?}");
+        }
+    }
 
     #[test]
     fn a_revocation_in_several_entries_is_no_grant() {

@@ -33,7 +33,7 @@ struct Seen {
 pub(crate) struct Delays {
     own: u64,
     late_ms: i64,
-    ticked_at: i64,
+    ticked_at: Option<i64>,
     members: BTreeMap<u64, Seen>,
     /// The last known leader.
     leader: u64,
@@ -42,7 +42,7 @@ pub(crate) struct Delays {
 impl Delays {
     pub(crate) fn new(own: u64, heartbeat_ms: i64) -> Self {
         let (late_ms, members) = (LATE_TICKS * heartbeat_ms, BTreeMap::new());
-        Self { own, late_ms, ticked_at: i64::MAX, members, leader: 0 }
+        Self { own, late_ms, ticked_at: None, members, leader: 0 }
     }
 
     /// A packet of another member has come.
@@ -60,8 +60,9 @@ impl Delays {
         voters: impl IntoIterator<Item = (u64, u64)>,
         last: u64,
     ) -> Vec<Late> {
-        let ticked_at = std::mem::replace(&mut self.ticked_at, now_ms);
-        if now_ms.saturating_sub(ticked_at) > self.late_ms {
+        if let Some(ticked_at) = self.ticked_at.replace(now_ms)
+            && now_ms.saturating_sub(ticked_at) > self.late_ms
+        {
             // This process was paused, or its thread was busy. So this member is late, and not the others.
             self.members.clear();
             return vec![Late { member: self.own, since_ms: ticked_at }];

@@ -47,17 +47,17 @@ impl MemberStatus {
     pub fn operation(&self) -> (Operation, i64) {
         // A background sync is reported only while the loop ticks: it cannot explain a stalled loop.
         let is_ticking = clock::monotonic_ms() - self.moved_at().0 < STILL_MS;
-        let syncing_since = self.liveness.syncing_since.load(Ordering::Relaxed);
+        let syncing_since = self.syncing_since().filter(|_| is_ticking);
         let operation = match self.liveness.operation.load(Ordering::Acquire) {
             1 => Operation::LogSync,
             2 => Operation::StoreWrite,
             3 => Operation::LogAppend,
             4 => Operation::LogTruncate,
             5 => Operation::StoreRead,
-            _ if is_ticking && syncing_since > 0 => {
-                return (Operation::LogSync, 1000 * syncing_since);
-            }
-            _ => Operation::None,
+            _ => match syncing_since {
+                Some(since_ms) => return (Operation::LogSync, 1000 * since_ms),
+                None => Operation::None,
+            },
         };
         (operation, self.liveness.operation_since.load(Ordering::Relaxed))
     }
@@ -81,10 +81,13 @@ impl MemberStatus {
         self.liveness.applied_at.store(now_ms, Ordering::Relaxed);
     }
 
-    /// Publishes when the background sync of the log began. `i64::MAX`: no sync is under way.
-    pub(in crate::replica) fn set_syncing(&self, since_ms: i64) {
-        let since_ms = if since_ms == i64::MAX { 0 } else { since_ms };
-        self.liveness.syncing_since.store(since_ms, Ordering::Relaxed);
+    /// Publishes when the background sync of the log began. `None`: no sync is under way.
+    pub(in crate::replica) fn set_syncing(&self, since_ms: Option<i64>) {
+        self.liveness.syncing_since.store(since_ms.unwrap_or(0), Ordering::Relaxed);
+    }
+
+    fn syncing_since(&self) -> Option<i64> {
+        Some(self.liveness.syncing_since.load(Ordering::Relaxed)).filter(|since_ms| *since_ms > 0)
     }
 
     /// The consensus thread begins a disk call.

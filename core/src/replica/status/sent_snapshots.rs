@@ -16,14 +16,14 @@ pub struct Transfer {
     /// The newest entry that the snapshot surely includes.
     index: u64,
     began_ms: i64,
-    /// The entries stay until then.
-    until_ms: i64,
+    /// The entries stay until then. `None` while the transfer is under way.
+    until_ms: Option<i64>,
 }
 
 impl SentSnapshots {
     /// A transfer begins, of a snapshot that includes the entry `index`.
     pub fn begin(&self, index: u64, now_ms: i64) -> Transfer {
-        let transfer = Transfer { index, began_ms: now_ms, until_ms: i64::MAX };
+        let transfer = Transfer { index, began_ms: now_ms, until_ms: None };
         self.0.lock().push(transfer);
         transfer
     }
@@ -33,14 +33,14 @@ impl SentSnapshots {
     pub fn end(&self, transfer: Transfer, is_complete: bool, now_ms: i64) {
         let took_ms = now_ms - transfer.began_ms;
         if let Some(found) = self.0.lock().iter_mut().find(|it| **it == transfer) {
-            found.until_ms = if is_complete { now_ms + took_ms + RESTART_MS } else { now_ms };
+            found.until_ms = Some(if is_complete { now_ms + took_ms + RESTART_MS } else { now_ms });
         }
     }
 
     /// The index, at most `index`, up to which no receiver needs the log entries.
     pub(crate) fn not_needed(&self, index: u64, now_ms: i64) -> u64 {
         let mut transfers = self.0.lock();
-        transfers.retain(|transfer| now_ms < transfer.until_ms);
+        transfers.retain(|transfer| transfer.until_ms.is_none_or(|until_ms| now_ms < until_ms));
         transfers.iter().map(|transfer| transfer.index).fold(index, u64::min)
     }
 }

@@ -8,17 +8,12 @@ use super::replica::Replica;
 use crate::domain::Command;
 use crate::domain::alarm::{AlarmCause, AlarmKind};
 use crate::raft::{RaftStatus, Role};
-use crate::replica::cluster::checksums::{
-    ConsistencyCheck, Finding, Remedy, Vote, find_difference,
-};
+use crate::replica::cluster::checksums::{Finding, Remedy, Vote, find_difference};
 use crate::replica::outputs::Outputs;
 
 impl Replica {
     /// Sends the leader the new section checksums. Without a leader, they wait until one is elected.
     pub(super) fn send_checksums(&mut self, raft_status: &RaftStatus, outputs: &mut Outputs) {
-        if raft_status.role != Role::Leader {
-            self.consistency = ConsistencyCheck::default();
-        }
         if raft_status.leader == 0 {
             return;
         }
@@ -36,9 +31,10 @@ impl Replica {
 
     /// On the leader: compares a section checksum with those of the other members. `from` is the id of
     /// the member, and the origin of its data.
-    pub(crate) fn compare(&mut self, from: (u64, u64), section: SectionSum, outputs: &mut Outputs) {
+    pub(super) fn compare(&mut self, from: (u64, u64), section: SectionSum, outputs: &mut Outputs) {
         let at = section.index;
-        let finding = self.consistency.add(from, section, &self.machine.membership.members);
+        let check = &mut self.leadership.get_or_insert_default().consistency;
+        let finding = check.add(from, section, &self.machine.membership.members);
         self.act_on(finding, at, outputs);
     }
 
@@ -59,7 +55,8 @@ impl Replica {
                     "the data of these members differs from the majority's, and is replaced by a snapshot; \
                      check their disks and memory"
                 );
-                self.consistency.found_wrong(wrong, at);
+                // Hashes may arrive just after this member has stepped down. It still reports the finding once.
+                self.leadership.get_or_insert_default().consistency.found_wrong(wrong, at);
                 self.request_repair(outputs);
             }
             Some(Finding::Undecided) => {
@@ -74,9 +71,10 @@ impl Replica {
 
     /// Tells a member with wrong data to fetch a snapshot. Called on each tick: a packet may be lost.
     pub(super) fn request_repair(&mut self, outputs: &mut Outputs) {
+        let Some(leadership) = &mut self.leadership else { return };
         let own = self.config.member;
         let last = self.driver.last_index();
-        match self.consistency.remedy(own, &self.driver.followers(), last) {
+        match leadership.consistency.remedy(own, &self.driver.followers(), last) {
             None => {}
             Some(Remedy::Tell { member, .. }) if member == own => outputs.is_different = true,
             Some(Remedy::Tell { member, at }) => outputs.packet_to(member).different_at = at,

@@ -4,6 +4,7 @@ use metastore_proto::peer::{Message, Packet};
 
 use super::replica::Replica;
 use crate::raft::{Follower, RaftStatus, Role, wire};
+use crate::replica::cluster::spares::Survey;
 use crate::replica::space::alarms;
 use crate::replica::status::reservations::Level;
 
@@ -34,7 +35,7 @@ impl Replica {
         if is_aside
             && self.leads()
             && !self.driver.is_transferring()
-            && let Some(next) = self.spares.successor()
+            && let Some(next) = self.survey(raft_status.term).and_then(Survey::successor)
         {
             self.driver.transfer(next);
         }
@@ -43,7 +44,14 @@ impl Replica {
     fn update_spares(&mut self, raft_status: &RaftStatus, followers: &[Follower]) {
         let (id, matched) = (self.config.member, self.driver.last_index());
         let own = Follower { id, votes: true, matched, is_active: true };
-        self.spares.update(raft_status.term, self.now_ms, own, followers);
+        let survey = &mut self.leadership.get_or_insert_default().survey;
+        *survey =
+            Some(self.spares.update(survey.take(), raft_status.term, self.now_ms, own, followers));
+    }
+
+    /// The spare members, if this member has determined them as the leader of `term`.
+    fn survey(&self, term: u64) -> Option<&Survey> {
+        self.leadership.as_ref()?.survey.as_ref().filter(|survey| survey.term == term)
     }
 
     fn is_spare(&self, raft_status: &RaftStatus) -> bool {
@@ -59,10 +67,10 @@ impl Replica {
     ) {
         packet.lacks_space = self.spares.lacks_space(self.config.member);
         if raft_status.role == Role::Leader {
-            if self.spares.verdict_for(raft_status.term, to).is_none() {
+            if self.survey(raft_status.term).is_none() {
                 self.update_spares(raft_status, &self.driver.followers());
             }
-            packet.is_spare = self.spares.verdict_for(raft_status.term, to);
+            packet.is_spare = self.survey(raft_status.term).map(|survey| survey.is_spare(to));
         }
     }
 
@@ -110,8 +118,8 @@ impl Replica {
         // A member of an earlier release would raise its alarm again.
         let obeys = |it: &&Follower| !it.is_active || self.spares.lacks_space(it.id).is_some();
         let members = followers.iter().filter(obeys).map(|it| it.id).chain([own]);
-        let spare =
-            members.filter(|id| self.spares.verdict_for(raft_status.term, *id) == Some(true));
+        let survey = self.survey(raft_status.term);
+        let spare = members.filter(|id| survey.is_some_and(|survey| survey.is_spare(*id)));
         let cleared: Vec<_> =
             spare.filter_map(|id| alarms::end_for_disk(id, &self.machine.alarms)).collect();
         cleared.into_iter().for_each(|command| self.propose_internal(command));

@@ -1,9 +1,10 @@
 //! [`Replica`](replica::Replica), which the consensus thread steps. `replica.rs` has its fields and the order of
-//! an iteration. Each other file has its methods for one subject.
+//! an iteration. `leadership.rs` has the fields of a leader. Each other file has its methods for one subject.
 
 mod apply;
 mod consistency;
 mod full_disk;
+mod leadership;
 mod packets;
 pub(super) mod replica;
 mod submit;

@@ -119,7 +119,7 @@ impl Replica {
             outputs.packet_to(leader).messages.push(self.driver.acknowledge());
         }
         if keep_from > 0 {
-            self.keep_from = keep_from;
+            self.keep_from = Some(keep_from);
         }
     }
 
@@ -151,10 +151,11 @@ impl Replica {
             refuse(from, "proposal", cause(&fault), outputs);
             return;
         }
+        let leadership = self.leadership.get_or_insert_default();
         if !forwarded.is_empty() || forwarded_until.is_some() {
-            self.foreign.add((from, boot), forwarded, raft_status.term);
+            leadership.foreign.add((from, boot), forwarded, raft_status.term);
         }
-        if let Some(first) = forwarded_until.and_then(|it| self.foreign.missing(from, it)) {
+        if let Some(first) = forwarded_until.and_then(|it| leadership.foreign.missing(from, it)) {
             outputs.packet_to(from).resend_from = Some(first);
         }
         if question > 0 && raft_status.leads_with_commit && self.driver.is_majority_with(from) {
@@ -167,7 +168,7 @@ impl Replica {
             self.read_index.add(Requester::Member { id: from, request: question });
         }
         if different_at > 0 {
-            self.consistency.record_repaired(from, different_at);
+            leadership.consistency.record_repaired(from, different_at);
         }
         for section in section_sums.into_iter().take(SECTIONS_MAX) {
             self.compare((from, origin), section, outputs);

@@ -11,20 +11,21 @@ use std::sync::Arc;
 
 use metastore_proto::peer::Progress;
 
+use super::leadership::Leadership;
 use crate::domain::vacancy::Vacancy;
 use crate::domain::{Fault, Machine};
 use crate::raft::{
     Committed, Driver, DriverConfig, LogStore, RaftStatus, Role, Stored, TraceContext,
 };
 use crate::replica::cluster::behind::Behind;
-use crate::replica::cluster::checksums::{Checksums, ConsistencyCheck};
+use crate::replica::cluster::checksums::Checksums;
 use crate::replica::cluster::read_index::{ReadIndexQueue, Requester};
 use crate::replica::cluster::spares::Spares;
 use crate::replica::cluster::vacancies::Scan;
 use crate::replica::config::ReplicaConfig;
 use crate::replica::inbox::Input;
 use crate::replica::lease::expiry::Expiry;
-use crate::replica::lease::keeper::{LeaseKeeper, Renewals};
+use crate::replica::lease::keeper::{LeaseKeeper, Renewal};
 use crate::replica::outputs::Outputs;
 use crate::replica::space::alarms::AlarmLog;
 use crate::replica::status::delays::Delays;
@@ -33,7 +34,7 @@ use crate::replica::status::{MemberStatus, Operation};
 use crate::replica::timing::replication_times::ReplicationTimes;
 use crate::replica::timing::steady_time::SteadyTime;
 use crate::replica::timing::write_times::{ReadyTimes, WriteTimes};
-use crate::replica::write::proposals::{ForeignProposals, OwnProposals};
+use crate::replica::write::proposals::OwnProposals;
 use crate::replica::write::proposer::InternalCounters;
 use crate::replica::write::store_writer::StoreWriter;
 use crate::store::{Applied, Store};
@@ -41,67 +42,79 @@ use crate::store::{Applied, Store};
 /// One member's state machine and its consensus.
 #[derive(Debug)]
 pub struct Replica {
-    pub(crate) config: ReplicaConfig,
+    pub(super) config: ReplicaConfig,
+    pub(super) status: Arc<MemberStatus>,
+    /// On the monotonic clock.
+    pub(super) now_ms: i64,
+    pub(super) time: SteadyTime,
+
+    // The log.
     pub(super) driver: Driver,
-    pub(crate) store: Store,
-    pub(crate) machine: Machine,
-    pub(crate) applied: Applied,
+    /// The newest index that was known to be committed when the log was opened.
+    replay_until: u64,
+    /// Whether this member has applied all entries that it knew to be committed, at least once
+    /// since its start.
+    pub(super) is_recovered: bool,
+    /// Some member may still need the entries of the log from this index on. `None`: not known yet.
+    pub(super) keep_from: Option<u64>,
+    /// When the current sync of the log began. `None`: no sync is under way.
+    pub(super) syncing_since: Option<i64>,
+    /// The newest entry that the previous iteration knew to be committed.
+    last_commit: u64,
+    /// When the commit index last advanced. It is the current time while this member does not lead,
+    /// or has no uncommitted entries. `None` before the first iteration.
+    commit_moved_at: Option<i64>,
+    /// When the last iteration ended.
+    followed_at: i64,
+
+    // The state machine.
+    pub(super) store: Store,
+    pub(super) machine: Machine,
+    pub(super) writer: StoreWriter,
+    pub(super) applied: Applied,
     /// The newest entry that the store had at the start.
     pub(super) applied_at_open: u64,
-    pub(crate) writer: StoreWriter,
-    pub(super) consistency: ConsistencyCheck,
     /// The committed entries that the current iteration has to apply.
-    pub(crate) committed: Vec<Committed>,
-    /// When the newest entry of `committed` passed each stage.
-    pub(super) stage_times: WriteTimes,
-    written: ReadyTimes,
-    /// The traces of commands that this member has applied, but has not synced yet.
-    pub(super) unsynced_traces: Vec<(TraceContext, WriteTimes)>,
-    pub(super) replications: ReplicationTimes,
-    pub(crate) delays: Delays,
-    pub(crate) own: OwnProposals,
-    pub(super) foreign: ForeignProposals,
+    pub(super) committed: Vec<Committed>,
+    pub(super) leases: Arc<LeaseKeeper>,
+    alarm_log: AlarmLog,
+
+    // Proposals and reads.
+    pub(super) own: OwnProposals,
     /// The term and the leader to which proposals were forwarded last. When the pair changes, all
     /// unapplied proposals of the current term are sent again.
-    pub(super) forwards_to: (u64, u64),
-    pub(super) read_index: ReadIndexQueue,
-    pub(crate) status: Arc<MemberStatus>,
-    pub(crate) leases: Arc<LeaseKeeper>,
-    pub(super) expiry: Expiry,
+    pub(super) forwards_to: Option<(u64, u64)>,
     pub(super) internal_counters: InternalCounters,
     /// When the replica last checked whether an internal proposal is due, such as a lease expiry.
     pub(super) own_proposals_at: i64,
-    /// When the replica last looked for leases that need a checkpoint.
-    pub(super) checkpoints_at: i64,
-    alarm_log: AlarmLog,
-    /// The newest index that was known to be committed when the log was opened.
-    replay_until: u64,
-    /// Some member may still need the entries of the log from this index on. 0: not known yet.
-    pub(super) keep_from: u64,
+    pub(super) read_index: ReadIndexQueue,
+
+    // The other members.
+    pub(super) delays: Delays,
     pub(super) behind: Behind,
     scan: Scan,
     pub(super) spares: Spares,
     /// The members that were logged to have another history.
     pub(super) other_histories: BTreeSet<u64>,
-    /// On the leader: the followers' progress, to be sent with the next raft messages.
+
+    pub(super) leadership: Option<Leadership>,
+
+    // Work that a leader begins, and that outlasts its leadership.
+    /// Its revocations may still be committed under the next leader.
+    pub(super) expiry: Expiry,
+    /// When the replica last looked for leases that need a checkpoint.
+    pub(super) checkpoints_at: i64,
+    /// The followers' progress, to be sent with the next raft messages.
     pub(super) unsent_progress: Vec<Progress>,
-    /// The newest entry that the previous iteration knew to be committed.
-    last_commit: u64,
-    /// Whether this member has applied all entries that it knew to be committed, at least once
-    /// since its start.
-    pub(super) is_recovered: bool,
-    /// The term that this member leads in, once it has applied all committed entries; else 0.
-    pub(super) leads_in: u64,
-    /// When the current sync of the log began. `i64::MAX`: no sync is under way.
-    pub(crate) syncing_since: i64,
-    /// When the commit index last advanced. It is the current time while this member does not lead,
-    /// or has no uncommitted entries.
-    commit_moved_at: i64,
-    /// When the last iteration ended.
-    followed_at: i64,
-    /// On the monotonic clock.
-    pub(crate) now_ms: i64,
-    pub(crate) time: SteadyTime,
+    /// Each measurement ends with an acknowledgement or with its timeout.
+    pub(super) replications: ReplicationTimes,
+
+    // The stages of writes.
+    /// When the newest entry of `committed` passed each stage.
+    pub(super) stage_times: WriteTimes,
+    written: ReadyTimes,
+    /// The traces of commands that this member has applied, but has not synced yet.
+    pub(super) unsynced_traces: Vec<(TraceContext, WriteTimes)>,
 }
 
 impl Replica {
@@ -134,7 +147,7 @@ impl Replica {
         let replica = Self {
             config,
             replay_until: driver.committed_at_open(),
-            keep_from: 0,
+            keep_from: None,
             behind: Behind::new(config.election_timeout_ms),
             scan: Scan::default(),
             spares: Spares::new(config.election_timeout_ms),
@@ -148,7 +161,6 @@ impl Replica {
                 config.sizes,
                 Checksums::new(config.compared_entries, applied.index),
             ),
-            consistency: ConsistencyCheck::default(),
             expiry: Expiry::new(store.clone(), Arc::clone(&status), Arc::clone(&leases)),
             store,
             machine,
@@ -161,8 +173,7 @@ impl Replica {
             replications: ReplicationTimes::default(),
             delays: Delays::new(config.member, config.heartbeat_ms()),
             own: OwnProposals::default(),
-            foreign: ForeignProposals::default(),
-            forwards_to: (0, 0),
+            forwards_to: None,
             read_index: ReadIndexQueue::new(config.boot >> 1, config.election_timeout_ms / 2),
             status,
             leases,
@@ -171,9 +182,9 @@ impl Replica {
             checkpoints_at: 0,
             alarm_log: AlarmLog::default(),
             is_recovered: false,
-            leads_in: 0,
-            syncing_since: i64::MAX,
-            commit_moved_at: i64::MAX,
+            leadership: None,
+            syncing_since: None,
+            commit_moved_at: None,
             followed_at: 0,
             now_ms: 0,
             // The loop runs several times per election timeout, so a longer gap is a pause.
@@ -197,10 +208,8 @@ impl Replica {
             }
             Input::Packet { from, packet } => self.take_packet(from, packet, outputs)?,
             Input::Connected { peer } => {
-                if self.forwards_to.1 == peer {
-                    // The next iteration forwards all unapplied proposals of this term again.
-                    self.forwards_to = (0, 0);
-                }
+                // The next iteration then forwards all unapplied proposals of this term again.
+                self.forwards_to.take_if(|(_, leader)| *leader == peer);
                 self.writer.checksums.connected(peer);
             }
             Input::Unreachable { peer } => self.driver.unreachable(peer),
@@ -215,7 +224,8 @@ impl Replica {
         self.now_ms = monotonic_ms;
         // A time mark must not make a change look older than it is. So the steady time stops when
         // the leader's pending entries have seen no commit for an election timeout.
-        let is_stuck = monotonic_ms - self.commit_moved_at > self.config.election_timeout_ms;
+        let timeout_ms = self.config.election_timeout_ms;
+        let is_stuck = self.commit_moved_at.is_some_and(|at| monotonic_ms - at > timeout_ms);
         self.time.advance(monotonic_ms, is_stuck);
         self.set_time();
     }
@@ -257,8 +267,8 @@ impl Replica {
             // then no reader may still treat this member as the sole voter.
             self.publish(&self.driver.raft_status());
         }
-        if self.leads_in > 0 && !iteration.messages.is_empty() {
-            self.keep_from = self.driver.durable_everywhere() + 1;
+        if self.leads() && !iteration.messages.is_empty() {
+            self.keep_from = Some(self.driver.durable_everywhere() + 1);
         }
         for member in self.driver.take_behind() {
             outputs.packet_to(member).is_behind = true;
@@ -275,8 +285,9 @@ impl Replica {
             }
             packet.messages.push(message);
             self.add_space_report(&raft_status, to, packet);
-            if self.leads_in > 0 {
-                (packet.keep_from, packet.commit) = (self.keep_from, self.last_commit);
+            if self.leads() {
+                packet.keep_from = self.keep_from.unwrap_or_default();
+                packet.commit = self.last_commit;
             }
         }
         Ok(true)
@@ -297,7 +308,7 @@ impl Replica {
             let sent = &self.status.sent_snapshots;
             return if is_ample { sent.not_needed(index, self.now_ms) } else { index };
         }
-        index.min(self.keep_from.saturating_sub(1))
+        self.keep_from.map_or(0, |first| index.min(first.saturating_sub(1)))
     }
 
     /// Marks the entries of this iteration as applied, before [`Self::apply_committed`] applies
@@ -326,9 +337,9 @@ impl Replica {
             outputs.synced = true;
         }
         if !self.driver.is_syncing() {
-            self.syncing_since = i64::MAX;
-        } else if synced.is_some() || self.syncing_since == i64::MAX {
-            self.syncing_since = self.now_ms;
+            self.syncing_since = None;
+        } else if synced.is_some() || self.syncing_since.is_none() {
+            self.syncing_since = Some(self.now_ms);
         }
         self.status.set_syncing(self.syncing_since);
         self.driver.applied_to(self.applied.index);
@@ -346,8 +357,13 @@ impl Replica {
     }
 
     /// Whether this member leads, and has applied the entries of earlier terms.
-    pub(crate) fn leads(&self) -> bool {
-        self.leads_in > 0
+    pub(super) fn leads(&self) -> bool {
+        self.leads_in().is_some()
+    }
+
+    /// The term for which [`Self::leads`] holds.
+    pub(super) fn leads_in(&self) -> Option<u64> {
+        self.leadership.as_ref()?.caught_up_in
     }
 
     /// Whether the cluster has no other member.
@@ -398,10 +414,12 @@ impl Replica {
     fn follow_iteration(&mut self, raft_status: &RaftStatus) {
         let leads = raft_status.leads_with_commit;
         let has_all = self.applied.index >= self.replay_until.max(raft_status.commit);
-        if !leads {
-            self.leads_in = 0;
-        } else if has_all && self.leads_in != raft_status.term {
-            self.leads_in = raft_status.term;
+        if raft_status.role != Role::Leader {
+            self.leadership = None;
+        } else if !leads {
+            self.leadership.get_or_insert_default().caught_up_in = None;
+        } else if has_all && self.leads_in() != Some(raft_status.term) {
+            self.leadership.get_or_insert_default().caught_up_in = Some(raft_status.term);
             // A membership change or a leadership transfer may need the followers before the next tick.
             self.status.set_followers(self.driver.followers());
         }
@@ -409,13 +427,13 @@ impl Replica {
             || self.driver.last_index() == raft_status.commit
             || self.last_commit < raft_status.commit
         {
-            self.commit_moved_at = self.now_ms;
+            self.commit_moved_at = Some(self.now_ms);
         }
         self.last_commit = raft_status.commit;
         self.is_recovered |= has_all && (leads || !raft_status.is_sole_voter);
         // A new leader does not know how much time each lease has left. So it restarts all
         // deadlines as soon as clients can renew their leases.
-        if self.leads_in > 0 && !self.leases.is_kept_here() {
+        if self.leads() && !self.leases.is_kept_here() {
             self.leases.restart_deadlines(self.now_ms, self.config.election_timeout_ms);
         }
         let step_ms = self.config.election_timeout_ms / 3;
@@ -425,15 +443,16 @@ impl Replica {
             // After a pause another member may lead. No lease is renewed until a quorum confirms the leadership.
             self.read_index.confirm_leadership();
         }
-        let renewals = match self.leads_in {
-            0 => Renewals::Elsewhere,
-            _ if raft_status.is_sole_voter => Renewals::AlwaysHere,
-            _ if self.read_index.is_confirming() || self.driver.is_transferring() => {
-                Renewals::Suspended
-            }
-            _ => Renewals::Here,
+        let renewal = if !self.leads() {
+            Renewal::NotLeader
+        } else if raft_status.is_sole_voter {
+            Renewal::Always
+        } else if self.read_index.is_confirming() || self.driver.is_transferring() {
+            Renewal::Suspended
+        } else {
+            Renewal::Until(self.now_ms + step_ms)
         };
-        self.leases.keep(renewals, self.now_ms, step_ms);
+        self.leases.set_renewal(renewal, self.now_ms, step_ms);
         if self.is_recovered {
             self.alarm_log.follow(&self.machine.alarms);
         }
@@ -458,19 +477,17 @@ impl Replica {
     }
 
     fn publish(&self, raft_status: &RaftStatus) {
-        self.status.set_raft_status(raft_status, self.applied, self.leads_in > 0);
+        self.status.set_raft_status(raft_status, self.applied, self.leads());
         self.status.set_behind(self.behind.is_confirmed(self.now_ms));
         self.status.set_machine(&self.machine);
         self.status.set_log_end(self.driver.last_term(), self.driver.last_index());
-        let leads = self.leads_in > 0
-            && self.leads_in == raft_status.term
-            && raft_status.role == Role::Leader;
+        let leads = self.leads_in() == Some(raft_status.term) && raft_status.role == Role::Leader;
         self.status.set_has_roster(leads && !self.driver.is_changing_members());
         let own = self.machine.membership.members.get(&self.config.member);
         self.status.set_voting(raft_status, own.is_some_and(|member| member.is_joining));
     }
 
-    pub(crate) fn set_time(&self) {
+    pub(super) fn set_time(&self) {
         self.status.set_time(self.time.now_ms(), self.machine.revision);
     }
 }

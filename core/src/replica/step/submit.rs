@@ -23,7 +23,7 @@ impl Replica {
 
     /// Puts the proposals that wait into the log if this member leads, or sends them to the leader.
     pub(super) fn submit_proposals(&mut self, raft_status: &RaftStatus, outputs: &mut Outputs) {
-        let led = if raft_status.role == Role::Leader { raft_status.term } else { 0 };
+        let led = (raft_status.role == Role::Leader).then_some(raft_status.term);
         for counter in self.own.forget_outdated(led) {
             self.give_up(counter, Unavailable::LeaderFailed, outputs);
         }
@@ -32,7 +32,7 @@ impl Replica {
             // Proposals wait while the log syncs, so that they share the next sync. A new leader
             // first applies the entries of earlier terms, so that its clock continues from the
             // newest time mark.
-            if self.leads_in == raft_status.term
+            if self.leads_in() == Some(raft_status.term)
                 && !self.driver.is_syncing()
                 && !self.driver.is_transferring()
                 && self.is_worth_a_group(raft_status)
@@ -42,7 +42,7 @@ impl Replica {
             return;
         }
         let to = (raft_status.term, raft_status.leader);
-        let has_all_before = std::mem::replace(&mut self.forwards_to, to) == to;
+        let has_all_before = self.forwards_to.replace(to) == Some(to);
         if raft_status.leader == 0 {
             return;
         }
@@ -90,11 +90,13 @@ impl Replica {
     /// Nagle's algorithm, RFC 896.)
     fn is_worth_a_group(&self, raft_status: &RaftStatus) -> bool {
         let uncommitted = self.driver.last_index().saturating_sub(raft_status.commit);
-        let waiting = self.own.waiting() + self.foreign.waiting();
+        let foreign = self.leadership.as_ref().map_or(0, |it| it.foreign.waiting());
+        let waiting = self.own.waiting() + foreign;
         2 * waiting as u64 >= uncommitted
     }
 
     fn append_proposals(&mut self, raft_status: &RaftStatus) {
+        let Some(leadership) = &mut self.leadership else { return };
         let proposed_at = self.time.now_ms();
         let stamped = |data: &EntryData| match data.changes_members {
             // A change of members makes no revision, so it needs no time.
@@ -123,14 +125,14 @@ impl Replica {
                 Err(NotAppended) => self.own.put_back(own),
             }
         }
-        let mut foreign = self.foreign.take(raft_status.term, &mut may_change);
+        let mut foreign = leadership.foreign.take(raft_status.term, &mut may_change);
         // Appends the forwarded proposals in parts, because the log may never have space for all of
         // them at once.
         while !foreign.is_empty() {
             let rest = foreign.split_off(foreign.len().min(PART_ENTRIES));
             if self.driver.propose(foreign.iter().map(stamped).collect()) == Err(NotAppended) {
                 foreign.extend(rest);
-                self.foreign.put_back(foreign);
+                leadership.foreign.put_back(foreign);
                 break;
             }
             foreign = rest;
@@ -146,7 +148,7 @@ impl Replica {
 
     pub(super) fn add_proposal(&mut self, mut proposal: Proposal) {
         proposal.proposed_at = self.time.now_ms();
-        let arrival = Arrival { at_ms: self.now_ms, stamped_in: self.leads_in };
+        let arrival = Arrival { at_ms: self.now_ms, stamped_in: self.leads_in() };
         self.own.add(proposal.id.counter, payload::entry(&proposal), arrival);
     }
 }

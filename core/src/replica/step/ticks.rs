@@ -56,8 +56,8 @@ impl Replica {
     /// Transfers the leadership to the most advanced voter if a sync of the log takes longer than
     /// an election timeout. A leader appends no proposals while it syncs.
     fn transfer_leadership_if_stuck(&mut self, followers: &[Follower]) {
-        let is_stuck =
-            self.now_ms.saturating_sub(self.syncing_since) > self.config.election_timeout_ms;
+        let timeout_ms = self.config.election_timeout_ms;
+        let is_stuck = self.syncing_since.is_some_and(|since| self.now_ms - since > timeout_ms);
         let durable = self.driver.durable();
         let able = followers.iter().filter(|it| it.votes && it.is_active && it.matched > durable);
         if let Some(next) = able.max_by_key(|it| it.matched)

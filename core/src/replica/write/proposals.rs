@@ -35,14 +35,14 @@ pub(crate) struct Own {
 pub(crate) struct Arrival {
     /// On the monotonic clock.
     pub(crate) at_ms: i64,
-    /// The term in which this member led when the proposal arrived; 0: it did not lead. In that
+    /// The term in which this member led when the proposal arrived; `None`: it did not lead. In that
     /// term the proposal already has the leader's timestamp.
-    pub(crate) stamped_in: u64,
+    pub(crate) stamped_in: Option<u64>,
 }
 
 impl Own {
     pub(crate) fn is_stamped_in(&self, term: u64) -> bool {
-        self.arrival.stamped_in == term
+        self.arrival.stamped_in == Some(term)
     }
 }
 
@@ -80,11 +80,11 @@ impl OwnProposals {
     }
 
     /// Removes the proposals that hold only in the term of the leader that made them, unless this member leads in that
-    /// `term`; 0: it does not lead. Returns their counters. A new leader decides by its own clock which leases have ended,
+    /// `term`; `None`: it does not lead. Returns their counters. A new leader decides by its own clock which leases have ended,
     /// and checks a change of members against its own list.
-    pub(crate) fn forget_outdated(&mut self, term: u64) -> Vec<u64> {
+    pub(crate) fn forget_outdated(&mut self, term: Option<u64>) -> Vec<u64> {
         let is_outdated = |own: &Own| match own.arrival.stamped_in {
-            0 => own.data.changes_members,
+            None => own.data.changes_members,
             made_in => made_in != term && (own.data.changes_members || is_internal(own.counter)),
         };
         if !self.waiting.iter().any(is_outdated) {
@@ -290,21 +290,22 @@ mod tests {
     #[test]
     fn a_proposal_whose_client_has_given_up_is_not_repeated() {
         let mut own = OwnProposals::default();
-        own.add(counter(0, 1), data("old"), Arrival { at_ms: 10, stamped_in: 0 });
-        own.add(counter(0, 2), data("new"), Arrival { at_ms: 20, stamped_in: 0 });
+        own.add(counter(0, 1), data("old"), Arrival { at_ms: 10, stamped_in: None });
+        own.add(counter(0, 2), data("new"), Arrival { at_ms: 20, stamped_in: None });
         own.forward(5);
         assert_eq!(own.term_began(6, 15), [counter(0, 1)]);
         assert_eq!(texts(&own.forward(6)), ["new"]);
     }
 
+    /// A paused leader expires leases by its own stale deadlines, so it must not forward those revocations to its successor, where clients have renewed them.
     #[test]
     fn a_former_leader_ends_no_leases() {
         let mut own = OwnProposals::default();
         let revocation = counter(THREADS_MAX, 1);
-        own.add(revocation, data("revoke"), Arrival { at_ms: 0, stamped_in: 5 });
-        own.add(counter(0, 1), data("put"), Arrival { at_ms: 0, stamped_in: 5 });
-        assert!(own.forget_outdated(5).is_empty(), "it leads");
-        assert_eq!(own.forget_outdated(0), [revocation]);
+        own.add(revocation, data("revoke"), Arrival { at_ms: 0, stamped_in: Some(5) });
+        own.add(counter(0, 1), data("put"), Arrival { at_ms: 0, stamped_in: Some(5) });
+        assert!(own.forget_outdated(Some(5)).is_empty(), "it leads");
+        assert_eq!(own.forget_outdated(None), [revocation]);
         assert_eq!(texts(&own.forward(6)), ["put"]);
     }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::client::requests::{key, prefix, put};
-use crate::client::{Answer, Client, numbered, revision};
+use crate::client::{CallResult, Client, numbered, revision};
 use crate::eventually::eventually;
 use crate::member::{Core, free_port};
 use metastore_proto::etcdserverpb as pb;
@@ -21,24 +21,24 @@ pub fn list(count: usize) -> Vec<String> {
     (0..count).map(|number| format!("m{number}=http://127.0.0.1:{}", free_port())).collect()
 }
 
-/// Starts the member at `place` of the list. Does not wait until it serves.
-pub fn launch(list: &[String], place: usize, more: &[(&str, &str)]) -> Core {
-    launch_by(Core::launch, list, place, more)
+/// Starts the member at `index` of the list. Does not wait until it serves.
+pub fn launch(list: &[String], index: usize, more: &[(&str, &str)]) -> Core {
+    launch_by(Core::launch, list, index, more)
 }
 
 /// The same on a directory that the test keeps.
-pub fn launch_on(data: &Path, list: &[String], place: usize, more: &[(&str, &str)]) -> Core {
-    launch_by(|variables| Core::launch_on(data, variables), list, place, more)
+pub fn launch_on(data: &Path, list: &[String], index: usize, more: &[(&str, &str)]) -> Core {
+    launch_by(|variables| Core::launch_on(data, variables), list, index, more)
 }
 
 /// The same, in the way of `start`, which gets the variables of the member.
 pub fn launch_by(
     start: impl FnOnce(&[(&str, &str)]) -> Core,
     list: &[String],
-    place: usize,
+    index: usize,
     more: &[(&str, &str)],
 ) -> Core {
-    let name = list[place].split('=').next().unwrap();
+    let name = list[index].split('=').next().unwrap();
     let cluster = list.join(",");
     let own = [("METASTORE_NAME", name), ("METASTORE_INITIAL_CLUSTER", &cluster)];
     start(&[&own[..], more].concat())
@@ -53,7 +53,7 @@ impl Members {
     /// A new cluster that takes writes.
     pub async fn start(count: usize, more: &[(&str, &str)]) -> Self {
         let list = list(count);
-        let cores = (0..count).map(|place| launch(&list, place, more)).collect();
+        let cores = (0..count).map(|index| launch(&list, index, more)).collect();
         let mut members = Self { list, cores };
         members.ready().await;
         members
@@ -72,22 +72,22 @@ impl Members {
         self.list.iter().map(|pair| pair.split('=').nth(1).unwrap().to_owned()).collect()
     }
 
-    pub fn client(&self, place: usize) -> Client {
-        self.cores[place].client()
+    pub fn client(&self, index: usize) -> Client {
+        self.cores[index].client()
     }
 
-    /// The place of the member that all others follow.
+    /// The index of the member that all others follow.
     pub async fn leader(&self) -> usize {
         eventually("there is one leader", LIMIT, async || {
             let mut leaders = Vec::new();
-            for (place, core) in self.cores.iter().enumerate() {
+            for (index, core) in self.cores.iter().enumerate() {
                 let status = core.client().status(pb::StatusRequest {}).await.ok()?;
                 let id = status.header?.member_id;
-                leaders.push((place, id, status.leader));
+                leaders.push((index, id, status.leader));
             }
             let leader = leaders[0].2;
             let agree = leader != 0 && leaders.iter().all(|(_, _, other)| *other == leader);
-            leaders.iter().find(|(_, id, _)| agree && *id == leader).map(|(place, ..)| *place)
+            leaders.iter().find(|(_, id, _)| agree && *id == leader).map(|(index, ..)| *index)
         })
         .await
     }
@@ -112,11 +112,11 @@ impl Members {
     }
 
     /// The newest revision, and the hash that each member has of the history up to it.
-    async fn hashes(&self) -> Answer<(i64, Vec<u32>)> {
+    async fn hashes(&self) -> CallResult<(i64, Vec<u32>)> {
         let revision = revision(&self.client(0).range(key("none")).await?.header);
         let mut hashes = Vec::new();
-        for place in 0..self.cores.len() {
-            let client = self.client(place);
+        for index in 0..self.cores.len() {
+            let client = self.client(index);
             // A linearizable read first: then the member has this revision.
             client.range(key("none")).await?;
             hashes.push(client.hash_kv(pb::HashKvRequest { revision }).await?.hash);
@@ -126,13 +126,13 @@ impl Members {
 
     /// Panics unless every member has keys 0 to `count`.
     pub async fn assert_have(&self, name: &str, count: usize) {
-        for place in 0..self.cores.len() {
+        for index in 0..self.cores.len() {
             let request = pb::RangeRequest { keys_only: true, ..prefix(format!("{name}/")) };
-            let found = self.client(place).range(request).await.expect("a range").kvs;
+            let found = self.client(index).range(request).await.expect("a range").kvs;
             let lost = (0..count).find(|number| {
                 found.get(*number).is_none_or(|kv| kv.key != numbered(name, *number))
             });
-            assert_eq!(lost, None, "member {place} has lost this one of {count} keys {name}");
+            assert_eq!(lost, None, "member {index} has lost this one of {count} keys {name}");
         }
     }
 }

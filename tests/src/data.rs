@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::client::http;
 use crate::client::requests::{Operation, prefix, put, txn};
-use crate::client::{Answer, Client, numbered};
+use crate::client::{CallResult, Client, numbered};
 use crate::eventually::eventually;
 use crate::member::Core;
 
@@ -45,7 +45,7 @@ impl Values {
         self.noise.slice(from..from + self.bytes)
     }
 
-    /// Puts these numbers below `name`, each with the lease that `lease_of` tells.
+    /// Puts these numbers below `name`, each with the lease that `lease_of` returns.
     pub async fn fill(
         &self,
         client: &Client,
@@ -53,7 +53,7 @@ impl Values {
         numbers: Range<usize>,
         lease_of: impl Fn(usize) -> i64,
     ) {
-        self.try_fill(client, name, numbers, lease_of).await.expect("room for the values");
+        self.try_fill(client, name, numbers, lease_of).await.expect("free space for the values");
     }
 
     /// The same, up to the first refusal. Small values share a transaction.
@@ -63,7 +63,7 @@ impl Values {
         name: &str,
         numbers: Range<usize>,
         lease_of: impl Fn(usize) -> i64,
-    ) -> Answer<()> {
+    ) -> CallResult<()> {
         let mut txns = JoinSet::new();
         let together = (TXN_BYTES / self.bytes).clamp(1, TXN_PUTS);
         for first in numbers.clone().step_by(together) {
@@ -77,7 +77,7 @@ impl Values {
                 txns.join_next().await.expect("there are some").expect("it does not panic")?;
             }
         }
-        txns.join_all().await.into_iter().try_for_each(|answer| answer.map(drop))
+        txns.join_all().await.into_iter().try_for_each(|result| result.map(drop))
     }
 
     #[track_caller]

@@ -1,4 +1,4 @@
-//! A stand-in for core: it answers on the admin socket as a test tells it to, also with states that a
+//! A fake core: it answers on the admin socket as a test tells it to, also with states that a
 //! test cannot produce in a real single member (no leader, a learner, another version).
 
 use std::path::{Path, PathBuf};
@@ -17,9 +17,9 @@ use crate::eventually::eventually;
 
 /// How it answers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Manner {
+pub enum Behaviour {
     #[default]
-    Answers,
+    Responds,
     /// It accepts every request and never answers.
     Hangs,
     /// It answers every request with this code, as a core of another version might.
@@ -28,7 +28,7 @@ pub enum Manner {
 
 /// A request other than `Observe` and `Metrics`.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Asked {
+pub enum Received {
     Compact(pb::CompactRequest),
     Configure(pb::ConfigureRequest),
     Drain,
@@ -45,10 +45,10 @@ pub struct FakeCore {
 
 #[derive(Debug)]
 struct State {
-    manner: Manner,
-    says: pb::ObserveResponse,
+    behaviour: Behaviour,
+    reports: pb::ObserveResponse,
     metrics: String,
-    asked: Vec<Asked>,
+    received: Vec<Received>,
     /// The number of `Observe` requests.
     observed: u64,
 }
@@ -57,30 +57,30 @@ impl FakeCore {
     /// Serves `admin.sock` in a directory, as a healthy core.
     pub fn start(directory: &Path) -> Self {
         let state = State {
-            manner: Manner::Answers,
-            says: healthy(),
+            behaviour: Behaviour::Responds,
+            reports: healthy(),
             metrics: String::new(),
-            asked: Vec::new(),
+            received: Vec::new(),
             observed: 0,
         };
         let socket = directory.join("admin.sock");
-        let mut stand_in = Self { state: Arc::new(Mutex::new(state)), socket, serving: None };
-        stand_in.appear();
-        stand_in
+        let mut fake = Self { state: Arc::new(Mutex::new(state)), socket, serving: None };
+        fake.appear();
+        fake
     }
 
     /// It answers `Observe` with this from now on.
-    pub fn says(&self, said: pb::ObserveResponse) {
-        self.state.lock().says = said;
+    pub fn reports(&self, observed: pb::ObserveResponse) {
+        self.state.lock().reports = observed;
     }
 
-    /// Changes its answer to `Observe`.
+    /// Changes its response to `Observe`.
     pub fn changes(&self, change: impl FnOnce(&mut pb::ObserveResponse)) {
-        change(&mut self.state.lock().says);
+        change(&mut self.state.lock().reports);
     }
 
-    pub fn behaves(&self, manner: Manner) {
-        self.state.lock().manner = manner;
+    pub fn behaves(&self, behaviour: Behaviour) {
+        self.state.lock().behaviour = behaviour;
     }
 
     pub fn metrics(&self, text: &str) {
@@ -88,8 +88,8 @@ impl FakeCore {
     }
 
     /// The requests since the last call.
-    pub fn asked(&self) -> Vec<Asked> {
-        std::mem::take(&mut self.state.lock().asked)
+    pub fn received(&self) -> Vec<Received> {
+        std::mem::take(&mut self.state.lock().received)
     }
 
     /// How many `Observe` requests it has answered.
@@ -105,7 +105,7 @@ impl FakeCore {
             std::os::unix::net::UnixStream::connect(&self.socket).err()
         })
         .await;
-        if let Some(process) = &mut self.state.lock().says.process {
+        if let Some(process) = &mut self.state.lock().reports.process {
             process.boot_id += 1;
         }
     }
@@ -128,7 +128,7 @@ impl FakeCore {
         let server = tonic::transport::Server::builder().add_service(service);
         runtime.spawn(async move {
             let served = server.serve_with_incoming(UnixListenerStream::new(listener)).await;
-            served.expect("a stand-in serves until it is dropped");
+            served.expect("a fake serves until it is dropped");
         });
         drop(inside);
         self.serving = Some(runtime);
@@ -141,12 +141,12 @@ impl Drop for FakeCore {
     }
 }
 
-/// The answer of a healthy leader.
+/// The response of a healthy leader.
 pub fn healthy() -> pb::ObserveResponse {
     pb::ObserveResponse {
         process: Some(pb::Process {
             boot_id: 1,
-            version: "0.0.0-stand-in".to_owned(),
+            version: "0.0.0-fake".to_owned(),
             phase: pb::Phase::Serving.into(),
             pid: std::process::id(),
             ..pb::Process::default()
@@ -154,7 +154,7 @@ pub fn healthy() -> pb::ObserveResponse {
         consensus: Some(pb::Consensus {
             cluster_id: 1,
             member_id: 7,
-            name: "stand-in".to_owned(),
+            name: "fake".to_owned(),
             role: pb::Role::Leader.into(),
             term: 2,
             leader_id: 7,
@@ -173,17 +173,17 @@ pub fn healthy() -> pb::ObserveResponse {
 struct Service(Arc<Mutex<State>>);
 
 impl Service {
-    /// Answers in its current manner.
-    async fn answer<T>(&self, make: impl FnOnce(&mut State) -> T) -> Result<Response<T>, Status> {
-        let manner = self.0.lock().manner;
-        match manner {
-            Manner::Answers => Ok(Response::new(make(&mut self.0.lock()))),
-            Manner::Hangs => {
+    /// Responds according to the current behaviour.
+    async fn respond<T>(&self, make: impl FnOnce(&mut State) -> T) -> Result<Response<T>, Status> {
+        let behaviour = self.0.lock().behaviour;
+        match behaviour {
+            Behaviour::Responds => Ok(Response::new(make(&mut self.0.lock()))),
+            Behaviour::Hangs => {
                 // Longer than any test: the caller gives up before.
                 tokio::time::sleep(Duration::from_secs(600)).await;
-                Err(Status::unavailable("the stand-in hung"))
+                Err(Status::unavailable("the fake hung"))
             }
-            Manner::Refuses(code) => Err(Status::new(code, "the stand-in refuses")),
+            Behaviour::Refuses(code) => Err(Status::new(code, "the fake refuses")),
         }
     }
 }
@@ -194,9 +194,9 @@ impl Admin for Service {
         &self,
         _request: Request<pb::ObserveRequest>,
     ) -> Result<Response<pb::ObserveResponse>, Status> {
-        self.answer(|state| {
+        self.respond(|state| {
             state.observed += 1;
-            state.says.clone()
+            state.reports.clone()
         })
         .await
     }
@@ -206,9 +206,9 @@ impl Admin for Service {
         request: Request<pb::CompactRequest>,
     ) -> Result<Response<pb::CompactResponse>, Status> {
         let request = request.into_inner();
-        self.answer(|state| {
-            state.asked.push(Asked::Compact(request));
-            let history = state.says.history.get_or_insert_default();
+        self.respond(|state| {
+            state.received.push(Received::Compact(request));
+            let history = state.reports.history.get_or_insert_default();
             history.compacted_revision = history.compacted_revision.max(request.revision);
             pb::CompactResponse { compacted_revision: history.compacted_revision }
         })
@@ -226,7 +226,7 @@ impl Admin for Service {
         &self,
         _request: Request<pb::MetricsRequest>,
     ) -> Result<Response<pb::MetricsResponse>, Status> {
-        self.answer(|state| pb::MetricsResponse { text: state.metrics.clone() }).await
+        self.respond(|state| pb::MetricsResponse { text: state.metrics.clone() }).await
     }
 
     async fn configure(
@@ -234,8 +234,8 @@ impl Admin for Service {
         request: Request<pb::ConfigureRequest>,
     ) -> Result<Response<pb::ConfigureResponse>, Status> {
         let request = request.into_inner();
-        self.answer(|state| {
-            state.asked.push(Asked::Configure(request));
+        self.respond(|state| {
+            state.received.push(Received::Configure(request));
             pb::ConfigureResponse::default()
         })
         .await
@@ -245,9 +245,9 @@ impl Admin for Service {
         &self,
         _request: Request<pb::DrainRequest>,
     ) -> Result<Response<pb::DrainResponse>, Status> {
-        self.answer(|state| {
-            state.asked.push(Asked::Drain);
-            if let Some(process) = &mut state.says.process {
+        self.respond(|state| {
+            state.received.push(Received::Drain);
+            if let Some(process) = &mut state.reports.process {
                 process.set_phase(pb::Phase::Draining);
             }
             pb::DrainResponse {}

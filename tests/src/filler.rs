@@ -49,10 +49,10 @@ pub fn fill_at_once(volume: &Path, left: u64) {
 
 /// Takes every inode.
 pub fn use_up_inodes(volume: &Path) {
-    let place = file(volume);
-    std::fs::create_dir(&place).unwrap();
+    let dir = file(volume);
+    std::fs::create_dir(&dir).unwrap();
     for number in 0.. {
-        if File::create(place.join(number.to_string())).is_err() {
+        if File::create(dir.join(number.to_string())).is_err() {
             return;
         }
     }

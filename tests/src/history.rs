@@ -44,7 +44,7 @@ impl Truth {
         for write in acknowledged {
             let found = usize::try_from(write.revision - self.base - 1)
                 .ok()
-                .and_then(|place| self.writes.get(place));
+                .and_then(|index| self.writes.get(index));
             assert_eq!(found, Some(write), "an acknowledged write is lost");
         }
     }

@@ -171,20 +171,20 @@ impl Drop for Process {
 pub struct Core {
     program: PathBuf,
     process: Process,
-    place: Place,
+    sandbox: Sandbox,
     port: u16,
     variables: Vec<(String, String)>,
 }
 
 /// Where a core keeps its data and its output.
 #[derive(Debug)]
-struct Place {
+struct Sandbox {
     data: PathBuf,
     output: PathBuf,
     _temporary: TempDir,
 }
 
-impl Place {
+impl Sandbox {
     fn new() -> Self {
         let temporary = tempfile::Builder::new().prefix("ms-").tempdir().expect("a directory");
         let (data, output) = (temporary.path().join("data"), temporary.path().join("output"));
@@ -206,43 +206,48 @@ impl Core {
 
     /// A core on a directory that the test keeps. Does not wait until it serves.
     pub fn launch_on(data: &Path, variables: &[(&str, &str)]) -> Self {
-        Self::launch_in(Place { data: data.to_owned(), ..Place::new() }, free_port(), variables)
+        Self::launch_in(Sandbox { data: data.to_owned(), ..Sandbox::new() }, free_port(), variables)
     }
 
     /// A core on an empty directory. Does not wait until it serves.
     pub fn launch(variables: &[(&str, &str)]) -> Self {
-        Self::launch_in(Place::new(), free_port(), variables)
+        Self::launch_in(Sandbox::new(), free_port(), variables)
     }
 
     /// A core on an empty directory and a given port. Does not wait until it serves.
     pub fn launch_at(port: u16, variables: &[(&str, &str)]) -> Self {
-        Self::launch_in(Place::new(), port, variables)
+        Self::launch_in(Sandbox::new(), port, variables)
     }
 
     /// A core on an empty directory that may open `files` files. Does not wait until it serves.
     pub fn launch_limited(files: usize, variables: &[(&str, &str)]) -> Self {
-        let (place, port) = (Place::new(), free_port());
-        let variables = core_variables(&place.data, port, variables);
+        let (sandbox, port) = (Sandbox::new(), free_port());
+        let variables = core_variables(&sandbox.data, port, variables);
         let command = format!("ulimit -n {files} && exec '{}'", core_binary().display());
         let shell = Path::new("/bin/sh");
-        let process = Process::start_with(shell, &["-c", &command], &place.output, &variables);
-        Self { program: core_binary(), process, place, port, variables }
+        let process = Process::start_with(shell, &["-c", &command], &sandbox.output, &variables);
+        Self { program: core_binary(), process, sandbox, port, variables }
     }
 
     /// The core of another commit, on a directory that the test keeps. Does not wait until it serves.
     pub fn launch_program(program: &Path, data: &Path, variables: &[(&str, &str)]) -> Self {
-        let place = Place { data: data.to_owned(), ..Place::new() };
-        Self::launch_as(program.to_owned(), place, free_port(), variables)
+        let sandbox = Sandbox { data: data.to_owned(), ..Sandbox::new() };
+        Self::launch_as(program.to_owned(), sandbox, free_port(), variables)
     }
 
-    fn launch_in(place: Place, port: u16, variables: &[(&str, &str)]) -> Self {
-        Self::launch_as(core_binary(), place, port, variables)
+    fn launch_in(sandbox: Sandbox, port: u16, variables: &[(&str, &str)]) -> Self {
+        Self::launch_as(core_binary(), sandbox, port, variables)
     }
 
-    fn launch_as(program: PathBuf, place: Place, port: u16, variables: &[(&str, &str)]) -> Self {
-        let variables = core_variables(&place.data, port, variables);
-        let process = Process::start(&program, &place.output, &variables);
-        Self { program, process, place, port, variables }
+    fn launch_as(
+        program: PathBuf,
+        sandbox: Sandbox,
+        port: u16,
+        variables: &[(&str, &str)],
+    ) -> Self {
+        let variables = core_variables(&sandbox.data, port, variables);
+        let process = Process::start(&program, &sandbox.output, &variables);
+        Self { program, process, sandbox, port, variables }
     }
 
     /// Sets the program for the next start.
@@ -253,7 +258,7 @@ impl Core {
     /// Starts the program again on the same data and port, after it has ended. Does not wait until it
     /// serves.
     pub fn launch_again(&mut self) {
-        self.process = Process::start(&self.program, &self.place.output, &self.variables);
+        self.process = Process::start(&self.program, &self.sandbox.output, &self.variables);
     }
 
     pub async fn restart(&mut self) {
@@ -275,8 +280,8 @@ impl Core {
             if let Some(status) = process.has_ended() {
                 return Some(Some(status));
             }
-            let answer = http::get(&address, "/readyz").await.ok()?;
-            (answer.status == 200).then_some(None)
+            let response = http::get(&address, "/readyz").await.ok()?;
+            (response.status == 200).then_some(None)
         })
         .await
     }
@@ -329,7 +334,7 @@ impl Core {
     }
 
     pub fn data(&self) -> &Path {
-        &self.place.data
+        &self.sandbox.data
     }
 
     pub fn port(&self) -> u16 {
@@ -375,7 +380,7 @@ fn core_variables(data: &Path, port: u16, more: &[(&str, &str)]) -> Vec<(String,
 pub struct Sidecar {
     process: Process,
     port: u16,
-    _place: Place,
+    _sandbox: Sandbox,
 }
 
 impl Sidecar {
@@ -399,15 +404,15 @@ impl Sidecar {
 
     /// Starts a sidecar. Does not wait until it answers.
     pub fn launch(data: &Path, variables: &[(&str, &str)]) -> Self {
-        let (place, port) = (Place::new(), free_port());
+        let (sandbox, port) = (Sandbox::new(), free_port());
         let listen = format!("127.0.0.1:{port}");
         let data = data.to_string_lossy().into_owned();
         let own = [("METASTORE_DATA_DIR", data.as_str()), ("METASTORE_SIDECAR_LISTEN", &listen)];
         let given = own.iter().chain(variables);
         let given: Vec<_> =
             given.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        let process = Process::start(&sidecar_binary(), &place.output, &given);
-        Self { process, port, _place: place }
+        let process = Process::start(&sidecar_binary(), &sandbox.output, &given);
+        Self { process, port, _sandbox: sandbox }
     }
 
     pub fn process(&mut self) -> &mut Process {
@@ -419,7 +424,7 @@ impl Sidecar {
     }
 
     /// The status and body of a path.
-    pub async fn probe(&self, path: &str) -> http::Answer {
+    pub async fn probe(&self, path: &str) -> http::Response {
         http::get(&self.address(), path).await.expect("the sidecar answers")
     }
 }
@@ -464,4 +469,9 @@ pub fn free_port() -> u16 {
     let free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
     let next = || NEXT.fetch_add(1, Ordering::Relaxed);
     std::iter::repeat_with(next).find(free).expect("endless")
+}
+
+/// Copies a data directory to `to`, which must not exist.
+pub fn copy_directory(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().expect("cp runs").success());
 }

@@ -1,4 +1,4 @@
-//! What a store must answer, as simple code: it keeps a map of all keys for every revision.
+//! What a store must return, as simple code: it keeps a map of all keys for every revision.
 //!
 //! Tests compare the replica and the real binaries with it, on random histories. It shares the types
 //! of commands and refusals with core, and none of its rules: it is slow and obvious where core is
@@ -18,7 +18,7 @@ use metastore_core::domain::{KeyRange, Rejection};
 use metastore_proto::mvccpb;
 use mvccpb::event::EventType;
 
-use crate::client::response::{Found, Kv, Reply};
+use crate::client::response::{ClientResponse, Found, Kv};
 
 /// Every key with its version, at one revision.
 pub type State = BTreeMap<Bytes, Kv>;
@@ -26,7 +26,7 @@ pub type State = BTreeMap<Bytes, Kv>;
 /// One write of one key.
 #[derive(Debug, Clone)]
 pub struct Change {
-    /// The revision, and the place in it.
+    /// The revision, and the position in it.
     pub main: i64,
     pub sub: i64,
     pub key: Bytes,
@@ -87,9 +87,9 @@ impl Model {
         Self { states: vec![self.at(revision).clone()], oldest: revision, ..Self::default() }
     }
 
-    /// Takes over the next revision of a real store, whose watch has shown these events.
+    /// Adopts the next revision of a real store, whose watch has delivered these events.
     pub fn follow(&mut self, events: &[mvccpb::Event]) {
-        self.write(|draft| events.iter().for_each(|event| draft.follow(event)));
+        self.write(|pending| events.iter().for_each(|event| pending.follow(event)));
     }
 
     /// Forgets what was before `revision`, which is not newer than the newest one.
@@ -106,46 +106,46 @@ impl Model {
         &self.changes
     }
 
-    /// Applies a command and returns the answer that the client must get.
-    pub fn apply(&mut self, command: &Command) -> Result<Reply, Rejection> {
+    /// Applies a command and returns the response that the client must get.
+    pub fn apply(&mut self, command: &Command) -> Result<ClientResponse, Rejection> {
         self.check_alarms(command)?;
         match command {
             Command::Put(put) => {
                 self.check_put(put)?;
-                Ok(self.write(|draft| draft.put(put)))
+                Ok(self.write(|pending| pending.put(put)))
             }
-            Command::DeleteRange(delete) => Ok(self.write(|draft| draft.delete_range(delete))),
+            Command::DeleteRange(delete) => Ok(self.write(|pending| pending.delete_range(delete))),
             Command::Txn(txn) => {
                 self.check_txn(txn)?;
-                Ok(self.write(|draft| draft.txn(txn)))
+                Ok(self.write(|pending| pending.txn(txn)))
             }
             Command::Compact { revision } => self.compact(*revision),
             Command::LeaseGrant { id, ttl } => self.grant(*id, *ttl),
             Command::LeaseRevoke { id, limit } => self.revoke(*id, *limit),
             // The model has no clock.
-            Command::LeaseCheckpoint(_) => Ok(Reply::LeaseCheckpoint),
+            Command::LeaseCheckpoint(_) => Ok(ClientResponse::LeaseCheckpoint),
             Command::RaiseAlarm { member, kind, cause } => {
                 let alarm = Alarm { member: *member, kind: *kind, cause: *cause };
                 if !self.removed.contains(member) {
                     self.alarms.insert(alarm);
                 }
-                Ok(Reply::Alarms(vec![alarm]))
+                Ok(ClientResponse::Alarms(vec![alarm]))
             }
             Command::ClearAlarm { member, kind, cause } => Ok(self.clear(*member, *kind, *cause)),
-            Command::PublishMember { .. } => Ok(Reply::PublishMember),
-            // The model has no members, and judges no answer to a change of them. An id is removed once.
+            Command::PublishMember { .. } => Ok(ClientResponse::PublishMember),
+            // The model has no members, and does not check the response to a membership change. An id is removed once.
             Command::ChangeMember(change) => {
                 if let MemberChange::Remove { id } = change
                     && self.removed.insert(*id)
                 {
                     self.alarms.retain(|alarm| alarm.member != *id);
                 }
-                Ok(Reply::ChangeMember)
+                Ok(ClientResponse::ChangeMember)
             }
         }
     }
 
-    /// The answer to a range outside a transaction.
+    /// The response to a range outside a transaction.
     pub fn range(&self, query: &Range) -> Result<Found, Rejection> {
         self.check_revision(query.revision)?;
         let at = if query.revision > 0 { query.revision } else { self.revision() };
@@ -245,7 +245,7 @@ impl Model {
         Ok(())
     }
 
-    fn compact(&mut self, revision: i64) -> Result<Reply, Rejection> {
+    fn compact(&mut self, revision: i64) -> Result<ClientResponse, Rejection> {
         let (compacted, current) = (self.compacted, self.revision());
         if revision <= compacted {
             return Err(Rejection::Compacted { asked: revision, compacted });
@@ -254,20 +254,20 @@ impl Model {
             return Err(Rejection::FutureRevision { asked: revision, current });
         }
         self.compacted = revision;
-        Ok(Reply::Compact)
+        Ok(ClientResponse::Compact)
     }
 
-    fn grant(&mut self, id: i64, ttl: i64) -> Result<Reply, Rejection> {
+    fn grant(&mut self, id: i64, ttl: i64) -> Result<ClientResponse, Rejection> {
         if self.leases.contains_key(&id) {
             return Err(Rejection::LeaseExists(id));
         }
         self.leases.insert(id, ttl);
-        Ok(Reply::LeaseGrant { id, ttl })
+        Ok(ClientResponse::LeaseGrant { id, ttl })
     }
 
     /// Deletes at most `limit` keys of the lease; 0: all. A lease that still has keys then stays, with a
     /// TTL of 0.
-    fn revoke(&mut self, id: i64, limit: i64) -> Result<Reply, Rejection> {
+    fn revoke(&mut self, id: i64, limit: i64) -> Result<ClientResponse, Rejection> {
         self.leases.remove(&id).ok_or(Rejection::LeaseNotFound(id))?;
         let attached = self.now().values().filter(|kv| kv.lease == id);
         let mut keys: Vec<_> = attached.map(|kv| kv.key.clone()).collect();
@@ -276,11 +276,11 @@ impl Model {
             keys.truncate(most);
             self.leases.insert(id, 0);
         }
-        self.write(|draft| keys.iter().for_each(|key| draft.remove(key)));
-        Ok(Reply::LeaseRevoke)
+        self.write(|pending| keys.iter().for_each(|key| pending.remove(key)));
+        Ok(ClientResponse::LeaseRevoke)
     }
 
-    fn clear(&mut self, member: u64, kind: AlarmKind, cause: AlarmCause) -> Reply {
+    fn clear(&mut self, member: u64, kind: AlarmKind, cause: AlarmCause) -> ClientResponse {
         let matches = |alarm: &Alarm| {
             alarm.member == member
                 && alarm.kind == kind
@@ -289,16 +289,16 @@ impl Model {
         let mut cleared: Vec<_> = self.alarms.iter().copied().filter(matches).collect();
         self.alarms.retain(|alarm| !matches(alarm));
         cleared.dedup_by_key(|alarm| (alarm.member, alarm.kind));
-        Reply::Alarms(cleared)
+        ClientResponse::Alarms(cleared)
     }
 
     /// All that `rule` writes becomes one revision. If it writes nothing, the revision stays the same.
-    fn write<T>(&mut self, rule: impl FnOnce(&mut Draft<'_>) -> T) -> T {
+    fn write<T>(&mut self, rule: impl FnOnce(&mut PendingWrite<'_>) -> T) -> T {
         let main = self.revision() + 1;
         let state = self.now().clone();
-        let mut draft = Draft { model: self, main, state, changes: Vec::new() };
-        let result = rule(&mut draft);
-        let Draft { state, mut changes, .. } = draft;
+        let mut pending = PendingWrite { model: self, main, state, changes: Vec::new() };
+        let result = rule(&mut pending);
+        let PendingWrite { state, mut changes, .. } = pending;
         if !changes.is_empty() {
             self.states.push(state);
             self.changes.append(&mut changes);
@@ -308,7 +308,7 @@ impl Model {
 }
 
 /// A revision while it is written.
-struct Draft<'m> {
+struct PendingWrite<'m> {
     /// What was before.
     model: &'m Model,
     main: i64,
@@ -316,8 +316,8 @@ struct Draft<'m> {
     changes: Vec<Change>,
 }
 
-impl Draft<'_> {
-    fn put(&mut self, put: &Put) -> Reply {
+impl PendingWrite<'_> {
+    fn put(&mut self, put: &Put) -> ClientResponse {
         let old = self.state.get(&put.key).cloned();
         let seen = old.clone().unwrap_or_default();
         let kv = Kv {
@@ -329,7 +329,7 @@ impl Draft<'_> {
             lease: if put.ignore_lease { seen.lease } else { put.lease },
         };
         self.set(kv);
-        Reply::Put { previous: old.filter(|_| put.prev_kv) }
+        ClientResponse::Put { previous: old.filter(|_| put.prev_kv) }
     }
 
     fn follow(&mut self, event: &mvccpb::Event) {
@@ -345,11 +345,14 @@ impl Draft<'_> {
         self.record(&kv.key.clone(), Some(kv), old);
     }
 
-    fn delete_range(&mut self, delete: &DeleteRange) -> Reply {
+    fn delete_range(&mut self, delete: &DeleteRange) -> ClientResponse {
         let doomed = inside(&self.state, &delete.range);
         doomed.iter().for_each(|kv| self.remove(&kv.key));
         let deleted = doomed.len() as i64;
-        Reply::DeleteRange { deleted, previous: if delete.prev_kv { doomed } else { Vec::new() } }
+        ClientResponse::DeleteRange {
+            deleted,
+            previous: if delete.prev_kv { doomed } else { Vec::new() },
+        }
     }
 
     fn remove(&mut self, key: &Bytes) {
@@ -358,21 +361,21 @@ impl Draft<'_> {
     }
 
     /// Every compare, nested ones too, looks at the state before the transaction.
-    fn txn(&mut self, txn: &Txn) -> Reply {
+    fn txn(&mut self, txn: &Txn) -> ClientResponse {
         let (succeeded, operations) = branch(self.model.now(), txn);
         let results = operations.iter().map(|operation| {
-            let reply = self.operation(operation);
-            (self.model.revision() + i64::from(!self.changes.is_empty()), reply)
+            let response = self.operation(operation);
+            (self.model.revision() + i64::from(!self.changes.is_empty()), response)
         });
-        Reply::Txn { succeeded, results: results.collect() }
+        ClientResponse::Txn { succeeded, results: results.collect() }
     }
 
-    fn operation(&mut self, operation: &Operation) -> Reply {
+    fn operation(&mut self, operation: &Operation) -> ClientResponse {
         match operation {
             Operation::Range(query) if query.revision > 0 => {
-                Reply::Range(select(self.model.at(query.revision), query))
+                ClientResponse::Range(select(self.model.at(query.revision), query))
             }
-            Operation::Range(query) => Reply::Range(select(&self.state, query)),
+            Operation::Range(query) => ClientResponse::Range(select(&self.state, query)),
             Operation::Put(put) => self.put(put),
             Operation::DeleteRange(delete) => self.delete_range(delete),
             Operation::Txn(nested) => self.txn(nested),
@@ -431,7 +434,7 @@ fn holds_for(kv: &Kv, compare: &Compare) -> bool {
     }
 }
 
-/// What a read of `state` answers, whatever revision it names.
+/// What a read of `state` returns, whatever revision it names.
 pub fn select(state: &State, query: &Range) -> Found {
     let mut kvs = inside(state, &query.range);
     let mut count = kvs.len() as i64;
@@ -456,7 +459,7 @@ pub fn select(state: &State, query: &Range) -> Found {
     let more = kvs.len() > limit;
     kvs.truncate(limit);
     if query.keys_only {
-        // etcd answers from its index, which has no lease; to sort by value it reads the rows.
+        // etcd answers from its index, which has no lease; to sort by value it reads the values.
         let reads_rows = query.sort.is_some_and(|sort| sort.target == SortTarget::Value);
         for kv in &mut kvs {
             kv.value = Bytes::new();

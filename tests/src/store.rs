@@ -11,7 +11,7 @@ use crate::skip::skip;
 
 const ENDPOINT: &str = "METASTORE_TESTS_ENDPOINT";
 
-static TURN: Mutex<()> = Mutex::const_new(());
+static EXCLUSIVE: Mutex<()> = Mutex::const_new(());
 
 #[derive(Debug)]
 pub struct Store {
@@ -20,7 +20,7 @@ pub struct Store {
     pub core: Option<Core>,
     /// `host:port`.
     pub address: String,
-    _turn: Option<MutexGuard<'static, ()>>,
+    _guard: Option<MutexGuard<'static, ()>>,
 }
 
 impl Store {
@@ -35,17 +35,17 @@ impl Store {
             Err(_unset) => {
                 let core = Core::start_with(variables).await;
                 let (client, address) = (core.client(), core.address());
-                Self { client, core: Some(core), address, _turn: None }
+                Self { client, core: Some(core), address, _guard: None }
             }
         }
     }
 
     async fn external(url: &str) -> Self {
-        let turn = TURN.lock().await;
+        let guard = EXCLUSIVE.lock().await;
         let client = Client::new(url);
         client.wipe().await;
         let address = url.trim_start_matches("http://").to_owned();
-        Self { client, core: None, address, _turn: Some(turn) }
+        Self { client, core: None, address, _guard: Some(guard) }
     }
 
     /// Whether the test started this store. If not, reports the test of `what` as skipped.

@@ -17,14 +17,14 @@ const WITHOUT_LOG_FLUSH: u32 = 2;
 /// A file with a file system in it, mounted.
 #[derive(Debug)]
 pub struct Volume {
-    place: TempDir,
+    dir: TempDir,
 }
 
 impl Volume {
     /// A new volume of this size, or `None` where this machine cannot make one.
     pub fn new(mebibytes: u64, what: &str) -> Option<Self> {
-        let place = tempfile::Builder::new().prefix("ms-volume-").tempdir().expect("a directory");
-        let volume = Self { place };
+        let dir = tempfile::Builder::new().prefix("ms-volume-").tempdir().expect("a directory");
+        let volume = Self { dir };
         let image = volume.image();
         let file = File::create(&image).expect("an image");
         file.set_len(mebibytes << 20).expect("a sparse image");
@@ -42,11 +42,11 @@ impl Volume {
 
     /// Where it is mounted.
     pub fn path(&self) -> PathBuf {
-        self.place.path().join("mounted")
+        self.dir.path().join("mounted")
     }
 
     fn image(&self) -> PathBuf {
-        self.place.path().join("image")
+        self.dir.path().join("image")
     }
 
     fn mount(&self) -> Result<(), String> {

@@ -136,7 +136,7 @@ fn no_file_is_too_long() {
     for (path, text) in &rust {
         let lines = text.lines().count();
         if lines > LINES_REPORTED {
-            remark(&format!("{path}: {lines} lines: does it still answer one question?\n"));
+            remark(&format!("{path}: {lines} lines: does it still have one subject?\n"));
         }
     }
     let findings: Vec<_> = rust.iter().filter_map(|(path, text)| too_long(path, text)).collect();
@@ -246,8 +246,8 @@ fn comments_name_files_that_exist() {
         let page: Vec<_> = text.lines().map(str::trim_start).filter(is_page).collect();
         let own: Vec<_> = Path::new(path).ancestors().skip(1).take(2).collect();
         let absent = named_but_absent(&page.join("\n"), |name| {
-            let places = own.iter().copied().chain([Path::new(""), Path::new("proto")]);
-            places.map(|place| root().join(place).join(name)).any(|file| file.exists())
+            let bases = own.iter().copied().chain([Path::new(""), Path::new("proto")]);
+            bases.map(|base| root().join(base).join(name)).any(|file| file.exists())
         });
         absent.into_iter().map(move |what| format!("{path}: {what}"))
     });

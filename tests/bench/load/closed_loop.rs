@@ -1,4 +1,4 @@
-//! Calls in a closed loop: each of `in-flight` workers sends its next request when it has its answer.
+//! Calls in a closed loop: each of `in-flight` workers sends its next request when it has its response.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -34,7 +34,7 @@ struct Shared {
     phase: Cell<Phase>,
     issued: Cell<u64>,
     done: Cell<u64>,
-    answer_bytes: Cell<usize>,
+    response_bytes: Cell<usize>,
     errors: Cell<u64>,
     first_error: RefCell<Option<String>>,
     latencies: RefCell<Latencies>,
@@ -49,7 +49,7 @@ pub(crate) async fn run(mix: Mix, options: Options) -> Result<Value, Failure> {
         phase: Cell::new(Phase::Warmup),
         issued: Cell::new(0),
         done: Cell::new(0),
-        answer_bytes: Cell::new(0),
+        response_bytes: Cell::new(0),
         errors: Cell::new(0),
         first_error: RefCell::default(),
         latencies: RefCell::default(),
@@ -77,10 +77,10 @@ pub(crate) async fn run(mix: Mix, options: Options) -> Result<Value, Failure> {
     shared.phase.set(Phase::Over);
     let done = shared.done.get();
     let mut report = stretch.report(done);
-    // Their last answers do not count; the deadline of the whole run bounds the wait.
+    // Their last responses do not count; the deadline of the whole run bounds the wait.
     while workers.join_next().await.is_some() {}
     shared.latencies.take().report(&mut report);
-    let mean = shared.answer_bytes.get() / usize::try_from(done.max(1))?;
+    let mean = shared.response_bytes.get() / usize::try_from(done.max(1))?;
     report.insert("answer_bytes".into(), json!(mean));
     report.insert("errors".into(), json!(shared.errors.get()));
     report.insert("first_error".into(), json!(shared.first_error.take()));
@@ -89,7 +89,7 @@ pub(crate) async fn run(mix: Mix, options: Options) -> Result<Value, Failure> {
 
 async fn work(seed: u64, connection: Connection, shared: Rc<Shared>) {
     let mut rng = SmallRng::seed_from_u64(seed);
-    let mut judged = false;
+    let mut is_checked = false;
     while shared.phase.get() != Phase::Over {
         let number = shared.issued.get();
         if shared.total.is_some_and(|total| number >= total) {
@@ -98,19 +98,19 @@ async fn work(seed: u64, connection: Connection, shared: Rc<Shared>) {
         shared.issued.set(number + 1);
         let prepared = shared.work.prepare(number, &mut rng);
         let begin = Instant::now();
-        let answer = connection.call(&prepared.method, prepared.message.clone()).await;
+        let response = connection.call(&prepared.method, prepared.message.clone()).await;
         let latency = begin.elapsed();
-        let outcome = answer.and_then(|answer| {
-            if !judged {
-                prepared.judge(&answer)?;
-                judged = true;
+        let outcome = response.and_then(|response| {
+            if !is_checked {
+                prepared.check(&response)?;
+                is_checked = true;
             }
-            Ok(answer.bytes())
+            Ok(response.bytes())
         });
         match outcome {
             Ok(bytes) if shared.phase.get() == Phase::Measured => {
                 shared.done.set(shared.done.get() + 1);
-                shared.answer_bytes.set(shared.answer_bytes.get() + bytes);
+                shared.response_bytes.set(shared.response_bytes.get() + bytes);
                 shared.latencies.borrow_mut().add(latency);
             }
             Ok(_) => {}

@@ -35,10 +35,10 @@ pub(crate) async fn run(options: &Options) -> Result<Value, Failure> {
         clients.spawn_local(async move { list(&options, &method, message).await });
     }
     let (mut whole, mut errors, mut first_error) = (0, 0, None);
-    while let Some(answer) = clients.join_next().await {
-        match answer? {
+    while let Some(response) = clients.join_next().await {
+        match response? {
             Ok(bytes) if bytes > all_bytes => whole += 1,
-            Ok(bytes) => return Err(format!("an answer has only {bytes} bytes").into()),
+            Ok(bytes) => return Err(format!("a response has only {bytes} bytes").into()),
             Err(error) => {
                 errors += 1;
                 first_error.get_or_insert(error.to_string());
@@ -51,7 +51,7 @@ pub(crate) async fn run(options: &Options) -> Result<Value, Failure> {
     Ok(report.into())
 }
 
-/// The length of the answer.
+/// The length of the response.
 async fn list(options: &Options, method: &Method, message: Bytes) -> Result<usize, Failure> {
     let connection = Connection::open_from(options.source, options.endpoint).await?;
     let mut bytes = 0;

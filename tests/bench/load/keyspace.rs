@@ -6,7 +6,7 @@ use rand::{Rng, SeedableRng};
 
 use crate::options::Options;
 
-/// Each value begins at one of this many places of one random text. Values that a server stores side by
+/// Each value begins at one of this many offsets in one random text. Values that a server stores side by
 /// side hardly ever overlap, so compression gains nothing.
 const OFFSETS: usize = 1 << 20;
 

@@ -4,7 +4,7 @@
 //!     metastore-load put --endpoint 127.0.0.1:2379 --connections 10 --in-flight 100 --pid 4711
 //!
 //! It shares the machine with the server that it measures, so it does little itself: raw HTTP/2, one thread,
-//! answers judged by their status and length and decoded only once a worker. Loopback only.
+//! responses checked by status and length, and decoded only once per worker. Loopback only.
 //! `tests/bench/run` drives it.
 
 mod closed_loop;

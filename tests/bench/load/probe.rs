@@ -14,7 +14,7 @@ use crate::options::Options;
 const PAUSE: Duration = Duration::from_millis(2);
 const LIMIT: Duration = Duration::from_secs(2);
 
-/// Probes until the time is over. An answer with another status than `--status`, or none, is an error.
+/// Probes until the time is over. A response with another status than `--status`, or none, is an error.
 pub(crate) async fn run(options: &Options) -> Result<Value, Failure> {
     let mut latencies = Latencies::default();
     let (mut done, mut errors, mut first_error) = (0, 0, None);
@@ -22,14 +22,14 @@ pub(crate) async fn run(options: &Options) -> Result<Value, Failure> {
     let stretch = Stretch::begin(options.pid);
     while stretch.elapsed() < options.measured {
         let begin = Instant::now();
-        let answer = timeout(LIMIT, probe(options)).await;
+        let response = timeout(LIMIT, probe(options)).await;
         latencies.add(begin.elapsed());
         done += 1;
-        let wrong = match answer {
-            Ok(Ok(answer)) if answer.starts_with(&right) => None,
-            Ok(Ok(answer)) => Some(answer.lines().next().unwrap_or_default().to_owned()),
+        let wrong = match response {
+            Ok(Ok(response)) if response.starts_with(&right) => None,
+            Ok(Ok(response)) => Some(response.lines().next().unwrap_or_default().to_owned()),
             Ok(Err(failure)) => Some(failure.to_string()),
-            Err(_) => Some(format!("no answer within {LIMIT:?}")),
+            Err(_) => Some(format!("no response within {LIMIT:?}")),
         };
         if let Some(wrong) = wrong {
             errors += 1;
@@ -49,7 +49,7 @@ async fn probe(options: &Options) -> Result<String, Failure> {
     let (path, host) = (&options.path, options.endpoint);
     let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
     socket.write_all(request.as_bytes()).await?;
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).await?;
-    Ok(answer)
+    let mut response = String::new();
+    socket.read_to_string(&mut response).await?;
+    Ok(response)
 }

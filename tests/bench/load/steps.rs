@@ -45,9 +45,9 @@ pub(crate) async fn delete(options: &Options) -> Result<Value, Failure> {
         ..DeleteRangeRequest::default()
     };
     let stretch = Stretch::begin(options.pid);
-    let answer = connection.call(&method, encode(&request)).await?;
+    let response = connection.call(&method, encode(&request)).await?;
     let report = stretch.report(1);
-    let deleted = answer.decode::<DeleteRangeResponse>()?.deleted;
+    let deleted = response.decode::<DeleteRangeResponse>()?.deleted;
     if u64::try_from(deleted)? != options.keys {
         return Err(format!("deleted {deleted} keys instead of {}", options.keys).into());
     }

@@ -1,6 +1,6 @@
 //! gRPC over raw HTTP/2: as little of it as a load needs.
 //!
-//! An answer is kept as the chunks that arrived. Its bytes are read only when it is decoded.
+//! A response is kept as the chunks that arrived. Its bytes are read only when it is decoded.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -8,7 +8,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use h2::client::SendRequest;
 use h2::{RecvStream, SendStream};
 use http::header::{CONTENT_TYPE, TE};
-use http::{HeaderMap, HeaderValue, Method as Verb, Request, Uri};
+use http::{HeaderMap, HeaderValue, Method as HttpMethod, Request, Uri};
 use prost::Message;
 use tokio::net::TcpSocket;
 
@@ -32,7 +32,7 @@ impl Method {
 
     fn request(&self) -> Request<()> {
         let mut request = Request::new(());
-        *request.method_mut() = Verb::POST;
+        *request.method_mut() = HttpMethod::POST;
         *request.uri_mut() = self.0.clone();
         let headers = request.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
@@ -50,13 +50,13 @@ pub(crate) fn encode(message: &impl Message) -> Bytes {
     framed.freeze()
 }
 
-/// The body of a unary answer whose status was OK.
-pub(crate) struct Answer {
+/// The body of a unary response whose status was OK.
+pub(crate) struct Response {
     chunks: Vec<Bytes>,
     bytes: usize,
 }
 
-impl Answer {
+impl Response {
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -100,21 +100,21 @@ impl Connection {
         Ok(Self(sender))
     }
 
-    pub(crate) async fn call(&self, method: &Method, message: Bytes) -> Result<Answer, Failure> {
-        let mut answer = Answer { chunks: Vec::new(), bytes: 0 };
+    pub(crate) async fn call(&self, method: &Method, message: Bytes) -> Result<Response, Failure> {
+        let mut response = Response { chunks: Vec::new(), bytes: 0 };
         let keep = async |chunk: Bytes| {
-            answer.bytes += chunk.len();
-            answer.chunks.push(chunk);
+            response.bytes += chunk.len();
+            response.chunks.push(chunk);
         };
         self.receive(method, message, keep).await?;
-        if answer.is_whole() {
-            Ok(answer)
+        if response.is_whole() {
+            Ok(response)
         } else {
-            Err("the answer's length is not what its prefix says".into())
+            Err("the response's length is not what its prefix says".into())
         }
     }
 
-    /// Gives the answer to `take` as it arrives. The server may replace a chunk's bytes after `take`.
+    /// Passes the response to `take` as it arrives. The server may replace a chunk's bytes after `take`.
     pub(crate) async fn receive(
         &self,
         method: &Method,
@@ -122,9 +122,9 @@ impl Connection {
         mut take: impl AsyncFnMut(Bytes),
     ) -> Result<(), Failure> {
         let mut sender = self.0.clone().ready().await?;
-        let (answer, mut stream) = sender.send_request(method.request(), false)?;
+        let (response, mut stream) = sender.send_request(method.request(), false)?;
         stream.send_data(message, true)?;
-        let (head, mut body) = answer.await?.into_parts();
+        let (head, mut body) = response.await?.into_parts();
         while let Some(chunk) = body.data().await {
             let chunk = chunk?;
             let bytes = chunk.len();
@@ -142,9 +142,9 @@ impl Connection {
         first: Bytes,
     ) -> Result<(SendStream<Bytes>, Messages), Failure> {
         let mut sender = self.0.clone().ready().await?;
-        let (answer, mut requests) = sender.send_request(method.request(), false)?;
+        let (response, mut requests) = sender.send_request(method.request(), false)?;
         requests.send_data(first, false)?;
-        let body = answer.await?.into_body();
+        let body = response.await?.into_body();
         let messages = Messages { body, rest: BytesMut::new() };
         Ok((requests, messages))
     }
@@ -161,7 +161,7 @@ fn status(trailers: &HeaderMap) -> Result<(), Failure> {
     }
 }
 
-/// The messages of a streamed answer.
+/// The messages of a streamed response.
 pub(crate) struct Messages {
     body: RecvStream,
     rest: BytesMut,

@@ -1,4 +1,4 @@
-//! The request of each kind of work, and how its answer is checked.
+//! The request of each kind of work, and how its response is checked.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -16,7 +16,7 @@ use rand::rngs::SmallRng;
 use crate::Failure;
 use crate::keyspace::Keyspace;
 use crate::options::Options;
-use crate::wire::{Answer, Method, encode};
+use crate::wire::{Method, Response, encode};
 
 /// What a load consists of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub(crate) enum Mix {
     Range,
     /// The first `limit` of (nearly) all keys, at `revision`.
     Page,
-    /// All keys, without their values, in one answer.
+    /// All keys, without their values, in one response.
     List,
     /// A put under the condition that the key exists.
     Txn,
@@ -49,7 +49,7 @@ enum Call {
     Hash,
 }
 
-/// A request ready to send, and how to judge its answer.
+/// A request ready to send, and how to check its response.
 pub(crate) struct Prepared {
     call: Call,
     pub(crate) method: Method,
@@ -182,24 +182,24 @@ pub(crate) fn range_method(endpoint: SocketAddr) -> Result<Method, Failure> {
 }
 
 impl Prepared {
-    /// Decodes the answer: a fast server that answers something else is not fast.
-    pub(crate) fn judge(&self, answer: &Answer) -> Result<(), Failure> {
+    /// Decodes the response: speed counts only if the response is right.
+    pub(crate) fn check(&self, response: &Response) -> Result<(), Failure> {
         match self.call {
             Call::Put => {
-                let header = answer.decode::<PutResponse>()?.header;
+                let header = response.decode::<PutResponse>()?.header;
                 let revision = header.map_or(0, |header| header.revision);
                 expect("a put has a revision", 1, i64::from(revision > 0))
             }
             Call::Range { keys } => {
-                let found = answer.decode::<RangeResponse>()?.kvs.len();
+                let found = response.decode::<RangeResponse>()?.kvs.len();
                 expect("keys", i64::try_from(keys)?, i64::try_from(found)?)
             }
             Call::Txn => {
-                let succeeded = answer.decode::<TxnResponse>()?.succeeded;
+                let succeeded = response.decode::<TxnResponse>()?.succeeded;
                 expect("the condition holds", 1, succeeded.into())
             }
             Call::Hash => {
-                let revision = answer.decode::<HashKvResponse>()?.hash_revision;
+                let revision = response.decode::<HashKvResponse>()?.hash_revision;
                 expect("a hash has a revision", 1, i64::from(revision > 0))
             }
         }

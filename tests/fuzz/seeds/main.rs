@@ -96,9 +96,9 @@ fn store(commands: &[Command]) -> Store {
         let rows = store.newest();
         let mut overlay = Overlay::new(&rows);
         let now = index as i64 * 20_000;
-        let effects = machine.apply(&mut overlay, now, command.clone()).expect("sound rows");
+        let effects = machine.apply(&mut overlay, now, command.clone()).expect("valid rows");
         let applied = Applied { index, term: 1 };
-        metastore_fuzz::write(&store, &effects.mutations, &machine, applied).expect("sound rows");
+        metastore_fuzz::write(&store, &effects.mutations, &machine, applied).expect("valid rows");
     }
     store
 }

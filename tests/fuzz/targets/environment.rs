@@ -1,5 +1,5 @@
 //! The environment: any names, any values, any file. Values that may be secret are not printed, and the
-//! settings in force can be read again with the same result (`proto/src/config/read.rs`).
+//! effective settings can be read again with the same result (`proto/src/config/read.rs`).
 //!
 //! Input: lines NAME=VALUE, a zero byte, the file that METASTORE_ENV_FILE names.
 
@@ -44,7 +44,7 @@ fn variables(lines: &[u8]) -> Variables {
     pairs.map(|(name, value)| (OsString::from_vec(name), OsString::from_vec(value))).collect()
 }
 
-/// The texts in force, taken for an environment, mean the same. A line that shows one may be printed
+/// The effective values, read as an environment, give the same settings. A line that shows one may be printed
 /// anywhere.
 fn reads_back(settings: &Settings) {
     let variables = settings.effective.iter().map(|effective| {
@@ -57,12 +57,12 @@ fn reads_back(settings: &Settings) {
         (OsString::from(name), OsString::from(text))
     });
     let again = config::read(variables.collect::<Vec<_>>(), |_| Ok(String::new()));
-    let (again, _warnings) = again.expect("what is in force is valid");
+    let (again, _warnings) = again.expect("the effective settings are valid");
     assert_eq!(without_sources(again), without_sources(settings.clone()));
 }
 
 fn without_sources(settings: Settings) -> String {
-    let settings = Settings { effective: Vec::new(), doubts: Default::default(), ..settings };
+    let settings = Settings { effective: Vec::new(), suspects: Default::default(), ..settings };
     format!("{settings:?}")
 }
 

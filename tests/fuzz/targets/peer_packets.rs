@@ -22,7 +22,7 @@ fuzz_target!(|data: &[u8]| {
     let log = Box::new(MemoryLog::starting_at(BASE.0, BASE.1));
     let configuration = &members::encode(&members);
     let opened = Driver::open(config, log, Stored { applied: BASE.0, configuration, lineage: &[] });
-    let mut driver = opened.expect("a sound log opens");
+    let mut driver = opened.expect("a valid log opens");
     let mut rest = data;
     while let Some((length, more)) = rest.split_first_chunk::<2>() {
         let length = usize::from(u16::from_be_bytes(*length)).min(more.len());
@@ -34,11 +34,13 @@ fuzz_target!(|data: &[u8]| {
             let _refused = driver.step(SENDER, message);
         }
         driver.tick();
-        let Ok(turn) = driver.begin() else { return };
+        let Ok(iteration) = driver.begin() else { return };
         if driver.finish(true, &mut |_| ()).is_err() {
             return;
         }
-        if let Some(last) = turn.and_then(|turn| turn.committed.last().map(|entry| entry.index)) {
+        if let Some(last) =
+            iteration.and_then(|iteration| iteration.committed.last().map(|entry| entry.index))
+        {
             driver.applied_to(last);
         }
     }

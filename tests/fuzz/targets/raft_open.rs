@@ -15,7 +15,7 @@ use metastore_core::raft::{
 use metastore_fuzz::Input;
 
 const MEMBER: u64 = 1;
-const TURNS_MAX: usize = 50;
+const ITERATIONS_MAX: usize = 50;
 
 fuzz_target!(|data: &[u8]| {
     let mut input = Input::new(data);
@@ -41,13 +41,13 @@ fuzz_target!(|data: &[u8]| {
     let Ok(mut driver) = Driver::open(config, Box::new(log), stored) else {
         return;
     };
-    for _ in 0..TURNS_MAX {
+    for _ in 0..ITERATIONS_MAX {
         driver.tick();
-        let Ok(turn) = driver.begin() else { return };
+        let Ok(iteration) = driver.begin() else { return };
         if driver.finish(true, &mut |_| ()).is_err() {
             return;
         }
-        for entry in turn.into_iter().flat_map(|turn| turn.committed) {
+        for entry in iteration.into_iter().flat_map(|iteration| iteration.committed) {
             if payload::decode(entry.payload).is_err() {
                 return;
             }

@@ -1,4 +1,4 @@
-//! A member opens rows of any bytes and reads them in every way: answers or faults, never a panic
+//! A member opens rows of any bytes and reads them in every way: results or faults, never a panic
 //! (`core/src/store/recovery.rs`, `rows.rs`, `counts.rs`, `hash.rs`).
 //!
 //! Input: rows: column (1), length of key and of value (1 + 1), key, value.
@@ -42,7 +42,7 @@ fuzz_target!(|data: &[u8]| {
         ];
         for at in [At::Now, At::after(revision), At::after(recovered.machine.compacted)] {
             for range in &ranges {
-                // A fault is an answer.
+                // A fault is a valid result.
                 drop(store.at_one_moment(|rows| read(rows, range, at)));
             }
         }

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use libfuzzer_sys::fuzz_target;
-use metastore_core::api::etcd::builder::Draft;
+use metastore_core::api::etcd::builder::ResponseBuilder;
 use metastore_core::api::etcd::{check, convert, responses};
 use metastore_core::api::limits::{Budget, Clients, Held};
 use metastore_core::domain::command::Command;
@@ -41,9 +41,9 @@ fuzz_target!(|data: &[u8]| {
         }
         applied = Applied { index: applied.index + 1, term: 1 };
         let command = Command::Txn(convert::txn(request));
-        apply(&store, &mut machine, applied, command).expect("its own rows are sound");
+        apply(&store, &mut machine, applied, command).expect("its own rows are valid");
     }
-    same_after_a_restart(&store, machine, applied).expect("its own rows are sound");
+    same_after_a_restart(&store, machine, applied).expect("its own rows are valid");
 });
 
 fn apply(
@@ -68,16 +68,16 @@ fn apply(
             let reader = Reader::new(store.clone(), Arc::new(MemberStatus::new()));
             let client = Clients::default().connect(([127, 0, 0, 1], 1).into(), drop);
             let memory = Budget::new(RESPONSE_BYTES, 0, Held::Answers).share(&client.client);
-            let mut draft = Draft::new(memory);
-            let place = (&reader, &reader.keep());
-            let answer = responses::txn(&mut draft, place, response, ResponseHeader::default());
-            answer.expect("what the answer names is there");
-            let reply = draft.into_response();
-            if reply.rest.is_empty() && reply.later.is_none() {
-                TxnResponse::decode(reply.body).expect("it is a message");
+            let mut builder = ResponseBuilder::new(memory);
+            let source = (&reader, &reader.keep());
+            let built = responses::txn(&mut builder, source, response, ResponseHeader::default());
+            built.expect("what the response names is there");
+            let encoded = builder.into_response();
+            if encoded.rest.is_empty() && encoded.later.is_none() {
+                TxnResponse::decode(encoded.body).expect("it is a message");
             }
         }
-        Ok(other) => panic!("the answer of a transaction, not {other:?}"),
+        Ok(other) => panic!("the response of a transaction, not {other:?}"),
         Err(_) => {}
     }
     Ok(())

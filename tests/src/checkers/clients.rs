@@ -1,9 +1,9 @@
-//! Clients of a real store, whose log no judge can read.
+//! Clients of a real store, whose log no checker can read.
 //!
 //! The events of a watch are the log, and the model follows them. Each revision must be the work of one command that
-//! a client has sent, or the end of a lease. A command whose answer was lost is done once or never, now or later.
+//! a client has sent, or the end of a lease. A command whose response was lost is done once or never, now or later.
 //!
-//! Clients report a request before they send it, and an answer after they have it. So the order of the reports is
+//! Clients report a request before they send it, and a response after they have it. So the order of the reports is
 //! that of real time.
 
 use std::collections::BTreeMap;
@@ -16,12 +16,12 @@ use super::finding::{Verdict, require, same};
 use super::leases::Leases;
 use super::reads::{Seen, check_fresh, check_seen};
 use super::watches::{Stream, everything};
-use crate::client::response::Reply;
+use crate::client::response::ClientResponse;
 use crate::model::Model;
 
 /// Serializable reads more than 10,000 revisions behind are not checked, which bounds memory.
 const KEPT: i64 = 10_000;
-/// A command whose answer was lost takes effect within 2 minutes or never: by then its log entry is
+/// A command whose response was lost takes effect within 2 minutes or never: by then its log entry is
 /// committed or discarded.
 const LOST_MS: i64 = 120_000;
 
@@ -34,14 +34,14 @@ pub struct ClientHistory {
     newest: i64,
     /// Commands that were sent so far.
     sent: u64,
-    /// Commands that wait for their answers, by their numbers.
+    /// Commands that wait for their responses, by their numbers.
     waiting: BTreeMap<u64, Sent>,
-    /// Commands whose answers were lost, with the time of the loss.
+    /// Commands whose responses were lost, with the time of the loss.
     lost: BTreeMap<u64, (Command, i64)>,
     /// Revisions that are not yet matched to a command. For each: how many commands had been sent
     /// when a watch showed the revision, and the time of that event.
     unexplained: BTreeMap<i64, (u64, i64)>,
-    /// What clients have seen of revisions that no watch has shown.
+    /// What clients have seen of revisions that no watch has delivered.
     early: BTreeMap<i64, Vec<Observation>>,
     watches: Vec<Stream>,
     pub leases: Leases,
@@ -54,7 +54,7 @@ struct Sent {
 }
 
 enum Observation {
-    Answer(Command, Reply),
+    Response(Command, ClientResponse),
     Read(Seen),
 }
 
@@ -80,17 +80,17 @@ impl ClientHistory {
         self.sent
     }
 
-    /// The client has the answer, with its revision.
-    pub fn answered(&mut self, number: u64, reply: Reply, revision: i64) -> Verdict {
+    /// The client has the response, with its revision.
+    pub fn completed(&mut self, number: u64, response: ClientResponse, revision: i64) -> Verdict {
         let Sent { command, floor } = self.waiting.remove(&number).unwrap();
-        if reply.has_written() {
+        if response.has_written() {
             require(revision > floor, || {
                 format!("{command:?} made revision {revision}, and {floor} was there before it")
             })?;
         } else {
             check_fresh(revision, floor)?;
         }
-        self.observe(revision, Observation::Answer(command, reply))?;
+        self.observe(revision, Observation::Response(command, response))?;
         self.explain()
     }
 
@@ -108,7 +108,7 @@ impl ClientHistory {
         self.explain()
     }
 
-    /// No answer came, and the command may be done all the same.
+    /// No response came, and the command may be done all the same.
     pub fn lost(&mut self, number: u64) -> Verdict {
         if let Some(Sent { command, .. }) = self.waiting.remove(&number) {
             self.lost.insert(number, (command, self.now_ms));
@@ -177,7 +177,7 @@ impl ClientHistory {
         })
     }
 
-    /// The first watch that shows a revision tells it to the model.
+    /// The first watch that delivers a revision passes it to the model.
     fn follow(&mut self, events: &[Event]) -> Verdict {
         let (revision, known) = (revision_of(&events[0]), self.model.revision());
         if revision <= known {
@@ -189,33 +189,40 @@ impl ClientHistory {
         self.model.follow(events);
         self.unexplained.insert(revision, (self.sent, self.now_ms));
         let seen = self.early.remove(&revision).unwrap_or_default();
-        seen.into_iter().try_for_each(|observation| self.judge(revision, observation))
+        seen.into_iter().try_for_each(|observation| self.check(revision, observation))
     }
 
     fn observe(&mut self, revision: i64, observation: Observation) -> Verdict {
         self.newest = self.newest.max(revision);
         if revision <= self.model.revision() {
-            return self.judge(revision, observation);
+            return self.check(revision, observation);
         }
         self.early.entry(revision).or_default().push(observation);
         Ok(())
     }
 
-    fn judge(&mut self, revision: i64, observation: Observation) -> Verdict {
+    fn check(&mut self, revision: i64, observation: Observation) -> Verdict {
         match observation {
-            Observation::Answer(command, reply) => self.check_command(&command, reply, revision),
+            Observation::Response(command, response) => {
+                self.check_command(&command, response, revision)
+            }
             Observation::Read(_) if revision < self.model.oldest() => Ok(()),
             Observation::Read(seen) => check_seen(&seen, &self.model),
         }
     }
 
-    fn check_command(&mut self, command: &Command, reply: Reply, revision: i64) -> Verdict {
-        let has_written = reply.has_written();
+    fn check_command(
+        &mut self,
+        command: &Command,
+        response: ClientResponse,
+        revision: i64,
+    ) -> Verdict {
+        let has_written = response.has_written();
         let mut store = self.store_at(revision - i64::from(has_written), command);
         let wanted = store.apply(command);
         same(
             format_args!("the answer to {command:?}, and the revision after it"),
-            &(Ok(reply), revision),
+            &(Ok(response), revision),
             &(wanted, store.revision()),
         )?;
         if !has_written {
@@ -230,8 +237,8 @@ impl ClientHistory {
         require(is_first, || format!("revision {revision} has another author than {command:?}"))
     }
 
-    /// Finds the command behind each revision that no answer has named. Postpones a revision while
-    /// a command that was sent before the watch event still waits for its answer.
+    /// Finds the command behind each revision that no response has named. Postpones a revision while
+    /// a command that was sent before the watch event still waits for its response.
     fn explain(&mut self) -> Verdict {
         while let Some((&revision, &(sent, shown_ms))) = self.unexplained.first_key_value()
             && self.waiting.keys().next().is_none_or(|oldest| *oldest > sent)
@@ -242,7 +249,7 @@ impl ClientHistory {
         Ok(())
     }
 
-    /// The author is a command whose answer was lost, or the end of a lease. `shown_ms`: when a watch showed the
+    /// The author is a command whose response was lost, or the end of a lease. `shown_ms`: when a watch showed the
     /// revision.
     fn find_author(&mut self, revision: i64, shown_ms: i64) -> Verdict {
         let events = events_of(&self.model, revision);
@@ -329,11 +336,11 @@ mod tests {
         /// A client sends the command, and the store does it and answers.
         fn ask(&mut self, command: &Command) -> Verdict {
             let number = self.clients.sends(command.clone());
-            let reply = self.store.apply(command).unwrap();
-            self.clients.answered(number, reply, self.store.revision())
+            let response = self.store.apply(command).unwrap();
+            self.clients.completed(number, response, self.store.revision())
         }
 
-        /// The watch shows what its client lacks.
+        /// The watch delivers what its client lacks.
         fn watch(&mut self) -> Verdict {
             let next = self.clients.next_of(self.watch);
             let events = self.store.watch(&everything(), next, self.store.revision());
@@ -354,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn a_history_without_mistakes_passes() -> Verdict {
+    fn a_correct_history_passes() -> Verdict {
         let mut scene = Scene::new();
         let slow = scene.clients.sends(write("slow"));
         scene.ask(&create("a"))?;
@@ -375,13 +382,13 @@ mod tests {
     fn a_lost_write_is_found() {
         let mut scene = Scene::new();
         let [first, second] = ["a", "b"].map(|value| scene.clients.sends(write(value)));
-        let reply = scene.store.apply(&write("a")).unwrap();
-        scene.clients.answered(first, reply, 2).unwrap();
+        let response = scene.store.apply(&write("a")).unwrap();
+        scene.clients.completed(first, response, 2).unwrap();
         // The store forgets it, and the next write gets its revision.
         scene.store = Model::default();
-        let reply = scene.store.apply(&write("b")).unwrap();
+        let response = scene.store.apply(&write("b")).unwrap();
         assert_found(scene.clients.check_watched(2), "a watch lacks it");
-        scene.clients.answered(second, reply, 2).unwrap();
+        scene.clients.completed(second, response, 2).unwrap();
         assert_found(scene.watch(), "the events of revision 2, which was acknowledged");
     }
 
@@ -401,7 +408,7 @@ mod tests {
         scene.ask(&write("a")).unwrap();
         let mut read = scene.read();
         read.found.kvs[0].value = "b".into();
-        // It is judged when a watch has shown its revision.
+        // It is checked when a watch has delivered its revision.
         scene.clients.reads(0, read).unwrap();
         assert_found(scene.watch(), "a read of revision 2");
     }
@@ -434,10 +441,10 @@ mod tests {
         scene.ask(&write("a")).unwrap();
         let number = scene.clients.sends(create("b"));
         // As on a member that does not have the key yet.
-        let reply = Model::default().apply(&create("b")).unwrap();
+        let response = Model::default().apply(&create("b")).unwrap();
         scene.watch().unwrap();
         scene.store.apply(&write("b")).unwrap();
-        scene.clients.answered(number, reply, 3).unwrap();
+        scene.clients.completed(number, response, 3).unwrap();
         assert_found(scene.watch(), "the answer to Txn");
     }
 
@@ -450,7 +457,7 @@ mod tests {
             let leased = Put { lease: 7, ..convert::put(put("k", "a")) };
             scene.ask(&Command::Put(leased)).unwrap();
             scene.store.apply(&Command::LeaseRevoke { id: 7, limit: 0 }).unwrap();
-            // Any command that waits may be the author, so the end is judged later.
+            // Any command that waits may be the author, so the end is checked later.
             let slow = scene.clients.sends(write("slow"));
             scene.clients.set_now(now_ms);
             scene.watch().unwrap();

@@ -1,4 +1,4 @@
-//! The result of a judge.
+//! The result of a checker.
 
 use std::fmt::{Debug, Display};
 

@@ -1,6 +1,6 @@
-//! Correctness checks (judges) for the simulation and for real members: one property in each file.
+//! Checkers for the simulation and for real members: one property in each file.
 //!
-//! The judges compare what clients see with the [`model`](crate::model). The simulation gives them
+//! The checkers compare what clients see with the [`model`](crate::model). The simulation gives them
 //! the log of commands. For real members, [`clients`] reconstructs the log from watch events.
 
 pub mod clients;

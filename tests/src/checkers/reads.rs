@@ -1,4 +1,4 @@
-//! Reads answer what the model answers at the revision that they claim. A linearizable read shows every write that
+//! Reads return what the model returns at the revision that they claim. A linearizable read shows every write that
 //! was acknowledged before it began.
 
 use metastore_core::domain::command::Range;

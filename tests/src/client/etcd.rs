@@ -17,17 +17,17 @@ use tonic::{Code, Status};
 
 use crate::client::requests::{bytes, delete_everything, key, put};
 
-/// The HTTP/2 library counts a small answer as 256 bytes, and closes a connection whose unread answers take half of its
+/// The HTTP/2 library counts a small response as 256 bytes, and closes a connection whose unread responses take half of its
 /// window. This is enough for 30,000 calls that are answered while the test is busy.
 const CONNECTION_WINDOW: u32 = 16 << 20;
 
-/// How long an answer may take before a test gives up.
+/// How long a response may take before a test gives up.
 pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// No call of a test lasts longer: a server that never answers fails one test, and does not stop them all.
 const LONGEST_CALL: Duration = Duration::from_secs(300);
 
-pub type Answer<T> = Result<T, Status>;
+pub type CallResult<T> = Result<T, Status>;
 
 /// One connection; clones share it.
 #[derive(Clone, Debug)]
@@ -45,7 +45,7 @@ fn endpoint(url: &str) -> Endpoint {
 
 macro_rules! unary {
     ($($method:ident = $service:ident.$rpc:ident($request:ident) -> $response:ident;)+) => { $(
-        pub async fn $method(&self, request: pb::$request) -> Answer<pb::$response> {
+        pub async fn $method(&self, request: pb::$request) -> CallResult<pb::$response> {
             Ok(self.$service().$rpc(request).await?.into_inner())
         }
     )+ };
@@ -111,7 +111,10 @@ impl Client {
     }
 
     /// All pieces of a `RangeStream`.
-    pub async fn range_stream(&self, request: pb::RangeRequest) -> Answer<Vec<pb::RangeResponse>> {
+    pub async fn range_stream(
+        &self,
+        request: pb::RangeRequest,
+    ) -> CallResult<Vec<pb::RangeResponse>> {
         let mut stream = self.kv().range_stream(request).await?.into_inner();
         let mut pieces = Vec::new();
         while let Some(piece) = stream.message().await? {
@@ -121,7 +124,7 @@ impl Client {
     }
 
     /// All blobs of a `Snapshot`.
-    pub async fn snapshot(&self) -> Answer<Vec<Bytes>> {
+    pub async fn snapshot(&self) -> CallResult<Vec<Bytes>> {
         let mut client = self.maintenance();
         let mut stream = client.snapshot(pb::SnapshotRequest {}).await?.into_inner();
         let mut blobs = Vec::new();
@@ -131,22 +134,22 @@ impl Client {
         Ok(blobs)
     }
 
-    /// The answers to keep-alives of these leases, all on one stream.
-    pub async fn keep_alive(&self, ids: &[i64]) -> Answer<Vec<pb::LeaseKeepAliveResponse>> {
+    /// The responses to keep-alives of these leases, all on one stream.
+    pub async fn keep_alive(&self, ids: &[i64]) -> CallResult<Vec<pb::LeaseKeepAliveResponse>> {
         let requests: Vec<_> = ids.iter().map(|&id| pb::LeaseKeepAliveRequest { id }).collect();
         let requests = tokio_stream::iter(requests);
         let mut stream = self.lease().lease_keep_alive(requests).await?.into_inner();
-        let mut answers = Vec::new();
-        while answers.len() < ids.len() {
+        let mut responses = Vec::new();
+        while responses.len() < ids.len() {
             match stream.message().await? {
-                Some(answer) => answers.push(answer),
+                Some(result) => responses.push(result),
                 None => break,
             }
         }
-        Ok(answers)
+        Ok(responses)
     }
 
-    /// Puts, and answers the revision.
+    /// Puts, and returns the revision.
     pub async fn set(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> i64 {
         revision(&self.put(put(key, value)).await.expect("a put").header)
     }
@@ -186,7 +189,7 @@ impl Client {
             member_id: status.header.expect("a header").member_id,
             alarm: kind as i32,
         };
-        self.alarm(request).await.expect("an alarm answer").alarms
+        self.alarm(request).await.expect("an alarm response").alarms
     }
 
     /// Removes every key, lease and alarm, and their history. The revision stays.
@@ -195,7 +198,7 @@ impl Client {
             let action = AlarmAction::Deactivate as i32;
             let pb::AlarmMember { member_id, alarm } = raised;
             let request = pb::AlarmRequest { action, member_id, alarm };
-            self.alarm(request).await.expect("an alarm answer");
+            self.alarm(request).await.expect("an alarm response");
         }
         for lease in self.leases(pb::LeaseLeasesRequest {}).await.expect("leases").leases {
             // It may expire at this moment.
@@ -221,8 +224,8 @@ pub fn keys(range: &pb::RangeResponse) -> Vec<String> {
 
 /// The request was refused with exactly this code and text.
 #[track_caller]
-pub fn assert_refused<T: std::fmt::Debug>(answer: Answer<T>, code: Code, text: &str) {
-    let status = answer.expect_err(text);
+pub fn assert_refused<T: std::fmt::Debug>(result: CallResult<T>, code: Code, text: &str) {
+    let status = result.expect_err(text);
     assert_eq!((status.code(), status.message()), (code, text));
 }
 

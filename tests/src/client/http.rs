@@ -6,9 +6,9 @@ use std::net::Ipv4Addr;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
-/// What a server answered.
+/// An HTTP response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answer {
+pub struct Response {
     pub status: u16,
     /// Header lines, as they were received.
     pub head: String,
@@ -16,12 +16,12 @@ pub struct Answer {
 }
 
 /// `GET path`. The address is `host:port`.
-pub async fn get(address: &str, path: &str) -> io::Result<Answer> {
+pub async fn get(address: &str, path: &str) -> io::Result<Response> {
     request(address, "GET", path, "").await
 }
 
 /// `GET path` from an address of this machine.
-pub async fn get_from(own: Ipv4Addr, address: &str, path: &str) -> io::Result<Answer> {
+pub async fn get_from(own: Ipv4Addr, address: &str, path: &str) -> io::Result<Response> {
     let socket = TcpSocket::new_v4()?;
     socket.bind((own, 0).into())?;
     let server = address.parse().map_err(io::Error::other)?;
@@ -29,7 +29,7 @@ pub async fn get_from(own: Ipv4Addr, address: &str, path: &str) -> io::Result<An
 }
 
 /// One request with a JSON body, which may be empty.
-pub async fn request(address: &str, method: &str, path: &str, body: &str) -> io::Result<Answer> {
+pub async fn request(address: &str, method: &str, path: &str, body: &str) -> io::Result<Response> {
     exchange(TcpStream::connect(address).await?, address, method, path, body).await
 }
 
@@ -39,7 +39,7 @@ async fn exchange(
     method: &str,
     path: &str,
     body: &str,
-) -> io::Result<Answer> {
+) -> io::Result<Response> {
     let head = format!(
         "{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\
          Content-Type: application/json\r\nContent-Length: {}\r\n\r\n",
@@ -47,18 +47,19 @@ async fn exchange(
     );
     stream.write_all(head.as_bytes()).await?;
     stream.write_all(body.as_bytes()).await?;
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).await?;
-    parse(&answer).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "not an HTTP answer"))
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).await?;
+    parse(&response)
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "not an HTTP response"))
 }
 
-fn parse(answer: &[u8]) -> Option<Answer> {
-    let text = String::from_utf8_lossy(answer);
+fn parse(response: &[u8]) -> Option<Response> {
+    let text = String::from_utf8_lossy(response);
     let (head, body) = text.split_once("\r\n\r\n")?;
     let status = head.split(' ').nth(1)?.parse().ok()?;
     let chunked = head.to_ascii_lowercase().contains("transfer-encoding: chunked");
     let body = if chunked { unchunked(body)? } else { body.to_owned() };
-    Some(Answer { status, head: head.to_owned(), body })
+    Some(Response { status, head: head.to_owned(), body })
 }
 
 fn unchunked(mut rest: &str) -> Option<String> {
@@ -80,13 +81,13 @@ mod tests {
 
     #[test]
     fn a_chunked_body_is_joined() {
-        let answer = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n";
-        assert_eq!(parse(answer).unwrap().body, "abcde");
+        let response = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n";
+        assert_eq!(parse(response).unwrap().body, "abcde");
     }
 
     #[test]
-    fn a_plain_answer_is_read() {
-        let answer = parse(b"HTTP/1.1 503 Service Unavailable\r\nA: b\r\n\r\nno").unwrap();
-        assert_eq!((answer.status, answer.body.as_str()), (503, "no"));
+    fn a_plain_response_is_read() {
+        let response = parse(b"HTTP/1.1 503 Service Unavailable\r\nA: b\r\n\r\nno").unwrap();
+        assert_eq!((response.status, response.body.as_str()), (503, "no"));
     }
 }

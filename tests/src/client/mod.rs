@@ -7,4 +7,4 @@ pub mod requests;
 pub mod response;
 pub mod watching;
 
-pub use etcd::{Answer, Client, TIMEOUT, assert_refused, keys, numbered, revision};
+pub use etcd::{CallResult, Client, TIMEOUT, assert_refused, keys, numbered, revision};

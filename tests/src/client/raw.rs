@@ -9,7 +9,7 @@ use metastore_core::api::wire::framing::Framing;
 use tokio::net::TcpStream;
 use tonic::Status;
 
-use crate::client::etcd::Answer;
+use crate::client::etcd::CallResult;
 
 /// A message behind its prefix.
 pub fn framed(message: impl AsRef<[u8]>) -> Bytes {
@@ -33,14 +33,14 @@ pub struct Raw {
 }
 
 impl Raw {
-    pub async fn connect(address: &str) -> Answer<Self> {
+    pub async fn connect(address: &str) -> CallResult<Self> {
         Self::connect_with(address, 65_535).await
     }
 
-    /// The server may send `window` bytes of each answer before they are read.
-    pub async fn connect_with(address: &str, window: u32) -> Answer<Self> {
+    /// The server may send `window` bytes of each response before they are read.
+    pub async fn connect_with(address: &str, window: u32) -> CallResult<Self> {
         let socket = TcpStream::connect(address).await?;
-        // A large window: h2 closes a connection that has too many small unread answers.
+        // A large window: h2 closes a connection that has too many small unread responses.
         let connecting = h2::client::Builder::new()
             .initial_connection_window_size(1 << 30)
             .initial_window_size(window)
@@ -52,70 +52,70 @@ impl Raw {
     }
 
     /// Begins a call of `/service/Method`.
-    pub async fn call(&self, path: &str) -> Answer<RawCall> {
+    pub async fn call(&self, path: &str) -> CallResult<RawCall> {
         let mut sender = self.sender.clone().ready().await.map_err(broken)?;
         let request = Request::post(format!("http://{}{path}", self.address))
             .header("content-type", "application/grpc")
             .header("te", "trailers")
             .body(())
             .expect("a request");
-        let (answer, body) = sender.send_request(request, false).map_err(broken)?;
-        Ok(RawCall { answer, body })
+        let (response, body) = sender.send_request(request, false).map_err(broken)?;
+        Ok(RawCall { response, body })
     }
 }
 
 /// A call on which the client may still send.
 #[derive(Debug)]
 pub struct RawCall {
-    answer: ResponseFuture,
+    response: ResponseFuture,
     body: SendStream<Bytes>,
 }
 
 impl RawCall {
     /// Sends a frame of its own as soon as the server takes it; several if it is long.
-    pub fn send(&mut self, bytes: Bytes) -> Answer<()> {
+    pub fn send(&mut self, bytes: Bytes) -> CallResult<()> {
         self.body.send_data(bytes, false).map_err(broken)
     }
 
     /// Sends the bytes and ends the request stream. Some servers answer only after that end.
-    pub fn send_last(&mut self, bytes: Bytes) -> Answer<()> {
+    pub fn send_last(&mut self, bytes: Bytes) -> CallResult<()> {
         self.body.send_data(bytes, true).map_err(broken)
     }
 
-    /// The status with which the call ends. Answers are dropped.
+    /// The status with which the call ends. Responses are dropped.
     pub async fn status(self) -> Status {
-        let mut answers = match self.answers().await {
-            Ok(answers) => answers,
+        let mut responses = match self.responses().await {
+            Ok(responses) => responses,
             Err(status) => return status,
         };
         loop {
-            if let Err(status) = answers.next().await {
+            if let Err(status) = responses.next().await {
                 return status;
             }
         }
     }
 
-    /// The stream of answers, or the status if the call ended without a message (trailers-only).
-    pub async fn answers(self) -> Answer<Answers> {
-        let (head, body) = self.answer.await.map_err(broken)?.into_parts();
+    /// The stream of responses, or the status if the call ended without a message (trailers-only).
+    pub async fn responses(self) -> CallResult<Responses> {
+        let (head, body) = self.response.await.map_err(broken)?.into_parts();
         match Status::from_header_map(&head.headers) {
             Some(status) => Err(status),
-            None => Ok(Answers { body, framing: Framing::new(usize::MAX), _requests: self.body }),
+            None => Ok(Responses { body, framing: Framing::new(usize::MAX), _requests: self.body }),
         }
     }
 }
 
-/// The answers to a call.
+/// The responses to a call.
 #[derive(Debug)]
-pub struct Answers {
+pub struct Responses {
     body: RecvStream,
     framing: Framing,
     _requests: SendStream<Bytes>,
 }
 
-impl Answers {
+impl Responses {
     /// The next message, or how the call ended.
-    pub async fn next(&mut self) -> Answer<Bytes> {
+    pub async fn next(&mut self) -> CallResult<Bytes> {
         loop {
             if let Some(message) = self.framing.take_message()? {
                 return Ok(message);
@@ -126,7 +126,7 @@ impl Answers {
     }
 
     /// Some bytes of a message, or how the call ended.
-    pub async fn bytes(&mut self) -> Answer<Bytes> {
+    pub async fn bytes(&mut self) -> CallResult<Bytes> {
         let Some(bytes) = self.body.data().await else {
             let trailers = self.body.trailers().await.map_err(broken)?.unwrap_or_default();
             return Err(Status::from_header_map(&trailers).expect("trailers have a status"));

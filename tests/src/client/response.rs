@@ -1,4 +1,4 @@
-//! What a client is answered, in one form, so that the answers of the model, of the replica and of a
+//! Responses in one form, so that those of the model, of the replica and of a
 //! real server can be compared with `==`.
 
 use metastore_core::domain::alarm::Alarm;
@@ -8,13 +8,13 @@ use metastore_core::domain::{Fault, KeyValue, Version};
 use metastore_core::replica::{Listing, Reader, Slices, Taken, Unreadable};
 use metastore_proto::etcdserverpb as pb;
 use metastore_proto::mvccpb;
-use pb::response_op::Response as OperationReply;
+use pb::response_op::Response as OperationMessage;
 
 use crate::client::etcd::revision;
 
 pub type Kv = mvccpb::KeyValue;
 
-/// The answer to a range.
+/// The response to a range.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Found {
     pub kvs: Vec<Kv>,
@@ -22,9 +22,9 @@ pub struct Found {
     pub count: i64,
 }
 
-/// The answer to a command, or to one operation of a transaction.
+/// The response to a command, or to one operation of a transaction.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Reply {
+pub enum ClientResponse {
     Put {
         previous: Option<Kv>,
     },
@@ -33,10 +33,10 @@ pub enum Reply {
         previous: Vec<Kv>,
     },
     Range(Found),
-    /// Each operation's answer, with the store's revision right after it.
+    /// Each operation's response, with the store's revision right after it.
     Txn {
         succeeded: bool,
-        results: Vec<(i64, Reply)>,
+        results: Vec<(i64, ClientResponse)>,
     },
     Compact,
     LeaseGrant {
@@ -78,8 +78,8 @@ pub fn event(event: &Event, prev_kv: bool) -> mvccpb::Event {
     }
 }
 
-impl Reply {
-    /// The client's answer. Rows that the response only refers to are read here, as the server does.
+impl ClientResponse {
+    /// The client's response. Rows that the response only refers to are read here, as the server does.
     pub fn of(response: &Response, reader: &Reader) -> Result<Self, Fault> {
         Ok(match response {
             Response::Put { previous } => Self::put(previous, reader)?,
@@ -100,12 +100,12 @@ impl Reply {
         match self {
             Self::Put { .. } => true,
             Self::DeleteRange { deleted, .. } => *deleted > 0,
-            Self::Txn { results, .. } => results.iter().any(|(_, reply)| reply.has_written()),
+            Self::Txn { results, .. } => results.iter().any(|(_, response)| response.has_written()),
             _ => false,
         }
     }
 
-    /// The answer to a transaction.
+    /// The response to a transaction.
     pub fn txn(txn: &TxnResponse, reader: &Reader) -> Result<Self, Fault> {
         let operation = |response: &OperationResponse| match response {
             OperationResponse::Range(at) => {
@@ -133,28 +133,28 @@ impl Reply {
     }
 }
 
-impl From<pb::PutResponse> for Reply {
+impl From<pb::PutResponse> for ClientResponse {
     fn from(response: pb::PutResponse) -> Self {
         Self::Put { previous: response.prev_kv }
     }
 }
 
-impl From<pb::DeleteRangeResponse> for Reply {
+impl From<pb::DeleteRangeResponse> for ClientResponse {
     fn from(response: pb::DeleteRangeResponse) -> Self {
         Self::DeleteRange { deleted: response.deleted, previous: response.prev_kvs }
     }
 }
 
-impl From<pb::TxnResponse> for Reply {
+impl From<pb::TxnResponse> for ClientResponse {
     fn from(response: pb::TxnResponse) -> Self {
-        let result = |reply: OperationReply| match reply {
-            OperationReply::ResponseRange(it) => (revision(&it.header), Self::Range(it.into())),
-            OperationReply::ResponsePut(it) => (revision(&it.header), it.into()),
-            OperationReply::ResponseDeleteRange(it) => (revision(&it.header), it.into()),
-            OperationReply::ResponseTxn(it) => (revision(&it.header), it.into()),
+        let result = |response: OperationMessage| match response {
+            OperationMessage::ResponseRange(it) => (revision(&it.header), Self::Range(it.into())),
+            OperationMessage::ResponsePut(it) => (revision(&it.header), it.into()),
+            OperationMessage::ResponseDeleteRange(it) => (revision(&it.header), it.into()),
+            OperationMessage::ResponseTxn(it) => (revision(&it.header), it.into()),
         };
-        let replies = response.responses.into_iter().filter_map(|it| it.response);
-        Self::Txn { succeeded: response.succeeded, results: replies.map(result).collect() }
+        let responses = response.responses.into_iter().filter_map(|it| it.response);
+        Self::Txn { succeeded: response.succeeded, results: responses.map(result).collect() }
     }
 }
 
@@ -165,7 +165,7 @@ impl From<pb::RangeResponse> for Found {
 }
 
 impl Found {
-    /// The whole answer to a range, and the newest revision at that moment.
+    /// The whole response to a range, and the newest revision at that moment.
     pub fn of(mut listing: Listing) -> Result<(Self, i64), Unreadable> {
         let kvs = kvs(&mut listing)?;
         let (summary, revision) = listing.summary()?;

@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status, Streaming};
 
-use crate::client::etcd::{Answer, Client, TIMEOUT};
+use crate::client::etcd::{CallResult, Client, TIMEOUT};
 use crate::client::requests::{watch_cancel, watch_create, watch_progress};
 
 /// Requests that may wait in a stream.
@@ -24,10 +24,10 @@ impl Watching {
     pub async fn open(
         client: &Client,
         first: impl IntoIterator<Item = pb::WatchRequest>,
-    ) -> Answer<Self> {
+    ) -> CallResult<Self> {
         let (requests, queue) = mpsc::channel(QUEUE);
         for request in first {
-            requests.try_send(request).expect("the queue has room");
+            requests.try_send(request).expect("the queue is not full");
         }
         let request = Request::new(ReceiverStream::new(queue));
         let responses = client.watcher().watch(request).await?.into_inner();

@@ -2,7 +2,7 @@
 
 use metastore_tests::client::raw::{Raw, RawCall, begun};
 use metastore_tests::client::requests::put;
-use metastore_tests::client::{Answer, TIMEOUT};
+use metastore_tests::client::{CallResult, TIMEOUT};
 use metastore_tests::store::Store;
 use prost::Message;
 use tonic::Code;
@@ -13,6 +13,7 @@ const PUT: &str = "/etcdserverpb.KV/Put";
 const BEGUN: usize = 3_000;
 const BEGUN_COST_MAX: u64 = 100 << 20;
 
+/// Reserving the announced length is not free: with huge pages the first byte of each request takes 2 MiB.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn memory_is_taken_for_what_has_arrived_and_not_for_long() {
     let store = Store::start().await;
@@ -47,7 +48,7 @@ const HALF_SENT_BYTES: usize = 2_000_000;
 const HALF_SENT_COST_MAX: u64 = 110 << 20;
 
 /// Puts that are sent but for their last byte.
-pub(crate) async fn half_sent(raw: &Raw, puts: usize) -> Answer<Vec<RawCall>> {
+pub(crate) async fn half_sent(raw: &Raw, puts: usize) -> CallResult<Vec<RawCall>> {
     let message = put("half", vec![7; HALF_SENT_BYTES]).encode_to_vec();
     let message = begun(message.len(), &message[..message.len() - 1]);
     let mut calls = Vec::new();

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use metastore_proto::etcdserverpb as pb;
-use metastore_tests::client::Answer;
-use metastore_tests::client::raw::{Answers, Raw, framed};
+use metastore_tests::client::CallResult;
+use metastore_tests::client::raw::{Raw, Responses, framed};
 use metastore_tests::client::requests::{
     key, put, watch, watch_cancel, watch_create, watch_progress,
 };
@@ -16,15 +16,15 @@ const WATCH: &str = "/etcdserverpb.Watch/Watch";
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 /// A watch on the same connection as the burst.
-struct Neighbour(Answers);
+struct Neighbour(Responses);
 
 impl Neighbour {
     async fn on(raw: &Raw) -> Self {
         let mut call = raw.call(WATCH).await.unwrap();
         call.send(framed(watch_create(watch("neighbour")).encode_to_vec())).unwrap();
-        let mut answers = call.answers().await.unwrap();
-        assert!(pb::WatchResponse::decode(answers.next().await.unwrap()).unwrap().created);
-        Self(answers)
+        let mut responses = call.responses().await.unwrap();
+        assert!(pb::WatchResponse::decode(responses.next().await.unwrap()).unwrap().created);
+        Self(responses)
     }
 
     async fn still_hears(mut self, store: &Store) {
@@ -34,22 +34,22 @@ impl Neighbour {
     }
 }
 
-/// Sends each message in a frame of its own, on `streams` streams at once, and reads `answers` answers on each.
+/// Sends each message in a frame of its own, on `streams` streams at once, and reads `responses` messages on each.
 async fn burst(
     raw: &Raw,
     path: &str,
     streams: usize,
     messages: &[Vec<u8>],
-    answers: usize,
-) -> Answer<()> {
+    responses: usize,
+) -> CallResult<()> {
     let mut calls = tokio::task::JoinSet::new();
     for _ in 0..streams {
         let mut call = raw.call(path).await?;
         messages.iter().try_for_each(|message| call.send(framed(message)))?;
         calls.spawn(async move {
-            let mut answered = call.answers().await?;
-            for _ in 0..answers {
-                answered.next().await?;
+            let mut stream = call.responses().await?;
+            for _ in 0..responses {
+                stream.next().await?;
             }
             Ok(())
         });
@@ -58,13 +58,14 @@ async fn burst(
 }
 
 /// Creates and cancels `watches` watches on one stream, all at once.
-pub(crate) async fn cancelled_watches(raw: &Raw, watches: usize) -> Answer<()> {
+pub(crate) async fn cancelled_watches(raw: &Raw, watches: usize) -> CallResult<()> {
     let create = |id| watch_create(pb::WatchCreateRequest { watch_id: id, ..watch("a") });
     let requests = (1..=watches as i64).flat_map(|id| [create(id), watch_cancel(id)]);
     let messages: Vec<_> = requests.map(|request| request.encode_to_vec()).collect();
     burst(raw, WATCH, 1, &messages, 2 * watches).await
 }
 
+/// The HTTP/2 library closes a connection with too many unread small frames, and that limit must be above what a stream's window admits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keep_alives_may_come_all_at_once() {
     let store = Store::start().await;
@@ -92,11 +93,12 @@ async fn the_heads_of_many_requests_may_come_before_their_bodies() {
         call.send_last(message.clone()).unwrap();
     }
     for call in calls {
-        let answered = call.status().await;
-        assert_eq!(answered.code(), Code::Ok, "{answered}");
+        let status = call.status().await;
+        assert_eq!(status.code(), Code::Ok, "{status}");
     }
 }
 
+/// Many small frames, as in `keep_alives_may_come_all_at_once`, must not close the connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watches_may_be_cancelled_all_at_once() {
     const WATCHES: usize = 30_000;
@@ -114,7 +116,7 @@ async fn progress_may_be_asked_for_on_many_streams_at_once() {
     let neighbour = Neighbour::on(&raw).await;
     let mut messages = vec![watch_progress().encode_to_vec(); 2_000];
     messages.push(watch_create(watch("a")).encode_to_vec());
-    // Without a watch nothing is said of progress.
+    // Without a watch there is no progress notification.
     burst(&raw, WATCH, 100, &messages, 1).await.unwrap();
     neighbour.still_hears(&store).await;
 }

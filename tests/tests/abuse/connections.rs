@@ -109,8 +109,8 @@ async fn garbage_ends_its_own_connection_only() {
         // The server may hang up before it has everything.
         stream.write_all(&bytes).await.ok();
         stream.shutdown().await.ok();
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).await.ok();
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response).await.ok();
     }
     store.client.set("a", "1").await;
 }
@@ -119,8 +119,8 @@ async fn garbage_ends_its_own_connection_only() {
 async fn http_1_on_a_grpc_path_is_refused() {
     let store = Store::start().await;
     for path in ["/etcdserverpb.KV/Put", "/etcdserverpb.Watch/Watch", "/nothing"] {
-        let answer = http::request(&store.address, "POST", path, "{}").await.unwrap();
-        assert!((400..500).contains(&answer.status), "{path}: {answer:?}");
+        let response = http::request(&store.address, "POST", path, "{}").await.unwrap();
+        assert!((400..500).contains(&response.status), "{path}: {response:?}");
     }
     store.client.set("a", "1").await;
 }

@@ -1,15 +1,15 @@
-//! A lease with more keys than core may keep in memory for an answer.
+//! A lease with more keys than core may keep in memory for a response.
 
 use bytes::Bytes;
 use metastore_proto::etcdserverpb as pb;
-use metastore_tests::client::raw::{Answers, Raw, framed};
+use metastore_tests::client::raw::{Raw, Responses, framed};
 use metastore_tests::client::requests::{delete, put};
 use metastore_tests::client::{Client, assert_refused};
 use metastore_tests::member::Core;
 use prost::Message;
 use tonic::Code;
 
-/// 40 MB. One client gets at most 28 MiB of the budget for answers.
+/// 40 MB. One client gets at most 28 MiB of the budget for responses.
 const KEYS: usize = 2000;
 const KEY_BYTES: usize = 20_000;
 
@@ -30,11 +30,11 @@ async fn large_lease(client: &Client) -> i64 {
     lease
 }
 
-/// The answer has begun, and the rest of it waits until the caller reads it.
-async fn ask_for_keys(raw: &Raw, id: i64) -> Answers {
+/// The response has begun, and the rest of it waits until the caller reads it.
+async fn ask_for_keys(raw: &Raw, id: i64) -> Responses {
     let mut call = raw.call("/etcdserverpb.Lease/LeaseTimeToLive").await.unwrap();
     call.send_last(framed(pb::LeaseTimeToLiveRequest { id, keys: true }.encode_to_vec())).unwrap();
-    call.answers().await.unwrap()
+    call.responses().await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -47,13 +47,13 @@ async fn keys_of_a_lease_that_are_not_read_take_little_memory() {
     core.restart().await;
     let before = core.rss_bytes();
     let raw = Raw::connect(&core.address()).await.unwrap();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for _ in 0..10 {
-        answers.push(ask_for_keys(&raw, lease).await);
+        responses.push(ask_for_keys(&raw, lease).await);
     }
     let cost = core.peak_bytes().saturating_sub(before);
-    assert!(cost < COST_MAX, "10 answers of 40 MB cost {cost} bytes");
-    let first = pb::LeaseTimeToLiveResponse::decode(answers[0].next().await.unwrap()).unwrap();
+    assert!(cost < COST_MAX, "10 responses of 40 MB cost {cost} bytes");
+    let first = pb::LeaseTimeToLiveResponse::decode(responses[0].next().await.unwrap()).unwrap();
     assert_eq!((first.id, first.granted_ttl), (lease, 3600));
     assert!(first.keys.into_iter().eq((0..KEYS).map(|number| long_key(number, "a"))));
 }
@@ -67,12 +67,12 @@ async fn keys_that_fit_in_memory_come_in_their_order() {
     for key in &keys {
         attach(&client, key.clone(), id).await;
     }
-    let answer = client.time_to_live(pb::LeaseTimeToLiveRequest { id, keys: true }).await;
-    assert!(answer.unwrap().keys == keys);
+    let response = client.time_to_live(pb::LeaseTimeToLiveRequest { id, keys: true }).await;
+    assert!(response.unwrap().keys == keys);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_has_the_keys_of_one_moment_or_fails() {
+async fn a_response_has_the_keys_of_one_moment_or_fails() {
     const CHANGED: &str =
         "metastore: the keys of the lease have changed while they were sent; ask again";
     let core = Core::start().await;
@@ -80,12 +80,12 @@ async fn an_answer_has_the_keys_of_one_moment_or_fails() {
     let lease = large_lease(&client).await;
     for (number, is_replaced) in [(KEYS - 2, true), (KEYS - 3, false)] {
         let raw = Raw::connect(&core.address()).await.unwrap();
-        let mut answer = ask_for_keys(&raw, lease).await;
+        let mut response = ask_for_keys(&raw, lease).await;
         client.delete(delete(long_key(number, "a"))).await.unwrap();
         if is_replaced {
-            // The length of the answer stays the same.
+            // The length of the response stays the same.
             attach(&client, long_key(number, "b"), lease).await;
         }
-        assert_refused(answer.next().await.map(drop), Code::Unavailable, CHANGED);
+        assert_refused(response.next().await.map(drop), Code::Unavailable, CHANGED);
     }
 }

@@ -2,7 +2,7 @@
 //! wait for them.
 
 use metastore_proto::etcdserverpb as pb;
-use metastore_tests::client::raw::{Answers, Raw, framed};
+use metastore_tests::client::raw::{Raw, Responses, framed};
 use metastore_tests::client::requests::{Operation, key, prefix, put, txn};
 use metastore_tests::client::{Client, TIMEOUT, numbered};
 use metastore_tests::data::Values;
@@ -24,15 +24,15 @@ async fn fill(client: &Client, value_bytes: usize, keys: usize) {
     Values::of(value_bytes).fill(client, "k", 0..keys, |_| 0).await;
 }
 
-/// Calls this method of KV. The answer has begun, and the rest of it waits until the caller reads it.
-async fn unread(raw: &Raw, method: &str, request: &impl Message) -> Answers {
+/// Calls this method of KV. The response has begun, and the rest of it waits until the caller reads it.
+async fn unread(raw: &Raw, method: &str, request: &impl Message) -> Responses {
     let mut call = raw.call(&format!("/etcdserverpb.KV/{method}")).await.unwrap();
     call.send_last(framed(request.encode_to_vec())).unwrap();
-    call.answers().await.unwrap()
+    call.responses().await.unwrap()
 }
 
 /// Asks for all keys.
-async fn begun(raw: &Raw) -> Answers {
+async fn begun(raw: &Raw) -> Responses {
     unread(raw, "Range", &prefix("k")).await
 }
 
@@ -77,10 +77,10 @@ async fn unread_values(window: u32) {
     core.restart().await;
     let before = core.rss_bytes();
     let raw = Raw::connect_with(&core.address(), window).await.unwrap();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for number in 0..CALLS {
         let replacing = PutRequest { prev_kv: true, ..put(numbered("k", number), "small") };
-        answers.push(match number % 3 {
+        responses.push(match number % 3 {
             0 => unread(&raw, "Range", &key(numbered("k", 1))).await,
             1 => unread(&raw, "RangeStream", &key(numbered("k", 0))).await,
             _ => unread(&raw, "Put", &replacing).await,
@@ -89,8 +89,8 @@ async fn unread_values(window: u32) {
     let cost = core.peak_bytes().saturating_sub(before);
     assert!(cost < COST_MAX, "{CALLS} values of 1 MB cost {cost} bytes");
     let values = Values::of(LARGE);
-    let read = answers.into_iter().enumerate().map(async |(number, mut answer)| {
-        let message = answer.next().await.unwrap();
+    let read = responses.into_iter().enumerate().map(async |(number, mut response)| {
+        let message = response.next().await.unwrap();
         (number, message)
     });
     for (number, message) in read.collect::<JoinSet<_>>().join_all().await {
@@ -102,7 +102,7 @@ async fn unread_values(window: u32) {
             }
             _ => (pb::PutResponse::decode(message).unwrap().prev_kv.unwrap().value, number),
         };
-        assert!(value == values.get(of), "answer {number}");
+        assert!(value == values.get(of), "response {number}");
     }
 }
 
@@ -116,8 +116,8 @@ async fn the_last_key_is_found_without_all_others_in_memory() {
     for target in [Key, Create, Mod] {
         let (sort_order, sort_target) = (SortOrder::Descend.into(), target.into());
         let last = RangeRequest { limit: 1, sort_order, sort_target, ..prefix("k") };
-        let answer = store.client.range(last).await.unwrap();
-        assert_eq!((answer.kvs.len(), answer.count), (1, KEYS as i64), "{target:?}");
+        let response = store.client.range(last).await.unwrap();
+        assert_eq!((response.kvs.len(), response.count), (1, KEYS as i64), "{target:?}");
     }
     if let (Some(core), Some(before)) = (&store.core, before) {
         let cost = core.peak_bytes().saturating_sub(before);
@@ -205,7 +205,7 @@ fn rows(operation: &pb::ResponseOp) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_answers_all_keys_or_that_they_are_compacted() {
+async fn a_transaction_returns_all_keys_or_that_they_are_compacted() {
     const FEW: usize = 100;
     let store = Store::start().await;
     let (client, few) = (&store.client, Values::of(100));
@@ -221,7 +221,9 @@ async fn a_transaction_answers_all_keys_or_that_they_are_compacted() {
         let refused = tokio::spawn(async move {
             loop {
                 match reader.txn(request.clone()).await {
-                    Ok(answer) => assert_eq!(rows(&answer.responses[1]), FEW, "keys are missing"),
+                    Ok(response) => {
+                        assert_eq!(rows(&response.responses[1]), FEW, "keys are missing")
+                    }
                     Err(refused) => return refused.code(),
                 }
             }

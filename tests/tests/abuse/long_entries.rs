@@ -7,7 +7,7 @@ use metastore_proto::etcdserverpb::compare::{CompareResult, TargetUnion};
 use metastore_tests::client::requests::{
     Operation, branches, bytes, compare, delete, key, put, txn,
 };
-use metastore_tests::client::{Answer, Client, TIMEOUT};
+use metastore_tests::client::{CallResult, Client, TIMEOUT};
 use metastore_tests::eventually::eventually;
 use metastore_tests::filler::fill_at_once;
 use metastore_tests::member::Core;
@@ -29,7 +29,7 @@ enum Long {
 impl Long {
     const ALL: [Self; 3] = [Self::DeletedKey, Self::ComparedValue, Self::ReadKey];
 
-    async fn send(self, client: &Client) -> Answer<()> {
+    async fn send(self, client: &Client) -> CallResult<()> {
         let long = vec![b'x'; 1_000_000];
         match self {
             Self::DeletedKey => client.delete(delete(long)).await.map(drop),

@@ -19,8 +19,8 @@ const DELETED_BYTES: usize = 1_000_000;
 /// once.
 const DELETE_COST_MAX: u64 = 550 << 20;
 
-/// The same for answers: 64 MiB wait for their clients, the rest is read when they take it.
-const ANSWER_COST_MAX: u64 = 160 << 20;
+/// The same for responses: 64 MiB wait for their clients, the rest is read when they take it.
+const RESPONSE_COST_MAX: u64 = 160 << 20;
 
 #[tokio::test]
 async fn a_value_of_ten_mebibytes_is_refused_by_the_transport() {
@@ -154,7 +154,7 @@ async fn a_delete_of_many_large_values_does_not_cost_several_times_what_they_tak
     assert_eq!(store.client.range(older).await.unwrap().kvs[0].value.len(), DELETED_BYTES);
 }
 
-/// 500 MB of rows are asked for by a request of 2 KB that also writes.
+/// A request of 2 KB that also writes reads 500 MB.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ranges_of_a_transaction_take_no_memory_of_apply() {
     const RANGES: usize = 127;
@@ -166,15 +166,15 @@ async fn ranges_of_a_transaction_take_no_memory_of_apply() {
     let before = store.core.as_ref().map(|core| core.rss_bytes());
     let ranges = (0..RANGES).map(|_| prefix("k").op());
     let request = txn(ranges.chain([put("k", "written after the ranges").op()]));
-    let answer = store.client.txn(request).await.unwrap();
-    let found = |answer: &pb::ResponseOp| match &answer.response {
+    let response = store.client.txn(request).await.unwrap();
+    let found = |operation: &pb::ResponseOp| match &operation.response {
         Some(pb::response_op::Response::ResponseRange(range)) => range.kvs.len(),
         _ => 0,
     };
-    assert_eq!(answer.responses.iter().map(found).sum::<usize>(), RANGES * 100);
+    assert_eq!(response.responses.iter().map(found).sum::<usize>(), RANGES * 100);
     if let (Some(core), Some(before)) = (&store.core, before) {
         let cost = core.peak_bytes().saturating_sub(before);
-        assert!(cost < ANSWER_COST_MAX, "the answer costs {cost} bytes");
+        assert!(cost < RESPONSE_COST_MAX, "the response costs {cost} bytes");
     }
 }
 

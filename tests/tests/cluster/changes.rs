@@ -36,16 +36,16 @@ pub(crate) async fn one_that_expects_another(is_learner: bool) -> (Vec<String>, 
 /// Adds the next member of the list through the first one, and starts it. The second member votes at once, and later
 /// ones begin as learners.
 async fn add_next(members: &mut Members) {
-    let (client, place) = (members.client(0), members.cores.len());
-    let peer_ur_ls = vec![url(&members.list[place])];
-    let request = pb::MemberAddRequest { peer_ur_ls, is_learner: place > 1 };
+    let (client, index) = (members.client(0), members.cores.len());
+    let peer_ur_ls = vec![url(&members.list[index])];
+    let request = pb::MemberAddRequest { peer_ur_ls, is_learner: index > 1 };
     // The leader must be connected to the member that came last.
     let added = eventually("a member may be added", LIMIT, async || {
         client.member_add(request.clone()).await.ok()
     })
     .await;
     let id = added.member.unwrap().id;
-    members.cores.push(launch(&members.list[..=place], place, &[]));
+    members.cores.push(launch(&members.list[..=index], index, &[]));
     eventually("it has started", LIMIT, async || {
         let listed = client.member_list(pb::MemberListRequest { linearizable: true }).await.ok()?;
         listed.members.iter().all(|member| !member.name.is_empty()).then_some(())
@@ -53,14 +53,14 @@ async fn add_next(members: &mut Members) {
     .await;
     let twice = client.member_add(request).await;
     assert_refused(twice, Code::FailedPrecondition, "etcdserver: Peer URLs already exists");
-    if place > 1 {
+    if index > 1 {
         eventually("it can be promoted", LIMIT, async || {
             client.member_promote(pb::MemberPromoteRequest { id }).await.ok()
         })
         .await;
     }
     // As in etcd, a learner is not ready.
-    members.cores[place].ready().await;
+    members.cores[index].ready().await;
 }
 
 /// Removes the last member through the first one, and waits until its process has ended.
@@ -101,10 +101,10 @@ async fn one_member_becomes_five_and_one_again() {
     let watched = tokio::spawn(events_until(watching, LAST));
     let writer = Writer::start(members.client(0), "k");
 
-    for place in 1..5 {
+    for index in 1..5 {
         add_next(&mut members).await;
         members.leader().await;
-        assert_eq!(members.client(place).value("before").await, "1");
+        assert_eq!(members.client(index).value("before").await, "1");
     }
     for _ in 1..5 {
         remove_last(&mut members).await;
@@ -121,7 +121,7 @@ async fn one_member_becomes_five_and_one_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leader_gives_the_lead_to_the_member_that_is_named() {
+async fn the_leader_transfers_leadership_to_the_member_that_is_named() {
     let members = Members::start(3, &[]).await;
     let leader = members.leader().await;
     let next = (leader + 1) % 3;
@@ -270,7 +270,7 @@ async fn a_survivor_makes_a_new_cluster_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_announced_member_has_one_data_directory() {
     let (list, _first, id) = one_that_expects_another(true).await;
-    let [to, at] = [0, 1].map(|place| url(&list[place]));
+    let [to, at] = [0, 1].map(|index| url(&list[index]));
     let join = async |volume| {
         let directory = Directory::at(&at, volume);
         eventually("it may join", LIMIT, async || directory.join(&to).await.ok()).await
@@ -285,7 +285,7 @@ async fn a_data_directory_may_be_lost_again_before_it_has_all_data() {
     let mut members = Members::start(3, &[]).await;
     let leader = members.leader().await;
     let [lost, other] = [1, 2].map(|step| (leader + step) % 3);
-    let [to, at] = [leader, lost].map(|place| url(&members.list[place]));
+    let [to, at] = [leader, lost].map(|index| url(&members.list[index]));
     members.cores[lost].kill();
     std::fs::remove_dir_all(members.cores[lost].data()).unwrap();
     let first = Directory::at(&at, 7);
@@ -332,16 +332,16 @@ async fn a_member_that_has_moved_is_reached_although_its_old_host_hangs() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restart_keeps_the_url_that_an_operator_has_given() {
     let mut members = Members::start(3, &[]).await;
-    let place = (members.leader().await + 1) % 3;
+    let index = (members.leader().await + 1) % 3;
     let listed = async |members: &Members| {
-        let all = members.client(place).member_list(Default::default()).await.unwrap().members;
-        all.into_iter().find(|member| member.name == format!("m{place}")).unwrap()
+        let all = members.client(index).member_list(Default::default()).await.unwrap().members;
+        all.into_iter().find(|member| member.name == format!("m{index}")).unwrap()
     };
     let (id, urls) = (listed(&members).await.id, vec!["http://store.example:2380".to_owned()]);
     let update = pb::MemberUpdateRequest { id, peer_ur_ls: urls.clone() };
-    members.client(place).member_update(update).await.unwrap();
-    members.cores[place].restart().await;
-    members.client(place).set("by the member", "1").await;
+    members.client(index).member_update(update).await.unwrap();
+    members.cores[index].restart().await;
+    members.client(index).set("by the member", "1").await;
     assert_eq!(listed(&members).await.peer_ur_ls, urls);
 }
 

@@ -23,7 +23,7 @@ use crate::harness::relay::Network;
 use crate::harness::world::World;
 use crate::network::strangers::connect;
 
-/// Kills of all members in the gate; `METASTORE_TESTS_ROUNDS` is another number.
+/// Kills of all members in CI; `METASTORE_TESTS_ROUNDS` is another number.
 const KILLS: usize = 3;
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -72,7 +72,7 @@ async fn all_members_may_be_killed_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_stops_hands_the_lead_over() {
+async fn a_member_that_stops_transfers_leadership() {
     // The transfer has this long, and no follower campaigns sooner.
     let mut members = Members::start(3, &[("METASTORE_ELECTION_TIMEOUT", "4s")]).await;
     let leader = members.leader().await;
@@ -129,11 +129,11 @@ async fn a_member_without_a_quorum_says_so_before_leases_end() {
     let mut request = tonic::Request::new(renewals.chain(tokio_stream::pending()));
     request.metadata_mut().insert("hasleader", "true".parse().unwrap());
     let mut leases = pb::lease_client::LeaseClient::new(client.channel());
-    let mut answers = leases.lease_keep_alive(request).await.unwrap().into_inner();
-    assert_eq!(answers.message().await.unwrap().unwrap().ttl, 60);
+    let mut responses = leases.lease_keep_alive(request).await.unwrap().into_inner();
+    assert_eq!(responses.message().await.unwrap().unwrap().ttl, 60);
     members.cores[1].kill();
     members.cores[2].kill();
-    let refused = answers.message().await.unwrap_err();
+    let refused = responses.message().await.unwrap_err();
     assert_eq!(refused.message(), "etcdserver: no leader");
     // Only the check that needs a quorum fails.
     let address = members.cores[0].address();
@@ -171,7 +171,7 @@ async fn a_transfer_that_breaks_off_goes_on_where_it_stopped() {
     let lost = (leader + 1) % 3;
     members.cores[lost].kill();
     std::fs::remove_dir_all(members.cores[lost].data()).unwrap();
-    // No connection passes a third of the data. So a member that begins anew each time never has all of it.
+    // No connection passes a third of the data. So a member that starts over each time never has all of it.
     relays.set(leader, Network { file_bytes_max: 5 << 20, ..Network::WHOLE });
     members.cores[lost].restart().await;
     members.all_vote().await;
@@ -249,7 +249,7 @@ async fn a_part_of_a_copy_is_removed_when_the_member_has_caught_up_without_it() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_was_away_for_long_gets_all_data_anew() {
+async fn a_member_that_was_away_for_long_gets_a_snapshot() {
     // Of such a volume the log may take 10 MiB.
     let capacity = ("METASTORE_DISK_CAPACITY_BYTES", "200MiB");
     let mut members = Members::start(3, &[capacity]).await;
@@ -269,8 +269,8 @@ async fn a_member_that_was_away_for_long_gets_all_data_anew() {
     })
     .await;
     members.cores[away].launch_again();
-    eventually("it has taken over the data", LIMIT, async || {
-        members.cores[away].output().contains("has taken over the data").then_some(())
+    eventually("it has installed the snapshot", LIMIT, async || {
+        members.cores[away].output().contains("has installed a snapshot").then_some(())
     })
     .await;
     members.cores[away].ready().await;

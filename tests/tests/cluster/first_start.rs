@@ -16,26 +16,26 @@ async fn members_that_start_at_any_time_are_one_cluster() {
     for delays_ms in [[0, 0, 0], [0, 400, 900]] {
         let list = list(3);
         let mut cores = Vec::new();
-        for (place, delay) in delays_ms.into_iter().enumerate() {
+        for (index, delay) in delays_ms.into_iter().enumerate() {
             // This is what the test is about: the members do not start together.
             tokio::time::sleep(Duration::from_millis(delay)).await;
-            cores.push(launch(&list, place, &[]));
+            cores.push(launch(&list, index, &[]));
         }
         let mut members = Members { list, cores };
         members.ready().await;
         let mut clusters = BTreeSet::new();
-        for place in 0..3 {
-            let client = members.client(place);
-            client.set(format!("by {place}"), "1").await;
+        for index in 0..3 {
+            let client = members.client(index);
+            client.set(format!("by {index}"), "1").await;
             let listed =
                 client.member_list(pb::MemberListRequest { linearizable: true }).await.unwrap();
             clusters.insert(listed.header.unwrap().cluster_id);
             assert_eq!(listed.members.len(), 3);
         }
         assert_eq!(clusters.len(), 1);
-        for place in 0..3 {
+        for index in 0..3 {
             for writer in 0..3 {
-                assert_eq!(members.client(place).value(format!("by {writer}")).await, "1");
+                assert_eq!(members.client(index).value(format!("by {writer}")).await, "1");
             }
         }
     }
@@ -45,7 +45,7 @@ async fn members_that_start_at_any_time_are_one_cluster() {
 #[tokio::test]
 async fn the_first_client_of_a_member_finds_a_leader() {
     let list = list(3);
-    let mut cores: Vec<_> = (0..3).map(|place| launch(&list, place, &[])).collect();
+    let mut cores: Vec<_> = (0..3).map(|index| launch(&list, index, &[])).collect();
     for core in &mut cores {
         core.ready().await;
         let mut request = tonic::Request::new(key("a"));
@@ -58,11 +58,11 @@ async fn the_first_client_of_a_member_finds_a_leader() {
 /// settings of a cluster that has begun.
 #[tokio::test]
 async fn a_first_member_that_has_agreed_and_has_no_data_may_move() {
-    let (mut list, place) = (list(3), tempfile::tempdir().unwrap());
+    let (mut list, dir) = (list(3), tempfile::tempdir().unwrap());
     // Core waits for a reader when it begins to write its data.
-    let mark = place.path().join("CREATING");
+    let mark = dir.path().join("CREATING");
     assert!(Command::new("mkfifo").arg(&mark).status().unwrap().success());
-    let mut last = launch_on(place.path(), &list, 2, &[]);
+    let mut last = launch_on(dir.path(), &list, 2, &[]);
     let cores = vec![launch(&list, 0, &[]), launch(&list, 1, &[])];
     let mut members = Members { list: list.clone(), cores };
     members.ready().await;
@@ -103,8 +103,8 @@ async fn members_with_data_start_without_the_list() {
     }
     members.cores.iter_mut().for_each(Core::launch_again);
     members.ready().await;
-    for place in 0..3 {
-        assert_eq!(members.client(place).value("a").await, "1");
+    for index in 0..3 {
+        assert_eq!(members.client(index).value("a").await, "1");
     }
     let listed = members.client(0).member_list(pb::MemberListRequest { linearizable: true }).await;
     for member in listed.unwrap().members {
@@ -118,13 +118,14 @@ async fn a_member_waits_for_the_others_and_says_so() {
     let list = list(3);
     let alone = launch(&list, 0, &[]);
     eventually("it says whom it waits for", LIMIT, async || {
-        alone.output().contains("no answer yet from m1, m2").then_some(())
+        alone.output().contains("no response yet from m1, m2").then_some(())
     })
     .await;
     let sidecar = Sidecar::start(&alone, &[]).await;
     eventually("the sidecar says it, too", LIMIT, async || {
-        let answer = sidecar.probe("/readiness").await;
-        (answer.status == 503 && answer.body.contains("no answer yet from m1, m2")).then_some(())
+        let response = sidecar.probe("/readiness").await;
+        (response.status == 503 && response.body.contains("no response yet from m1, m2"))
+            .then_some(())
     })
     .await;
     let token = ("METASTORE_INITIAL_CLUSTER_TOKEN", "another");

@@ -17,7 +17,7 @@ use crate::harness::operator::{
 /// How long the empty directory asks after each start. The replay takes a part of that.
 const REPLAY: Duration = Duration::from_millis(700);
 
-/// The first member has flushed its rows when it sent them to the second one, which had not started then.
+/// The first member has flushed its store when it sent a snapshot to the second one, which had not started then.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_replays_its_log_gives_no_old_id_away() {
     let mut members = first_of(list(3), &[]).await;
@@ -66,8 +66,8 @@ async fn a_member_that_replays_its_log_gives_no_old_id_away() {
 async fn a_directory_that_has_lost_only_its_data_joins_with_a_new_id() {
     let mut members = Members::start(3, &[]).await;
     members.client(0).set("kept", "1").await;
-    let place = (members.leader().await + 1) % 3;
-    let core = &mut members.cores[place];
+    let index = (members.leader().await + 1) % 3;
+    let core = &mut members.cores[index];
     let before = id_of(core).await;
     core.kill();
     std::fs::remove_file(core.data().join("IDENTITY")).unwrap();

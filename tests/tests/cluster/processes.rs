@@ -8,19 +8,19 @@ use metastore_tests::client::raw::{Raw, begun};
 use metastore_tests::client::requests::{key, put};
 use metastore_tests::cluster::{LIMIT, Members, launch_on, list};
 use metastore_tests::eventually::eventually;
-use metastore_tests::member::Core;
+use metastore_tests::member::{Core, copy_directory};
 use rustix::process::Signal;
 use tonic::Code;
 
 use crate::data::differing;
-use crate::harness::operator::{copy_directory, replace};
+use crate::harness::operator::replace;
 use crate::harness::preload::Preload;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_process_on_a_copy_of_a_directory_ends_and_stays_out() {
     let mut members = Members::start(3, &[]).await;
-    let place = tempfile::tempdir().unwrap();
-    let copy = place.path().join("data");
+    let dir = tempfile::tempdir().unwrap();
+    let copy = dir.path().join("data");
     members.cores[2].stop().await;
     copy_directory(members.cores[2].data(), &copy);
     members.cores[2].restart().await;
@@ -35,8 +35,8 @@ async fn a_second_process_on_a_copy_of_a_directory_ends_and_stays_out() {
     assert!(
         second.output().contains(&format!("another process runs as this member, at {}", urls[2]))
     );
-    let has_said = |core: &Core| core.output().contains("two processes run as the same member");
-    assert!(members.cores[..2].iter().any(has_said));
+    let has_logged = |core: &Core| core.output().contains("two processes run as the same member");
+    assert!(members.cores[..2].iter().any(has_logged));
     members.client(2).set("b", "1").await;
     let listed = members.client(0).member_list(Default::default()).await.unwrap().members;
     assert!(listed.iter().any(|member| member.peer_ur_ls == [urls[2].clone()]), "{listed:?}");
@@ -57,7 +57,7 @@ async fn a_sigterm_just_before_a_restart_for_a_snapshot_ends_the_process() {
     let client = Raw::connect(&members.cores[2].address()).await.unwrap();
     let mut call = client.call("/etcdserverpb.KV/Put").await.unwrap();
     call.send(begun(1 << 20, "a")).unwrap();
-    // The leader compares the rows once it has started with the setting.
+    // The leader runs a consistency check once it has started with the setting.
     for core in &mut members.cores[..2] {
         core.stop().await;
         core.launch_again();
@@ -65,7 +65,11 @@ async fn a_sigterm_just_before_a_restart_for_a_snapshot_ends_the_process() {
     eventually("it begins to start again", LIMIT, async || {
         call.send(vec![0].into()).ok();
         let output = members.cores[2].output();
-        output.split_once("has different rows")?.1.contains("core is stopping").then_some(())
+        output
+            .split_once("data differs from the majority")?
+            .1
+            .contains("core is stopping")
+            .then_some(())
     })
     .await;
     members.cores[2].process().signal(Signal::TERM);
@@ -75,8 +79,8 @@ async fn a_sigterm_just_before_a_restart_for_a_snapshot_ends_the_process() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_names_of_new_directories_are_synced() {
-    let (preload, place) = (Preload::new(), tempfile::tempdir().unwrap());
-    let root = place.path().canonicalize().unwrap();
+    let (preload, dir) = (Preload::new(), tempfile::tempdir().unwrap());
+    let root = dir.path().canonicalize().unwrap();
     let mut core = Core::launch_on(&root.join("new/data"), &preload.with(&[]));
     core.ready().await;
     let synced = |preload: &Preload| fs::read_to_string(preload.file("synced")).unwrap();

@@ -111,17 +111,17 @@ impl World {
     /// Causes the fault, waits for a while, and ends it.
     async fn suffer(&mut self, fault: Fault, rng: &mut StdRng) {
         let count = self.members.cores.len();
-        let mut places: Vec<_> = (0..count).collect();
-        places.shuffle(rng);
-        let (one, minority) = (places[0], &places[..rng.random_range(1..=(count / 2).max(1))]);
+        let mut indexes: Vec<_> = (0..count).collect();
+        indexes.shuffle(rng);
+        let (one, minority) = (indexes[0], &indexes[..rng.random_range(1..=(count / 2).max(1))]);
         // This is what the test is about: how long the fault lasts.
         let lasts = Duration::from_millis(rng.random_range(0..3000));
         let cores = &mut self.members.cores;
         match fault {
             Fault::Kill => {
-                minority.iter().for_each(|place| cores[*place].kill());
+                minority.iter().for_each(|index| cores[*index].kill());
                 sleep(lasts).await;
-                minority.iter().for_each(|place| cores[*place].launch_again());
+                minority.iter().for_each(|index| cores[*index].launch_again());
             }
             Fault::KillAll => {
                 cores.iter_mut().for_each(Core::kill);
@@ -138,15 +138,15 @@ impl World {
                 }
             }
             Fault::Freeze => {
-                minority.iter().for_each(|place| cores[*place].pause());
+                minority.iter().for_each(|index| cores[*index].pause());
                 sleep(lasts).await;
-                minority.iter().for_each(|place| cores[*place].resume());
+                minority.iter().for_each(|index| cores[*index].resume());
             }
             Fault::Deafen | Fault::Mute | Fault::Cut | Fault::Delay => {
                 let network = network(fault, rng);
-                minority.iter().for_each(|place| self.relays.set(*place, network));
+                minority.iter().for_each(|index| self.relays.set(*index, network));
                 sleep(lasts).await;
-                minority.iter().for_each(|place| self.relays.set(*place, Network::WHOLE));
+                minority.iter().for_each(|index| self.relays.set(*index, Network::WHOLE));
             }
             Fault::Wipe => {
                 cores[one].kill();
@@ -196,7 +196,7 @@ impl World {
                 assert_eq!(status.code(), Some(DISK_FAILED), "{}", core.output());
                 core.launch_again();
             }
-            // A lease needs space too, and it makes no revision that the judges do not know.
+            // A lease needs space too, and it makes no revision that the checkers do not know.
             client.grant(pb::LeaseGrantRequest { ttl: 1, id: 0 }).await.ok()
         })
         .await;

@@ -17,7 +17,7 @@ const KEYS: usize = 256_000;
 async fn outlives(client: &Client, meanwhile: impl Future<Output = ()>) {
     let id = client.granted(TTL).await;
     // A renewal may fail while a leader is elected.
-    let renew = async || client.keep_alive(&[id]).await.ok().map(|answers| answers[0].ttl);
+    let renew = async || client.keep_alive(&[id]).await.ok().map(|responses| responses[0].ttl);
     let renewing = async {
         loop {
             assert_ne!(renew().await, Some(0), "the lease has ended");

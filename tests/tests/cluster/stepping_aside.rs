@@ -27,9 +27,9 @@ const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 /// Three members, of which the first ones have their data on these volumes.
 async fn on_volumes(volumes: &[&Volume]) -> Members {
     let list = list(3);
-    let start = |place: usize| match volumes.get(place) {
-        Some(volume) => launch_on(&volume.path().join("data"), &list, place, &[]),
-        None => launch(&list, place, &[]),
+    let start = |index: usize| match volumes.get(index) {
+        Some(volume) => launch_on(&volume.path().join("data"), &list, index, &[]),
+        None => launch(&list, index, &[]),
     };
     let mut members = Members { cores: (0..3).map(start).collect(), list };
     members.ready().await;
@@ -46,8 +46,8 @@ async fn says(core: &Core, why: &str) {
     ];
     for (address, path) in checks {
         eventually(&format!("{path} says: {why}"), LIMIT, async || {
-            let answer = http::get(&address, path).await.ok()?;
-            (answer.status == 503 && answer.body.contains(why)).then_some(())
+            let response = http::get(&address, path).await.ok()?;
+            (response.status == 503 && response.body.contains(why)).then_some(())
         })
         .await;
     }
@@ -58,8 +58,8 @@ async fn says(core: &Core, why: &str) {
     assert_refused(core.client().put(put("a", "1")).await, Code::Unavailable, again_elsewhere);
 }
 
-async fn is_alarmed(members: &Members, place: usize) -> bool {
-    !members.client(place).alarms(AlarmAction::Get, pb::AlarmType::None).await.is_empty()
+async fn is_alarmed(members: &Members, index: usize) -> bool {
+    !members.client(index).alarms(AlarmAction::Get, pb::AlarmType::None).await.is_empty()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -149,8 +149,8 @@ async fn disks_that_are_equally_full_raise_the_alarm() {
     let members = on_volumes(&[first, second]).await;
     [first, second].iter().for_each(|volume| filler::fill_at_once(&volume.path(), 129 << 20));
     eventually("the alarm is raised", LIMIT, async || {
-        for place in 0..2 {
-            drop(members.client(place).put(put("large", vec![b'x'; 1400 << 10])).await);
+        for index in 0..2 {
+            drop(members.client(index).put(put("large", vec![b'x'; 1400 << 10])).await);
         }
         is_alarmed(&members, 2).await.then_some(())
     })

@@ -10,6 +10,7 @@ use metastore_tests::seed::seeded;
 use tempfile::TempDir;
 
 use crate::harness::load::{Load, Totals};
+use crate::harness::operator::make_leader;
 
 /// Acknowledged writes after each step, before the next one begins.
 const WRITES: u64 = 300;
@@ -39,10 +40,10 @@ impl Upgrade {
     /// Three members of the release, under load.
     async fn start() -> Self {
         let (list, data) = (list(3), tempfile::Builder::new().prefix("ms-").tempdir().unwrap());
-        let launch = |place: usize| {
-            let data = data.path().join(place.to_string());
+        let launch = |index: usize| {
+            let data = data.path().join(index.to_string());
             let program = Version::Released.program();
-            launch_by(|given| Core::launch_program(&program, &data, given), &list, place, &[])
+            launch_by(|given| Core::launch_program(&program, &data, given), &list, index, &[])
         };
         let mut members = Members { cores: (0..3).map(launch).collect(), list };
         members.ready().await;
@@ -66,51 +67,37 @@ impl Upgrade {
     }
 
     /// The member's id, and its term if it is the leader.
-    async fn raft_status(&self, place: usize) -> (u64, Option<u64>) {
-        let status = self.members.client(place).status(pb::StatusRequest {}).await.unwrap();
+    async fn raft_status(&self, index: usize) -> (u64, Option<u64>) {
+        let status = self.members.client(index).status(pb::StatusRequest {}).await.unwrap();
         let id = status.header.unwrap().member_id;
         (id, (status.leader == id).then_some(status.raft_term))
     }
 
-    async fn make_leader(&self, place: usize) {
-        let (target_id, _) = self.raft_status(place).await;
-        eventually("the member leads", LIMIT, async || {
-            let leader = self.members.leader().await;
-            if leader != place {
-                // An election may come in between. The next round tries again.
-                let request = pb::MoveLeaderRequest { target_id };
-                self.members.client(leader).move_leader(request).await.ok();
-            }
-            (leader == place).then_some(())
-        })
-        .await;
-    }
-
     /// Stops a member, and starts the new version on its data.
-    async fn upgrade(&mut self, place: usize) {
-        let (id, _) = self.raft_status(place).await;
-        let core = &mut self.members.cores[place];
+    async fn upgrade(&mut self, index: usize) {
+        let (id, _) = self.raft_status(index).await;
+        let core = &mut self.members.cores[index];
         assert!(core.stop().await.success());
         core.set_program(&Version::New.program());
         core.launch_again();
-        self.settle(&format!("member {place} is upgraded")).await;
-        assert_eq!(self.raft_status(place).await.0, id, "the member keeps its id");
+        self.settle(&format!("member {index} is upgraded")).await;
+        assert_eq!(self.raft_status(index).await.0, id, "the member keeps its id");
     }
 
     /// A member loses its data, and joins again as `version`. Only a join during which `leader`
     /// stays the leader counts.
-    async fn join(&mut self, place: usize, version: Version, leader: usize) {
+    async fn join(&mut self, index: usize, version: Version, leader: usize) {
         for _attempt in 0..3 {
-            self.make_leader(leader).await;
+            make_leader(&self.members, leader).await;
             let ((lost, _), (_, term)) =
-                (self.raft_status(place).await, self.raft_status(leader).await);
-            let core = &mut self.members.cores[place];
+                (self.raft_status(index).await, self.raft_status(leader).await);
+            let core = &mut self.members.cores[index];
             core.kill();
             std::fs::remove_dir_all(core.data()).unwrap();
             core.set_program(&version.program());
             core.launch_again();
-            self.settle(&format!("member {place} has joined from {leader} as {version:?}")).await;
-            assert_ne!(self.raft_status(place).await.0, lost, "an empty volume gets a new id");
+            self.settle(&format!("member {index} has joined from {leader} as {version:?}")).await;
+            assert_ne!(self.raft_status(index).await.0, lost, "an empty volume gets a new id");
             if term.is_some() && self.raft_status(leader).await.1 == term {
                 return;
             }
@@ -124,15 +111,15 @@ impl Upgrade {
 async fn a_rolling_upgrade_loses_no_write_and_no_event() {
     let mut cluster = Upgrade::start().await;
     // A follower is upgraded first. Then the new version is a minority, and later a majority.
-    cluster.make_leader(2).await;
+    make_leader(&cluster.members, 2).await;
     cluster.upgrade(0).await;
     cluster.join(0, Version::New, 2).await;
     cluster.join(1, Version::Released, 0).await;
     cluster.upgrade(1).await;
     cluster.join(2, Version::Released, 1).await;
     cluster.join(1, Version::New, 2).await;
-    // The last member of the release leads, and hands over when it stops.
-    cluster.make_leader(2).await;
+    // The last member of the release leads, and transfers leadership when it stops.
+    make_leader(&cluster.members, 2).await;
     cluster.upgrade(2).await;
 
     let Upgrade { mut members, load, _data } = cluster;
@@ -143,7 +130,7 @@ async fn a_rolling_upgrade_loses_no_write_and_no_event() {
     for core in &mut members.cores {
         assert!(core.stop().await.success());
         let output = core.output();
-        // Members replace rows that differ, which would hide that the versions apply an entry differently.
+        // Members replace data that differs, which would hide that the versions apply an entry differently.
         let errors: Vec<_> = output.lines().filter(|line| line.contains(" ERROR ")).collect();
         assert!(errors.is_empty(), "{errors:#?}");
     }

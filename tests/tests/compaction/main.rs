@@ -148,11 +148,11 @@ async fn the_last_writes_age_as_well() {
 /// By how many seconds the sidecar's time of day is wrong.
 async fn shift_seen(sidecar: &Sidecar) -> i64 {
     let health: Value = serde_json::from_str(&sidecar.probe("/health").await.body).unwrap();
-    let said = health["timestamp"].as_str().unwrap().to_owned();
-    let output = std::process::Command::new("date").args(["-u", "+%s", "-d", &said]).output();
-    let said: i64 = String::from_utf8(output.unwrap().stdout).unwrap().trim().parse().unwrap();
+    let timestamp = health["timestamp"].as_str().unwrap().to_owned();
+    let output = std::process::Command::new("date").args(["-u", "+%s", "-d", &timestamp]).output();
+    let timestamp: i64 = String::from_utf8(output.unwrap().stdout).unwrap().trim().parse().unwrap();
     let real = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs().cast_signed();
-    said - real
+    timestamp - real
 }
 
 /// The number of scheduler runs that checked core's history.

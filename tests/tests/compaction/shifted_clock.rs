@@ -55,21 +55,21 @@ pub(crate) struct ShiftedClock {
     library: PathBuf,
     path: PathBuf,
     file: File,
-    _place: TempDir,
+    _dir: TempDir,
 }
 
 impl ShiftedClock {
     /// Not shifted at first. Needs the C++ compiler, as the build of RocksDB does.
     pub(crate) fn new() -> Self {
-        let place = tempfile::tempdir().unwrap();
-        let (source, library) = (place.path().join("clock.cc"), place.path().join("clock.so"));
+        let dir = tempfile::tempdir().unwrap();
+        let (source, library) = (dir.path().join("clock.cc"), dir.path().join("clock.so"));
         std::fs::write(&source, LIBRARY).unwrap();
         let mut compiler = Command::new("c++");
         compiler.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source);
         assert!(compiler.status().unwrap().success(), "c++ cannot compile {LIBRARY}");
-        let path = place.path().join("shift");
+        let path = dir.path().join("shift");
         let file = File::create(&path).unwrap();
-        let clock = Self { library, path, file, _place: place };
+        let clock = Self { library, path, file, _dir: dir };
         clock.set(0);
         clock
     }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 const PAUSE: Duration = Duration::from_millis(50);
 /// How long a read may take. The window moves on meanwhile.
-const QUESTION: Duration = Duration::from_millis(500);
+const READ_LIMIT: Duration = Duration::from_millis(500);
 
 /// A write. Its revision did not exist before `sent`.
 #[derive(Debug, Clone, Copy)]
@@ -91,15 +91,17 @@ impl Writer {
 
     /// Panics unless the oldest revision that was the newest one within the window can be read.
     pub(crate) async fn check_window(&self, window: Duration) {
-        let asked = Instant::now();
-        let Some(begin) = asked.checked_sub(window).map(|begin| begin + QUESTION) else { return };
+        let started = Instant::now();
+        let Some(begin) = started.checked_sub(window).map(|begin| begin + READ_LIMIT) else {
+            return;
+        };
         let oldest = {
             let writes = self.writes.lock();
             let mut pairs = writes.iter().zip(writes.iter().skip(1));
             pairs.find(|(_, next)| next.sent > begin).map(|(write, _)| write.revision)
         };
         let Some(oldest) = oldest else { return };
-        if !self.can_read(oldest).await && asked.elapsed() < QUESTION {
+        if !self.can_read(oldest).await && started.elapsed() < READ_LIMIT {
             let age = self.superseded(oldest).elapsed();
             panic!("revision {oldest} was the newest {age:?} ago, and is gone");
         }

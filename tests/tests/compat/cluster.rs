@@ -6,7 +6,7 @@ use metastore_proto::health::health_check_response::ServingStatus;
 use metastore_proto::health::health_client::HealthClient;
 use metastore_proto::{v3electionpb, v3lockpb};
 use metastore_tests::client::requests::{bytes, key};
-use metastore_tests::client::{Answer, assert_refused};
+use metastore_tests::client::{CallResult, assert_refused};
 use metastore_tests::store::Store;
 use tonic::Code;
 
@@ -105,8 +105,8 @@ async fn health_is_serving() {
     let store = Store::start().await;
     let mut health = HealthClient::new(store.client.channel());
     let whole = HealthCheckRequest { service: String::new() };
-    let answer = health.check(whole.clone()).await.unwrap().into_inner();
-    assert_eq!(answer.status(), ServingStatus::Serving);
+    let response = health.check(whole.clone()).await.unwrap().into_inner();
+    assert_eq!(response.status(), ServingStatus::Serving);
     let mut watch = health.watch(whole).await.unwrap().into_inner();
     let first = watch.message().await.unwrap().unwrap();
     assert_eq!(first.status(), ServingStatus::Serving);
@@ -115,13 +115,13 @@ async fn health_is_serving() {
     assert_eq!((refused.code(), refused.message()), (Code::NotFound, "unknown service"));
 }
 
-/// The RPCs whose answer is not `Unimplemented`.
+/// The RPCs whose response is not `Unimplemented`.
 #[derive(Default)]
 struct Served(Vec<String>);
 
 impl Served {
-    fn check<T>(&mut self, rpc: &str, answer: Answer<T>) {
-        let seen = answer.err().map(|status| (status.code(), status.message().to_owned()));
+    fn check<T>(&mut self, rpc: &str, result: CallResult<T>) {
+        let seen = result.err().map(|status| (status.code(), status.message().to_owned()));
         match seen {
             Some((Code::Unimplemented, text)) if !text.is_empty() => {}
             other => self.0.push(format!("{rpc}: {other:?}")),

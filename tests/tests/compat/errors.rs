@@ -240,8 +240,8 @@ async fn an_unknown_method_is_unimplemented() {
     grpc.ready().await.unwrap();
     let path = "/etcdserverpb.KV/Nothing".parse().unwrap();
     let codec = tonic_codec();
-    let answer = grpc.unary(tonic::Request::new(put("a", "1")), path, codec).await;
-    assert_eq!(answer.unwrap_err().code(), Code::Unimplemented);
+    let result = grpc.unary(tonic::Request::new(put("a", "1")), path, codec).await;
+    assert_eq!(result.unwrap_err().code(), Code::Unimplemented);
     assert_eq!(store.client.value("a").await, "", "nothing was put");
 }
 

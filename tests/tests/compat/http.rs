@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use metastore_proto::etcdserverpb as pb;
-use metastore_tests::client::http::{Answer, get, request};
+use metastore_tests::client::http::{Response, get, request};
 use metastore_tests::client::requests::{watch, watch_create};
 use metastore_tests::client::watching::Watching;
 use metastore_tests::client::{Client, TIMEOUT};
@@ -20,16 +20,16 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tonic::Request;
 
-async fn fetch(store: &Store, path: &str) -> Answer {
+async fn fetch(store: &Store, path: &str) -> Response {
     get(&store.address, path).await.unwrap()
 }
 
 async fn check(store: &Store, cases: &[(&str, u16, &str)]) {
     for (path, status, body) in cases {
-        let answer = fetch(store, path).await;
+        let response = fetch(store, path).await;
         // etcd ends the text of a failure with a line feed, and that of a success without one.
         let body = (*status, body.trim_end());
-        assert_eq!((answer.status, answer.body.trim_end()), body, "{path}");
+        assert_eq!((response.status, response.body.trim_end()), body, "{path}");
     }
 }
 
@@ -44,9 +44,9 @@ async fn grpc_needs_http_2() {
     let head = "POST /etcdserverpb.Watch/Watch HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\
                 Content-Type: application/grpc\r\nContent-Length: 0\r\n\r\n";
     stream.write_all(head.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 404 "), "{answer}");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 404 "), "{response}");
 }
 
 #[tokio::test]
@@ -77,9 +77,9 @@ async fn a_healthy_member_says_so() {
 #[tokio::test]
 async fn readiness_lists_its_checks() {
     let store = Store::start().await;
-    let answer = fetch(&store, "/readyz?verbose").await;
-    assert_eq!(answer.status, 200);
-    let lines: Vec<_> = answer.body.lines().collect();
+    let response = fetch(&store, "/readyz?verbose").await;
+    assert_eq!(response.status, 200);
+    let lines: Vec<_> = response.body.lines().collect();
     assert_eq!(lines.last(), Some(&"ok"));
     for check in ["data_corruption", "linearizable_read", "non_learner", "serializable_read"] {
         let line = format!("[+]{check} ok");
@@ -122,8 +122,8 @@ async fn a_corrupt_member_is_not_ready() {
 #[tokio::test]
 async fn only_get_is_allowed_on_health() {
     let store = Store::start().await;
-    let answer = request(&store.address, "POST", "/health", "").await.unwrap();
-    assert_eq!(answer.status, 405);
+    let response = request(&store.address, "POST", "/health", "").await.unwrap();
+    assert_eq!(response.status, 405);
     assert_eq!(fetch(&store, "/nothing").await.status, 404);
     if store.is_ours("what is not served yet") {
         let gateway = fetch(&store, "/v3/kv/range").await;
@@ -132,10 +132,10 @@ async fn only_get_is_allowed_on_health() {
 }
 
 #[tokio::test]
-async fn the_version_is_told() {
+async fn the_version_is_reported() {
     let store = Store::start().await;
-    let answer = fetch(&store, "/version").await;
-    let version: Value = serde_json::from_str(&answer.body).unwrap();
+    let response = fetch(&store, "/version").await;
+    let version: Value = serde_json::from_str(&response.body).unwrap();
     let status = store.client.status(Default::default()).await.unwrap();
     assert_eq!(version["etcdserver"], status.version.as_str());
     let cluster = version["etcdcluster"].as_str().unwrap();

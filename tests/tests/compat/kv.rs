@@ -13,7 +13,7 @@ use metastore_tests::skip::skip;
 use metastore_tests::store::Store;
 use tonic::Code;
 
-/// A request with the keys, the count and the `more` that it must answer.
+/// A request with the keys, the count and the `more` that it must return.
 struct Case {
     what: &'static str,
     request: RangeRequest,
@@ -41,8 +41,8 @@ async fn check(client: &Client, cases: Vec<Case>) {
     for case in cases {
         for serializable in [false, true] {
             let request = RangeRequest { serializable, ..case.request.clone() };
-            let answer = client.range(request).await.unwrap();
-            let seen = (keys(&answer), answer.count, answer.more);
+            let response = client.range(request).await.unwrap();
+            let seen = (keys(&response), response.count, response.more);
             let expected: Vec<_> = case.keys.iter().map(|key| (*key).to_owned()).collect();
             assert_eq!(seen, (expected, case.count, case.more), "{}", case.what);
         }
@@ -143,20 +143,20 @@ async fn a_range_may_leave_out_values_or_keys() {
         ],
     )
     .await;
-    let answer = store.client.range(keys_only).await.unwrap();
-    assert!(answer.kvs.iter().all(|kv| kv.value.is_empty() && kv.mod_revision > 0));
-    assert_eq!(answer.kvs[1].version, 2);
+    let response = store.client.range(keys_only).await.unwrap();
+    assert!(response.kvs.iter().all(|kv| kv.value.is_empty() && kv.mod_revision > 0));
+    assert_eq!(response.kvs[1].version, 2);
 }
 
 #[tokio::test]
-async fn keys_only_answers_have_no_lease() {
+async fn keys_only_responses_have_no_lease() {
     let store = Store::start().await;
     let lease = store.client.granted(60).await;
     store.client.put(PutRequest { lease, ..put("a", "1") }).await.unwrap();
     let keys_only = RangeRequest { keys_only: true, ..key("a") };
     let by_value = RangeRequest { sort_target: SortTarget::Value as i32, ..keys_only.clone() };
     assert_eq!(store.client.range(keys_only).await.unwrap().kvs[0].lease, 0);
-    // Sorting by value reads the rows, and then the lease is there.
+    // Sorting by value reads the values, and then the lease is there.
     let sorted = store.client.range(by_value).await.unwrap().kvs.pop().unwrap();
     assert_eq!((sorted.lease, sorted.value.len()), (lease, 0));
 }
@@ -238,6 +238,7 @@ async fn pieces(store: &Store, request: RangeRequest) -> Option<Vec<RangeRespons
     }
 }
 
+/// No message may be without keys: kube-apiserver takes an empty message for an error when more keys may follow.
 #[tokio::test]
 async fn a_range_in_pieces_is_the_range() {
     let store = Store::start().await;
@@ -296,7 +297,7 @@ async fn a_range_is_sorted_over_all_its_pieces() {
 }
 
 #[tokio::test]
-async fn large_rows_behind_small_ones_come_in_messages_of_their_own() {
+async fn large_values_behind_small_ones_come_in_messages_of_their_own() {
     let store = Store::start().await;
     if !store.is_ours("messages of bounded size, which etcd's are not") {
         return;
@@ -454,7 +455,7 @@ async fn headers_name_the_cluster_the_member_and_the_term() {
     let status = store.client.status(Default::default()).await.unwrap();
     let ours = status.header.unwrap();
     assert!(ours.cluster_id != 0 && ours.member_id != 0 && ours.raft_term > 0);
-    let answer = store.client.txn(txn([put("a", "1").op()])).await.unwrap().header.unwrap();
-    let same = (answer.cluster_id, answer.member_id, answer.raft_term);
+    let response = store.client.txn(txn([put("a", "1").op()])).await.unwrap().header.unwrap();
+    let same = (response.cluster_id, response.member_id, response.raft_term);
     assert_eq!(same, (ours.cluster_id, ours.member_id, ours.raft_term));
 }

@@ -51,8 +51,8 @@ async fn a_grant_does_not_move_the_revision() {
 async fn a_keep_alive_answers_for_every_lease() {
     let store = Store::start().await;
     let lease = store.client.granted(60).await;
-    let answers = store.client.keep_alive(&[lease, 99, lease]).await.unwrap();
-    let seen: Vec<_> = answers.iter().map(|answer| (answer.id, answer.ttl)).collect();
+    let responses = store.client.keep_alive(&[lease, 99, lease]).await.unwrap();
+    let seen: Vec<_> = responses.iter().map(|response| (response.id, response.ttl)).collect();
     assert_eq!(seen, [(lease, 60), (99, 0), (lease, 60)], "a missing lease has no time left");
 }
 
@@ -65,11 +65,11 @@ async fn time_to_live_lists_the_keys() {
         attach(client, name, lease).await;
     }
     client.set("c", "detached").await;
-    let mut answer = time_to_live(client, lease).await;
-    answer.keys.sort_unstable();
-    assert_eq!(answer.keys, ["a", "b"]);
-    assert_eq!((answer.id, answer.granted_ttl), (lease, 60));
-    assert!((58..=60).contains(&answer.ttl), "{}", answer.ttl);
+    let mut response = time_to_live(client, lease).await;
+    response.keys.sort_unstable();
+    assert_eq!(response.keys, ["a", "b"]);
+    assert_eq!((response.id, response.granted_ttl), (lease, 60));
+    assert!((58..=60).contains(&response.ttl), "{}", response.ttl);
     let brief = pb::LeaseTimeToLiveRequest { id: lease, keys: false };
     assert_eq!(client.time_to_live(brief).await.unwrap().keys.len(), 0);
 }
@@ -77,8 +77,8 @@ async fn time_to_live_lists_the_keys() {
 #[tokio::test]
 async fn time_to_live_of_a_missing_lease_is_minus_one() {
     let store = Store::start().await;
-    let answer = time_to_live(&store.client, 99).await;
-    assert_eq!((answer.id, answer.ttl, answer.granted_ttl), (99, -1, 0));
+    let response = time_to_live(&store.client, 99).await;
+    assert_eq!((response.id, response.ttl, response.granted_ttl), (99, -1, 0));
 }
 
 #[tokio::test]

@@ -75,7 +75,7 @@ async fn a_hash_covers_a_revision_and_what_is_kept() {
 }
 
 #[tokio::test]
-async fn a_defragmentation_answers() {
+async fn a_defragmentation_succeeds() {
     let store = Store::start().await;
     store.client.set("a", "1").await;
     store.client.defragment(pb::DefragmentRequest {}).await.unwrap();

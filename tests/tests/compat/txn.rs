@@ -68,8 +68,8 @@ async fn only_a_transaction_that_writes_may_be_too_large() {
         pb::TxnRequest { compare: of_parts, ..txn([key("a").op()]) },
         txn([key(&large).op()]),
     ] {
-        let answer = client.txn(request).await.unwrap();
-        assert_eq!((answer.succeeded, answer.responses.len()), (true, 1));
+        let response = client.txn(request).await.unwrap();
+        assert_eq!((response.succeeded, response.responses.len()), (true, 1));
     }
     let write = branches([other], [key("a").op()], [put("a", "2").op()]);
     let text = "etcdserver: request is too large";
@@ -158,10 +158,10 @@ async fn reads_see_the_writes_before_them() {
     let previous = pb::PutRequest { prev_kv: true, ..put("a", "1") };
     let operations =
         [key("a").op(), previous.op(), key("a").op(), put("b", "2").op(), prefix("b").op()];
-    let answer = store.client.txn(txn(operations)).await.unwrap();
-    let values: Vec<_> = answer.responses.iter().map(seen).collect();
+    let response = store.client.txn(txn(operations)).await.unwrap();
+    let values: Vec<_> = response.responses.iter().map(seen).collect();
     assert_eq!(values, ["0", "was 0", "1", "", "2"]);
-    assert_eq!(revision(&answer.header), base + 1);
+    assert_eq!(revision(&response.header), base + 1);
     let b = store.client.get("b").await.unwrap();
     assert_eq!((b.create_revision, b.mod_revision), (base + 1, base + 1));
 }
@@ -198,16 +198,16 @@ async fn a_transaction_is_one_revision_or_none() {
 }
 
 #[tokio::test]
-async fn nested_conditions_are_judged_before_anything_is_written() {
+async fn nested_conditions_are_evaluated_before_anything_is_written() {
     let store = Store::start().await;
     let inner = branches([missing("a")], [put("b", "absent").op()], [put("b", "present").op()]);
-    let answer = store.client.txn(txn([put("a", "1").op(), inner.op()])).await.unwrap();
+    let response = store.client.txn(txn([put("a", "1").op(), inner.op()])).await.unwrap();
     assert_eq!(store.client.value("b").await, "absent");
-    let Some(Response::ResponseTxn(nested)) = &answer.responses[1].response else {
-        panic!("{answer:?}")
+    let Some(Response::ResponseTxn(nested)) = &response.responses[1].response else {
+        panic!("{response:?}")
     };
     assert!(nested.succeeded);
-    assert_eq!(nested.header.unwrap().revision, 0, "only the outer answer has the revision");
+    assert_eq!(nested.header.unwrap().revision, 0, "only the outer response has the revision");
     let deep = txn([txn([txn([put("deep", "1").op()]).op()]).op()]);
     store.client.txn(deep).await.unwrap();
     assert_eq!(store.client.value("deep").await, "1");

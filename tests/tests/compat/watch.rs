@@ -265,7 +265,7 @@ async fn a_cancelled_watch_is_silent() {
     for _ in 0..2 {
         assert!(stream.next().await.created);
     }
-    // There is no answer for an id that does not exist.
+    // There is no response for an id that does not exist.
     stream.cancel(99).await;
     stream.cancel(0).await;
     let cancelled = stream.next().await;
@@ -333,7 +333,7 @@ async fn progress_of_a_stream_without_watches_is_silent() {
     let store = Store::start().await;
     let first = [watch_progress(), watch_create(watch("a"))];
     let mut stream = Watching::open(&store.client, first).await.unwrap();
-    assert!(stream.next().await.created, "the first answer is to the second request");
+    assert!(stream.next().await.created, "the first response is to the second request");
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Twelve static mistakes in one environment: twelve messages, from either program.
+//! Twelve static errors in one environment: twelve messages, from either program.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::{text, validate, validate_as_json, variables_of};
 const EX_USAGE: Option<i32> = Some(64);
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// Each is one mistake, about this variable.
+/// Each is one error, about this variable.
 const TWELVE: [(&str, &str); 12] = [
     ("METASTORE_KEEP_REVISION", "5"),
     ("METASTORE_LOG_LEVEL", "loud"),
@@ -43,8 +43,8 @@ fn assert_twelve<'l>(lines: impl Iterator<Item = &'l str>) {
 
 #[tokio::test]
 async fn core_names_all_twelve_and_touches_nothing() {
-    let place = tempfile::tempdir().unwrap();
-    let data = place.path().join("data");
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
     let mut core = Core::launch_on(&data, &TWELVE);
     let ended = core.process().ended().await;
     let output = core.output();
@@ -55,8 +55,8 @@ async fn core_names_all_twelve_and_touches_nothing() {
 
 #[tokio::test]
 async fn the_sidecar_names_all_twelve() {
-    let place = tempfile::tempdir().unwrap();
-    let mut sidecar = Sidecar::launch(&place.path().join("data"), &TWELVE);
+    let dir = tempfile::tempdir().unwrap();
+    let mut sidecar = Sidecar::launch(&dir.path().join("data"), &TWELVE);
     let ended = sidecar.process().ended().await;
     let output = sidecar.process().output();
     assert_eq!(ended.code(), EX_USAGE, "{output}");
@@ -65,8 +65,8 @@ async fn the_sidecar_names_all_twelve() {
 
 #[tokio::test]
 async fn a_log_of_json_has_all_twelve_as_its_lines() {
-    let place = tempfile::tempdir().unwrap();
-    let data = place.path().join("data");
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
     let variables = [&TWELVE[..], &[("METASTORE_LOG_FORMAT", "json")]].concat();
     let mut core = Core::launch_on(&data, &variables);
     let mut sidecar = Sidecar::launch(&data, &variables);
@@ -82,17 +82,17 @@ async fn a_log_of_json_has_all_twelve_as_its_lines() {
 
 #[test]
 fn validate_names_all_twelve_in_either_format() {
-    let place = tempfile::tempdir().unwrap();
-    let data = place.path().join("data");
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
     let variables = [&TWELVE[..], &[("METASTORE_DATA_DIR", text(&data))]].concat();
-    let (code, said) = validate(&[], &variables);
-    assert_eq!(code, EX_USAGE, "{said}");
-    assert_twelve(said.lines().filter_map(|line| line.strip_prefix("error: ")));
-    assert!(said.lines().last().unwrap().starts_with("12 errors, "), "{said}");
+    let (code, printed) = validate(&[], &variables);
+    assert_eq!(code, EX_USAGE, "{printed}");
+    assert_twelve(printed.lines().filter_map(|line| line.strip_prefix("error: ")));
+    assert!(printed.lines().last().unwrap().starts_with("12 errors, "), "{printed}");
 
-    let (code, said) = validate_as_json(&[], &variables);
-    assert_eq!((code, &said["valid"]), (EX_USAGE, &false.into()));
-    let mut named = variables_of(&said["errors"]);
+    let (code, printed) = validate_as_json(&[], &variables);
+    assert_eq!((code, &printed["valid"]), (EX_USAGE, &false.into()));
+    let mut named = variables_of(&printed["errors"]);
     named.sort_unstable();
     let mut expected = TWELVE.map(|(name, _)| name);
     expected.sort_unstable();
@@ -101,9 +101,9 @@ fn validate_names_all_twelve_in_either_format() {
 
 #[test]
 fn a_right_environment_is_valid_and_explained() {
-    let place = tempfile::tempdir().unwrap();
-    let data = place.path().join("data");
-    let file = place.path().join("env");
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
+    let file = dir.path().join("env");
     std::fs::write(&file, "METASTORE_KEEP_REVISIONS=7\n").unwrap();
     let variables = [
         ("METASTORE_DATA_DIR", text(&data)),
@@ -113,21 +113,21 @@ fn a_right_environment_is_valid_and_explained() {
         ("METASTORE_SIDECAR_LISTEN", "127.0.0.1:0"),
         ("ETCD_AUTH_TOKEN", "hunter2"),
     ];
-    let (code, said) = validate(&["--explain"], &variables);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, printed) = validate(&["--explain"], &variables);
+    assert_eq!(code, Some(0), "{printed}");
     for line in [
         &format!("METASTORE_DATA_DIR={} (environment)", data.display()),
         "METASTORE_KEEP_REVISIONS=7 (file)",
         "METASTORE_MAX_TXN_OPS=128 (default)",
     ] {
-        assert!(said.lines().any(|it| it == line), "{line}: {said}");
+        assert!(printed.lines().any(|it| it == line), "{line}: {printed}");
     }
-    assert!(said.contains("warning: ETCD_AUTH_TOKEN: "), "{said}");
-    assert!(!said.contains("hunter2"), "{said}");
-    let (code, said) = validate_as_json(&["--explain"], &variables);
-    assert_eq!((code, &said["valid"]), (Some(0), &true.into()));
-    assert_eq!(said["core"]["state"], "absent");
-    let settings = said["settings"].as_array().unwrap();
+    assert!(printed.contains("warning: ETCD_AUTH_TOKEN: "), "{printed}");
+    assert!(!printed.contains("hunter2"), "{printed}");
+    let (code, printed) = validate_as_json(&["--explain"], &variables);
+    assert_eq!((code, &printed["valid"]), (Some(0), &true.into()));
+    assert_eq!(printed["core"]["state"], "absent");
+    let settings = printed["settings"].as_array().unwrap();
     let kept = settings.iter().find(|it| it["variable"] == "METASTORE_KEEP_REVISIONS").unwrap();
     assert_eq!((&kept["value"], &kept["source"]), (&"7".into(), &"file".into()));
     assert!(!data.exists(), "validate writes nothing");
@@ -141,7 +141,7 @@ fn words_that_are_not_understood_are_refused() {
         .output()
         .unwrap();
     assert_eq!(output.status.code(), EX_USAGE);
-    assert!(String::from_utf8_lossy(&output.stderr).contains("validate [--explain]"));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("[possible values: text, json]"));
 }
 
 /// A password in a URL, and names and values that would control a terminal.
@@ -152,30 +152,33 @@ const HOSTILE: [(&str, &str); 4] = [
     ("METASTORE_NAME", "a,\u{1b}[2J"),
 ];
 
-fn assert_harmless(said: &str) {
-    assert!(!said.contains("hunter2"), "{said}");
-    assert!(!said.contains(|letter: char| letter.is_control() && letter != '\n'), "{said:?}");
+fn assert_harmless(printed: &str) {
+    assert!(!printed.contains("hunter2"), "{printed}");
+    assert!(!printed.contains(|letter: char| letter.is_control() && letter != '\n'), "{printed:?}");
 }
 
 #[tokio::test]
 async fn no_program_prints_a_password_or_controls_the_terminal() {
-    let place = tempfile::tempdir().unwrap();
-    let data = place.path().join("data");
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
     let mut core = Core::launch_on(&data, &HOSTILE);
     let mut sidecar = Sidecar::launch(&data, &HOSTILE);
     for process in [core.process(), sidecar.process()] {
         assert_eq!(process.ended().await.code(), EX_USAGE);
-        let said = process.output();
-        assert_harmless(&said);
-        assert!(said.contains("=\"http://…@0.0.0.0:2379\": a URL with a user"), "{said}");
-        assert!(said.contains("METASTORE_\\u{1b}[2J\\u{9b}\\nerror: X: there is no"), "{said}");
+        let printed = process.output();
+        assert_harmless(&printed);
+        assert!(printed.contains("=\"http://…@0.0.0.0:2379\": a URL with a user"), "{printed}");
+        assert!(
+            printed.contains("METASTORE_\\u{1b}[2J\\u{9b}\\nerror: X: there is no"),
+            "{printed}"
+        );
     }
     let variables = [&HOSTILE[..], &[("METASTORE_DATA_DIR", text(&data))]].concat();
     for format in ["text", "json"] {
-        let (code, said) = validate(&["--explain", "--format", format], &variables);
+        let (code, printed) = validate(&["--explain", "--format", format], &variables);
         assert_eq!(code, EX_USAGE);
-        assert_harmless(&said);
-        assert!(said.contains("http://…@0.0.0.0:2379"), "{said}");
+        assert_harmless(&printed);
+        assert!(printed.contains("http://…@0.0.0.0:2379"), "{printed}");
     }
 }
 
@@ -186,9 +189,9 @@ async fn warnings_control_no_terminal_in_either_log() {
         let variables = [hostile, ("METASTORE_LOG_FORMAT", format)];
         let mut core = Core::start_with(&variables).await;
         let mut sidecar = Sidecar::start(&core, &variables).await;
-        for said in [core.process().output(), sidecar.process().output()] {
-            assert_harmless(&said);
-            assert!(said.contains("metastore has no such setting"), "{said}");
+        for printed in [core.process().output(), sidecar.process().output()] {
+            assert_harmless(&printed);
+            assert!(printed.contains("metastore has no such setting"), "{printed}");
         }
     }
 }
@@ -215,19 +218,19 @@ async fn the_name_of_a_member_is_shown_and_controls_no_terminal() {
     assert_harmless(&core.output());
     let sidecar = Sidecar::start(&core, &[]).await;
     let address = sidecar.address();
-    let said = eventually("the name is known", LIMIT, async || {
-        let said = status(&address, "json");
-        let report: Value = serde_json::from_str(&said).ok()?;
-        (report["member"]["name"] == NAME).then_some(said)
+    let printed = eventually("the name is known", LIMIT, async || {
+        let printed = status(&address, "json");
+        let report: Value = serde_json::from_str(&printed).ok()?;
+        (report["member"]["name"] == NAME).then_some(printed)
     })
     .await;
     let page = sidecar.probe("/?format=html").await.body;
     let others = [status(&address, "text"), sidecar.probe("/").await.body];
-    for said in &others {
-        assert!(said.contains("a\\u{1b}[2J\\u{7f}\\u{9b}2J\\u{202e}b"), "{said}");
+    for printed in &others {
+        assert!(printed.contains("a\\u{1b}[2J\\u{7f}\\u{9b}2J\\u{202e}b"), "{printed}");
     }
-    for said in [said, sidecar.probe("/report.json").await.body, page].iter().chain(&others) {
-        assert_harmless(said);
-        assert!(!said.contains('\u{202e}'), "{said:?}");
+    for printed in [printed, sidecar.probe("/report.json").await.body, page].iter().chain(&others) {
+        assert_harmless(printed);
+        assert!(!printed.contains('\u{202e}'), "{printed:?}");
     }
 }

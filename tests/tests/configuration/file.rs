@@ -79,17 +79,17 @@ async fn another_encoding_is_refused_with_its_line() {
 }
 
 #[tokio::test]
-async fn of_a_mebibyte_of_mistakes_twenty_are_printed() {
+async fn of_a_mebibyte_of_errors_twenty_are_printed() {
     let unknown: String = (0..50_000).map(|number| format!("METASTORE_X{number}=1\n")).collect();
     let list = format!("METASTORE_RATE_LIMITS={}", "x,".repeat(500_000));
     for (content, count, lines) in [
-        ("x\n".repeat(1 << 19), "524268 more mistakes", 21),
-        (unknown, "49980 more mistakes", 21),
+        ("x\n".repeat(1 << 19), "524268 more errors", 21),
+        (unknown, "49980 more errors", 21),
         (list, "499981 more items", 20),
     ] {
         let site = Site::with_file(&content);
-        let said = site.assert_refused(&[count]).await;
-        assert!(said.lines().count() == lines && said.len() < 30_000, "{said}");
+        let printed = site.assert_refused(&[count]).await;
+        assert!(printed.lines().count() == lines && printed.len() < 30_000, "{printed}");
         let limited = format!(
             "-c 'ulimit -v 300000 && exec \"$0\" validate' '{}'",
             sidecar_binary().display()
@@ -117,8 +117,8 @@ async fn explain_says_what_each_value_means() {
         ("NAME=a\nMETASTORE_NAME=b", "line 3 overrides METASTORE_NAME of line 2"),
     ] {
         let site = Site::with_file(&format!("METASTORE_DATA_DIR=store\nMETASTORE_{line}"));
-        let (code, said) = site.command("validate --explain").await;
-        assert!(code == Some(0) && said.contains(explained), "{line}: {said}");
+        let (code, printed) = site.command("validate --explain").await;
+        assert!(code == Some(0) && printed.contains(explained), "{line}: {printed}");
     }
 }
 
@@ -128,8 +128,8 @@ async fn the_sidecar_listens_at_localhost_or_a_port_alone() {
         let mut site = Site::new();
         site.set("METASTORE_SIDECAR_LISTEN", &site.sidecar.replace("127.0.0.1", host));
         let _sidecar = site.launch(&sidecar_binary(), "");
-        let answer = async || http::get(&site.sidecar, "/sidecar/livez").await.ok();
-        assert_eq!(eventually("it answers", START_LIMIT, answer).await.status, 200);
+        let response = async || http::get(&site.sidecar, "/sidecar/livez").await.ok();
+        assert_eq!(eventually("it answers", START_LIMIT, response).await.status, 200);
     }
 }
 
@@ -194,7 +194,8 @@ async fn no_variable_prints_the_password_of_a_malformed_url() {
     ] {
         let mut site = Site::new();
         site.set(name, value);
-        let said = site.assert_refused(&[name]).await + &site.command("validate --explain").await.1;
-        assert!(!said.contains("hunter2"), "{said}");
+        let printed =
+            site.assert_refused(&[name]).await + &site.command("validate --explain").await.1;
+        assert!(!printed.contains("hunter2"), "{printed}");
     }
 }

@@ -38,19 +38,19 @@ async fn up(sidecar: &mut Sidecar) {
     eventually("the sidecar is up", LIMIT, async || {
         let ended = process.has_ended();
         assert!(ended.is_none(), "{ended:?}: {}", process.output());
-        let answer = metastore_tests::client::http::get(&address, "/sidecar/livez").await.ok()?;
-        (answer.status == 200).then_some(())
+        let response = metastore_tests::client::http::get(&address, "/sidecar/livez").await.ok()?;
+        (response.status == 200).then_some(())
     })
     .await;
 }
 
 #[tokio::test]
 async fn without_a_core_a_sidecar_does_not_start() {
-    let place = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", taken.local_addr().unwrap());
     let variables = [("METASTORE_LISTEN_CLIENT_URLS", url.as_str())];
-    let mut sidecar = Sidecar::launch(&place.path().join("data"), &variables);
+    let mut sidecar = Sidecar::launch(&dir.path().join("data"), &variables);
     let ended = sidecar.process().ended().await;
     let output = sidecar.process().output();
     assert_eq!(ended.code(), Some(64), "{output}");
@@ -71,11 +71,11 @@ async fn beside_a_core_it_only_warns() {
     let data = ("METASTORE_DATA_DIR", text(core.data()));
     let listen = sidecar.address();
     let own = ("METASTORE_SIDECAR_LISTEN", listen.as_str());
-    let (code, said) = validate_as_json(&[], &[&variables[..], &[data, own]].concat());
-    assert_eq!((code, &said["core"]["state"]), (Some(0), &"answers".into()), "{said}");
-    let warned = variables_of(&said["warnings"]);
+    let (code, printed) = validate_as_json(&[], &[&variables[..], &[data, own]].concat());
+    assert_eq!((code, &printed["core"]["state"]), (Some(0), &"answers".into()), "{printed}");
+    let warned = variables_of(&printed["warnings"]);
     assert!(warned.contains(&QUOTA.0) && !warned.contains(&"METASTORE_LISTEN_CLIENT_URLS"));
-    assert!(!warned.contains(&own.0), "a sidecar has it, as it should: {said}");
+    assert!(!warned.contains(&own.0), "a sidecar has it, as it should: {printed}");
 }
 
 #[tokio::test]
@@ -110,14 +110,14 @@ async fn admin(core: &Core) -> AdminClient<Channel> {
 }
 
 #[tokio::test]
-async fn core_tells_its_warnings_and_what_its_disk_can_do() {
+async fn core_reports_its_warnings_and_what_its_disk_can_do() {
     let core = Core::start_with(&[("METASTORE_ELECTION_TIMEOUT", "600"), ("ETCD_NAME", "x")]).await;
-    let said = admin(&core).await.observe(ObserveRequest {}).await.unwrap().into_inner();
-    let warns = |name: &str| said.warnings.iter().any(|it| it.starts_with(name));
-    assert!(warns("METASTORE_ELECTION_TIMEOUT") && warns("ETCD_NAME"), "{:?}", said.warnings);
-    assert!(said.disk.unwrap().probed_sync_us > 0);
-    let (_, said) = validate_as_json(&[], &[("METASTORE_DATA_DIR", text(core.data()))]);
-    let warned = said["core"]["warnings"].to_string();
+    let printed = admin(&core).await.observe(ObserveRequest {}).await.unwrap().into_inner();
+    let warns = |name: &str| printed.warnings.iter().any(|it| it.starts_with(name));
+    assert!(warns("METASTORE_ELECTION_TIMEOUT") && warns("ETCD_NAME"), "{:?}", printed.warnings);
+    assert!(printed.disk.unwrap().probed_sync_us > 0);
+    let (_, printed) = validate_as_json(&[], &[("METASTORE_DATA_DIR", text(core.data()))]);
+    let warned = printed["core"]["warnings"].to_string();
     assert!(warned.contains("METASTORE_ELECTION_TIMEOUT"), "{warned}");
 }
 
@@ -128,10 +128,10 @@ async fn a_sidecar_of_another_version_learns_that_it_may_not_know_all_settings()
     for (version, is_warned) in [(env!("CARGO_PKG_VERSION"), false), ("0.0.1", true), ("", true)] {
         let sidecar_version = version.to_owned();
         let request = ConfigureRequest { settings: Vec::new(), sidecar_version };
-        let said = admin.configure(request).await.unwrap().into_inner();
+        let printed = admin.configure(request).await.unwrap().into_inner();
         let warnings =
-            said.warnings.iter().filter(|it| it.contains("use images of the same version"));
-        assert_eq!(warnings.count(), usize::from(is_warned), "{version:?}: {said:?}");
+            printed.warnings.iter().filter(|it| it.contains("use images of the same version"));
+        assert_eq!(warnings.count(), usize::from(is_warned), "{version:?}: {printed:?}");
     }
 }
 
@@ -192,8 +192,8 @@ async fn core_makes_its_directory_for_itself_and_its_group() {
 
 #[tokio::test]
 async fn a_directory_that_cannot_be_written_stops_core() {
-    let place = tempfile::tempdir().unwrap();
-    let file = place.path().join("file");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("file");
     std::fs::write(&file, "").unwrap();
     for data in [file.clone(), file.join("data")] {
         let mut core = Core::launch_on(&data, &[]);
@@ -228,9 +228,9 @@ async fn a_volume_that_is_mounted_read_only_stops_core() {
 
 #[tokio::test]
 async fn what_core_refuses_as_its_directory_validate_refuses_too() {
-    let place = tempfile::tempdir().unwrap();
-    let link = place.path().join("link");
-    symlink(place.path().join("nowhere"), &link).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let link = dir.path().join("link");
+    symlink(dir.path().join("nowhere"), &link).unwrap();
     for (data, reason) in [
         (link.clone(), "/link is not a directory"),
         (link.join("data"), "/link is not a directory"),
@@ -240,9 +240,9 @@ async fn what_core_refuses_as_its_directory_validate_refuses_too() {
         let mut core = Core::launch_on(&data, &[]);
         let ended = core.process().ended().await;
         assert!(!ended.success(), "{}: {}", data.display(), core.output());
-        let (code, said) =
+        let (code, printed) =
             validate_as_json(&[], &[&FREE_PORTS[..], &[(DATA, text(&data))]].concat());
-        let errors = said["errors"].as_array().unwrap();
+        let errors = printed["errors"].as_array().unwrap();
         assert_eq!((code, errors.len(), &errors[0]["variable"]), (Some(64), 1, &DATA.into()));
         let found = errors[0]["reason"].as_str().unwrap();
         assert!(found.ends_with(reason), "{}: {found}", data.display());
@@ -252,15 +252,15 @@ async fn what_core_refuses_as_its_directory_validate_refuses_too() {
 #[tokio::test]
 async fn validate_refuses_the_data_of_another_program_with_the_words_of_core() {
     for name in ["member", "base"] {
-        let place = tempfile::tempdir().unwrap();
-        std::fs::create_dir(place.path().join(name)).unwrap();
-        let mut core = Core::launch_on(place.path(), &[]);
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join(name)).unwrap();
+        let mut core = Core::launch_on(dir.path(), &[]);
         let ended = core.process().ended().await;
         assert_eq!(ended.code(), Some(65), "{}", core.output());
-        let data = (DATA, text(place.path()));
-        let (code, said) = validate_as_json(&[], &[&FREE_PORTS[..], &[data]].concat());
-        let errors = said["errors"].as_array().unwrap();
-        assert_eq!((code, errors.len()), (Some(64), 1), "{said}");
+        let data = (DATA, text(dir.path()));
+        let (code, printed) = validate_as_json(&[], &[&FREE_PORTS[..], &[data]].concat());
+        let errors = printed["errors"].as_array().unwrap();
+        assert_eq!((code, errors.len()), (Some(64), 1), "{printed}");
         for part in ["reason", "remedy"] {
             let words = errors[0][part].as_str().unwrap();
             assert!(core.output().contains(words), "{words}: {}", core.output());
@@ -270,9 +270,9 @@ async fn validate_refuses_the_data_of_another_program_with_the_words_of_core() {
 
 /// `metastore-sidecar validate` by a user that may not use the sockets of other users. Root may use all, so
 /// it becomes another user.
-fn validate_as_another(place: &Path, variables: &[(&str, &str)]) -> (Option<i32>, String) {
+fn validate_as_another(dir: &Path, variables: &[(&str, &str)]) -> (Option<i32>, String) {
     const NOBODY: u32 = 65534;
-    let program = place.join("metastore-sidecar");
+    let program = dir.join("metastore-sidecar");
     std::fs::copy(sidecar_binary(), &program).unwrap();
     let mut command = Command::new(program);
     command.env_clear().arg("validate").envs(variables.iter().copied());
@@ -291,17 +291,17 @@ fn validate_as_another(place: &Path, variables: &[(&str, &str)]) -> (Option<i32>
 
 #[test]
 fn a_socket_that_may_not_be_used_is_no_core() {
-    let place = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let mode = |path: &Path, mode| {
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
     };
-    mode(place.path(), 0o777);
-    let socket = place.path().join("admin.sock");
+    mode(dir.path(), 0o777);
+    let socket = dir.path().join("admin.sock");
     let _listener = UnixListener::bind(&socket).unwrap();
     mode(&socket, 0);
     let own = [(DATA, "/proc/metastore"), ("METASTORE_ADMIN_SOCKET", text(&socket))];
-    let (code, said) = validate_as_another(place.path(), &[&FREE_PORTS[..], &own].concat());
-    assert_eq!(code, Some(64), "{said}");
-    assert!(said.contains("error: METASTORE_DATA_DIR"), "{said}");
-    assert!(said.contains("cannot tell whether core runs"), "{said}");
+    let (code, printed) = validate_as_another(dir.path(), &[&FREE_PORTS[..], &own].concat());
+    assert_eq!(code, Some(64), "{printed}");
+    assert!(printed.contains("error: METASTORE_DATA_DIR"), "{printed}");
+    assert!(printed.contains("cannot tell whether core runs"), "{printed}");
 }

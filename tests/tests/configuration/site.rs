@@ -77,7 +77,7 @@ impl Site {
         let mut core = self.launch(&core_binary(), "");
         eventually("core serves", START_LIMIT, async || {
             assert_eq!(core.has_ended(), None);
-            http::get(&self.core, "/readyz").await.ok().filter(|answer| answer.status == 200)
+            http::get(&self.core, "/readyz").await.ok().filter(|response| response.status == 200)
         })
         .await;
         core
@@ -93,7 +93,7 @@ impl Site {
         (command.ended().await.code(), command.output())
     }
 
-    /// Asserts that core and `validate` end with 64, print each of `parts`, and create nothing. Returns
+    /// Asserts that core and `validate` exit with code 64, print each of `parts`, and create nothing. Returns
     /// what core has printed.
     pub(crate) async fn assert_refused(&self, parts: &[&str]) -> String {
         let before = tree(&self.root);
@@ -101,12 +101,15 @@ impl Site {
         assert_eq!(code, Some(64), "{parts:?}: {validated}");
         let mut core = self.launch(&core_binary(), "");
         assert_eq!(core.ended().await.code(), Some(64), "{parts:?}");
-        let said = core.output();
+        let printed = core.output();
         for part in parts.iter().map(|part| self.expand(part)) {
-            assert!(said.contains(&part) && validated.contains(&part), "{part}: {said}{validated}");
+            assert!(
+                printed.contains(&part) && validated.contains(&part),
+                "{part}: {printed}{validated}"
+            );
         }
         assert_eq!(tree(&self.root), before);
-        said
+        printed
     }
 }
 

@@ -1,4 +1,4 @@
-//! A slip in the settings never begins another store, and core says which store it has.
+//! A mistyped setting never starts another store, and core logs which store it has.
 
 use std::fs;
 
@@ -32,7 +32,7 @@ async fn assert_serves_the_store(site: &Site) -> String {
 }
 
 #[tokio::test]
-async fn a_slip_is_an_error_without_a_store_and_a_warning_with_one() {
+async fn a_suspect_setting_is_an_error_without_a_store_and_a_warning_with_one() {
     for (name, value, reason) in [
         ("ETCD_DATA_DIR", "ROOT/etcd", "variables of etcd are not read"),
         ("ETCD_CONFIG_FILE", "c.yml", "etcd's YAML file is not read"),
@@ -43,7 +43,7 @@ async fn a_slip_is_an_error_without_a_store_and_a_warning_with_one() {
     ] {
         let mut site = Site::new();
         site.set(name, value);
-        site.assert_refused(&[name, reason, "would begin an empty store in 'ROOT/data'"]).await;
+        site.assert_refused(&[name, reason, "would create an empty store in 'ROOT/data'"]).await;
         make_store(&site, "data").await;
         let log = assert_serves_the_store(&site).await;
         assert!(log.lines().any(|it| it.contains("WARN") && it.contains(reason)), "{log}");
@@ -56,11 +56,11 @@ async fn a_data_directory_that_was_not_expanded_is_not_created() {
     for value in ["~/store", "$HOME/store", "\"ROOT/store\"", "ROOT/store  # on the SSD"] {
         let mut site = Site::new();
         site.set("METASTORE_DATA_DIR", value);
-        site.assert_refused(&["would begin an empty store"]).await;
+        site.assert_refused(&["would create an empty store"]).await;
     }
     let empty = ["", "METASTORE_DATA_DIR=", "STORE=ROOT/x", "ETCD_DATA_DIR=ROOT/x"];
     for content in ["METASTORE_DATA_DIR=\"~/store\""].into_iter().chain(empty) {
-        Site::with_file(content).assert_refused(&["would begin an empty store"]).await;
+        Site::with_file(content).assert_refused(&["would create an empty store"]).await;
     }
 }
 

@@ -17,9 +17,9 @@ const VALUE_BYTES: usize = 5;
 const COST_MAX: u64 = 80 << 20;
 
 async fn delete_crowd(client: &Client) {
-    let answer = client.delete(delete_span("k/", prefix_end(b"k/"))).await;
-    // On a busy machine the answer may come too late. The keys are deleted all the same.
-    if answer.is_err() {
+    let result = client.delete(delete_span("k/", prefix_end(b"k/"))).await;
+    // On a busy machine the response may come too late. The keys are deleted all the same.
+    if result.is_err() {
         eventually("they are deleted", TIMEOUT, async || {
             (count(client, "k/").await == 0).then_some(())
         })

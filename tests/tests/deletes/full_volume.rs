@@ -2,7 +2,7 @@
 
 use metastore_proto::etcdserverpb as pb;
 use metastore_tests::client::requests::{Operation, delete_span, prefix, prefix_end, txn};
-use metastore_tests::client::{Answer, Client};
+use metastore_tests::client::{CallResult, Client};
 use metastore_tests::data::{Values, count, in_the_middle};
 use metastore_tests::member::Core;
 use metastore_tests::volume::Volume;
@@ -39,7 +39,7 @@ impl By {
         leases
     }
 
-    async fn delete(self, client: &Client, leases: &[i64]) -> Answer<()> {
+    async fn delete(self, client: &Client, leases: &[i64]) -> CallResult<()> {
         let all = delete_span("k/", prefix_end(b"k/"));
         match self {
             Self::DeleteRange => client.delete(all).await.map(drop),
@@ -50,14 +50,14 @@ impl By {
 }
 
 /// Revokes all of them at once. Those that a member revoked before it was killed are gone.
-async fn revoke(client: &Client, leases: &[i64]) -> Answer<()> {
+async fn revoke(client: &Client, leases: &[i64]) -> CallResult<()> {
     let mut revoked = JoinSet::new();
     for id in leases.iter().copied() {
         let client = client.clone();
         revoked.spawn(async move { client.revoke(pb::LeaseRevokeRequest { id }).await });
     }
-    for answer in revoked.join_all().await {
-        match answer {
+    for result in revoked.join_all().await {
+        match result {
             Err(status) if status.code() != tonic::Code::NotFound => return Err(status),
             _ => {}
         }
@@ -65,7 +65,7 @@ async fn revoke(client: &Client, leases: &[i64]) -> Answer<()> {
     Ok(())
 }
 
-/// Begins the delete, kills core in its middle and starts it again. Answers the most memory that it had.
+/// Begins the delete, kills core in its middle and starts it again. Returns its peak memory.
 async fn cut(core: &mut Core, by: By, leases: &[i64]) -> u64 {
     let client = core.client();
     // It may be done before it is seen to be under way.

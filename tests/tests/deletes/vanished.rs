@@ -1,12 +1,12 @@
 //! Clients vanish from a volume that is full of small values, and their leases end. Such a value is
-//! copied when it ends: there is not room for all of them at once.
+//! copied when it ends: there is not enough free space for all of them at once.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use metastore_proto::etcdserverpb as pb;
 use metastore_tests::client::requests::{Operation, put, txn};
-use metastore_tests::client::{Answer, Client, numbered};
+use metastore_tests::client::{CallResult, Client, numbered};
 use metastore_tests::data::count;
 use metastore_tests::eventually::eventually;
 use metastore_tests::filler::free_bytes;
@@ -35,7 +35,11 @@ const SETTINGS: [(&str, &str); 3] = [
     ("METASTORE_KEEP_DURATION", "1s"),
 ];
 
-async fn put_some(client: Client, numbers: std::ops::Range<usize>, leases: Vec<i64>) -> Answer<()> {
+async fn put_some(
+    client: Client,
+    numbers: std::ops::Range<usize>,
+    leases: Vec<i64>,
+) -> CallResult<()> {
     let put = |number: usize| {
         let mut value = vec![0; VALUE_BYTES];
         rand::rng().fill_bytes(&mut value);
@@ -54,7 +58,7 @@ async fn renew(client: &Client, leases: &[i64]) {
     }
 }
 
-/// Puts until there is no room. Answers how many.
+/// Puts until there is no free space. Returns how many.
 async fn fill(client: &Client, leases: &[i64]) -> usize {
     let (mut puts, mut next) = (JoinSet::new(), 0);
     loop {
@@ -127,7 +131,7 @@ async fn leases_end(number: usize) {
 
     let client = core.client();
     assert_eq!(count(&client, "kept/").await, KEPT as i64);
-    eventually("there is room again", LIMIT, async || {
+    eventually("there is free space again", LIMIT, async || {
         client.alarms(Get, pb::AlarmType::None).await.is_empty().then_some(())
     })
     .await;
@@ -137,7 +141,7 @@ async fn leases_end(number: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes two minutes: `make abuse` runs it"]
-async fn one_lease_ends_as_room_comes() {
+async fn one_lease_ends_as_space_is_freed() {
     leases_end(1).await;
 }
 
@@ -149,6 +153,6 @@ async fn a_thousand_leases_end_one_after_the_other() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes two minutes: `make abuse` runs it"]
-async fn leases_with_few_keys_each_leave_room_too() {
+async fn leases_with_few_keys_each_leave_free_space_too() {
     leases_end(4000).await;
 }

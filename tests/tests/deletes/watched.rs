@@ -71,7 +71,7 @@ async fn a_watcher_gets_a_large_delete_in_one_message() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_delete_answers_all_that_it_removed() {
+async fn a_delete_returns_all_that_it_removed() {
     let core = Core::start().await;
     let (client, values) = (core.client(), Values::of(VALUE_BYTES));
     values.fill(&client, "k", 0..VALUES, |_| 0).await;

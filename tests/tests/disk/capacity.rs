@@ -17,7 +17,7 @@ const SHARED: [(&str, &str); 3] = [
     ("METASTORE_AUTO_COMPACT", "false"),
 ];
 const VALUE_BYTES: usize = 100_000;
-/// 70 MB of random values: more than the share has room for.
+/// 70 MB of random values: more than the share can hold.
 const VALUES: usize = 700;
 
 async fn nospace(client: &Client, is_raised: bool) {

@@ -51,9 +51,10 @@ async fn the_alarm_of_an_operator_stays() {
     pod.client.alarms(Activate, AlarmType::Nospace).await;
     filler::fill_at_once(&pod.volume(), LEFT);
     // Clients see one alarm. The log shows both, and that one of them is cleared.
-    for said in ["NOSPACE for the disk is raised", "NOSPACE for the disk is cleared"] {
-        eventually(said, LIMIT, async || pod.core.output().contains(said).then_some(())).await;
-        if said.ends_with("raised") {
+    for message in ["NOSPACE for the disk is raised", "NOSPACE for the disk is cleared"] {
+        eventually(message, LIMIT, async || pod.core.output().contains(message).then_some(()))
+            .await;
+        if message.ends_with("raised") {
             filler::free(&pod.volume());
         }
     }

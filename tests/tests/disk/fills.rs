@@ -27,7 +27,7 @@ async fn assert_works_while_full(pod: &mut Pod, sidecar: &Sidecar) {
     };
     let deleted = pod.client.delete(delete).await.expect("deletes work on a full disk");
     assert_eq!(deleted.deleted, i64::try_from(DELETED).unwrap());
-    // Answered also if another program has taken all room that core needs to free more.
+    // Answered also if another program has taken all the space that core needs to free more.
     pod.client.compact_to(deleted.header.unwrap().revision).await;
     assert_all_there(&pod.client, DELETED, DELETED + 10).await;
     assert_eq!(pod.core.process().has_ended(), None, "core goes on");

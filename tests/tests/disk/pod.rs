@@ -63,8 +63,8 @@ impl Pod {
     }
 
     pub(crate) async fn assert_refuses_writes(&self) {
-        let answer = self.client.put(put("refused", "1")).await;
-        assert_refused(answer, Code::ResourceExhausted, NO_SPACE);
+        let response = self.client.put(put("refused", "1")).await;
+        assert_refused(response, Code::ResourceExhausted, NO_SPACE);
     }
 
     pub(crate) async fn assert_takes_writes(&self) {
@@ -76,8 +76,8 @@ impl Pod {
 /// Waits until a probe has this status, and returns its body.
 pub(crate) async fn until(sidecar: &Sidecar, path: &str, status: u16) -> String {
     eventually(&format!("{path} answers {status}"), LIMIT, async || {
-        let answer = sidecar.probe(path).await;
-        (answer.status == status).then_some(answer.body)
+        let response = sidecar.probe(path).await;
+        (response.status == status).then_some(response.body)
     })
     .await
 }
@@ -99,8 +99,8 @@ pub(crate) async fn assert_alarm_is_visible(sidecar: &Sidecar) {
     })
     .await;
     for path in ["/readiness", "/liveness", "/health?exclude=NOSPACE"] {
-        let answer = sidecar.probe(path).await;
-        assert_eq!(answer.status, 200, "{path}: {}", answer.body);
+        let response = sidecar.probe(path).await;
+        assert_eq!(response.status, 200, "{path}: {}", response.body);
     }
     let page = sidecar.probe("/").await.body;
     assert!(page.contains("NOSPACE"), "{page}");

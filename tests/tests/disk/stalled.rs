@@ -21,7 +21,7 @@ const BEFORE_LIMIT: Duration = Duration::from_secs(120);
 /// Longer than core takes to find out that a write of its store is stuck.
 const FULL: Duration = Duration::from_secs(20);
 
-/// Puts, and deletes every second key, until the test `is_over`. Answers the keys that must be there.
+/// Puts, and deletes every second key, until the test `is_over`. Returns the keys that must be there.
 async fn write(client: Client, writer: usize, is_over: Arc<AtomicBool>) -> Vec<bytes::Bytes> {
     let (name, mut kept) = (format!("w{writer}"), Vec::new());
     for number in 0.. {
@@ -30,7 +30,7 @@ async fn write(client: Client, writer: usize, is_over: Arc<AtomicBool>) -> Vec<b
         }
         let key = numbered(&name, number);
         if client.put(put(&key, vec![writer as u8; VALUE_BYTES])).await.is_err() {
-            // A put without an answer may have been applied, so the key is deleted.
+            // A put without a response may have been applied, so the key is deleted.
             client.delete(delete(&key)).await.ok();
         } else if number % 2 == 0 {
             kept.push(key);

@@ -8,8 +8,8 @@ use metastore_proto::etcdserverpb::alarm_request::AlarmAction;
 use metastore_tests::cluster::{Members, launch_by};
 use metastore_tests::member::{Core, released_binary};
 
-use crate::answers::{ask, assert_answers};
 use crate::kept::{Release, format_of, reserve_peers, run, temporary};
+use crate::responses::{ask, assert_responses};
 use crate::workload::{alarm, compact, large_delete, round};
 
 /// A store makes a time mark with the first write that comes ten seconds after the last mark.
@@ -30,7 +30,7 @@ fn launch(data: &Path, variables: &[(&str, &str)]) -> Core {
     Core::launch_program(&released_binary(), data, variables)
 }
 
-/// Leaves rows in files and in memory, compacted history, time marks and an alarm.
+/// Leaves data in files and in memory, compacted history, time marks and an alarm.
 async fn first_writes(cores: &mut [Core]) -> i64 {
     round(&cores[0].client(), 1).await;
     let before = cores[0].client().set("again", "compacted").await;
@@ -72,28 +72,28 @@ async fn keep_single(release: &Release) -> u64 {
     run(Command::new("cp").arg("-R").arg(&state).arg(earlier.path()));
     core.resume();
     last_writes(&core, compacted).await;
-    let answers = ask(&core).await;
+    let responses = ask(&core).await;
     core.kill();
 
     release.pack("single", data.path());
     std::fs::remove_dir_all(&state).unwrap();
     std::fs::rename(earlier.path().join("state"), &state).unwrap();
     release.pack("replay", data.path());
-    release.keep_answers("single", &answers);
+    release.keep_responses("single", &responses);
     for name in ["single", "replay"] {
         let data = release.unpacked(name);
         let mut core = launch(data.path(), &[]);
         core.ready().await;
-        assert_answers(&core, &answers).await;
+        assert_responses(&core, &responses).await;
     }
     format_of(data.path())
 }
 
 async fn keep_three(release: &Release) {
     let (data, (list, _lock)) = (temporary(), reserve_peers());
-    let member = |place: usize| {
-        let data = data.path().join(format!("m{place}"));
-        launch_by(|variables| launch(&data, variables), &list, place, &[])
+    let member = |index: usize| {
+        let data = data.path().join(format!("m{index}"));
+        launch_by(|variables| launch(&data, variables), &list, index, &[])
     };
     let mut members = Members { cores: (0..3).map(member).collect(), list };
     members.ready().await;
@@ -102,8 +102,8 @@ async fn keep_three(release: &Release) {
     let behind = if members.leader().await == 2 { 1 } else { 2 };
     members.cores[behind].kill();
     last_writes(&members.cores[0], compacted).await;
-    let answers = ask(&members.cores[0]).await;
+    let responses = ask(&members.cores[0]).await;
     members.cores.iter_mut().for_each(Core::kill);
     release.pack("three", data.path());
-    release.keep_answers("three", &answers);
+    release.keep_responses("three", &responses);
 }

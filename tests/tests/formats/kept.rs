@@ -5,7 +5,7 @@
 //! | `single.tar.gz` | the directory of a single member after `kill -9` |
 //! | `replay.tar.gz` | the same with the `state/` of an earlier moment, as after a power cut: the last writes are only in the log |
 //! | `three.tar.gz` | three members after `kill -9` of all; not for a release without clusters |
-//! | `single.txt`, `three.txt` | what the release has answered before it was killed |
+//! | `single.txt`, `three.txt` | the release's responses before it was killed |
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use std::process::Command;
 use rustix::fs::{FlockOperation, flock};
 use tempfile::TempDir;
 
-/// The rows of the three members name these URLs, so every run must use them. The ports are below
+/// The stores of the three members name these URLs, so every run must use them. The ports are below
 /// those of other tests.
 const PEERS: [&str; 3] =
     ["m0=http://127.0.0.1:11381", "m1=http://127.0.0.1:11382", "m2=http://127.0.0.1:11383"];
@@ -53,9 +53,9 @@ impl Release {
     }
 
     pub(crate) fn unpacked(&self, name: &str) -> TempDir {
-        let place = temporary();
-        self.unpack(name, place.path());
-        place
+        let dir = temporary();
+        self.unpack(name, dir.path());
+        dir
     }
 
     /// Leaves out what is not data. RocksDB's files `LOG` name paths of the machine.
@@ -72,12 +72,12 @@ impl Release {
             .arg("."));
     }
 
-    pub(crate) fn answers(&self, name: &str) -> String {
+    pub(crate) fn responses(&self, name: &str) -> String {
         std::fs::read_to_string(self.path.join(format!("{name}.txt"))).unwrap()
     }
 
-    pub(crate) fn keep_answers(&self, name: &str, answers: &str) {
-        std::fs::write(self.path.join(format!("{name}.txt")), answers).unwrap();
+    pub(crate) fn keep_responses(&self, name: &str, responses: &str) {
+        std::fs::write(self.path.join(format!("{name}.txt")), responses).unwrap();
     }
 }
 

@@ -8,9 +8,9 @@
     reason = "a test fails by panicking, and says what it measured"
 )]
 
-mod answers;
 mod keep;
 mod kept;
 mod migration;
 mod opening;
+mod responses;
 mod workload;

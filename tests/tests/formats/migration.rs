@@ -13,8 +13,8 @@ use metastore_tests::volume::Volume;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use crate::answers::assert_answers;
 use crate::kept::{Release, format_of, temporary};
+use crate::responses::assert_responses;
 
 const DAMAGED: i32 = 65;
 const DISK_FAILED: i32 = 74;
@@ -33,7 +33,7 @@ fn old_files(data: &Path) -> BTreeMap<PathBuf, u32> {
 async fn assert_migrates(data: &Path) {
     let mut core = Core::launch_on(data, &[]);
     core.ready().await;
-    assert_answers(&core, &release().answers("single")).await;
+    assert_responses(&core, &release().responses("single")).await;
     assert!(!data.join("migration").exists());
 }
 
@@ -240,8 +240,8 @@ fn largest(part: &Path, extension: &str) -> PathBuf {
 
 fn flip_a_bit(path: PathBuf) {
     let mut bytes = fs::read(&path).unwrap();
-    let place = bytes.len() / 3;
-    bytes[place] ^= 1;
+    let index = bytes.len() / 3;
+    bytes[index] ^= 1;
     fs::write(path, bytes).unwrap();
 }
 

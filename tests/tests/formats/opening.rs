@@ -1,4 +1,4 @@
-//! This version gives the answers that each release has given, and goes on from there.
+//! This version gives the responses that each release has given, and goes on from there.
 
 use metastore_proto::etcdserverpb as pb;
 use metastore_tests::client::Client;
@@ -7,15 +7,15 @@ use metastore_tests::cluster::{Members, launch, launch_on, list};
 use metastore_tests::member::Core;
 use pb::alarm_request::AlarmAction;
 
-use crate::answers::{ask, assert_answers, observe};
 use crate::kept::{Release, reserve_peers};
+use crate::responses::{ask, assert_responses, observe};
 use crate::workload::{alarm, round};
 
 async fn opened(release: &Release, data: &std::path::Path) -> Core {
     eprintln!("{release:?}");
     let mut core = Core::launch_on(data, &[]);
     core.ready().await;
-    assert_answers(&core, &release.answers("single")).await;
+    assert_responses(&core, &release.responses("single")).await;
     core
 }
 
@@ -34,10 +34,10 @@ async fn a_killed_member_of_each_release_opens_and_takes_writes() {
         let data = release.unpacked("single");
         let mut core = opened(&release, data.path()).await;
         write_more(&core.client()).await;
-        let answers = ask(&core).await;
+        let responses = ask(&core).await;
         core.kill();
         core.restart().await;
-        assert_answers(&core, &answers).await;
+        assert_responses(&core, &responses).await;
     }
 }
 
@@ -95,11 +95,11 @@ async fn three_killed_members_of_each_release_open_and_take_writes() {
     for release in Release::all_with("three") {
         eprintln!("{release:?}");
         let data = release.unpacked("three");
-        let launch = |place| launch_on(&data.path().join(format!("m{place}")), &list, place, &[]);
+        let launch = |index| launch_on(&data.path().join(format!("m{index}")), &list, index, &[]);
         let mut members = Members { cores: (0..3).map(launch).collect(), list: list.clone() };
         members.ready().await;
         for core in &members.cores {
-            assert_answers(core, &release.answers("three")).await;
+            assert_responses(core, &release.responses("three")).await;
         }
         write_more(&members.client(0)).await;
         members.assert_same_history().await;

@@ -85,18 +85,18 @@ async fn names() -> Names {
 
 async fn of_route(names: &mut Names, program: &str, address: &str, path: &str) {
     // The sidecar limits how often a client may ask for its page.
-    let answer = eventually(path, START_LIMIT, async || {
-        Some(http::get(address, path).await.unwrap()).filter(|answer| answer.status != 429)
+    let response = eventually(path, START_LIMIT, async || {
+        Some(http::get(address, path).await.unwrap()).filter(|response| response.status != 429)
     })
     .await;
-    if answer.status == 404 {
+    if response.status == 404 {
         return;
     }
-    names.insert(format!("{program} {path}: {}", answer.status));
-    if let Ok(document) = serde_json::from_str(&answer.body) {
+    names.insert(format!("{program} {path}: {}", response.status));
+    if let Ok(document) = serde_json::from_str(&response.body) {
         keys(names, &format!("{program} {path}: "), &document);
     }
-    for line in answer.body.lines() {
+    for line in response.body.lines() {
         // Each check has a route of its own: `[+]data_corruption ok`.
         if let Some(check) = line.strip_prefix("[+]").and_then(|it| it.split(' ').next()) {
             let path = path.replace("?verbose", &format!("/{check}"));

@@ -51,8 +51,8 @@ async fn admin(core: &Core) -> AdminClient<Channel> {
 
 /// The causes of the alarms that are raised after the call.
 async fn alarm(core: &Core, raise: bool, cause: AlarmCause) -> Result<Vec<AlarmCause>, Code> {
-    let answer = admin(core).await.alarm(AlarmRequest { raise, cause: cause.into() }).await;
-    let alarms = answer.map_err(|status| status.code())?.into_inner().alarms;
+    let response = admin(core).await.alarm(AlarmRequest { raise, cause: cause.into() }).await;
+    let alarms = response.map_err(|status| status.code())?.into_inner().alarms;
     Ok(alarms.iter().map(|alarm| alarm.cause()).collect())
 }
 

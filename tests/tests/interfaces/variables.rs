@@ -8,8 +8,8 @@ use crate::{files, read, releases};
 
 /// Starts both programs, and writes a key. Returns their logs. The test chooses paths and ports.
 async fn serve(variables: &[(&str, &str)]) -> [String; 2] {
-    let place = tempfile::tempdir().unwrap();
-    let socket = place.path().join("admin.sock");
+    let dir = tempfile::tempdir().unwrap();
+    let socket = dir.path().join("admin.sock");
     let own = ["DATA_DIR", "ADMIN_SOCKET", "LISTEN_CLIENT_URLS", "SIDECAR_LISTEN", "BALLAST_BYTES"];
     let is_own = |name: &str| own.contains(&name.trim_start_matches("METASTORE_"));
     let mut variables: Vec<_> = variables.iter().copied().filter(|it| !is_own(it.0)).collect();

@@ -1,4 +1,4 @@
-//! What counts against a rate limit: the call, and the bytes of its request and answer. Calls of an
+//! What counts against a rate limit: the call, and the bytes of its request and response. Calls of an
 //! exempt client do not count.
 
 use std::time::Duration;
@@ -17,7 +17,7 @@ const TOO_MANY: &str = "etcdserver: too many requests";
 const VALUE_BYTES: usize = 1 << 20;
 
 #[tokio::test]
-async fn after_a_large_request_or_answer_the_next_call_of_its_client_is_refused() {
+async fn after_a_large_request_or_response_the_next_call_of_its_client_is_refused() {
     // The value takes 16 s of the rate, and the burst is worth 2 s.
     let rules = (RULES, "client:read=64KiB/128KiB,client:write=64KiB/128KiB");
     let core = Core::start_with(&[rules, NO_WAIT]).await;
@@ -33,7 +33,7 @@ async fn after_a_large_request_or_answer_the_next_call_of_its_client_is_refused(
 }
 
 #[tokio::test]
-async fn a_large_answer_delays_the_next_read() {
+async fn a_large_response_delays_the_next_read() {
     // The value takes half a second of the rate.
     let core = Core::start_with(&[(RULES, "read=2MiB/1KiB")]).await;
     let client = client(&core, 1);
@@ -51,7 +51,7 @@ async fn an_exempt_client_is_never_refused_and_takes_nothing_from_the_others() {
     let core = Core::start_with(&[(RULES, "Put=1/1"), NO_WAIT, exempt]).await;
     for (last, is_exempt) in [(1, true), (9, true), (2, false)] {
         let client = client(&core, last);
-        client.put(put("a", "1")).await.expect("the turn is free");
+        client.put(put("a", "1")).await.expect("the call is admitted");
         let mut refused = 0;
         for _ in 0..20 {
             refused += usize::from(client.put(put("a", "1")).await.is_err());

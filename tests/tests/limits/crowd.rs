@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use metastore_tests::client::{Answer, Client};
+use metastore_tests::client::{CallResult, Client};
 use metastore_tests::member::Core;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -23,7 +23,7 @@ pub(crate) struct Ended {
 /// Repeats a call on `lanes` lanes for this time. Any error but "too many requests" fails the test.
 pub(crate) async fn repeat<F, T>(lanes: usize, time: Duration, call: impl Fn(usize) -> F) -> Ended
 where
-    F: Future<Output = Answer<T>> + Send + 'static,
+    F: Future<Output = CallResult<T>> + Send + 'static,
     T: Send + 'static,
 {
     let end = Instant::now() + time;

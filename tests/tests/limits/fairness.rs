@@ -89,7 +89,7 @@ async fn a_burst_after_quiet_seconds_is_not_refused() {
             times.tick().await;
             client.set("quiet", "1").await;
         }
-        // They need three times the places that a client may have at once.
+        // They need three times the permits that a client may have at once.
         let ended = repeat(20, Duration::from_millis(300), |number| {
             let client = client.clone();
             async move { client.put(put(format!("burst/{number}"), "x".repeat(1 << 20))).await }

@@ -59,11 +59,11 @@ async fn a_refused_call_is_told_when_to_try_again() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_is_limited_only_where_its_client_is_connected() {
     let (list, rule) = (list(3), [(RULES, "Put=1/1"), (WAIT, "0")]);
-    let start = |place: usize| launch(&list, place, if place == 0 { &rule } else { &[] });
+    let start = |index: usize| launch(&list, index, if index == 0 { &rule } else { &[] });
     let cores = (0..3).map(start).collect();
     let mut members = Members { list, cores };
     members.ready().await;
-    let [limited, free] = [0, 1].map(|place| members.client(place));
+    let [limited, free] = [0, 1].map(|index| members.client(index));
     let status = limited.status(pb::StatusRequest {}).await.unwrap();
     let request = pb::MoveLeaderRequest { target_id: status.header.unwrap().member_id };
     eventually("the member with the rule leads", LIMIT, async || {
@@ -92,7 +92,7 @@ async fn no_limit_ends_a_lease_or_a_watch() {
     let [kept, revoked] = [1, 2].map(|id| client.grant(pb::LeaseGrantRequest { ttl: 5, id }));
     let (kept, revoked) = (kept.await.unwrap().id, revoked.await.unwrap().id);
     let renewed = client.keep_alive(&vec![kept; 1000]).await.unwrap();
-    assert!(renewed.iter().all(|answer| answer.ttl == 5), "keep-alives are never limited");
+    assert!(renewed.iter().all(|response| response.ttl == 5), "keep-alives are never limited");
     client.revoke(pb::LeaseRevokeRequest { id: revoked }).await.unwrap();
     let since = Instant::now();
     let create = || watch_create(pb::WatchCreateRequest { key: "w".into(), ..Default::default() });
@@ -167,7 +167,7 @@ async fn a_trial_counts_what_the_same_limit_refuses() {
         let puts = repeat(1, Duration::from_secs(2), |_| {
             let writer = writer.clone();
             async move {
-                // About the same load in both runs, whatever an answer takes.
+                // About the same load in both runs, whatever a response takes.
                 tokio::time::sleep(Duration::from_millis(20)).await;
                 writer.put(put("a", "1")).await
             }

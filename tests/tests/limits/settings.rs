@@ -1,4 +1,4 @@
-//! Settings that core takes over while it runs.
+//! Settings that core reloads while it runs.
 
 use std::time::Duration;
 
@@ -40,13 +40,13 @@ impl Tuned {
 }
 
 #[tokio::test]
-async fn a_changed_rule_is_in_force_and_a_mistake_changes_nothing() {
+async fn a_changed_rule_takes_effect_and_an_invalid_one_changes_nothing() {
     let mut tuned = Tuned::start("METASTORE_RATE_LIMITS=Put=1000\n").await;
     tuned.until_metrics_have("rule=\"Put=1000/2000\"").await;
     tuned.change("METASTORE_RATE_LIMITS=Put=1000,client:Put=500\nMETASTORE_MAX_TXN_OPS=5\n");
     tuned.until_metrics_have("rule=\"client:Put=500/1000\"").await;
     tuned.change("METASTORE_RATE_LIMITS=Put=7\nMETASTORE_MAX_TXN_OPS=many\n");
-    eventually("core names the mistake", LIMIT, async || {
+    eventually("core names the error", LIMIT, async || {
         tuned.core.output().contains("METASTORE_MAX_TXN_OPS=\"many\"").then_some(())
     })
     .await;

@@ -1,4 +1,4 @@
-//! The probes of kubeadm's manifests have the answers of etcd 3.7.1, from the sidecar and on core's
+//! The probes of kubeadm's manifests have the responses of etcd 3.7.1, from the sidecar and on core's
 //! client port.
 //!
 //! With `METASTORE_TESTS_ENDPOINT=http://…` the same table is checked against that server, such as
@@ -55,15 +55,19 @@ const OF_A_HEALTHY_MEMBER: &[Row] = &[
 
 async fn check(server: &str, address: &str, rows: &[Row]) {
     for (path, status, lines) in rows {
-        let answer = get(address, path).await.unwrap();
-        assert_eq!(answer.status, *status, "{server} {path}: {}", answer.body);
+        let response = get(address, path).await.unwrap();
+        assert_eq!(response.status, *status, "{server} {path}: {}", response.body);
         for line in *lines {
-            let found = answer.body.lines().any(|found| found.starts_with(line));
-            assert!(found, "{server} {path}: no {line:?} in {:?}", answer.body);
+            let found = response.body.lines().any(|found| found.starts_with(line));
+            assert!(found, "{server} {path}: no {line:?} in {:?}", response.body);
         }
         // Only `verbose` has the list of checks.
-        let asked = path.contains("verbose") || !path.contains("ez");
-        assert!(asked || !answer.body.contains("[+]"), "{server} {path}: {:?}", answer.body);
+        let is_verbose = path.contains("verbose") || !path.contains("ez");
+        assert!(
+            is_verbose || !response.body.contains("[+]"),
+            "{server} {path}: {:?}",
+            response.body
+        );
     }
 }
 
@@ -96,17 +100,17 @@ async fn other_methods_than_get_and_head() {
     until(&sidecar, "/readyz", 200).await;
     for address in [core.address(), sidecar.address()] {
         for path in ["/health", "/livez", "/readyz", "/readyz/non_learner", "/metrics"] {
-            let answer = request(&address, "POST", path, "").await.unwrap();
-            assert_eq!(answer.status, 405, "{address} {path}");
-            let head = answer.head.to_ascii_lowercase();
+            let response = request(&address, "POST", path, "").await.unwrap();
+            assert_eq!(response.status, 405, "{address} {path}");
+            let head = response.head.to_ascii_lowercase();
             assert!(head.contains("allow: get, head"), "{address} {path}: {head}");
             assert!(head.contains("x-content-type-options: nosniff"), "{address} {path}: {head}");
-            let answer = request(&address, "HEAD", path, "").await.unwrap();
-            assert_eq!((answer.status, answer.body.as_str()), (200, ""), "{address} {path}");
+            let response = request(&address, "HEAD", path, "").await.unwrap();
+            assert_eq!((response.status, response.body.as_str()), (200, ""), "{address} {path}");
         }
     }
-    let answer = sidecar.probe("/readyz").await;
-    assert!(answer.head.to_ascii_lowercase().contains("cache-control: no-store"));
+    let response = sidecar.probe("/readyz").await;
+    assert!(response.head.to_ascii_lowercase().contains("cache-control: no-store"));
 }
 
 #[tokio::test]
@@ -115,8 +119,8 @@ async fn every_probe_has_a_form_for_programs() {
     let sidecar = Sidecar::start(&core, &[]).await;
     until(&sidecar, "/readyz", 200).await;
     for path in ["/health", "/readyz", "/livez", "/startup", "/readyz/non_learner"] {
-        let answer = sidecar.probe(&format!("{path}?format=json")).await;
-        let body: Value = serde_json::from_str(&answer.body).unwrap();
+        let response = sidecar.probe(&format!("{path}?format=json")).await;
+        let body: Value = serde_json::from_str(&response.body).unwrap();
         let checks = if path == "/health" { &body["details"] } else { &body["checks"] };
         for check in checks.as_array().unwrap() {
             assert_eq!(check["status"], "ok", "{path}: {check}");
@@ -131,9 +135,9 @@ fn value(metrics: &str, series: &str) -> Option<f64> {
     lines.filter_map(|rest| rest.strip_prefix(' ')?.parse().ok()).next()
 }
 
-/// Each answer is counted, on both ports, and a scrape of the sidecar has each family once.
+/// Each response is counted, on both ports, and a scrape of the sidecar has each family once.
 #[tokio::test]
-async fn answers_are_counted_under_etcds_names() {
+async fn responses_are_counted_under_etcds_names() {
     let core = Core::start().await;
     let sidecar = Sidecar::start(&core, &[]).await;
     until(&sidecar, "/readyz", 200).await;

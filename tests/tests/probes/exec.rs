@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use metastore_proto::admin::Phase;
-use metastore_tests::fake_core::{Asked, FakeCore, Manner};
+use metastore_tests::fake_core::{Behaviour, FakeCore, Received};
 use metastore_tests::member::{Core, Sidecar, core_binary, free_port};
 
 use crate::{LIMIT, until};
@@ -37,7 +37,7 @@ impl Bench {
             }
         }
         command.args(arguments).envs(self.variables.iter().map(|(name, value)| (name, value)));
-        // A stand-in needs this thread to answer.
+        // A fake needs this thread to answer.
         let (output, took) = tokio::task::spawn_blocking(move || {
             let begun = Instant::now();
             (command.output().unwrap(), begun.elapsed())
@@ -52,10 +52,10 @@ impl Bench {
     /// The exit codes of the three probes. Each prints one line and does not hang.
     async fn ask(&self) -> [i32; 3] {
         let mut codes = [0; 3];
-        for (code, question) in codes.iter_mut().zip(["startup", "ready", "live"]) {
-            let (ended, text, took) = self.run(&["probe", question]).await;
-            assert_eq!(text.lines().count(), 1, "{question}: {text}");
-            assert!(took < LIMIT, "{question} took {took:?}");
+        for (code, probe) in codes.iter_mut().zip(["startup", "ready", "live"]) {
+            let (ended, text, took) = self.run(&["probe", probe]).await;
+            assert_eq!(text.lines().count(), 1, "{probe}: {text}");
+            assert!(took < LIMIT, "{probe} took {took:?}");
             *code = ended.unwrap();
         }
         codes
@@ -63,7 +63,7 @@ impl Bench {
 }
 
 #[tokio::test]
-async fn the_answer_of_the_sidecar_counts() {
+async fn the_response_of_the_sidecar_counts() {
     let mut core = Core::start().await;
     // Leaves time for two commands after the observation is stale.
     let window = [("METASTORE_LIVENESS_WINDOW", "8s")];
@@ -124,12 +124,12 @@ async fn many_probes_of_a_stopped_core_still_end() {
 
 #[tokio::test]
 async fn without_core_and_sidecar_all_probes_fail() {
-    let place = tempfile::tempdir().unwrap();
-    assert_eq!(Bench::alone(place.path()).ask().await, [1, 1, 1]);
+    let dir = tempfile::tempdir().unwrap();
+    assert_eq!(Bench::alone(dir.path()).ask().await, [1, 1, 1]);
 }
 
 #[tokio::test]
-async fn the_answer_of_another_program_does_not_count() {
+async fn the_response_of_another_program_does_not_count() {
     let core = Core::start().await;
     // Core itself, which has /livez but not /liveness.
     assert_eq!(Bench::new(core.data(), &core.address()).ask().await, [0, 0, 0]);
@@ -141,9 +141,9 @@ async fn the_answer_of_another_program_does_not_count() {
 
 #[tokio::test]
 async fn without_a_sidecar_the_response_of_core_counts() {
-    let place = tempfile::tempdir().unwrap();
-    let mut stand_in = FakeCore::start(place.path());
-    let bench = Bench::alone(place.path());
+    let dir = tempfile::tempdir().unwrap();
+    let mut fake = FakeCore::start(dir.path());
+    let bench = Bench::alone(dir.path());
     assert_eq!(bench.ask().await, [0, 0, 0]);
     for (phase, expected) in [
         (Phase::Starting, [1, 1, 0]),
@@ -154,21 +154,21 @@ async fn without_a_sidecar_the_response_of_core_counts() {
         (Phase::Draining, [0, 1, 0]),
         (Phase::Faulted, [1, 1, 0]),
     ] {
-        stand_in.changes(|said| said.process.as_mut().unwrap().set_phase(phase));
+        fake.changes(|observed| observed.process.as_mut().unwrap().set_phase(phase));
         assert_eq!(bench.ask().await, expected, "{phase:?}");
     }
-    stand_in.behaves(Manner::Hangs);
+    fake.behaves(Behaviour::Hangs);
     assert_eq!(bench.ask().await, [1, 1, 0]);
-    stand_in.behaves(Manner::Refuses(tonic::Code::Unimplemented));
+    fake.behaves(Behaviour::Refuses(tonic::Code::Unimplemented));
     assert_eq!(bench.ask().await, [1, 1, 0], "an older core");
-    stand_in.vanish().await;
+    fake.vanish().await;
     assert_eq!(bench.ask().await, [1, 1, 1]);
 }
 
 #[tokio::test]
 async fn a_wrong_command_is_64_and_a_wrong_environment_passes_liveness() {
-    let place = tempfile::tempdir().unwrap();
-    let mut bench = Bench::alone(place.path());
+    let dir = tempfile::tempdir().unwrap();
+    let mut bench = Bench::alone(dir.path());
     for arguments in [&["probe"][..], &["probe", "dead"], &["probe", "live", "now"], &["prob"]] {
         assert_eq!(bench.run(arguments).await.0, Some(64), "{arguments:?}");
     }
@@ -178,9 +178,9 @@ async fn a_wrong_command_is_64_and_a_wrong_environment_passes_liveness() {
 
 #[tokio::test]
 async fn help_behind_a_command_asks_nothing_of_core() {
-    let place = tempfile::tempdir().unwrap();
-    let stand_in = FakeCore::start(place.path());
-    let bench = Bench::alone(place.path());
+    let dir = tempfile::tempdir().unwrap();
+    let fake = FakeCore::start(dir.path());
+    let bench = Bench::alone(dir.path());
     for arguments in [
         &["prestop", "--help"][..],
         &["prestop", "5", "-h"],
@@ -189,9 +189,12 @@ async fn help_behind_a_command_asks_nothing_of_core() {
     ] {
         let (code, text, _) = bench.run(arguments).await;
         assert_eq!(code, Some(0), "{arguments:?}: {text}");
-        assert!(text.contains("prestop [seconds]"), "{arguments:?}: {text}");
+        assert!(
+            text.contains(&format!("Usage: metastore-core {}", arguments[0])),
+            "{arguments:?}: {text}"
+        );
     }
-    assert_eq!((stand_in.asked().len(), stand_in.observed()), (0, 0));
+    assert_eq!((fake.received().len(), fake.observed()), (0, 0));
 }
 
 #[tokio::test]
@@ -212,13 +215,13 @@ async fn prestop_drains_and_clients_are_still_served() {
 
 #[tokio::test]
 async fn prestop_never_fails() {
-    let place = tempfile::tempdir().unwrap();
-    let bench = Bench::alone(place.path());
+    let dir = tempfile::tempdir().unwrap();
+    let bench = Bench::alone(dir.path());
     assert_eq!(bench.run(&["prestop", "0"]).await.0, Some(0), "without core");
-    let stand_in = FakeCore::start(place.path());
+    let fake = FakeCore::start(dir.path());
     assert_eq!(bench.run(&["prestop", "0"]).await.0, Some(0));
-    assert_eq!(stand_in.asked(), [Asked::Drain]);
-    stand_in.behaves(Manner::Hangs);
+    assert_eq!(fake.received(), [Received::Drain]);
+    fake.behaves(Behaviour::Hangs);
     let (code, text, took) = bench.run(&["prestop", "0"]).await;
     assert_eq!(code, Some(0), "{text}");
     assert!(took < LIMIT, "{took:?}");

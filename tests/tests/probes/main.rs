@@ -22,8 +22,8 @@ const LIMIT: Duration = Duration::from_secs(20);
 /// Waits until a probe has this status; its body.
 async fn until(sidecar: &Sidecar, path: &str, status: u16) -> String {
     eventually(&format!("{path} answers {status}"), LIMIT, async || {
-        let answer = sidecar.probe(path).await;
-        (answer.status == status).then_some(answer.body)
+        let response = sidecar.probe(path).await;
+        (response.status == status).then_some(response.body)
     })
     .await
 }

@@ -1,18 +1,18 @@
-//! The probes in situations that a single real member cannot reach: a stand-in for core reports
+//! The probes in situations that a single real member cannot reach: a fake core reports
 //! them on the admin socket.
 
 use std::time::Duration;
 
 use metastore_proto::admin::{AlarmKind, ObserveResponse, Phase, RaisedAlarm, Role};
 use metastore_tests::eventually::{eventually, throughout};
-use metastore_tests::fake_core::{FakeCore, Manner, healthy};
+use metastore_tests::fake_core::{Behaviour, FakeCore, healthy};
 use metastore_tests::member::{Core, Sidecar};
 use tempfile::TempDir;
 use tonic::Code;
 
 use crate::{LIMIT, until};
 
-/// The sidecar asks ten times a second, and each answer counts.
+/// The sidecar asks ten times a second, and each response counts.
 const QUICK: &[(&str, &str)] = &[
     ("METASTORE_OBSERVE_INTERVAL", "100ms"),
     ("METASTORE_OBSERVATION_MAX_AGE", "1500ms"),
@@ -22,29 +22,29 @@ const QUICK: &[(&str, &str)] = &[
 ];
 
 struct Pair {
-    stand_in: FakeCore,
+    fake: FakeCore,
     sidecar: Sidecar,
-    _place: TempDir,
+    _dir: TempDir,
 }
 
 impl Pair {
     async fn start(more: &[(&str, &str)]) -> Self {
-        let place = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
-        let stand_in = FakeCore::start(place.path());
+        let dir = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
+        let fake = FakeCore::start(dir.path());
         let given = |name: &str| more.iter().any(|(other, _)| *other == name);
         let quick = QUICK.iter().filter(|(name, _)| !given(name));
         let variables: Vec<_> = quick.chain(more).copied().collect();
-        let sidecar = Sidecar::start_on(place.path(), &variables).await;
+        let sidecar = Sidecar::start_on(dir.path(), &variables).await;
         until(&sidecar, "/readiness", 200).await;
-        Self { stand_in, sidecar, _place: place }
+        Self { fake, sidecar, _dir: dir }
     }
 
     /// The statuses of startup, liveness, readiness and health after this response.
-    async fn after(&self, said: ObserveResponse) -> [u16; 4] {
-        self.stand_in.says(said);
-        let heard = self.stand_in.observed() + 2;
+    async fn after(&self, observed: ObserveResponse) -> [u16; 4] {
+        self.fake.reports(observed);
+        let heard = self.fake.observed() + 2;
         eventually("the sidecar has the response", LIMIT, async || {
-            (self.stand_in.observed() > heard).then_some(())
+            (self.fake.observed() > heard).then_some(())
         })
         .await;
         self.statuses().await
@@ -61,34 +61,35 @@ impl Pair {
 }
 
 fn but(change: impl FnOnce(&mut ObserveResponse)) -> ObserveResponse {
-    let mut said = healthy();
-    change(&mut said);
-    said
+    let mut observed = healthy();
+    change(&mut observed);
+    observed
 }
 
 fn role(role: i32, leader: u64) -> ObserveResponse {
-    but(|said| {
-        let consensus = said.consensus.as_mut().unwrap();
+    but(|observed| {
+        let consensus = observed.consensus.as_mut().unwrap();
         (consensus.role, consensus.leader_id) = (role, leader);
     })
 }
 
 fn phase(phase: i32) -> ObserveResponse {
-    but(|said| said.process.as_mut().unwrap().phase = phase)
+    but(|observed| observed.process.as_mut().unwrap().phase = phase)
 }
 
 #[tokio::test]
 async fn each_response_has_its_statuses() {
     let pair = Pair::start(&[]).await;
-    let corrupt = but(|said| {
+    let corrupt = but(|observed| {
         let kind = AlarmKind::Corrupt.into();
-        said.alarms.push(RaisedAlarm { member_id: 7, kind, ..RaisedAlarm::default() });
+        observed.alarms.push(RaisedAlarm { member_id: 7, kind, ..RaisedAlarm::default() });
     });
-    let lagging = but(|said| said.consensus.as_mut().unwrap().commit_index = 90_000);
+    let lagging = but(|observed| observed.consensus.as_mut().unwrap().commit_index = 90_000);
     let mut caught_up_never = lagging.clone();
     caught_up_never.process.as_mut().unwrap().boot_id = 99;
-    let older = but(|said| (said.consensus, said.liveness, said.disk) = (None, None, None));
-    for (name, said, expected) in [
+    let older =
+        but(|observed| (observed.consensus, observed.liveness, observed.disk) = (None, None, None));
+    for (name, observed, expected) in [
         ("healthy", healthy(), [200; 4]),
         ("follower", role(Role::Follower.into(), 8), [200; 4]),
         ("no leader", role(Role::Candidate.into(), 0), [200, 200, 503, 503]),
@@ -104,7 +105,7 @@ async fn each_response_has_its_statuses() {
         ("an empty response", ObserveResponse::default(), [200, 200, 503, 503]),
         ("healthy again", healthy(), [200; 4]),
     ] {
-        let found = pair.after(said).await;
+        let found = pair.after(observed).await;
         assert_eq!(found, expected, "{name} [startup, liveness, readiness, health]");
     }
 }
@@ -117,28 +118,28 @@ async fn without_a_leader_a_member_may_stay_ready() {
     assert_eq!(local.status, 200, "{}", local.body);
 }
 
-/// Readiness changes after METASTORE_PROBE_FAILURES answers without a leader, and after
-/// METASTORE_PROBE_SUCCESSES answers with one.
+/// Readiness changes after METASTORE_PROBE_FAILURES responses without a leader, and after
+/// METASTORE_PROBE_SUCCESSES responses with one.
 #[tokio::test]
 async fn a_leader_that_flickers_changes_nothing() {
     let timeout = [("METASTORE_PROBE_FAILURES", "20"), ("METASTORE_PROBE_SUCCESSES", "10")];
     let pair = Pair::start(&timeout).await;
-    let answers_until = async |status| {
-        let begun = pair.stand_in.observed();
+    let responses_until = async |status| {
+        let begun = pair.fake.observed();
         until(&pair.sidecar, "/readiness", status).await;
-        pair.stand_in.observed() - begun
+        pair.fake.observed() - begun
     };
-    pair.stand_in.says(role(Role::Candidate.into(), 0));
-    let lost = answers_until(503).await;
-    assert!(lost >= 19, "not ready after {lost} answers");
-    pair.stand_in.says(healthy());
-    let found = answers_until(200).await;
-    assert!(found >= 9, "ready after {found} answers");
-    // Every other answer has no leader.
+    pair.fake.reports(role(Role::Candidate.into(), 0));
+    let lost = responses_until(503).await;
+    assert!(lost >= 19, "not ready after {lost} responses");
+    pair.fake.reports(healthy());
+    let found = responses_until(200).await;
+    assert!(found >= 9, "ready after {found} responses");
+    // Every other response has no leader.
     throughout("the member is ready", Duration::from_secs(3), async || {
-        let is_lost = pair.stand_in.observed() % 2 == 0;
+        let is_lost = pair.fake.observed() % 2 == 0;
         let leader = if is_lost { 0 } else { 7 };
-        pair.stand_in.changes(|said| said.consensus.as_mut().unwrap().leader_id = leader);
+        pair.fake.changes(|observed| observed.consensus.as_mut().unwrap().leader_id = leader);
         pair.sidecar.probe("/readiness").await.status == 200
     })
     .await;
@@ -148,13 +149,13 @@ async fn a_leader_that_flickers_changes_nothing() {
 async fn a_core_that_hangs_is_stale_and_then_dead() {
     // Leaves time for a liveness probe after the observation is stale.
     let pair = Pair::start(&[("METASTORE_LIVENESS_WINDOW", "8s")]).await;
-    pair.stand_in.behaves(Manner::Hangs);
+    pair.fake.behaves(Behaviour::Hangs);
     let body = until(&pair.sidecar, "/readiness", 503).await;
     assert!(body.contains("[-]observed failed: stale"), "{body}");
     assert_eq!(pair.sidecar.probe("/liveness").await.status, 200);
     let body = until(&pair.sidecar, "/liveness", 503).await;
     assert!(body.contains("[-]answering failed: core has not answered for"), "{body}");
-    pair.stand_in.behaves(Manner::Answers);
+    pair.fake.behaves(Behaviour::Responds);
     until(&pair.sidecar, "/readiness", 200).await;
     assert_eq!(pair.sidecar.probe("/liveness").await.status, 200);
 }
@@ -162,7 +163,7 @@ async fn a_core_that_hangs_is_stale_and_then_dead() {
 #[tokio::test]
 async fn a_core_that_refuses_to_be_observed_is_not_killed() {
     let pair = Pair::start(&[]).await;
-    pair.stand_in.behaves(Manner::Refuses(Code::Unimplemented));
+    pair.fake.behaves(Behaviour::Refuses(Code::Unimplemented));
     until(&pair.sidecar, "/readiness", 503).await;
     throughout("liveness is 200", Duration::from_secs(4), async || {
         pair.sidecar.probe("/liveness").await.status == 200
@@ -174,10 +175,10 @@ async fn a_core_that_refuses_to_be_observed_is_not_killed() {
 async fn a_socket_without_listener_counts_at_once() {
     let late = [("METASTORE_OBSERVATION_MAX_AGE", "60s"), ("METASTORE_LIVENESS_WINDOW", "90s")];
     let mut pair = Pair::start(&late).await;
-    pair.stand_in.vanish().await;
+    pair.fake.vanish().await;
     let body = until(&pair.sidecar, "/readiness", 503).await;
     assert!(body.contains("core is not running"), "{body}");
-    pair.stand_in.appear();
+    pair.fake.appear();
     until(&pair.sidecar, "/readiness", 200).await;
 }
 
@@ -186,8 +187,8 @@ async fn a_socket_without_listener_counts_at_once() {
 async fn a_declared_operation_is_no_hang() {
     let pair = Pair::start(&[]).await;
     let stuck = |operation: &str| {
-        but(|said| {
-            let liveness = said.liveness.as_mut().unwrap();
+        but(|observed| {
+            let liveness = observed.liveness.as_mut().unwrap();
             liveness.tick_age_ms = 3_600_000;
             liveness.operation = operation.to_owned();
         })

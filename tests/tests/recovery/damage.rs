@@ -8,7 +8,7 @@ use metastore_proto::etcdserverpb::RangeRequest;
 use metastore_proto::mvccpb::KeyValue;
 use metastore_tests::client::requests::{everything, put};
 use metastore_tests::client::{Client, numbered};
-use metastore_tests::member::Core;
+use metastore_tests::member::{Core, copy_directory};
 use rand::RngCore;
 use tempfile::TempDir;
 
@@ -28,14 +28,14 @@ use Damage::{Flipped, Missing, Truncated};
 
 /// A stopped member's directory with table files, closed and open logs, and its content.
 struct Template {
-    place: TempDir,
+    dir: TempDir,
     content: Vec<KeyValue>,
 }
 
 impl Template {
     async fn make() -> Self {
-        let place = tempfile::tempdir().unwrap();
-        let mut core = Core::launch_on(&place.path().join("data"), &[]);
+        let dir = tempfile::tempdir().unwrap();
+        let mut core = Core::launch_on(&dir.path().join("data"), &[]);
         core.ready().await;
         let client = core.client();
         let mut value = vec![0; VALUE_BYTES];
@@ -46,7 +46,7 @@ impl Template {
         let content = read_all(&client).await.unwrap();
         // Damage of the last record is a torn end. The newest file of the log gets one more.
         let newest = || {
-            let files = fs::read_dir(place.path().join("data/log")).unwrap();
+            let files = fs::read_dir(dir.path().join("data/log")).unwrap();
             files.map(|file| file_name(&file.unwrap().path())).filter(|name| is_wal(name)).max()
         };
         let mut before = None;
@@ -58,24 +58,24 @@ impl Template {
         }
         core.kill();
         assert_eq!(content.len(), VALUES);
-        Self { place, content }
+        Self { dir, content }
     }
 
     /// A copy of the directory, to be damaged.
     fn copy(&self) -> Copy {
-        let place = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
-        copy_directory(&self.place.path().join("data"), &place.path().join("data"));
-        Copy { place }
+        let dir = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
+        copy_directory(&self.dir.path().join("data"), &dir.path().join("data"));
+        Copy { dir }
     }
 }
 
 struct Copy {
-    place: TempDir,
+    dir: TempDir,
 }
 
 impl Copy {
     fn data(&self) -> PathBuf {
-        self.place.path().join("data")
+        self.dir.path().join("data")
     }
 
     /// The files whose names match, oldest first.
@@ -85,20 +85,6 @@ impl Copy {
         let mut files: Vec<_> = entries.filter(|path| matches(&file_name(path))).collect();
         files.sort();
         files
-    }
-}
-
-fn copy_directory(from: &Path, to: &Path) {
-    fs::create_dir(to).unwrap();
-    for entry in fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        let kind = entry.file_type().unwrap();
-        let target = to.join(entry.file_name());
-        if kind.is_dir() {
-            copy_directory(&entry.path(), &target);
-        } else if kind.is_file() {
-            fs::copy(entry.path(), target).unwrap();
-        }
     }
 }
 
@@ -123,7 +109,7 @@ fn damage(path: &Path, damage: Damage) {
 
 async fn read_all(client: &Client) -> Result<Vec<KeyValue>, tonic::Status> {
     let mut content = Vec::new();
-    // In pages, so that an answer stays small.
+    // In pages, so that a response stays small.
     for page in 0..VALUES.div_ceil(50) {
         let end = numbered("k", (page + 1) * 50);
         let request =
@@ -189,11 +175,11 @@ async fn refusal(template: &Template, copy: &Copy, path: &Path, how: Damage) -> 
     }
     let tail: Vec<_> = output.lines().rev().take(3).collect();
     let part = path.strip_prefix(copy.data()).unwrap().display();
-    Some(format!("{part} {how:?}: {outcome:?}, place named: {named}, output: {tail:#?}"))
+    Some(format!("{part} {how:?}: {outcome:?}, location named: {named}, output: {tail:#?}"))
 }
 
 /// Whether an error names the damaged file. For logs and manifests the directory is enough: RocksDB does
-/// not always name the file, and a raft log that ends too early has no damaged place.
+/// not always name the file, and a raft log that ends too early has no damaged offset.
 fn names(line: &str, path: &Path) -> bool {
     let directory = path.parent().unwrap().display().to_string();
     let is_enough = is_wal(&file_name(path)) || file_name(path).starts_with("MANIFEST");
@@ -220,7 +206,7 @@ async fn damage_is_refused_and_named() {
         files.first().unwrap_or_else(|| panic!("no such file in {part}")).clone()
     };
     type Choose<'a> = Box<dyn Fn(&Copy) -> PathBuf + 'a>;
-    let places: Vec<Choose<'_>> = vec![
+    let targets: Vec<Choose<'_>> = vec![
         Box::new(|copy| copy.data().join("IDENTITY")),
         Box::new(|copy| copy.data().join("log")),
         Box::new(|copy| copy.data().join("state")),
@@ -231,7 +217,7 @@ async fn damage_is_refused_and_named() {
         Box::new(|copy| copy.files("log", is_wal).pop().unwrap()),
     ];
     let mut wrong = Vec::new();
-    for choose in &places {
+    for choose in &targets {
         for how in [Missing, Truncated, Flipped] {
             let copy = template.copy();
             let path = choose(&copy);

@@ -54,8 +54,8 @@ async fn assert_all_there(client: &Client, count: usize) {
     }
 }
 
-/// Deletes everything in small steps: a deleted key becomes history, which takes room until it is
-/// compacted. The room may come back with a delay.
+/// Deletes everything in small steps: a deleted key becomes history, which takes space until it is
+/// compacted. The space may come back with a delay.
 async fn recover(client: &Client, count: usize) {
     for first in (0..count).step_by(DELETED_AT_ONCE) {
         let piece = pb::DeleteRangeRequest {
@@ -66,7 +66,7 @@ async fn recover(client: &Client, count: usize) {
         let deleted = revision(&client.delete(piece).await.unwrap().header);
         client.compact_to(deleted).await;
     }
-    eventually("deletes make room", SPACE_LIMIT, async || {
+    eventually("deletes free space", SPACE_LIMIT, async || {
         client.alarms(Deactivate, pb::AlarmType::Nospace).await;
         client.put(put("again", "1")).await.ok()
     })
@@ -128,10 +128,10 @@ async fn core_starts_beside_an_unfinished_file_that_fills_the_disk() {
     assert_eq!(core.client().value("a").await, "1");
 }
 
-/// A member that has copied the leader's rows begins with them at its next start.
+/// A member that has fetched a snapshot installs it at its next start.
 #[tokio::test]
-async fn the_ballast_is_also_for_rows_that_are_taken_over() {
-    let Some(volume) = Volume::new(VOLUME_MIB, "new rows on a full disk") else { return };
+async fn the_ballast_is_also_for_installing_a_snapshot() {
+    let Some(volume) = Volume::new(VOLUME_MIB, "a snapshot on a full disk") else { return };
     let data = volume.path().join("data");
     let mut core = Core::launch_on(&data, &[("METASTORE_BALLAST_BYTES", "16MiB")]);
     core.ready().await;

@@ -20,7 +20,7 @@ async fn a_killed_member_keeps_what_it_acknowledged() {
         let target = random.random_range(1..600);
         let acknowledged = load.write_until(&mut core, round, target, Core::kill).await;
         core.restart().await;
-        load.judge(&core, &acknowledged).await;
+        load.check(&core, &acknowledged).await;
     }
     eprintln!("{} acknowledged writes over {rounds} kills", load.acknowledged_total);
     load.stop().await;

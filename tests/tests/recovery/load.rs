@@ -66,7 +66,7 @@ impl Load {
 
     /// Compares the history since the last check with the acknowledged writes and with what each watcher
     /// received.
-    pub(crate) async fn judge(&mut self, core: &Core, acknowledged: &[Write]) {
+    pub(crate) async fn check(&mut self, core: &Core, acknowledged: &[Write]) {
         let client = core.client();
         let newest = client.revision().await;
         let truth = Truth::new(self.base, replay(&client, self.base, newest).await);
@@ -90,8 +90,8 @@ async fn write(client: Client, round: usize, writer: usize, count: Arc<AtomicUsi
     let mut acknowledged = Vec::new();
     for number in 0.. {
         let value = bytes(format!("{round}-{writer}-{number}"));
-        let Ok(answer) = client.put(put(&key, &value)).await else { break };
-        let revision = revision(&answer.header);
+        let Ok(response) = client.put(put(&key, &value)).await else { break };
+        let revision = revision(&response.header);
         acknowledged.push(Write { revision, key: key.clone(), value });
         count.fetch_add(1, Ordering::Relaxed);
     }

@@ -39,7 +39,7 @@ async fn cut_again_and_again(volume: Volume, mut core: Core, mut random: StdRng)
         let acknowledged = load.write_until(&mut core, round, target, cut).await;
         volume.remount();
         core.restart().await;
-        load.judge(&core, &acknowledged).await;
+        load.check(&core, &acknowledged).await;
     }
     eprintln!("{} acknowledged writes over {rounds} power cuts", load.acknowledged_total);
     load.stop().await;
@@ -64,8 +64,8 @@ async fn a_power_cut_loses_nothing_acknowledged() {
 #[test]
 fn a_core_that_does_not_sync_is_found_out() {
     let Some(volume) = Volume::new(VOLUME_MIB, "power cuts without sync") else { return };
-    let place = tempfile::tempdir().unwrap();
-    let library = without_sync(place.path());
+    let dir = tempfile::tempdir().unwrap();
+    let library = without_sync(dir.path());
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let unsynced = async {
         // What a new directory needs is synced; what is written later is not.
@@ -82,8 +82,8 @@ fn a_core_that_does_not_sync_is_found_out() {
 }
 
 /// A library that replaces libc's syncs. Needs the C++ compiler, as the build of RocksDB does.
-fn without_sync(place: &Path) -> PathBuf {
-    let (source, library) = (place.join("nosync.cc"), place.join("nosync.so"));
+fn without_sync(dir: &Path) -> PathBuf {
+    let (source, library) = (dir.join("nosync.cc"), dir.join("nosync.so"));
     std::fs::write(&source, NO_SYNC).unwrap();
     let mut compiler = Command::new("c++");
     compiler.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source);

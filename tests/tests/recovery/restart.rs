@@ -34,8 +34,8 @@ async fn keys_and_revisions_survive() {
         assert_eq!(client.get("a").await, before);
         assert_eq!(client.get("b").await, None);
         assert_eq!(client.revision().await, newest);
-        let answer = client.hash_kv(pb::HashKvRequest { revision: newest }).await.unwrap();
-        assert_eq!(answer.hash, hash);
+        let response = client.hash_kv(pb::HashKvRequest { revision: newest }).await.unwrap();
+        assert_eq!(response.hash, hash);
         let old = pb::RangeRequest { revision: newest - 2, ..key("b") };
         assert_eq!(client.range(old).await.unwrap().kvs[0].value, "2", "history too");
     })

@@ -1,4 +1,4 @@
-//! What a stop does to answers that are being read.
+//! What a stop does to responses that are being read.
 
 use std::fs::File;
 use std::os::unix::fs::OpenOptionsExt;
@@ -23,7 +23,7 @@ const VALUE_BYTES: usize = 500_000;
 /// Shorter than core's grace for requests under way, and longer than that for idle connections.
 const UNREAD: Duration = Duration::from_secs(1);
 
-/// Begins a range and returns its answer as a stream, of which nothing is read yet.
+/// Begins a range and returns its response as a stream, of which nothing is read yet.
 async fn begun(client: &Client) -> Streaming<pb::RangeResponse> {
     let mut grpc = Grpc::new(client.channel()).max_decoding_message_size(usize::MAX);
     grpc.ready().await.unwrap();
@@ -55,8 +55,9 @@ async fn a_stop_does_not_wait_until_the_data_is_open() {
     assert_eq!(core.stop().await.code(), Some(0));
 }
 
+/// Closing a socket while the client still sends resets the connection, which discards what the client has not read.
 #[tokio::test]
-async fn answers_that_are_read_slowly_arrive_whole() {
+async fn responses_that_are_read_slowly_arrive_whole() {
     let mut core = Core::start().await;
     for number in 0..KEYS {
         core.client().put(put(numbered("k", number), vec![7; VALUE_BYTES])).await.unwrap();

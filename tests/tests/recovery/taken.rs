@@ -29,7 +29,7 @@ async fn a_second_core_on_a_directory_is_turned_away() {
 }
 
 #[tokio::test]
-async fn every_mistake_in_the_environment_is_told_at_once() {
+async fn every_error_in_the_environment_is_reported_at_once() {
     let variables = [
         ("METASTORE_ELECTION_TIMEOUT", "soon"),
         ("METASTORE_MAX_TXN_OPS", "many"),
@@ -45,7 +45,7 @@ async fn every_mistake_in_the_environment_is_told_at_once() {
 }
 
 #[tokio::test]
-async fn a_socket_path_that_is_too_long_is_a_mistake() {
+async fn a_socket_path_that_is_too_long_is_a_configuration_error() {
     let long = format!("/tmp/{}/admin.sock", "x".repeat(120));
     let (code, output) = refused(Core::launch(&[("METASTORE_ADMIN_SOCKET", &long)])).await;
     assert_eq!(code, Some(64), "{output}");
@@ -55,12 +55,12 @@ async fn a_socket_path_that_is_too_long_is_a_mistake() {
 #[tokio::test]
 async fn the_data_of_another_program_is_refused_and_left_alone() {
     for (name, said) in [("member", "make-mirror"), ("base", "METASTORE_DATA_DIR must be")] {
-        let place = tempfile::tempdir().unwrap();
-        fs::create_dir(place.path().join(name)).unwrap();
-        let (code, output) = refused(Core::launch_on(place.path(), &[])).await;
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join(name)).unwrap();
+        let (code, output) = refused(Core::launch_on(dir.path(), &[])).await;
         assert_eq!(code, Some(65), "{output}");
         assert!(output.contains(said), "{output}");
-        assert_eq!(fs::read_dir(place.path()).unwrap().count(), 1, "nothing is written there");
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "nothing is written there");
     }
 }
 
@@ -98,6 +98,7 @@ async fn a_cache_beyond_the_memory_of_the_machine_is_refused() {
     }
 }
 
+/// RocksDB aborts when it is asked for a cache of 0 bytes.
 #[tokio::test]
 async fn a_member_without_a_cache_serves() {
     let core = Core::start_with(&[("METASTORE_BLOCK_CACHE_BYTES", "0")]).await;

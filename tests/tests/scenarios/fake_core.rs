@@ -1,4 +1,4 @@
-//! Situations that a single healthy member cannot reach: a stand-in for core reports them.
+//! Situations that a single healthy member cannot reach: a fake core reports them.
 
 use std::time::Duration;
 
@@ -14,25 +14,25 @@ const FAST: [(&str, &str); 2] =
     [("METASTORE_OBSERVE_INTERVAL", "100ms"), ("METASTORE_LIVENESS_WINDOW", "3s")];
 
 struct Pair {
-    stand_in: FakeCore,
+    fake: FakeCore,
     sidecar: Sidecar,
-    _place: TempDir,
+    _dir: TempDir,
 }
 
-/// A sidecar beside a stand-in with this response.
-async fn beside(said: ObserveResponse, more: &[(&str, &str)]) -> Pair {
-    let place = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
-    let stand_in = FakeCore::start(place.path());
-    stand_in.says(said);
+/// A sidecar beside a fake core with this response.
+async fn beside(observed: ObserveResponse, more: &[(&str, &str)]) -> Pair {
+    let dir = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
+    let fake = FakeCore::start(dir.path());
+    fake.reports(observed);
     let variables: Vec<_> = FAST.iter().chain(more).copied().collect();
-    let sidecar = Sidecar::start_on(place.path(), &variables).await;
-    Pair { stand_in, sidecar, _place: place }
+    let sidecar = Sidecar::start_on(dir.path(), &variables).await;
+    Pair { fake, sidecar, _dir: dir }
 }
 
 fn in_phase(phase: Phase) -> ObserveResponse {
-    let mut said = healthy();
-    said.process.as_mut().unwrap().set_phase(phase);
-    said
+    let mut observed = healthy();
+    observed.process.as_mut().unwrap().set_phase(phase);
+    observed
 }
 
 #[tokio::test]
@@ -56,10 +56,10 @@ async fn migrating() {
 }
 
 async fn check_with_progress(scenario: &str, pair: &Pair) {
-    let (stand_in, sidecar) = (&pair.stand_in, &pair.sidecar);
+    let (fake, sidecar) = (&pair.fake, &pair.sidecar);
     let progress = async {
         loop {
-            stand_in.changes(|said| said.process.as_mut().unwrap().progress_done += 1);
+            fake.changes(|observed| observed.process.as_mut().unwrap().progress_done += 1);
             pause().await;
         }
     };
@@ -73,9 +73,9 @@ async fn check_with_progress(scenario: &str, pair: &Pair) {
 async fn without_a_leader() {
     let pair = beside(healthy(), &[]).await;
     reached("serving", &pair.sidecar).await;
-    pair.stand_in.changes(|said| said.consensus.as_mut().unwrap().leader_id = 0);
+    pair.fake.changes(|observed| observed.consensus.as_mut().unwrap().leader_id = 0);
     check("no leader", &pair.sidecar).await;
-    pair.stand_in.says(healthy());
+    pair.fake.reports(healthy());
     check("serving", &pair.sidecar).await;
 }
 
@@ -83,70 +83,70 @@ async fn without_a_leader() {
 async fn without_a_leader_in_mode_local() {
     let pair = beside(healthy(), &[("METASTORE_READINESS_MODE", "local")]).await;
     reached("serving", &pair.sidecar).await;
-    pair.stand_in.changes(|said| said.consensus.as_mut().unwrap().leader_id = 0);
+    pair.fake.changes(|observed| observed.consensus.as_mut().unwrap().leader_id = 0);
     check("no leader, mode `local`", &pair.sidecar).await;
 }
 
 #[tokio::test]
 async fn a_leader_missed_once() {
-    // The test sees the probes after each answer.
+    // The test sees the probes after each response.
     let slow = [("METASTORE_OBSERVE_INTERVAL", "1s"), ("METASTORE_OBSERVATION_MAX_AGE", "9s")];
-    let place = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
-    let stand_in = FakeCore::start(place.path());
-    let sidecar = Sidecar::start_on(place.path(), &slow).await;
+    let dir = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
+    let fake = FakeCore::start(dir.path());
+    let sidecar = Sidecar::start_on(dir.path(), &slow).await;
     reached("serving", &sidecar).await;
-    stand_in.changes(|said| said.consensus.as_mut().unwrap().leader_id = 0);
-    let before = stand_in.observed();
+    fake.changes(|observed| observed.consensus.as_mut().unwrap().leader_id = 0);
+    let before = fake.observed();
     eventually(
-        "the sidecar has one answer without a leader",
+        "the sidecar has one response without a leader",
         Duration::from_secs(20),
-        async || (stand_in.observed() > before).then_some(()),
+        async || (fake.observed() > before).then_some(()),
     )
     .await;
-    stand_in.says(healthy());
+    fake.reports(healthy());
     check("no leader in one answer only", &sidecar).await;
 }
 
 #[tokio::test]
 async fn learner() {
-    let mut said = healthy();
-    said.consensus.as_mut().unwrap().set_role(Role::Learner);
-    said.consensus.as_mut().unwrap().leader_id = 9;
-    check("a learner", &beside(said, &[]).await.sidecar).await;
+    let mut observed = healthy();
+    observed.consensus.as_mut().unwrap().set_role(Role::Learner);
+    observed.consensus.as_mut().unwrap().leader_id = 9;
+    check("a learner", &beside(observed, &[]).await.sidecar).await;
 }
 
 #[tokio::test]
 async fn behind() {
-    let mut said = healthy();
-    said.consensus.as_mut().unwrap().commit_index = 1_000_000;
-    let pair = beside(said.clone(), &[]).await;
+    let mut observed = healthy();
+    observed.consensus.as_mut().unwrap().commit_index = 1_000_000;
+    let pair = beside(observed.clone(), &[]).await;
     check("started and far behind", &pair.sidecar).await;
-    pair.stand_in.says(healthy());
+    pair.fake.reports(healthy());
     reached("serving", &pair.sidecar).await;
-    pair.stand_in.says(said);
+    pair.fake.reports(observed);
     check("far behind after it had caught up", &pair.sidecar).await;
 }
 
 #[tokio::test]
 async fn a_loop_that_stands_still() {
-    let mut said = healthy();
-    said.liveness.as_mut().unwrap().tick_age_ms = 60_000;
-    let pair = beside(said, &[]).await;
+    let mut observed = healthy();
+    observed.liveness.as_mut().unwrap().tick_age_ms = 60_000;
+    let pair = beside(observed, &[]).await;
     check("the consensus loop stands still", &pair.sidecar).await;
-    pair.stand_in.changes(|said| {
-        let liveness = said.liveness.as_mut().unwrap();
+    pair.fake.changes(|observed| {
+        let liveness = observed.liveness.as_mut().unwrap();
         liveness.operation = "log sync".to_owned();
         liveness.operation_age_ms = 60_000;
-        said.operations.push(LongOperation { name: "reclaim".to_owned(), age_ms: 1 });
+        observed.operations.push(LongOperation { name: "reclaim".to_owned(), age_ms: 1 });
     });
     check("the consensus loop is inside a slow sync", &pair.sidecar).await;
 }
 
 #[tokio::test]
 async fn not_writable() {
-    let mut said = healthy();
-    said.disk.as_mut().unwrap().writable = false;
-    check("the data directory cannot be written to", &beside(said, &[]).await.sidecar).await;
+    let mut observed = healthy();
+    observed.disk.as_mut().unwrap().writable = false;
+    check("the data directory cannot be written to", &beside(observed, &[]).await.sidecar).await;
 }
 
 #[tokio::test]
@@ -160,9 +160,9 @@ async fn short_of_memory() {
 
 #[tokio::test]
 async fn faulted() {
-    let mut said = in_phase(Phase::Faulted);
-    said.process.as_mut().unwrap().fault = "a bad block".to_owned();
-    check("stopped by a fault", &beside(said, &[]).await.sidecar).await;
+    let mut observed = in_phase(Phase::Faulted);
+    observed.process.as_mut().unwrap().fault = "a bad block".to_owned();
+    check("stopped by a fault", &beside(observed, &[]).await.sidecar).await;
 }
 
 #[tokio::test]
@@ -173,14 +173,14 @@ async fn an_older_core() {
         phase: Phase::Serving.into(),
         ..Process::default()
     };
-    let said = ObserveResponse { process: Some(process), ..ObserveResponse::default() };
-    check("an older core that says little", &beside(said, &[]).await.sidecar).await;
+    let observed = ObserveResponse { process: Some(process), ..ObserveResponse::default() };
+    check("an older core that says little", &beside(observed, &[]).await.sidecar).await;
 }
 
 #[tokio::test]
 async fn a_newer_core() {
-    let mut said = healthy();
-    said.process.as_mut().unwrap().phase = 77;
-    said.consensus.as_mut().unwrap().role = 77;
-    check("a newer core in a phase unknown here", &beside(said, &[]).await.sidecar).await;
+    let mut observed = healthy();
+    observed.process.as_mut().unwrap().phase = 77;
+    observed.consensus.as_mut().unwrap().role = 77;
+    check("a newer core in a phase unknown here", &beside(observed, &[]).await.sidecar).await;
 }

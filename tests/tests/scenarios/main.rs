@@ -1,4 +1,4 @@
-//! The answers of all probes in each situation. `docs/operations/probes.md` has the table, and
+//! The responses of all probes in each situation. `docs/operations/probes.md` has the table, and
 //! each row is a test.
 #![allow(
     clippy::unwrap_used,

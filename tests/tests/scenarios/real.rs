@@ -21,8 +21,8 @@ async fn beside(core: &Core) -> Sidecar {
 
 #[tokio::test]
 async fn not_started() {
-    let place = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
-    let sidecar = Sidecar::start_on(place.path(), &FAST).await;
+    let dir = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
+    let sidecar = Sidecar::start_on(dir.path(), &FAST).await;
     check("core not started", &sidecar).await;
 }
 

@@ -33,12 +33,12 @@ impl Row {
         Self { expected: expected.collect() }
     }
 
-    /// The first answer that differs from the row.
+    /// The first response that differs from the row.
     async fn contradiction(&self, sidecar: &Sidecar) -> Option<String> {
         for (path, (status, reason)) in PATHS.iter().zip(&self.expected) {
-            let answer = sidecar.probe(path).await;
-            if answer.status != *status || !answer.body.contains(reason) {
-                return Some(format!("{path}: {} {}", answer.status, answer.body));
+            let response = sidecar.probe(path).await;
+            if response.status != *status || !response.body.contains(reason) {
+                return Some(format!("{path}: {} {}", response.status, response.body));
             }
         }
         None

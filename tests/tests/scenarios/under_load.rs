@@ -43,10 +43,10 @@ async fn no_probe_is_wrong_under_full_load() {
         let sidecar = Arc::clone(&sidecar);
         let path = ["/readiness", "/liveness", "/startup", "/health"][number as usize % 4];
         probes.spawn(async move {
-            let asked = Instant::now();
-            let answer = sidecar.probe(path).await;
-            assert_eq!(answer.status, 200, "{path}: {}", answer.body);
-            asked.elapsed()
+            let started = Instant::now();
+            let response = sidecar.probe(path).await;
+            assert_eq!(response.status, 200, "{path}: {}", response.body);
+            started.elapsed()
         });
         while let Some(done) = probes.try_join_next() {
             took.push(done.unwrap());

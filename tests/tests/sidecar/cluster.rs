@@ -6,11 +6,11 @@ use metastore_tests::eventually::eventually;
 use metastore_tests::member::Sidecar;
 use serde_json::Value;
 
-/// The member at this place in the report. `None`: the sidecar refuses the client that asks too often, or does not know
+/// The member at this index in the report. `None`: the sidecar refuses the client that asks too often, or does not know
 /// the member yet.
-async fn member(sidecar: &Sidecar, place: usize) -> Option<Value> {
+async fn member(sidecar: &Sidecar, index: usize) -> Option<Value> {
     let report: Value = serde_json::from_str(&sidecar.probe("/report.json").await.body).ok()?;
-    report["cluster"].get(place).cloned()
+    report["cluster"].get(index).cloned()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -19,11 +19,11 @@ async fn a_follower_shows_version_lag_and_trouble_of_every_member() {
     let leader = members.leader().await;
     let (own, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let sidecar = Sidecar::start(&members.cores[own], &[]).await;
-    for place in 0..3 {
+    for index in 0..3 {
         eventually("the member is in step", LIMIT, async || {
-            let member = member(&sidecar, place).await?;
-            let is_told = member["version"] == env!("CARGO_PKG_VERSION") && member["lag"] == 0;
-            (is_told && member["waits_for"].is_null()).then_some(())
+            let member = member(&sidecar, index).await?;
+            let is_reported = member["version"] == env!("CARGO_PKG_VERSION") && member["lag"] == 0;
+            (is_reported && member["waits_for"].is_null()).then_some(())
         })
         .await;
     }

@@ -29,8 +29,8 @@ async fn stay_connected(mut stream: TcpStream, address: String) {
 
 #[tokio::test]
 async fn silent_connections_keep_no_probe_waiting() {
-    let place = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
-    let sidecar = Sidecar::start_on(place.path(), &[]).await;
+    let dir = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
+    let sidecar = Sidecar::start_on(dir.path(), &[]).await;
     let address = sidecar.address();
     for at in 0..CROWD {
         let mut stream = TcpStream::connect(&address).await.unwrap();
@@ -40,10 +40,10 @@ async fn silent_connections_keep_no_probe_waiting() {
         tokio::spawn(stay_connected(stream, address.clone()));
     }
     for _ in 0..20 {
-        let asked = Instant::now();
-        let answer = http::get(&address, "/sidecar/livez").await.unwrap();
-        assert_eq!(answer.status, 200);
-        assert!(asked.elapsed() < BEFORE_SILENCE_TIMES_OUT, "{:?}", asked.elapsed());
+        let started = Instant::now();
+        let response = http::get(&address, "/sidecar/livez").await.unwrap();
+        assert_eq!(response.status, 200);
+        assert!(started.elapsed() < BEFORE_SILENCE_TIMES_OUT, "{:?}", started.elapsed());
     }
 }
 
@@ -63,33 +63,33 @@ async fn read_nothing(address: &str, client: usize) -> TcpStream {
 /// A quarter more than the sidecar's connections.
 #[tokio::test]
 async fn clients_that_read_nothing_keep_no_probe_waiting() {
-    let place = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
-    let sidecar = Sidecar::start_on(place.path(), &[]).await;
+    let dir = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
+    let sidecar = Sidecar::start_on(dir.path(), &[]).await;
     let address = sidecar.address();
     let mut crowd = Vec::new();
     for client in 0..CROWD + CROWD / 4 {
         crowd.push(read_nothing(&address, client).await);
     }
     for _ in 0..5 {
-        let asked = Instant::now();
-        let answer = http::get(&address, "/sidecar/livez").await.unwrap();
-        assert_eq!(answer.status, 200);
+        let started = Instant::now();
+        let response = http::get(&address, "/sidecar/livez").await.unwrap();
+        assert_eq!(response.status, 200);
         // Without protection it would wait until a connection reaches its age limit of 60 s.
-        assert!(asked.elapsed() < LIMIT, "{:?}", asked.elapsed());
+        assert!(started.elapsed() < LIMIT, "{:?}", started.elapsed());
     }
 }
 
 #[tokio::test]
 async fn only_a_client_that_asks_for_too_many_pages_is_refused() {
-    let place = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
-    let sidecar = Sidecar::start_on(place.path(), &[]).await;
+    let dir = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
+    let sidecar = Sidecar::start_on(dir.path(), &[]).await;
     let status = |last, path: &'static str| {
         let address = sidecar.address();
         async move { http::get_from([127, 0, 0, last].into(), &address, path).await.unwrap().status }
     };
     // A client may have 200 at once, and 50 in each second.
-    let answers = (0..CROWD).map(|_| status(2, "/")).collect::<JoinSet<_>>().join_all().await;
-    assert!(answers.contains(&200) && answers.contains(&429), "{answers:?}");
+    let responses = (0..CROWD).map(|_| status(2, "/")).collect::<JoinSet<_>>().join_all().await;
+    assert!(responses.contains(&200) && responses.contains(&429), "{responses:?}");
     assert_eq!(status(2, "/sidecar/livez").await, 200, "probes are never limited");
     assert_eq!(status(3, "/").await, 200, "another client");
 }

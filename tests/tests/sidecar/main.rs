@@ -27,8 +27,8 @@ const LIMIT: Duration = Duration::from_secs(20);
 /// Waits until a probe has this status, and returns the body.
 async fn until(sidecar: &Sidecar, path: &str, status: u16, limit: Duration) -> String {
     eventually(&format!("{path} answers {status}"), limit, async || {
-        let answer = sidecar.probe(path).await;
-        (answer.status == status).then_some(answer.body)
+        let response = sidecar.probe(path).await;
+        (response.status == status).then_some(response.body)
     })
     .await
 }
@@ -63,7 +63,7 @@ async fn a_stopped_core_is_stale_soon_and_dead_after_the_window() {
     assert!(stale.contains("stale"), "{stale}");
     assert_eq!(sidecar.probe("/health").await.status, 503);
     until(&sidecar, "/liveness", 503, WINDOW + LIMIT).await;
-    // The window begins with core's newest answer, up to one interval before the pause.
+    // The window begins with core's newest response, up to one interval before the pause.
     let alive = paused.elapsed();
     assert!(alive >= WINDOW - Duration::from_millis(1_500), "dead after {alive:?}");
     core.resume();
@@ -163,15 +163,15 @@ async fn compaction_can_be_switched_off() {
 }
 
 #[tokio::test]
-async fn all_mistakes_in_the_environment_are_printed_at_once() {
+async fn all_errors_in_the_environment_are_printed_at_once() {
     let variables = [
         ("METASTORE_CHECK_INTERVAL", "often"),
         ("METASTORE_KEEP_REVISIONS", "0"),
         ("METASTORE_AUTO_COMPACT", "perhaps"),
         ("METASTORE_NO_SUCH_THING", "1"),
     ];
-    let place = tempfile::tempdir().unwrap();
-    let mut sidecar = Sidecar::launch(place.path(), &variables);
+    let dir = tempfile::tempdir().unwrap();
+    let mut sidecar = Sidecar::launch(dir.path(), &variables);
     let ended = sidecar.process().ended().await;
     let output = sidecar.process().output();
     assert_eq!(ended.code(), Some(64), "{output}");

@@ -17,13 +17,13 @@ const LONG_GRACE: (&str, &str) = ("METASTORE_SIDECAR_SHUTDOWN_GRACE", "120s");
 /// A file of settings beside a core.
 struct File {
     path: PathBuf,
-    _place: TempDir,
+    _dir: TempDir,
 }
 
 impl File {
     fn new(content: &str) -> Self {
-        let place = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
-        let file = Self { path: place.path().join("settings"), _place: place };
+        let dir = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
+        let file = Self { path: dir.path().join("settings"), _dir: dir };
         file.write(content);
         file
     }
@@ -49,7 +49,7 @@ async fn until_metric(sidecar: &Sidecar, line: &str) {
 }
 
 #[tokio::test]
-async fn a_changed_file_is_taken_over() {
+async fn a_changed_file_is_reloaded() {
     let core = Core::start().await;
     let client = core.client();
     let first = client.set("a", "1").await;
@@ -163,8 +163,8 @@ async fn it_ends_after_its_grace_at_the_latest() {
 
 #[tokio::test]
 async fn it_ends_at_once_where_there_is_no_core() {
-    let place = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
-    let mut sidecar = Sidecar::start_on(place.path(), &[LONG_GRACE]).await;
+    let dir = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
+    let mut sidecar = Sidecar::start_on(dir.path(), &[LONG_GRACE]).await;
     assert!(sidecar.process().stop().await.success());
 }
 
@@ -190,24 +190,24 @@ async fn an_unreadable_file_blocks_no_probe() {
     let lines: Vec<_> = (0..5_000).map(|n| format!("METASTORE_KEEP_REVISION_{n}=1")).collect();
     file.write(&format!("METASTORE_{}=1\n{}\n", "A".repeat(300_000), lines.join("\n")));
     sidecar.process().signal(Signal::HUP);
-    eventually("some of the mistakes are shown", LIMIT, async || {
+    eventually("some of the errors are shown", LIMIT, async || {
         let health = sidecar.probe("/health").await;
         assert_eq!(health.status, 200);
-        health.body.contains("more mistakes").then_some(())
+        health.body.contains("more errors").then_some(())
     })
     .await;
     assert!(sidecar.probe("/health").await.body.len() < 100_000);
 }
 
 #[tokio::test]
-async fn a_connection_without_answers_is_replaced_by_one_to_the_new_core() {
+async fn an_unresponsive_connection_is_replaced_by_one_to_the_new_core() {
     let mut core = Core::start().await;
     core.kill();
     let socket = core.data().join("admin.sock");
     std::fs::remove_file(&socket).ok();
     let silent = std::os::unix::net::UnixListener::bind(&socket).unwrap();
     let sidecar = Sidecar::start(&core, &[]).await;
-    // The sidecar is connected, and gets no answer.
+    // The sidecar is connected, and gets no response.
     let accepted = tokio::task::spawn_blocking(move || silent.accept().map(|it| (it, silent)));
     let _kept = accepted.await.unwrap().unwrap();
     std::fs::remove_file(&socket).unwrap();
@@ -219,14 +219,14 @@ async fn a_connection_without_answers_is_replaced_by_one_to_the_new_core() {
 #[tokio::test]
 async fn an_unread_log_stops_nothing() {
     const ROUNDS: usize = 60;
-    let place = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
+    let dir = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
     let lines: Vec<_> = (0..100).map(|n| format!("METASTORE_UNKNOWN_{n}=1\n")).collect();
     let file = File::new("");
     let port = metastore_tests::member::free_port();
     let listen = format!("127.0.0.1:{port}");
     let mut sidecar = std::process::Command::new(metastore_tests::member::sidecar_binary())
         .env_clear()
-        .env("METASTORE_DATA_DIR", place.path())
+        .env("METASTORE_DATA_DIR", dir.path())
         .env("METASTORE_SIDECAR_LISTEN", &listen)
         .env(file.variable().0, file.variable().1)
         .stderr(std::process::Stdio::piped())

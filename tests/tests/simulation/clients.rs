@@ -13,7 +13,7 @@ use crate::run::Plan;
 use crate::workload;
 use crate::world::World;
 
-/// Proposals that wait at most: few clients, each waiting for its answer.
+/// Proposals that wait at most: few clients, each waiting for its response.
 const CLIENTS: usize = 8;
 
 impl World {
@@ -26,8 +26,8 @@ impl World {
             0..22 => self.propose(),
             22..36 => self.pump(),
             36..42 => {
-                let turns = 1 + self.rng.below(2);
-                self.pump_for(turns)
+                let iterations = 1 + self.rng.below(2);
+                self.pump_for(iterations)
             }
             42..50 => {
                 let by_ms = self.rng.between(10, 3000);
@@ -52,12 +52,12 @@ impl World {
         if self.machine.power.has_failed() { self.crash() } else { self.check_streams() }
     }
 
-    /// Some of the clients that wait for no answer send a request.
+    /// Some of the clients that wait for no response send a request.
     fn propose(&mut self) -> Verdict {
         let known = self.known();
         let aim = self.rng.percent(30).then(|| workload::glance(&mut self.rng, &known));
         for _ in 0..=self.rng.below(4) {
-            if self.answers.waiting() >= CLIENTS {
+            if self.outcomes.waiting() >= CLIENTS {
                 break;
             }
             let command = workload::command(&mut self.rng, &known);
@@ -75,7 +75,7 @@ impl World {
         let Some(member) = &self.member else { return Ok(()) };
         let proposer = Proposer { member: MEMBER, boot: member.boot };
         self.trace.line(format!("propose {counter} {command:?}"));
-        self.answers.proposed(counter, command.clone());
+        self.outcomes.proposed(counter, command.clone());
         self.stamps.proposed((member.boot, counter), self.now_ms);
         let mut proposal = proposer.proposal(counter, command);
         proposal.trace = (self.plan == Plan::Traced).then_some(TraceContext([1; 25]));
@@ -94,7 +94,7 @@ impl World {
         reads::check_range(&member.reader, &query, model)?;
         let shown = reads::check_get(&member.reader, &key, model)?;
         if member.status.reads_are_linear() {
-            reads::check_fresh(shown, self.answers.newest())?;
+            reads::check_fresh(shown, self.outcomes.newest())?;
         }
         reads::check_events(&member.reader, &spec, (from, max), model)?;
         hash::check(&member.reader, revision, model)?;
@@ -105,7 +105,7 @@ impl World {
     fn ask_linear_read(&mut self) -> Verdict {
         let Some(member) = &mut self.member else { return Ok(()) };
         member.number += 1;
-        self.linear.asked(member.number, self.answers.newest());
+        self.linear.asked(member.number, self.outcomes.newest());
         put(member.inbox.put(Input::Read { round: member.number }))
     }
 

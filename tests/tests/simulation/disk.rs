@@ -2,7 +2,7 @@
 //!
 //! [`Power`] counts down these points. At 0 the member gets a fault, and one at each later point, until
 //! the world crashes it. The log's wrapper also keeps the ledger: every entry that was appended, which
-//! the judges replay.
+//! the checkers replay.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

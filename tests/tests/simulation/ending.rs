@@ -1,4 +1,4 @@
-//! The end of a run: there are no more faults, and every request must get its answer.
+//! The end of a run: there are no more faults, and every request must get its response.
 
 use metastore_core::domain::Command;
 use metastore_core::domain::alarm::{Alarm, AlarmCause};
@@ -11,7 +11,7 @@ use crate::workload;
 use crate::world::World;
 
 impl World {
-    /// Ends the faults, checks that every client has its answer, and compares the whole state.
+    /// Ends the faults, checks that every client has its response, and compares the whole state.
     pub(crate) fn finish(&mut self) -> Verdict {
         self.has_faults = false;
         self.machine.power.restore();
@@ -19,7 +19,7 @@ impl World {
             self.start()?;
         }
         self.pump()?;
-        require(self.answers.waiting() == 0, || "a proposal is never answered".into())?;
+        require(self.outcomes.waiting() == 0, || "a proposal is never answered".into())?;
         require(self.linear.waiting() == 0, || "a linearizable read is never released".into())?;
         self.end_leases()?;
         self.drain_streams()?;

@@ -1,10 +1,10 @@
-//! Seeded simulation of one member or a cluster: crashes at every persist point, judged by a model.
+//! Seeded simulation of one member or a cluster: crashes at every persist point, checked against a model.
 //!
 //! One seed is one run, to the byte. `METASTORE_TESTS_SEED=7 make test ONLY=simulation` replays
 //! seed 7; `METASTORE_SIM_SEEDS=100000` runs as many. The parts: [`world`] moves
 //! a [`member`] over [`disk`]s that lose power; [`clients`] send the requests that [`workload`] makes, and
-//! follow [`streams`] of events; each file of [`judges`] checks one property. Real members have some of the same
-//! judges ([`metastore_tests::checkers`]).
+//! follow [`streams`] of events; each file of [`checkers`] checks one property. Real members have some of the same
+//! checkers ([`metastore_tests::checkers`]).
 
 #![allow(
     clippy::unwrap_used,
@@ -95,7 +95,7 @@ fn check_seen<const N: usize>(reports: &[Report], counts: fn(&Changes) -> [usize
 #[test]
 fn a_cluster_keeps_what_it_has_acknowledged_whatever_the_seed() {
     let reports = clusters(Plan::Honest, 1);
-    // With too many faults there is seldom a leader, and the judges see little.
+    // With too many faults there is seldom a leader, and the checkers see little.
     let applied = reports.iter().map(|report| report.applied).sum::<usize>() / reports.len();
     assert!(reports.len() < SEEDS as usize || applied > 50, "{applied} entries in a run");
     check_seen(&reports, |it| {
@@ -103,7 +103,7 @@ fn a_cluster_keeps_what_it_has_acknowledged_whatever_the_seed() {
             it.lost_volumes,
             it.lost_parts,
             it.new_members,
-            it.replaced_rows,
+            it.replaced_states,
             it.damaged_snapshots,
             it.full_disks,
         ]
@@ -190,8 +190,8 @@ fn bugs_of_several_members_are_found() {
         (Plan::ForgetMembers, "the raft library has other members"),
         (Plan::CountAppliedEarly, "has the leaders"),
         (Plan::KeepWipedIds, "the disk has lost entries that were synced"),
-        (Plan::AnswerWithoutQuorum, "a stale read"),
-        (Plan::RepeatAnswers, "a stale read"),
+        (Plan::ReadWithoutQuorum, "a stale read"),
+        (Plan::RepeatReadIndex, "a stale read"),
         (Plan::RepeatProposals, "is in the log twice"),
         (Plan::KeepDeadlines, "and had time until"),
         (Plan::LoseEvents, "events"),
@@ -216,9 +216,9 @@ fn bugs_of_several_members_are_found() {
     assert!(missed.is_empty(), "not found within 1,000 seeds: {missed:?}");
 }
 
-/// What the judges find if the program has this bug.
+/// What the checkers find if the program has this bug.
 fn planted(plan: Plan) -> String {
     let seeds: Vec<_> = (0..SEEDS).collect();
     let found = run_all(&seeds, plan, run);
-    found.expect_err(&format!("no judge found the planted bug {plan:?}")).finding
+    found.expect_err(&format!("no checker found the planted bug {plan:?}")).finding
 }

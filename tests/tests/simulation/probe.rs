@@ -42,11 +42,11 @@ impl Probe {
     pub(crate) fn look(&self) {
         let mut state = self.state.lock();
         let State { reader: Some(reader), query: Some(query), seen } = &mut *state else { return };
-        let answered = match query.range.as_single() {
+        let read = match query.range.as_single() {
             Some(key) if !query.count_only => get(reader, key),
             _ => Found::of(reader.list(query.clone())).ok(),
         };
-        if let Some((found, revision)) = answered {
+        if let Some((found, revision)) = read {
             seen.push(Seen { revision, query: query.clone(), found });
         }
     }

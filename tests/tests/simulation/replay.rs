@@ -2,6 +2,6 @@
 //! seed does, so each finding gets a script in `scripts.rs` too.
 
 pub(crate) const SEEDS: &[u64] = &[
-    // A put undone by its own transaction, at the compacted revision: the judge was wrong.
+    // A put undone by its own transaction, at the compacted revision: the checker was wrong.
     11171,
 ];

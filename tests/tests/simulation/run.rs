@@ -50,7 +50,7 @@ pub(crate) enum Plan {
     LoseEvents,
     /// A planted bug of a cluster: a member forgets in a crash for whom it has voted.
     ForgetVotes,
-    /// The same when it takes over the rows of the leader.
+    /// The same when it installs the leader's snapshot.
     ForgetVoteWithFiles,
     /// A planted bug of a cluster: a new term counts as durable before it is synced.
     AnnounceTermsEarly,
@@ -67,9 +67,9 @@ pub(crate) enum Plan {
     /// A planted bug of a cluster: a member that has lost its disks keeps its id.
     KeepWipedIds,
     /// A planted bug of a cluster: a leader answers reads without having heard of a quorum.
-    AnswerWithoutQuorum,
-    /// A planted bug of a cluster: the answer to an earlier question of a read counts for a new one.
-    RepeatAnswers,
+    ReadWithoutQuorum,
+    /// A planted bug of a cluster: the response to an earlier ReadIndex request counts for a new one.
+    RepeatReadIndex,
     /// A planted bug of a cluster: a proposal is sent to the leader twice, as two proposals.
     RepeatProposals,
     /// A planted bug of a cluster: a new leader does not know of renewals, and keeps the deadlines of leases.
@@ -115,7 +115,7 @@ pub(crate) struct Report {
     pub(crate) applied: usize,
 }
 
-/// A run in which a judge found something.
+/// A run in which a checker found something.
 #[derive(Debug)]
 pub(crate) struct Failure {
     seed: u64,

@@ -1,4 +1,4 @@
-//! Short histories. Each once led to a wrong answer. The judges check them.
+//! Short histories. Each once led to a wrong response. The checkers check them.
 
 use bytes::Bytes;
 use metastore_core::domain::KeyRange;

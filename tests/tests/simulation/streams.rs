@@ -55,8 +55,8 @@ impl World {
         let is_full = self.streams.len() >= STREAMS_MAX || self.rng.percent(10);
         let Some(member) = &mut self.member else { return Ok(()) };
         if is_full && !self.streams.is_empty() {
-            let place = self.rng.below(self.streams.len());
-            let id = *self.streams.keys().nth(place).unwrap();
+            let index = self.rng.below(self.streams.len());
+            let id = *self.streams.keys().nth(index).unwrap();
             member.hub.cancel(WatcherId(id));
             self.streams.remove(&id);
             self.trace.line(format!("watch {id} ends"));
@@ -110,14 +110,14 @@ impl World {
         self.deliver(parcels)
     }
 
-    /// Hands events to their streams. Some streams have no room for them.
+    /// Hands events to their streams. Some streams are too full for them.
     fn deliver(&mut self, parcels: Vec<Parcel>) -> Verdict {
         for Parcel { watcher, events, revision } in parcels {
             let Some(member) = &mut self.member else { return Ok(()) };
             if self.has_faults && self.rng.percent(15) {
                 let first = events[0].kv.as_ref().map_or(0, |kv| kv.mod_revision);
                 member.hub.lag(WatcherId(watcher), first);
-                self.trace.line(format!("watch {watcher} has no room from {first}"));
+                self.trace.line(format!("watch {watcher} is full from {first}"));
                 continue;
             }
             let stream = self.streams.get_mut(&watcher);

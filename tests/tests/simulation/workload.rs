@@ -120,7 +120,7 @@ pub(crate) fn query(rng: &mut Rng, known: &Known) -> Range {
     query
 }
 
-/// A read of the newest rows, or only of their number.
+/// A read of the newest keys, or only of their number.
 pub(crate) fn glance(rng: &mut Rng, known: &Known) -> Range {
     Range { count_only: rng.percent(40), ..Range::of(range(rng, known)) }
 }

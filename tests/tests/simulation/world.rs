@@ -10,9 +10,9 @@ use metastore_core::raft::LogStore;
 use metastore_core::replica::{Input, Outputs, PartSizes};
 use metastore_core::store::{Column, Durable, Thoroughness};
 
-use crate::checkers::answers::Answers;
 use crate::checkers::history::History;
 use crate::checkers::leases::LeaseTimes;
+use crate::checkers::outcomes::Outcomes;
 use crate::checkers::reads::{self, LinearReads};
 use crate::checkers::stamps::Stamps;
 use crate::checkers::state;
@@ -25,8 +25,8 @@ use crate::run::Plan;
 use crate::trace::Trace;
 use crate::workload::Known;
 
-/// The member must have nothing left to do after this many turns.
-const TURNS_MAX: usize = 100;
+/// The member must have nothing left to do after this many iterations.
+const ITERATIONS_MAX: usize = 100;
 
 /// How many crashes there were, by the point at which the power failed and by whether the member was
 /// still replaying.
@@ -42,7 +42,7 @@ pub(crate) struct World {
     /// `None` while it is down.
     pub(crate) member: Option<Member>,
     pub(crate) history: History,
-    pub(crate) answers: Answers,
+    pub(crate) outcomes: Outcomes,
     pub(crate) linear: LinearReads,
     pub(crate) leases: LeaseTimes,
     pub(crate) stamps: Stamps,
@@ -72,7 +72,7 @@ impl World {
             machine: Machine { ledger: Arc::clone(&ledger), ..Machine::new(&[first], plan) },
             member: None,
             history: History::new(ledger),
-            answers: Answers::default(),
+            outcomes: Outcomes::default(),
             linear: LinearReads::default(),
             leases: LeaseTimes::default(),
             stamps: Stamps::default(),
@@ -125,14 +125,14 @@ impl World {
         let config = Member::config(MEMBER, boot, snapshot_catchup_entries, sizes, unix_ms);
         let mut member = Member::open(&self.machine, config).map_err(unexpected)?;
         self.check_opened(&member)?;
-        self.answers.restarted(MEMBER, boot);
+        self.outcomes.restarted(MEMBER, boot);
         self.linear = LinearReads::default();
         self.stamps.run(&mut member, self.now_ms);
         let applied = member.replica.applied().index;
         self.trace.line(format!("start boot {boot:x} applied {applied}"));
         self.is_serving = false;
         self.member = Some(member);
-        self.turns(TURNS_MAX)?;
+        self.iterations(ITERATIONS_MAX)?;
         if let Some(member) = &self.member {
             require(member.replica.is_recovered(), || "the member does not recover".into())?;
             self.leases.restarted(boot);
@@ -143,13 +143,13 @@ impl World {
         Ok(())
     }
 
-    /// Gives the member all inputs that wait for it, and turns until it has nothing left to do.
+    /// Gives the member all inputs that wait for it, and iterates until it has nothing left to do.
     pub(crate) fn pump(&mut self) -> Verdict {
-        self.pump_for(TURNS_MAX)
+        self.pump_for(ITERATIONS_MAX)
     }
 
-    /// The same with at most `turns` turns, so that the next inputs come before all is applied.
-    pub(crate) fn pump_for(&mut self, turns: usize) -> Verdict {
+    /// The same with at most `iterations` iterations, so that the next inputs come before all is applied.
+    pub(crate) fn pump_for(&mut self, iterations: usize) -> Verdict {
         let Some(member) = &mut self.member else { return Ok(()) };
         let mut inputs = Vec::new();
         member.inbox.take(&mut inputs, Duration::ZERO);
@@ -161,7 +161,7 @@ impl World {
             }
         }
         self.take(outputs)?;
-        self.turns(turns)
+        self.iterations(iterations)
     }
 
     /// Time passes.
@@ -217,20 +217,22 @@ impl World {
         self.history.crashed(last, &self.machine.log.entries())
     }
 
-    fn turns(&mut self, most: usize) -> Verdict {
+    fn iterations(&mut self, most: usize) -> Verdict {
         for _ in 0..most {
-            match self.turn() {
+            match self.iterate() {
                 Ok(Ok(true)) => {}
                 Ok(Ok(false)) => return Ok(()),
                 Ok(Err(fault)) => return self.fail(fault),
                 Err(finding) => return Err(finding),
             }
         }
-        require(most < TURNS_MAX, || "the member still has something to do after 100 turns".into())
+        require(most < ITERATIONS_MAX, || {
+            "the member still has something to do after 100 iterations".into()
+        })
     }
 
-    /// One turn, as in `core/src/server`: begin, apply, hand out the answers, finish.
-    fn turn(&mut self) -> Verdict<Result<bool, Fault>> {
+    /// One iteration, as in `core/src/server`: begin, apply, hand out the outcomes, finish.
+    fn iterate(&mut self) -> Verdict<Result<bool, Fault>> {
         let Some(member) = &mut self.member else { return Ok(Ok(false)) };
         let mut outputs = Outputs::default();
         let began = match member.replica.begin(&mut outputs) {
@@ -239,7 +241,7 @@ impl World {
         };
         let applied = member.replica.apply_committed(&mut outputs);
         let announced = outputs.compacted.take();
-        // Answers from before a fault may have reached their clients already.
+        // Outcomes from before a fault may have reached their clients already.
         if applied.is_ok() || self.rng.percent(50) {
             self.take(outputs)?;
         }
@@ -274,9 +276,9 @@ impl World {
             self.trace.line(format!("seen {} by {:?}", seen.revision, seen.query.range));
         }
         let ours = |counter| metastore_core::replica::write::proposer::thread_of(counter) == 0;
-        for answer in outputs.answers.iter().filter(|answer| ours(answer.counter)) {
-            self.answers.answered(answer, &self.history, &member.reader)?;
-            self.trace.line(format!("{answer:?}"));
+        for completion in outputs.answers.iter().filter(|completion| ours(completion.counter)) {
+            self.outcomes.completed(completion, &self.history, &member.reader)?;
+            self.trace.line(format!("{completion:?}"));
         }
         for context in outputs.reads {
             self.linear.released(context, member.status.visible_revision())?;
@@ -287,12 +289,12 @@ impl World {
         Ok(())
     }
 
-    /// If the member says that linearizable reads may be answered now, its rows must be new enough, also
+    /// If the member says that linearizable reads may be answered now, its store must be new enough, also
     /// while it replays.
     fn check_linear(&self) -> Verdict {
         let Some(member) = &self.member else { return Ok(()) };
         if member.status.reads_are_linear() {
-            reads::check_fresh(member.status.visible_revision(), self.answers.newest())?;
+            reads::check_fresh(member.status.visible_revision(), self.outcomes.newest())?;
         }
         Ok(())
     }
@@ -338,7 +340,7 @@ impl World {
         let Some(member) = &self.member else { return Ok(()) };
         let applied = member.replica.applied().index;
         same("the applied index after recovery", &applied, &self.history.applied)?;
-        self.answers.check_kept(&self.history)?;
+        self.outcomes.check_kept(&self.history)?;
         let known = self.history.model.revision();
         let sample = [self.rng.between(0, known), self.rng.between(0, known), known];
         state::check_machine(member.replica.machine(), &self.history)?;

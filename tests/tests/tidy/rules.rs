@@ -46,7 +46,7 @@ pub(crate) const LAYERS: &[Layer] = &[
     Layer {
         name: "api",
         may_name: &["replica", "disk", "domain"],
-        banned: &[("rocksdb", "the edge translates and stores nothing")],
+        banned: &[("rocksdb", "the API translates and stores nothing")],
     },
 ];
 

@@ -28,7 +28,7 @@ static PROGRAM: LazyLock<Result<PathBuf, String>> = LazyLock::new(|| {
 pub(crate) struct Collector {
     pub(crate) port: u16,
     process: Process,
-    place: TempDir,
+    dir: TempDir,
 }
 
 /// What the tests ask of a span.
@@ -59,7 +59,7 @@ impl Collector {
         }
     }
 
-    /// With a certificate that only [`Self::certificate`] vouches for.
+    /// With TLS. A client must trust [`Self::certificate`].
     pub(crate) async fn start_with_tls(what: &str) -> Option<Self> {
         match Self::launch(free_port(), make_certificate) {
             Ok(collector) => Some(collector.ready().await),
@@ -67,27 +67,27 @@ impl Collector {
         }
     }
 
-    /// `prepare` makes what the receiver needs, and answers its settings.
+    /// `prepare` makes what the receiver needs, and returns its settings.
     fn launch(
         port: u16,
         prepare: impl FnOnce(&Path) -> Result<Value, String>,
     ) -> Result<Self, String> {
         let program = PROGRAM.as_ref().map_err(String::clone)?;
-        let place = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
-        let mut grpc = prepare(place.path())?;
+        let dir = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
+        let mut grpc = prepare(dir.path())?;
         grpc["endpoint"] = format!("127.0.0.1:{port}").into();
         let config = json!({
             "receivers": { "otlp": { "protocols": { "grpc": grpc } } },
-            "exporters": { "file": { "path": place.path().join("spans") } },
+            "exporters": { "file": { "path": dir.path().join("spans") } },
             "service": {
                 "telemetry": { "metrics": { "level": "none" } },
                 "pipelines": { "traces": { "receivers": ["otlp"], "exporters": ["file"] } },
             },
         });
         let config = format!("--config=yaml:{config}");
-        let output = place.path().join("output");
+        let output = dir.path().join("output");
         let process = Process::start_with(program, &[&config], &output, &[]);
-        Ok(Self { port, place, process })
+        Ok(Self { port, dir, process })
     }
 
     async fn ready(mut self) -> Self {
@@ -100,12 +100,12 @@ impl Collector {
     }
 
     pub(crate) fn certificate(&self) -> String {
-        self.place.path().join("certificate").to_string_lossy().into_owned()
+        self.dir.path().join("certificate").to_string_lossy().into_owned()
     }
 
     /// The file as it is: a line of JSON for each batch.
     pub(crate) fn text(&self) -> String {
-        std::fs::read_to_string(self.place.path().join("spans")).unwrap_or_default()
+        std::fs::read_to_string(self.dir.path().join("spans")).unwrap_or_default()
     }
 
     pub(crate) fn spans(&self) -> Vec<Span> {
@@ -115,7 +115,7 @@ impl Collector {
         batches.flat_map(|batch| spans(&batch)).collect()
     }
 
-    /// Waits until it has spans for which `chosen` holds, `count` or more, and answers them.
+    /// Waits until it has spans for which `chosen` holds, `count` or more, and returns them.
     pub(crate) async fn until(&self, count: usize, chosen: impl Fn(&Span) -> bool) -> Vec<Span> {
         eventually("the collector has the spans", LIMIT, async || {
             let found: Vec<_> = self.spans().into_iter().filter(|span| chosen(span)).collect();
@@ -130,9 +130,9 @@ fn missing(what: &str, reason: &str) -> Option<Collector> {
     None
 }
 
-/// Makes a certificate that vouches for itself. Answers the receiver's settings for it.
-fn make_certificate(place: &Path) -> Result<Value, String> {
-    let [key, certificate] = ["key", "certificate"].map(|name| place.join(name));
+/// Makes a self-signed certificate. Returns the receiver's settings for it.
+fn make_certificate(dir: &Path) -> Result<Value, String> {
+    let [key, certificate] = ["key", "certificate"].map(|name| dir.join(name));
     let made = Command::new("openssl")
         .args(["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"])
         .args(["-noenc", "-days", "2", "-subj", "/CN=collector"])

@@ -189,7 +189,7 @@ async fn the_collector_gets_the_headers_that_the_operator_has_set() {
     let export = async {
         let (socket, _from) = listener.accept().await.unwrap();
         let mut connection = h2::server::handshake(socket).await.unwrap();
-        let (export, _answer) = connection.accept().await.unwrap().unwrap();
+        let (export, _response) = connection.accept().await.unwrap().unwrap();
         export
     };
     let export = tokio::time::timeout(LIMIT, export).await.expect("core sends a trace");
@@ -204,8 +204,8 @@ fn settings(is_on: bool, port: u16) -> String {
 
 #[tokio::test]
 async fn traces_follow_the_settings_and_return_with_the_collector() {
-    let place = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
-    let (file, port) = (place.path().join("settings"), free_port());
+    let dir = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
+    let (file, port) = (dir.path().join("settings"), free_port());
     std::fs::write(&file, settings(true, port)).unwrap();
     let mut core = Core::start_with(&[("METASTORE_ENV_FILE", file.to_str().unwrap())]).await;
     let client = core.client();
@@ -238,7 +238,7 @@ async fn traces_follow_the_settings_and_return_with_the_collector() {
     std::fs::write(&file, settings(false, second.port)).unwrap();
     core.process().signal(Signal::HUP);
     eventually("core takes the settings over", LIMIT, async || {
-        let taken = core.output().matches("settings were taken over").count();
+        let taken = core.output().matches("settings were reloaded").count();
         (taken == 2).then_some(())
     })
     .await;
@@ -282,8 +282,8 @@ async fn a_paused_member_is_named_in_the_log_and_in_a_trace() {
     let Some(collector) = Collector::start("a member that is paused").await else { return };
     let address = format!("127.0.0.1:{}", collector.port);
     // The others do not elect another leader meanwhile.
-    let patient = ("METASTORE_ELECTION_TIMEOUT", "3000");
-    let mut members = Members::start(3, &[ON, (ADDRESS, &address), patient]).await;
+    let long_timeout = ("METASTORE_ELECTION_TIMEOUT", "3000");
+    let mut members = Members::start(3, &[ON, (ADDRESS, &address), long_timeout]).await;
     let leader = members.leader().await;
     let [follower, down] = [1, 2].map(|step| (leader + step) % 3);
     for (paused, asked) in [(leader, follower), (follower, leader)] {

@@ -9,7 +9,7 @@ pub const CHECKS: &[Check] = checks![status_and_members, hashes, maintenance];
 async fn status_and_members(mut s: Scope) -> Outcome {
     let revision = s.put("a", "1").await?;
     let status = s.client.status().await?;
-    let header = status.header().expect("an answer has a header");
+    let header = status.header().expect("a response has a header");
     assert!(header.revision() >= revision, "status is behind the put: {header:?}");
     assert_eq!(status.leader(), header.member_id(), "the only member leads");
     assert!(status.version().starts_with("3."), "version {}", status.version());

@@ -13,8 +13,8 @@ pub const CHECKS: &[Check] = checks![
 
 /// The code and the text of a refusal.
 #[track_caller]
-fn assert_refused<T>(answer: Result<T, Error>, code: Code, text: &str) {
-    match answer {
+fn assert_refused<T>(result: Result<T, Error>, code: Code, text: &str) {
+    match result {
         Ok(_) => panic!("answered, and not refused with {code:?}: {text}"),
         Err(Error::GRpcStatus(status)) => {
             assert_eq!((status.code(), status.message()), (code, text));

@@ -55,7 +55,7 @@ async fn binary(mut s: Scope) -> Outcome {
     Ok(())
 }
 
-/// The keys of an answer, without the prefix.
+/// The keys of a response, without the prefix.
 fn names(s: &Scope, got: &GetResponse) -> Vec<String> {
     got.kvs().iter().map(|kv| s.short(kv.key()).to_owned()).collect()
 }

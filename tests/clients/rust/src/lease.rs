@@ -44,19 +44,23 @@ async fn a_lease_holds_its_keys_until_it_is_revoked(mut s: Scope) -> Outcome {
 async fn a_lease_is_kept_alive(mut s: Scope) -> Outcome {
     let id = s.client.lease_grant(3, None).await?.id();
     s.put_with("a", "1", PutOptions::new().with_lease(id)).await?;
-    let (mut keeper, mut answers) = s.client.lease_keep_alive(id).await?;
+    let (mut keeper, mut responses) = s.client.lease_keep_alive(id).await?;
     // Longer than the lease would live by itself.
     for _ in 0..5 {
         keeper.keep_alive().await?;
-        let answer = answers.message().await?.expect("the stream goes on");
-        assert_eq!((answer.id(), answer.ttl()), (id, 3));
+        let response = responses.message().await?.expect("the stream goes on");
+        assert_eq!((response.id(), response.ttl()), (id, 3));
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
     assert_eq!(s.get("a").await?.as_deref(), Some("1"), "the key of a lease that is kept alive");
     s.client.lease_revoke(id).await?;
     keeper.keep_alive().await?;
-    let answer = answers.message().await?.expect("the stream goes on");
-    assert_eq!((answer.id(), answer.ttl()), (id, 0), "the lease is gone, and the answer says so");
+    let response = responses.message().await?.expect("the stream goes on");
+    assert_eq!(
+        (response.id(), response.ttl()),
+        (id, 0),
+        "the lease is gone, and the response says so"
+    );
     Ok(())
 }
 

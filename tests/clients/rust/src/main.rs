@@ -122,7 +122,7 @@ impl Scope {
         options: PutOptions,
     ) -> Result<i64, Error> {
         let put = self.client.put(self.key(name), value, Some(options)).await?;
-        Ok(put.header().expect("an answer has a header").revision())
+        Ok(put.header().expect("a response has a header").revision())
     }
 
     /// The value, if the key is there.

@@ -22,7 +22,7 @@ async fn compare_and_swap(mut s: Scope) -> Outcome {
     assert!(!late.succeeded(), "the value is not 1 any more");
     match late.op_responses().as_slice() {
         [TxnOpResponse::Get(got)] => assert_eq!(got.kvs()[0].value(), b"2"),
-        other => panic!("the answer of one get, not {other:?}"),
+        other => panic!("the response of one get, not {other:?}"),
     }
     assert_eq!(s.get("a").await?.as_deref(), Some("2"));
     Ok(())
@@ -84,7 +84,7 @@ async fn nested_transactions(mut s: Scope) -> Outcome {
     let done = s.client.txn(outer).await?;
     match done.op_responses().as_slice() {
         [TxnOpResponse::Txn(inner)] => assert!(!inner.succeeded(), "the inner condition fails"),
-        other => panic!("the answer of one transaction, not {other:?}"),
+        other => panic!("the response of one transaction, not {other:?}"),
     }
     assert_eq!(s.get("taken").await?.as_deref(), Some("right"));
     Ok(())

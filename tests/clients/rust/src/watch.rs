@@ -28,7 +28,7 @@ async fn watch(
 ) -> Result<WatchStream, Error> {
     let mut stream = client.watch(s.key(""), Some(options.with_prefix())).await?;
     let created = next(&mut stream).await?;
-    assert!(created.created() && !created.canceled(), "the first answer: {created:?}");
+    assert!(created.created() && !created.canceled(), "the first response: {created:?}");
     Ok(stream)
 }
 
@@ -168,7 +168,7 @@ async fn a_compacted_start_ends_the_watch(mut s: Scope) -> Outcome {
     let end = next(&mut stream).await?;
     assert!(end.canceled() && end.events().is_empty(), "{end:?}");
     assert_eq!(end.compact_revision(), second, "{end:?}");
-    // A client takes up the watch from what it was told.
+    // A client resumes the watch from the revision that it received.
     let options = WatchOptions::new().with_start_revision(end.compact_revision());
     let mut stream = watch(&mut client, &s, options).await?;
     assert_eq!(events(&s, &mut stream, 1).await?, [(second, "put a=2".to_owned())]);

@@ -6,7 +6,7 @@ use metastore_core::disk::volume::free_bytes;
 use metastore_proto::etcdserverpb::alarm_request::AlarmAction;
 use metastore_proto::etcdserverpb::{AlarmRequest, AlarmType, StatusRequest};
 use metastore_tests::client::requests::put;
-use metastore_tests::client::{Answer, Client};
+use metastore_tests::client::{CallResult, Client};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
 
@@ -15,13 +15,13 @@ use super::quiet::Quiet;
 
 /// The memory limit of the default pod: with more, core would be killed.
 const MEMORY_MAX: u64 = 512 << 20;
-/// The exit code of a core that found no room on the disk, and what it says then.
+/// The exit code of a core that found no free space on the disk, and its message.
 const DISK_FULL: (i32, &str) = (74, "full disk: ");
 /// A core that ends drops its connections first.
 const ENDING: Duration = Duration::from_secs(5);
 
 /// With half of the volume free, and less than that in the store, core must take puts within the limit.
-const ROOMY_BYTES: u64 = VOLUME_MIB << 19;
+const AMPLE_BYTES: u64 = VOLUME_MIB << 19;
 const SPACE_LIMIT: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
@@ -32,8 +32,8 @@ pub(crate) struct Checker {
 }
 
 impl Checker {
-    /// Judges what the attacks of a round did. If core has ended, and may have, it serves again.
-    pub(crate) async fn judge(&mut self, core: &mut Core, quiet: &mut Quiet) {
+    /// Checks what the attacks of a round did. If core has ended, and may have, it serves again.
+    pub(crate) async fn check(&mut self, core: &mut Core, quiet: &mut Quiet) {
         quiet.assert_content();
         peak_mib(core);
         if let Some(failure) = quiet.failure() {
@@ -58,16 +58,16 @@ impl Checker {
             eprintln!("core found the disk full and ended; it must serve after its next start");
             core.launch_again();
         }
-        quiet.expect_answers();
+        quiet.expect_responses();
     }
 
-    /// Core takes puts where there is room, at the latest when an operator has cleared the alarm.
+    /// Core takes puts where there is free space, at the latest when an operator has cleared the alarm.
     pub(crate) async fn takes_puts(&self, core: &mut Core) {
         let client = core.client();
         eventually("puts are taken with half of the volume free", SPACE_LIMIT, async || {
-            // The next round judges a core that has ended.
+            // The next round checks a core that has ended.
             let is_done = core.process().has_ended().is_some()
-                || free_bytes(core.data()) < ROOMY_BYTES
+                || free_bytes(core.data()) < AMPLE_BYTES
                 || put_or_clear(&client).await.unwrap_or(false);
             is_done.then_some(())
         })
@@ -88,9 +88,9 @@ impl Checker {
 }
 
 /// Whether core took a put, or has too much in it. If not, clears the alarm.
-async fn put_or_clear(client: &Client) -> Answer<bool> {
+async fn put_or_clear(client: &Client) -> CallResult<bool> {
     let status = client.status(StatusRequest {}).await?;
-    if status.db_size.cast_unsigned() > ROOMY_BYTES || client.put(put("room", "1")).await.is_ok() {
+    if status.db_size.cast_unsigned() > AMPLE_BYTES || client.put(put("room", "1")).await.is_ok() {
         return Ok(true);
     }
     let (action, alarm) = (AlarmAction::Deactivate as i32, AlarmType::Nospace as i32);

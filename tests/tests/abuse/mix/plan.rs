@@ -10,7 +10,7 @@ use rand::seq::IndexedRandom;
 const AREAS: [&str; 4] = ["a", "b", "c", "d"];
 /// Lengths of values, up to what still fits into a request.
 const VALUE_BYTES: [usize; 6] = [10, 100, 1_000, 30_000, 300_000, 1_400 << 10];
-/// Bytes of an answer that a client takes each 10 ms: none, few, or all that comes.
+/// Bytes of a response that a client takes each 10 ms: none, few, or all that comes.
 const PACES: [usize; 3] = [0, 100_000, 1 << 30];
 const FIRST_MAX: usize = 1_000_000;
 /// What a quick client can put before it revokes its leases or vanishes.
@@ -36,7 +36,7 @@ pub(crate) struct Round {
 
 #[derive(Debug, Clone)]
 pub(crate) enum Attack {
-    /// Puts values from this number on until there is no room.
+    /// Puts values from this number on until there is no free space.
     Fill { area: &'static str, bytes: usize, first: usize },
     /// Deletes an area with one request.
     Delete { area: &'static str, in_txn: bool, prev_kv: bool },

@@ -1,5 +1,5 @@
 //! Clients that put and get keys of their own beside the abuse. They notice what is lost or wrong, what is
-//! refused without a reason, and how long each answer took.
+//! refused without a reason, and how long each response took.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use metastore_tests::client::requests::{key, put};
-use metastore_tests::client::{Answer, Client, TIMEOUT, numbered};
+use metastore_tests::client::{CallResult, Client, TIMEOUT, numbered};
 use metastore_tests::eventually::pause;
 use metastore_tests::member::{Core, START_LIMIT};
 use parking_lot::Mutex;
@@ -24,7 +24,7 @@ const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 /// All quiet clients.
 pub(crate) struct Quiet {
     notes: Arc<Notes>,
-    /// Each answers how many of its puts were acknowledged.
+    /// Each returns how many of its puts were acknowledged.
     clients: JoinSet<usize>,
 }
 
@@ -33,9 +33,9 @@ struct Notes {
     /// Odd while core is not expected to answer, and another number whenever it serves again.
     life: AtomicUsize,
     is_over: AtomicBool,
-    /// How long each answer took.
+    /// How long each response took.
     waits: Mutex<Vec<Duration>>,
-    /// The first call of this life that failed without a reason.
+    /// The first call to this core process that failed without a reason.
     failure: Mutex<Option<Status>>,
 }
 
@@ -51,13 +51,13 @@ impl Quiet {
         Self { notes, clients }
     }
 
-    /// Core is about to be killed, or has ended: until [`Self::expect_answers`] a failure is none.
+    /// Core is about to be killed, or has ended: until [`Self::expect_responses`] a failure is none.
     pub(crate) fn expect_silence(&self) {
         self.notes.life.fetch_or(1, Ordering::SeqCst);
     }
 
     /// Core serves: what failed while it did not is forgotten.
-    pub(crate) fn expect_answers(&self) {
+    pub(crate) fn expect_responses(&self) {
         if self.notes.life.load(Ordering::SeqCst) % 2 == 1 {
             self.notes.failure.lock().take();
             self.notes.life.fetch_add(1, Ordering::SeqCst);
@@ -68,7 +68,7 @@ impl Quiet {
         self.notes.failure.lock().clone()
     }
 
-    /// How long answers took since this was asked before.
+    /// The latencies since the previous call.
     pub(crate) fn take_waits(&self) -> Vec<Duration> {
         std::mem::take(&mut self.notes.waits.lock())
     }
@@ -92,7 +92,7 @@ impl Quiet {
 #[derive(Clone, Copy, Default)]
 struct Held {
     acknowledged: usize,
-    /// Of the last put that got no answer, if that came later: it may have happened.
+    /// Of the last put that got no response, if that came later: it may have happened.
     tried: usize,
 }
 
@@ -150,7 +150,7 @@ impl QuietClient {
         }
     }
 
-    /// Whether there was an answer. Panics if it is not what the key must hold.
+    /// Whether there was a response. Panics if it is not what the key must hold.
     async fn get(&mut self, at: usize) -> bool {
         let Ok(range) = self.ask(self.client.range(key(numbered(&self.name, at)))).await else {
             return false;
@@ -166,21 +166,21 @@ impl QuietClient {
         true
     }
 
-    /// Waits for an answer, and notes how that went if core served all the time.
-    async fn ask<T>(&self, call: impl Future<Output = Answer<T>>) -> Answer<T> {
+    /// Waits for a response, and notes how that went if core served all the time.
+    async fn ask<T>(&self, call: impl Future<Output = CallResult<T>>) -> CallResult<T> {
         let life = || self.notes.life.load(Ordering::SeqCst);
         let (life_before, began) = (life(), Instant::now());
-        let answer = tokio::time::timeout(TIMEOUT, call).await;
-        let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")));
+        let result = tokio::time::timeout(TIMEOUT, call).await;
+        let result = result.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")));
         if life_before % 2 == 0 && life_before == life() {
             self.notes.waits.lock().push(began.elapsed());
-            if let Err(status) = &answer
+            if let Err(status) = &result
                 && !EXCUSED.contains(&status.message())
             {
                 self.notes.failure.lock().get_or_insert_with(|| status.clone());
             }
         }
-        answer
+        result
     }
 }
 

@@ -3,7 +3,7 @@
 use metastore_proto::etcdserverpb as pb;
 use metastore_tests::client::raw::{Raw, framed};
 use metastore_tests::client::requests::{Operation, everything, key, prefix_end, put, txn};
-use metastore_tests::client::{Answer, Client, revision};
+use metastore_tests::client::{CallResult, Client, revision};
 use metastore_tests::data::Values;
 use metastore_tests::eventually::pause;
 use metastore_tests::member::Core;
@@ -25,12 +25,12 @@ const ENDLESS: usize = 100_000_000;
 const TTL: i64 = 4;
 
 impl Round {
-    /// Attacks until all is done, or the round's time is over. Answers how the finished attacks ended, and
+    /// Attacks until all is done, or the round's time is over. Returns how the finished attacks ended, and
     /// the tasks of the others: their clients vanish when these are dropped.
     pub(crate) async fn begin(&self, core: &Core) -> (Vec<String>, JoinSet<String>) {
         let attack = |it: &Attack| {
             let (attack, address) = (it.clone(), core.address());
-            async move { format!("{attack:?}: {}", told(attack.run(&address).await)) }
+            async move { format!("{attack:?}: {}", describe(attack.run(&address).await)) }
         };
         let mut under_way: JoinSet<_> = self.attacks.iter().map(attack).collect();
         let mut outcomes = Vec::new();
@@ -55,12 +55,12 @@ impl Round {
     }
 }
 
-fn told(answer: Answer<()>) -> String {
-    answer.map_or_else(|status| status.message().to_owned(), |()| "done".to_owned())
+fn describe(result: CallResult<()>) -> String {
+    result.map_or_else(|status| status.message().to_owned(), |()| "done".to_owned())
 }
 
 impl Attack {
-    async fn run(&self, address: &str) -> Answer<()> {
+    async fn run(&self, address: &str) -> CallResult<()> {
         let client = Client::new(&format!("http://{address}"));
         let raw = Raw::connect(address).await?;
         match *self {
@@ -111,12 +111,12 @@ impl Attack {
 
 /// Makes all calls at once.
 async fn together<T: Send + 'static>(
-    calls: impl Iterator<Item = impl Future<Output = Answer<T>> + Send + 'static>,
-) -> Answer<Vec<T>> {
+    calls: impl Iterator<Item = impl Future<Output = CallResult<T>> + Send + 'static>,
+) -> CallResult<Vec<T>> {
     calls.collect::<JoinSet<_>>().join_all().await.into_iter().collect()
 }
 
-async fn grant(client: &Client, leases: usize) -> Answer<Vec<i64>> {
+async fn grant(client: &Client, leases: usize) -> CallResult<Vec<i64>> {
     let grants = (0..leases).map(|_| {
         let client = client.clone();
         async move { client.grant(pb::LeaseGrantRequest { ttl: TTL, id: 0 }).await }
@@ -124,7 +124,7 @@ async fn grant(client: &Client, leases: usize) -> Answer<Vec<i64>> {
     Ok(together(grants).await?.into_iter().map(|granted| granted.id).collect())
 }
 
-async fn revoke_all(client: &Client, ids: Vec<i64>) -> Answer<()> {
+async fn revoke_all(client: &Client, ids: Vec<i64>) -> CallResult<()> {
     let revokes = ids.into_iter().map(|id| {
         let client = client.clone();
         async move { client.revoke(pb::LeaseRevokeRequest { id }).await }
@@ -132,15 +132,15 @@ async fn revoke_all(client: &Client, ids: Vec<i64>) -> Answer<()> {
     together(revokes).await.map(drop)
 }
 
-/// Sends a request, and reads `pace` bytes of the answer every 10 ms. It does not keep them.
-async fn ask(raw: &Raw, path: &str, request: impl Message, pace: usize) -> Answer<()> {
+/// Sends a request, and reads `pace` bytes of the response every 10 ms. It does not keep them.
+async fn ask(raw: &Raw, path: &str, request: impl Message, pace: usize) -> CallResult<()> {
     let mut call = raw.call(path).await?;
     call.send(framed(request.encode_to_vec()))?;
-    let mut answers = call.answers().await?;
+    let mut responses = call.responses().await?;
     loop {
         let mut taken = 0;
         while taken < pace {
-            match answers.bytes().await {
+            match responses.bytes().await {
                 Ok(bytes) => taken += bytes.len(),
                 Err(status) if status.code() == Code::Ok => return Ok(()),
                 Err(status) => return Err(status),

@@ -32,7 +32,7 @@ async fn a_member_outlives_random_abuse() {
     let mut core = Core::launch_on(&volume.path().join("data"), &SETTINGS);
     core.ready().await;
     let _sidecar = Sidecar::start(&core, &SETTINGS).await;
-    let (mut judge, mut quiet) = (Checker::default(), Quiet::start(&core));
+    let (mut check, mut quiet) = (Checker::default(), Quiet::start(&core));
     let (began, span) = (Instant::now(), span());
     for (number, round) in (1..).zip(plan).take_while(|_| began.elapsed() < span) {
         eprintln!("round {number}: {round:?}");
@@ -40,33 +40,33 @@ async fn a_member_outlives_random_abuse() {
             filler::fill_at_once(&volume.path(), mib << 20);
         }
         let (outcomes, under_way) = round.begin(&core).await;
-        judge.judge(&mut core, &mut quiet).await;
+        check.check(&mut core, &mut quiet).await;
         if !round.kills.is_empty() {
             quiet.expect_silence();
             round.kill(&mut core).await;
         }
         drop(under_way);
-        judge.serves_again(&mut core, &quiet).await;
-        judge.takes_puts(&mut core).await;
+        check.serves_again(&mut core, &quiet).await;
+        check.takes_puts(&mut core).await;
         eprintln!(
             "round {number}, {:.0} s: {} keys, disk {} %, memory at most {} MiB, p99 {:.0?}; {outcomes:?}",
             began.elapsed().as_secs_f64(),
             keys(&core).await,
             100 - free_bytes(&volume.path()) * 100 / volume_bytes(&volume.path()),
             peak_mib(&mut core),
-            judge.p99(&quiet),
+            check.p99(&quiet),
         );
     }
     let acknowledged = quiet.stop().await;
     eprintln!("{acknowledged} puts of quiet clients acknowledged, none lost");
-    eprintln!("their p99 latency: {:.0?}", judge.total_p99());
+    eprintln!("their p99 latency: {:.0?}", check.total_p99());
 }
 
 /// The number of keys, or why there is none.
 async fn keys(core: &Core) -> String {
     let all = RangeRequest { count_only: true, ..everything() };
-    let answer = core.client().range(all).await;
-    answer.map_or_else(|status| status.message().to_owned(), |range| range.count.to_string())
+    let response = core.client().range(all).await;
+    response.map_or_else(|status| status.message().to_owned(), |range| range.count.to_string())
 }
 
 /// What random rounds have needed most memory for, all at the same time.

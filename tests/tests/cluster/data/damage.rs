@@ -1,4 +1,4 @@
-//! A damaged block stays at its member, and the member gets sound files from the others.
+//! A damaged block stays at its member, and the member gets intact files from the others.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -19,7 +19,7 @@ const VALUES: usize = 30;
 /// Such values lie in the column `values`, which HashKV does not read.
 const VALUE_BYTES: usize = 50_000;
 const CHECK_OFTEN: (&str, &str) = ("METASTORE_CORRUPT_CHECK_TIME", "1s");
-const REPLACED: &str = "has taken over the data";
+const REPLACED: &str = "has installed a snapshot";
 const DAMAGED: &str = "metastore_files_damaged";
 
 /// The largest table of a column. A table has the name of its column among its properties.
@@ -47,7 +47,7 @@ async fn filled(more: &[(&str, &str)]) -> Members {
     members
 }
 
-/// Stops a member when it has all writes. Its rows are in tables then.
+/// Stops a member when it has all writes. Its data is in tables then.
 async fn stop(core: &mut Core) {
     eventually("it has all writes", LIMIT, async || core.client().range(prefix("none")).await.ok())
         .await;
@@ -60,12 +60,12 @@ async fn damage_values(core: &mut Core) {
     core.restart().await;
 }
 
-/// Every member returns every value, and none has met damage since it took over sound files.
-async fn assert_sound(members: &mut Members) {
+/// Every member returns every value, and none has found damage since it installed a snapshot.
+async fn assert_healthy(members: &mut Members) {
     members.ready().await;
     let values = Values::of(VALUE_BYTES);
-    for place in 0..members.cores.len() {
-        let kvs = members.client(place).range(prefix("v/")).await.unwrap().kvs;
+    for index in 0..members.cores.len() {
+        let kvs = members.client(index).range(prefix("v/")).await.unwrap().kvs;
         assert_eq!(kvs.len(), VALUES);
         kvs.iter().enumerate().for_each(|(number, kv)| values.assert_is(kv, "v", number));
     }
@@ -76,7 +76,7 @@ async fn assert_damage_has_not_spread(members: &mut Members, receiver: usize) {
     assert!(members.cores[receiver].output().contains("is damaged, and is not installed"));
     logged(&members.cores[0], "so another member is asked to lead").await;
     logged(&members.cores[0], REPLACED).await;
-    assert_sound(members).await;
+    assert_healthy(members).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -87,11 +87,11 @@ async fn a_replacement_gets_no_damaged_files() {
     replace(&mut members, 2).await;
     assert_damage_has_not_spread(&mut members, 2).await;
     replace(&mut members, 1).await;
-    assert_sound(&mut members).await;
+    assert_healthy(&mut members).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_with_wrong_rows_gets_no_damaged_files() {
+async fn a_member_with_wrong_data_gets_no_damaged_files() {
     let mut members = filled(&[]).await;
     damage_values(&mut members.cores[0]).await;
     make_leader(&members, 0).await;
@@ -131,7 +131,7 @@ async fn the_periodic_check_finds_a_block_that_no_client_reads() {
     logged(&members.cores[1], "ready to serve").await;
     flip(&table_of(members.cores[1].data(), "values"));
     logged(&members.cores[1], REPLACED).await;
-    assert_sound(&mut members).await;
+    assert_healthy(&mut members).await;
     let origin = members.cores[1].data().join("state/ORIGIN");
     eventually("a comparison confirms the snapshot", LIMIT, async || {
         (!origin.exists()).then_some(())
@@ -153,19 +153,19 @@ async fn a_member_that_is_alone_names_its_damaged_file_and_serves_the_rest() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_whose_read_meets_damage_replaces_its_rows() {
+async fn a_member_whose_read_finds_damage_installs_a_snapshot() {
     let mut members = filled(&[]).await;
     damage_values(&mut members.cores[0]).await;
     make_leader(&members, 0).await;
     let before = id_of(&members.cores[0]).await;
     members.client(0).range(prefix("v/")).await.unwrap_err();
     logged(&members.cores[0], REPLACED).await;
-    assert_sound(&mut members).await;
+    assert_healthy(&mut members).await;
     assert_eq!(id_of(&members.cores[0]).await, before);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_whose_compaction_meets_damage_replaces_its_rows() {
+async fn a_member_whose_compaction_finds_damage_installs_a_snapshot() {
     let mut members = filled(&[]).await;
     Values::of(1000).fill(&members.client(0), "s", 0..300, |_| 0).await;
     stop(&mut members.cores[0]).await;
@@ -188,12 +188,12 @@ async fn a_member_whose_compaction_meets_damage_replaces_its_rows() {
         members.cores[0].output().contains(REPLACED).then_some(())
     })
     .await;
-    assert_sound(&mut members).await;
+    assert_healthy(&mut members).await;
 }
 
-/// Two voters: the sound one has no leader while the other one is away.
+/// Two voters: the healthy one has no leader while the other one is away.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_whose_rows_do_not_open_keeps_its_log_and_its_id() {
+async fn a_member_whose_store_does_not_open_keeps_its_log_and_its_id() {
     let mut members = Members::start(2, &[]).await;
     Values::of(VALUE_BYTES).fill(&members.client(0), "v", 0..VALUES, |_| 0).await;
     let before = id_of(&members.cores[0]).await;
@@ -206,7 +206,7 @@ async fn a_member_whose_rows_do_not_open_keeps_its_log_and_its_id() {
         stop(&mut members.cores[0]).await;
         damage(members.cores[0].data());
         members.cores[0].restart().await;
-        assert_sound(&mut members).await;
+        assert_healthy(&mut members).await;
         assert_eq!(members.cores[0].output().matches(REPLACED).count(), round);
         assert_eq!(id_of(&members.cores[0]).await, before);
         assert!(members.cores[0].data().join("log/0000000001.log").exists());
@@ -228,10 +228,10 @@ async fn members_that_are_all_damaged_say_so_and_go_on() {
     }
     members.cores.iter_mut().for_each(Core::launch_again);
     for core in &members.cores {
-        logged(core, "no sound member sends a snapshot").await;
+        logged(core, "no healthy member sends a snapshot").await;
     }
     members.client(0).range(prefix("v/")).await.unwrap_err();
-    logged(&members.cores[0], "it starts again and replaces them").await;
+    logged(&members.cores[0], "it restarts and replaces them").await;
     members.ready().await;
     members.client(0).set("it takes", "writes").await;
     assert!(members.cores.iter().all(|core| !core.output().contains(REPLACED)));

@@ -1,4 +1,4 @@
-//! Silent corruption: a member's rows differ from what it wrote, and no checksum detects it.
+//! Silent corruption: a member's data differs from what it wrote, and no checksum detects it.
 
 use std::path::Path;
 
@@ -32,12 +32,12 @@ fn alter(data: &Path, key: &str) {
 }
 
 /// Stops a member, and starts it again with another value of `key`.
-pub(crate) async fn damage(members: &mut Members, place: usize, key: &str) {
+pub(crate) async fn damage(members: &mut Members, index: usize, key: &str) {
     // A majority without this member may have acknowledged the key.
-    members.client(place).value(key).await;
-    assert!(members.cores[place].stop().await.success());
-    alter(members.cores[place].data(), key);
-    members.cores[place].restart().await;
+    members.client(index).value(key).await;
+    assert!(members.cores[index].stop().await.success());
+    alter(members.cores[index].data(), key);
+    members.cores[index].restart().await;
     members.leader().await;
 }
 
@@ -57,7 +57,7 @@ async fn fill(client: &Client) -> Result<(), Status> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_with_other_rows_gets_those_of_the_majority() {
+async fn a_member_with_different_data_gets_a_snapshot_from_the_majority() {
     let mut members = Members::start(3, &[]).await;
     for is_leader in [false, true] {
         let (key, leader) = (format!("a-{is_leader}"), members.leader().await);
@@ -78,9 +78,9 @@ async fn a_member_with_other_rows_gets_those_of_the_majority() {
         fill(&other).await.unwrap();
         other.set(&key, "c").await;
         fill(&other).await.unwrap();
-        eventually("it has other rows", LIMIT, async || {
+        eventually("it has installed a snapshot", LIMIT, async || {
             let output = members.cores[altered].output();
-            (output.matches("has taken over the data").count() == 1).then_some(())
+            (output.matches("has installed a snapshot").count() == 1).then_some(())
         })
         .await;
         members.ready().await;
@@ -94,8 +94,8 @@ async fn a_wrong_row_that_no_write_touches_is_found() {
     members.client(0).set("a", "a").await;
     let altered = (members.leader().await + 1) % 3;
     damage(&mut members, altered, "a").await;
-    eventually("it has the rows of the leader", LIMIT, async || {
-        members.cores[altered].output().contains("has taken over the data").then_some(())
+    eventually("it has the leader's data", LIMIT, async || {
+        members.cores[altered].output().contains("has installed a snapshot").then_some(())
     })
     .await;
     members.ready().await;
@@ -103,10 +103,10 @@ async fn a_wrong_row_that_no_write_touches_is_found() {
     // The log of the leader names the member, and so does a metric of the member itself.
     let name = format!("m{altered} (");
     assert!(members.cores.iter().any(|core| core.output().contains(&name)), "{name}");
-    for (place, core) in members.cores.iter().enumerate() {
+    for (index, core) in members.cores.iter().enumerate() {
         let metrics = http::get(&core.address(), "/metrics").await.unwrap().body;
-        let shown = format!("metastore_wrong_rows_replaced {}", i32::from(place == altered));
-        assert!(metrics.lines().any(|line| line == shown), "{place}: {shown}");
+        let shown = format!("metastore_wrong_rows_replaced {}", i32::from(index == altered));
+        assert!(metrics.lines().any(|line| line == shown), "{index}: {shown}");
     }
 }
 
@@ -142,19 +142,22 @@ async fn two_members_that_differ_refuse_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_of_wrong_rows_does_not_outvote_the_sound_member() {
+async fn a_snapshot_of_wrong_data_does_not_outvote_the_healthy_member() {
     let mut members = Members::start(3, &[]).await;
     members.client(0).set("a", "a").await;
     damage(&mut members, 0, "a").await;
     make_leader(&members, 0).await;
     replace(&mut members, 2).await;
     let client = members.client(0);
-    // The comparison of all rows may raise the alarm before these writes do.
+    // The full consistency check may raise the alarm before these writes do.
     if fill(&client).await.is_ok() {
         client.put(put("a", "c")).await.ok();
     }
     eventually("writes are refused", LIMIT, async || {
-        assert!(!members.cores[1].output().contains("has different rows"), "it is outvoted");
+        assert!(
+            !members.cores[1].output().contains("data differs from the majority"),
+            "it is outvoted"
+        );
         fill(&client).await.err().filter(|refused| refused.code() == Code::DataLoss)
     })
     .await;

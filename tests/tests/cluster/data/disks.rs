@@ -29,8 +29,8 @@ async fn a_new_member_without_space_waits_and_the_cluster_takes_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_with_wrong_rows_copies_none_that_it_could_not_open() {
-    let Some(volume) = Volume::new(VOLUME_MIB, "wrong rows on a full volume") else { return };
+async fn a_member_with_wrong_data_fetches_no_snapshot_that_it_could_not_open() {
+    let Some(volume) = Volume::new(VOLUME_MIB, "wrong data on a full volume") else { return };
     let (list, _first, _) = one_that_expects_another(true).await;
     let mut learner = launch_on(&volume.path().join("data"), &list, 1, &[]);
     logged(&learner, "ready to serve client requests").await;
@@ -43,7 +43,7 @@ async fn a_member_with_wrong_rows_copies_none_that_it_could_not_open() {
     learner.launch_again();
     logged(&learner, TOO_SMALL).await;
     filler::free(&volume.path());
-    logged(&learner, "has taken over the data of the leader").await;
+    logged(&learner, "has installed a snapshot").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -56,7 +56,7 @@ async fn a_member_that_cannot_store_its_peer_urls_serves() {
     let text = std::fs::read_to_string(&path).unwrap();
     let (before, _urls) = text.split_once(",\"advertised\"").unwrap();
     std::fs::write(&path, format!("{before}}}")).unwrap();
-    // Core writes a new file at this place first.
+    // Core writes a new file at this path first.
     std::fs::create_dir(core.data().join(".VOLUME.new")).unwrap();
     core.restart().await;
     logged(core, "cannot store the peer URLs").await;

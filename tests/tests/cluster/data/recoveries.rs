@@ -42,7 +42,7 @@ async fn a_promotion_outlives_a_crash_of_all_members() {
 /// Three members of which the first one is left. `force` sets the variable there.
 async fn recovered_once(more: &[(&str, &str)], force: impl FnOnce(&mut Core)) -> Members {
     let list = list(3);
-    let start = |place| launch(&list, place, if place == 0 { more } else { &[] });
+    let start = |index| launch(&list, index, if index == 0 { more } else { &[] });
     let mut members = Members { cores: (0..3).map(start).collect(), list };
     members.ready().await;
     members.client(0).set("kept", "1").await;
@@ -102,7 +102,7 @@ async fn a_second_recovery_is_forced_if_the_file_has_lost_the_variable_in_betwee
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wrong_rows_are_replaced_although_the_variable_is_still_set() {
+async fn wrong_data_is_replaced_although_the_variable_is_still_set() {
     let mut members = recovered_once(&[], |core| core.set(FORCE, "true")).await;
     grow_to_three(&mut members).await;
     let core = &mut members.cores[0];
@@ -111,5 +111,5 @@ async fn wrong_rows_are_replaced_although_the_variable_is_still_set() {
     std::fs::create_dir_all(core.data().join("incoming")).unwrap();
     std::fs::write(core.data().join("incoming/DIFFERS"), "").unwrap();
     core.restart().await;
-    logged(core, "has taken over the data of the leader").await;
+    logged(core, "has installed a snapshot").await;
 }

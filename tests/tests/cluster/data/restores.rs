@@ -4,9 +4,9 @@ use metastore_tests::client::numbered;
 use metastore_tests::client::requests::key;
 use metastore_tests::cluster::{LIMIT, Members};
 use metastore_tests::eventually::eventually;
-use metastore_tests::member::Core;
+use metastore_tests::member::{Core, copy_directory};
 
-use crate::harness::operator::{copy_directory, logged, lose_volume, make_leader};
+use crate::harness::operator::{logged, lose_volume, make_leader};
 
 /// Two members are copied before `owner=old` is written, and the third one after that. `terms` leaders come in between.
 /// Returns the members with their copies in place, none of them running.
@@ -15,12 +15,12 @@ async fn restored(terms: usize, old_writes: usize) -> Members {
     make_leader(&members, 0).await;
     members.client(0).set("owner", "first").await;
     let copies = tempfile::tempdir().unwrap();
-    let copy_of = |place: usize| copies.path().join(place.to_string());
-    let copy = async |members: &Members, place: usize| {
-        members.client(place).revision().await;
-        members.cores[place].pause();
-        copy_directory(members.cores[place].data(), &copy_of(place));
-        members.cores[place].resume();
+    let copy_of = |index: usize| copies.path().join(index.to_string());
+    let copy = async |members: &Members, index: usize| {
+        members.client(index).revision().await;
+        members.cores[index].pause();
+        copy_directory(members.cores[index].data(), &copy_of(index));
+        members.cores[index].resume();
     };
     copy(&members, 0).await;
     copy(&members, 1).await;
@@ -32,9 +32,9 @@ async fn restored(terms: usize, old_writes: usize) -> Members {
         members.client(0).set(numbered("old", number), "1").await;
     }
     copy(&members, 2).await;
-    for (place, core) in members.cores.iter_mut().enumerate() {
+    for (index, core) in members.cores.iter_mut().enumerate() {
         lose_volume(core);
-        copy_directory(&copy_of(place), core.data());
+        copy_directory(&copy_of(index), core.data());
     }
     members
 }

@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status, Streaming};
 /// It answers at the URL until this is dropped.
 pub(crate) struct Directory {
     url: String,
-    volume: u64,
+    incarnation: u64,
     task: JoinHandle<()>,
 }
 
@@ -22,40 +22,40 @@ impl Drop for Directory {
 }
 
 impl Directory {
-    pub(crate) fn at(url: &str, volume: u64) -> Self {
+    pub(crate) fn at(url: &str, incarnation: u64) -> Self {
         let address = url.strip_prefix("http://").unwrap().parse().unwrap();
-        let server = Server::builder().add_service(PeersServer::new(Volume(volume)));
+        let server = Server::builder().add_service(PeersServer::new(Incarnation(incarnation)));
         let task = tokio::spawn(async move { server.serve(address).await.expect("a free port") });
-        Self { url: url.to_owned(), volume, task }
+        Self { url: url.to_owned(), incarnation, task }
     }
 
     /// Asks the member at `to` for the id of the member at this URL.
     pub(crate) async fn join(&self, to: &str) -> Result<u64, Status> {
-        join(to, &self.url, self.volume).await
+        join(to, &self.url, self.incarnation).await
     }
 }
 
 /// Asks the member at `to` for the id of the member at `url`.
-pub(crate) async fn join(to: &str, url: &str, volume: u64) -> Result<u64, Status> {
+pub(crate) async fn join(to: &str, url: &str, incarnation: u64) -> Result<u64, Status> {
     let channel = Endpoint::from_shared(to.to_owned()).unwrap().connect().await;
     let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
     let request = pb::MembersRequest {
         kind: pb::members_request::Kind::Join.into(),
         peer_urls: vec![url.to_owned()],
-        volume,
+        volume: incarnation,
         ..Default::default()
     };
     Ok(PeersClient::new(channel).members(request).await?.into_inner().id)
 }
 
-struct Volume(u64);
+struct Incarnation(u64);
 
 fn unused<T>() -> Result<Response<T>, Status> {
-    Err(Status::unimplemented("a stand-in only says its number"))
+    Err(Status::unimplemented("a fake member only reports its incarnation"))
 }
 
 #[tonic::async_trait]
-impl Peers for Volume {
+impl Peers for Incarnation {
     type FilesStream = Empty<Result<pb::FilePart, Status>>;
 
     async fn meet(

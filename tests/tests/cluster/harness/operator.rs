@@ -1,8 +1,5 @@
 //! What an operator does to a cluster in several tests.
 
-use std::path::Path;
-use std::process::Command;
-
 use metastore_proto::etcdserverpb as pb;
 use metastore_tests::cluster::{LIMIT, Members, launch};
 use metastore_tests::eventually::eventually;
@@ -41,8 +38,8 @@ pub(crate) async fn announce(members: &Members, is_learner: bool) -> u64 {
 
 /// Starts the next member of the list.
 pub(crate) fn launch_next(members: &mut Members) {
-    let place = members.cores.len();
-    members.cores.push(launch(&members.list[..=place], place, &[]));
+    let index = members.cores.len();
+    members.cores.push(launch(&members.list[..=index], index, &[]));
 }
 
 /// Adds the next member of the list as a voter, and waits until it serves.
@@ -53,11 +50,11 @@ pub(crate) async fn add_voter(members: &mut Members) {
     members.all_vote().await;
 }
 
-pub(crate) async fn make_leader(members: &Members, place: usize) {
-    let request = pb::MoveLeaderRequest { target_id: id_of(&members.cores[place]).await };
+pub(crate) async fn make_leader(members: &Members, index: usize) {
+    let request = pb::MoveLeaderRequest { target_id: id_of(&members.cores[index]).await };
     eventually("the member leads", LIMIT, async || {
         members.client(members.leader().await).move_leader(request).await.ok()?;
-        (members.leader().await == place).then_some(())
+        (members.leader().await == index).then_some(())
     })
     .await;
 }
@@ -69,12 +66,8 @@ pub(crate) fn lose_volume(core: &mut Core) {
 }
 
 /// As the manual says: the member starts with an empty directory. Returns when it votes, and its predecessor is gone.
-pub(crate) async fn replace(members: &mut Members, place: usize) {
-    lose_volume(&mut members.cores[place]);
-    members.cores[place].restart().await;
+pub(crate) async fn replace(members: &mut Members, index: usize) {
+    lose_volume(&mut members.cores[index]);
+    members.cores[index].restart().await;
     members.all_vote().await;
-}
-
-pub(crate) fn copy_directory(from: &Path, to: &Path) {
-    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
 }

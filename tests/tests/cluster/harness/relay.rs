@@ -157,14 +157,14 @@ impl Connection {
             }
         };
         let write = async move {
-            let (mut greeting, mut sent) = (Vec::new(), 0);
+            let (mut handshake, mut sent) = (Vec::new(), 0);
             while let Some((since, piece)) = pieces.recv().await {
                 sent += piece.len();
                 if !to_member && self.is_too_long(sent, piece.len()) {
                     return;
                 }
                 if to_member {
-                    self.listen(&mut greeting, &piece);
+                    self.listen(&mut handshake, &piece);
                 }
                 let delay = self.until_open(to_member).await;
                 if !delay.is_zero() {
@@ -178,7 +178,7 @@ impl Connection {
         tokio::join!(read, write);
     }
 
-    /// Counts a piece that the member sends. Answers whether the connection ends, because the member has sent too many
+    /// Counts a piece that the member sends. Returns whether the connection ends, because the member has sent too many
     /// bytes of files. A caller that gets packets has named its URL.
     fn is_too_long(&self, sent: usize, piece: usize) -> bool {
         if self.caller.get().is_some() {
@@ -190,12 +190,12 @@ impl Connection {
     }
 
     /// Learns from the first bytes which member calls.
-    fn listen(&self, greeting: &mut Vec<u8>, piece: &[u8]) {
-        if self.caller.get().is_some() || greeting.len() > HANDSHAKE_BYTES {
+    fn listen(&self, handshake: &mut Vec<u8>, piece: &[u8]) {
+        if self.caller.get().is_some() || handshake.len() > HANDSHAKE_BYTES {
             return;
         }
-        greeting.extend_from_slice(piece);
-        let is_named = |url: &String| greeting.windows(url.len()).any(|it| it == url.as_bytes());
+        handshake.extend_from_slice(piece);
+        let is_named = |url: &String| handshake.windows(url.len()).any(|it| it == url.as_bytes());
         if let Some(caller) = self.urls.iter().position(is_named) {
             self.caller.set(caller).expect("it is set once");
         }

@@ -18,15 +18,15 @@ impl World {
         let ports: Vec<_> = (0..count).map(|_| free_port()).collect();
         let relays = Relays::start(&ports);
         let urls = relays.urls.iter().enumerate();
-        let list: Vec<_> = urls.map(|(place, url)| format!("m{place}={url}")).collect();
-        let start = |(place, port): (usize, &u16)| {
+        let list: Vec<_> = urls.map(|(index, url)| format!("m{index}={url}")).collect();
+        let start = |(index, port): (usize, &u16)| {
             let listen = format!("http://127.0.0.1:{port}");
             let more = [("METASTORE_LISTEN_PEER_URLS", listen.as_str())];
             match &volume {
-                Some(volume) if place == count - 1 => {
-                    launch_on(&volume.path().join("data"), &list, place, &more)
+                Some(volume) if index == count - 1 => {
+                    launch_on(&volume.path().join("data"), &list, index, &more)
                 }
-                _ => launch(&list, place, &more),
+                _ => launch(&list, index, &more),
             }
         };
         let cores = ports.iter().enumerate().map(start).collect();

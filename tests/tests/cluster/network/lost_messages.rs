@@ -22,13 +22,13 @@ struct Proxy {
     swallows: Arc<AtomicBool>,
 }
 
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 #[tonic::async_trait]
 impl Peers for Proxy {
     type FilesStream = Streaming<pb::FilePart>;
 
-    async fn packets(&self, request: Request<Streaming<pb::Frame>>) -> Answer<pb::PacketsEnd> {
+    async fn packets(&self, request: Request<Streaming<pb::Frame>>) -> RpcResult<pb::PacketsEnd> {
         let swallows = Arc::clone(&self.swallows);
         let passes = move |frame: &pb::Frame| {
             let has_proposal = frame.packet.as_ref().is_some_and(|it| !it.forwarded.is_empty());
@@ -37,23 +37,26 @@ impl Peers for Proxy {
         self.member.clone().packets(request.into_inner().map_while(Result::ok).filter(passes)).await
     }
 
-    async fn meet(&self, request: Request<pb::Introduction>) -> Answer<pb::Introduction> {
+    async fn meet(&self, request: Request<pb::Introduction>) -> RpcResult<pb::Introduction> {
         self.member.clone().meet(request.into_inner()).await
     }
 
-    async fn lease(&self, request: Request<pb::LeaseRequest>) -> Answer<pb::LeaseResponse> {
+    async fn lease(&self, request: Request<pb::LeaseRequest>) -> RpcResult<pb::LeaseResponse> {
         self.member.clone().lease(request.into_inner()).await
     }
 
-    async fn members(&self, request: Request<pb::MembersRequest>) -> Answer<pb::MembersResponse> {
+    async fn members(
+        &self,
+        request: Request<pb::MembersRequest>,
+    ) -> RpcResult<pb::MembersResponse> {
         self.member.clone().members(request.into_inner()).await
     }
 
-    async fn hash(&self, request: Request<pb::HashRequest>) -> Answer<pb::HashResponse> {
+    async fn hash(&self, request: Request<pb::HashRequest>) -> RpcResult<pb::HashResponse> {
         self.member.clone().hash(request.into_inner()).await
     }
 
-    async fn files(&self, request: Request<pb::FilesRequest>) -> Answer<Self::FilesStream> {
+    async fn files(&self, request: Request<pb::FilesRequest>) -> RpcResult<Self::FilesStream> {
         self.member.clone().files(request.into_inner()).await
     }
 }
@@ -69,7 +72,7 @@ async fn a_write_that_is_lost_on_its_way_to_the_leader_is_sent_again() {
     tasks.spawn(Server::builder().add_service(proxy).serve(address));
     let behind_proxy = [("METASTORE_LISTEN_PEER_URLS", hidden.as_str())];
     let cores =
-        (0..3).map(|place| launch(&list, place, if place == 0 { &behind_proxy } else { &[] }));
+        (0..3).map(|index| launch(&list, index, if index == 0 { &behind_proxy } else { &[] }));
     let mut members = Members { cores: cores.collect(), list };
     members.ready().await;
     make_leader(&members, 0).await;

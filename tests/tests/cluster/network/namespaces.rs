@@ -23,7 +23,7 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 /// Addresses for benchmarks (RFC 2544).
 const NETWORK: &str = "198.18.79";
 const BRIDGE: &str = "ms-first";
-/// First starts in the gate; `METASTORE_TESTS_ROUNDS` is another number.
+/// Bootstraps in CI; `METASTORE_TESTS_ROUNDS` is another number.
 const TRIES: usize = 6;
 /// All members serve after this time, or a person must act.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -43,12 +43,12 @@ impl Networks {
         ip(&format!("link add {BRIDGE} type bridge"))?;
         ip(&format!("address add {NETWORK}.1/24 dev {BRIDGE}"))?;
         ip(&format!("link set {BRIDGE} up"))?;
-        for (place, name) in NAMES.iter().enumerate() {
+        for (index, name) in NAMES.iter().enumerate() {
             let space = format!("{BRIDGE}-{name}");
             ip(&format!("netns add {space}"))?;
             ip(&format!("link add {space} type veth peer name eth0 netns {space}"))?;
             ip(&format!("link set {space} master {BRIDGE} up"))?;
-            ip(&format!("-n {space} address add {}/24 dev eth0", host(place)))?;
+            ip(&format!("-n {space} address add {}/24 dev eth0", host(index)))?;
             ip(&format!("-n {space} link set lo up"))?;
             ip(&format!("-n {space} link set eth0 up"))?;
         }
@@ -70,16 +70,16 @@ impl Drop for Networks {
     }
 }
 
-fn host(place: usize) -> String {
-    format!("{NETWORK}.{}", place + 10)
+fn host(index: usize) -> String {
+    format!("{NETWORK}.{}", index + 10)
 }
 
-fn start(directory: &Path, place: usize) -> Process {
-    let name = NAMES[place];
+fn start(directory: &Path, index: usize) -> Process {
+    let name = NAMES[index];
     let own = directory.join(name);
     std::fs::create_dir_all(&own).unwrap();
     let listed = NAMES.iter().enumerate();
-    let listed = listed.map(|(place, name)| format!("{name}=http://{}:2380", host(place)));
+    let listed = listed.map(|(index, name)| format!("{name}=http://{}:2380", host(index)));
     let variables = [
         ("METASTORE_NAME", name.to_owned()),
         ("METASTORE_INITIAL_CLUSTER", listed.collect::<Vec<_>>().join(",")),
@@ -93,14 +93,14 @@ fn start(directory: &Path, place: usize) -> Process {
     Process::start_with(Path::new("/bin/sh"), &["-c", &command], &output, &variables)
 }
 
-fn data(directory: &Path, place: usize) -> PathBuf {
-    directory.join(NAMES[place]).join("data")
+fn data(directory: &Path, index: usize) -> PathBuf {
+    directory.join(NAMES[index]).join("data")
 }
 
 async fn are_ready() -> bool {
-    for place in 0..NAMES.len() {
-        let answer = http::get(&format!("{}:2379", host(place)), "/readyz").await;
-        if !answer.is_ok_and(|answer| answer.status == 200) {
+    for index in 0..NAMES.len() {
+        let response = http::get(&format!("{}:2379", host(index)), "/readyz").await;
+        if !response.is_ok_and(|response| response.status == 200) {
             return false;
         }
     }
@@ -114,9 +114,9 @@ async fn first_start(rng: &mut StdRng) {
     let mut order = [0, 1, 2];
     rand::seq::SliceRandom::shuffle(&mut order[..], rng);
     // What the test is about: when the members start.
-    for place in order {
+    for index in order {
         sleep(Duration::from_millis(rng.random_range(0..600))).await;
-        members[place] = Some(start(directory.path(), place));
+        members[index] = Some(start(directory.path(), index));
     }
     let is_wiped = rng.random_bool(0.5);
     if is_wiped {
@@ -129,7 +129,7 @@ async fn first_start(rng: &mut StdRng) {
     while !are_ready().await && Instant::now() < until {
         pause().await;
     }
-    let identity = |place| std::fs::read(data(directory.path(), place).join("IDENTITY")).ok();
+    let identity = |index| std::fs::read(data(directory.path(), index).join("IDENTITY")).ok();
     let identities = (0..NAMES.len()).filter_map(identity);
     let clusters: BTreeSet<_> = identities
         .map(|text| serde_json::from_slice::<serde_json::Value>(&text).unwrap())

@@ -45,7 +45,7 @@ async fn strangers_are_refused_and_harm_nothing() {
         let mut client = PeersClient::new(channel.clone());
         client.packets(tokio_stream::iter(frames)).await.unwrap_err().message().to_owned()
     };
-    assert_eq!(refused(vec![pb::Frame::default()]).await, "no greeting");
+    assert_eq!(refused(vec![pb::Frame::default()]).await, "no handshake");
     assert!(refused(vec![hello(99, 7, 1)]).await.contains("of the protocol, not 99"));
     assert!(refused(vec![hello(1, 7, 1)]).await.contains("belongs to the cluster"));
     let id = members.client(0).status(Default::default()).await.unwrap().header.unwrap().cluster_id;
@@ -64,7 +64,7 @@ pub(crate) async fn connect(url: &str) -> PeersClient<Channel> {
     PeersClient::new(Endpoint::from_shared(url.to_owned()).unwrap().connect().await.unwrap())
 }
 
-/// Says that it is the member of the greeting, and sends a packet, and then empty ones until it is refused.
+/// Claims to be the member of the handshake, and sends a packet, and then empty ones until it is refused.
 async fn pretend(url: &str, hello: pb::Hello, packet: pb::Packet) -> Status {
     let frames = [(Some(hello), None), (None, Some(packet))];
     let frames = tokio_stream::iter(frames.map(|(hello, packet)| pb::Frame { hello, packet }));
@@ -74,7 +74,7 @@ async fn pretend(url: &str, hello: pb::Hello, packet: pb::Packet) -> Status {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_caller_that_does_not_greet_gets_little() {
+async fn a_caller_without_a_handshake_gets_little() {
     let members = Members::start(3, &[]).await;
     let peaks: Vec<_> = members.cores.iter().map(Core::peak_bytes).collect();
     for url in members.urls() {
@@ -100,7 +100,7 @@ async fn a_caller_that_does_not_greet_gets_little() {
     }
 }
 
-/// The greeting of a member that does not exist, for the one that has sent this header.
+/// The handshake of a member that does not exist, for the one that has sent this header.
 fn stranger(header: &ResponseHeader) -> pb::Hello {
     pb::Hello {
         protocol: 1,
@@ -124,9 +124,9 @@ async fn a_false_member_changes_nothing() {
     members.client(0).set("before", "1").await;
     let urls = members.urls();
     let term = members.client(0).status(Default::default()).await.unwrap().raft_term;
-    for (place, url) in urls.iter().enumerate() {
-        let other = (place + 1) % 3;
-        let status = members.client(place).status(Default::default()).await.unwrap();
+    for (index, url) in urls.iter().enumerate() {
+        let other = (index + 1) % 3;
+        let status = members.client(index).status(Default::default()).await.unwrap();
         let header = status.header.unwrap();
         let stranger = stranger(&header);
         let messages = vec![of_last_term()];
@@ -170,7 +170,7 @@ async fn a_member_without_a_leader_sends_a_false_member_away() {
     let header = members.client(0).status(Default::default()).await.unwrap().header.unwrap();
     members.cores[1..].iter_mut().for_each(Core::kill);
     let packet = || pb::Packet { messages: vec![of_last_term()], ..Default::default() };
-    // While it still knows a leader, it refuses the greeting.
+    // While it still knows a leader, it refuses the handshake.
     eventually("the packet is refused", LIMIT, async || {
         let refused = pretend(url, stranger(&header), packet()).await;
         refused.message().contains("a packet was refused").then_some(())

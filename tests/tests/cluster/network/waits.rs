@@ -18,13 +18,13 @@ use crate::harness::operator::{logged, replace};
 use crate::harness::preload::Preload;
 
 /// Starts a member that listens on the port of its listed URL, whatever name that has.
-fn launch_named(preload: &Preload, list: &[String], place: usize) -> Core {
-    let listen = format!("http://127.0.0.1:{}", list[place].rsplit(':').next().unwrap());
-    launch(list, place, &preload.with(&[("METASTORE_LISTEN_PEER_URLS", &listen)]))
+fn launch_named(preload: &Preload, list: &[String], index: usize) -> Core {
+    let listen = format!("http://127.0.0.1:{}", list[index].rsplit(':').next().unwrap());
+    launch(list, index, &preload.with(&[("METASTORE_LISTEN_PEER_URLS", &listen)]))
 }
 
 fn named(hosts: &[&str]) -> Vec<String> {
-    let pair = |(place, host)| format!("m{place}=http://{host}:{}", free_port());
+    let pair = |(index, host)| format!("m{index}=http://{host}:{}", free_port());
     hosts.iter().enumerate().map(pair).collect()
 }
 
@@ -33,7 +33,7 @@ fn named(hosts: &[&str]) -> Vec<String> {
 async fn a_cluster_begins_and_replaces_a_member_although_names_resolve_slowly() {
     let (preload, list) =
         (Preload::new(), named(&["slow-600.test", "slow-5000.test", "slow-5001.test"]));
-    let cores = (0..3).map(|place| launch_named(&preload, &list, place)).collect();
+    let cores = (0..3).map(|index| launch_named(&preload, &list, index)).collect();
     let mut members = Members { list, cores };
     members.ready().await;
     members.client(0).set("kept", "1").await;
@@ -45,15 +45,15 @@ async fn a_cluster_begins_and_replaces_a_member_although_names_resolve_slowly() 
 async fn a_first_start_says_why_each_member_does_not_answer() {
     let preload = Preload::new();
     let list = named(&["127.0.0.1", "missing.test", "127.0.0.1", "127.0.0.1"]);
-    let url = |place: usize| list[place].split_once('=').unwrap().1;
+    let url = |index: usize| list[index].split_once('=').unwrap().1;
     let _hangs = std::net::TcpListener::bind(url(3).strip_prefix("http://").unwrap()).unwrap();
     let core = launch_named(&preload, &list, 0);
-    for (place, cause) in [
+    for (index, cause) in [
         (1, "the name does not resolve"),
         (2, "connection refused"),
         (3, "the member accepts connections, but does not answer: timeout"),
     ] {
-        logged(&core, &format!("{}: {cause}", url(place))).await;
+        logged(&core, &format!("{}: {cause}", url(index))).await;
     }
 }
 
@@ -75,7 +75,7 @@ async fn two_lost_volumes_of_three_name_the_page_of_the_manual() {
     }
 }
 
-/// Says that it is a member with data, answers pings, and never ends any other call.
+/// Claims to be a member with data, answers pings, and never ends any other call.
 #[derive(Clone, Default)]
 struct Silent {
     /// If set, it lets members join, and names this URL for their files.
@@ -91,13 +91,13 @@ impl Silent {
     }
 }
 
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 #[tonic::async_trait]
 impl Peers for Silent {
     type FilesStream = Pending<Result<pb::FilePart, Status>>;
 
-    async fn meet(&self, _request: Request<pb::Introduction>) -> Answer<pb::Introduction> {
+    async fn meet(&self, _request: Request<pb::Introduction>) -> RpcResult<pb::Introduction> {
         let frames_taken = Some(0);
         Ok(Response::new(pb::Introduction {
             volume: 7,
@@ -107,17 +107,20 @@ impl Peers for Silent {
         }))
     }
 
-    async fn packets(&self, request: Request<Streaming<pb::Frame>>) -> Answer<pb::PacketsEnd> {
+    async fn packets(&self, request: Request<Streaming<pb::Frame>>) -> RpcResult<pb::PacketsEnd> {
         self.packets_calls.fetch_add(1, Ordering::Relaxed);
         let _unread = request;
         pending().await
     }
 
-    async fn lease(&self, _request: Request<pb::LeaseRequest>) -> Answer<pb::LeaseResponse> {
+    async fn lease(&self, _request: Request<pb::LeaseRequest>) -> RpcResult<pb::LeaseResponse> {
         pending().await
     }
 
-    async fn members(&self, _request: Request<pb::MembersRequest>) -> Answer<pb::MembersResponse> {
+    async fn members(
+        &self,
+        _request: Request<pb::MembersRequest>,
+    ) -> RpcResult<pb::MembersResponse> {
         let Some(url) = self.leader_url.clone() else { return pending().await };
         let joined = pb::MembersResponse {
             id: 9,
@@ -128,11 +131,11 @@ impl Peers for Silent {
         Ok(Response::new(joined))
     }
 
-    async fn hash(&self, _request: Request<pb::HashRequest>) -> Answer<pb::HashResponse> {
+    async fn hash(&self, _request: Request<pb::HashRequest>) -> RpcResult<pb::HashResponse> {
         pending().await
     }
 
-    async fn files(&self, _request: Request<pb::FilesRequest>) -> Answer<Self::FilesStream> {
+    async fn files(&self, _request: Request<pb::FilesRequest>) -> RpcResult<Self::FilesStream> {
         Ok(Response::new(tokio_stream::pending()))
     }
 }

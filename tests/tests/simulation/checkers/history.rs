@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use metastore_core::domain::Rejection;
 use metastore_core::raft::{LogEntry, Proposal, ProposalId, members, payload};
 use metastore_core::replica::FIRST_BASE;
-use metastore_tests::client::response::Reply;
+use metastore_tests::client::response::ClientResponse;
 use metastore_tests::model::Model;
 
 use crate::disk::Ledger;
@@ -17,12 +17,12 @@ use crate::finding::{Finding, Verdict, require, same};
 /// A time mark is written with the first change that is at least this long after the last mark.
 const MARK_INTERVAL_MS: i64 = 10_000;
 
-/// A proposal with the model's answer.
+/// A proposal with the model's outcome.
 #[derive(Debug, Clone)]
 pub(crate) struct Decided {
     pub(crate) index: u64,
     pub(crate) proposal: Proposal,
-    pub(crate) result: Result<Reply, Rejection>,
+    pub(crate) result: Result<ClientResponse, Rejection>,
     /// The newest revision after it.
     pub(crate) revision: i64,
 }
@@ -83,7 +83,7 @@ impl History {
         self.revisions.get(&index).copied()
     }
 
-    /// Judges what a crash has left of the log, which ends at `last`. From now on that is the log.
+    /// Checks what a crash has left of the log, which ends at `last`. From now on that is the log.
     pub(crate) fn crashed(&mut self, last: u64, left: &[LogEntry]) -> Verdict {
         let applied = self.applied;
         require(last >= applied, || {

@@ -25,7 +25,7 @@ struct Deadline {
 
 impl LeaseTimes {
     /// A member that ends a lease names it by its id alone, as etcd does: if the lease was granted
-    /// anew since it proposed that, the new one ends.
+    /// again since it proposed that, the new one ends.
     pub(crate) fn decided(
         &mut self,
         decided: &Decided,

@@ -1,9 +1,9 @@
-//! One property in each file. A judge sees what a client can see, and the ledger of the log.
+//! One property in each file. A checker sees what a client can see, and the history of the log.
 
-pub(crate) mod answers;
 pub(crate) mod hash;
 pub(crate) mod history;
 pub(crate) mod leases;
+pub(crate) mod outcomes;
 pub(crate) mod reads;
 pub(crate) mod stamps;
 pub(crate) mod state;

@@ -1,4 +1,4 @@
-//! Reads answer what the model answers, at every revision. A linearizable read shows every write that was
+//! Reads return what the model returns, at every revision. A linearizable read shows every write that was
 //! acknowledged before it began.
 
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use metastore_tests::model::Model;
 use super::watches::wanted;
 use crate::finding::{Finding, Verdict, require, same};
 
-/// Reads that wait for their turn, with the revision that they must at least see.
+/// Reads that wait for their read index, with the revision that they must at least see.
 #[derive(Default)]
 pub(crate) struct LinearReads {
     waiting: BTreeMap<u64, i64>,
@@ -81,7 +81,7 @@ pub(crate) fn check_events(
     Ok(())
 }
 
-/// A fault is a finding; a rejection is an answer.
+/// A fault is a finding; a rejection is a valid result.
 pub(crate) fn rejected<T>(read: Result<T, Unreadable>) -> Verdict<Result<T, Rejection>> {
     match read {
         Ok(read) => Ok(Ok(read)),

@@ -23,8 +23,8 @@ pub(crate) struct Changes {
     /// New members that got their id without a leader.
     pub(crate) filled_vacancies: usize,
     pub(crate) removals: usize,
-    /// A member has got the rows of another one.
-    pub(crate) replaced_rows: usize,
+    /// A member has installed a snapshot.
+    pub(crate) replaced_states: usize,
     pub(crate) damaged_snapshots: usize,
     pub(crate) full_disks: usize,
     /// A member has given up a history that the majority does not have.
@@ -32,7 +32,7 @@ pub(crate) struct Changes {
 }
 
 impl Cluster {
-    /// The place of a member that leads, as far as it knows.
+    /// The slot of a member that leads, as far as it knows.
     pub(super) fn leader(&self) -> Option<usize> {
         self.nodes.iter().position(|node| {
             let member = node.member.as_ref();
@@ -40,28 +40,28 @@ impl Cluster {
         })
     }
 
-    pub(super) fn membership(&self, place: usize) -> Option<&Membership> {
-        let member = self.nodes[place].member.as_ref()?;
+    pub(super) fn membership(&self, slot: usize) -> Option<&Membership> {
+        let member = self.nodes[slot].member.as_ref()?;
         Some(&member.replica.machine().membership)
     }
 
-    pub(super) fn place_of(&self, id: u64) -> Option<usize> {
+    pub(super) fn slot_of(&self, id: u64) -> Option<usize> {
         self.nodes.iter().position(|node| node.id == id && !node.is_gone)
     }
 
-    /// Whether a call from the member at `place` to the member `id` would be answered now.
-    pub(super) fn reaches(&self, place: usize, id: u64) -> bool {
+    /// Whether a call from the member at `slot` to the member `id` would be answered now.
+    pub(super) fn reaches(&self, slot: usize, id: u64) -> bool {
         let is_open =
-            |other| !self.network.is_cut((place, other)) && !self.network.is_cut((other, place));
-        self.place_of(id)
+            |other| !self.network.is_cut((slot, other)) && !self.network.is_cut((other, slot));
+        self.slot_of(id)
             .is_some_and(|other| self.nodes[other].runs_at(self.now_ms) && is_open(other))
     }
 
     /// What the member decides on. `None` if it does not lead, or another change is under way there.
-    pub(super) fn roster(&self, place: usize) -> Option<Roster> {
-        let node = &self.nodes[place];
+    pub(super) fn roster(&self, slot: usize) -> Option<Roster> {
+        let node = &self.nodes[slot];
         let member = node.member.as_ref().filter(|_| node.changing.is_empty())?;
-        member.status.roster(node.id, |id| self.reaches(place, id))
+        member.status.roster(node.id, |id| self.reaches(slot, id))
     }
 
     /// One step of an operator, or the loss of a volume.
@@ -118,12 +118,12 @@ impl Cluster {
         admitted.ok()
     }
 
-    /// Proposes a command whose answer no client waits for. Returns the number of the proposal.
-    pub(super) fn ask_operator(&mut self, place: usize, command: Command) -> u64 {
-        self.trace.line(format!("{place} is asked for {command:?}"));
+    /// Proposes a command whose outcome no client waits for. Returns the number of the proposal.
+    pub(super) fn ask_operator(&mut self, slot: usize, command: Command) -> u64 {
+        self.trace.line(format!("{slot} is asked for {command:?}"));
         self.proposals += 1;
         let counter = proposer::counter(OPERATOR, self.proposals);
-        let node = &self.nodes[place];
+        let node = &self.nodes[slot];
         if let Some(member) = &node.member {
             let proposer = Proposer { member: node.id, boot: member.boot };
             node.give(Input::Propose(proposer.proposal(counter, command)));
@@ -131,18 +131,22 @@ impl Cluster {
         counter
     }
 
-    /// The operator has an answer. A member that was removed is deleted at once, and the power may fail right then.
-    pub(super) fn change_answered(&mut self, place: usize, answer: &ProposalOutcome) -> Verdict {
-        let Some(change) = self.nodes[place].changing.remove(&answer.counter) else {
+    /// The operator's proposal has an outcome. A member that was removed is deleted at once, and the power may fail right then.
+    pub(super) fn change_completed(
+        &mut self,
+        slot: usize,
+        completion: &ProposalOutcome,
+    ) -> Verdict {
+        let Some(change) = self.nodes[slot].changing.remove(&completion.counter) else {
             return Ok(());
         };
-        if !matches!(answer.outcome, Outcome::Decided { result: Ok(_), .. })
+        if !matches!(completion.outcome, Outcome::Decided { result: Ok(_), .. })
             || !self.plan.operates()
         {
             return Ok(());
         }
         if let MemberChange::Remove { id } = change
-            && let Some(removed) = self.place_of(id).filter(|removed| *removed != place)
+            && let Some(removed) = self.slot_of(id).filter(|removed| *removed != slot)
         {
             self.changes.removals += 1;
             self.crash(removed)?;
@@ -150,7 +154,7 @@ impl Cluster {
             self.deleted.push(id);
         }
         if self.has_faults && self.rng.percent(25) {
-            (0..self.nodes.len()).try_for_each(|place| self.crash(place))?;
+            (0..self.nodes.len()).try_for_each(|slot| self.crash(slot))?;
         }
         Ok(())
     }

@@ -23,22 +23,22 @@ impl Cluster {
         let first = self.rng.below(count);
         let order: Vec<_> = (0..count).map(|step| (first + step) % count).collect();
         let mut copies = Vec::new();
-        for place in &order {
+        for slot in &order {
             // Most often the members that start first have the oldest copies.
             if copies.len() > count / 2 || self.rng.percent(30) {
                 self.move_on()?;
             }
-            copies.push(self.copy(*place)?);
+            copies.push(self.copy(*slot)?);
         }
-        for (place, machine) in order.iter().zip(copies) {
-            let Node { id, url, .. } = &self.nodes[*place];
-            self.nodes[*place] = Node::new(*id, url.clone(), machine, 100);
+        for (slot, machine) in order.iter().zip(copies) {
+            let Node { id, url, .. } = &self.nodes[*slot];
+            self.nodes[*slot] = Node::new(*id, url.clone(), machine, 100);
         }
         let (early, late) = order.split_at(count / 2 + 1);
         self.forget_history_behind(early)?;
-        late.iter().for_each(|place| self.nodes[*place].is_returning = true);
+        late.iter().for_each(|slot| self.nodes[*slot].is_returning = true);
         self.agree(early)?;
-        late.iter().try_for_each(|place| self.start(*place))
+        late.iter().try_for_each(|slot| self.start(*slot))
     }
 
     /// The cluster writes more, and maybe has another leader.
@@ -51,23 +51,23 @@ impl Cluster {
     }
 
     /// The durable part of the log, and all rows.
-    fn copy(&mut self, place: usize) -> Verdict<Machine> {
-        if self.nodes[place].member.is_none() {
-            // The judges have not seen the entries that it applied right before a crash.
-            self.start(place)?;
+    fn copy(&mut self, slot: usize) -> Verdict<Machine> {
+        if self.nodes[slot].member.is_none() {
+            // The checkers have not seen the entries that it applied right before a crash.
+            self.start(slot)?;
         }
-        let machine = &self.nodes[place].machine;
+        let machine = &self.nodes[slot].machine;
         let (log, engine) = (machine.log.copy(), Arc::new(machine.engine.copy()));
         let applied = Store::new(Arc::clone(&engine) as _).recover().map_err(unexpected)?.applied;
-        self.trace.line(format!("{place} is copied at {applied:?}"));
+        self.trace.line(format!("{slot} is copied at {applied:?}"));
         Ok(Machine { log, engine, plan: machine.plan, ..Machine::default() })
     }
 
-    /// The judges keep only the entries that the rows of these members have.
-    fn forget_history_behind(&mut self, places: &[usize]) -> Verdict {
+    /// The checkers keep only the entries that these members have applied.
+    fn forget_history_behind(&mut self, slots: &[usize]) -> Verdict {
         let mut kept = 0;
-        for place in places {
-            let node = &mut self.nodes[*place];
+        for slot in slots {
+            let node = &mut self.nodes[*slot];
             let store = Store::new(Arc::clone(&node.machine.engine) as _);
             node.compared = store.recover().map_err(unexpected)?.applied.index;
             kept = kept.max(node.compared);
@@ -83,20 +83,19 @@ impl Cluster {
     }
 
     /// These members start, elect a leader, and write. Each of them keeps an entry of that leader.
-    fn agree(&mut self, places: &[usize]) -> Verdict {
+    fn agree(&mut self, slots: &[usize]) -> Verdict {
         self.has_faults = false;
-        places.iter().try_for_each(|place| self.start(*place))?;
+        slots.iter().try_for_each(|slot| self.start(*slot))?;
         let has_agreed = |cluster: &Self| {
-            let mut members =
-                places.iter().filter_map(|place| cluster.nodes[*place].member.as_ref());
+            let mut members = slots.iter().filter_map(|slot| cluster.nodes[*slot].member.as_ref());
             members
                 .all(|it| it.status.leader() != 0 && it.replica.applied().term == it.status.term())
         };
         for _ in 0..600 {
             self.elapse(TICK_MS / 2)?;
-            for place in places {
-                if self.nodes[*place].is_behind() {
-                    self.replace_rows(*place)?;
+            for slot in slots {
+                if self.nodes[*slot].is_behind() {
+                    self.replace_state(*slot)?;
                 }
             }
             if has_agreed(self) {
@@ -105,23 +104,23 @@ impl Cluster {
         }
         require(has_agreed(self), || "the restored majority has no leader".to_owned())?;
         for _ in 0..self.rng.below(6) {
-            self.propose(places[0])?;
+            self.propose(slots[0])?;
             self.elapse(TICK_MS)?;
         }
         self.has_faults = true;
-        places
+        slots
             .iter()
-            .try_for_each(|place| self.nodes[*place].machine.engine.flush().map_err(unexpected))
+            .try_for_each(|slot| self.nodes[*slot].machine.engine.flush().map_err(unexpected))
     }
 
-    /// Follows a member that has started from an old copy. The judges see it once it takes part in the cluster.
-    pub(super) fn follow_returning(&mut self, place: usize, is_different: bool) -> Verdict {
-        let node = &mut self.nodes[place];
+    /// Follows a member that has started from an old copy. The checkers see it once it takes part in the cluster.
+    pub(super) fn follow_returning(&mut self, slot: usize, is_different: bool) -> Verdict {
+        let node = &mut self.nodes[slot];
         let Some(member) = &mut node.member else { return Ok(()) };
         if is_different {
             self.changes.diverged += 1;
-            (node.has_diverged, node.lacks_rows) = (member.status.has_diverged(), true);
-            return self.crash(place);
+            (node.has_diverged, node.lacks_state) = (member.status.has_diverged(), true);
+            return self.crash(slot);
         }
         if member.status.leader() != 0 {
             node.is_returning = false;

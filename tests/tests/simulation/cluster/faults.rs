@@ -6,22 +6,22 @@ use crate::run::Plan;
 
 impl Cluster {
     /// A step that random steps seldom make at the right moment. `None`: the plan needs no such step now.
-    pub(super) fn step_of_plan(&mut self, place: usize) -> Option<Verdict> {
+    pub(super) fn step_of_plan(&mut self, slot: usize) -> Option<Verdict> {
         match self.plan {
             // The bug shows in a read of a leader that was cut off a moment ago.
-            Plan::AnswerWithoutQuorum if self.rng.percent(20) => Some(self.ask_linear_read(place)),
+            Plan::ReadWithoutQuorum if self.rng.percent(20) => Some(self.ask_linear_read(slot)),
             // Members restart with a list that is two changes old.
             Plan::ForgetCommits if self.rng.percent(10) => Some(self.change_members()),
             Plan::ForgetCommits if self.has_grown() && self.rng.percent(5) => {
-                Some(self.lose_room())
+                Some(self.lose_some())
             }
             plan if plan.operates() => self.rng.percent(8).then(|| self.change_members()),
             Plan::SkipVerification if self.rng.percent(5) => Some(self.change_members()),
             plan if plan.begins_alone() && self.rng.percent(10) => self.grow(),
             Plan::ForgetVoteWithFiles
-                if self.nodes[place].member.is_some() && self.rng.percent(20) =>
+                if self.nodes[slot].member.is_some() && self.rng.percent(20) =>
             {
-                Some(self.replace_rows(place))
+                Some(self.replace_state(slot))
             }
             // A member has not heard of the leader that others have elected.
             Plan::ForgetVotes | Plan::ForgetVoteWithFiles | Plan::AnnounceTermsEarly
@@ -33,32 +33,32 @@ impl Cluster {
         }
     }
 
-    pub(super) fn fault(&mut self, place: usize) -> Verdict {
+    pub(super) fn fault(&mut self, slot: usize) -> Verdict {
         let other = self.rng.below(self.nodes.len());
         match self.rng.below(15) {
-            0 => self.crash(place)?,
-            1 => self.nodes[place].machine.power.fail_in(self.rng.below(30)),
-            2 => self.nodes[place].paused_until = self.now_ms + self.rng.between(100, 4000),
-            3 => self.nodes[place].machine.log.hold_syncs(true),
-            4..7 => self.nodes[place].machine.log.hold_syncs(false),
-            7 => self.network.cut((place, other)),
+            0 => self.crash(slot)?,
+            1 => self.nodes[slot].machine.power.fail_in(self.rng.below(30)),
+            2 => self.nodes[slot].paused_until = self.now_ms + self.rng.between(100, 4000),
+            3 => self.nodes[slot].machine.log.hold_syncs(true),
+            4..7 => self.nodes[slot].machine.log.hold_syncs(false),
+            7 => self.network.cut((slot, other)),
             8 => {
                 // Half of the time from one other member, else from all.
                 let is_alone = self.rng.percent(50);
                 for other in (0..self.nodes.len()).filter(|it| is_alone || *it == other) {
-                    self.network.cut((place, other));
-                    self.network.cut((other, place));
+                    self.network.cut((slot, other));
+                    self.network.cut((other, slot));
                 }
             }
             9 => self.network.heal(),
-            10 => self.lose_room()?,
+            10 => self.lose_some()?,
             11 => self.cut_off_leader()?,
-            12 => (0..self.nodes.len()).for_each(|to| self.network.swallow((place, to))),
-            13 => self.nodes[place].is_full = !self.nodes[place].is_full && self.rng.percent(50),
-            _ if place != other => {
+            12 => (0..self.nodes.len()).for_each(|to| self.network.swallow((slot, to))),
+            13 => self.nodes[slot].is_full = !self.nodes[slot].is_full && self.rng.percent(50),
+            _ if slot != other => {
                 let lost = self.rng.below(20);
-                self.network.break_off((place, other), lost);
-                self.connect(place, other);
+                self.network.break_off((slot, other), lost);
+                self.connect(slot, other);
             }
             _ => {}
         }
@@ -66,25 +66,25 @@ impl Cluster {
     }
 
     /// Some members lose their power at the same time. The others do not hear from them after that.
-    fn lose_room(&mut self) -> Verdict {
+    fn lose_some(&mut self) -> Verdict {
         let all = 0..self.nodes.len();
         let lost: Vec<_> = all.filter(|_| self.rng.percent(40)).collect();
         self.lose(&lost)
     }
 
     fn lose(&mut self, lost: &[usize]) -> Verdict {
-        for place in lost {
-            self.crash(*place)?;
-            self.cut_off(*place, lost);
+        for slot in lost {
+            self.crash(*slot)?;
+            self.cut_off(*slot, lost);
         }
         Ok(())
     }
 
-    /// The members that are not in the same `room` do not hear from this one any more, nor it from them.
-    pub(super) fn cut_off(&mut self, place: usize, room: &[usize]) {
-        for other in (0..self.nodes.len()).filter(|other| !room.contains(other)) {
-            self.network.cut((place, other));
-            self.network.cut((other, place));
+    /// The members that are not on its `side` do not hear from this one any more, nor it from them.
+    pub(super) fn cut_off(&mut self, slot: usize, side: &[usize]) {
+        for other in (0..self.nodes.len()).filter(|other| !side.contains(other)) {
+            self.network.cut((slot, other));
+            self.network.cut((other, slot));
         }
     }
 
@@ -105,7 +105,7 @@ impl Cluster {
     /// A member that runs has not heard of the leader's term.
     fn is_new_leader(&self) -> bool {
         let term =
-            |place: usize| self.nodes[place].member.as_ref().map(|member| member.status.term());
+            |slot: usize| self.nodes[slot].member.as_ref().map(|member| member.status.term());
         let Some(newest) = self.leader().and_then(term) else { return false };
         (0..self.nodes.len()).filter_map(term).any(|term| term < newest)
     }

@@ -26,12 +26,12 @@ impl Cluster {
 
     /// Each empty directory asks some member, and each member that is not known to have started says so.
     pub(super) fn go_on_joining(&mut self) -> Verdict {
-        for place in 0..self.nodes.len() {
-            let (id, name) = (self.nodes[place].id, format!("m{place}"));
-            let own = self.membership(place).and_then(|known| known.members.get(&id));
+        for slot in 0..self.nodes.len() {
+            let (id, name) = (self.nodes[slot].id, format!("m{slot}"));
+            let own = self.membership(slot).and_then(|known| known.members.get(&id));
             if own.is_some_and(|own| !own.has_started()) && self.rng.percent(20) {
                 self.ask_operator(
-                    place,
+                    slot,
                     Command::PublishMember { id, name, client_urls: Vec::new() },
                 );
             }
@@ -41,28 +41,28 @@ impl Cluster {
         }
         // A new voter is often started when the cluster has lost its leader for lack of it.
         let is_late = self.has_faults && self.plan.operates() && self.rng.percent(70);
-        let place = match self.leader() {
+        let slot = match self.leader() {
             _ if is_late => return Ok(()),
             Some(leader) if self.rng.percent(80) => leader,
             _ => self.rng.below(self.nodes.len()),
         };
-        self.ask_to_join(place)
+        self.ask_to_join(slot)
     }
 
     /// Each empty directory asks this member.
-    pub(super) fn ask_to_join(&mut self, place: usize) -> Verdict {
-        if !self.nodes[place].runs_at(self.now_ms) {
+    pub(super) fn ask_to_join(&mut self, slot: usize) -> Verdict {
+        if !self.nodes[slot].runs_at(self.now_ms) {
             return Ok(());
         }
         for applicant in self.applicants.clone() {
-            let filled = self.fill_vacancy(place, &applicant);
+            let filled = self.fill_vacancy(slot, &applicant);
             // The id counts when the leader has nothing left to propose for it.
             let id = filled.or_else(|| {
-                let admitted = self.ask_leader(place, Request::Join(applicant.clone()))?;
+                let admitted = self.ask_leader(slot, Request::Join(applicant.clone()))?;
                 admitted.changes.is_empty().then_some(admitted.id)
             });
             let Some(id) = id else { continue };
-            let Some((engine, position)) = self.snapshot_of(place)? else { continue };
+            let Some((engine, position)) = self.snapshot_of(slot)? else { continue };
             self.applicants.retain(|it| *it != applicant);
             let log = MemoryLog::starting_at(position.index, position.term);
             let plan = if self.plan.operates() { self.plan } else { Plan::Honest };
@@ -78,8 +78,8 @@ impl Cluster {
         Ok(())
     }
 
-    fn fill_vacancy(&self, place: usize, applicant: &Applicant) -> Option<u64> {
-        let status = &self.nodes[place].member.as_ref()?.status;
+    fn fill_vacancy(&self, slot: usize, applicant: &Applicant) -> Option<u64> {
+        let status = &self.nodes[slot].member.as_ref()?.status;
         let members = status.members();
         let vacancy = match self.plan {
             Plan::TrustOldLists => Vacancy::of(members.iter(), status.log_end()),
@@ -88,17 +88,17 @@ impl Cluster {
         let vacancy = vacancy.filter(|it| it.is_for(applicant, &members))?;
         let log_end = |id: &u64| {
             let voter =
-                self.place_of(*id).filter(|voter| *voter == place || self.reaches(place, *id))?;
+                self.slot_of(*id).filter(|voter| *voter == slot || self.reaches(slot, *id))?;
             Some((*id, self.nodes[voter].member.as_ref()?.status.log_end()))
         };
         let log_ends: BTreeMap<_, _> = vacancy.voters.iter().filter_map(log_end).collect();
         vacancy.is_confirmed(&log_ends).then_some(vacancy.id)
     }
 
-    /// The rows of a member at this moment, and the entry that they have. `None` if it is down, or if the receiver finds
+    /// A snapshot of a member, and its log position. `None` if it is down, or if the receiver finds
     /// damage: then the member learns of it.
-    fn snapshot_of(&mut self, place: usize) -> Verdict<Option<(MemoryEngine, LogPosition)>> {
-        let node = &mut self.nodes[place];
+    fn snapshot_of(&mut self, slot: usize) -> Verdict<Option<(MemoryEngine, LogPosition)>> {
+        let node = &mut self.nodes[slot];
         let Some(member) = node.member.as_ref().filter(|_| !node.is_returning) else {
             return Ok(None);
         };
@@ -110,27 +110,27 @@ impl Cluster {
         let engine = node.machine.engine.copy();
         if self.plan != Plan::SkipVerification && engine.verify().is_err() {
             self.changes.damaged_snapshots += 1;
-            node.lacks_rows = true;
-            return self.crash(place).map(|()| None);
+            node.lacks_state = true;
+            return self.crash(slot).map(|()| None);
         }
         Ok(Some((engine, LogPosition { index: applied.index, term: applied.term })))
     }
 
-    /// A member that is behind takes the rows of the leader over, and starts again.
-    pub(super) fn replace_rows(&mut self, place: usize) -> Verdict {
-        let Some(leader) = self.leader().filter(|leader| *leader != place) else { return Ok(()) };
-        self.install_snapshot(place, leader)
+    /// A member that is behind installs the leader's snapshot, and starts again.
+    pub(super) fn replace_state(&mut self, slot: usize) -> Verdict {
+        let Some(leader) = self.leader().filter(|leader| *leader != slot) else { return Ok(()) };
+        self.install_snapshot(slot, leader)
     }
 
-    /// A member takes the rows of `sender` over, if they fit its log, and starts again.
-    pub(super) fn install_snapshot(&mut self, place: usize, sender: usize) -> Verdict {
+    /// A member installs a snapshot from `sender`, if it fits its log, and starts again.
+    pub(super) fn install_snapshot(&mut self, slot: usize, sender: usize) -> Verdict {
         let Some((engine, position)) = self.snapshot_of(sender)? else { return Ok(()) };
-        let node = &mut self.nodes[place];
+        let node = &mut self.nodes[slot];
         node.member = None;
         let LogStart { terms, .. } = node.machine.log.load().map_err(unexpected)?;
         match terms.behind(position, node.has_diverged) {
-            Continuation::TooOld if node.lacks_rows => return Ok(()),
-            Continuation::TooOld => return self.start(place),
+            Continuation::TooOld if node.lacks_state => return Ok(()),
+            Continuation::TooOld => return self.start(slot),
             Continuation::Reset => node.machine.log.reset(position),
             Continuation::Keep => {}
         }
@@ -141,12 +141,12 @@ impl Cluster {
             node.machine.log.append(&write).map_err(unexpected)?;
         }
         node.machine.log.sync().map_err(unexpected)?;
-        self.changes.replaced_rows += 1;
+        self.changes.replaced_states += 1;
         node.machine.engine = Arc::new(engine);
         node.compared = position.index;
-        (node.lacks_rows, node.has_diverged, node.is_returning, node.is_damaged) =
+        (node.lacks_state, node.has_diverged, node.is_returning, node.is_damaged) =
             Default::default();
-        self.trace.line(format!("{place} has the rows of {sender}: {position:?}"));
-        self.start(place)
+        self.trace.line(format!("{slot} installs a snapshot from {sender}: {position:?}"));
+        self.start(slot)
     }
 }

@@ -10,7 +10,7 @@ use crate::checkers::history::Decided;
 use crate::finding::Verdict;
 
 /// A revocation names only the id of the lease. If the id is granted again before the revocation is applied, the new
-/// lease ends. So ends within this steady time after a grant are not judged.
+/// lease ends. So ends within this steady time after a grant are not checked.
 const RACE_MS: i64 = 300;
 
 #[derive(Default)]

@@ -7,7 +7,7 @@ use metastore_proto::peer::Packet;
 /// Packets that may wait in one direction. When there are more, new ones are lost.
 const PACKETS_MAX: usize = 200;
 
-/// From one member to another, by their places.
+/// From one member to another, by their slots.
 pub(super) type Direction = (usize, usize);
 
 #[derive(Default)]
@@ -25,7 +25,7 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// Sends a packet. Answers `false` if it is lost, and the sender knows it.
+    /// Sends a packet. Returns `false` if it is lost, and the sender knows it.
     pub(crate) fn send(&mut self, direction: Direction, packet: Packet, arrives_at: i64) -> bool {
         let link = self.links.entry(direction).or_default();
         let before = link.packets.back().map_or(0, |(at, _)| *at);
@@ -43,8 +43,8 @@ impl Network {
 
     /// The next packet that has arrived by now.
     pub(crate) fn arrived(&mut self, now_ms: i64) -> Option<(Direction, Packet)> {
-        if let Some(place) = self.apart.iter().position(|(at, ..)| *at <= now_ms) {
-            let (_, direction, packet) = self.apart.swap_remove(place);
+        if let Some(slot) = self.apart.iter().position(|(at, ..)| *at <= now_ms) {
+            let (_, direction, packet) = self.apart.swap_remove(slot);
             return Some((direction, packet));
         }
         for (direction, link) in &mut self.links {

@@ -1,4 +1,4 @@
-//! One member of the cluster with its disks and its clock, and what the judges know of it.
+//! One member of the cluster with its disks and its clock, and what the checkers know of it.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use metastore_core::domain::cluster::membership::MemberChange;
 use metastore_core::replica::{FIRST_BASE, Input};
 
 use super::watching::Watching;
-use crate::checkers::answers::Answers;
+use crate::checkers::outcomes::Outcomes;
 use crate::checkers::reads::LinearReads;
 use crate::member::{Machine, Member};
 
@@ -17,7 +17,7 @@ pub(crate) struct Node {
     pub(crate) machine: Machine,
     /// `None` while it is down.
     pub(crate) member: Option<Member>,
-    pub(crate) answers: Answers,
+    pub(crate) outcomes: Outcomes,
     pub(crate) linear: LinearReads,
     pub(crate) watching: Watching,
     /// The speed of its clock.
@@ -30,18 +30,18 @@ pub(crate) struct Node {
     pub(crate) compared: u64,
     /// Its volume is lost, or it was removed from the cluster: it never starts again.
     pub(crate) is_gone: bool,
-    /// Its rows are gone, or known to be wrong: it starts when it has a snapshot.
-    pub(crate) lacks_rows: bool,
-    /// A fault has damaged its rows, whether it knows that or not.
+    /// Its state is gone, or known to be wrong: it starts when it has a snapshot.
+    pub(crate) lacks_state: bool,
+    /// A fault has damaged its data, whether it knows that or not.
     pub(crate) is_damaged: bool,
     pub(crate) is_full: bool,
     /// It runs from an old copy, whose history may be another one.
     pub(crate) is_returning: bool,
     pub(crate) has_diverged: bool,
-    /// The changes of members that wait for their answers here, by the number of the proposal.
+    /// The changes of members that wait for their outcomes here, by the number of the proposal.
     pub(crate) changing: BTreeMap<u64, MemberChange>,
     /// For a planted bug: the newest index that the leader has named to it.
-    pub(crate) newest_answer: u64,
+    pub(crate) newest_read_index: u64,
 }
 
 impl Node {
@@ -51,7 +51,7 @@ impl Node {
             url,
             machine,
             member: None,
-            answers: Answers::default(),
+            outcomes: Outcomes::default(),
             linear: LinearReads::default(),
             watching: Watching::default(),
             percent,
@@ -59,13 +59,13 @@ impl Node {
             next_tick: 0,
             compared: FIRST_BASE.index,
             is_gone: false,
-            lacks_rows: false,
+            lacks_state: false,
             is_damaged: false,
             is_full: false,
             is_returning: false,
             has_diverged: false,
             changing: BTreeMap::new(),
-            newest_answer: 0,
+            newest_read_index: 0,
         }
     }
 
@@ -74,7 +74,7 @@ impl Node {
         now_ms * self.percent / 100
     }
 
-    /// Gives an input to the member, if it is up. It has room for all inputs of a run.
+    /// Gives an input to the member, if it is up. Its queue holds all inputs of a run.
     pub(crate) fn give(&self, input: Input) {
         if let Some(member) = &self.member {
             member.inbox.put(input).unwrap();
@@ -92,7 +92,7 @@ impl Node {
 
     /// It never starts again.
     pub(crate) fn leave(&mut self) {
-        (self.member, self.is_gone, self.lacks_rows, self.is_damaged) = (None, true, false, false);
+        (self.member, self.is_gone, self.lacks_state, self.is_damaged) = (None, true, false, false);
         self.changing.clear();
     }
 }

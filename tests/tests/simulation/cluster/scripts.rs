@@ -16,7 +16,7 @@ const SECTION: u64 = 8;
 const KEY: &[u8] = b"a";
 
 impl Cluster {
-    /// Lets time pass until there is another leader than the member at `before`. Returns its place.
+    /// Lets time pass until there is another leader than the member at `before`. Returns its slot.
     fn next_leader(&mut self, before: Option<usize>) -> usize {
         for _ in 0..100 {
             self.elapse(TICK_MS).unwrap();
@@ -35,15 +35,15 @@ impl Cluster {
     fn add_two_voters(&mut self, leader: usize) -> Verdict {
         let first = self.nodes.len();
         self.has_faults = false;
-        for place in first..first + 2 {
+        for slot in first..first + 2 {
             self.elapse_ticks(20)?;
             self.announce(leader, true);
-            while self.nodes.len() == place {
+            while self.nodes.len() == slot {
                 assert!(self.now_ms < 60_000, "the member does not join");
                 self.elapse(TICK_MS)?;
             }
             self.elapse_ticks(15)?;
-            let id = self.nodes[place].id;
+            let id = self.nodes[slot].id;
             self.ask_operator(leader, Command::ChangeMember(MemberChange::Promote { id }));
             self.elapse_ticks(5)?;
         }
@@ -53,18 +53,18 @@ impl Cluster {
     }
 
     /// These members lose their power and all rows since the beginning. The others do not hear from them after that.
-    fn lose_rows(&mut self, places: &[usize]) {
-        for place in places {
-            let node = &mut self.nodes[*place];
+    fn lose_rows(&mut self, slots: &[usize]) {
+        for slot in slots {
+            let node = &mut self.nodes[*slot];
             node.member = None;
             node.machine.log.crash(usize::MAX);
             node.machine.engine.crash(0);
-            self.cut_off(*place, places);
+            self.cut_off(*slot, slots);
         }
     }
 
-    fn applied(&self, place: usize) -> u64 {
-        self.nodes[place].member.as_ref().unwrap().replica.applied().index
+    fn applied(&self, slot: usize) -> u64 {
+        self.nodes[slot].member.as_ref().unwrap().replica.applied().index
     }
 
     /// Writes `KEY` again and again, so that the log ends with the entry `last`. Returns at the moment when the leader
@@ -80,8 +80,8 @@ impl Cluster {
     }
 
     /// The disk of a member returns another value of `KEY` from now on.
-    fn alter_row(&mut self, place: usize) {
-        let node = &mut self.nodes[place];
+    fn alter_row(&mut self, slot: usize) {
+        let node = &mut self.nodes[slot];
         // Its client would notice the value first.
         node.watching = Watching::default();
         let engine = &node.machine.engine;
@@ -101,7 +101,7 @@ impl Cluster {
         self.write_until(leader, section * SECTION);
     }
 
-    /// The members find out that this one has other rows.
+    /// The members find out that this one has different data.
     fn expect_difference(&mut self, altered: usize) {
         let Finding(found) = self.elapse_ticks(30).unwrap_err();
         assert_eq!(found, format!("{altered} has other rows"));
@@ -111,7 +111,7 @@ impl Cluster {
 #[test]
 fn a_leader_whose_disk_hangs_is_replaced() {
     let mut cluster = Cluster::new(2, Plan::Honest);
-    (0..cluster.nodes.len()).for_each(|place| cluster.start(place).unwrap());
+    (0..cluster.nodes.len()).for_each(|slot| cluster.start(slot).unwrap());
     let leader = cluster.next_leader(None);
     // With the next write the log of the leader is not durable any more.
     cluster.nodes[leader].machine.log.hold_syncs(true);
@@ -127,8 +127,8 @@ fn without_leader_ms(seed: u64) -> Option<i64> {
     if cluster.speeds.0 != cluster.speeds.1 {
         return None;
     }
-    for place in 0..cluster.nodes.len() {
-        cluster.start(place).unwrap();
+    for slot in 0..cluster.nodes.len() {
+        cluster.start(slot).unwrap();
         cluster.elapse(37).unwrap();
     }
     // In one step all members would tick together.
@@ -158,14 +158,14 @@ fn the_first_candidate_is_elected() {
 fn two_restart_with_an_old_list(plan: Plan) -> Verdict {
     let mut cluster = Cluster::new(2, plan);
     assert_eq!(cluster.nodes.len(), 3);
-    (0..3).for_each(|place| cluster.start(place).unwrap());
+    (0..3).for_each(|slot| cluster.start(slot).unwrap());
     let leader = cluster.next_leader(None);
     cluster.add_two_voters(leader)?;
-    let old: Vec<_> = (0..3).filter(|place| *place != leader).collect();
+    let old: Vec<_> = (0..3).filter(|slot| *slot != leader).collect();
     cluster.lose_rows(&old);
     cluster.propose(leader)?;
     cluster.elapse_ticks(5)?;
-    old.iter().try_for_each(|place| cluster.start(*place))?;
+    old.iter().try_for_each(|slot| cluster.start(*slot))?;
     cluster.elapse_ticks(50)
 }
 
@@ -198,13 +198,13 @@ fn a_member_that_was_alone_does_not_lead_before_it_has_applied_changes_of_the_me
     assert!(found.contains("has the leaders"), "found for another reason: {found}");
 }
 
-/// Three members without faults, the place of their leader, and that of a member with a wrong row. The section in which
+/// Three members without faults, the slot of their leader, and that of a member with a wrong row. The section in which
 /// the row was written ends now.
 fn one_has_a_wrong_row() -> (Cluster, usize, usize) {
     let mut cluster = Cluster::new(2, Plan::Honest);
     cluster.has_faults = false;
     assert_eq!(cluster.nodes.len(), 3);
-    (0..3).for_each(|place| cluster.start(place).unwrap());
+    (0..3).for_each(|slot| cluster.start(slot).unwrap());
     let leader = cluster.next_leader(None);
     cluster.elapse_ticks(5).unwrap();
     let altered = (leader + 1) % 3;
@@ -216,8 +216,8 @@ fn one_has_a_wrong_row() -> (Cluster, usize, usize) {
 #[test]
 fn a_wrong_row_that_is_written_right_before_a_change_of_the_leader_is_found() {
     let (mut cluster, leader, altered) = one_has_a_wrong_row();
-    // The leader gets no sums of the others any more.
-    for other in (0..3).filter(|place| *place != leader) {
+    // The leader gets no checksums of the others any more.
+    for other in (0..3).filter(|slot| *slot != leader) {
         cluster.network.cut((other, leader));
     }
     cluster.next_leader(Some(leader));
@@ -227,12 +227,12 @@ fn a_wrong_row_that_is_written_right_before_a_change_of_the_leader_is_found() {
 }
 
 #[test]
-fn a_member_hears_of_its_wrong_rows_although_packets_are_lost() {
+fn a_member_hears_of_its_wrong_data_although_packets_are_lost() {
     let (mut cluster, leader, altered) = one_has_a_wrong_row();
     while cluster.applied(altered) < 2 * SECTION {
         cluster.elapse(1).unwrap();
     }
-    // The leader gets its sum now, and the answer is lost.
+    // The leader gets its checksum now, and the response is lost.
     for _ in 0..2 * TICK_MS {
         cluster.elapse(1).unwrap();
         cluster.network.break_off((leader, altered), usize::MAX);
@@ -241,12 +241,12 @@ fn a_member_hears_of_its_wrong_rows_although_packets_are_lost() {
 }
 
 #[test]
-fn a_member_gets_new_rows_once_for_each_time_that_its_rows_are_wrong() {
+fn a_member_gets_one_snapshot_each_time_that_its_data_is_wrong() {
     let (mut cluster, leader, altered) = one_has_a_wrong_row();
     for section in [4, 6] {
         cluster.expect_difference(altered);
         // As `core/src/server/cluster/resync.rs` does it.
-        cluster.replace_rows(altered).unwrap();
+        cluster.replace_state(altered).unwrap();
         cluster.nodes[altered].member.as_ref().unwrap().status.set_was_different();
         cluster.elapse_ticks(30).unwrap();
         cluster.write_wrong_row(leader, altered, section);
@@ -259,7 +259,7 @@ fn a_member_gets_new_rows_once_for_each_time_that_its_rows_are_wrong() {
 fn a_change_of_members_is_not_carried_to_the_next_leader() {
     let mut cluster = Cluster::new(2, Plan::Honest);
     cluster.has_faults = false;
-    (0..3).for_each(|place| cluster.start(place).unwrap());
+    (0..3).for_each(|slot| cluster.start(slot).unwrap());
     let first = cluster.next_leader(None);
     cluster.elapse_ticks(5).unwrap();
     cluster.announce(first, false);
@@ -268,6 +268,6 @@ fn a_change_of_members_is_not_carried_to_the_next_leader() {
     cluster.elapse_ticks(40).unwrap();
     cluster.network.heal();
     cluster.elapse_ticks(40).unwrap();
-    assert!(cluster.nodes[first].changing.is_empty(), "the operator has an answer");
+    assert!(cluster.nodes[first].changing.is_empty(), "the change has an outcome");
     assert_eq!(cluster.membership(first).unwrap().members.len(), 3);
 }

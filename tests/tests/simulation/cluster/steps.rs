@@ -1,4 +1,4 @@
-//! The random steps of a run, and its end: without faults, every request gets its answer, and all members
+//! The random steps of a run, and its end: without faults, every request gets its response, and all members
 //! are equal.
 
 use metastore_core::domain::Command;
@@ -22,54 +22,54 @@ const PASSES_MAX: usize = 200;
 
 impl Cluster {
     pub(crate) fn step(&mut self) -> Verdict {
-        let place = self.rng.below(self.nodes.len());
-        let node = &self.nodes[place];
+        let slot = self.rng.below(self.nodes.len());
+        let node = &self.nodes[slot];
         if node.is_gone {
             return Ok(());
         }
         if node.member.is_none() && self.rng.percent(20) {
-            return self.start(place);
+            return self.start(slot);
         }
         if node.is_behind() && self.rng.percent(30) {
-            return self.replace_rows(place);
+            return self.replace_state(slot);
         }
         if node.is_returning {
             return self.elapse(TICK_MS / 2);
         }
-        if let Some(done) = self.step_of_plan(place) {
+        if let Some(done) = self.step_of_plan(slot) {
             return done;
         }
         match self.rng.below(100) {
-            0..20 => self.propose(place),
-            20..22 => self.renew_lease(place),
+            0..20 => self.propose(slot),
+            20..22 => self.renew_lease(slot),
             22..67 => {
                 let by_ms = self.rng.between(1, TICK_MS);
                 self.elapse(by_ms)
             }
             67..69 if self.plan.restores_copies() => Ok(()),
             67..69 => self.change_members(),
-            69..71 => self.catch_up(place),
-            71..78 => self.ask_linear_read(place),
-            78..82 => self.read(place),
-            82..87 => self.settle(place),
-            _ if self.rng.below(13) < self.harshness => self.fault(place),
+            69..71 => self.catch_up(slot),
+            71..78 => self.ask_linear_read(slot),
+            78..82 => self.read(slot),
+            82..87 => self.settle(slot),
+            _ if self.rng.below(13) < self.harshness => self.fault(slot),
             _ => self.elapse(1),
         }
     }
 
     /// A client of this member sends a request.
-    pub(super) fn propose(&mut self, place: usize) -> Verdict {
+    pub(super) fn propose(&mut self, slot: usize) -> Verdict {
         let known = self.known();
         let command = workload::command(&mut self.rng, &known);
         self.proposals += 1;
         let counter = proposer::counter(0, self.proposals);
-        let node = &mut self.nodes[place];
+        let node = &mut self.nodes[slot];
         let Some(member) = &node.member else { return Ok(()) };
-        if node.answers.waiting() >= CLIENTS {
+        if node.outcomes.waiting() >= CLIENTS {
             return Ok(());
         }
-        self.trace.line(format!("{place} proposes {counter} {command:?}"));
-        node.answers.proposed(counter, command.clone());
+        self.trace.line(format!("{slot} proposes {counter} {command:?}"));
+        node.outcomes.proposed(counter, command.clone());
         self.stamps.proposed((member.boot, counter), self.now_ms);
         let proposer = Proposer { member: node.id, boot: member.boot };
         node.give(Input::Propose(proposer.proposal(counter, command)));
@@ -77,9 +77,9 @@ impl Cluster {
     }
 
     /// A client renews a lease at the leader, or at a member that thinks it leads.
-    fn renew_lease(&mut self, place: usize) -> Verdict {
+    fn renew_lease(&mut self, slot: usize) -> Verdict {
         let id = self.rng.between(1, 5);
-        let node = &self.nodes[place];
+        let node = &self.nodes[slot];
         let Some(member) = node.member.as_ref().filter(|_| node.runs_at(self.now_ms)) else {
             return Ok(());
         };
@@ -89,10 +89,10 @@ impl Cluster {
         }
         match member.leases.renew(id, now_ms) {
             Err(Checkpointed) => {
-                self.ask_operator(place, Command::LeaseCheckpoint(vec![(id, 0)]));
+                self.ask_operator(slot, Command::LeaseCheckpoint(vec![(id, 0)]));
             }
             Ok(Some(_)) => {
-                self.trace.line(format!("{place} renews lease {id}"));
+                self.trace.line(format!("{slot} renews lease {id}"));
                 self.leases.renewed(id, self.now_ms);
             }
             Ok(None) => {}
@@ -101,15 +101,15 @@ impl Cluster {
     }
 
     /// The watch of this member's client gets older events.
-    fn catch_up(&mut self, place: usize) -> Verdict {
-        let Node { member, watching, .. } = &mut self.nodes[place];
+    fn catch_up(&mut self, slot: usize) -> Verdict {
+        let Node { member, watching, .. } = &mut self.nodes[slot];
         let Some(member) = member else { return Ok(()) };
         watching.catch_up(member, &self.history.model)
     }
 
-    pub(super) fn ask_linear_read(&mut self, place: usize) -> Verdict {
+    pub(super) fn ask_linear_read(&mut self, slot: usize) -> Verdict {
         let newest = self.newest;
-        let node = &mut self.nodes[place];
+        let node = &mut self.nodes[slot];
         let Some(member) = &mut node.member else { return Ok(()) };
         member.number += 1;
         let context = member.number;
@@ -119,8 +119,8 @@ impl Cluster {
     }
 
     /// Where reads may be answered at once, they show everything that was acknowledged.
-    fn read(&mut self, place: usize) -> Verdict {
-        let Some(member) = &self.nodes[place].member else { return Ok(()) };
+    fn read(&mut self, slot: usize) -> Verdict {
+        let Some(member) = &self.nodes[slot].member else { return Ok(()) };
         if member.status.reads_are_linear() {
             reads::check_fresh(member.status.visible_revision(), self.newest)?;
         }
@@ -128,14 +128,14 @@ impl Cluster {
     }
 
     /// Flushes what is applied, and tells the log.
-    fn settle(&mut self, place: usize) -> Verdict {
+    fn settle(&mut self, slot: usize) -> Verdict {
         let flushes = !self.plan.needs_old_lists() && self.rng.percent(70);
-        let node = &self.nodes[place];
+        let node = &self.nodes[slot];
         let Some(member) = node.member.as_ref().filter(|_| !node.machine.power.has_failed()) else {
             return Ok(());
         };
         if flushes && member.flush().is_err() {
-            return self.crash(place);
+            return self.crash(slot);
         }
         let durable = match self.plan {
             Plan::SkipFlushes => Ok(member.applied()),
@@ -146,16 +146,16 @@ impl Cluster {
         Ok(())
     }
 
-    /// Ends the faults. Then there is one leader, every client has its answer, and all members are equal.
+    /// Ends the faults. Then there is one leader, every client has its response, and all members are equal.
     pub(crate) fn finish(&mut self) -> Verdict {
         self.has_faults = false;
         self.network.heal();
-        for place in 0..self.nodes.len() {
-            let node = &mut self.nodes[place];
+        for slot in 0..self.nodes.len() {
+            let node = &mut self.nodes[slot];
             (node.paused_until, node.is_full) = (0, false);
             node.machine.log.hold_syncs(false);
             if node.machine.power.restore().is_some() {
-                self.crash(place)?;
+                self.crash(slot)?;
             }
         }
         self.come_to_rest()?;
@@ -167,9 +167,9 @@ impl Cluster {
         }
         let membership = self.leader().and_then(|leader| self.membership(leader)).cloned();
         membership.iter().try_for_each(|membership| self.check_removals(membership))?;
-        for place in self.members() {
-            self.end_watch(place)?;
-            let node = &self.nodes[place];
+        for slot in self.members() {
+            self.end_watch(slot)?;
+            let node = &self.nodes[slot];
             let Some(member) = &node.member else { continue };
             same("the members", &Some(&member.replica.machine().membership), &membership.as_ref())?;
             let applied = member.replica.applied().index;
@@ -185,10 +185,10 @@ impl Cluster {
     fn come_to_rest(&mut self) -> Verdict {
         let until = self.now_ms + HEALED_MS;
         loop {
-            for place in 0..self.nodes.len() {
-                match &self.nodes[place] {
-                    node if node.is_behind() => self.replace_rows(place)?,
-                    node if node.member.is_none() && !node.is_gone => self.start(place)?,
+            for slot in 0..self.nodes.len() {
+                match &self.nodes[slot] {
+                    node if node.is_behind() => self.replace_state(slot)?,
+                    node if node.member.is_none() && !node.is_gone => self.start(slot)?,
                     _ => {}
                 }
             }
@@ -200,53 +200,53 @@ impl Cluster {
     }
 
     /// The client of this member gets all events that there are.
-    fn end_watch(&mut self, place: usize) -> Verdict {
+    fn end_watch(&mut self, slot: usize) -> Verdict {
         let model = &self.history.model;
-        let Node { member: Some(member), watching, .. } = &mut self.nodes[place] else {
+        let Node { member: Some(member), watching, .. } = &mut self.nodes[slot] else {
             return Ok(());
         };
         for _ in 0..PASSES_MAX {
             watching.catch_up(member, model)?;
         }
-        require(watching.is_live(member), || format!("the watch at {place} lags for ever"))?;
+        require(watching.is_live(member), || format!("the watch at {slot} lags for ever"))?;
         watching.check_complete(model.revision(), model)
     }
 
-    /// The places of the members that the leader knows. Others were removed, and may not know it.
+    /// The slots of the members that the leader knows. Others were removed, and may not know it.
     fn members(&self) -> Vec<usize> {
         let known = self.leader().and_then(|leader| self.membership(leader));
         let ids = known.into_iter().flat_map(|known| known.members.keys());
-        ids.filter_map(|id| self.place_of(*id)).collect()
+        ids.filter_map(|id| self.slot_of(*id)).collect()
     }
 
     fn is_quiet(&self) -> bool {
-        let places = self.members();
-        let members = || places.iter().filter_map(|place| self.nodes[*place].member.as_ref());
+        let slots = self.members();
+        let members = || slots.iter().filter_map(|slot| self.nodes[*slot].member.as_ref());
         let leaders = members().filter(|member| member.status.role() == Role::Leader).count();
         let has_all = |index| members().all(|member| member.replica.applied().index == index);
-        let is_answered = places.iter().all(|place| {
-            let node = &self.nodes[*place];
-            let waiting = node.answers.waiting() + node.linear.waiting() + node.changing.len();
+        let is_idle = slots.iter().all(|slot| {
+            let node = &self.nodes[*slot];
+            let waiting = node.outcomes.waiting() + node.linear.waiting() + node.changing.len();
             waiting == 0 && node.member.is_some() && !node.is_behind() && !node.is_returning
         });
         let are_complete = members().all(|member| {
             let all = &member.replica.machine().membership.members;
-            all.len() == places.len() && all.values().all(|it| !it.is_joining && it.has_started())
+            all.len() == slots.len() && all.values().all(|it| !it.is_joining && it.has_started())
         });
-        leaders == 1 && is_answered && are_complete && has_all(self.history.applied)
+        leaders == 1 && is_idle && are_complete && has_all(self.history.applied)
     }
 
     fn what_is_missing(&self) -> String {
         let members = self.members();
-        let states = self.nodes.iter().enumerate().filter_map(|(place, node)| {
+        let states = self.nodes.iter().enumerate().filter_map(|(slot, node)| {
             let member = node.member.as_ref()?;
             let (role, term) = (member.status.role(), member.status.term());
             let applied = member.replica.applied().index;
-            let (writes, reads) = (node.answers.waiting(), node.linear.waiting());
+            let (writes, reads) = (node.outcomes.waiting(), node.linear.waiting());
             let known = member.replica.machine().membership.members.values();
-            let known: Vec<_> = known.map(|it| (self.place_of(it.id), it.is_learner, it.has_started())).collect();
+            let known: Vec<_> = known.map(|it| (self.slot_of(it.id), it.is_learner, it.has_started())).collect();
             Some(format!(
-                "\n{place}: {role:?} of term {term} at {applied}, knows {known:?}, {writes} writes and {reads} reads wait"
+                "\n{slot}: {role:?} of term {term} at {applied}, knows {known:?}, {writes} writes and {reads} reads wait"
             ))
         });
         let states: String = states.collect();

@@ -18,7 +18,7 @@ use crate::run::Plan;
 const UNREAD: &[u8] = &[0xff; 17];
 
 impl Cluster {
-    /// The place of the leader, if the cluster outlives the loss of any one volume: it has three voters or more, all have
+    /// The slot of the leader, if the cluster outlives the loss of any one volume: it has three voters or more, all have
     /// data, and no change of the members is under way.
     fn calm_leader(&self) -> Option<usize> {
         let leader = self.leader()?;
@@ -28,10 +28,10 @@ impl Cluster {
         let is_idle = self
             .nodes
             .iter()
-            .all(|node| node.changing.is_empty() && !node.lacks_rows && !node.is_damaged);
+            .all(|node| node.changing.is_empty() && !node.lacks_state && !node.is_damaged);
         // A member that has not heard of the last change counts the voters before it.
         let has_data =
-            |id| self.place_of(id).is_some_and(|at| self.nodes[at].compared >= self.changed_at);
+            |id| self.slot_of(id).is_some_and(|at| self.nodes[at].compared >= self.changed_at);
         let are_whole =
             members.iter().all(|it| !it.is_learner && it.has_started() && has_data(it.id));
         (is_newest && is_idle && are_whole && members.len() >= 3 && commit == self.history.applied)
@@ -40,17 +40,17 @@ impl Cluster {
 
     /// The member `id` loses its data, or a part of it, if the cluster outlives that.
     pub(super) fn lose_data(&mut self, id: u64) -> Verdict {
-        let (Some(leader), Some(place)) = (self.calm_leader(), self.place_of(id)) else {
+        let (Some(leader), Some(slot)) = (self.calm_leader(), self.slot_of(id)) else {
             return Ok(());
         };
         match self.rng.below(8) {
-            _ if self.plan == Plan::KeepWipedIds => self.wipe(place),
-            0..4 if self.plan.operates() => self.lose_volume_beside_a_replay(place, leader),
-            4 => self.lose_log(place),
+            _ if self.plan == Plan::KeepWipedIds => self.wipe(slot),
+            0..4 if self.plan.operates() => self.lose_volume_beside_a_replay(slot, leader),
+            4 => self.lose_log(slot),
             5 => {
                 self.changes.lost_parts += 1;
-                self.crash(place)?;
-                (self.nodes[place].machine.engine, self.nodes[place].lacks_rows) =
+                self.crash(slot)?;
+                (self.nodes[slot].machine.engine, self.nodes[slot].lacks_state) =
                     (Arc::default(), true);
                 Ok(())
             }
@@ -58,29 +58,29 @@ impl Cluster {
                 // The next snapshot comes from the leader.
                 self.nodes[leader].machine.engine.damage(Column::Garbage, UNREAD);
                 self.nodes[leader].is_damaged = true;
-                self.replace_rows(place)
+                self.replace_state(slot)
             }
-            _ => self.lose_volume(place),
+            _ => self.lose_volume(slot),
         }
     }
 
     /// The volume is gone for good. A new one at the same URL asks to join.
-    fn lose_volume(&mut self, place: usize) -> Verdict {
-        self.crash(place)?;
+    fn lose_volume(&mut self, slot: usize) -> Verdict {
+        self.crash(slot)?;
         self.changes.lost_volumes += 1;
-        self.nodes[place].leave();
-        let url = self.nodes[place].url.clone();
+        self.nodes[slot].leave();
+        let url = self.nodes[slot].url.clone();
         self.trace.line(format!("{url} loses its volume"));
         self.add_empty_directory(url);
         Ok(())
     }
 
     /// A planted bug: the member begins again with its id.
-    fn wipe(&mut self, place: usize) -> Verdict {
-        self.crash(place)?;
-        let Node { id, url, .. } = &self.nodes[place];
+    fn wipe(&mut self, slot: usize) -> Verdict {
+        self.crash(slot)?;
+        let Node { id, url, .. } = &self.nodes[slot];
         if self.first.iter().any(|member| member.id == *id) {
-            self.nodes[place] =
+            self.nodes[slot] =
                 Node::new(*id, url.clone(), Machine::new(&self.first, self.plan), 100);
         }
         Ok(())
@@ -101,45 +101,45 @@ impl Cluster {
         Ok(())
     }
 
-    /// The log is gone, and the rows are there. The member must refuse to start, and the operator empties the directory.
-    fn lose_log(&mut self, place: usize) -> Verdict {
-        self.nodes[place].machine.engine.flush().map_err(unexpected)?;
-        let has_rows =
-            self.nodes[place].member.as_ref().is_some_and(|it| it.replica.applied() != FIRST_BASE);
-        if !has_rows {
+    /// The log is gone, and the store is there. The member must refuse to start, and the operator empties the directory.
+    fn lose_log(&mut self, slot: usize) -> Verdict {
+        self.nodes[slot].machine.engine.flush().map_err(unexpected)?;
+        let has_state =
+            self.nodes[slot].member.as_ref().is_some_and(|it| it.replica.applied() != FIRST_BASE);
+        if !has_state {
             return Ok(());
         }
         self.changes.lost_parts += 1;
-        self.crash(place)?;
-        self.nodes[place].machine.log = MemoryLog::starting_at(FIRST_BASE.index, FIRST_BASE.term);
+        self.crash(slot)?;
+        self.nodes[slot].machine.log = MemoryLog::starting_at(FIRST_BASE.index, FIRST_BASE.term);
         let is_refused =
-            self.start(place).is_err_and(|found| found.0.contains("the end of the log is lost"));
-        require(is_refused, || format!("{place} starts without its log"))?;
-        self.lose_volume(place)
+            self.start(slot).is_err_and(|found| found.0.contains("the end of the log is lost"));
+        require(is_refused, || format!("{slot} starts without its log"))?;
+        self.lose_volume(slot)
     }
 
-    /// A member without usable rows asks any other one for a snapshot.
-    pub(super) fn repair(&mut self, place: usize) -> Verdict {
+    /// A member without a usable store asks any other one for a snapshot.
+    pub(super) fn repair(&mut self, slot: usize) -> Verdict {
         let sender = self.rng.below(self.nodes.len());
-        self.install_snapshot(place, sender)
+        self.install_snapshot(slot, sender)
     }
 
     /// The periodic check reads every block. Damage is only where a fault has put it.
     pub(super) fn check_blocks(&mut self) -> Verdict {
-        for place in 0..self.nodes.len() {
-            let node = &mut self.nodes[place];
+        for slot in 0..self.nodes.len() {
+            let node = &mut self.nodes[slot];
             if !node.is_gone && node.machine.engine.verify().is_err() {
-                require(node.is_damaged, || format!("the damage has spread to {place}"))?;
-                node.lacks_rows = true;
-                self.crash(place)?;
+                require(node.is_damaged, || format!("the damage has spread to {slot}"))?;
+                node.lacks_state = true;
+                self.crash(slot)?;
             }
         }
         Ok(())
     }
 
     /// Tells the member how much space it has, as its thread `upkeep` does.
-    pub(super) fn measure_space(&self, place: usize) {
-        let node = &self.nodes[place];
+    pub(super) fn measure_space(&self, slot: usize) {
+        let node = &self.nodes[slot];
         let Some(member) = &node.member else { return };
         let (level, bytes) = if node.is_full { (Level::Low, 0) } else { (Level::Ample, u64::MAX) };
         // Deletes have space, so that leases end.
@@ -153,7 +153,7 @@ impl Cluster {
         });
     }
 
-    /// Lets time pass until `holds`, for 10 s at most. Answers whether it holds.
+    /// Lets time pass until `holds`, for 10 s at most. Returns whether it holds.
     fn elapse_until(&mut self, holds: impl Fn(&Self) -> bool) -> Verdict<bool> {
         let until = self.now_ms + 10_000;
         while !holds(self) && self.now_ms < until {
@@ -175,7 +175,7 @@ impl Cluster {
         };
         require(self.elapse_until(is_aside)?, || format!("{full} does not step aside"))?;
         let before = self.history.applied;
-        self.propose(members.iter().copied().find(|place| *place != full).unwrap())?;
+        self.propose(members.iter().copied().find(|slot| *slot != full).unwrap())?;
         let goes_on = |cluster: &Self| {
             let alarm = Alarm { member: id, kind: AlarmKind::NoSpace, cause: AlarmCause::Disk };
             cluster.history.applied > before && !cluster.history.model.alarms.contains(&alarm)

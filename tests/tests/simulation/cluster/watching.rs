@@ -35,7 +35,7 @@ impl Watching {
         self.deliver(parcels, model)
     }
 
-    /// The member reads older events from its rows.
+    /// The member reads older events from its store.
     pub(crate) fn catch_up(&mut self, member: &mut Member, model: &Model) -> Verdict {
         let caught = catch_up(member, &|_| true)?;
         for (_, compacted) in caught.compacted {

@@ -31,14 +31,14 @@ use crate::workload::Known;
 pub(crate) const TICK_MS: i64 = 100;
 /// Clocks of the true speed.
 const RIGHT: (i64, i64) = (100, 100);
-/// A member must have nothing left to do after this many turns without a new input.
-const TURNS_MAX: usize = 200;
+/// A member must have nothing left to do after this many iterations without a new input.
+const ITERATIONS_MAX: usize = 200;
 
 pub(crate) struct Cluster {
     pub(crate) rng: Rng,
     pub(crate) trace: Trace,
     pub(crate) now_ms: i64,
-    /// Those that are gone stay here, so that a place names one volume.
+    /// Those that are gone stay here, so that a slot names one volume.
     pub(crate) nodes: Vec<Node>,
     pub(super) first: Vec<ClusterMember>,
     /// Of the slowest and of the fastest clock, in percent.
@@ -141,22 +141,22 @@ impl Cluster {
     }
 
     /// Starts a member that is down. It serves clients when it has applied what it knew to be committed.
-    pub(crate) fn start(&mut self, place: usize) -> Verdict {
-        if self.nodes[place].lacks_rows {
-            return self.repair(place);
+    pub(crate) fn start(&mut self, slot: usize) -> Verdict {
+        if self.nodes[slot].lacks_state {
+            return self.repair(slot);
         }
         let boot = self.rng.roll();
         let most = if self.log_bytes_max == u64::MAX { 2000 } else { 5 };
         let snapshot_catchup_entries = self.rng.roll() % most;
         let sizes =
             PartSizes { keys: 1 + self.rng.below(4), bytes: self.rng.below(100), apart_bytes: 10 };
-        let node = &mut self.nodes[place];
+        let node = &mut self.nodes[slot];
         let id = node.id;
         let config = Member::config(id, boot, snapshot_catchup_entries, sizes, 1_700_000_000_000);
         let config = ReplicaConfig { log_bytes_max: self.log_bytes_max, ..config };
         let mut member = Member::open(&node.machine, config).map_err(unexpected)?;
         member.replica.set_now(node.clock(self.now_ms));
-        node.answers.restarted(id, boot);
+        node.outcomes.restarted(id, boot);
         node.linear = LinearReads::default();
         node.changing.clear();
         if !node.is_returning {
@@ -166,24 +166,24 @@ impl Cluster {
         // A crash may come after an entry was applied, and before it was compared.
         node.compared = node.compared.min(applied);
         node.member = Some(member);
-        self.trace.line(format!("{place} starts as {id:x}, applied {applied}"));
-        self.compare_applied(place)?;
-        for other in (0..self.nodes.len()).filter(|other| *other != place) {
-            self.connect(place, other);
+        self.trace.line(format!("{slot} starts as {id:x}, applied {applied}"));
+        self.compare_applied(slot)?;
+        for other in (0..self.nodes.len()).filter(|other| *other != slot) {
+            self.connect(slot, other);
         }
         Ok(())
     }
 
-    /// Tells both members that their connection was made anew.
+    /// Tells both members that their connection was made again.
     pub(crate) fn connect(&mut self, one: usize, other: usize) {
-        for (place, peer) in [(one, other), (other, one)] {
-            self.nodes[place].give(Input::Connected { peer: self.nodes[peer].id });
+        for (slot, peer) in [(one, other), (other, one)] {
+            self.nodes[slot].give(Input::Connected { peer: self.nodes[peer].id });
         }
     }
 
     /// The power of a member fails.
-    pub(crate) fn crash(&mut self, place: usize) -> Verdict {
-        let node = &mut self.nodes[place];
+    pub(crate) fn crash(&mut self, slot: usize) -> Verdict {
+        let node = &mut self.nodes[slot];
         if node.member.take().is_none() {
             return Ok(());
         }
@@ -197,11 +197,11 @@ impl Cluster {
         node.machine.log.crash(kept_log);
         node.machine.engine.crash(kept_rows);
         node.paused_until = 0;
-        self.trace.line(format!("{place} crashes, kept {kept_log} {kept_rows}"));
+        self.trace.line(format!("{slot} crashes, kept {kept_log} {kept_rows}"));
         for other in 0..self.nodes.len() {
             let lost = self.rng.below(5);
-            self.network.break_off((place, other), lost);
-            self.network.break_off((other, place), usize::MAX);
+            self.network.break_off((slot, other), lost);
+            self.network.break_off((other, slot), usize::MAX);
         }
         Ok(())
     }
@@ -212,9 +212,9 @@ impl Cluster {
         while let Some((direction, packet)) = self.network.arrived(self.now_ms) {
             self.receive(direction, packet);
         }
-        for place in 0..self.nodes.len() {
-            if self.nodes[place].runs_at(self.now_ms) {
-                self.run(place)?;
+        for slot in 0..self.nodes.len() {
+            if self.nodes[slot].runs_at(self.now_ms) {
+                self.run(slot)?;
             }
         }
         self.go_on_joining()
@@ -233,10 +233,10 @@ impl Cluster {
         }
     }
 
-    /// One round of the loop of a member, and turns until it has nothing left to do.
-    fn run(&mut self, place: usize) -> Verdict {
-        self.measure_space(place);
-        let node = &mut self.nodes[place];
+    /// One round of the loop of a member, and iterations until it has nothing left to do.
+    fn run(&mut self, slot: usize) -> Verdict {
+        self.measure_space(slot);
+        let node = &mut self.nodes[slot];
         let now_ms = node.clock(self.now_ms);
         let Some(member) = &mut node.member else { return Ok(()) };
         let mut outputs = Outputs::default();
@@ -244,29 +244,29 @@ impl Cluster {
         if now_ms >= node.next_tick {
             node.next_tick = now_ms + TICK_MS;
             if let Err(fault) = member.replica.tick(&mut outputs) {
-                return self.fail(place, fault);
+                return self.fail(slot, fault);
             }
         }
         let mut inputs = Vec::new();
         member.inbox.take(&mut inputs, Duration::ZERO);
         for input in inputs {
             if let Err(fault) = member.replica.step(input, &mut outputs) {
-                return self.fail(place, fault);
+                return self.fail(slot, fault);
             }
         }
-        self.take(place, outputs)?;
-        for _ in 0..TURNS_MAX {
-            match self.turn(place)? {
+        self.take(slot, outputs)?;
+        for _ in 0..ITERATIONS_MAX {
+            match self.iterate(slot)? {
                 Ok(true) => {}
                 Ok(false) => return Ok(()),
-                Err(fault) => return self.fail(place, fault),
+                Err(fault) => return self.fail(slot, fault),
             }
         }
-        Err(Finding(format!("{place} still has something to do")))
+        Err(Finding(format!("{slot} still has something to do")))
     }
 
-    fn turn(&mut self, place: usize) -> Verdict<Result<bool, Fault>> {
-        let Some(member) = &mut self.nodes[place].member else { return Ok(Ok(false)) };
+    fn iterate(&mut self, slot: usize) -> Verdict<Result<bool, Fault>> {
+        let Some(member) = &mut self.nodes[slot].member else { return Ok(Ok(false)) };
         let mut outputs = Outputs::default();
         let turned = (|| {
             let began = member.replica.begin(&mut outputs)?;
@@ -278,50 +278,50 @@ impl Cluster {
             Ok(began || applied || synced)
         })();
         if turned.is_ok() {
-            self.take(place, outputs)?;
+            self.take(slot, outputs)?;
         }
         Ok(turned)
     }
 
     /// A fault is a crash if the power failed, and a finding if not.
-    fn fail(&mut self, place: usize, fault: Fault) -> Verdict {
-        if self.nodes[place].machine.power.has_failed() {
-            self.crash(place)
+    fn fail(&mut self, slot: usize, fault: Fault) -> Verdict {
+        if self.nodes[slot].machine.power.has_failed() {
+            self.crash(slot)
         } else {
-            Err(Finding(format!("{place} stops: {fault}")))
+            Err(Finding(format!("{slot} stops: {fault}")))
         }
     }
 
     /// Checks the outputs of a member, and sends its packets.
-    fn take(&mut self, place: usize, outputs: Outputs) -> Verdict {
+    fn take(&mut self, slot: usize, outputs: Outputs) -> Verdict {
         require(outputs.refused.is_empty(), || "an honest packet is refused".into())?;
-        if self.nodes[place].is_returning {
-            self.follow_returning(place, outputs.is_different)?;
+        if self.nodes[slot].is_returning {
+            self.follow_returning(slot, outputs.is_different)?;
         } else {
-            require(!outputs.is_different, || format!("{place} has other rows"))?;
+            require(!outputs.is_different, || format!("{slot} has other rows"))?;
         }
-        self.compare_applied(place)?;
-        self.check_raft_status(place)?;
+        self.compare_applied(slot)?;
+        self.check_raft_status(slot)?;
         let now_ms = self.now_ms;
         for (peer, mut packet) in outputs.packets {
             let is_slow = self.has_faults && self.rng.percent(self.slow_percent);
             let slowest = if is_slow { 800 } else { 20 };
             let arrives_at = now_ms + self.rng.between(0, slowest);
-            let Some(to) = self.place_of(peer) else {
-                self.nodes[place].give(Input::Unreachable { peer });
+            let Some(to) = self.slot_of(peer) else {
+                self.nodes[slot].give(Input::Unreachable { peer });
                 continue;
             };
-            self.lie(place, to, &mut packet);
+            self.lie(slot, to, &mut packet);
             if self.has_strays && self.has_faults && self.rng.percent(10) {
                 let again = Packet { messages: packet.messages.clone(), ..Packet::default() };
                 let late = now_ms + self.rng.between(0, 500);
-                self.network.send_apart((place, to), again, late);
+                self.network.send_apart((slot, to), again, late);
             }
-            if !self.network.send((place, to), packet, arrives_at) {
-                self.nodes[place].give(Input::Unreachable { peer });
+            if !self.network.send((slot, to), packet, arrives_at) {
+                self.nodes[slot].give(Input::Unreachable { peer });
             }
         }
-        let Node { member: Some(member), answers, linear, watching, .. } = &mut self.nodes[place]
+        let Node { member: Some(member), outcomes, linear, watching, .. } = &mut self.nodes[slot]
         else {
             return Ok(());
         };
@@ -331,25 +331,27 @@ impl Cluster {
                 watching.publish(member, batch, &self.history.model)?;
             }
         }
-        for answer in outputs.answers.iter().filter(|answer| thread_of(answer.counter) == 0) {
-            answers.answered(answer, &self.history, &member.reader)?;
-            self.trace.line(format!("{place} {answer:?}"));
+        for completion in
+            outputs.answers.iter().filter(|completion| thread_of(completion.counter) == 0)
+        {
+            outcomes.completed(completion, &self.history, &member.reader)?;
+            self.trace.line(format!("{slot} {completion:?}"));
         }
-        self.newest = self.newest.max(answers.newest());
+        self.newest = self.newest.max(outcomes.newest());
         for context in outputs.reads {
             let revision = member.status.visible_revision();
             linear.released(context, revision)?;
             self.newest = self.newest.max(revision);
-            self.trace.line(format!("{place} read {context}"));
+            self.trace.line(format!("{slot} read {context}"));
         }
         let mut operated = outputs.answers.iter().filter(|it| thread_of(it.counter) == OPERATOR);
-        operated.try_for_each(|answer| self.change_answered(place, answer))
+        operated.try_for_each(|completion| self.change_completed(slot, completion))
     }
 
     /// What a member has applied is what every other member has applied at the same index.
-    fn compare_applied(&mut self, place: usize) -> Verdict {
+    fn compare_applied(&mut self, slot: usize) -> Verdict {
         let steady_ms = self.steady_ms();
-        let node = &mut self.nodes[place];
+        let node = &mut self.nodes[slot];
         let Some(member) = node.member.as_ref().filter(|_| !node.is_returning) else {
             return Ok(());
         };
@@ -359,7 +361,7 @@ impl Cluster {
             for entry in entries.map_err(unexpected)? {
                 let mut all = self.applied.lock();
                 let known = all.entry(entry.index).or_insert_with(|| entry.clone());
-                same(format_args!("an entry that {place} applies"), &entry, known)?;
+                same(format_args!("an entry that {slot} applies"), &entry, known)?;
             }
             node.compared = applied;
         }
@@ -388,13 +390,13 @@ impl Cluster {
 
     /// The steady time of the leader.
     fn steady_ms(&self) -> i64 {
-        let leader = self.leader().and_then(|place| self.nodes[place].member.as_ref());
+        let leader = self.leader().and_then(|slot| self.nodes[slot].member.as_ref());
         leader.map_or(0, |leader| leader.status.steady_ms())
     }
 
     /// One leader in each term.
-    fn check_raft_status(&mut self, place: usize) -> Verdict {
-        let node = &self.nodes[place];
+    fn check_raft_status(&mut self, slot: usize) -> Verdict {
+        let node = &self.nodes[slot];
         let Some(member) = &node.member else { return Ok(()) };
         if member.status.role() == Role::Leader {
             let (term, id) = (member.status.term(), node.id);

@@ -57,13 +57,13 @@ impl Session {
         let since_ms = self.shared.history().now_ms();
         let ids = [id];
         match in_time(self.client.keep_alive(&ids)).await {
-            Ok(answers) => match answers.first() {
-                Some(answer) if answer.ttl > 0 => {
+            Ok(responses) => match responses.first() {
+                Some(response) if response.ttl > 0 => {
                     self.shared.history().leases.renewed(id, since_ms);
                 }
                 Some(_ended) => {
                     let verdict = self.shared.history().expired(id);
-                    self.judge(verdict);
+                    self.assert_ok(verdict);
                 }
                 None => {}
             },

@@ -36,7 +36,7 @@ impl Mix {
 
     pub(super) fn request(&mut self) -> Request {
         self.count += 1;
-        // No value is written twice: the judges know each command by its values. Plain deletes have one key. Lost
+        // No value is written twice: the checkers know each command by its values. Plain deletes have one key. Lost
         // deletes of the same key cannot be told apart.
         let value = format!("{} of client {}", self.count, self.client);
         if let Some((key, revision)) = self.read.take()
@@ -44,9 +44,9 @@ impl Mix {
         {
             return Request::Write(swap(key, revision, &value));
         }
-        let place = self.rng.random_range(0..KEYS.len());
-        let other = (place + self.rng.random_range(1..KEYS.len())) % KEYS.len();
-        let (name, other) = (KEYS[place], KEYS[other]);
+        let index = self.rng.random_range(0..KEYS.len());
+        let other = (index + self.rng.random_range(1..KEYS.len())) % KEYS.len();
+        let (name, other) = (KEYS[index], KEYS[other]);
         let prev_kv = self.rng.random_bool(0.3);
         match self.rng.random_range(0..100) {
             0..40 => Request::Write(Write::Put(pb::PutRequest { prev_kv, ..put(name, value) })),

@@ -1,4 +1,4 @@
-//! Clients that work all the time at every member. All that they ask and see goes to the judges of the simulation
+//! Clients that work all the time at every member. Their requests and responses go to the checkers of the simulation
 //! ([`metastore_tests::checkers`]).
 
 mod leases;

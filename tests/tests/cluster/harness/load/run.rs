@@ -1,4 +1,4 @@
-//! Starts the clients, and stops them when all that they have seen is judged.
+//! Starts the clients, and stops them when all that they have seen is checked.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -51,11 +51,11 @@ impl Load {
         let leasing = tokio::spawn(lease(Arc::clone(&shared), chance()));
         let working = mixes.into_iter().enumerate();
         let working =
-            working.map(|(place, mix)| tokio::spawn(work(Arc::clone(&shared), place, mix)));
+            working.map(|(index, mix)| tokio::spawn(work(Arc::clone(&shared), index, mix)));
         let clients = working.chain([leasing]).collect();
-        let begin = |place| {
+        let begin = |index| {
             let number = shared.history().watches();
-            tokio::spawn(watch(Arc::clone(&shared), number, place))
+            tokio::spawn(watch(Arc::clone(&shared), number, index))
         };
         let watches = (0..WATCHES).map(begin).collect();
         Self { shared, clients, watches }
@@ -66,7 +66,7 @@ impl Load {
         self.shared.written.load(Ordering::SeqCst)
     }
 
-    /// Waits until the watches have shown all that clients have seen by now. Panics if a client has seen something
+    /// Waits until the watches have delivered all that clients have seen by now. Panics if a client has seen something
     /// wrong.
     pub(crate) async fn check(&mut self) {
         let newest = self.shared.history().newest();
@@ -95,15 +95,15 @@ impl Load {
         }
     }
 
-    /// Stops the clients, compares the keys of every member, and waits until all is judged.
+    /// Stops the clients, compares the keys of every member, and waits until all is checked.
     pub(crate) async fn stop(mut self) -> Totals {
         self.shared.is_over.store(true, Ordering::SeqCst);
         for client in std::mem::take(&mut self.clients) {
             client.await.expect("no client has a complaint");
         }
-        for place in 0..self.shared.urls.len() {
+        for index in 0..self.shared.urls.len() {
             eventually("the member answers", LIMIT, async || {
-                Session::new(&self.shared, place).read(everything()).await
+                Session::new(&self.shared, index).read(everything()).await
             })
             .await;
         }
@@ -120,8 +120,8 @@ impl Load {
     }
 }
 
-async fn work(shared: Arc<Shared>, place: usize, mut mix: Mix) {
-    let mut session = Session::new(&shared, place);
+async fn work(shared: Arc<Shared>, index: usize, mut mix: Mix) {
+    let mut session = Session::new(&shared, index);
     let mut since = Instant::now();
     for number in 1.. {
         if shared.is_over() {

@@ -1,4 +1,4 @@
-//! A client of one member at a time. It reports what it asks and what it is told.
+//! A client of one member at a time. It reports its requests and responses to the checkers.
 
 use std::error::Error as _;
 use std::sync::Arc;
@@ -13,14 +13,14 @@ use metastore_proto::etcdserverpb as pb;
 use metastore_tests::checkers::clients::ClientHistory;
 use metastore_tests::checkers::finding::{Finding, Verdict};
 use metastore_tests::checkers::reads::Seen;
-use metastore_tests::client::response::{Found, Reply};
-use metastore_tests::client::{Answer, Client, revision};
+use metastore_tests::client::response::{ClientResponse, Found};
+use metastore_tests::client::{CallResult, Client, revision};
 use metastore_tests::eventually::pause;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
 
-/// How long a client waits for an answer. A paused member sends none.
+/// How long a client waits for a response. A paused member sends none.
 const TIMEOUT: Duration = Duration::from_secs(7);
 /// While the disk of one member is full, all of them refuse writes.
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
@@ -65,18 +65,18 @@ impl Shared {
         history
     }
 
-    /// Panics if the client of the member at `place` has seen something wrong.
-    pub(super) fn judge(&self, place: usize, verdict: Verdict) {
+    /// Panics if the client of the member at `index` has seen something wrong.
+    pub(super) fn assert_ok(&self, index: usize, verdict: Verdict) {
         if let Err(Finding(what)) = verdict {
-            panic!("a client of {} finds: {what}", self.urls[place]);
+            panic!("a client of {} finds: {what}", self.urls[index]);
         }
     }
 }
 
-/// The answer to a call, or an error if it takes too long.
-pub(super) async fn in_time<T>(call: impl Future<Output = Answer<T>>) -> Answer<T> {
-    let answer = timeout(TIMEOUT, call).await;
-    answer.unwrap_or_else(|_late| Err(Status::deadline_exceeded("the member does not answer")))
+/// The response to a call, or an error if it takes too long.
+pub(super) async fn in_time<T>(call: impl Future<Output = CallResult<T>>) -> CallResult<T> {
+    let result = timeout(TIMEOUT, call).await;
+    result.unwrap_or_else(|_late| Err(Status::deadline_exceeded("the member does not answer")))
 }
 
 /// Panics if a call has failed for another reason than that a member is down, has no leader, or has a full disk.
@@ -126,8 +126,8 @@ impl Write {
         }
     }
 
-    /// The answer, and its revision.
-    async fn send(self, client: &Client) -> Answer<(i64, Reply)> {
+    /// The response, and its revision.
+    async fn send(self, client: &Client) -> CallResult<(i64, ClientResponse)> {
         Ok(match self {
             Self::Put(request) => {
                 let response = client.put(request).await?;
@@ -147,27 +147,27 @@ impl Write {
 
 pub(super) struct Session {
     pub(super) shared: Arc<Shared>,
-    place: usize,
+    index: usize,
     pub(super) client: Client,
-    /// The term of the last answer to a read.
+    /// The term of the last response to a read.
     pub(super) term: u64,
 }
 
 impl Session {
-    /// A client of the member at `place`, counted round and round.
-    pub(super) fn new(shared: &Arc<Shared>, place: usize) -> Self {
-        let place = place % shared.urls.len();
+    /// A client of the member at `index`, modulo the number of members.
+    pub(super) fn new(shared: &Arc<Shared>, index: usize) -> Self {
+        let index = index % shared.urls.len();
         Self {
             shared: Arc::clone(shared),
-            place,
-            client: Client::new(&shared.urls[place]),
+            index,
+            client: Client::new(&shared.urls[index]),
             term: 0,
         }
     }
 
     /// Takes the next member.
     pub(super) fn move_on(&mut self) {
-        *self = Self::new(&self.shared, self.place + 1);
+        *self = Self::new(&self.shared, self.index + 1);
     }
 
     /// A call has failed. The next one goes to another member.
@@ -177,8 +177,8 @@ impl Session {
         pause().await;
     }
 
-    pub(super) fn judge(&self, verdict: Verdict) {
-        self.shared.judge(self.place, verdict);
+    pub(super) fn assert_ok(&self, verdict: Verdict) {
+        self.shared.assert_ok(self.index, verdict);
     }
 
     /// Sends a command once. Returns whether it was acknowledged.
@@ -186,9 +186,9 @@ impl Session {
         let command = write.command();
         let number = self.shared.history().sends(command.clone());
         let status = match in_time(write.send(&self.client)).await {
-            Ok((revision, reply)) => {
-                let verdict = self.shared.history().answered(number, reply, revision);
-                self.judge(verdict);
+            Ok((revision, response)) => {
+                let verdict = self.shared.history().completed(number, response, revision);
+                self.assert_ok(verdict);
                 self.shared.written.fetch_add(1, Ordering::SeqCst);
                 return true;
             }
@@ -202,7 +202,7 @@ impl Session {
                 self.shared.history().lost(number)
             }
         };
-        self.judge(verdict);
+        self.assert_ok(verdict);
         self.move_on();
         pause().await;
         false
@@ -219,7 +219,7 @@ impl Session {
                 let found = Found::from(response);
                 let seen = Seen { revision, query, found: found.clone() };
                 let verdict = self.shared.history().reads(floor, seen);
-                self.judge(verdict);
+                self.assert_ok(verdict);
                 self.shared.read.fetch_add(1, Ordering::Relaxed);
                 Some(found)
             }

@@ -9,7 +9,7 @@ use metastore_proto::etcdserverpb as pb;
 use metastore_tests::checkers::finding::require;
 use metastore_tests::client::requests::{watch_create, watch_everything, watch_progress};
 use metastore_tests::client::watching::Watching;
-use metastore_tests::client::{Answer, Client, revision};
+use metastore_tests::client::{CallResult, Client, revision};
 use metastore_tests::eventually::pause;
 
 use super::session::{Shared, in_time};
@@ -19,23 +19,23 @@ const RESPONSES_MAX: usize = 2000;
 /// Responses until the client asks for the progress again.
 const INTERVAL: usize = 50;
 
-/// `watch`: its number in the history. Begins at the member at `place`, and never returns.
-pub(super) async fn watch(shared: Arc<Shared>, watch: usize, place: usize) {
-    for place in place.. {
+/// `watch`: its number in the history. Begins at the member at `index`, and never returns.
+pub(super) async fn watch(shared: Arc<Shared>, watch: usize, index: usize) {
+    for index in index.. {
         // An error ends this stream only.
-        follow(&shared, watch, place % shared.urls.len()).await.ok();
+        follow(&shared, watch, index % shared.urls.len()).await.ok();
         pause().await;
     }
 }
 
-async fn follow(shared: &Shared, watch: usize, place: usize) -> Answer<()> {
-    let client = Client::new(&shared.urls[place]);
+async fn follow(shared: &Shared, watch: usize, index: usize) -> CallResult<()> {
+    let client = Client::new(&shared.urls[index]);
     let start_revision = shared.history().next_of(watch);
     let create = pb::WatchCreateRequest { start_revision, prev_kv: true, ..watch_everything() };
     let mut stream = in_time(Watching::open(&client, [watch_create(create)])).await?;
-    // For each question for the progress, the newest revision that a client had seen before it. Some questions get no
-    // answer, so an answer belongs to the oldest question or to a later one.
-    let mut asked = VecDeque::new();
+    // For each progress request, the newest revision that a client had seen before it. Some requests get no
+    // response, so a response belongs to the oldest request or to a later one.
+    let mut floors = VecDeque::new();
     for number in 0..RESPONSES_MAX {
         let Some(response) = in_time(stream.wait()).await? else { break };
         if response.canceled {
@@ -43,22 +43,22 @@ async fn follow(shared: &Shared, watch: usize, place: usize) -> Answer<()> {
             let verdict = require(compacted == 0, || {
                 format!("a watch from {start_revision} on lacks events before {compacted}")
             });
-            shared.judge(place, verdict);
+            shared.assert_ok(index, verdict);
             break;
         }
         let verdict = if response.created {
             Ok(())
         } else if response.events.is_empty() {
-            let floor = asked.pop_front().unwrap_or(0);
+            let floor = floors.pop_front().unwrap_or(0);
             shared.history().progressed(watch, revision(&response.header), floor)
         } else {
             shared.events.fetch_add(response.events.len() as u64, Ordering::Relaxed);
             shared.history().shown(watch, &response.events)
         };
-        shared.judge(place, verdict);
-        // The first question comes right after the creation, when the member may still read old events.
+        shared.assert_ok(index, verdict);
+        // The first progress request comes right after the creation, when the member may still read old events.
         if number % INTERVAL == 0 {
-            asked.push_back(shared.history().newest());
+            floors.push_back(shared.history().newest());
             stream.try_send(watch_progress()).await;
         }
     }

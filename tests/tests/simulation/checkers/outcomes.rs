@@ -1,4 +1,4 @@
-//! Each write is answered once, in the order of the log, as the model answers it, and a restart does not
+//! Each write gets one outcome, in the order of the log and equal to the model's, and a restart does not
 //! undo it.
 
 use std::collections::BTreeMap;
@@ -6,26 +6,26 @@ use std::collections::BTreeMap;
 use metastore_core::domain::Command;
 use metastore_core::raft::ProposalId;
 use metastore_core::replica::{Outcome, ProposalOutcome, Reader};
-use metastore_tests::client::response::Reply;
+use metastore_tests::client::response::ClientResponse;
 
 use super::history::{Decided, History};
 use crate::finding::{Finding, Verdict, require, same};
 
 #[derive(Default)]
-pub(crate) struct Answers {
+pub(crate) struct Outcomes {
     member: u64,
     boot: u64,
     waiting: BTreeMap<u64, Command>,
-    /// Index and revision of every answered write of every boot.
+    /// Index and revision of every acknowledged write of every boot.
     acknowledged: BTreeMap<(u64, u64), (u64, i64)>,
-    /// The proposal whose answer named the revision as its own.
+    /// The proposal whose outcome named the revision as its own.
     authors: BTreeMap<i64, ProposalId>,
     newest: i64,
     last_index: u64,
 }
 
-impl Answers {
-    /// Proposals that waited for an answer will not get one any more.
+impl Outcomes {
+    /// Proposals that waited for an outcome will not get one any more.
     pub(crate) fn restarted(&mut self, member: u64, boot: u64) {
         (self.member, self.boot) = (member, boot);
         self.waiting.clear();
@@ -44,19 +44,19 @@ impl Answers {
         self.newest
     }
 
-    pub(crate) fn answered(
+    pub(crate) fn completed(
         &mut self,
-        answer: &ProposalOutcome,
+        completion: &ProposalOutcome,
         history: &History,
         reader: &Reader,
     ) -> Verdict {
-        let counter = answer.counter;
+        let counter = completion.counter;
         let command = self.waiting.remove(&counter);
         let command =
             command.ok_or_else(|| Finding(format!("{counter} is answered and does not wait")))?;
         let id = ProposalId { member: self.member, boot: self.boot, counter };
         let decided = history.decided(id);
-        match (&answer.outcome, decided) {
+        match (&completion.outcome, decided) {
             (Outcome::Unavailable(_), None) => Ok(()),
             (Outcome::Unavailable(why), Some(_)) => {
                 Err(Finding(format!("{id:?} is refused ({why}) and committed")))
@@ -66,15 +66,14 @@ impl Answers {
             }
             (Outcome::Decided { result, revision, .. }, Some(decided)) => {
                 same("the command in the log", &decided.proposal.command, &command)?;
-                let told = match result {
-                    Ok(response) => {
-                        Ok(Reply::of(response, reader).map_err(|it| Finding(it.to_string()))?)
-                    }
+                let received = match result {
+                    Ok(response) => Ok(ClientResponse::of(response, reader)
+                        .map_err(|it| Finding(it.to_string()))?),
                     Err(rejection) => Err(*rejection),
                 };
                 same(
                     format_args!("the answer to {command:?}, and the revision after it"),
-                    &(&told, *revision),
+                    &(&received, *revision),
                     &(&decided.result, decided.revision),
                 )?;
                 self.acknowledge(id, decided)
@@ -97,7 +96,7 @@ impl Answers {
         self.last_index = decided.index;
         self.newest = self.newest.max(decided.revision);
         self.acknowledged.insert((id.boot, id.counter), (decided.index, decided.revision));
-        if decided.result.as_ref().is_ok_and(Reply::has_written) {
+        if decided.result.as_ref().is_ok_and(ClientResponse::has_written) {
             let other = self.authors.insert(decided.revision, id);
             let revision = decided.revision;
             require(other.is_none(), || format!("{id:?} and {other:?} share revision {revision}"))?;

@@ -1,6 +1,6 @@
-//! Asks a member for all that it has stored, and writes each answer as a line `question: answer`.
+//! Asks a member for all that it has stored, and writes each response as a line `query: response`.
 //!
-//! The kept answers of a release cannot change. So a question may be added, but none may change.
+//! The kept responses of a release cannot change. So a query may be added, but none may change.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::Write;
@@ -16,20 +16,20 @@ use pb::alarm_request::AlarmAction;
 use prost::Message;
 use tonic::transport::Endpoint;
 
-/// Panics unless the member gives each of the kept answers.
-pub(crate) async fn assert_answers(core: &Core, kept: &str) {
-    let answers = ask(core).await;
-    let given: HashSet<_> = answers.lines().collect();
+/// Panics unless the member gives each of the kept responses.
+pub(crate) async fn assert_responses(core: &Core, kept: &str) {
+    let responses = ask(core).await;
+    let given: HashSet<_> = responses.lines().collect();
     let about = |line: &str| {
-        let question = line.split_inclusive(':').next().unwrap();
-        format!("kept {line}\n now {:?}", answers.lines().find(|now| now.starts_with(question)))
+        let query = line.split_inclusive(':').next().unwrap();
+        format!("kept {line}\n now {:?}", responses.lines().find(|now| now.starts_with(query)))
     };
     let wrong: Vec<_> = kept.lines().filter(|line| !given.contains(line)).map(about).collect();
-    assert!(kept.lines().count() > 100, "the kept answers are incomplete");
-    assert!(wrong.is_empty(), "{} answers differ:\n{}", wrong.len(), wrong.join("\n"));
+    assert!(kept.lines().count() > 100, "the kept responses are incomplete");
+    assert!(wrong.is_empty(), "{} responses differ:\n{}", wrong.len(), wrong.join("\n"));
 }
 
-/// The answers are the same at each member of a cluster, and at any time while no client writes.
+/// The responses are the same at each member of a cluster, and at any time while no client writes.
 pub(crate) async fn ask(core: &Core) -> String {
     let client = core.client();
     // A linearizable read: the member has all acknowledged writes from here on.
@@ -98,9 +98,9 @@ async fn versions(client: &Client, revision: i64, out: &mut String) {
     // This range begins and ends inside chunks of the column `counts`.
     let request = pb::RangeRequest { revision, count_only: true, ..span("many/00000070", "n") };
     let count = client.range(request).await.map(|it| it.count.to_string());
-    for (question, answer) in [("hash", hash), ("range", range), ("count", count)] {
-        let answer = answer.unwrap_or_else(|status| status.message().to_owned());
-        writeln!(out, "{question} at {revision}: {answer}").unwrap();
+    for (query, response) in [("hash", hash), ("range", range), ("count", count)] {
+        let response = response.unwrap_or_else(|status| status.message().to_owned());
+        writeln!(out, "{query} at {revision}: {response}").unwrap();
     }
 }
 

@@ -1,4 +1,4 @@
-//! Why a call of core's admin socket has no answer.
+//! Why a call of core's admin socket has no response.
 
 use std::error::Error;
 use std::io;

@@ -5,9 +5,9 @@ use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-/// What a server answered.
+/// A server's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct Response {
     pub status: u16,
     pub body: String,
 }
@@ -19,31 +19,31 @@ pub fn local(listen: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, listen.port())
 }
 
-/// Sends `GET path` and reads the whole answer, which must arrive within `limit` and have at most
+/// Sends `GET path` and reads the whole response, which must arrive within `limit` and have at most
 /// `bytes_max` bytes.
 ///
-/// Speaks HTTP/1.0, in which the body ends with the connection. An answer that is not HTTP is an
+/// Speaks HTTP/1.0, in which the body ends with the connection. A response that is not HTTP is an
 /// error of the kind `InvalidData`.
 pub fn get(
     address: SocketAddr,
     path: &str,
     limit: Duration,
     bytes_max: usize,
-) -> io::Result<Answer> {
+) -> io::Result<Response> {
     let end = Instant::now() + limit;
     let mut stream = TcpStream::connect_timeout(&address, limit)?;
     stream.set_write_timeout(Some(limit))?;
     stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes())?;
-    let (mut answer, mut part) = (Vec::new(), [0; 16 << 10]);
-    while answer.len() <= bytes_max {
+    let (mut response, mut part) = (Vec::new(), [0; 16 << 10]);
+    while response.len() <= bytes_max {
         let left = end.saturating_duration_since(Instant::now());
         if left.is_zero() {
             return Err(io::ErrorKind::TimedOut.into());
         }
         stream.set_read_timeout(Some(left))?;
         match stream.read(&mut part) {
-            Ok(0) => return parse(answer).ok_or_else(|| io::ErrorKind::InvalidData.into()),
-            Ok(length) => answer.extend_from_slice(part.get(..length).unwrap_or_default()),
+            Ok(0) => return parse(response).ok_or_else(|| io::ErrorKind::InvalidData.into()),
+            Ok(length) => response.extend_from_slice(part.get(..length).unwrap_or_default()),
             // On Unix, a read that timed out fails with `WouldBlock`.
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 return Err(io::ErrorKind::TimedOut.into());
@@ -54,11 +54,11 @@ pub fn get(
     Err(io::ErrorKind::FileTooLarge.into())
 }
 
-fn parse(answer: Vec<u8>) -> Option<Answer> {
-    let text = String::from_utf8(answer).ok()?;
+fn parse(response: Vec<u8>) -> Option<Response> {
+    let text = String::from_utf8(response).ok()?;
     let (head, body) = text.split_once("\r\n\r\n")?;
     let status = head.strip_prefix("HTTP/1.")?.split(' ').nth(1)?.parse().ok()?;
-    Some(Answer { status, body: body.to_owned() })
+    Some(Response { status, body: body.to_owned() })
 }
 
 #[cfg(test)]
@@ -71,33 +71,33 @@ mod tests {
     const LIMIT: Duration = Duration::from_secs(10);
 
     /// Answers one request with these bytes, and then closes the connection.
-    fn server(answer: &'static [u8]) -> SocketAddr {
+    fn server(response: &'static [u8]) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
             assert!(stream.read(&mut [0; 1024]).unwrap() > 0);
-            stream.write_all(answer).unwrap();
+            stream.write_all(response).unwrap();
         });
         address
     }
 
     #[test]
-    fn an_answer_has_a_status_and_a_body() {
-        for (answer, status, body) in [
+    fn a_response_has_a_status_and_a_body() {
+        for (response, status, body) in [
             (&b"HTTP/1.0 200 OK\r\nA: b\r\n\r\nok\n"[..], 200, "ok\n"),
             (b"HTTP/1.1 503 Service Unavailable\r\n\r\n", 503, ""),
         ] {
-            let expected = Answer { status, body: body.to_owned() };
-            assert_eq!(get(server(answer), "/", LIMIT, 100).unwrap(), expected);
+            let expected = Response { status, body: body.to_owned() };
+            assert_eq!(get(server(response), "/", LIMIT, 100).unwrap(), expected);
         }
     }
 
     #[test]
     fn what_is_not_http_or_too_long_or_late_is_an_error() {
-        let kind = |answer| get(server(answer), "/", LIMIT, 100).unwrap_err().kind();
-        for answer in [&b""[..], b"SSH-2.0\r\n\r\n", b"HTTP/1.1 200 OK\r\nA: b", b"\xff"] {
-            assert_eq!(kind(answer), io::ErrorKind::InvalidData, "{answer:?}");
+        let kind = |response| get(server(response), "/", LIMIT, 100).unwrap_err().kind();
+        for response in [&b""[..], b"SSH-2.0\r\n\r\n", b"HTTP/1.1 200 OK\r\nA: b", b"\xff"] {
+            assert_eq!(kind(response), io::ErrorKind::InvalidData, "{response:?}");
         }
         assert_eq!(kind(&[b'x'; 101]), io::ErrorKind::FileTooLarge);
         let mute = TcpListener::bind("127.0.0.1:0").unwrap();

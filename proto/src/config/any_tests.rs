@@ -110,8 +110,8 @@ proptest! {
         let name = format!("{}{flag}", if is_etcd { "ETCD_" } else { "METASTORE_X" });
         let vars = [(OsString::from(&name), OsString::from(SECRET))];
         let found = review(vars, |_| Ok(String::new()));
-        let said = format!("{:?} {:?} {:?}", found.errors, found.warnings, found.settings);
-        prop_assert!(!said.contains(SECRET), "{}", said);
+        let printed = format!("{:?} {:?} {:?}", found.errors, found.warnings, found.settings);
+        prop_assert!(!printed.contains(SECRET), "{}", printed);
         let count = found.errors.len() + found.warnings.len();
         prop_assert!(count == 1 || name.contains("_SERVICE_"), "{}", name);
     }

@@ -9,7 +9,7 @@ use super::value::urls;
 /// The result of a reload: which new values apply now, and which need a restart.
 #[derive(Debug)]
 pub struct Change {
-    /// In force from now on: the old settings, with the new values that need no restart.
+    /// The effective settings: the old settings, with the new values that need no restart.
     pub settings: Settings,
     /// Variables that have a new value now.
     pub now: Vec<&'static str>,
@@ -43,7 +43,7 @@ impl Settings {
         Self::of(effective)
     }
 
-    /// Parses values that were validated before, and so reports no mistakes.
+    /// Parses values that were validated before, and so reports no errors.
     fn of(effective: Vec<Effective>) -> Self {
         let given = effective.iter().filter(|it| it.source != Source::Default);
         let texts = given.map(|it| (it.variable.name.to_owned(), it.text.clone()));
@@ -56,21 +56,21 @@ impl Settings {
         let (mut now, mut later) = (Vec::new(), Vec::new());
         // Both lists have all variables in the same order.
         let pairs = self.effective.iter().zip(&fresh.effective);
-        let taken = pairs.map(|(old, new)| {
-            let is_taken = new.variable.is_at_run_time();
+        let merged = pairs.map(|(old, new)| {
+            let is_reloadable = new.variable.is_at_run_time();
             if old != new && old.source != Source::Data {
-                let names = if is_taken { &mut now } else { &mut later };
+                let names = if is_reloadable { &mut now } else { &mut later };
                 names.push(new.variable.name);
             }
-            if is_taken { new } else { old }.clone()
+            if is_reloadable { new } else { old }.clone()
         });
-        let settings = Self::of(taken.collect());
+        let settings = Self::of(merged.collect());
         let lost = self.effective.iter().zip(&fresh.effective).filter_map(lost).collect();
         Change { settings, now, later, lost }
     }
 }
 
-/// A template that failed leaves a file without some lines, and without a mistake.
+/// A template that failed leaves a file without some lines, and without an error.
 fn lost((old, new): (&Effective, &Effective)) -> Option<Warning> {
     let is_lost =
         (old.source, new.source) == (Source::File, Source::Default) && old.text != new.text;
@@ -118,7 +118,7 @@ mod tests {
             assert_eq!(member.advertise_client_urls, ["http://a:2379"]);
             assert_eq!(listen.peer_urls[0].text, "http://[::]:2380");
         }
-        let told = settings(&[("METASTORE_INITIAL_ADVERTISE_PEER_URLS", "http://b:1")]);
-        assert_eq!(told.with_peer_urls(&last).member.advertise_peer_urls, ["http://b:1"]);
+        let configured = settings(&[("METASTORE_INITIAL_ADVERTISE_PEER_URLS", "http://b:1")]);
+        assert_eq!(configured.with_peer_urls(&last).member.advertise_peer_urls, ["http://b:1"]);
     }
 }

@@ -10,13 +10,13 @@ use super::variable::{Kind, Process, Variable};
 const INTRODUCTION: &str = "\
 # Configuration
 
-<!-- Generated from proto/src/environment/table.rs by `cargo run -p metastore-proto --example configuration`. -->
+<!-- Generated from proto/src/config/docs.rs by `cargo run -p metastore-proto --example configuration`. -->
 
 All settings are environment variables, and all of them are optional. Core and the sidecar accept the
-whole table. Both refuse to start, with exit code 64 and a list of the mistakes (the first 20, and a
-count), if they cannot read a value or do not know a `METASTORE_` variable. A wrong `METASTORE_METRICS`, a
-wrong setting of traces while tracing is off, and wrong `METASTORE_LISTEN_PEER_URLS` of a member that is
-alone, are only warnings.
+whole table. Both refuse to start, with exit code 64 and a list of the errors (the first 20, and a
+count), if they cannot read a value or do not know a `METASTORE_` variable. An invalid `METASTORE_METRICS`,
+an invalid tracing setting while tracing is off, and invalid `METASTORE_LISTEN_PEER_URLS` of a single
+member are only warnings.
 
 * `METASTORE_ENV_FILE` names a [file](#the-settings-file) with more variables. The process environment
   overrides the file.
@@ -25,15 +25,15 @@ alone, are only warnings.
   `64MiB` and `1.5Gi` count in powers of 1024, `2GB` and `2G` in powers of 1000.
 * As in etcd, a number without a unit may be written `4_096` or `0x1000`, and a leading 0 makes it octal.
   Only the retention is always decimal.
-* A setting that etcd has, too, has the name of etcd's flag behind the prefix, and takes the same values.
-  The exception are URLs: core takes no Unix socket and no IPv6 zone.
+* A setting that etcd also has is named after etcd's flag, and takes the same values.
+  URLs are the exception: core takes no Unix socket and no IPv6 zone.
   [Below](#settings-of-etcd-that-metastore-does-not-have) are the settings that metastore does not have.
 * Variables that begin with `ETCD_` are not read. Each is a warning that names ours, or an error
-  where it [could begin an empty store](#slips-that-would-begin-an-empty-store).
+  where it [could create an empty store](#settings-that-could-create-an-empty-store).
 * Kubernetes sets variables such as `METASTORE_PORT` for a Service named `metastore`. They are ignored.
-* ↻: core and the sidecar take a new value over while they run. The sidecar reads the file again when
-  it has changed, and gives core its part. On SIGHUP each of the two reads the file itself. A
-  variable that is gone from the file has its default again, and a warning names both values.
+* ↻: core and the sidecar reload the value without a restart. The sidecar reloads the file when
+  it changes, and sends core its part. On SIGHUP each process reads the file itself. A
+  variable that is removed from the file returns to its default, and a warning names both values.
 ";
 
 const FILE: &str = r#"
@@ -44,7 +44,7 @@ The file is UTF-8 text of at most 1 MiB. Its syntax is what shells, systemd and 
 ```sh
 # A comment line begins with # or ;
 export METASTORE_NAME=a                # export is optional
-METASTORE_DATA_DIR="/srv/my store"     # behind a value, a comment begins with a space and #
+METASTORE_DATA_DIR="/srv/my store"     # after a value, a comment begins with a space and #
 METASTORE_INITIAL_CLUSTER_TOKEN='$x#y' # single quotes keep each character
 ```
 
@@ -57,22 +57,24 @@ Any other line is an error that names its number:
 | line | why |
 |---|---|
 | `~/store`, `$HOME/store`, `"${HOSTNAME}"`, `{{ name }}` as a value | nothing is expanded |
-| a list that goes on in the next line, with or without `\` or quotes | a value must be on one line |
+| a list that continues on the next line, with or without `\` or quotes | a value must be on one line |
 | `"a`, `"a"b`, `it's`, `a\ b`, `a; b`, `<name>` as a value | tools read it differently: put the value in quotes |
 | `metastore_name=a`, `NAME=a`, `--name=a`, `name: a`, `Environment="…"` | it is not understood |
 
-## Slips that would begin an empty store
+<a id="slips-that-would-begin-an-empty-store"></a>
+
+## Settings that could create an empty store
 
 These are errors while the data directory has no store, and warnings when it has one:
 
 * `ETCD_CONFIG_FILE`, and `ETCD_DATA_DIR` without `METASTORE_DATA_DIR`.
 * `METASTORE_DATA_DIR` is not set, and the file sets nothing, leaves it empty, or has a line without effect.
-* One of our variables in small letters in the process environment.
+* One of our variables in lower case in the process environment.
 * A control character in the name, the data directory or the token. In the process environment also quotes,
   a comment or a `$VARIABLE` there: systemd and `docker run --env-file` pass these on.
 * A data directory that begins with `~`, `$` or `%`.
 
-Earlier versions kept comments, `~` and `$` in a value, and so may have made a store in a directory such as
+An older release keeps comments, `~` and `$` in a value, and so may have created a store in a directory such as
 `/srv/store  # on the SSD` or `./~/store`. Core does not start beside such a store. It names both directories:
 move the store, or write its path in single quotes.
 
@@ -83,9 +85,9 @@ If the data is not open within 2 s, that line has no revision, and the line `the
 const OF_RELEASES: &str = "
 ## Variables without effect
 
-Earlier versions read these. Each is a warning.
+These variables of older releases are accepted with a warning.
 
-| variable | what holds instead |
+| variable | what applies instead |
 |---|---|
 ";
 
@@ -109,7 +111,7 @@ does not start with wrong settings.
   are printed as `\\u{1b}`.
 
 A wrong setting is always an error. A problem of the machine (for example a directory that core cannot
-write, or that has the data of another program, or a port that is taken) is an error only while core does
+write, or that has the data of another program, or a port in use) is an error only while core does
 not run. Core checks the limits of its own container when it starts, and warns about too few open files,
 too little memory for `METASTORE_BLOCK_CACHE_BYTES`, less than one processor, and a disk that needs more
 than 10ms to sync a write. With fewer than about 760 open files it does not start (exit code 71).
@@ -119,7 +121,7 @@ const OF_ETCD: &str = "
 ## Settings of etcd that metastore does not have
 
 Each is a warning with this reason, with either prefix. Those marked **error** are errors, unless they
-are set to `false`: it would be unsafe to go on without them.
+are set to `false`: it would be unsafe to ignore them.
 
 | setting | reason |
 |---|---|

@@ -1,11 +1,11 @@
-//! Which text is in force for a variable, and where it comes from.
+//! The effective text of a variable, and where it comes from.
 
 use std::fmt;
 
 use super::shown::{harmless, without_users};
 use super::variable::Variable;
 
-/// Where the text in force comes from.
+/// Where the effective text comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
     Default,
@@ -27,7 +27,7 @@ impl Source {
     }
 }
 
-/// A variable with the text in force. Prints as a line, without passwords.
+/// A variable with the effective text. Prints as a line, without passwords.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Effective {
     pub variable: &'static Variable,

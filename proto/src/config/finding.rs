@@ -1,4 +1,4 @@
-//! A mistake or a warning about a variable or about the machine: one form for terminals, logs and
+//! An error or a warning about a variable or about the machine: one form for terminals, logs and
 //! programs.
 
 use std::fmt;
@@ -14,7 +14,7 @@ pub struct Finding {
     /// The name of the variable, or of the machine's limit, that the finding is about.
     #[serde(serialize_with = "shown::serialize")]
     pub variable: String,
-    /// The value in force, without the user and the password of a URL; `None` if there is none, or
+    /// The effective value, without the user and the password of a URL; `None` if there is none, or
     /// if it must not be printed.
     #[serde(serialize_with = "shown::serialize_optional")]
     pub value: Option<String>,
@@ -32,7 +32,7 @@ pub type ConfigError = Finding;
 /// Something that an operator should know, and that does not keep a process from starting.
 pub type Warning = Finding;
 
-/// At most 20 mistakes are reported, and 100 warnings about names. The others are only counted: a
+/// At most 20 errors are reported, and 100 warnings about names. The others are only counted: a
 /// file of 1 MiB may have half a million.
 const ERRORS_MAX: usize = 20;
 const WARNINGS_MAX: usize = 100;
@@ -47,7 +47,7 @@ pub(super) struct Findings {
 }
 
 impl Findings {
-    /// Whether one more mistake would be reported.
+    /// Whether one more error would be reported.
     pub(super) fn has_space(&self) -> bool {
         self.errors.len() < ERRORS_MAX
     }
@@ -68,7 +68,7 @@ impl Findings {
         }
     }
 
-    /// The mistakes and the warnings. The last of each counts those that are left out.
+    /// The errors and the warnings. The last of each counts those that are left out.
     pub(super) fn finish(self) -> (Vec<ConfigError>, Vec<Warning>) {
         let with_count = |mut shown: Vec<Finding>, more: usize, what: &str| {
             let reason = format!("{more} more {what} are not shown");
@@ -77,7 +77,7 @@ impl Findings {
             shown
         };
         (
-            with_count(self.errors, self.more_errors, "mistakes"),
+            with_count(self.errors, self.more_errors, "errors"),
             with_count(self.warnings, self.more_warnings, "warnings"),
         )
     }

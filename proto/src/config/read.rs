@@ -1,4 +1,4 @@
-//! From the variables of a process to settings, or to every mistake in them.
+//! From the variables of a process to settings, or to every error in them.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -17,16 +17,16 @@ use super::table::{DATA_DIR, ENV_FILE, Fields, PREFIX, TABLE, Texts};
 use super::value::urls;
 use super::variable::Variable;
 
-/// Settings, mistakes and warnings of an environment.
+/// Settings, errors and warnings of an environment.
 #[derive(Debug)]
 pub struct Review {
-    /// In force if there is no mistake. A variable that is a mistake has its default here.
+    /// The effective settings, if there is no error. An invalid variable has its default here.
     pub settings: Settings,
     pub errors: Vec<ConfigError>,
     pub warnings: Vec<Warning>,
 }
 
-/// The settings and their warnings, or the mistakes. The arguments are those of [`review`].
+/// The settings and their warnings, or the errors. The arguments are those of [`review`].
 pub fn read(
     vars: impl IntoIterator<Item = (OsString, OsString)>,
     file: impl Fn(&Path) -> io::Result<String>,
@@ -51,7 +51,7 @@ pub fn review(
         let variables = std::mem::take(&mut environment.file.variables);
         environment.add_lines(variables.into_iter().map(|(name, (_, text))| (name, text)));
     }
-    environment.judge()
+    environment.into_review()
 }
 
 /// Like [`read`], but `lines` replaces the file. Core uses it for the variables that the sidecar
@@ -62,7 +62,7 @@ pub fn read_with(
 ) -> Result<(Settings, Vec<Warning>), Vec<ConfigError>> {
     let mut environment = Environment::of_process(vars);
     environment.add_lines(lines);
-    let Review { settings, errors, warnings } = environment.judge();
+    let Review { settings, errors, warnings } = environment.into_review();
     if errors.is_empty() { Ok((settings, warnings)) } else { Err(errors) }
 }
 
@@ -85,7 +85,7 @@ struct Environment {
     given: AllGiven,
     file: Lines,
     findings: Findings,
-    doubts: Vec<Finding>,
+    suspicious: Vec<Finding>,
 }
 
 impl Environment {
@@ -94,7 +94,7 @@ impl Environment {
         let mut environment = Self::default();
         for (name, text) in vars {
             let name = name.to_string_lossy().into_owned();
-            environment.doubts.extend(suspects::of_spelling(&name));
+            environment.suspicious.extend(suspects::of_spelling(&name));
             add(&mut environment.given, name, text.into_string().ok(), Source::Process);
         }
         environment
@@ -107,28 +107,28 @@ impl Environment {
     }
 
     /// The settings, and what is wrong with them.
-    fn judge(mut self) -> Review {
+    fn into_review(mut self) -> Review {
         let known = self.known();
         let effective = TABLE.iter().map(|row| Effective::new(row, known.get(row.name))).collect();
         let texts = known.into_iter().map(|(name, (text, _))| (name.to_owned(), text));
         let fields = fields(texts);
         let mut of_values = Vec::new();
         let mut settings = Settings::parse(&fields, effective, &mut of_values);
-        // A mistaken variable has its default here, about which another finding would mislead.
-        let mut mistaken: Vec<_> = self.file.refused.iter().map(|&it| it.to_owned()).collect();
-        mistaken.extend(of_values.iter().map(|it| it.variable.clone()));
-        of_values.extend(rules::errors(&fields, &settings, &mistaken));
-        mistaken.extend(of_values.iter().map(|it| it.variable.clone()));
+        // An invalid variable has its default here, about which another finding would mislead.
+        let mut invalid: Vec<_> = self.file.refused.iter().map(|&it| it.to_owned()).collect();
+        invalid.extend(of_values.iter().map(|it| it.variable.clone()));
+        of_values.extend(rules::errors(&fields, &settings, &invalid));
+        invalid.extend(of_values.iter().map(|it| it.variable.clone()));
         let is_right = |it: &Warning| {
-            !mistaken.iter().any(|name| it.variable == *name || it.reason.contains(name))
+            !invalid.iter().any(|name| it.variable == *name || it.reason.contains(name))
         };
-        self.doubts.extend(suspects::of_values(&settings));
-        settings.doubts = self.doubts(&settings, is_right);
+        self.suspicious.extend(suspects::of_values(&settings));
+        settings.suspects = self.finish_suspects(&settings, is_right);
         let harmless: Vec<_> =
             of_values.extract_if(.., |it| is_unused(&it.variable, &settings)).collect();
         of_values.into_iter().for_each(|error| self.findings.error(|| error));
         let (errors, mut warnings) = self.findings.finish();
-        warnings.extend(settings.doubts.findings.iter().cloned());
+        warnings.extend(settings.suspects.findings.iter().cloned());
         warnings.extend(advice::warnings(&fields, &settings).into_iter().filter(is_right));
         let without_effect =
             |it: ConfigError| Warning { reason: it.reason + ", so it has no effect", ..it };
@@ -136,26 +136,29 @@ impl Environment {
         Review { settings, errors, warnings }
     }
 
-    fn doubts(&mut self, settings: &Settings, is_right: impl Fn(&Finding) -> bool) -> Suspects {
+    fn finish_suspects(
+        &mut self,
+        settings: &Settings,
+        is_right: impl Fn(&Finding) -> bool,
+    ) -> Suspects {
         let source = self.given.get(DATA_DIR).map(|(_, source)| *source);
         let lack = self.file.lacks_data_dir.take().filter(|_| source.is_none());
-        let findings = self.doubts.drain(..).chain(lack).filter(is_right).collect();
+        let findings = self.suspicious.drain(..).chain(lack).filter(is_right).collect();
         if source == Some(Source::Process) {
             return Suspects { findings, ..Suspects::default() };
         }
         let is_data_dir_unknown = self.file.refused.contains(&DATA_DIR);
         let default = Variable::find(DATA_DIR).map_or("", |row| row.default);
-        let earlier = self.file.earlier_data_dir.as_deref();
-        let earlier =
-            earlier.map(|text| PathBuf::from(if text.is_empty() { default } else { text }));
-        let earlier_data_dir =
-            earlier.filter(|it| is_data_dir_unknown || *it != settings.member.data_dir);
-        Suspects { findings, earlier_data_dir, is_data_dir_unknown }
+        let legacy = self.file.legacy_data_dir.as_deref();
+        let legacy = legacy.map(|text| PathBuf::from(if text.is_empty() { default } else { text }));
+        let legacy_data_dir =
+            legacy.filter(|it| is_data_dir_unknown || *it != settings.member.data_dir);
+        Suspects { findings, legacy_data_dir, is_data_dir_unknown }
     }
 
     fn known(&mut self) -> Known {
         let mut known = Known::new();
-        let Self { given, findings, doubts, .. } = self;
+        let Self { given, findings, suspicious, .. } = self;
         let has_peers = has_peers(given);
         for (name, (text, source)) in &*given {
             match (Variable::find(name), text) {
@@ -166,16 +169,17 @@ impl Environment {
                     self.file.refused.push(row.name);
                 }
                 (None, text) => {
-                    if let Some(doubt) = suspects::of_unread(name, given.contains_key(DATA_DIR)) {
-                        doubts.push(doubt);
+                    if let Some(finding) = suspects::of_unread(name, given.contains_key(DATA_DIR)) {
+                        suspicious.push(finding);
                         continue;
                     }
                     let text = text.as_deref().unwrap_or_default();
                     let unsafe_to_drop =
                         unknown::other_store(name, text, |it| given.contains_key(it));
-                    match unsafe_to_drop
-                        .map_or_else(|| unknown::judge(name, text, has_peers), Verdict::ConfigError)
-                    {
+                    match unsafe_to_drop.map_or_else(
+                        || unknown::classify(name, text, has_peers),
+                        Verdict::ConfigError,
+                    ) {
                         Verdict::Silence => {}
                         Verdict::Warning(warning) => findings.warning(warning),
                         Verdict::ConfigError(error) => findings.error(|| error),

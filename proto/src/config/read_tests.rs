@@ -79,7 +79,7 @@ fn the_sidecar_compacts_by_default() {
 }
 
 #[test]
-fn every_mistake_is_reported_at_once() {
+fn every_error_is_reported_at_once() {
     let reported = errors(&[
         ("METASTORE_ELECTION_TIMEOUT", "soon"),
         ("METASTORE_AUTO_COMPACT", "maybe"),
@@ -101,7 +101,7 @@ fn every_mistake_is_reported_at_once() {
              unknown value; write one of error, warn, info, debug, trace",
             "METASTORE_AUTO_COMPACT=\"maybe\": neither true nor false; write true or false",
             "METASTORE_OBSERVATION_MAX_AGE=\"2500ms\": shorter than twice \
-             METASTORE_OBSERVE_INTERVAL: one late answer of core would make it unready; write at least 4s",
+             METASTORE_OBSERVE_INTERVAL: one late response from core would make it unready; write at least 4s",
         ]
     );
 }
@@ -137,7 +137,7 @@ fn an_empty_value_is_not_set() {
 }
 
 #[test]
-fn a_value_that_is_not_utf8_is_a_mistake_where_it_is_ours() {
+fn a_value_that_is_not_utf8_is_an_error_where_it_is_ours() {
     let broken = || OsString::from_vec(vec![b'x', 0xff]);
     let vars = ["METASTORE_NAME", "LC_ALL", "ETCD_NAME"].map(|name| (name.into(), broken()));
     let reported = printed(read(vars, |_| unreachable!()));
@@ -157,13 +157,13 @@ fn an_ignored_variable_is_a_warning_with_the_reason() {
 #[test]
 fn tls_between_members_is_refused_if_there_are_others() {
     let name = ("METASTORE_NAME", "a");
-    let asked = ("METASTORE_PEER_CLIENT_CERT_AUTH", "true");
+    let peer_auth = ("METASTORE_PEER_CLIENT_CERT_AUTH", "true");
     let alone = ("METASTORE_INITIAL_CLUSTER", "a=http://localhost:1");
-    assert_eq!(warnings(&[name, alone, asked]).len(), 1);
+    assert_eq!(warnings(&[name, alone, peer_auth]).len(), 1);
     let list = "a=http://localhost:1,b=http://localhost:2,c=http://localhost:3";
     let among_others = ("METASTORE_INITIAL_CLUSTER", list);
     assert_eq!(
-        errors(&[name, among_others, asked]),
+        errors(&[name, among_others, peer_auth]),
         [
             "METASTORE_PEER_CLIENT_CERT_AUTH: TLS between members is not supported yet; remove it if that \
           is acceptable, and restrict access to the ports"
@@ -186,7 +186,7 @@ fn the_process_environment_wins_over_the_file() {
 }
 
 #[test]
-fn mistakes_in_the_file_name_the_line() {
+fn errors_in_the_file_name_the_line() {
     let content = "METASTORE_NAME=a\nno assignment\nMETASTORE_ENV_FILE=/b\nMETASTORE_NAM=x\n= 1";
     assert_eq!(
         printed(with_file(&[], content)),
@@ -203,7 +203,7 @@ fn mistakes_in_the_file_name_the_line() {
 }
 
 #[test]
-fn a_file_that_cannot_be_read_is_a_mistake() {
+fn a_file_that_cannot_be_read_is_an_error() {
     let reported = errors(&[("METASTORE_ENV_FILE", "/nowhere"), ("METASTORE_LOG_FORMAT", "x")]);
     assert!(reported[0].starts_with("METASTORE_ENV_FILE=\"/nowhere\": cannot be read: "));
     assert_eq!(reported.len(), 2);
@@ -264,7 +264,7 @@ fn the_setting_that_keeps_most_counts() {
 }
 
 #[test]
-fn with_mistakes_the_rest_is_reviewed_all_the_same() {
+fn errors_do_not_stop_the_review_of_other_variables() {
     let vars = [("METASTORE_NAME", "a=b"), ("METASTORE_METRICS", "extensive"), ("ETCD_NAME", "x")];
     let found = review(owned(&vars), |_| unreachable!("no file is named"));
     assert_eq!((found.errors.len(), found.warnings.len()), (1, 1));
@@ -274,7 +274,7 @@ fn with_mistakes_the_rest_is_reviewed_all_the_same() {
 }
 
 #[test]
-fn what_is_a_mistake_is_not_warned_of_too() {
+fn an_invalid_value_gets_no_warning_too() {
     let vars = [("METASTORE_ELECTION_TIMEOUT", "100")];
     let found = review(owned(&vars), |_| unreachable!("no file is named"));
     assert_eq!((found.errors.len(), found.warnings.len()), (1, 0));
@@ -292,7 +292,7 @@ fn the_effective_values_say_where_they_come_from() {
 }
 
 #[test]
-fn the_password_of_a_url_is_never_said() {
+fn the_password_of_a_url_is_never_printed() {
     let url = "http://user:hunter2@0.0.0.0:2379";
     let member = format!("default={url}");
     let nameless = "http://user:hunter2@0.0.0.0:2380/?a=b";
@@ -310,8 +310,8 @@ fn the_password_of_a_url_is_never_said() {
         assert!(error.to_string().contains("…@0.0.0.0:23"), "{error}");
         let lines: Vec<_> = found.settings.effective.iter().map(ToString::to_string).collect();
         let given: Vec<_> = found.settings.effective.iter().map(Effective::redacted).collect();
-        let said = format!("{error:?} {error} {lines:?} {given:?} {:?}", found.warnings);
-        assert!(!said.contains("hunter2"), "{said}");
+        let printed = format!("{error:?} {error} {lines:?} {given:?} {:?}", found.warnings);
+        assert!(!printed.contains("hunter2"), "{printed}");
     }
 }
 

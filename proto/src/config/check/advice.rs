@@ -1,4 +1,4 @@
-//! Warnings about values that are allowed, and are probably a mistake.
+//! Warnings about values that are allowed, and are probably unintended.
 
 use std::time::Duration;
 

@@ -17,7 +17,7 @@ fn warnings(vars: Vars<'_>) -> Vec<Warning> {
 }
 
 #[test]
-fn a_mistake_brings_no_warning_about_the_default_in_its_place() {
+fn an_invalid_value_causes_no_warning_about_its_default() {
     let review = reviewed(&[("METASTORE_AUTO_COMPACTION_RETENTION", "-1")]);
     assert_eq!((review.errors.len(), review.warnings), (1, vec![]));
 }
@@ -25,8 +25,8 @@ fn a_mistake_brings_no_warning_about_the_default_in_its_place() {
 const PUBLIC: (&str, &str) = ("METASTORE_LISTEN_CLIENT_URLS", "http://10.0.0.1:2379");
 const TEN_GIB: (&str, &str) = ("METASTORE_DISK_CAPACITY_BYTES", "10GiB");
 
-/// For each rule: the variables, the one that is named and a part of what is said of it.
-const DOUBTFUL: &[(Vars<'static>, &str, &str)] = &[
+/// For each rule: the variables, the one that is named and a part of the reason.
+const WARNED: &[(Vars<'static>, &str, &str)] = &[
     (
         &[
             ("METASTORE_NAME", "a"),
@@ -126,7 +126,7 @@ const DOUBTFUL: &[(Vars<'static>, &str, &str)] = &[
 
 #[test]
 fn each_rule_names_the_variable() {
-    for (vars, variable, reason) in DOUBTFUL {
+    for (vars, variable, reason) in WARNED {
         let found = warnings(vars);
         let [warning] = &found[..] else { panic!("{vars:?}: {found:?}") };
         assert_eq!(warning.variable, *variable, "{vars:?}");

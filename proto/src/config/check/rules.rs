@@ -1,6 +1,6 @@
 //! Rules that concern several variables. A value that breaks one keeps both processes from starting.
 //!
-//! A rule is skipped if one of its variables is a mistake by itself: its value is only the default then.
+//! A rule is skipped if one of its variables is invalid by itself: its value is only the default then.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -20,7 +20,7 @@ pub(super) const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(50);
 
 type Rule = fn(&Fields, &Settings) -> Vec<ConfigError>;
 
-/// The mistakes that concern several variables. `known` names the variables that are mistakes.
+/// The errors that concern several variables. `known` names the variables that are invalid.
 pub(crate) fn errors(f: &Fields, settings: &Settings, known: &[String]) -> Vec<ConfigError> {
     // The variables that a rule uses, and the rule.
     let rules: [(&[&Field], Rule); 9] = [
@@ -42,7 +42,7 @@ pub(crate) fn errors(f: &Fields, settings: &Settings, known: &[String]) -> Vec<C
     applicable.flat_map(|(_, rule)| rule(f, settings)).collect()
 }
 
-/// A list with the mistake if `is_error`, and otherwise an empty list.
+/// A list with the error if `is_error`, and otherwise an empty list.
 fn when(is_error: bool, error: impl FnOnce() -> ConfigError) -> Vec<ConfigError> {
     is_error.then(error).into_iter().collect()
 }
@@ -111,7 +111,7 @@ fn no_tls_between_members(field: &Field) -> ConfigError {
     field.finding("TLS between members is not supported yet", "write http://host:port")
 }
 
-/// A place to listen on, and the variable that names it.
+/// An address to listen on, and the variable that names it.
 struct Listener<'f> {
     field: &'f Field,
     text: String,
@@ -142,8 +142,8 @@ fn one_listener_a_port(fields: &Fields, settings: &Settings) -> Vec<ConfigError>
     let mut found = Vec::new();
     for (at, later) in urls.iter().enumerate() {
         let before = urls.iter().take(at).flatten();
-        let taken = before.flat_map(|other| later.iter().map(move |it| (other, it)));
-        if let Some((other, it)) = taken.into_iter().find(|(a, b)| overlap(a.address, b.address)) {
+        let pairs = before.flat_map(|other| later.iter().map(move |it| (other, it)));
+        if let Some((other, it)) = pairs.into_iter().find(|(a, b)| overlap(a.address, b.address)) {
             let reason = format!("{} and {} would listen on the same port", other.text, it.text);
             found.push(it.field.finding(reason, "write another port"));
         }
@@ -175,7 +175,7 @@ fn ballast_and_capacity(fields: &Fields, settings: &Settings) -> Vec<ConfigError
 fn observation_age(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let interval = settings.sidecar.observe_interval;
     when(settings.sidecar.health.observation_max_age < interval * 2, || {
-        let reason = "shorter than twice METASTORE_OBSERVE_INTERVAL: one late answer of core would \
+        let reason = "shorter than twice METASTORE_OBSERVE_INTERVAL: one late response from core would \
                       make it unready";
         let remedy = format!("write at least {}", shown(interval * 2));
         fields.observation_max_age.finding(reason, remedy)
@@ -185,14 +185,14 @@ fn observation_age(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
 fn liveness_window(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let health = &settings.sidecar.health;
     when(health.liveness_window <= health.observation_max_age, || {
-        let reason = "not longer than METASTORE_OBSERVATION_MAX_AGE: an old answer would have core \
+        let reason = "not longer than METASTORE_OBSERVATION_MAX_AGE: an old response would have core \
                       restarted";
         let remedy = format!("write more than {}", shown(health.observation_max_age));
         fields.liveness_window.finding(reason, remedy)
     })
 }
 
-/// METASTORE_INITIAL_CLUSTER must list this member, or the member would begin a separate cluster.
+/// METASTORE_INITIAL_CLUSTER must list this member, or the member would bootstrap a separate cluster.
 fn initial_cluster(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let field = &fields.initial_cluster;
     if !field.is_given() {
@@ -203,8 +203,9 @@ fn initial_cluster(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     }
     let (me, cluster) = (&settings.member, &settings.member.cluster);
     let mut seen = BTreeSet::new();
-    let taken = cluster.iter().flat_map(|member| &member.peer_urls).find(|url| !seen.insert(*url));
-    if let Some(url) = taken {
+    let duplicate =
+        cluster.iter().flat_map(|member| &member.peer_urls).find(|url| !seen.insert(*url));
+    if let Some(url) = duplicate {
         let reason = format!("two members have the URL {url}");
         return vec![field.finding(reason, "write for each member the URL at which it is reached")];
     }
@@ -226,7 +227,7 @@ fn initial_cluster(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     })
 }
 
-/// Several members with the same name look like one member with several URLs, and each would begin
+/// Several members with the same name look like one member with several URLs, and each would bootstrap
 /// its own cluster. So METASTORE_INITIAL_ADVERTISE_PEER_URLS must confirm that all these URLs
 /// belong to this member, as in etcd. Each member checks only its own name.
 fn shared_name(fields: &Fields, settings: &Settings) -> Option<ConfigError> {

@@ -104,7 +104,7 @@ fn each_rule_names_the_variable_and_accepts_the_right_value() {
 }
 
 #[test]
-fn a_rule_is_silent_about_values_that_are_mistakes_themselves() {
+fn a_rule_is_silent_about_invalid_values() {
     let found = errors(&[
         ("METASTORE_HEARTBEAT_INTERVAL", "often"),
         ("METASTORE_ELECTION_TIMEOUT", "100ms"),
@@ -147,7 +147,7 @@ fn the_initial_cluster_has_this_member() {
     assert_eq!(cluster("a")[0].remedy, "write name=http://host:port");
 }
 
-/// Hosts that have one name by mistake would each begin a cluster of their own.
+/// Hosts that share a name by accident would each bootstrap their own cluster.
 #[test]
 fn several_urls_are_one_member_only_if_it_says_so() {
     const THREE: &str = "s=http://h1:2380,s=http://h2:2380,s=http://h3:2380";

@@ -1,10 +1,10 @@
-//! Would core begin an empty store, or open another one, where the operator means the store that
-//! exists? Compares the doubts about the settings with the disk, and writes nothing.
+//! Keeps core from creating an empty store, or opening another one, when the operator means
+//! an existing store. Compares suspicious settings with the disk, and writes nothing.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
-use crate::config::file::earlier;
+use crate::config::file::legacy;
 use crate::config::file::syntax::word;
 use crate::config::finding::ConfigError;
 use crate::config::settings::Settings;
@@ -18,26 +18,26 @@ const DIRECTORIES_MAX: usize = 200;
 
 /// The reasons not to start that depend on what the data directory has. May wait for the disk.
 pub fn wrong_store(settings: &Settings) -> Vec<ConfigError> {
-    let doubts = &settings.doubts;
+    let suspects = &settings.suspects;
     let working = std::env::current_dir().unwrap_or_default();
     let meant = settings.member.absolute_data_dir();
-    let earlier = doubts.earlier_data_dir.as_ref().map(|path| absolute(path));
-    let earlier = earlier.filter(|path| has_store(path));
-    if doubts.is_data_dir_unknown {
-        return earlier.map(|found| left_behind(&found, None)).into_iter().collect();
+    let legacy = suspects.legacy_data_dir.as_ref().map(|path| absolute(path));
+    let legacy = legacy.filter(|path| has_store(path));
+    if suspects.is_data_dir_unknown {
+        return legacy.map(|found| left_behind(&found, None)).into_iter().collect();
     }
     // A user that may not look into the directory leaves the decision to core.
     let is_empty = meant.join(IDENTITY).try_exists().is_ok_and(|exists| !exists);
-    let found = earlier
+    let found = legacy
         .filter(|path| !is_same(path, &meant))
         .or_else(|| is_empty.then(|| misread_store(&working, &meant)).flatten());
-    let empty = doubts.findings.iter().filter(|_| is_empty).map(|doubt| ConfigError {
+    let empty = suspects.findings.iter().filter(|_| is_empty).map(|finding| ConfigError {
         reason: format!(
-            "{}, and core would begin an empty store in {}",
-            doubt.reason,
+            "{}, and core would create an empty store in {}",
+            finding.reason,
             shown(&meant)
         ),
-        ..doubt.clone()
+        ..finding.clone()
     });
     found.map(|found| left_behind(&found, Some(&meant))).into_iter().chain(empty).collect()
 }
@@ -58,11 +58,11 @@ fn is_same(one: &Path, other: &Path) -> bool {
 /// A store that was meant to be at `meant`, from a line that has been corrected since.
 fn misread_store(working: &Path, meant: &Path) -> Option<PathBuf> {
     let is_misread = |path: &PathBuf| {
-        path.file_name().is_some_and(|name| earlier::is_misread(&name.to_string_lossy()))
+        path.file_name().is_some_and(|name| legacy::is_misread(&name.to_string_lossy()))
     };
-    let places = meant.ancestors().filter(|it| *it != working).chain([working]);
+    let roots = meant.ancestors().filter(|it| *it != working).chain([working]);
     let mut next: VecDeque<_> =
-        places.flat_map(directories).filter(is_misread).take(DIRECTORIES_MAX).collect();
+        roots.flat_map(directories).filter(is_misread).take(DIRECTORIES_MAX).collect();
     for _ in 0..DIRECTORIES_MAX {
         let path = next.pop_front()?;
         if !has_store(&path) {
@@ -71,7 +71,7 @@ fn misread_store(working: &Path, meant: &Path) -> Option<PathBuf> {
             continue;
         }
         let text = path.strip_prefix(working).unwrap_or(&path).to_string_lossy();
-        if earlier::may_mean(&text, working, meant) {
+        if legacy::may_mean(&text, working, meant) {
             return Some(path);
         }
     }
@@ -83,10 +83,10 @@ fn directories(parent: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     entries.filter(|it| it.file_type().is_ok_and(|kind| kind.is_dir())).map(|it| it.path())
 }
 
-/// `meant` is `None` if the line that names it is a mistake.
+/// `meant` is `None` if the line that names it is invalid.
 fn left_behind(found: &Path, meant: Option<&Path>) -> ConfigError {
     let reason =
-        format!("an earlier version misread the settings, and made a store in {}", shown(found));
+        format!("an older release misread the settings, and created a store in {}", shown(found));
     let keep = format!("to use it where it is, write {DATA_DIR}={}", shown(found));
     let (reason, remedy) = match meant {
         None => {
@@ -97,7 +97,7 @@ fn left_behind(found: &Path, meant: Option<&Path>) -> ConfigError {
             format!("{keep}; to use the other one, move the first away"),
         ),
         Some(meant) => (
-            format!("{reason}; they mean {}, where core would begin an empty one", shown(meant)),
+            format!("{reason}; they mean {}, where core would create an empty one", shown(meant)),
             format!("move the store there; {keep}"),
         ),
     };

@@ -1,5 +1,5 @@
-//! Settings that are probably a slip, and with which released versions started. Each is a warning
-//! for a member that has data, and a mistake where core would begin an empty store (`stores.rs`).
+//! Settings that are probably unintended, but that older releases accept. Each is a warning
+//! for a member that has data, and an error where core would create an empty store (`stores.rs`).
 
 use crate::config::effective::{Effective, Source};
 use crate::config::file::syntax;
@@ -15,7 +15,7 @@ pub(crate) fn of_unread(name: &str, has_data_dir: bool) -> Option<Finding> {
             ("variables of etcd are not read", format!("set {DATA_DIR}"))
         }
         "ETCD_CONFIG_FILE" | "METASTORE_CONFIG_FILE" => (
-            "etcd's YAML file is not read, so its data directory and its TLS are not in force",
+            "etcd's YAML file is not read, so its data directory and its TLS have no effect",
             "write its settings as METASTORE_ variables, for example in METASTORE_ENV_FILE, and \
              remove this one"
                 .to_owned(),
@@ -33,12 +33,12 @@ pub(crate) fn of_spelling(name: &str) -> Option<Finding> {
         .then(|| Finding::of_name(name, reason, format!("set {}", ours.name)))
 }
 
-/// The values that say which store this is. Nothing else would refuse a slip in them.
+/// The values that say which store this is. Nothing else would catch a typo in them.
 pub(crate) fn of_values(settings: &Settings) -> Vec<Finding> {
     let names = [DATA_DIR, "METASTORE_NAME", "METASTORE_INITIAL_CLUSTER_TOKEN"];
     let values = settings.effective.iter().filter(|it| names.contains(&it.variable.name));
     let own = values.filter_map(|it| {
-        let (reason, remedy) = slip(it)?;
+        let (reason, remedy) = suspicion(it)?;
         Some(settings.finding(it.variable.name, reason, remedy))
     });
     let member = &settings.member;
@@ -50,7 +50,7 @@ pub(crate) fn of_values(settings: &Settings) -> Vec<Finding> {
     own.chain(listed).collect()
 }
 
-fn slip(value: &Effective) -> Option<(&'static str, &'static str)> {
+fn suspicion(value: &Effective) -> Option<(&'static str, &'static str)> {
     let (text, is_path) = (value.text(), value.variable.name == DATA_DIR);
     // `docker run --env-file` and systemd pass on what the settings file would drop or refuse.
     let has_syntax = text.starts_with(['"', '\''])

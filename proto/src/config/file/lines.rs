@@ -1,10 +1,10 @@
-//! What the lines of the settings file mean: variables, and mistakes that name their line.
+//! What the lines of the settings file mean: variables, and errors that name their line.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use super::earlier;
+use super::legacy;
 use super::syntax::{self, Line};
 use crate::config::finding::{Finding, Findings};
 use crate::config::shown::without_url_users;
@@ -19,12 +19,12 @@ use crate::config::variable::Variable;
 pub(crate) struct Lines {
     /// The text of each variable with our prefix or etcd's, and the number of its last line.
     pub(crate) variables: BTreeMap<String, (usize, String)>,
-    /// Variables of the table whose line is a mistake.
+    /// Variables of the table whose line is invalid.
     pub(crate) refused: Vec<&'static str>,
     /// Why the file may have been meant to set METASTORE_DATA_DIR, and does not.
     pub(crate) lacks_data_dir: Option<Finding>,
-    /// See [`earlier::data_dir`].
-    pub(crate) earlier_data_dir: Option<String>,
+    /// See [`legacy::data_dir`].
+    pub(crate) legacy_data_dir: Option<String>,
 }
 
 struct Reader<'r> {
@@ -72,7 +72,7 @@ pub(crate) fn read(path: &Path, content: io::Result<String>, findings: &mut Find
             Line::Refused { name, refusal } => reader.refuse(number, name, refusal),
         }
     }
-    reader.lines.earlier_data_dir = earlier::data_dir(&content);
+    reader.lines.legacy_data_dir = legacy::data_dir(&content);
     reader.finish()
 }
 
@@ -182,13 +182,13 @@ fn of_file(path: &Path, reason: String, remedy: impl Into<String>) -> Finding {
     Finding { value, ..Finding::of_name(ENV_FILE, reason, remedy) }
 }
 
-/// Whether a name without our prefix is that of another program's variable, and no slip.
+/// Whether a name without our prefix is that of another program's variable, and not a typo.
 fn is_foreign(name: &str) -> bool {
     is_proxy(name)
         || syntax::is_upper_name(name) && !name.contains("METASTORE") && meant(name).is_none()
 }
 
-/// `http_proxy` and its kin are the only usual variables in small letters.
+/// `http_proxy` and its relatives are the only usual variables in lower case.
 fn is_proxy(name: &str) -> bool {
     name.ends_with("_proxy") || name.ends_with("_PROXY")
 }

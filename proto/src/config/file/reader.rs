@@ -44,9 +44,9 @@ mod tests {
 
     #[test]
     fn only_a_small_regular_file_is_read() {
-        let place = std::env::temp_dir().join(format!("metastore-env-file-{}", std::process::id()));
-        fs::create_dir_all(&place).unwrap();
-        let file = place.join("file");
+        let dir = std::env::temp_dir().join(format!("metastore-env-file-{}", std::process::id()));
+        fs::create_dir_all(&dir).unwrap();
+        let file = dir.join("file");
         fs::write(&file, "A=1\n").unwrap();
         assert_eq!(read_file(&file).unwrap(), "A=1\n");
         fs::write(&file, vec![b'#'; 1 << 20]).unwrap();
@@ -54,7 +54,7 @@ mod tests {
         fs::write(&file, vec![b'#'; (1 << 20) + 1]).unwrap();
         assert!(read_file(&file).unwrap_err().to_string().contains("1 MiB"));
         assert!(read_file(Path::new("/dev/zero")).unwrap_err().to_string().contains("regular"));
-        assert!(read_file(&place).is_err());
-        fs::remove_dir_all(&place).unwrap();
+        assert!(read_file(&dir).is_err());
+        fs::remove_dir_all(&dir).unwrap();
     }
 }

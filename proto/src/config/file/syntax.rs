@@ -77,7 +77,7 @@ pub(super) fn is_upper_name(text: &str) -> bool {
     is_name(text) && !text.bytes().any(|byte| byte.is_ascii_lowercase())
 }
 
-/// Refuses a value that goes on in the next lines, and skips these lines: they are the same mistake.
+/// Refuses a value that goes on in the next lines, and skips these lines: they are the same error.
 fn continuation<'t>(
     raw: &str,
     rest: &mut Peekable<impl Iterator<Item = (usize, &'t str)>>,

@@ -12,7 +12,7 @@ fn read(content: &str) -> Vec<(usize, Result<String, String>)> {
 }
 
 #[test]
-fn what_all_tools_agree_on_is_taken() {
+fn what_all_tools_agree_on_is_accepted() {
     for (line, expected) in [
         ("A=a", "a"),
         (" export\t A = a ", "a"),
@@ -68,7 +68,7 @@ fn each_line_end_counts_once() {
 }
 
 #[test]
-fn a_value_of_several_lines_is_one_mistake() {
+fn a_value_of_several_lines_is_one_error() {
     for list in ["a=1,\\\n b=2, \\\n c=3", "\"a=1,\n b=2,\n c=3\"", "'a=1,\nb=2\n"] {
         let found = read(&format!("A={list}\nMETASTORE_B=b"));
         assert!(found[0].1.as_ref().is_err_and(|it| it.ends_with("must be on one line")), "{list}");

@@ -9,8 +9,8 @@ use crate::config::value::{CompactionMode, Share};
 use crate::config::variable::Kind;
 
 impl Settings {
-    /// Such as `8,000,000,000 bytes, 7.45 GiB` for `8G`. `None` for other kinds of values, for a
-    /// mistake, and for 0 and less: the documentation of the variable says what these mean.
+    /// Such as `8,000,000,000 bytes, 7.45 GiB` for `8G`. `None` for other kinds of values, for an
+    /// invalid value, and for 0 and less: the documentation of the variable says what these mean.
     pub fn meaning(&self, effective: &Effective) -> Option<String> {
         let text = effective.text();
         match effective.variable.kind {

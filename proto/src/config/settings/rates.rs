@@ -34,7 +34,7 @@ pub struct RateRule {
     pub unit: Unit,
     /// Units in each second.
     pub rate: u64,
-    /// Units that may come at once after a pause.
+    /// The burst, in units.
     pub burst: u64,
 }
 
@@ -50,7 +50,7 @@ pub enum Limited {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
     Calls,
-    /// Bytes of requests and answers.
+    /// Bytes of requests and responses.
     Bytes,
 }
 
@@ -106,7 +106,7 @@ impl fmt::Display for RateRule {
 
 const ALL: &str = "all";
 
-/// The rules of a list, without those that are mistakes. Each mistake is reported.
+/// The rules of a list, without those that are invalid. Each error is reported.
 pub(crate) fn rules(field: &Field, errors: &mut Vec<ConfigError>) -> Vec<RateRule> {
     let mut rules: Vec<RateRule> = Vec::new();
     each(field, errors, |text| match rule(text)? {
@@ -127,7 +127,7 @@ pub(crate) fn rules(field: &Field, errors: &mut Vec<ConfigError>) -> Vec<RateRul
 
 /// Calls `take` for each item of a list, and reports those that it refuses.
 fn each(field: &Field, errors: &mut Vec<ConfigError>, mut take: impl FnMut(&str) -> Parsed<()>) {
-    // A mistake quotes its item, and a password with a comma is in several items.
+    // An error quotes its item, and a password with a comma is in several items.
     if without_users(&field.variable, field.text()) != field.text() {
         let reason = "it has a URL, or a user with a password";
         return errors.push(field.finding(reason, "remove that item"));
@@ -143,7 +143,7 @@ fn each(field: &Field, errors: &mut Vec<ConfigError>, mut take: impl FnMut(&str)
     errors.extend(refused.take(ERRORS_MAX));
     if let more @ 1.. = items.count() {
         let reason = format!("{more} more items are not checked");
-        errors.push(field.finding(reason, format!("correct the first {ERRORS_MAX} mistakes")));
+        errors.push(field.finding(reason, format!("correct the first {ERRORS_MAX} errors")));
     }
 }
 
@@ -154,7 +154,7 @@ fn rule(text: &str) -> Parsed<RateRule> {
         None => (false, names),
         Some((PER_CLIENT, what)) => (true, what),
         Some(_) => {
-            return Err(refusal("only `client:` may stand before the calls", example));
+            return Err(refusal("only `client:` may precede the calls", example));
         }
     };
     let what = limited(what.trim())?;
@@ -250,7 +250,7 @@ fn nearest(text: &str) -> String {
     }
 }
 
-/// The addresses and networks of a list, without those that are mistakes. Each mistake is reported.
+/// The addresses and networks of a list, without those that are invalid. Each error is reported.
 pub(crate) fn networks(field: &Field, errors: &mut Vec<ConfigError>) -> Vec<IpNet> {
     let mut networks = Vec::new();
     each(field, errors, |text| network(text).map(|network| networks.push(network)));

@@ -28,11 +28,11 @@ fn a_rule_names_calls_and_a_rate() {
 }
 
 #[test]
-fn every_mistake_of_a_list_is_reported_at_once() {
+fn every_error_of_a_list_is_reported_at_once() {
     let text = "Putt=5,Put=0,Put=5/0,LeaseRevoke=1,Put=5,KV/Put=6,user:a:Put=1,Put,read=1/1MiB,\
                 Range=fast,write=1KiB,write=1,read=512B,lease=99999999,watch=64MiB,\
                 client:Watch=1MiB,auth=5k,auth=5/10Mi";
-    let said: Vec<_> = read(text).errors.into_iter().map(|it| (it.reason, it.remedy)).collect();
+    let reported: Vec<_> = read(text).errors.into_iter().map(|it| (it.reason, it.remedy)).collect();
     let expected = [
         (r#""Putt=5": there is no call "Putt""#, "did you mean Put?"),
         (r#""Put=0": 0 would let"#, "write at least 1"),
@@ -50,8 +50,8 @@ fn every_mistake_of_a_list_is_reported_at_once() {
         (r#""auth=5k": "5k" may mean"#, "write 5000 for calls, or 5kb for bytes"),
         (r#""auth=5/10Mi": "10Mi" may mean"#, "write 10485760 for calls, or 10MiB for bytes"),
     ];
-    assert_eq!(said.len(), expected.len(), "{said:#?}");
-    for ((reason, remedy), (begins, advice)) in said.iter().zip(expected) {
+    assert_eq!(reported.len(), expected.len(), "{reported:#?}");
+    for ((reason, remedy), (begins, advice)) in reported.iter().zip(expected) {
         assert!(reason.starts_with(begins) && remedy.starts_with(advice), "{reason}; {remedy}");
     }
 }

@@ -51,9 +51,9 @@ pub struct Settings {
     pub sidecar: SidecarSettings,
     /// The file of METASTORE_ENV_FILE, for a process that watches it for changes.
     pub env_file: Option<PathBuf>,
-    /// Every variable with the text in force and where it comes from, in the table's order.
+    /// Every variable with its effective text and where it comes from, in the table's order.
     pub effective: Vec<Effective>,
-    pub doubts: Suspects,
+    pub suspects: Suspects,
 }
 
 /// What `check/stores.rs` compares with the disk before core starts.
@@ -61,9 +61,9 @@ pub struct Settings {
 pub struct Suspects {
     /// From `check/suspects.rs`. They are among the warnings, too.
     pub(crate) findings: Vec<Finding>,
-    /// The data directory of earlier versions with the same settings file, if it is another one now.
-    pub(crate) earlier_data_dir: Option<PathBuf>,
-    /// The line that was to set the data directory is a mistake.
+    /// The data directory of older releases with the same settings file, if it differs.
+    pub(crate) legacy_data_dir: Option<PathBuf>,
+    /// The line that was to set the data directory is invalid.
     pub(crate) is_data_dir_unknown: bool,
 }
 
@@ -109,7 +109,7 @@ pub struct RaftSettings {
     pub election_timeout: Duration,
     /// Log entries kept behind the applied index; at least 1.
     pub snapshot_catchup_entries: u64,
-    /// How often all rows are compared; 0: never.
+    /// The interval of the full consistency check; 0: never.
     pub corrupt_check_time: Duration,
 }
 
@@ -141,9 +141,9 @@ pub struct RateSettings {
     pub limits: Vec<RateRule>,
     /// Limits that count calls and refuse none.
     pub trial: Vec<RateRule>,
-    /// How long a call waits for its turn.
+    /// How long a call waits for admission.
     pub wait: Duration,
-    /// Clients for which no rule holds.
+    /// Clients that are exempt from all rules.
     pub exempt: Vec<IpNet>,
 }
 
@@ -175,7 +175,7 @@ pub struct AdminSettings {
 }
 
 impl Settings {
-    /// A finding about a variable of the table, with the value in force.
+    /// A finding about a variable of the table, with the effective value.
     pub fn finding(
         &self,
         variable: &str,
@@ -216,12 +216,12 @@ impl Settings {
             sidecar: SidecarSettings::parse(fields, capacity_bytes, errors),
             env_file: fields.env_file.take_optional(errors, parse::text).map(PathBuf::from),
             effective,
-            doubts: Suspects::default(),
+            suspects: Suspects::default(),
         };
         settings.with_computed_defaults()
     }
 
-    /// Shows the value in force of variables whose default depends on others.
+    /// Shows the effective value of variables whose default depends on others.
     fn with_computed_defaults(mut self) -> Self {
         let compaction = &self.sidecar.compaction;
         let computed = [

@@ -134,7 +134,7 @@ impl CompactionSettings {
                 let revisions = retention.take_optional(errors, parse::retained_revisions);
                 (revisions.unwrap_or_default(), Duration::ZERO)
             }
-            // The mode is a mistake: the retention cannot be judged.
+            // The mode is invalid, so the retention cannot be checked.
             None => (0, Duration::ZERO),
         }
     }

@@ -64,13 +64,13 @@ pub(crate) const SETTINGS: &[(Fate, &str)] = &[
     (Ignored("a cluster has at most one learner"), "MAX_LEARNERS"),
     (
         Ignored(
-            "core always votes in advance, so that a member that comes back disturbs no leader",
+            "core always uses pre-vote, so that a member that rejoins does not disrupt the leader",
         ),
         "PRE_VOTE",
     ),
     (Ignored("core always checks the quorum before the members change"), "STRICT_RECONFIG_CHECK"),
     (
-        Ignored("the members compare their rows after every 1,024 log entries"),
+        Ignored("the members compare checksums of their data after every 1,024 log entries"),
         "COMPACT_HASH_CHECK_TIME",
     ),
     (Ignored("downgrades are not supported yet"), "DOWNGRADE_CHECK_TIME"),
@@ -95,7 +95,7 @@ pub(crate) const SETTINGS: &[(Fate, &str)] = &[
         "ALLOW_NONE_AUTHENTICATION AUTH_TOKEN AUTH_TOKEN_TTL BCRYPT_COST",
     ),
     (
-        Ignored("core shortens its log by itself and takes no snapshots for that"),
+        Ignored("core truncates its log by itself and takes no snapshots for that"),
         "MAX_SNAPSHOTS MAX_WALS SNAPSHOT_COUNT",
     ),
     (Ignored("the log is in the data directory"), "WAL_DIR"),
@@ -106,7 +106,7 @@ pub(crate) const SETTINGS: &[(Fate, &str)] = &[
          BOOTSTRAP_DEFRAG_THRESHOLD_MEGABYTES COMPACTION_BATCH_LIMIT COMPACTION_SLEEP_INTERVAL \
          MEMORY_MLOCK",
     ),
-    (Ignored("core syncs each write before it answers"), "UNSAFE_NO_FSYNC"),
+    (Ignored("core syncs each write before it responds"), "UNSAFE_NO_FSYNC"),
     (
         Ignored(
             "core checks idle connections at fixed intervals, and clients may ping at any time",
@@ -118,7 +118,7 @@ pub(crate) const SETTINGS: &[(Fate, &str)] = &[
         "SOCKET_REUSE_ADDRESS SOCKET_REUSE_PORT",
     ),
     (Ignored("the JSON gateway is not supported yet"), "CORS ENABLE_GRPC_GATEWAY"),
-    (Ignored("core answers requests for any host name"), "HOST_WHITELIST"),
+    (Ignored("core serves requests for any host name"), "HOST_WHITELIST"),
     (Ignored("core has no profiler"), "ENABLE_PPROF"),
     (Ignored("metastore has no feature gates"), "FEATURE_GATES"),
     (

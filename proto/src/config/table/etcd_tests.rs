@@ -1,4 +1,4 @@
-//! What etcd takes, metastore takes: every flag of etcd 3.7.1, with its default and another value that
+//! metastore accepts every flag of etcd 3.7.1, with its default and another value that
 //! etcd accepts.
 
 use std::ffi::OsString;
@@ -139,7 +139,7 @@ const REFUSED: &[&str] = &[
     "trusted-ca-file",
 ];
 
-/// The numbers of mistakes, and of warnings about this variable itself.
+/// The numbers of errors, and of warnings about this variable itself.
 fn tried(name: &str, text: &str) -> (usize, usize) {
     let review = review([(OsString::from(name), OsString::from(text))], |_| Ok(String::new()));
     let own = review.warnings.iter().filter(|warning| warning.variable == name);

@@ -1,6 +1,6 @@
-//! Variables of released versions that have no effect any more. Each is a warning, never a mistake.
+//! Variables of released versions that have no effect any more. Each is a warning, never an error.
 
-/// Each name, and what holds instead.
+/// Each name, and what applies instead.
 pub(crate) const RETIRED: &[(&str, &str)] = &[
     (
         "METASTORE_DISK_GUARD",
@@ -24,7 +24,7 @@ pub(crate) const RETIRED: &[(&str, &str)] = &[
     ),
 ];
 
-/// What holds instead of this variable, if it is a retired one.
+/// What applies instead of this variable, if it is a retired one.
 pub(crate) fn instead(name: &str) -> Option<&'static str> {
     RETIRED.iter().find(|(retired, _)| *retired == name).map(|(_, instead)| *instead)
 }

@@ -1,4 +1,4 @@
-//! What to say of a variable with our prefix, or with etcd's, that is not in the table.
+//! How to treat a variable with our prefix, or with etcd's, that is not in the table.
 
 use super::etcd::{self, Fate};
 use super::retired;
@@ -30,7 +30,7 @@ pub(crate) enum Verdict {
 
 /// Decides whether a variable that is not in the table is an error, a warning, or ignored. No
 /// message contains the value, which may be a secret. `has_peers`: there are other members.
-pub(crate) fn judge(name: &str, text: &str, has_peers: bool) -> Verdict {
+pub(crate) fn classify(name: &str, text: &str, has_peers: bool) -> Verdict {
     let unknown = "there is no such variable";
     if name.chars().count() > NAME_MAX {
         let beginning: String = name.chars().take(NAME_MAX).collect();
@@ -80,7 +80,7 @@ pub(crate) fn judge(name: &str, text: &str, has_peers: bool) -> Verdict {
     Verdict::Warning(Finding::of_name(name, reason, remedy))
 }
 
-/// A variable of etcd which says that there is data elsewhere. Core would begin an empty store beside
+/// A variable of etcd which says that there is data elsewhere. Core would create an empty store beside
 /// that data, so this is an error until `is_set` holds for metastore's variable of the same meaning.
 pub(crate) fn other_store(
     name: &str,
@@ -94,7 +94,7 @@ pub(crate) fn other_store(
         _ => false,
     };
     let ours = format!("{PREFIX}{setting}");
-    let reason = "variables of etcd are not read, so core could begin an empty store of its own";
+    let reason = "variables of etcd are not read, so core could create an empty store of its own";
     (is_elsewhere && !is_set(&ours)).then(|| Finding::of_name(name, reason, format!("set {ours}")))
 }
 
@@ -130,7 +130,7 @@ fn is_numbered_port(tail: &str) -> bool {
 pub(crate) fn nearest(name: &str) -> Option<&'static str> {
     let typed = name.to_uppercase().replace(EXPERIMENTAL, "");
     let most = (typed.len().saturating_sub(PREFIX.len()) / 4).max(1);
-    // Comparing the lengths first keeps a file of many unknown names quick to judge.
+    // Comparing the lengths first keeps a file of many unknown names quick to check.
     let similar = TABLE.iter().filter(|row| row.name.len().abs_diff(typed.len()) <= most);
     let distances = similar.map(|row| (strsim::damerau_levenshtein(&typed, row.name), row.name));
     distances.filter(|(distance, _)| *distance <= most).min().map(|(_, nearest)| nearest)

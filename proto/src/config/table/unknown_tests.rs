@@ -1,7 +1,7 @@
 use super::*;
 
-fn said(name: &str, text: &str) -> String {
-    match judge(name, text, false) {
+fn message(name: &str, text: &str) -> String {
+    match classify(name, text, false) {
         Verdict::Silence => String::new(),
         Verdict::Warning(found) => format!("warning: {found}"),
         Verdict::ConfigError(found) => format!("error: {found}"),
@@ -30,22 +30,22 @@ fn links_of(service: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn links_to_services_are_no_mistake() {
+fn links_to_services_are_no_error() {
     let longest = format!("metastore-{}", "s".repeat(LABEL_MAX - "metastore-".len()));
     for service in ["metastore", "metastore-headless", "metastore-0", "etcd", &longest] {
         for (name, text) in links_of(service) {
-            assert_eq!(judge(&name, &text, false), Verdict::Silence, "{name}={text}");
+            assert_eq!(classify(&name, &text, false), Verdict::Silence, "{name}={text}");
         }
     }
     let service = longest.to_uppercase().replace('-', "_");
     let longest = format!("{service}_SERVICE_PORT_{}", "P".repeat(LABEL_MAX));
-    assert_eq!((longest.len(), judge(&longest, "2379", false)), (140, Verdict::Silence));
+    assert_eq!((longest.len(), classify(&longest, "2379", false)), (140, Verdict::Silence));
 }
 
 #[test]
 fn a_name_that_is_too_long_for_kubernetes_is_cut() {
     let name = format!("METASTORE_SERVICE_PORT_{}", "P".repeat(NAME_MAX));
-    let Verdict::ConfigError(error) = judge(&name, "", false) else { panic!("{name}") };
+    let Verdict::ConfigError(error) = classify(&name, "", false) else { panic!("{name}") };
     assert_eq!(error.variable.chars().count(), NAME_MAX + 1);
     assert!(error.variable.ends_with("P…") && error.remedy == "remove it");
 }
@@ -71,12 +71,12 @@ fn what_only_resembles_a_service_link_is_unknown() {
         ("METASTORE_PORT_2379", "1"),
         ("METASTORE_SERVICE", "1"),
     ] {
-        assert!(matches!(judge(name, text, false), Verdict::ConfigError(_)), "{name}");
+        assert!(matches!(classify(name, text, false), Verdict::ConfigError(_)), "{name}");
     }
 }
 
 #[test]
-fn a_misspelt_name_has_a_proposal_if_it_resembles_any() {
+fn a_misspelt_name_gets_a_suggestion_if_it_resembles_any() {
     for (name, remedy) in [
         ("METASTORE_KEEP_REVISION", "did you mean METASTORE_KEEP_REVISIONS?"),
         ("METASTORE_ELECTION_TIMOUT", "did you mean METASTORE_ELECTION_TIMEOUT?"),
@@ -85,14 +85,14 @@ fn a_misspelt_name_has_a_proposal_if_it_resembles_any() {
         ("METASTORE_", "remove it"),
     ] {
         let expected = format!("error: {name}: there is no such variable; {remedy}");
-        assert_eq!(said(name, "hunter2"), expected, "the value may be a secret");
+        assert_eq!(message(name, "hunter2"), expected, "the value may be a secret");
     }
 }
 
 #[test]
-fn both_prefixes_have_the_same_answer() {
+fn both_prefixes_are_treated_alike() {
     let remove = "remove it if that is acceptable, and restrict access to the ports";
-    for (setting, text, answer) in [
+    for (setting, text, outcome) in [
         ("WAL_DIR", "/wal", "warning: the log is in the data directory; remove it".to_owned()),
         (
             "LISTEN_METRICS_URLS",
@@ -118,10 +118,10 @@ fn both_prefixes_have_the_same_answer() {
             ),
         ),
     ] {
-        let (kind, rest) = answer.split_once(' ').unwrap();
+        let (kind, rest) = outcome.split_once(' ').unwrap();
         for prefix in [PREFIX, ETCD_PREFIX] {
             let name = format!("{prefix}{setting}");
-            assert_eq!(said(&name, text), format!("{kind} {name}: {rest}"));
+            assert_eq!(message(&name, text), format!("{kind} {name}: {rest}"));
         }
     }
 }
@@ -136,13 +136,13 @@ fn a_variable_of_etcd_is_a_warning_that_names_ours() {
         ),
         ("ETCD_DREAMS", "metastore has no such setting; remove it"),
     ] {
-        assert_eq!(said(name, "hunter2"), format!("warning: {name}: {expected}"));
+        assert_eq!(message(name, "hunter2"), format!("warning: {name}: {expected}"));
     }
 }
 
 #[test]
 fn a_password_is_not_off_because_of_its_text() {
-    assert!(said("ETCD_ROOT_PASSWORD", "no").starts_with("error: "));
+    assert!(message("ETCD_ROOT_PASSWORD", "no").starts_with("error: "));
 }
 
 #[test]

@@ -17,7 +17,7 @@ pub(crate) const PREFIX: &str = "METASTORE_";
 pub(crate) const DATA_DIR: &str = "METASTORE_DATA_DIR";
 pub(crate) const ENV_FILE: &str = "METASTORE_ENV_FILE";
 
-/// The variables that a process takes over while it runs: when METASTORE_ENV_FILE has changed, or on SIGHUP.
+/// The variables that a process reloads: when METASTORE_ENV_FILE has changed, or on SIGHUP.
 pub(super) const AT_RUN_TIME: &[&str] = &[
     "METASTORE_LOG_LEVEL",
     "METASTORE_DISK_CAPACITY_BYTES",
@@ -50,7 +50,7 @@ pub(super) const AT_RUN_TIME: &[&str] = &[
 ];
 
 impl Variable {
-    /// Whether a new value is taken over without a restart.
+    /// Whether a new value applies without a restart.
     pub fn is_at_run_time(&self) -> bool {
         AT_RUN_TIME.contains(&self.name)
     }
@@ -79,7 +79,7 @@ impl Field {
         self.text.is_some()
     }
 
-    /// Parses the value. If it is invalid, records the mistake and returns the default, so that the
+    /// Parses the value. If it is invalid, records the error and returns the default, so that the
     /// remaining variables are checked too.
     pub(crate) fn take<T>(
         &self,
@@ -92,7 +92,7 @@ impl Field {
         })
     }
 
-    /// The value, or `None` where the text is empty or a mistake.
+    /// The value, or `None` where the text is empty or invalid.
     pub(crate) fn take_optional<T>(
         &self,
         errors: &mut Vec<ConfigError>,
@@ -108,7 +108,7 @@ impl Field {
         self.finding(refusal.reason, refusal.remedy)
     }
 
-    /// A mistake or a warning about this variable, with the value in force.
+    /// An error or a warning about this variable, with the effective value.
     pub(crate) fn finding(&self, reason: impl Into<String>, remedy: impl Into<String>) -> Finding {
         Finding {
             variable: self.variable.name.to_owned(),
@@ -199,15 +199,15 @@ variables! {
     or `http://localhost:2380`. A member that is listed with several URLs must name them here, too."
 
     initial_cluster "METASTORE_INITIAL_CLUSTER" Core Members = ""
-    "All members with their peer URLs: `a=http://host-a:2380,b=http://host-b:2380,…`. Keep the list equal at every \
-    member: core needs it when its data directory is empty. Empty: this member alone."
+    "All members with their peer URLs: `a=http://host-a:2380,b=http://host-b:2380,…`. Keep the list the same on \
+    every member: core needs it when its data directory is empty. Empty: this member alone."
 
     initial_cluster_token "METASTORE_INITIAL_CLUSTER_TOKEN" Core Text = "metastore-cluster"
     "Gives clusters with the same URLs different ids."
 
     initial_cluster_state "METASTORE_INITIAL_CLUSTER_STATE" Core Choice(ClusterState::NAMES) = "new"
     "What core does if the data directory is empty: with `new` it finds out by itself whether the listed \
-    members begin a cluster or have one. With `existing` it never begins one."
+    members bootstrap a cluster or have one. With `existing` it never bootstraps one."
 
     force_new_cluster "METASTORE_FORCE_NEW_CLUSTER" Core Bool = "false"
     "For one start, when a majority of the members is lost for good: this member becomes the only one, with the data \
@@ -224,14 +224,14 @@ variables! {
     "Raft log entries that are kept after they were applied. 0: 5000."
 
     corrupt_check_time "METASTORE_CORRUPT_CHECK_TIME" Core Duration = "24h"
-    "How often each member verifies its files, and the leader compares the rows of all members. 0: never."
+    "How often each member verifies its files, and the leader compares the data of all members. 0: never."
 
     quota_backend_bytes "METASTORE_QUOTA_BACKEND_BYTES" Core Bytes = "0"
     "The size of the store at which core refuses writes. 0: 80 % of the data volume; negative: no \
     limit."
 
     block_cache_bytes "METASTORE_BLOCK_CACHE_BYTES" Core Bytes = "64MiB"
-    "Memory for blocks of the store that were read."
+    "The size of RocksDB's block cache."
 
     ballast_bytes "METASTORE_BALLAST_BYTES" Core Bytes = "128MiB"
     "Disk space that core reserves and frees when the disk is full, so that deletes still work. \
@@ -260,26 +260,26 @@ variables! {
     "How long requests may take to finish after SIGTERM."
 
     rate_limits "METASTORE_RATE_LIMITS" Core Rates = ""
-    "How many calls, or bytes of requests and answers, core accepts in a second: \
-    `Put=5000/10000,client:write=500,client:read=64MiB`. The second number is what may come at once \
-    after a pause (twice the rate, if it is missing). `client:` holds for each client by itself. \
+    "How many calls, or bytes of requests and responses, core accepts per second: \
+    `Put=5000/10000,client:write=500,client:read=64MiB`. The second number is the burst \
+    (by default twice the rate). `client:` applies to each client separately. \
     docs/operations/limits.md has more."
 
     rate_limits_trial "METASTORE_RATE_LIMITS_TRIAL" Core Rates = ""
     "Limits that only count what they would delay and refuse."
 
     rate_limit_wait "METASTORE_RATE_LIMIT_WAIT" Core Duration = "1s"
-    "How long a call over its limit waits for its turn. A call that would wait longer is refused at \
+    "How long a call over its limit waits for admission. A call that would wait longer is refused at \
     once; new watches wait as long as it takes."
 
     rate_limit_exempt "METASTORE_RATE_LIMIT_EXEMPT" Core Networks = ""
-    "Clients for which no limit holds."
+    "Clients that are exempt from all limits."
 
     warning_unary_request_duration "METASTORE_WARNING_UNARY_REQUEST_DURATION" Core Duration = "300ms"
     "Core logs a call that takes longer, with the time that each stage took. 0: 300ms."
 
     warning_apply_duration "METASTORE_WARNING_APPLY_DURATION" Core Duration = "100ms"
-    "Core counts and logs a group of writes whose application takes longer."
+    "Core counts and logs a group of writes that takes longer to apply."
 
     enable_distributed_tracing "METASTORE_ENABLE_DISTRIBUTED_TRACING" Core Bool = "false"
     "Whether core sends traces to an OpenTelemetry collector. `OTEL_RESOURCE_ATTRIBUTES`, \
@@ -328,7 +328,7 @@ variables! {
     "How often the sidecar asks core for its state."
 
     observation_max_age "METASTORE_OBSERVATION_MAX_AGE" Sidecar Duration = "2500ms"
-    "How old core's last answer may be before readiness fails; at least twice the observe interval."
+    "How old core's last response may be before readiness fails; at least twice the observe interval."
 
     liveness_window "METASTORE_LIVENESS_WINDOW" Sidecar Duration = "60s"
     "How long core may make no progress, other than waiting for the disk, before liveness fails."
@@ -336,17 +336,17 @@ variables! {
     readiness_mode "METASTORE_READINESS_MODE" Sidecar Choice(ReadinessMode::NAMES) = "quorum"
     "Whether a member without a leader is ready: `quorum` says no, `local` says yes."
 
-    probe_failures "METASTORE_PROBE_FAILURES" Sidecar Count("answers") = "3"
-    "How many answers of core in a row must report no leader, or a failed read, before a probe fails."
+    probe_failures "METASTORE_PROBE_FAILURES" Sidecar Count("responses") = "3"
+    "How many consecutive responses from core must report no leader, or a failed read, before a probe fails."
 
-    probe_successes "METASTORE_PROBE_SUCCESSES" Sidecar Count("answers") = "2"
-    "How many answers of core in a row must be good again before the probe succeeds."
+    probe_successes "METASTORE_PROBE_SUCCESSES" Sidecar Count("responses") = "2"
+    "How many consecutive responses from core must be good again before the probe succeeds."
 
     disk_warn_free "METASTORE_DISK_WARN_FREE" Sidecar Share = "20%"
     "The sidecar warns when less than this part of the volume is free, in bytes or inodes."
 
     sidecar_shutdown_grace "METASTORE_SIDECAR_SHUTDOWN_GRACE" Sidecar Duration = "25s"
-    "How long the sidecar keeps answering after SIGTERM while core runs; less than the grace period of \
+    "How long the sidecar keeps serving after SIGTERM while core runs; less than the grace period of \
     the pod."
 }
 

@@ -98,7 +98,7 @@ fn counts_have_a_range() {
 }
 
 #[test]
-fn truth_has_few_words() {
+fn booleans_have_a_fixed_set_of_spellings() {
     assert_eq!(boolean("true"), Ok(true));
     assert_eq!(boolean("False"), Ok(false));
     assert_eq!(boolean("1"), Ok(true));
@@ -120,7 +120,7 @@ fn an_address_is_an_ip_and_a_port() {
 }
 
 #[test]
-fn names_stand_in_lists() {
+fn a_name_has_no_list_separators() {
     assert!(name("a,b").is_err() && name("a=b").is_err());
     assert_eq!(name("a b"), Ok("a b".to_owned()));
 }

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::parse::{self, Parsed, refusal};
 
-/// A place to listen on.
+/// An address to listen on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenUrl {
     /// Normalised: `http://host:port`. Only a peer URL of a member that is alone may have `https`.
@@ -138,7 +138,7 @@ choice! {
     LogFormat { Text "text" | "console" Json "json" }
 }
 choice! {
-    /// Whether a member without data may begin a new cluster (`New`), or must join one.
+    /// Whether a member without data may bootstrap a new cluster (`New`), or must join one.
     ClusterState { New "new" Existing "existing" }
 }
 choice! {

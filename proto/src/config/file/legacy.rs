@@ -1,13 +1,13 @@
-//! Where earlier versions may have put the store. They took a value of the settings file letter by
-//! letter, with its comment, and so made directories such as `/srv/store  # on the SSD`. Pure.
+//! Where older releases may have put the store. They take a value of the settings file
+//! literally, with its comment, and so create directories such as `/srv/store  # on the SSD`. Pure.
 
 use std::path::Path;
 
 use super::syntax;
 use crate::config::table::DATA_DIR;
 
-/// METASTORE_DATA_DIR as earlier versions read this file; empty if they found none. `None`: they
-/// refused the file, and so made no store.
+/// METASTORE_DATA_DIR as older releases read this file; empty if they find none. `None`: they
+/// refuse the file, and so create no store.
 pub(crate) fn data_dir(content: &str) -> Option<String> {
     let mut found = "";
     for line in content.strip_prefix('\u{feff}').unwrap_or(content).lines().map(str::trim) {
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_read_as_earlier_versions_did() {
+    fn a_file_is_read_as_older_releases_read_it() {
         for (content, expected) in [
             ("METASTORE_DATA_DIR=/a  # b\r\n", Some("/a  # b")),
             ("METASTORE_DATA_DIR=\"/a\" # b", Some("\"/a\" # b")),

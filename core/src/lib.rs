@@ -5,7 +5,7 @@
 //! - [`store`]: the rows on the disk.
 //! - [`raft`]: consensus, and its log.
 //! - [`replica`]: one member at work: applies what consensus has committed.
-//! - [`api`]: decodes and checks requests, and encodes answers.
+//! - [`api`]: decodes and checks requests, and encodes responses.
 //!
 //! [`server`] puts them together and starts the threads. Before that, [`format1`] migrates old data.
 

@@ -1,4 +1,4 @@
-//! Everything that the endpoints answer with. It is in memory: each task publishes its newest
+//! Everything that the endpoints serve. It is in memory: each task publishes its newest
 //! result.
 
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub struct AppState {
     pub compaction: watch::Receiver<CompactionState>,
     /// Warnings about the configuration, one sentence each.
     pub warnings: watch::Receiver<Arc<[String]>>,
-    /// Settings that are not in force in core, one sentence each.
+    /// Settings that are not effective in core, one sentence each.
     pub core_settings: watch::Receiver<Arc<[String]>>,
     pub core_metrics: watch::Receiver<Bytes>,
     pub hour: watch::Receiver<LastHour>,
@@ -45,9 +45,9 @@ impl AppState {
         let mut all = self.of_settings();
         let age_max = self.tunable.borrow().health.observation_max_age;
         let observation = self.observed.borrow();
-        let answer = observation.answer.as_ref();
-        if let Some(answer) = answer.filter(|answer| now.duration_since(answer.at) <= age_max) {
-            add(&mut all, health::warnings::warnings(&answer.response));
+        let latest = observation.latest.as_ref();
+        if let Some(latest) = latest.filter(|latest| now.duration_since(latest.at) <= age_max) {
+            add(&mut all, health::warnings::warnings(&latest.response));
         }
         add(&mut all, disk::check::warning(&self.disk.borrow()));
         all
@@ -105,6 +105,10 @@ mod tests {
         let state = sample.state();
         assert_eq!(state.warnings(now), ["of the configuration", "of core", fills]);
         let later = now + Duration::from_secs(3);
-        assert_eq!(state.warnings(later), ["of the configuration", fills], "core's answer is old");
+        assert_eq!(
+            state.warnings(later),
+            ["of the configuration", fills],
+            "core's response is old"
+        );
     }
 }

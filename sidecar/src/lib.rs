@@ -1,15 +1,15 @@
 //! The sidecar of core: answers probes, compacts history and shows metrics.
 //!
 //! It never decides about consistency and never writes data. It asks core over the admin socket and
-//! keeps the answers in memory, so that it answers probes while core is stopped.
+//! keeps the responses in memory, so that it answers probes while core is stopped.
 //!
 //! ```text
-//!  core ◄── core_client ◄─┬─ health::observer ──► Observation ─┬─► health::evaluate ──► Verdict
-//!                         ├─ metrics::core                     ├─► disk, compaction
-//!                         ├─ compaction::scheduler             ├─► report
-//!                         └─ core_settings ◄── reload          └─► core_settings
+//!  core ◄── admin ◄─┬─ health::observer ──► Observation ─┬─► health::evaluate ──► Verdict
+//!                   ├─ metrics::core                     ├─► disk, compaction
+//!                   ├─ compaction::scheduler             ├─► report
+//!                   └─ reload::core_settings             └─► reload::core_settings
 //!
-//!  clients ──► serve ──► router ──► probes, page ──► app_state (the newest result of each task)
+//!  clients ──► server ──► app_state (the newest result of each task)
 //! ```
 
 pub mod admin;

@@ -1,4 +1,4 @@
-//! The settings that the sidecar takes over while it runs.
+//! The settings that the sidecar reloads while it runs.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! Asks a core that is running: the commands `probe` and `prestop` read its settings and make one
+//! Calls a running core: the commands `probe` and `prestop` read its settings and make one
 //! call to its admin socket.
 
 use std::future::Future;
@@ -11,14 +11,14 @@ use metastore_proto::config::{self, Settings};
 use tonic::transport::{self, Channel, Endpoint};
 use tonic::{Response, Status};
 
-/// The settings of the running core; `None` if they are wrong. That core reports the mistakes
+/// The settings of the running core; `None` if they are wrong. That core reports the errors
 /// itself.
 pub(crate) fn settings() -> Option<Settings> {
     let read = config::read(std::env::vars_os(), config::read_file);
     read.ok().map(|(settings, _warnings)| settings)
 }
 
-/// Why there is no answer.
+/// Why there is no response.
 #[derive(Debug)]
 pub(crate) enum NoResponse {
     /// No process listens on the socket.
@@ -38,26 +38,26 @@ where
 {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| NoResponse::Unknown(format!("no runtime: {error}")))?;
-    let answer = runtime.block_on(async {
+    let result = runtime.block_on(async {
         tokio::time::timeout(deadline, async {
             let channel = connect(socket).await?;
-            let answer = call(AdminClient::new(channel)).await;
-            answer.map_err(|status| NoResponse::Unknown(status.message().to_owned()))
+            let result = call(AdminClient::new(channel)).await;
+            result.map_err(|status| NoResponse::Unknown(status.message().to_owned()))
         })
         .await
     });
-    match answer {
-        Ok(answer) => Ok(answer?.into_inner()),
-        Err(_elapsed) => Err(NoResponse::Unknown(format!("no answer within {deadline:?}"))),
+    match result {
+        Ok(response) => Ok(response?.into_inner()),
+        Err(_elapsed) => Err(NoResponse::Unknown(format!("no response within {deadline:?}"))),
     }
 }
 
 async fn connect(socket: &Path) -> Result<Channel, NoResponse> {
-    let no_answer = |error: transport::Error| match nothing_listens(&error) {
+    let no_response = |error: transport::Error| match nothing_listens(&error) {
         Some(_kind) => NoResponse::NotRunning,
         None => NoResponse::Unknown(root(&error).to_string()),
     };
     let endpoint =
-        Endpoint::from_shared(format!("unix:{}", socket.display())).map_err(no_answer)?;
-    endpoint.connect().await.map_err(no_answer)
+        Endpoint::from_shared(format!("unix:{}", socket.display())).map_err(no_response)?;
+    endpoint.connect().await.map_err(no_response)
 }

@@ -13,7 +13,7 @@ const WITHOUT_REP_MOVSB: &str = "glibc.cpu.x86_rep_movsb_threshold=0x40000000";
 /// for a privileged program.
 const IS_TUNED: &str = "CORE_IS_TUNED";
 
-/// Starts this program anew in the same process, unless an operator has set `GLIBC_TUNABLES`. To be
+/// Re-executes this program, unless an operator has set `GLIBC_TUNABLES`. To be
 /// called before there are threads.
 pub(crate) fn make_fast() {
     let is_set = |name| std::env::var_os(name).is_some();

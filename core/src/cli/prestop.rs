@@ -49,10 +49,10 @@ fn drain() -> String {
     let Some(settings) = settings() else {
         return "the settings are wrong, so core was not asked to drain".to_owned();
     };
-    let asked = admin_call::call(&settings.admin.socket, DEADLINE, async |mut client| {
+    let result = admin_call::call(&settings.admin.socket, DEADLINE, async |mut client| {
         client.drain(DrainRequest {}).await
     });
-    match asked {
+    match result {
         Ok(_) => "core drains".to_owned(),
         Err(NoResponse::NotRunning) => "core does not run".to_owned(),
         Err(NoResponse::Unknown(why)) => format!("core could not be asked to drain: {why}"),

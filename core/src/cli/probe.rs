@@ -8,9 +8,9 @@
 //! |---|---|---|---|---|
 //! | 200 | – | 0 | 0 | 0 |
 //! | 503 | – | 1 | 1 | 1 |
-//! | no answer | no process listens | 1 | 1 | 1 |
-//! | no answer | no answer in time | 1 | 1 | 0, because core may only be busy |
-//! | no answer | answers | 0 once it migrates, replays or serves | 0 while it serves | 0 |
+//! | no response | no process listens | 1 | 1 | 1 |
+//! | no response | times out | 1 | 1 | 0, because core may only be busy |
+//! | no response | responds | 0 once it migrates, replays or serves | 0 while it serves | 0 |
 
 use std::fmt;
 use std::process::ExitCode;
@@ -19,7 +19,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use metastore_proto::admin::{AlarmKind, ObserveRequest, ObserveResponse, Phase, Process, Role};
 use metastore_proto::config::{ReadinessMode, Settings};
-use metastore_proto::http::{self, Answer};
+use metastore_proto::http::{self, Response};
 
 use crate::cli::admin_call::{self, NoResponse, settings};
 use crate::cli::output::print_line;
@@ -29,8 +29,8 @@ const SIDECAR_DEADLINE: Duration = Duration::from_millis(900);
 /// Core answers from memory too. Both deadlines together are shorter than the timeout of the
 /// chart's liveness probe, which runs this command.
 const CORE_DEADLINE: Duration = Duration::from_millis(900);
-/// Bytes of an answer that are read.
-const ANSWER_MAX: usize = 16 << 10;
+/// Bytes of a response that are read.
+const RESPONSE_MAX: usize = 16 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Probe {
@@ -65,7 +65,7 @@ impl Probe {
 
 pub(crate) fn execute(probe: Probe) -> ExitCode {
     let finding = match settings() {
-        Some(settings) => ask(probe, &settings),
+        Some(settings) => run(probe, &settings),
         None => without_settings(probe),
     };
     print_line(&finding.to_string());
@@ -79,64 +79,64 @@ fn without_settings(probe: Probe) -> Finding {
     Finding { passes, line: "the settings are wrong, so core was not asked".to_owned() }
 }
 
-fn ask(probe: Probe, settings: &Settings) -> Finding {
+fn run(probe: Probe, settings: &Settings) -> Finding {
     let sidecar = http::local(settings.sidecar.listen);
-    let answer = http::get(sidecar, probe.path(), SIDECAR_DEADLINE, ANSWER_MAX);
-    if let Some(finding) = answer.ok().as_ref().and_then(of_sidecar) {
+    let response = http::get(sidecar, probe.path(), SIDECAR_DEADLINE, RESPONSE_MAX);
+    if let Some(finding) = response.ok().as_ref().and_then(from_sidecar) {
         return finding;
     }
-    let said = admin_call::call(&settings.admin.socket, CORE_DEADLINE, async |mut client| {
+    let observed = admin_call::call(&settings.admin.socket, CORE_DEADLINE, async |mut client| {
         client.observe(ObserveRequest {}).await
     });
-    of_core(probe, &said, settings.sidecar.health.readiness_mode)
+    from_core(probe, &observed, settings.sidecar.health.readiness_mode)
 }
 
-/// `None` where the answer is not that of a probe: another program may listen on the port.
-fn of_sidecar(answer: &Answer) -> Option<Finding> {
-    let passes = match answer.status {
+/// `None` where the response is not that of a probe: another program may listen on the port.
+fn from_sidecar(response: &Response) -> Option<Finding> {
+    let passes = match response.status {
         200 => true,
         503 => false,
         _ => return None,
     };
-    let failure = answer.body.lines().find_map(|line| line.strip_prefix("[-]"));
-    let line = if passes { "the sidecar answers that all is well" } else { failure? };
+    let failure = response.body.lines().find_map(|line| line.strip_prefix("[-]"));
+    let line = if passes { "the sidecar reports success" } else { failure? };
     Some(Finding { passes, line: line.to_owned() })
 }
 
-fn of_core(
+fn from_core(
     probe: Probe,
-    said: &Result<ObserveResponse, NoResponse>,
+    observed: &Result<ObserveResponse, NoResponse>,
     mode: ReadinessMode,
 ) -> Finding {
-    let (passes, what) = match said {
+    let (passes, what) = match observed {
         Err(NoResponse::NotRunning) => (false, "core does not run".to_owned()),
         Err(NoResponse::Unknown(why)) => {
-            (probe == Probe::Live, format!("core does not answer: {why}"))
+            (probe == Probe::Live, format!("core does not respond: {why}"))
         }
-        Ok(said) => match probe {
-            Probe::Startup => started(said),
-            Probe::Ready => ready(said, mode),
-            Probe::Live => (true, "core answers".to_owned()),
+        Ok(observed) => match probe {
+            Probe::Startup => started(observed),
+            Probe::Ready => ready(observed, mode),
+            Probe::Live => (true, "core responds".to_owned()),
         },
     };
-    Finding { passes, line: format!("{what}; the sidecar does not answer") }
+    Finding { passes, line: format!("{what}; the sidecar does not respond") }
 }
 
-fn phase(said: &ObserveResponse) -> Phase {
-    said.process.as_ref().map_or(Phase::Unspecified, Process::phase)
+fn phase(observed: &ObserveResponse) -> Phase {
+    observed.process.as_ref().map_or(Phase::Unspecified, Process::phase)
 }
 
-fn started(said: &ObserveResponse) -> (bool, String) {
-    let phase = phase(said);
+fn started(observed: &ObserveResponse) -> (bool, String) {
+    let phase = phase(observed);
     let passes = match phase {
         // A restart would begin the migration or the replay again.
         Phase::Migrating | Phase::Replaying | Phase::Serving | Phase::Draining => true,
         Phase::Unspecified | Phase::Starting | Phase::Opening | Phase::Faulted => false,
     };
-    (passes, doing(phase).to_owned())
+    (passes, describe(phase).to_owned())
 }
 
-fn doing(phase: Phase) -> &'static str {
+fn describe(phase: Phase) -> &'static str {
     match phase {
         Phase::Unspecified => "core does not say what it is doing",
         Phase::Starting => "core is starting",
@@ -149,17 +149,17 @@ fn doing(phase: Phase) -> &'static str {
     }
 }
 
-/// The checks of the sidecar that are possible with one answer of core.
-fn ready(said: &ObserveResponse, mode: ReadinessMode) -> (bool, String) {
-    let phase = phase(said);
+/// The checks of the sidecar that are possible with one response of core.
+fn ready(observed: &ObserveResponse, mode: ReadinessMode) -> (bool, String) {
+    let phase = phase(observed);
     if phase != Phase::Serving {
-        return (false, doing(phase).to_owned());
+        return (false, describe(phase).to_owned());
     }
-    if said.alarms.iter().any(|alarm| alarm.kind() == AlarmKind::Corrupt) {
+    if observed.alarms.iter().any(|alarm| alarm.kind() == AlarmKind::Corrupt) {
         return (false, "ALARM CORRUPT".to_owned());
     }
-    let Some(consensus) = &said.consensus else {
-        return (true, doing(phase).to_owned());
+    let Some(consensus) = &observed.consensus else {
+        return (true, describe(phase).to_owned());
     };
     if consensus.role() == Role::Learner {
         return (false, "the member is a learner".to_owned());
@@ -167,7 +167,7 @@ fn ready(said: &ObserveResponse, mode: ReadinessMode) -> (bool, String) {
     if mode == ReadinessMode::Quorum && consensus.leader_id == 0 {
         return (false, "RAFT NO LEADER".to_owned());
     }
-    (true, doing(phase).to_owned())
+    (true, describe(phase).to_owned())
 }
 
 #[cfg(test)]
@@ -177,10 +177,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_answer_of_a_probe_counts() {
+    fn only_a_probe_response_counts() {
         let finding = |passes, line: &str| Some(Finding { passes, line: line.to_owned() });
         for (status, body, expected) in [
-            (200, "ok\n", finding(true, "the sidecar answers that all is well")),
+            (200, "ok\n", finding(true, "the sidecar reports success")),
             (
                 503,
                 "[+]observed ok\n[-]serving failed: draining\n",
@@ -189,12 +189,12 @@ mod tests {
             (503, "upstream is down", None),
             (404, "404 page not found\n", None),
         ] {
-            let answer = Answer { status, body: body.to_owned() };
-            assert_eq!(of_sidecar(&answer), expected, "{answer:?}");
+            let response = Response { status, body: body.to_owned() };
+            assert_eq!(from_sidecar(&response), expected, "{response:?}");
         }
     }
 
-    fn said(phase: Phase, role: Role, leader_id: u64) -> ObserveResponse {
+    fn observed(phase: Phase, role: Role, leader_id: u64) -> ObserveResponse {
         ObserveResponse {
             process: Some(Process { phase: phase.into(), ..Process::default() }),
             consensus: Some(Consensus { role: role.into(), leader_id, ..Consensus::default() }),
@@ -208,27 +208,27 @@ mod tests {
         use Role::{Candidate, Leader, Learner};
         let quorum = ReadinessMode::Quorum;
         let gone = || Err(NoResponse::NotRunning);
-        let slow = || Err(NoResponse::Unknown("no answer".to_owned()));
-        let mut corrupt = said(Serving, Leader, 7);
+        let slow = || Err(NoResponse::Unknown("no response".to_owned()));
+        let mut corrupt = observed(Serving, Leader, 7);
         let kind = AlarmKind::Corrupt.into();
         corrupt.alarms.push(RaisedAlarm { kind, ..RaisedAlarm::default() });
-        for (name, said, mode, startup, ready, live) in [
+        for (name, observed, mode, startup, ready, live) in [
             ("gone", gone(), quorum, false, false, false),
             ("slow", slow(), quorum, false, false, true),
-            ("opening", Ok(said(Opening, Role::Unspecified, 0)), quorum, false, false, true),
-            ("replaying", Ok(said(Replaying, Role::Follower, 0)), quorum, true, false, true),
-            ("serving", Ok(said(Serving, Leader, 7)), quorum, true, true, true),
-            ("draining", Ok(said(Draining, Leader, 7)), quorum, true, false, true),
-            ("no leader", Ok(said(Serving, Candidate, 0)), quorum, true, false, true),
-            ("alone", Ok(said(Serving, Candidate, 0)), ReadinessMode::Local, true, true, true),
-            ("learner", Ok(said(Serving, Learner, 7)), quorum, true, false, true),
+            ("opening", Ok(observed(Opening, Role::Unspecified, 0)), quorum, false, false, true),
+            ("replaying", Ok(observed(Replaying, Role::Follower, 0)), quorum, true, false, true),
+            ("serving", Ok(observed(Serving, Leader, 7)), quorum, true, true, true),
+            ("draining", Ok(observed(Draining, Leader, 7)), quorum, true, false, true),
+            ("no leader", Ok(observed(Serving, Candidate, 0)), quorum, true, false, true),
+            ("alone", Ok(observed(Serving, Candidate, 0)), ReadinessMode::Local, true, true, true),
+            ("learner", Ok(observed(Serving, Learner, 7)), quorum, true, false, true),
             ("corrupt", Ok(corrupt), quorum, true, false, true),
             ("other version", Ok(ObserveResponse::default()), quorum, false, false, true),
         ] {
             for (probe, expected) in
                 [(Probe::Startup, startup), (Probe::Ready, ready), (Probe::Live, live)]
             {
-                let finding = of_core(probe, &said, mode);
+                let finding = from_core(probe, &observed, mode);
                 assert_eq!(finding.passes, expected, "{name}, {probe:?}: {finding}");
             }
         }

@@ -21,7 +21,7 @@ pub(crate) fn execute() -> ExitCode {
     run(&settings, &warnings)
 }
 
-/// Reports the mistakes in the format of the log: a reader of JSON logs cannot parse plain lines.
+/// Reports the errors in the format of the log: a reader of JSON logs cannot parse plain lines.
 fn refuse_settings(format: LogFormat, errors: &[ConfigError]) -> ExitCode {
     if format == LogFormat::Text {
         return refuse(errors);
@@ -32,7 +32,7 @@ fn refuse_settings(format: LogFormat, errors: &[ConfigError]) -> ExitCode {
     ExitCode::from(EX_USAGE)
 }
 
-/// A panic in any thread ends the process. The other threads could not serve without that one.
+/// A panic in any thread aborts the process. The other threads could not serve without that one.
 fn abort_on_panic() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -68,7 +68,7 @@ fn exit_at_once(code: i32) -> ! {
     unsafe { libc::_exit(code) }
 }
 
-/// Reports all mistakes at once, so that they can be mended in one go.
+/// Reports all errors at once, so that they can be fixed together.
 #[expect(clippy::print_stderr, reason = "plain lines for a person")]
 fn refuse(errors: &[ConfigError]) -> ExitCode {
     for error in errors {

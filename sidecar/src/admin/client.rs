@@ -36,14 +36,14 @@ const METRICS_DEADLINE: Duration = Duration::from_secs(2);
 const COMPACT_DEADLINE: Duration = Duration::from_secs(30);
 /// A new quota may end an alarm, which goes through consensus.
 const CONFIGURE_DEADLINE: Duration = Duration::from_secs(10);
-/// A connection without an answer to a ping is closed and made again: another process may listen on
+/// A connection without a response to a ping is closed and made again: another process may listen on
 /// the socket by then. Both durations together are far shorter than a liveness window.
 const PING_INTERVAL: Duration = Duration::from_secs(3);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
-/// The largest answer in bytes; metrics are the largest.
-const ANSWER_MAX: usize = 16 << 20;
+/// The largest response in bytes; metrics are the largest.
+const RESPONSE_MAX: usize = 16 << 20;
 /// The largest observation in bytes: three times the size of all time marks. The limit is low
-/// because answers to probes quote texts of the observation.
+/// because responses to probes quote texts of the observation.
 const OBSERVATION_MAX: usize = 256 << 10;
 /// The text of an error is cut after 1,000 characters.
 const TEXT_MAX: usize = 1000;
@@ -56,7 +56,7 @@ pub trait CoreClient: Send + Sync + 'static {
     fn observe(&self) -> impl Future<Output = Result<ObserveResponse, CoreError>> + Send;
     /// Makes history before this revision unreadable. Returns the compacted revision afterwards.
     fn compact(&self, revision: i64) -> impl Future<Output = Result<i64, CoreError>> + Send;
-    /// Asks core to take these settings over. The answer says whether it did.
+    /// Asks core to apply these settings. The response says whether it did.
     fn configure(
         &self,
         settings: Vec<Setting>,
@@ -67,12 +67,12 @@ pub trait CoreClient: Send + Sync + 'static {
     fn disconnected(&self) -> impl Future<Output = ()> + Send;
 }
 
-/// Why a call has no answer.
+/// Why a call has no response.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 pub enum CoreError {
     #[error("core is not running: nothing listens on the admin socket")]
     Absent,
-    #[error("no answer within {0:?}")]
+    #[error("no response within {0:?}")]
     Silent(Duration),
     /// The connection failed.
     #[error("admin socket: {0}")]
@@ -109,7 +109,7 @@ impl SocketCore {
             .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(true);
         let channel = endpoint.connect_with_connector_lazy(connect);
-        let client = AdminClient::new(channel).max_decoding_message_size(ANSWER_MAX);
+        let client = AdminClient::new(channel).max_decoding_message_size(RESPONSE_MAX);
         Self { client, disconnected }
     }
 }
@@ -142,8 +142,8 @@ impl CoreClient for SocketCore {
     async fn compact(&self, revision: i64) -> Result<i64, CoreError> {
         let mut client = self.client.clone();
         let request = CompactRequest { revision, physical: false };
-        let answer = within(COMPACT_DEADLINE, client.compact(request)).await?;
-        Ok(answer.compacted_revision)
+        let response = within(COMPACT_DEADLINE, client.compact(request)).await?;
+        Ok(response.compacted_revision)
     }
 
     async fn configure(&self, settings: Vec<Setting>) -> Result<ConfigureResponse, CoreError> {
@@ -168,7 +168,7 @@ async fn within<T>(
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, CoreError> {
     match timeout(deadline, call).await {
-        Ok(Ok(answer)) => Ok(answer.into_inner()),
+        Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(status.into()),
         Err(_) => Err(CoreError::Silent(deadline)),
     }

@@ -102,7 +102,7 @@ fn serve(core: Core, socket: &Path) -> JoinHandle<()> {
 }
 
 /// A directory with a socket path in it.
-fn place() -> (TempDir, PathBuf) {
+fn socket_in_temp_dir() -> (TempDir, PathBuf) {
     let directory = tempfile::tempdir().unwrap();
     let socket = directory.path().join("admin.sock");
     (directory, socket)
@@ -110,7 +110,7 @@ fn place() -> (TempDir, PathBuf) {
 
 #[tokio::test]
 async fn every_call_arrives() {
-    let (_directory, socket) = place();
+    let (_directory, socket) = socket_in_temp_dir();
     let task = serve(Core::Healthy, &socket);
     let client = SocketCore::new(socket);
     assert_eq!(client.observe().await, Ok(serving()));
@@ -126,7 +126,7 @@ async fn every_call_arrives() {
 
 #[tokio::test]
 async fn a_socket_may_be_missing_at_start() {
-    let (_directory, socket) = place();
+    let (_directory, socket) = socket_in_temp_dir();
     let client = SocketCore::new(socket.clone());
     assert_eq!(client.observe().await, Err(CoreError::Absent));
     assert_eq!(client.observe().await, Err(CoreError::Absent));
@@ -137,7 +137,7 @@ async fn a_socket_may_be_missing_at_start() {
 
 #[tokio::test]
 async fn the_end_of_a_connection_is_reported_without_a_call() {
-    let (_directory, socket) = place();
+    let (_directory, socket) = socket_in_temp_dir();
     let task = serve(Core::Healthy, &socket);
     let client = SocketCore::new(socket);
     assert_eq!(client.observe().await, Ok(serving()));
@@ -149,7 +149,7 @@ async fn the_end_of_a_connection_is_reported_without_a_call() {
 
 #[tokio::test]
 async fn a_text_of_core_has_a_bound_and_forges_no_line() {
-    let (_directory, socket) = place();
+    let (_directory, socket) = socket_in_temp_dir();
     let task = serve(Core::TooLong, &socket);
     let client = SocketCore::new(socket);
     let refused = client.observe().await.unwrap_err();
@@ -162,7 +162,7 @@ async fn a_text_of_core_has_a_bound_and_forges_no_line() {
 
 #[tokio::test]
 async fn the_largest_observation_arrives() {
-    let (_directory, socket) = place();
+    let (_directory, socket) = socket_in_temp_dir();
     let task = serve(Core::Old, &socket);
     assert_eq!(SocketCore::new(socket).observe().await, Ok(old()));
     task.abort();
@@ -170,7 +170,7 @@ async fn the_largest_observation_arrives() {
 
 #[tokio::test]
 async fn a_socket_file_without_a_process_means_absent() {
-    let (_directory, socket) = place();
+    let (_directory, socket) = socket_in_temp_dir();
     drop(UnixListener::bind(&socket).unwrap());
     let client = SocketCore::new(socket);
     assert_eq!(client.observe().await, Err(CoreError::Absent));
@@ -178,7 +178,7 @@ async fn a_socket_file_without_a_process_means_absent() {
 
 #[tokio::test]
 async fn a_file_that_is_no_socket_is_no_panic() {
-    let (_directory, socket) = place();
+    let (_directory, socket) = socket_in_temp_dir();
     std::fs::write(&socket, "").unwrap();
     let client = SocketCore::new(socket);
     assert!(client.observe().await.is_err());
@@ -186,7 +186,7 @@ async fn a_file_that_is_no_socket_is_no_panic() {
 
 #[tokio::test(start_paused = true)]
 async fn a_core_that_hangs_is_silent_at_the_deadline() {
-    let (_directory, socket) = place();
+    let (_directory, socket) = socket_in_temp_dir();
     let task = serve(Core::Hanging, &socket);
     let client = SocketCore::new(socket);
     assert_eq!(client.observe().await, Err(CoreError::Silent(OBSERVE_DEADLINE)));
@@ -196,7 +196,7 @@ async fn a_core_that_hangs_is_silent_at_the_deadline() {
 /// For a stopped process the kernel accepts connections, and nothing answers on them.
 #[tokio::test(start_paused = true)]
 async fn a_core_that_is_stopped_is_silent_at_the_deadline() {
-    let (_directory, socket) = place();
+    let (_directory, socket) = socket_in_temp_dir();
     let _listener = UnixListener::bind(&socket).unwrap();
     let client = SocketCore::new(socket);
     assert_eq!(client.observe().await, Err(CoreError::Silent(OBSERVE_DEADLINE)));
@@ -205,7 +205,7 @@ async fn a_core_that_is_stopped_is_silent_at_the_deadline() {
 
 #[tokio::test]
 async fn a_restarted_core_is_found_again() {
-    let (_directory, socket) = place();
+    let (_directory, socket) = socket_in_temp_dir();
     let client = SocketCore::new(socket.clone());
     let stop = serve_apart(socket.clone());
     assert_eq!(client.observe().await, Ok(serving()));

@@ -1,4 +1,4 @@
-//! A core that gives scripted answers, for tests.
+//! A core that gives scripted responses, for tests.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -13,35 +13,35 @@ use tokio::sync::{Notify, mpsc};
 use crate::admin::client::{CoreClient, CoreError};
 
 /// Calls that a test may leave unread.
-const QUESTIONS: usize = 64;
+const CALLS_MAX: usize = 64;
 
 type Script<T> = Mutex<VecDeque<Result<T, CoreError>>>;
 
-/// Gives the answers of its scripts, and none afterwards.
+/// Gives the responses of its scripts, and none afterwards.
 #[derive(Default)]
 pub(crate) struct FakeCore {
     observations: Script<ObserveResponse>,
     compactions: Script<i64>,
     metrics: Script<String>,
-    asked_to_compact: Mutex<Option<mpsc::Sender<i64>>>,
+    compact_calls: Mutex<Option<mpsc::Sender<i64>>>,
     configurations: Script<ConfigureResponse>,
-    asked_to_configure: Mutex<Option<mpsc::Sender<Vec<Setting>>>>,
+    configure_calls: Mutex<Option<mpsc::Sender<Vec<Setting>>>>,
     disconnected: Notify,
 }
 
 impl FakeCore {
     pub(crate) fn will_observe(
         &self,
-        answers: impl IntoIterator<Item = Result<ObserveResponse, CoreError>>,
+        responses: impl IntoIterator<Item = Result<ObserveResponse, CoreError>>,
     ) {
-        self.observations.lock().unwrap().extend(answers);
+        self.observations.lock().unwrap().extend(responses);
     }
 
     pub(crate) fn will_return_metrics(
         &self,
-        answers: impl IntoIterator<Item = Result<String, CoreError>>,
+        responses: impl IntoIterator<Item = Result<String, CoreError>>,
     ) {
-        self.metrics.lock().unwrap().extend(answers);
+        self.metrics.lock().unwrap().extend(responses);
     }
 
     /// Ends the connection.
@@ -52,30 +52,30 @@ impl FakeCore {
     /// Returns a receiver of the revisions that the sidecar asks it to compact to.
     pub(crate) fn will_compact(
         &self,
-        answers: impl IntoIterator<Item = Result<i64, CoreError>>,
+        responses: impl IntoIterator<Item = Result<i64, CoreError>>,
     ) -> mpsc::Receiver<i64> {
-        self.compactions.lock().unwrap().extend(answers);
-        let (asked, questions) = mpsc::channel(QUESTIONS);
-        *self.asked_to_compact.lock().unwrap() = Some(asked);
-        questions
+        self.compactions.lock().unwrap().extend(responses);
+        let (sender, receiver) = mpsc::channel(CALLS_MAX);
+        *self.compact_calls.lock().unwrap() = Some(sender);
+        receiver
     }
 
-    /// Returns a receiver of the settings that the sidecar hands over.
+    /// Returns a receiver of the settings that the sidecar sends.
     pub(crate) fn will_configure(
         &self,
-        answers: impl IntoIterator<Item = Result<ConfigureResponse, CoreError>>,
+        responses: impl IntoIterator<Item = Result<ConfigureResponse, CoreError>>,
     ) -> mpsc::Receiver<Vec<Setting>> {
-        self.configurations.lock().unwrap().extend(answers);
-        let (asked, questions) = mpsc::channel(QUESTIONS);
-        *self.asked_to_configure.lock().unwrap() = Some(asked);
-        questions
+        self.configurations.lock().unwrap().extend(responses);
+        let (sender, receiver) = mpsc::channel(CALLS_MAX);
+        *self.configure_calls.lock().unwrap() = Some(sender);
+        receiver
     }
 }
 
 async fn next<T>(script: &Script<T>) -> Result<T, CoreError> {
-    let answer = script.lock().unwrap().pop_front();
-    match answer {
-        Some(answer) => answer,
+    let response = script.lock().unwrap().pop_front();
+    match response {
+        Some(response) => response,
         None => pending().await,
     }
 }
@@ -86,15 +86,15 @@ impl CoreClient for Arc<FakeCore> {
     }
 
     async fn compact(&self, revision: i64) -> Result<i64, CoreError> {
-        if let Some(asked) = &*self.asked_to_compact.lock().unwrap() {
-            asked.try_send(revision).unwrap();
+        if let Some(sender) = &*self.compact_calls.lock().unwrap() {
+            sender.try_send(revision).unwrap();
         }
         next(&self.compactions).await
     }
 
     async fn configure(&self, settings: Vec<Setting>) -> Result<ConfigureResponse, CoreError> {
-        if let Some(asked) = &*self.asked_to_configure.lock().unwrap() {
-            asked.try_send(settings).unwrap();
+        if let Some(sender) = &*self.configure_calls.lock().unwrap() {
+            sender.try_send(settings).unwrap();
         }
         next(&self.configurations).await
     }

@@ -24,7 +24,7 @@ use crate::health::{Observation, Observer};
 use crate::metrics::{CoreMetrics, Metrics, ProcessMetrics};
 use crate::reload::core_settings::{CoreSettings, CoreSettingsMetrics, ForCore};
 use crate::reload::{ReadEnvironment, ReloadMetrics, Reloader, Warnings};
-use crate::report::{Historian, LastHour};
+use crate::report::{LastHour, Sampler};
 use crate::server::guard::Guard;
 use crate::server::router::router;
 use crate::server::serve::{CONNECTIONS_MAX, serve};
@@ -34,7 +34,7 @@ use crate::wall_clock::WallClock;
 /// The pause before a task that panicked starts again.
 const RESTART: Duration = Duration::from_secs(1);
 
-/// What `main` has prepared.
+/// What `cli/serve.rs` has prepared.
 pub struct Start {
     pub settings: Settings,
     pub warnings: Warnings,
@@ -86,7 +86,7 @@ fn spawn(
     parts.families.extend(reloads.families());
     let log_level = Box::new(move |level| verbosity.set(level));
     let reloader = Reloader {
-        in_force: settings,
+        current: settings,
         read,
         hangup,
         tune,
@@ -172,7 +172,7 @@ impl Parts {
         let (observed, disk) = (self.observed.clone(), disk.clone());
         spawn_supervised(&mut self.tasks, "history", move || {
             let (observed, disk) = (observed.clone(), disk.clone());
-            Historian { observed, disk, publish: publish.clone() }.run()
+            Sampler { observed, disk, publish: publish.clone() }.run()
         });
         hour
     }

@@ -7,7 +7,7 @@ use tokio::runtime::Runtime;
 
 /// `EX_USAGE`: the environment or the command line is wrong.
 pub(super) const EXIT_CONFIGURATION: u8 = 64;
-/// `EX_UNAVAILABLE`: the port is taken, or no sidecar answers.
+/// `EX_UNAVAILABLE`: the port is in use, or no sidecar answers.
 pub(super) const EXIT_UNAVAILABLE: u8 = 69;
 /// `EX_SOFTWARE`: the system refuses what the process needs.
 pub(super) const EXIT_SOFTWARE: u8 = 70;

@@ -2,7 +2,7 @@
 //!
 //! It asks over HTTP, and so works through `kubectl exec` in an image without a shell. Of the
 //! environment it reads only METASTORE_SIDECAR_LISTEN and METASTORE_ENV_FILE, so that it also works
-//! with a mistake in another variable.
+//! with an error in another variable.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
@@ -12,7 +12,7 @@ use std::thread;
 use std::time::Duration;
 
 use metastore_proto::config::{self, harmless, harmless_json};
-use metastore_proto::http::{self, Answer};
+use metastore_proto::http::{self, Response};
 
 use crate::cli::arguments::Format;
 use crate::cli::process::EXIT_UNAVAILABLE;
@@ -20,10 +20,10 @@ use crate::report::Report;
 use crate::report::text::{Colour, render};
 
 /// The timeout of a request. The sidecar answers from memory.
-const LIMIT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// A hundred times the size of a report.
-const ANSWER_MAX: usize = 4 << 20;
-/// The time between two looks with `--watch`.
+const RESPONSE_MAX: usize = 4 << 20;
+/// The refresh interval of `--watch`.
 const PERIOD: Duration = Duration::from_secs(2);
 
 const LISTEN: &str = "METASTORE_SIDECAR_LISTEN";
@@ -44,7 +44,7 @@ pub fn execute(watch: bool, format: Format) -> ExitCode {
     }
 }
 
-/// The address of a sidecar with this environment. Mistakes in other variables do not change it.
+/// The address of a sidecar with this environment. Errors in other variables do not change it.
 fn address(variables: impl IntoIterator<Item = (OsString, OsString)>) -> SocketAddr {
     http::local(config::review(variables, config::read_file).settings.sidecar.listen)
 }
@@ -84,8 +84,8 @@ fn overwriting(text: &str) -> String {
 }
 
 fn fetch_and_render(address: SocketAddr, format: Format, colour: Colour) -> (Found, String) {
-    let (body, report) = match ask(address) {
-        Ok(answer) => answer,
+    let (body, report) = match fetch_report(address) {
+        Ok(response) => response,
         // The error may quote another program.
         Err(error) => {
             return (Found::NoSidecar, format!("metastore-sidecar status: {}\n", harmless(&error)));
@@ -98,21 +98,21 @@ fn fetch_and_render(address: SocketAddr, format: Format, colour: Colour) -> (Fou
     }
 }
 
-fn ask(address: SocketAddr) -> Result<(String, Report), String> {
+fn fetch_report(address: SocketAddr) -> Result<(String, Report), String> {
     let another = |what: String| {
         format!("another program, or a sidecar of another version, answers on {address}: {what}")
     };
-    match http::get(address, "/report.json", LIMIT, ANSWER_MAX) {
-        Ok(Answer { status: 200, body }) => match serde_json::from_str(&body) {
+    match http::get(address, "/report.json", TIMEOUT, RESPONSE_MAX) {
+        Ok(Response { status: 200, body }) => match serde_json::from_str(&body) {
             Ok(report) => Ok((body, report)),
             Err(error) => Err(another(error.to_string())),
         },
-        Ok(Answer { status: 429, .. }) => {
+        Ok(Response { status: 429, .. }) => {
             Err(format!("the sidecar on {address} gets too many requests from here; try again"))
         }
-        Ok(Answer { status, .. }) => Err(another(format!("status {status}"))),
+        Ok(Response { status, .. }) => Err(another(format!("status {status}"))),
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-            Err(another("its answer is not HTTP".to_owned()))
+            Err(another("its response is not HTTP".to_owned()))
         }
         Err(error) => Err(format!(
             "no sidecar answers on {address}: {error}; set {LISTEN} to the sidecar's value"
@@ -130,7 +130,7 @@ mod tests {
     use crate::report::samples::hostile;
 
     #[test]
-    fn the_address_is_found_in_spite_of_mistakes() {
+    fn the_address_is_found_despite_configuration_errors() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("env");
         let found = |listen: &str, text: &str| {
@@ -166,26 +166,26 @@ mod tests {
         }
     }
 
-    /// A server that gives one answer.
-    fn server(answer: String) -> SocketAddr {
+    /// A server that sends one response.
+    fn server(response: String) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
             assert!(stream.read(&mut [0; 1024]).unwrap() > 0);
-            stream.write_all(answer.as_bytes()).unwrap();
+            stream.write_all(response.as_bytes()).unwrap();
         });
         address
     }
 
     #[test]
     fn another_program_on_the_port_is_named() {
-        for (answer, expected) in [
+        for (response, expected) in [
             ("HTTP/1.0 404 Not Found\r\n\r\n", "status 404"),
             ("HTTP/1.0 200 OK\r\n\r\n{}", "missing field"),
             ("SSH-2.0", "not HTTP"),
         ] {
-            let error = ask(server(answer.to_owned())).unwrap_err();
+            let error = fetch_report(server(response.to_owned())).unwrap_err();
             assert!(error.contains("another program") && error.contains(expected), "{error}");
         }
         let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
@@ -195,18 +195,18 @@ mod tests {
     }
 
     #[test]
-    fn no_answer_steers_the_terminal() {
+    fn no_response_controls_the_terminal() {
         let report = serde_json::to_string(&hostile().report()).unwrap();
         let name = serde_json::from_str::<Report>(&report).unwrap().member.unwrap().name;
-        let answer = format!("HTTP/1.0 200 OK\r\n\r\n{report}");
-        let (found, json) = fetch_and_render(server(answer.clone()), Format::Json, Colour::Off);
+        let response = format!("HTTP/1.0 200 OK\r\n\r\n{report}");
+        let (found, json) = fetch_and_render(server(response.clone()), Format::Json, Colour::Off);
         let read: Report = serde_json::from_str(&json).unwrap();
         assert_eq!((found, read.member.unwrap().name), (Found::Unhealthy, name));
         let unreadable = "HTTP/1.0 200 \u{1b}[2J\u{9b}\r\n\r\n{\"\u{1b}".to_owned();
-        for (answer, format) in
-            [(answer.clone(), Format::Json), (answer, Format::Text), (unreadable, Format::Text)]
+        for (response, format) in
+            [(response.clone(), Format::Json), (response, Format::Text), (unreadable, Format::Text)]
         {
-            let (_, text) = fetch_and_render(server(answer), format, Colour::Off);
+            let (_, text) = fetch_and_render(server(response), format, Colour::Off);
             for line in text.lines() {
                 assert_eq!(harmless(line), line);
             }

@@ -56,7 +56,7 @@ impl Default for CompactionMetrics {
             ),
             lag: gauge(
                 "compaction_lag_revisions",
-                "Revisions that a run would remove now; NaN before core has answered.",
+                "Revisions that a run would remove now; NaN before core's first response.",
             ),
             paused: gauge("compaction_paused", "Whether METASTORE_AUTO_COMPACT is false."),
         };

@@ -114,8 +114,8 @@ impl Store {
 
     /// When a revision became the newest one.
     fn written_at(&self, revision: i64) -> i64 {
-        let place = usize::try_from(revision - FIRST - 1).ok();
-        place.and_then(|place| self.written.get(place)).copied().unwrap_or(0)
+        let index = usize::try_from(revision - FIRST - 1).ok();
+        index.and_then(|index| self.written.get(index)).copied().unwrap_or(0)
     }
 
     /// Lets a random time pass, and then writes in nine of ten cases.

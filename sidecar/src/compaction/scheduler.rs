@@ -160,8 +160,8 @@ impl<C: CoreClient> Scheduler<C> {
     fn target(&self, response: &ObserveResponse, settings: &CompactionSettings) -> Option<i64> {
         let history = response.history.as_ref()?;
         let now_ms = policy::now_ms(history, unix_ms((self.clock)()));
-        let wants_room = response.disk.is_some_and(|disk| disk.wants_room);
-        let urgent = wants_room.then(|| policy::urgent(settings));
+        let needs_space = response.disk.is_some_and(|disk| disk.wants_room);
+        let urgent = needs_space.then(|| policy::urgent(settings));
         policy::target(history, urgent.as_ref().unwrap_or(settings), now_ms)
     }
 
@@ -170,16 +170,16 @@ impl<C: CoreClient> Scheduler<C> {
     fn is_urgent(&self, schedule: &Schedule) -> bool {
         let observation = self.observed.borrow();
         let response = observation.response();
-        let wants_room =
+        let needs_space =
             response.and_then(|response| response.disk).is_some_and(|disk| disk.wants_room);
         let target = response.and_then(|response| self.target(response, &schedule.settings));
-        schedule.failures == 0 && wants_room && target.is_some()
+        schedule.failures == 0 && needs_space && target.is_some()
     }
 
     async fn compact(&self, plan: Plan) -> Outcome {
         match self.core.compact(plan.revision).await {
             Ok(revision) => Outcome::Compacted { revision, removed: plan.removed },
-            // A client has compacted to the same revision since core's newest answer.
+            // A client has compacted to the same revision since core's newest response.
             Err(CoreError::Refused { code: Code::OutOfRange, .. }) => Outcome::Nothing,
             Err(error) => Outcome::Failed(error),
         }

@@ -69,7 +69,8 @@ impl Bench {
     }
 
     fn observe(&self, response: ObserveResponse) {
-        self.observation.send_modify(|observation| observation.answered(response, Instant::now()));
+        self.observation
+            .send_modify(|observation| observation.record_response(response, Instant::now()));
     }
 
     fn set(&self, change: impl FnOnce(&mut CompactionSettings)) {
@@ -104,9 +105,9 @@ async fn wait(duration: Duration) {
 }
 
 /// The time until the scheduler asks core to compact to this revision.
-async fn asked(asked: &mut Receiver<i64>, revision: i64) -> Duration {
+async fn time_until_call(calls: &mut Receiver<i64>, revision: i64) -> Duration {
     let waited = Instant::now();
-    assert_eq!(asked.recv().await, Some(revision));
+    assert_eq!(calls.recv().await, Some(revision));
     waited.elapsed()
 }
 
@@ -119,10 +120,10 @@ fn assert_within(what: Duration, least: Duration, most: Duration) {
 async fn the_first_run_comes_soon_and_then_one_each_interval() {
     let bench = Bench::new();
     bench.observe(serving());
-    let mut asking = bench.core.will_compact([Ok(4000), Ok(4000), Ok(4000)]);
-    assert_within(asked(&mut asking, 4000).await, FIRST, FIRST_MOST);
+    let mut calls = bench.core.will_compact([Ok(4000), Ok(4000), Ok(4000)]);
+    assert_within(time_until_call(&mut calls, 4000).await, FIRST, FIRST_MOST);
     for _ in 0..2 {
-        assert_within(asked(&mut asking, 4000).await, INTERVAL, INTERVAL_MOST);
+        assert_within(time_until_call(&mut calls, 4000).await, INTERVAL, INTERVAL_MOST);
     }
 }
 
@@ -140,8 +141,8 @@ async fn a_short_interval_holds_for_the_first_run_too() {
     let settings = CompactionSettings { check_interval: 5 * SECOND, ..settings() };
     let bench = Bench::with(settings);
     bench.observe(serving());
-    let mut asking = bench.core.will_compact([Ok(4000)]);
-    assert_eq!(asked(&mut asking, 4000).await, 5 * SECOND);
+    let mut calls = bench.core.will_compact([Ok(4000)]);
+    assert_eq!(time_until_call(&mut calls, 4000).await, 5 * SECOND);
 }
 
 #[tokio::test(start_paused = true)]
@@ -154,13 +155,13 @@ async fn a_run_is_counted_with_what_it_removed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_window_is_judged_by_cores_clock_and_not_by_the_wall_clock() {
+async fn the_window_uses_cores_clock_and_not_the_wall_clock() {
     for (window, expected) in [(60 * SECOND, 1), (61 * SECOND, 0)] {
         let bench = Bench::keeping(window);
         bench.observe(serving());
-        let mut asking = bench.core.will_compact([Ok(3000)]);
+        let mut calls = bench.core.will_compact([Ok(3000)]);
         wait(FIRST_MOST).await;
-        assert_eq!(asking.try_recv().is_ok(), expected == 1, "the mark is 60 s old");
+        assert_eq!(calls.try_recv().is_ok(), expected == 1, "the mark is 60 s old");
         assert_eq!((bench.runs("compacted"), bench.runs("nothing")), (expected, 1 - expected));
     }
 }
@@ -180,10 +181,10 @@ async fn a_skipped_run_is_counted_by_its_reason() {
         if let Some(response) = response {
             bench.observe(response);
         }
-        let mut asking = bench.core.will_compact([]);
+        let mut calls = bench.core.will_compact([]);
         wait(FIRST_MOST).await;
         assert_eq!((bench.metrics.skips(reason), bench.runs("skipped")), (1, 1), "{reason}");
-        assert!(asking.try_recv().is_err(), "{reason}");
+        assert!(calls.try_recv().is_err(), "{reason}");
     }
     // A member with such a lag is not ready either, which comes first.
     assert_eq!(busy(&behind), Some(Skip::Behind(LAG_MAX + 1)));
@@ -197,20 +198,20 @@ async fn a_run_does_not_wait_for_reclaiming() {
     let mut response = serving();
     response.operations = vec![LongOperation { name: "reclaim".to_owned(), age_ms: 9 }];
     bench.observe(response);
-    let mut asking = bench.core.will_compact([Ok(4000)]);
-    assert_within(asked(&mut asking, 4000).await, FIRST, FIRST_MOST);
+    let mut calls = bench.core.will_compact([Ok(4000)]);
+    assert_within(time_until_call(&mut calls, 4000).await, FIRST, FIRST_MOST);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_skipped_run_comes_as_soon_as_its_reason_has_ended() {
     let bench = Bench::new();
     bench.observe(serving_as(Role::Follower));
-    let mut asking = bench.core.will_compact([Ok(4000), Ok(4000)]);
+    let mut calls = bench.core.will_compact([Ok(4000), Ok(4000)]);
     wait(10 * 60 * SECOND).await;
     assert_eq!(bench.runs("skipped"), 1);
     bench.observe(serving());
-    assert_eq!(asked(&mut asking, 4000).await, Duration::ZERO, "the member leads now");
-    assert_within(asked(&mut asking, 4000).await, INTERVAL, INTERVAL_MOST);
+    assert_eq!(time_until_call(&mut calls, 4000).await, Duration::ZERO, "the member leads now");
+    assert_within(time_until_call(&mut calls, 4000).await, INTERVAL, INTERVAL_MOST);
 }
 
 #[tokio::test(start_paused = true)]
@@ -228,10 +229,10 @@ async fn failures_are_retried_later_and_later() {
     let bench = Bench::new();
     bench.observe(serving());
     let no = || Err(refused(Code::Unavailable));
-    let mut asking = bench.core.will_compact([no(), no(), no(), Ok(4000), Ok(4000)]);
-    asked(&mut asking, 4000).await;
+    let mut calls = bench.core.will_compact([no(), no(), no(), Ok(4000), Ok(4000)]);
+    time_until_call(&mut calls, 4000).await;
     for pause in [10 * SECOND, 20 * SECOND, 40 * SECOND, INTERVAL] {
-        assert_within(asked(&mut asking, 4000).await, pause, pause + pause / 10);
+        assert_within(time_until_call(&mut calls, 4000).await, pause, pause + pause / 10);
     }
     assert_eq!(bench.runs("failed"), 3);
 }
@@ -250,30 +251,30 @@ async fn runs_never_overlap() {
     let bench = Bench::new();
     bench.observe(serving());
     // Core never answers the first call.
-    let mut asking = bench.core.will_compact([]);
-    asked(&mut asking, 4000).await;
+    let mut calls = bench.core.will_compact([]);
+    time_until_call(&mut calls, 4000).await;
     for _ in 0..3 {
         bench.observe(serving());
         bench.set(|settings| settings.keep_revisions += 1);
         wait(INTERVAL).await;
     }
-    assert!(asking.try_recv().is_err());
+    assert!(calls.try_recv().is_err());
 }
 
 #[tokio::test(start_paused = true)]
 async fn compaction_can_be_switched_off_and_on() {
     let bench = Bench::new();
     bench.observe(serving());
-    let mut asking = bench.core.will_compact([Ok(4000), Ok(4000)]);
-    asked(&mut asking, 4000).await;
+    let mut calls = bench.core.will_compact([Ok(4000), Ok(4000)]);
+    time_until_call(&mut calls, 4000).await;
     bench.set(|settings| settings.auto_compact = false);
     wait(2 * INTERVAL).await;
-    assert!(asking.try_recv().is_err());
+    assert!(calls.try_recv().is_err());
     assert_eq!((bench.state.borrow().enabled, bench.state.borrow().next_due), (false, None));
     assert_eq!(bench.metrics.shown()[3], 1.0);
 
     bench.set(|settings| settings.auto_compact = true);
-    assert_within(asked(&mut asking, 4000).await, FIRST, FIRST_MOST);
+    assert_within(time_until_call(&mut calls, 4000).await, FIRST, FIRST_MOST);
     assert!(bench.state.borrow().enabled);
 }
 
@@ -281,20 +282,20 @@ async fn compaction_can_be_switched_off_and_on() {
 async fn new_settings_of_compaction_bring_the_next_run_forward() {
     let bench = Bench::new();
     bench.observe(serving());
-    let mut asking = bench.core.will_compact([Ok(4000), Ok(4500), Ok(4500)]);
-    asked(&mut asking, 4000).await;
+    let mut calls = bench.core.will_compact([Ok(4000), Ok(4500), Ok(4500)]);
+    time_until_call(&mut calls, 4000).await;
     bench.tune.send_modify(|tunable| tunable.health.liveness_window += SECOND);
     wait(10 * 60 * SECOND).await;
-    assert!(asking.try_recv().is_err(), "these are no settings of compaction");
+    assert!(calls.try_recv().is_err(), "these are no settings of compaction");
     bench.set(|settings| (settings.keep_revisions, settings.check_interval) = (500, 10 * SECOND));
-    assert_eq!(asked(&mut asking, 4500).await, 10 * SECOND);
-    assert_within(asked(&mut asking, 4500).await, 10 * SECOND, 11 * SECOND);
+    assert_eq!(time_until_call(&mut calls, 4500).await, 10 * SECOND);
+    assert_within(time_until_call(&mut calls, 4500).await, 10 * SECOND, 11 * SECOND);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_state_is_published() {
     let bench = Bench::new();
-    let mut asking = bench.core.will_compact([Ok(4000)]);
+    let mut calls = bench.core.will_compact([Ok(4000)]);
     wait(SECOND).await;
     let state = bench.state.borrow().clone();
     let soon = state.next_due.unwrap().duration_since(wall_clock()).unwrap();
@@ -306,7 +307,7 @@ async fn the_state_is_published() {
     wait(SECOND).await;
     assert_eq!(bench.state.borrow().lag, Some(3999));
 
-    asked(&mut asking, 4000).await;
+    time_until_call(&mut calls, 4000).await;
     let mut response = serving();
     response.history.as_mut().unwrap().compacted_revision = 4000;
     bench.observe(response);
@@ -335,20 +336,20 @@ async fn a_run_that_waits_is_overdue() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn history_is_compacted_at_once_when_core_needs_room() {
+async fn history_is_compacted_at_once_when_core_needs_free_space() {
     let bench = Bench::keeping(INTERVAL);
-    let mut asking = bench.core.will_compact([Ok(3000)]);
+    let mut calls = bench.core.will_compact([Ok(3000)]);
     let mut response = serving();
     bench.observe(response.clone());
     wait(2 * INTERVAL).await;
-    assert!(asking.try_recv().is_err(), "the policy keeps all of it");
+    assert!(calls.try_recv().is_err(), "the policy keeps all of it");
     response.disk.as_mut().unwrap().wants_room = true;
     bench.observe(response.clone());
-    assert_eq!(asked(&mut asking, 3000).await, Duration::ZERO);
+    assert_eq!(time_until_call(&mut calls, 3000).await, Duration::ZERO);
     response.history.as_mut().unwrap().compacted_revision = 3000;
     bench.observe(response);
     wait(SECOND).await;
-    assert!(asking.try_recv().is_err(), "the rest is younger than ten seconds");
+    assert!(calls.try_recv().is_err(), "the rest is younger than ten seconds");
 }
 
 #[test]

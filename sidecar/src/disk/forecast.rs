@@ -15,7 +15,7 @@ const PIECES_MIN: usize = 5;
 /// A later time is not forecast.
 const HORIZON: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// What was free when.
+/// Recent samples of free bytes.
 #[derive(Clone, Debug)]
 pub struct Forecast {
     /// The last seconds: notices soon that something fills.
@@ -58,12 +58,12 @@ struct Ring {
 struct Piece {
     seconds: f64,
     /// Negative when more is free afterwards.
-    taken: f64,
+    consumed: f64,
 }
 
 impl Piece {
     fn slope(self) -> f64 {
-        self.taken / self.seconds
+        self.consumed / self.seconds
     }
 }
 
@@ -93,13 +93,13 @@ impl Ring {
         let pairs = self.samples.iter().zip(self.samples.iter().skip(1));
         let piece = |(&(from, before), &(to, after)): (&(Instant, u64), &(Instant, u64))| Piece {
             seconds: (to - from).as_secs_f64(),
-            taken: number(before) - number(after),
+            consumed: number(before) - number(after),
         };
         pairs.map(piece).collect()
     }
 }
 
-/// The bytes that are taken in a second; `None` unless that is above 0.
+/// The bytes consumed per second; `None` unless that is above 0.
 fn trend(pieces: &[Piece]) -> Option<f64> {
     if pieces.len() < PIECES_MIN {
         return None;
@@ -108,11 +108,12 @@ fn trend(pieces: &[Piece]) -> Option<f64> {
     pieces.sort_by(|a, b| a.slope().total_cmp(&b.slope()));
     let [rise, middle @ .., _second, _steepest] = pieces.as_slice() else { return None };
     // Where nothing rises, the flattest piece is a piece like the others.
-    let flattest = Some(rise).filter(|piece| piece.taken >= 0.0);
+    let flattest = Some(rise).filter(|piece| piece.consumed >= 0.0);
     let kept = middle.iter().chain(flattest);
-    let (seconds, taken) = kept
-        .fold((0.0, 0.0), |(seconds, taken), piece| (seconds + piece.seconds, taken + piece.taken));
-    Some(taken / seconds).filter(|slope| *slope > 0.0)
+    let (seconds, consumed) = kept.fold((0.0, 0.0), |(seconds, consumed), piece| {
+        (seconds + piece.seconds, consumed + piece.consumed)
+    });
+    Some(consumed / seconds).filter(|slope| *slope > 0.0)
 }
 
 /// Exact up to 8 PiB.
@@ -125,7 +126,7 @@ fn number(count: u64) -> f64 {
 mod tests {
     use super::*;
 
-    /// What is free, each so many seconds.
+    /// The forecast after samples of free bytes at a fixed interval.
     fn after(seconds: u64, free: impl IntoIterator<Item = u64>) -> Option<u64> {
         let mut forecast = Forecast::default();
         let start = Instant::now();
@@ -136,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_steady_fall_ends_when_it_ends() {
+    fn a_steady_fall_is_extrapolated_to_zero() {
         assert_eq!(after(5, (0..20).map(|step| 10_000 - 100 * step)), Some(8_100 / 20));
         assert_eq!(after(1, (0..8).map(|step| 10_000 - 100 * step)), Some(93));
     }

@@ -29,7 +29,7 @@ impl Level {
 /// The level of the member's share of the volume. It is `Low` if `is_low`: core has raised NOSPACE
 /// for its disk. A warning begins when less is free than `warn`, in bytes or inodes, and ends when
 /// a tenth more than that is free.
-pub fn judge(before: Level, share: &Volume, warn: Share, is_low: bool) -> Level {
+pub fn next_level(before: Level, share: &Volume, warn: Share, is_low: bool) -> Level {
     let tenths = if before == Level::Ok { 10 } else { 11 };
     let is_scarce = |free: u64, mark: u64| free < mark / 10 * tenths;
     let inodes = share.inodes.and_then(|inodes| Some((inodes.free, warn.of(inodes.total)?)));
@@ -65,9 +65,9 @@ mod tests {
             (900, 199, Level::Warn),
             (0, 0, Level::Warn),
         ] {
-            assert_eq!(judge(Level::Ok, &share(bytes, inodes), WARN, false), level);
+            assert_eq!(next_level(Level::Ok, &share(bytes, inodes), WARN, false), level);
         }
-        let in_bytes = judge(Level::Ok, &share(500, 1), Share::Bytes(500), false);
+        let in_bytes = next_level(Level::Ok, &share(500, 1), Share::Bytes(500), false);
         assert_eq!(in_bytes, Level::Ok, "a mark in bytes does not apply to inodes");
     }
 
@@ -81,14 +81,14 @@ mod tests {
             (220, Level::Ok),
             (200, Level::Ok),
         ] {
-            level = judge(level, &share(free, 900), WARN, false);
+            level = next_level(level, &share(free, 900), WARN, false);
             assert_eq!(level, expected, "{free} are free");
         }
     }
 
     #[test]
     fn core_decides_when_it_is_low() {
-        assert_eq!(judge(Level::Ok, &share(900, 900), WARN, true), Level::Low);
-        assert_eq!(judge(Level::Low, &share(900, 900), WARN, false), Level::Ok);
+        assert_eq!(next_level(Level::Ok, &share(900, 900), WARN, true), Level::Low);
+        assert_eq!(next_level(Level::Low, &share(900, 900), WARN, false), Level::Ok);
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::forecast::Forecast;
-use super::levels::{Level, judge};
+use super::levels::{Level, next_level};
 use super::metrics::DiskMetrics;
 use super::space::{Volume, measure};
 use super::state::DiskState;
@@ -95,7 +95,7 @@ impl DiskWatch {
         let response = observation.response();
         let share = volume.share(response, settings.capacity_bytes);
         let DiskState { level: before, mut alarm_changed_at, .. } = *self.publish.borrow();
-        let level = judge(before, &share, settings.warn_free, response.is_some_and(is_low));
+        let level = next_level(before, &share, settings.warn_free, response.is_some_and(is_low));
         drop(observation);
         let now = Instant::now();
         forecast.sample(share.bytes.free, now);

@@ -62,7 +62,8 @@ impl Bench {
             kind: AlarmKind::Nospace.into(),
             cause: AlarmCause::Disk.into(),
         }));
-        self.observe.send_modify(|observation| observation.answered(response, Instant::now()));
+        self.observe
+            .send_modify(|observation| observation.record_response(response, Instant::now()));
     }
 }
 

@@ -7,8 +7,8 @@
 //!
 //! | check | startup | live | ready | health |
 //! |---|---|---|---|---|
-//! | `observed`: core's newest answer is new enough | × | | × | × |
-//! | `answering`: core answers questions | | × | | |
+//! | `observed`: core's newest response is new enough | × | | × | × |
+//! | `answering`: core responds to calls | | × | | |
 //! | `ticking`, `applying`: its loops make progress | | × | | × |
 //! | `opened`: the store is open, or a migration or a replay makes progress | × | | | |
 //! | `serving`: core is neither starting nor draining, nor sends its clients to other members | | | × | × |
@@ -19,14 +19,14 @@
 //! | `non_learner` | | | × | |
 //! | `caught_up`: core has applied nearly all entries once since its start | | | × | |
 //! | `writable`: core can write to the data directory | | | | × |
-//! | `disk` (`disk/check.rs`): there is enough room | | | | × |
+//! | `disk` (`disk/check.rs`): there is enough free space | | | | × |
 //!
 //! A member that falls behind after it had caught up stays ready: it is slow, and moving its
 //! clients to another member would make that one slow (KEP-4331). A member that has just started is
 //! not ready until it has caught up, because a rollout would otherwise restart the next member too
 //! early.
 //!
-//! A missing leader or a failed read counts after several consecutive answers (`trend.rs`); all
+//! A missing leader or a failed read counts after several consecutive responses (`trend.rs`); all
 //! other facts count at once. A field that an older core does not send is `unknown`, which fails no
 //! probe. In a phase that this sidecar does not know, core is not ready, but it is not restarted.
 
@@ -48,14 +48,14 @@ use crate::admin::client::CoreError;
 /// the machine may have been paused between two observations.
 const PROOF_MIN: u32 = 3;
 
-/// Judges an observation.
+/// Evaluates all checks for an observation.
 pub fn evaluate(observation: &Observation, settings: &HealthSettings, now: Instant) -> Verdict {
     use Part::{Disk, Raft, Store};
     use Probe::{Health, Ready, Startup};
-    let age = observation.answer.as_ref().map(|answer| now.duration_since(answer.at));
+    let age = observation.latest.as_ref().map(|latest| now.duration_since(latest.at));
     let observed = observed(observation, age, settings.observation_max_age);
     let current = observation.response().filter(|_| observed == Status::Ok);
-    let check = |judge: fn(&ObserveResponse) -> Status| current.map_or(Status::Unknown, judge);
+    let check = |rule: fn(&ObserveResponse) -> Status| current.map_or(Status::Unknown, rule);
     let loops =
         Loops { observation, window: settings.liveness_window, is_current: current.is_some() };
     let trend = &observation.trend;
@@ -80,12 +80,12 @@ pub fn evaluate(observation: &Observation, settings: &HealthSettings, now: Insta
         Check::new("data_corruption", Store, &[Ready, Health], check(no_corruption)),
         Check::new("space", Disk, &[Health], check(no_other_alarm)),
         Check::new("linearizable_read", Raft, quorum, has_leader(serving_consensus, trend.leader))
-            .reading(serving_consensus.map(|_| contrary_answers(trend.leader, thresholds))),
+            .reading(serving_consensus.map(|_| contrary_responses(trend.leader, thresholds))),
         Check::new("non_learner", Raft, &[Ready], is_voter(consensus)),
         Check::new("serializable_read", Store, &[Startup, Ready, Health], {
             reads(current, trend.local_read)
         })
-        .reading(liveness.map(|_| contrary_answers(trend.local_read, thresholds)))
+        .reading(liveness.map(|_| contrary_responses(trend.local_read, thresholds)))
         .aged(read_age(liveness, age)),
         loops.local_read(),
         Check::new("caught_up", Raft, &[Ready], caught_up(current, trend.has_caught_up)).reading(
@@ -100,7 +100,7 @@ pub fn evaluate(observation: &Observation, settings: &HealthSettings, now: Insta
     Verdict { checks: checks.collect(), age, role: observation.role() }
 }
 
-/// Fails at once if core does not listen, and otherwise if no answer is newer than `age_max`.
+/// Fails at once if core does not listen, and otherwise if no response is newer than `age_max`.
 fn observed(observation: &Observation, age: Option<Duration>, age_max: Duration) -> Status {
     let Some(age) = age else {
         return Status::Failed(match &observation.refusal {
@@ -118,7 +118,7 @@ fn observed(observation: &Observation, age: Option<Duration>, age_max: Duration)
 struct Loops<'a> {
     observation: &'a Observation,
     window: Duration,
-    /// Whether core's newest answer is fresh. In a stale answer a failure still counts, and a
+    /// Whether core's newest response is fresh. In a stale response a failure still counts, and a
     /// success becomes unknown.
     is_current: bool,
 }
@@ -133,8 +133,8 @@ impl Loops<'_> {
             // A core that never answered and does not listen has not been started yet: the startup
             // probe decides about it. A core that accepts a connection and says nothing hangs.
             let was_there =
-                self.observation.answer.is_some() || matches!(silence.cause, CoreError::Silent(_));
-            was_there && silence.questions >= PROOF_MIN && lasted >= Some(self.window)
+                self.observation.latest.is_some() || matches!(silence.cause, CoreError::Silent(_));
+            was_there && silence.calls >= PROOF_MIN && lasted >= Some(self.window)
         });
         let status = match silence {
             Some(silence) if is_proven => Status::Failed(format!(
@@ -148,7 +148,7 @@ impl Loops<'_> {
             .reading(Reading::seconds(lasted.unwrap_or_default(), self.window))
     }
 
-    /// Needs two answers of the same process: after a pause of the whole machine, core may answer
+    /// Needs two responses of the same process: after a pause of the whole machine, core may answer
     /// once before its loop has moved again.
     fn ticking(&self) -> Check {
         let stuck = |response| stuck_for(response).filter(|age| *age > self.window);
@@ -205,7 +205,7 @@ impl Loops<'_> {
         }
         let lasted = streak.map(|streak| streak.until.duration_since(streak.since));
         let lasted = lasted.unwrap_or_default();
-        let is_enough = streak.is_some_and(|streak| streak.answers >= PROOF_MIN);
+        let is_enough = streak.is_some_and(|streak| streak.responses >= PROOF_MIN);
         let status = match is_enough && lasted >= self.window {
             true => Status::Failed(reason(lasted.as_secs())),
             false => self.success(),
@@ -214,7 +214,7 @@ impl Loops<'_> {
     }
 }
 
-/// How long the consensus loop has stood still while it should move: while core serves and is not
+/// How long the consensus loop has been stuck while it should move: while core serves and is not
 /// inside a declared operation.
 fn stuck_for(response: &ObserveResponse) -> Option<Duration> {
     let liveness = response.liveness.as_ref()?;
@@ -333,9 +333,10 @@ fn is_writable(response: &ObserveResponse) -> Status {
     }
 }
 
-/// How many consecutive answers contradict the debounced value, and how many would flip it.
-fn contrary_answers(fact: Debounced, thresholds: Thresholds) -> Reading {
+/// How many consecutive responses contradict the debounced value, and how many would flip it.
+fn contrary_responses(fact: Debounced, thresholds: Thresholds) -> Reading {
     let needed = if fact.holds() { thresholds.failures } else { thresholds.successes };
+    // The unit is a published value in JSON.
     Reading::count(fact.contrary().into(), needed.into(), "answers")
 }
 

@@ -65,28 +65,28 @@ impl Situation {
     }
 
     /// Core has not answered from the second after the newest response until now.
-    fn silent(self, questions: u32, seconds: u64, cause: CoreError) -> Self {
+    fn silent(self, calls: u32, seconds: u64, cause: CoreError) -> Self {
         let age = Duration::from_secs(seconds + 1);
-        Self { silence: Some((Duration::from_secs(seconds), questions, cause)), age, ..self }
+        Self { silence: Some((Duration::from_secs(seconds), calls, cause)), age, ..self }
     }
 
-    fn judged(self) -> Verdict {
-        self.judged_by(&SETTINGS)
+    fn verdict(self) -> Verdict {
+        self.verdict_with(&SETTINGS)
     }
 
-    fn judged_by(self, settings: &HealthSettings) -> Verdict {
+    fn verdict_with(self, settings: &HealthSettings) -> Verdict {
         let mut observation =
             Observation { thresholds: Thresholds::from(settings), ..Observation::default() };
         let mut at = Instant::now();
         for response in self.responses {
             at += SECOND;
-            observation.answered(response, at);
+            observation.record_response(response, at);
         }
         let now = at + self.age;
-        observation.silence = self.silence.map(|(lasted, questions, cause)| Silence {
+        observation.silence = self.silence.map(|(lasted, calls, cause)| Silence {
             since: now - lasted,
             until: now,
-            questions,
+            calls,
             cause,
         });
         evaluate(&observation, settings, now)
@@ -142,7 +142,7 @@ const LEARNER: Option<&str> = Some("the member is a learner");
 const NO_READ: Option<&str> = Some("RANGE ERROR:a local read failed");
 const NO_LEADER: Option<&str> = Some("RAFT NO LEADER");
 const STUCK: Option<&str> = Some("the consensus loop has not moved for 61s");
-const NO_ANSWER: Option<&str> = Some("core has not answered for 60s: no answer within 1s");
+const NO_RESPONSE: Option<&str> = Some("core has not answered for 60s: no response within 1s");
 const ABSENT_FOR: Option<&str> =
     Some("core has not answered for 60s: core is not running: nothing listens on the admin socket");
 const ABSENT: Option<&str> = Some("core is not running: nothing listens on the admin socket");
@@ -150,7 +150,7 @@ const ABSENT: Option<&str> = Some("core is not running: nothing listens on the a
 fn check(rows: Vec<Row>) {
     use Probe::{Health, Live, Ready, Startup};
     for (name, situation, expected) in rows {
-        let verdict = situation.judged();
+        let verdict = situation.verdict();
         let reasons = [Startup, Live, Ready, Health].map(|probe| verdict.reason(probe));
         assert_eq!(reasons, expected, "{name} [startup, live, ready, health]");
     }
@@ -171,14 +171,18 @@ fn silence() {
         (
             "accepts and never answers",
             none().silent(60, 60, SILENT),
-            [NOT_YET, NO_ANSWER, NOT_YET, NOT_YET],
+            [NOT_YET, NO_RESPONSE, NOT_YET, NOT_YET],
         ),
-        ("answer just young enough", well().ms_ago(2500), [None; 4]),
-        ("answer too old", well().ms_ago(2501), stale),
+        ("response just fresh enough", well().ms_ago(2500), [None; 4]),
+        ("response too old", well().ms_ago(2501), stale),
         ("the observer is paused", well().ms_ago(999_999), stale),
         ("silent for a moment", well().silent(1, 1, SILENT), [None; 4]),
         ("silent inside the window", well().silent(30, 59, SILENT), stale),
-        ("silent past the window", well().silent(30, 60, SILENT), [STALE, NO_ANSWER, STALE, STALE]),
+        (
+            "silent past the window",
+            well().silent(30, 60, SILENT),
+            [STALE, NO_RESPONSE, STALE, STALE],
+        ),
         ("absent since now", well().silent(1, 0, CoreError::Absent), absent),
         ("absent inside the window", well().silent(59, 59, CoreError::Absent), absent),
         (
@@ -195,7 +199,7 @@ fn a_core_that_cannot_be_observed_says_why() {
     let mut observation = Observation::default();
     let (code, message) = (tonic::Code::Unimplemented, "no such method".to_owned());
     let now = Instant::now();
-    observation.unanswered(now, now, CoreError::Refused { code, message });
+    observation.record_failure(now, now, CoreError::Refused { code, message });
     let verdict = evaluate(&observation, &SETTINGS, now);
     let reason = Some("core refused: no such method (Unimplemented)");
     assert_eq!([Probe::Ready, Probe::Live].map(|probe| verdict.reason(probe)), [reason, None]);
@@ -203,7 +207,7 @@ fn a_core_that_cannot_be_observed_says_why() {
 
 #[test]
 fn phases() {
-    let says = |phase| Situation::of(in_phase(phase));
+    let in_phase = |phase| Situation::of(in_phase(phase));
     let only_live = |why| [why, None, why, why];
     let opening = Some("opening the store");
     let replaying = Some("replaying its log, 5 of 10 entries");
@@ -216,8 +220,8 @@ fn phases() {
     leaderless.consensus.as_mut().unwrap().waits_for = "no leader yet".to_owned();
     let no_leader = Some("replaying its log, 10 of 10 entries, and waits: no leader yet");
     check(vec![
-        ("starting", says(Phase::Starting), only_live(Some("starting"))),
-        ("opening", says(Phase::Opening), only_live(opening)),
+        ("starting", in_phase(Phase::Starting), only_live(Some("starting"))),
+        ("opening", in_phase(Phase::Opening), only_live(opening)),
         ("a replay without progress", Situation::of(replayed(5)), only_live(replaying)),
         (
             "a replay with progress",
@@ -226,7 +230,7 @@ fn phases() {
         ),
         ("a replay that waits for a leader", Situation::of(leaderless), only_live(no_leader)),
         ("replay begins", Situation::of(replayed(5)).after(serving()), only_live(replaying)),
-        ("draining", says(Phase::Draining), [None, None, Some("draining"), Some("draining")]),
+        ("draining", in_phase(Phase::Draining), [None, None, Some("draining"), Some("draining")]),
         ("faulted", fault, only_live(Some("stopped by a fault: disk full"))),
     ]);
 }
@@ -254,7 +258,7 @@ fn other_versions() {
     let older = Situation::but(|response| {
         (response.consensus, response.liveness, response.disk) = (None, None, None);
     });
-    let verdict = older.judged();
+    let verdict = older.verdict();
     let unknown = verdict.checks.iter().filter(|check| check.status == Status::Unknown);
     let unknown: Vec<_> = unknown.map(|check| check.name).collect();
     let expected = [
@@ -299,10 +303,10 @@ fn a_missing_leader_or_a_failed_read_counts_when_it_lasts() {
     let fails = |why| [None, None, why, why];
     let unread = [NO_READ, None, NO_READ, NO_READ];
     check(vec![
-        ("one answer without a leader", well().then(without_leader()), [None; 4]),
+        ("one response without a leader", well().then(without_leader()), [None; 4]),
         ("two", well().then(without_leader()).for_seconds(1), [None; 4]),
         ("three", lost(), fails(NO_LEADER)),
-        ("found for one answer", lost().then(serving()), fails(NO_LEADER)),
+        ("found for one response", lost().then(serving()), fails(NO_LEADER)),
         ("found for two", lost().then(serving()).for_seconds(1), [None; 4]),
         (
             "found for one, lost, found",
@@ -349,12 +353,12 @@ fn a_mode_without_quorum() {
             consensus.leader_id = 0;
         })
     };
-    let verdict = candidate(60_000).judged_by(&local);
+    let verdict = candidate(60_000).verdict_with(&local);
     assert_eq!(verdict.reason(Probe::Ready), None);
     assert_eq!(verdict.reason(Probe::Health), NO_LEADER);
-    let started = candidate(500).judged_by(&local);
+    let started = candidate(500).verdict_with(&local);
     assert!(started.reason(Probe::Ready).is_some(), "it may not have heard of the leader yet");
-    let verdict = role(Role::Learner, 8).judged_by(&local);
+    let verdict = role(Role::Learner, 8).verdict_with(&local);
     assert_eq!(verdict.reason(Probe::Ready), LEARNER);
 }
 
@@ -435,7 +439,7 @@ fn the_loops() {
 
 #[test]
 fn an_old_response_makes_checks_unknown_and_not_failed() {
-    let verdict = alarm(AlarmKind::Corrupt).ms_ago(9000).judged();
+    let verdict = alarm(AlarmKind::Corrupt).ms_ago(9000).verdict();
     let unknown = verdict.checks_of(Probe::Ready).filter(|check| check.status == Status::Unknown);
     assert_eq!(unknown.count(), 6);
     assert_eq!(verdict.age, Some(Duration::from_secs(9)));
@@ -450,7 +454,7 @@ fn a_check_has_its_reading_and_its_age() {
         (liveness.tick_age_ms, liveness.local_read_age_ms) = (1500, 700);
         response.consensus.as_mut().unwrap().commit_index = 12;
     }));
-    let verdict = situation.ms_ago(500).judged();
+    let verdict = situation.ms_ago(500).verdict();
     for (probe, name, value, threshold, unit, age_ms) in [
         (Probe::Health, "observed", 0.5, 2.5, "seconds", 500),
         (Probe::Live, "answering", 0.0, 60.0, "seconds", 500),
@@ -468,7 +472,7 @@ fn a_check_has_its_reading_and_its_age() {
 #[test]
 fn within_a_probe_no_two_checks_have_one_name() {
     for probe in [Probe::Startup, Probe::Live, Probe::Ready, Probe::Health] {
-        let verdict = Situation::of(serving()).judged();
+        let verdict = Situation::of(serving()).verdict();
         let mut names: Vec<_> = verdict.checks_of(probe).map(|check| check.name).collect();
         let count = names.len();
         names.sort_unstable();

@@ -1,7 +1,7 @@
-//! Is core alive, is it ready, is it healthy?
+//! Decides whether core is alive, ready and healthy.
 //!
 //! ```text
-//!  observer (asks core) ──► observation, with the trend of its answers ──► evaluate ──► verdict
+//!  observer (asks core) ──► observation, with the trend of its responses ──► evaluate ──► verdict
 //! ```
 
 pub mod evaluate;

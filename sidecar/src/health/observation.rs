@@ -9,69 +9,69 @@ use crate::admin::client::CoreError;
 /// The basis of every verdict. It is empty until core answers for the first time.
 #[derive(Clone, Debug, Default)]
 pub struct Observation {
-    /// The newest answer.
-    pub answer: Option<Answer>,
+    /// The newest response.
+    pub latest: Option<TimedResponse>,
     /// The response before the newest one.
     pub previous: Option<ObserveResponse>,
-    /// Set while the newest questions have no answer.
+    /// Set while the newest calls have no response.
     pub silence: Option<Silence>,
     /// Set while core refuses to be observed, for example because it has another version.
     pub refusal: Option<CoreError>,
     pub trend: Trend,
-    /// The thresholds of `trend`. The observer copies them from the settings at each answer.
+    /// The thresholds of `trend`. The observer copies them from the settings at each response.
     pub thresholds: Thresholds,
 }
 
 /// A response of core, and when it arrived.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct TimedResponse {
     pub response: ObserveResponse,
     pub at: Instant,
 }
 
-/// Consecutive questions that core did not answer.
+/// Consecutive calls that core did not answer.
 #[derive(Clone, Debug)]
 pub struct Silence {
-    /// When the sidecar asked the first of them.
+    /// When the sidecar sent the first of them.
     pub since: Instant,
     /// When the sidecar gave up on the newest of them.
     pub until: Instant,
-    pub questions: u32,
-    /// Why the newest of them has no answer.
+    pub calls: u32,
+    /// Why the newest of them has no response.
     pub cause: CoreError,
 }
 
 impl Observation {
-    /// Core answered.
-    pub fn answered(&mut self, response: ObserveResponse, at: Instant) {
-        let before = self.answer.take();
-        let previous = before.as_ref().map(|answer| (&answer.response, answer.at));
+    /// Records a response of core.
+    pub fn record_response(&mut self, response: ObserveResponse, at: Instant) {
+        let before = self.latest.take();
+        let previous = before.as_ref().map(|latest| (&latest.response, latest.at));
         self.trend.fold(&response, previous, at, self.thresholds);
-        self.previous = before.map(|answer| answer.response);
-        self.answer = Some(Answer { response, at });
+        self.previous = before.map(|latest| latest.response);
+        self.latest = Some(TimedResponse { response, at });
         self.silence = None;
         self.refusal = None;
     }
 
-    /// A question got no answer. An error status from core ends `silence`, because it shows that
+    /// A call got no response. An error status from core ends `silence`, because it shows that
     /// core runs.
-    pub fn unanswered(&mut self, asked: Instant, gave_up: Instant, cause: CoreError) {
+    pub fn record_failure(&mut self, sent: Instant, gave_up: Instant, cause: CoreError) {
         if matches!(cause, CoreError::Refused { .. }) {
             self.silence = None;
             self.refusal = Some(cause);
             return;
         }
         self.refusal = None;
-        let first = Silence { since: asked, until: gave_up, questions: 0, cause: cause.clone() };
+        let first = Silence { since: sent, until: gave_up, calls: 0, cause: cause.clone() };
         let silence = self.silence.get_or_insert(first);
         silence.until = gave_up;
-        silence.questions = silence.questions.saturating_add(1);
+        silence.calls = silence.calls.saturating_add(1);
         silence.cause = cause;
     }
 
     /// Core's newest response, however old it is.
     pub fn response(&self) -> Option<&ObserveResponse> {
-        self.answer.as_ref().map(|answer| &answer.response)
+        self.latest.as_ref().map(|latest| &latest.response)
     }
 
     /// Whether no process listens on the admin socket.
@@ -93,19 +93,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_silence_lasts_from_the_first_question_to_the_newest() {
+    fn a_silence_lasts_from_the_first_call_to_the_newest() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let silent = CoreError::Silent(Duration::from_secs(1));
         let mut observation = Observation::default();
-        observation.unanswered(at(1), at(2), silent.clone());
-        observation.unanswered(at(3), at(4), silent);
-        observation.unanswered(at(5), at(6), CoreError::Absent);
+        observation.record_failure(at(1), at(2), silent.clone());
+        observation.record_failure(at(3), at(4), silent);
+        observation.record_failure(at(5), at(6), CoreError::Absent);
         let silence = observation.silence.clone().unwrap();
-        assert_eq!((silence.since, silence.until, silence.questions), (at(1), at(6), 3));
+        assert_eq!((silence.since, silence.until, silence.calls), (at(1), at(6), 3));
         assert!(observation.is_core_absent());
 
-        observation.answered(ObserveResponse::default(), at(7));
+        observation.record_response(ObserveResponse::default(), at(7));
         assert!(observation.silence.is_none());
     }
 
@@ -113,11 +113,11 @@ mod tests {
     fn a_refusal_ends_a_silence_and_is_no_observation() {
         let now = Instant::now();
         let mut observation = Observation::default();
-        observation.unanswered(now, now, CoreError::Absent);
+        observation.record_failure(now, now, CoreError::Absent);
         let refused =
             CoreError::Refused { code: tonic::Code::Unimplemented, message: String::new() };
-        observation.unanswered(now, now, refused);
-        assert!(observation.silence.is_none() && observation.answer.is_none());
+        observation.record_failure(now, now, refused);
+        assert!(observation.silence.is_none() && observation.latest.is_none());
         assert!(observation.refusal.is_some() && !observation.is_core_absent());
     }
 }

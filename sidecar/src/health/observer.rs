@@ -1,6 +1,6 @@
-//! Asks core for its state again and again, and publishes what is known.
+//! Polls core's state, and publishes what is known.
 //!
-//! The usual pause between two questions is `METASTORE_OBSERVE_INTERVAL`. While core starts or is
+//! The usual pause between two calls is `METASTORE_OBSERVE_INTERVAL`. While core starts or is
 //! absent it is 100 ms: kubelet may start core again and probe it within that interval.
 
 use std::mem::discriminant;
@@ -19,7 +19,7 @@ use super::trend::Thresholds;
 use crate::admin::client::{CoreClient, CoreError};
 use crate::tunable::Tunable;
 
-/// The pause between two questions while core starts or is absent.
+/// The pause between two calls while core starts or is absent.
 const SHORT_PAUSE: Duration = Duration::from_millis(100);
 /// A shorter silence is normal when core starts, restarts or stops.
 const SILENCE_LONG: Duration = Duration::from_secs(10);
@@ -33,24 +33,24 @@ pub struct Observer<C> {
 }
 
 impl<C: CoreClient> Observer<C> {
-    /// Runs until dropped. One question at a time.
+    /// Runs until dropped. One call at a time.
     pub async fn run(self) {
         loop {
-            let asked = Instant::now();
-            self.ask(asked).await;
+            let sent = Instant::now();
+            self.observe_once(sent).await;
             select! {
-                () = sleep_until(asked + self.pause()) => {}
-                // The pause also limits the questions to a core that closes each connection at
+                () = sleep_until(sent + self.pause()) => {}
+                // The pause also limits the calls to a core that closes each connection at
                 // once.
                 () = self.core.disconnected() => {
-                    sleep_until(asked + SHORT_PAUSE.min(self.interval)).await;
+                    sleep_until(sent + SHORT_PAUSE.min(self.interval)).await;
                 }
             }
         }
     }
 
     /// The pause before the next call. A replay gets the usual interval, so that its progress shows
-    /// between two answers.
+    /// between two responses.
     fn pause(&self) -> Duration {
         let known = self.publish.borrow();
         let phase = known.response().map(phase);
@@ -59,26 +59,26 @@ impl<C: CoreClient> Observer<C> {
         if is_short { SHORT_PAUSE.min(self.interval) } else { self.interval }
     }
 
-    async fn ask(&self, asked: Instant) {
-        let answer = self.core.observe().await;
+    async fn observe_once(&self, sent: Instant) {
+        let result = self.core.observe().await;
         let at = Instant::now();
         let thresholds = Thresholds::from(&self.tunable.borrow().health);
-        self.publish.send_modify(|observation| match answer {
+        self.publish.send_modify(|observation| match result {
             Ok(response) => {
-                log_answer(observation, &response);
+                log_response(observation, &response);
                 observation.thresholds = thresholds;
-                observation.answered(response, at);
+                observation.record_response(response, at);
             }
             Err(error) => {
                 log_failure(news_of_failure(observation, &error, at), &error);
-                observation.unanswered(asked, at, error);
+                observation.record_failure(sent, at, error);
             }
         });
     }
 }
 
 /// Logs changes only.
-fn log_answer(known: &Observation, response: &ObserveResponse) {
+fn log_response(known: &Observation, response: &ObserveResponse) {
     let process = response.process.clone().unwrap_or_default();
     let before = known.response().and_then(|response| response.process.as_ref());
     match before {
@@ -168,29 +168,29 @@ mod tests {
         let task = tokio::spawn(observer(core, publish).run());
 
         observed.changed().await.unwrap();
-        assert_eq!(observed.borrow_and_update().answer.as_ref().unwrap().at, start);
+        assert_eq!(observed.borrow_and_update().latest.as_ref().unwrap().at, start);
         observed.changed().await.unwrap();
-        assert_eq!(observed.borrow().answer.as_ref().unwrap().at, start + SECOND);
+        assert_eq!(observed.borrow().latest.as_ref().unwrap().at, start + SECOND);
         task.abort();
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_failure_keeps_the_last_answer_and_counts() {
+    async fn a_failure_keeps_the_last_response_and_counts() {
         let core = Arc::new(FakeCore::default());
         core.will_observe([Ok(serving()), Err(CoreError::Absent), Err(CoreError::Absent)]);
         let (publish, mut observed) = watch::channel(Observation::default());
         let start = Instant::now();
         let task = tokio::spawn(observer(core, publish).run());
 
-        let twice = |known: &Observation| known.silence.as_ref().is_some_and(|s| s.questions == 2);
+        let twice = |known: &Observation| known.silence.as_ref().is_some_and(|s| s.calls == 2);
         let known = observed.wait_for(twice).await.unwrap().clone();
-        assert_eq!(known.answer.unwrap().at, start);
+        assert_eq!(known.latest.unwrap().at, start);
         assert_eq!(known.silence.unwrap().since, start + SECOND);
         task.abort();
     }
 
-    /// The times of the first questions, since the start.
-    async fn questions(
+    /// The times of the first calls, since the start.
+    async fn call_times(
         core: &Arc<FakeCore>,
         number: usize,
         mut between: impl FnMut(usize),
@@ -198,14 +198,14 @@ mod tests {
         let (publish, mut observed) = watch::channel(Observation::default());
         let start = Instant::now();
         let task = tokio::spawn(observer(Arc::clone(core), publish).run());
-        let mut asked = Vec::new();
+        let mut times = Vec::new();
         for number in 0..number {
             observed.changed().await.unwrap();
-            asked.push(start.elapsed());
+            times.push(start.elapsed());
             between(number);
         }
         task.abort();
-        asked
+        times
     }
 
     #[test]
@@ -231,9 +231,9 @@ mod tests {
         ] {
             let at = start + second * SECOND;
             assert_eq!(news_of_failure(&observation, &error, at), expected, "second {second}");
-            observation.unanswered(at, at, error);
+            observation.record_failure(at, at, error);
         }
-        observation.answered(serving(), start);
+        observation.record_response(serving(), start);
         let news = news_of_failure(&observation, &CoreError::Absent, start);
         assert_eq!(news, News::Waits, "core answered in between");
     }
@@ -258,23 +258,23 @@ mod tests {
             Ok(serving()),
             Ok(serving()),
         ]);
-        let asked = questions(&core, 5, |_| {}).await;
+        let times = call_times(&core, 5, |_| {}).await;
         let pause = SHORT_PAUSE;
-        assert_eq!(asked, [Duration::ZERO, pause, pause * 2, pause * 3, pause * 3 + SECOND]);
+        assert_eq!(times, [Duration::ZERO, pause, pause * 2, pause * 3, pause * 3 + SECOND]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_end_of_a_connection_brings_the_next_question_forward() {
+    async fn the_end_of_a_connection_brings_the_next_call_forward() {
         let core = Arc::new(FakeCore::default());
         let broken = CoreError::Broken("reset".to_owned());
         core.will_observe([Ok(serving()), Err(broken.clone()), Err(broken), Ok(serving())]);
-        let asked = questions(&core, 4, |number| {
+        let times = call_times(&core, 4, |number| {
             if number < 2 {
                 core.disconnect();
             }
         });
         let pause = SHORT_PAUSE;
-        assert_eq!(asked.await, [Duration::ZERO, pause, pause * 2, pause * 2 + SECOND]);
+        assert_eq!(times.await, [Duration::ZERO, pause, pause * 2, pause * 2 + SECOND]);
     }
 
     #[tokio::test(start_paused = true)]
@@ -282,8 +282,8 @@ mod tests {
         let core = Arc::new(FakeCore::default());
         let mut without = serving();
         without.consensus.as_mut().unwrap().leader_id = 0;
-        let answers = [serving(), without.clone(), without.clone(), without];
-        core.will_observe(answers.map(Ok));
+        let responses = [serving(), without.clone(), without.clone(), without];
+        core.will_observe(responses.map(Ok));
         let (publish, mut observed) = watch::channel(Observation::default());
         let task = tokio::spawn(observer(core, publish).run());
         let mut seen = Vec::new();

@@ -1,4 +1,4 @@
-//! What a series of answers shows and a single answer does not. The observer folds each answer into
+//! What a series of responses shows and a single response does not. The observer folds each response into
 //! a [`Trend`], so that `evaluate` stays a function of what is known.
 
 use metastore_proto::admin::{ObserveResponse, Phase};
@@ -11,7 +11,7 @@ use super::response::{declares_operation, is_same_process, lag, lag_behind_leade
 /// proposals beyond the same number.
 pub const LAG_MAX: u64 = 5000;
 
-/// How many consecutive answers must contradict a fact before it changes.
+/// How many consecutive responses must contradict a fact before it changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Thresholds {
     pub failures: u32,
@@ -24,28 +24,28 @@ impl From<&HealthSettings> for Thresholds {
     }
 }
 
-/// No debouncing: one answer changes a fact.
+/// No debouncing: one response changes a fact.
 impl Default for Thresholds {
     fn default() -> Self {
         Self { failures: 1, successes: 1 }
     }
 }
 
-/// What consecutive answers of core show. It is reset when core restarts.
+/// What consecutive responses of core show. It is reset when core restarts.
 #[derive(Clone, Debug, Default)]
 pub struct Trend {
     pub leader: Debounced,
     pub local_read: Debounced,
-    /// Consecutive answers in which core's read of its own store had failed.
+    /// Consecutive responses in which core's read of its own store had failed.
     pub unread: Option<Streak>,
-    /// Consecutive answers with entries to apply, no progress and no declared operation.
+    /// Consecutive responses with entries to apply, no progress and no declared operation.
     pub unapplied: Option<Streak>,
     /// Whether core has applied nearly all committed entries once since it started.
     pub has_caught_up: bool,
 }
 
 impl Trend {
-    /// Adds an answer. `before` is the answer before it, with the time of its arrival.
+    /// Adds a response. `before` is the response before it, with the time of its arrival.
     pub(super) fn fold(
         &mut self,
         response: &ObserveResponse,
@@ -71,12 +71,12 @@ impl Trend {
     }
 }
 
-/// A fact that may flicker. It changes when enough consecutive answers contradict it.
+/// A fact that may flicker. It changes when enough consecutive responses contradict it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Debounced {
-    /// `None` until the first answer in which the fact is true.
+    /// `None` until the first response in which the fact is true.
     holds: Option<bool>,
-    /// Consecutive answers that contradict `holds`.
+    /// Consecutive responses that contradict `holds`.
     contrary: u32,
 }
 
@@ -89,7 +89,7 @@ impl Debounced {
         self.contrary
     }
 
-    /// Adds one answer. `None` means that the answer lacks the fact, and resets the value to
+    /// Adds one response. `None` means that the response lacks the fact, and resets the value to
     /// unknown.
     fn fold(&mut self, fact: Option<bool>, thresholds: Thresholds) {
         let (holds, fact) = match (self.holds, fact) {
@@ -105,20 +105,20 @@ impl Debounced {
     }
 }
 
-/// Consecutive answers that say the same.
+/// Consecutive responses that say the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Streak {
     pub since: Instant,
     pub until: Instant,
-    pub answers: u32,
+    pub responses: u32,
 }
 
 impl Streak {
     /// Extends the streak to `at`, or starts one at `began`. `None` ends the streak.
     fn fold(streak: &mut Option<Self>, began: Option<Instant>, at: Instant) {
         *streak = began.map(|began| {
-            let (since, answers) = streak.map_or((began, 0), |old| (old.since, old.answers));
-            Self { since, until: at, answers: answers.saturating_add(1) }
+            let (since, responses) = streak.map_or((began, 0), |old| (old.since, old.responses));
+            Self { since, until: at, responses: responses.saturating_add(1) }
         });
     }
 }
@@ -133,12 +133,12 @@ fn is_stalled(before: &ObserveResponse, response: &ObserveResponse) -> bool {
 mod tests {
     use super::*;
 
-    /// Each letter of the first text is an answer: `y` the fact is true, `n` it is false, `?` it is
+    /// Each letter of the first text is a response: `y` the fact is true, `n` it is false, `?` it is
     /// missing. The letter below it says whether the fact holds afterwards.
     #[test]
     fn a_fact_changes_when_the_change_lasts() {
         let thresholds = Thresholds { failures: 3, successes: 2 };
-        for (answers, expected) in [
+        for (responses, expected) in [
             ("y", "y"),
             ("nny", "nny"),
             ("ynynnyy", "yyyyyyy"),
@@ -149,16 +149,16 @@ mod tests {
         ] {
             let mut fact = Debounced::default();
             let mut seen = String::new();
-            for answer in answers.chars() {
-                fact.fold((answer != '?').then_some(answer == 'y'), thresholds);
+            for letter in responses.chars() {
+                fact.fold((letter != '?').then_some(letter == 'y'), thresholds);
                 seen.push(if fact.holds() { 'y' } else { 'n' });
             }
-            assert_eq!(seen, expected, "{answers}");
+            assert_eq!(seen, expected, "{responses}");
         }
     }
 
     #[test]
-    fn with_thresholds_of_one_each_answer_counts() {
+    fn with_thresholds_of_one_each_response_counts() {
         let mut fact = Debounced::default();
         for is_true in [true, false, true, false] {
             fact.fold(Some(is_true), Thresholds::default());

@@ -57,8 +57,8 @@ pub enum Status {
     Ok,
     /// With the reason.
     Failed(String),
-    /// Core did not report the fact, or its answer is stale. Fails no probe: where a probe needs a
-    /// fresh answer, the check `observed` fails.
+    /// Core did not report the fact, or its response is stale. Fails no probe: where a probe needs a
+    /// fresh response, the check `observed` fails.
     Unknown,
 }
 
@@ -108,12 +108,12 @@ impl Check {
 #[derive(Clone, Debug)]
 pub struct Verdict {
     pub checks: Vec<Check>,
-    /// The age of core's newest answer.
+    /// The age of core's newest response.
     pub age: Option<Duration>,
     pub role: Role,
 }
 
-/// The name of the check of the age of core's newest answer.
+/// The name of the check of the age of core's newest response.
 pub(super) const OBSERVED: &str = "observed";
 
 impl Verdict {
@@ -136,7 +136,7 @@ impl Verdict {
         self.checks.iter().filter(move |check| check.probes.contains(&probe))
     }
 
-    /// Whether core's newest answer is new enough.
+    /// Whether core's newest response is new enough.
     pub fn is_observed(&self) -> bool {
         self.checks.iter().all(|check| check.name != OBSERVED || check.status == Status::Ok)
     }

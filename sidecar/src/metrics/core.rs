@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::debug;
 
-use super::{answers, families};
+use super::{families, probes};
 use crate::admin::client::CoreClient;
 
 /// Core's metrics are fetched every 5 s. Prometheus rarely scrapes more often.
@@ -16,7 +16,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 
 /// The prefixes of the sidecar's names. Core's families with such a name are left out: a scrape may
 /// contain a family only once.
-pub(super) const OWN_PREFIXES: [&str; 3] = [families::PREFIX, "metastore_core_up", answers::PREFIX];
+pub(super) const OWN_PREFIXES: [&str; 3] = [families::PREFIX, "metastore_core_up", probes::PREFIX];
 
 /// Publishes core's newest metrics, or nothing while core does not answer. All scrapes share the
 /// same bytes: there may be hundreds of kilobytes.

@@ -2,9 +2,9 @@
 //!
 //! [`families`] has the helpers with which other modules create their metrics.
 
-pub mod answers;
 pub mod core;
 pub mod families;
+pub mod probes;
 pub mod process;
 pub mod registry;
 

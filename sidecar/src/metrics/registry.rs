@@ -5,14 +5,14 @@
 use prometheus::core::Collector;
 use prometheus::{Gauge, GaugeVec, IntGauge, Opts, Registry, TextEncoder};
 
-use super::answers::AnswerCounts;
 use super::families::{VALID, gauge, gauge_vec, opts};
+use super::probes::ProbeCounts;
 use crate::health::verdict::{Probe, Status, Verdict};
 
 const UNIQUE: &str = "names are constants, and no two are the same";
 
 pub struct Metrics {
-    pub answers: AnswerCounts,
+    pub probe_counts: ProbeCounts,
     registry: Registry,
     core_up: IntGauge,
     observation_age: Gauge,
@@ -27,19 +27,19 @@ impl Metrics {
         let registry = Registry::new();
         let info = gauge_vec("build_info", "The version of the sidecar, as a label.", "version");
         register(&registry, &info).with_label_values(&[env!("CARGO_PKG_VERSION")]).set(1.0);
-        let answers = AnswerCounts::default();
-        for family in others.into_iter().chain(answers.families()) {
+        let probe_counts = ProbeCounts::default();
+        for family in others.into_iter().chain(probe_counts.families()) {
             registry.register(family).expect(UNIQUE);
         }
         let up = Opts::new("metastore_core_up", "Whether core answered the sidecar recently.");
         let probes = gauge_vec("probe_success", "Whether a probe would succeed now.", "probe");
         let age =
-            gauge("observation_age_seconds", "Age of core's newest answer; -1 before the first.");
+            gauge("observation_age_seconds", "Age of core's newest response; -1 before the first.");
         let checks = opts("check_success", "Whether a check succeeds now; absent where unknown.");
         let checks = GaugeVec::new(checks, &["probe", "check"]).expect(VALID);
         let warnings = gauge("config_warnings", "Warnings about the configuration.");
         Self {
-            answers,
+            probe_counts,
             core_up: register(&registry, &IntGauge::with_opts(up).expect(VALID)),
             observation_age: register(&registry, &age),
             probes: register(&registry, &probes),
@@ -97,7 +97,7 @@ mod tests {
     fn verdict(age: Duration) -> Verdict {
         let mut observation = Observation::default();
         let now = Instant::now();
-        observation.answered(serving(), now);
+        observation.record_response(serving(), now);
         evaluate(&observation, &Tunable::default().health, now + age)
     }
 

@@ -1,5 +1,5 @@
 //! Sends core its variables from METASTORE_ENV_FILE, after each start of core and each change of
-//! the file. Core accepts all of them or none. The sidecar warns of settings that are not in force.
+//! the file. Core accepts all of them or none. The sidecar warns of settings that are not effective.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ pub struct CoreSettings<C> {
     pub observed: watch::Receiver<Observation>,
     /// `None`: the sidecar has no file, and core keeps the settings that it has.
     pub wanted: watch::Receiver<Option<ForCore>>,
-    /// What is not in force in core, one sentence each.
+    /// What is not effective in core, one sentence each.
     pub publish: watch::Sender<Arc<[String]>>,
     pub metrics: CoreSettingsMetrics,
 }
@@ -64,17 +64,17 @@ impl<C: CoreClient> CoreSettings<C> {
         loop {
             let due = self.next(done.as_ref()).await;
             match self.core.configure(due.settings.to_vec()).await {
-                Ok(answer) => {
-                    self.show(answer.mistakes.is_empty(), &findings(&due.settings, &answer));
+                Ok(response) => {
+                    self.report(response.mistakes.is_empty(), &findings(&due.settings, &response));
                     done = Some(due);
                 }
                 Err(CoreError::Refused { code: Code::Unimplemented, .. }) => {
                     let names = names(&due.settings);
-                    self.show(names.is_empty(), &of_an_older_core(&names));
+                    self.report(names.is_empty(), &of_an_older_core(&names));
                     done = Some(due);
                 }
                 Err(error) => {
-                    self.warn_not_taken_over(&error);
+                    self.warn_not_applied(&error);
                     sleep(RETRY).await;
                 }
             }
@@ -106,10 +106,10 @@ impl<C: CoreClient> CoreSettings<C> {
         (!observation.is_core_absent()).then_some(Due { boot_id, settings })
     }
 
-    fn show(&self, is_in_force: bool, findings: &[String]) {
-        self.metrics.0.set(is_in_force.into());
-        if is_in_force {
-            info!("core has its settings of METASTORE_ENV_FILE");
+    fn report(&self, is_effective: bool, findings: &[String]) {
+        self.metrics.0.set(is_effective.into());
+        if is_effective {
+            info!("core has applied its settings from METASTORE_ENV_FILE");
         }
         findings.iter().for_each(|finding| warn!("{finding}"));
         self.publish.send_replace(findings.into());
@@ -117,13 +117,13 @@ impl<C: CoreClient> CoreSettings<C> {
 
     /// Warns that a call of `Configure` failed, unless core is absent or starting: core refuses the
     /// settings until its store is open.
-    fn warn_not_taken_over(&self, error: &CoreError) {
+    fn warn_not_applied(&self, error: &CoreError) {
         if let CoreError::Absent | CoreError::Refused { code: Code::Unavailable, .. } = error {
             return;
         }
-        let finding = format!("core has not taken over its settings yet: {error}");
+        let finding = format!("core has not applied its settings yet: {error}");
         if self.publish.borrow().first() != Some(&finding) {
-            self.show(false, &[finding]);
+            self.report(false, &[finding]);
         }
     }
 }
@@ -134,28 +134,28 @@ fn names(settings: &[Setting]) -> Vec<&str> {
 
 fn of_an_older_core(names: &[&str]) -> Vec<String> {
     let sentence = format!(
-        "core is older than the sidecar and takes over no settings while it runs; perhaps not in \
-         force: {}; use images of the same version",
+        "core is older than the sidecar and cannot reload settings; possibly not \
+         effective: {}; use images of the same version",
         names.join(", ")
     );
     if names.is_empty() { Vec::new() } else { vec![sentence] }
 }
 
 /// What core says of these settings, in sentences.
-fn findings(settings: &[Setting], answer: &ConfigureResponse) -> Vec<String> {
-    let errors = answer.mistakes.iter();
+fn findings(settings: &[Setting], response: &ConfigureResponse) -> Vec<String> {
+    let errors = response.mistakes.iter();
     let errors = errors.map(|it| format!("core keeps its old settings: {}", harmless(it)));
-    let later = answer.at_next_start.iter().map(|name| {
+    let later = response.at_next_start.iter().map(|name| {
         format!("{} has changed: the new value takes effect at core's next start", harmless(name))
     });
     let is_overridden = |given: &&Setting| {
-        let in_force = answer.in_force.iter().find(|it| it.name == given.name);
-        answer.mistakes.is_empty() && in_force.is_some_and(|it| it.text != given.text)
+        let effective = response.in_force.iter().find(|it| it.name == given.name);
+        response.mistakes.is_empty() && effective.is_some_and(|it| it.text != given.text)
     };
     let overridden = settings.iter().filter(is_overridden).map(|it| {
         format!("{} of METASTORE_ENV_FILE has no effect: core's own environment sets it", it.name)
     });
-    let warnings = answer.warnings.iter().map(|it| harmless(it));
+    let warnings = response.warnings.iter().map(|it| harmless(it));
     errors.chain(later).chain(overridden).chain(warnings).collect()
 }
 
@@ -165,13 +165,13 @@ pub struct CoreSettingsMetrics(IntGauge);
 
 impl Default for CoreSettingsMetrics {
     fn default() -> Self {
-        let taken = opts(
+        let applied = opts(
             "config_taken_by_core",
-            "Whether core has taken over its settings of METASTORE_ENV_FILE; 1 without such a file.",
+            "Whether core has applied its settings from METASTORE_ENV_FILE; 1 without such a file.",
         );
-        let taken = IntGauge::with_opts(taken).expect(VALID);
-        taken.set(1);
-        Self(taken)
+        let applied = IntGauge::with_opts(applied).expect(VALID);
+        applied.set(1);
+        Self(applied)
     }
 }
 

@@ -8,39 +8,40 @@ fn setting(name: &str, text: &str) -> Setting {
     Setting { name: name.to_owned(), text: text.to_owned() }
 }
 
-/// The task beside a core that gives these answers.
+/// The task beside a core that gives these responses.
 struct Bench {
     observe: watch::Sender<Observation>,
     want: watch::Sender<Option<ForCore>>,
     findings: watch::Receiver<Arc<[String]>>,
-    asked: mpsc::Receiver<Vec<Setting>>,
+    calls: mpsc::Receiver<Vec<Setting>>,
     metrics: CoreSettingsMetrics,
 }
 
 impl Bench {
-    fn start(answers: impl IntoIterator<Item = Result<ConfigureResponse, CoreError>>) -> Self {
+    fn start(responses: impl IntoIterator<Item = Result<ConfigureResponse, CoreError>>) -> Self {
         let core = Arc::new(FakeCore::default());
-        let asked = core.will_configure(answers);
+        let calls = core.will_configure(responses);
         let (observe, observed) = watch::channel(Observation::default());
         let (want, wanted) = watch::channel(None);
         let (publish, findings) = watch::channel(Arc::from([]));
         let metrics = CoreSettingsMetrics::default();
         let task = CoreSettings { core, observed, wanted, publish, metrics: metrics.clone() };
         tokio::spawn(task.run());
-        Self { observe, want, findings, asked, metrics }
+        Self { observe, want, findings, calls, metrics }
     }
 
-    fn answers(&self, boot_id: u64) {
+    fn observe_boot(&self, boot_id: u64) {
         let mut response = serving();
         response.process.as_mut().unwrap().boot_id = boot_id;
-        self.observe.send_modify(|observation| observation.answered(response, Instant::now()));
+        self.observe
+            .send_modify(|observation| observation.record_response(response, Instant::now()));
     }
 
     fn wants(&self, content: &str) {
         self.want.send_replace(Some(of_core(content)));
     }
 
-    async fn said(&mut self) -> Vec<String> {
+    async fn next_findings(&mut self) -> Vec<String> {
         self.findings.changed().await.unwrap();
         self.findings.borrow_and_update().to_vec()
     }
@@ -58,29 +59,29 @@ fn core_gets_its_variables_of_the_file_and_no_others() {
 
 #[tokio::test(start_paused = true)]
 async fn each_core_gets_the_settings_once() {
-    let taken = || Ok(ConfigureResponse::default());
-    let mut bench = Bench::start([taken(), taken(), taken()]);
+    let applied = || Ok(ConfigureResponse::default());
+    let mut bench = Bench::start([applied(), applied(), applied()]);
     let level = |text: &str| vec![setting("METASTORE_LOG_LEVEL", text)];
     bench.wants("METASTORE_LOG_LEVEL=warn");
-    bench.answers(0);
-    bench.answers(7);
-    assert_eq!(bench.asked.recv().await.unwrap(), level("warn"));
-    bench.answers(7);
-    bench.answers(8);
-    assert_eq!(bench.asked.recv().await.unwrap(), level("warn"));
+    bench.observe_boot(0);
+    bench.observe_boot(7);
+    assert_eq!(bench.calls.recv().await.unwrap(), level("warn"));
+    bench.observe_boot(7);
+    bench.observe_boot(8);
+    assert_eq!(bench.calls.recv().await.unwrap(), level("warn"));
     bench.wants("METASTORE_LOG_LEVEL=warn");
     bench.wants("METASTORE_LOG_LEVEL=debug");
-    assert_eq!(bench.asked.recv().await.unwrap(), level("debug"));
+    assert_eq!(bench.calls.recv().await.unwrap(), level("debug"));
     tokio::task::yield_now().await;
-    assert!(bench.asked.try_recv().is_err(), "nothing has changed since");
+    assert!(bench.calls.try_recv().is_err(), "nothing has changed since");
 }
 
 #[tokio::test(start_paused = true)]
 async fn without_a_file_core_keeps_what_it_has() {
     let mut bench = Bench::start([Ok(ConfigureResponse::default())]);
-    bench.answers(7);
+    bench.observe_boot(7);
     sleep(Duration::from_secs(60)).await;
-    assert!(bench.asked.try_recv().is_err());
+    assert!(bench.calls.try_recv().is_err());
 }
 
 #[tokio::test(start_paused = true)]
@@ -91,13 +92,13 @@ async fn a_core_that_is_not_ready_is_asked_again() {
     let mut bench =
         Bench::start([refused(Code::Unavailable), silent(), silent(), Ok(<_>::default())]);
     bench.wants("METASTORE_LOG_LEVEL=warn");
-    bench.answers(7);
-    let yet = "core has not taken over its settings yet: no answer within 10s";
-    assert_eq!(bench.said().await, [yet]);
+    bench.observe_boot(7);
+    let yet = "core has not applied its settings yet: no response within 10s";
+    assert_eq!(bench.next_findings().await, [yet]);
     assert_eq!(bench.metrics.0.get(), 0);
-    assert_eq!(bench.said().await, [""; 0]);
+    assert_eq!(bench.next_findings().await, [""; 0]);
     assert_eq!(bench.metrics.0.get(), 1);
-    assert_eq!(bench.asked.len(), 4);
+    assert_eq!(bench.calls.len(), 4);
 }
 
 #[tokio::test(start_paused = true)]
@@ -105,8 +106,8 @@ async fn an_older_core_is_named() {
     let message = String::new();
     let mut bench = Bench::start([Err(CoreError::Refused { code: Code::Unimplemented, message })]);
     bench.wants("METASTORE_RATE_LIMITS=Put=5");
-    bench.answers(7);
-    let [sentence] = bench.said().await.try_into().unwrap();
+    bench.observe_boot(7);
+    let [sentence] = bench.next_findings().await.try_into().unwrap();
     assert!(
         sentence.starts_with("core is older") && sentence.contains(": METASTORE_RATE_LIMITS; ")
     );
@@ -114,18 +115,18 @@ async fn an_older_core_is_named() {
 }
 
 #[test]
-fn what_is_not_in_force_has_its_reason() {
+fn a_setting_that_is_not_effective_has_its_reason() {
     let settings =
         [setting("METASTORE_LOG_LEVEL", "debug"), setting("METASTORE_RATE_LIMITS", "Put=5")];
     let in_force =
         vec![setting("METASTORE_LOG_LEVEL", "info"), setting("METASTORE_RATE_LIMITS", "Put=5")];
-    let taken = ConfigureResponse {
+    let applied = ConfigureResponse {
         at_next_start: vec!["METASTORE_NAME".to_owned()],
         in_force: in_force.clone(),
         ..ConfigureResponse::default()
     };
     assert_eq!(
-        findings(&settings, &taken),
+        findings(&settings, &applied),
         [
             "METASTORE_NAME has changed: the new value takes effect at core's next start",
             "METASTORE_LOG_LEVEL of METASTORE_ENV_FILE has no effect: core's own environment sets it",

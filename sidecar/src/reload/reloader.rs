@@ -1,7 +1,7 @@
-//! Takes over changed settings while the sidecar runs: on SIGHUP, and when the file
+//! Reloads changed settings while the sidecar runs: on SIGHUP, and when the file
 //! METASTORE_ENV_FILE has changed. `core_settings.rs` sends core its variables.
 //!
-//! If the new settings have a mistake, all old settings stay in both processes. A setting that cannot
+//! If the new settings have an error, all old settings stay in both processes. A setting that cannot
 //! change at run time is reported, and takes effect at the next start.
 
 use std::io::ErrorKind;
@@ -35,7 +35,7 @@ pub type ReadEnvironment = fn() -> Result<(Settings, Vec<Warning>), Vec<ConfigEr
 
 /// The only task that changes settings.
 pub struct Reloader<H> {
-    pub in_force: Settings,
+    pub current: Settings,
     pub read: ReadEnvironment,
     pub hangup: H,
     pub tune: watch::Sender<Tunable>,
@@ -48,7 +48,7 @@ pub struct Reloader<H> {
 
 /// The warnings that stay while new settings are refused.
 pub struct Warnings {
-    /// About the settings that were last read without a mistake.
+    /// About the settings that were last read without an error.
     pub of_settings: Vec<Warning>,
     /// The machine is checked only at the start. A warning stays until its variable changes.
     pub of_machine: Vec<Warning>,
@@ -80,7 +80,7 @@ impl Hangup for tokio::signal::unix::Signal {
 impl<H: Hangup> Reloader<H> {
     /// Runs until dropped.
     pub async fn run(mut self) {
-        let file = self.in_force.env_file.clone();
+        let file = self.current.env_file.clone();
         let mut seen = content(file.as_deref()).await;
         // The file may have changed while the sidecar checked the machine. Then it counts as unseen.
         if seen.is_some() && !self.is_current().await {
@@ -106,32 +106,32 @@ impl<H: Hangup> Reloader<H> {
                     self.hand_on(seen.as_ref());
                 }
                 Ok(Err(errors)) => self.refuse(cause, &errors),
-                Err(error) => error!(cause, %error, "the sidecar cannot read its settings again"),
+                Err(error) => error!(cause, %error, "the sidecar cannot reload its settings"),
             }
         }
     }
 
-    /// Whether the environment and its file still give the settings in force.
+    /// Whether the environment and its file still give the effective settings.
     async fn is_current(&mut self) -> bool {
         let read = tokio::task::spawn_blocking(self.read).await;
-        matches!(read, Ok(Ok((fresh, _))) if fresh.effective == self.in_force.effective)
+        matches!(read, Ok(Ok((fresh, _))) if fresh.effective == self.current.effective)
     }
 
     /// Applies the new values of the sidecar's variables, and warns of those that need a restart.
     /// Core reports the same for its own variables. A value that the file has lost is a warning in the
     /// log; if the whole file `is_blank`, that is hardly meant, and the page shows it too.
     fn take(&mut self, cause: &str, fresh: &Settings, warnings: Vec<Warning>, is_blank: bool) {
-        let Change { settings, mut now, mut later, lost } = self.in_force.change_to(fresh);
+        let Change { settings, mut now, mut later, lost } = self.current.change_to(fresh);
         self.warnings.of_settings = warnings;
         self.warnings.of_machine.retain(|it| !now.contains(&it.variable.as_str()));
         now.retain(|name| is_of_the_sidecar(name));
         later.retain(|name| is_of_the_sidecar(name));
-        info!(cause, ?now, at_next_start = ?later, "settings were read again");
+        info!(cause, ?now, at_next_start = ?later, "settings were reloaded");
         (self.log_level)(settings.log.level);
         lost.iter().for_each(|warning| warn!("{warning}"));
         self.tune.send_replace(Tunable::from(&settings));
-        self.in_force = settings;
-        self.metrics.taken();
+        self.current = settings;
+        self.metrics.applied();
         let later = later.iter().map(|name| {
             format!("{name} has changed: the new value takes effect at the next start")
         });
@@ -145,12 +145,12 @@ impl<H: Hangup> Reloader<H> {
     }
 
     fn refuse(&mut self, cause: &str, errors: &[ConfigError]) {
-        error!(cause, "the new settings have mistakes: the old ones stay in force");
+        error!(cause, "the new settings have errors: the old ones stay in effect");
         self.metrics.refused();
         for error in errors {
             warn!("{error}");
         }
-        self.show(errors.iter().map(|error| format!("not taken over: {error}")));
+        self.show(errors.iter().map(|error| format!("not applied: {error}")));
     }
 
     fn show(&self, found: impl IntoIterator<Item = String>) {
@@ -189,7 +189,7 @@ async fn another_content(file: Option<&Path>, seen: &Option<Content>) -> Option<
     }
 }
 
-/// The results of reading settings again. Clones share their values.
+/// The results of reloads. Clones share their values.
 #[derive(Clone)]
 pub struct ReloadMetrics {
     reloads: IntCounterVec,
@@ -198,17 +198,14 @@ pub struct ReloadMetrics {
 
 impl Default for ReloadMetrics {
     fn default() -> Self {
-        let reloads = opts(
-            "config_reloads_total",
-            "How often the sidecar has read its settings again, by result.",
-        );
+        let reloads = opts("config_reloads_total", "Reloads of the sidecar's settings, by result.");
         let reloads = IntCounterVec::new(reloads, &["result"]).expect(VALID);
         for result in ["taken", "refused"] {
             reloads.with_label_values(&[result]);
         }
         let last_ok = opts(
             "config_last_reload_successful",
-            "Whether the newest settings are in force; 1 before the first change.",
+            "Whether the newest settings are effective; 1 before the first change.",
         );
         let last_ok = IntGauge::with_opts(last_ok).expect(VALID);
         last_ok.set(1);
@@ -217,7 +214,7 @@ impl Default for ReloadMetrics {
 }
 
 impl ReloadMetrics {
-    fn taken(&self) {
+    fn applied(&self) {
         self.reloads.with_label_values(&["taken"]).inc();
         self.last_ok.set(1);
     }
@@ -284,14 +281,14 @@ mod tests {
 
     fn start_with(env_file: Option<PathBuf>) -> Bench {
         VARIABLES.lock().unwrap().clear();
-        let in_force = Settings { env_file, ..read().unwrap().0 };
+        let current = Settings { env_file, ..read().unwrap().0 };
         let (hangup, signals) = mpsc::channel(1);
-        let (tune, tunable) = watch::channel(Tunable::from(&in_force));
+        let (tune, tunable) = watch::channel(Tunable::from(&current));
         let (warn, warnings) = watch::channel(Arc::from([]));
         let (hand_on, for_core) = watch::channel(None);
         let metrics = ReloadMetrics::default();
         let reloader = Reloader {
-            in_force,
+            current,
             read,
             hangup: signals,
             tune,
@@ -321,7 +318,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_setting_of_run_time_is_taken_over() {
+    async fn a_reloadable_setting_is_applied() {
         let _alone = ONE_AT_A_TIME.lock().await;
         let mut bench = start();
         set("METASTORE_KEEP_REVISIONS", "7");
@@ -331,13 +328,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_setting_of_the_start_is_reported_until_it_has_its_old_value() {
+    async fn a_setting_that_needs_a_restart_is_reported_until_it_is_reverted() {
         let _alone = ONE_AT_A_TIME.lock().await;
         let mut bench = start();
         set("METASTORE_NAME", "other");
         for _ in 0..2 {
-            let said = bench.reload().await;
-            assert!(said.get(1).is_some_and(|it| it.starts_with("METASTORE_NAME has")), "{said:?}");
+            let reported = bench.reload().await;
+            assert!(
+                reported.get(1).is_some_and(|it| it.starts_with("METASTORE_NAME has")),
+                "{reported:?}"
+            );
         }
         set("METASTORE_NAME", "");
         assert_eq!(bench.reload().await, [OF_MACHINE]);
@@ -352,23 +352,23 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_change_during_the_start_is_taken_over() {
+    async fn a_change_during_startup_is_applied() {
         let _alone = ONE_AT_A_TIME.lock().await;
         let file = tempfile::NamedTempFile::new().unwrap();
         let mut bench = start_with(Some(file.path().to_owned()));
         set("METASTORE_KEEP_REVISIONS", "7");
-        let taken = bench.tunable.wait_for(|it| it.compaction.keep_revisions == 7);
-        tokio::time::timeout(2 * POLL_INTERVAL, taken).await.unwrap().unwrap();
+        let applied = bench.tunable.wait_for(|it| it.compaction.keep_revisions == 7);
+        tokio::time::timeout(2 * POLL_INTERVAL, applied).await.unwrap().unwrap();
     }
 
     #[tokio::test(start_paused = true)]
-    async fn with_a_mistake_all_old_settings_stay() {
+    async fn with_an_error_all_old_settings_stay() {
         let _alone = ONE_AT_A_TIME.lock().await;
         let mut bench = start();
         set("METASTORE_KEEP_REVISIONS", "7");
         set("METASTORE_LIVENESS_WINDOW", "soon");
-        let said = bench.reload().await;
-        assert!(said.iter().any(|it| it.contains("METASTORE_LIVENESS_WINDOW")), "{said:?}");
+        let reported = bench.reload().await;
+        assert!(reported.iter().any(|it| it.contains("METASTORE_LIVENESS_WINDOW")), "{reported:?}");
         assert_eq!(bench.tunable.borrow().compaction.keep_revisions, 100_000);
         assert_eq!(bench.metrics.last_ok.get(), 0);
         set("METASTORE_LIVENESS_WINDOW", "90s");
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn core_gets_its_part_of_the_file_unless_that_has_mistakes() {
+    async fn core_gets_its_part_of_the_file_unless_that_has_errors() {
         let _alone = ONE_AT_A_TIME.lock().await;
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("settings");

@@ -11,24 +11,24 @@ struct Row {
 const ROWS: [Row; 14] = [
     Row {
         name: "observed",
-        meaning: "the sidecar has a new answer of core",
+        meaning: "the sidecar has a recent response from core",
         advice: "Check that core runs, and read its log. If this lasts, the liveness probe fails and \
                  kubelet restarts core.",
     },
     Row {
         name: "answering",
-        meaning: "core answers questions of the sidecar",
-        advice: "Core does not answer the sidecar any more: restart core.",
+        meaning: "core responds to the sidecar",
+        advice: "Core has stopped responding to the sidecar: restart core.",
     },
     Row {
         name: "ticking",
-        meaning: "the thread that runs consensus moves",
-        advice: "Core answers, but its consensus loop stands still: restart core.",
+        meaning: "the consensus loop makes progress",
+        advice: "Core responds, but its consensus loop is stuck: restart core.",
     },
     Row {
         name: "applying",
         meaning: "core applies committed entries",
-        advice: "Core answers, but applies no writes: restart core.",
+        advice: "Core responds, but applies no writes: restart core.",
     },
     Row {
         name: "opened",
@@ -66,7 +66,7 @@ const ROWS: [Row; 14] = [
     Row {
         name: "non_learner",
         meaning: "the member has a vote",
-        advice: "A learner answers only serializable reads until it is promoted.",
+        advice: "A learner serves only serializable reads until it is promoted.",
     },
     Row {
         name: "caught_up",

@@ -280,7 +280,7 @@ fn alarms(facts: &Facts<'_>, response: &ObserveResponse) -> Vec<Alarm> {
             AlarmCause::Quota => "a write would have exceeded the quota",
             AlarmCause::Disk => "the disk has too little free space; core clears this alarm itself",
             AlarmCause::Operator => "raised by an operator",
-            AlarmCause::Comparison => "the members have different rows, and no majority agrees",
+            AlarmCause::Comparison => "the members have different data, and no majority agrees",
         };
         Alarm {
             kind: kind.to_owned(),

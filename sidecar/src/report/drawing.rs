@@ -21,7 +21,7 @@ pub struct Drawing {
     pub points: Vec<Option<u64>>,
     pub marks: Vec<Mark>,
     /// The number of points in a whole hour.
-    pub places: usize,
+    pub slots: usize,
 }
 
 /// A horizontal line, such as the free space below which there is a warning.
@@ -60,7 +60,7 @@ fn writes(hour: &Hour) -> Vec<Option<u64>> {
 fn drawing(
     id: &'static str,
     title: &'static str,
-    places: usize,
+    slots: usize,
     values: &[Option<u64>],
     marks: &[(&str, Option<u64>)],
     in_words: fn(u64) -> String,
@@ -93,7 +93,7 @@ fn drawing(
         range,
         points: values.iter().map(|value| value.map(point)).collect(),
         marks: marks.iter().map(mark).collect(),
-        places,
+        slots,
     }
 }
 

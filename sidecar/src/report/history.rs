@@ -34,11 +34,11 @@ pub struct CoreSample {
 
 impl Sample {
     pub fn take(observation: &Observation, disk: &DiskState, now: Instant) -> Self {
-        let answer = observation.answer.as_ref();
-        let fresh = answer.filter(|answer| now.duration_since(answer.at) <= INTERVAL);
+        let latest = observation.latest.as_ref();
+        let fresh = latest.filter(|latest| now.duration_since(latest.at) <= INTERVAL);
         Self {
             free_bytes: disk.space.map(|space| space.free),
-            core: fresh.and_then(|answer| CoreSample::of(&answer.response)),
+            core: fresh.and_then(|latest| CoreSample::of(&latest.response)),
         }
     }
 }
@@ -109,13 +109,13 @@ impl LastHour {
 }
 
 /// The task that takes samples.
-pub struct Historian {
+pub struct Sampler {
     pub observed: watch::Receiver<Observation>,
     pub disk: watch::Receiver<DiskState>,
     pub publish: watch::Sender<LastHour>,
 }
 
-impl Historian {
+impl Sampler {
     /// Runs until dropped. Takes the first sample after one interval.
     pub async fn run(self) {
         loop {
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn each_interval_has_a_place() {
+    fn each_interval_has_a_slot() {
         assert_eq!(after(&[]), []);
         assert_eq!(after(&[15, 30]), [Some(15), Some(30)]);
         assert_eq!(after(&[700]), [Some(700)], "no gap before the first sample");
@@ -171,7 +171,7 @@ mod tests {
         let mut observation = Observation::default();
         let none = Sample::take(&observation, &DiskState::default(), now);
         assert_eq!(none, Sample::default());
-        observation.answered(serving(), now);
+        observation.record_response(serving(), now);
         let core = |later| {
             let later = now + Duration::from_secs(later);
             Sample::take(&observation, &DiskState::default(), later).core
@@ -186,7 +186,7 @@ mod tests {
         let mut response = serving();
         response.process.as_mut().unwrap().set_phase(Phase::Opening);
         let mut observation = Observation::default();
-        observation.answered(response, now);
+        observation.record_response(response, now);
         assert_eq!(Sample::take(&observation, &DiskState::default(), now).core, None);
     }
 
@@ -196,7 +196,7 @@ mod tests {
         let (_watch, disk) = watch::channel(DiskState::default());
         let (publish, mut hour) = watch::channel(LastHour::starting(Instant::now()));
         let start = Instant::now();
-        tokio::spawn(Historian { observed, disk, publish }.run());
+        tokio::spawn(Sampler { observed, disk, publish }.run());
         for count in 1..4 {
             hour.changed().await.unwrap();
             assert_eq!(start.elapsed(), INTERVAL * count);

@@ -20,7 +20,7 @@ pub mod text;
 pub mod traffic;
 
 pub use compose::{Facts, compose};
-pub use history::{Historian, LastHour};
+pub use history::{LastHour, Sampler};
 pub use model::Report;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The report as a value. `/report.json` answers with its JSON, so the names of fields must not
+//! The report as a value. `/report.json` returns its JSON, so the names of fields must not
 //! change.
 //!
 //! Ids are texts in hexadecimal digits, as etcdctl prints them: many programs read JSON numbers
@@ -131,18 +131,18 @@ pub struct Reading {
 pub enum Status {
     Ok,
     Failed,
-    /// Core did not report the fact, or its answer is stale.
+    /// Core did not report the fact, or its response is stale.
     Unknown,
 }
 
 /// How new the values of core are.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heard {
-    /// The age of core's newest answer; `null` before the first.
+    /// The age of core's newest response; `null` before the first.
     pub age_ms: Option<u64>,
-    /// Whether that answer is new enough for the probes.
+    /// Whether that response is new enough for the probes.
     pub is_current: bool,
-    /// Why the newest question has no answer.
+    /// Why the newest call has no response.
     pub silence: Option<String>,
 }
 
@@ -254,7 +254,7 @@ pub struct Space {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Database {
-    /// Live rows and kept history.
+    /// Live keys and kept history.
     pub logical_bytes: u64,
     /// The size of the files.
     pub physical_bytes: u64,
@@ -292,7 +292,7 @@ pub struct Memory {
     pub limit_bytes: Option<u64>,
 }
 
-/// A rate limit, with the calls that it has counted since it came into force.
+/// A rate limit, with the calls that it has counted since it took effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limit {
     /// As in METASTORE_RATE_LIMITS.
@@ -312,7 +312,7 @@ pub struct Client {
     pub address: String,
     /// Over the last ten seconds.
     pub calls_per_second: u64,
-    /// Of requests and answers.
+    /// Of requests and responses.
     pub bytes_per_second: u64,
     pub calls_under_way: u64,
     pub calls_waiting: u64,

@@ -90,7 +90,7 @@ pub fn headline(report: &Report) -> Headline {
     }
 }
 
-/// The reason of the probe, with the error of the newest question.
+/// The reason of the probe, with the error of the newest call.
 fn not_yet(report: &Report) -> String {
     let reason = report.reason.as_deref().unwrap_or("core has not answered yet");
     match &report.heard.silence {
@@ -158,7 +158,7 @@ pub fn status(status: Status) -> (Level, &'static str) {
     }
 }
 
-/// The age of core's newest answer, if it is too old for the probes.
+/// The age of core's newest response, if it is too old for the probes.
 pub fn stale(report: &Report) -> Option<String> {
     let is_old = report.heard.age_ms.is_some() && !report.heard.is_current;
     is_old.then(|| format!("The values of core below are {} old.", age(&report.heard)))
@@ -346,7 +346,7 @@ fn work(work: &Work) -> Vec<Row> {
         "" => "waits for work".to_owned(),
         operation => format!("{operation} for {}", milliseconds(work.operation_age_ms)),
     };
-    let pending = format!("{} without an answer", count(work.proposals_pending));
+    let pending = format!("{} pending", count(work.proposals_pending));
     let lagging = match work.lagging_watchers {
         0 => "all have the newest events".to_owned(),
         number => format!("{} are behind", count(number)),

@@ -57,7 +57,7 @@ impl Sample {
     /// All checks succeed, and no part of the report is empty.
     pub(crate) fn healthy() -> Self {
         let mut sample = Self::nothing();
-        sample.observation.answered(response(), sample.start + sample.age);
+        sample.observation.record_response(response(), sample.start + sample.age);
         let gib = |number: u64| number << 30;
         sample.disk = DiskState {
             space: Some(Space { total: gib(100), free: gib(60) }),
@@ -86,7 +86,7 @@ impl Sample {
         let mut response = response();
         change(&mut response);
         sample.observation = Observation::default();
-        sample.observation.answered(response, sample.start + sample.age);
+        sample.observation.record_response(response, sample.start + sample.age);
         sample
     }
 
@@ -96,8 +96,8 @@ impl Sample {
         self.age += Duration::from_secs(seconds);
         let cause = CoreError::Silent(Duration::from_secs(1));
         for second in 0..seconds {
-            let asked = last + Duration::from_secs(second);
-            self.observation.unanswered(asked, asked + Duration::from_secs(1), cause.clone());
+            let sent = last + Duration::from_secs(second);
+            self.observation.record_failure(sent, sent + Duration::from_secs(1), cause.clone());
         }
         self
     }

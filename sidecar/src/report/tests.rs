@@ -65,15 +65,15 @@ fn headlines() {
         (Sample::nothing(), ("Waiting for core", "core has not answered yet")),
         (
             Sample::nothing().silent(5),
-            ("Waiting for core", "core has not answered yet: no answer within 1s"),
+            ("Waiting for core", "core has not answered yet: no response within 1s"),
         ),
         (
             Sample::healthy().silent(5),
-            ("Core is silent", "core last answered 5 s ago: no answer within 1s"),
+            ("Core is silent", "core last answered 5 s ago: no response within 1s"),
         ),
         (
             Sample::healthy().silent(61),
-            ("Not alive", "core has not answered for 61s: no answer within 1s"),
+            ("Not alive", "core has not answered for 61s: no response within 1s"),
         ),
     ] {
         assert_eq!(words(&sample), (expected.0, expected.1.to_owned()));
@@ -251,7 +251,7 @@ fn alarm(sample: &Sample) -> model::Alarm {
 }
 
 #[test]
-fn a_larger_quota_is_one_that_the_volume_has_room_for() {
+fn a_suggested_quota_fits_the_volume() {
     const GIB: u64 = 1 << 30;
     let none = "# a larger quota needs a larger volume";
     for (total, free, quota, expected) in [
@@ -331,7 +331,7 @@ fn every_member_is_shown_with_its_version_and_what_it_waits_for() {
     let lines = &tables[0].lines;
     let phrases: Vec<_> =
         lines.iter().map(|line| (line.name.as_str(), line.phrase.as_str())).collect();
-    let lost = "voter, 0.1.0, lacks 1,234 entries, last heard of 12 s ago, waits for a connection: \
+    let lost = "voter, 0.1.0, lacks 1,234 entries, last seen 12 s ago, waits for a connection: \
                 Connection refused";
     assert_eq!(
         phrases,

@@ -102,8 +102,8 @@ impl Page {
         let word = headline.word.to_uppercase();
         let left = if name.is_empty() { String::new() } else { format!("{name}  ") };
         let at = harmless(&moment(&report.at));
-        let taken = left.chars().count() + word.len() + at.len();
-        let gap = " ".repeat(WIDTH.saturating_sub(taken).max(1));
+        let columns_used = left.chars().count() + word.len() + at.len();
+        let gap = " ".repeat(WIDTH.saturating_sub(columns_used).max(1));
         let word = self.colour.paint(headline.level, &word);
         self.line(&format!("{left}{word}{gap}{at}"));
         self.wrapped("", 0, Level::Plain, &headline.sentence);
@@ -134,9 +134,9 @@ impl Page {
             let word = self.colour.paint(level, &format!("{word:<9}"));
             let read = reading(check.reading.as_ref());
             let used = format!("({})", check.probes.join(", "));
-            let said = check.reason.clone().unwrap_or(read);
+            let detail = check.reason.clone().unwrap_or(read);
             let begin = format!("  {:<20}{word}", harmless(&check.name));
-            self.wrapped(&begin, 31, Level::Plain, &format!("{said} {used}"));
+            self.wrapped(&begin, 31, Level::Plain, &format!("{detail} {used}"));
         }
     }
 
@@ -198,11 +198,11 @@ impl Page {
 
 /// A column shows its greatest point. An empty column is a gap. The newest point is at the right.
 fn bars(drawing: &Drawing) -> String {
-    let places = drawing.places.max(1);
-    let missing = places.saturating_sub(drawing.points.len());
+    let slots = drawing.slots.max(1);
+    let missing = slots.saturating_sub(drawing.points.len());
     let mut columns = [None; COLUMNS];
-    for (at, point) in (missing..places).zip(&drawing.points) {
-        if let Some(column) = columns.get_mut(at.saturating_mul(COLUMNS) / places) {
+    for (at, point) in (missing..slots).zip(&drawing.points) {
+        if let Some(column) = columns.get_mut(at.saturating_mul(COLUMNS) / slots) {
             *column = (*column).max(*point);
         }
     }
@@ -221,8 +221,8 @@ fn wrap(text: &str, width: usize) -> Vec<String> {
     let (mut lines, mut line) = (Vec::new(), String::new());
     let text = harmless(text);
     for piece in text.split_whitespace().flat_map(|word| pieces(word, width)) {
-        let taken = line.chars().count();
-        if taken > 0 && taken + 1 + piece.chars().count() > width {
+        let columns_used = line.chars().count();
+        if columns_used > 0 && columns_used + 1 + piece.chars().count() > width {
             lines.push(std::mem::take(&mut line));
         }
         if !line.is_empty() {

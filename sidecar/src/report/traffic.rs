@@ -1,5 +1,5 @@
 //! Converts members, request rates, rate limits, the busiest clients and slow calls from core's
-//! answer to the report, and the report to tables. Pure. A table is left out if it has no lines, as
+//! response to the report, and the report to tables. Pure. A table is left out if it has no lines, as
 //! with an older core.
 
 use metastore_proto::admin as pb;
@@ -116,7 +116,7 @@ pub fn tables(report: &Report) -> Vec<Table> {
             title: "Members",
             caption: "Each member of the cluster with its version, the log entries that it lacks, and what \
                       it waits for.",
-            heads: &["member", "role", "version", "lacks", "last heard of", "waits for"],
+            heads: &["member", "role", "version", "lacks", "last seen", "waits for"],
             lines: others.map(member_in_words).collect(),
         },
         Table {
@@ -138,7 +138,7 @@ pub fn tables(report: &Report) -> Vec<Table> {
         Table {
             id: "slow",
             title: "Newest slow calls",
-            caption: "Each call with the stages in which its time went.",
+            caption: "Each call with the time of its stages.",
             heads: &["call", "took", "ended", "client", "stages"],
             lines: report.slow_calls.iter().map(slow_call_in_words).collect(),
         },
@@ -157,7 +157,7 @@ fn member_in_words(member: &ClusterMember) -> Line {
         ("", Some(member.role.clone())),
         ("", member.version.clone()),
         ("lacks ", member.lag.map(|lag| counted(lag, "entry", "entries"))),
-        ("last heard of ", contact.map(|age| format!("{} ago", milliseconds(age)))),
+        ("last seen ", contact.map(|age| format!("{} ago", milliseconds(age)))),
         ("waits for ", member.waits_for.clone()),
     ];
     let told = facts.iter().filter_map(|(verb, fact)| Some(format!("{verb}{}", fact.as_ref()?)));

@@ -21,7 +21,7 @@ use tower_governor::{GovernorError, GovernorLayer};
 /// Requests of one client in a second. An open page asks every two seconds, and Prometheus less often: a
 /// hundred pages behind one address are served. The thread can answer thousands.
 const PER_SECOND: u32 = 50;
-/// Requests that may come at once after a pause: all tabs of a browser that starts, or a script.
+/// The burst: all tabs of a browser that starts, or a script.
 const BURST: u32 = 4 * PER_SECOND;
 /// How often the guard forgets the clients that may send a full burst again.
 const TIDY_INTERVAL: Duration = Duration::from_secs(1);
@@ -48,7 +48,7 @@ impl Guard {
         S: Clone + Send + Sync + 'static,
     {
         let guard = GovernorLayer::new(Arc::clone(&self.0)).error_handler(refuse);
-        let with_its_body = |answer: Response| answer.map(Body::new);
+        let with_its_body = |response: Response| response.map(Body::new);
         routes.layer(ServiceBuilder::new().layer(guard).map_response(with_its_body))
     }
 
@@ -63,7 +63,7 @@ impl Guard {
 }
 
 fn refuse(error: GovernorError) -> Response<Body> {
-    let answer = match error {
+    let response = match error {
         GovernorError::TooManyRequests { wait_time, .. } => {
             // `wait_time` is rounded down to seconds, so add 1.
             let again = [(RETRY_AFTER, wait_time.saturating_add(1).to_string())];
@@ -71,7 +71,7 @@ fn refuse(error: GovernorError) -> Response<Body> {
         }
         other => other.into_response().into_response(),
     };
-    answer.map(Body::new)
+    response.map(Body::new)
 }
 
 /// Tells clients apart by their IPv4 address or their IPv6 /64 prefix: one host may use a whole
@@ -115,9 +115,9 @@ mod tests {
         let guard = Guard::default();
         let router = guard.protect(Router::new().route("/", get(async || "page")));
         let refused = loop {
-            let answer = ask(&router, "10.0.0.1").await;
-            if answer.status() != StatusCode::OK {
-                break answer;
+            let response = ask(&router, "10.0.0.1").await;
+            if response.status() != StatusCode::OK {
+                break response;
             }
         };
         assert_eq!(refused.status(), StatusCode::TOO_MANY_REQUESTS);

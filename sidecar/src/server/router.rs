@@ -1,6 +1,6 @@
-//! The HTTP endpoints. All answers come from memory; no handler waits.
+//! The HTTP endpoints. All responses come from memory; no handler waits.
 //!
-//! | path | answer |
+//! | path | response |
 //! |---|---|
 //! | `/health` | one JSON object with all parts; 503 when a check fails |
 //! | `/readiness`, `/readyz` | whether clients should be sent to the member |
@@ -50,7 +50,7 @@ async fn bound(request: Request, next: Next) -> Response {
     next.run(request).await
 }
 
-/// Keeps proxies from storing an answer, and browsers from guessing its type.
+/// Keeps proxies from storing a response, and browsers from guessing its type.
 async fn add_headers(mut response: Response) -> Response {
     let is_refused = response.status() == StatusCode::METHOD_NOT_ALLOWED;
     let headers = response.headers_mut();

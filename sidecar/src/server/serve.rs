@@ -4,7 +4,7 @@
 //! * Each connection carries one request.
 //! * 512 connections are open at most. For one more, the server closes the oldest one without a
 //!   request, if it has been silent for 100 ms, or else the oldest one whose client has not read its
-//!   answer for a second.
+//!   response for a second.
 //! * The server yields to other tasks after it has accepted 16 connections or answered 16 requests.
 //!   The observer must be polled several times for each call to core, and would otherwise starve.
 
@@ -29,17 +29,17 @@ use tracing::{debug, warn};
 /// Connections that are open at the same time.
 pub const CONNECTIONS_MAX: usize = 512;
 /// Connections that are accepted, and requests that are answered, before other tasks run.
-const TURN_MAX: usize = 16;
+const YIELD_AFTER: usize = 16;
 /// The time for a whole request head.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Bytes of a request head. The heads of all connections together take 8 MiB.
 const HEAD_MAX: usize = 16 << 10;
 /// How long a client may take to send its request while another client needs the connection's
-/// place.
+/// slot.
 const REQUEST_TIME: Duration = Duration::from_millis(100);
-/// How long a client may take to read its answer while another client needs the connection's place.
+/// How long a client may take to read its response while another client needs the connection's slot.
 /// All probes have a longer timeout.
-const ANSWER_TIME: Duration = Duration::from_secs(1);
+const RESPONSE_TIME: Duration = Duration::from_secs(1);
 /// How long a connection may last.
 const AGE_MAX: Duration = Duration::from_secs(60);
 /// The pause between two searches for a connection to close.
@@ -49,19 +49,19 @@ const ERROR_PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs until dropped.
 pub async fn serve(listener: Arc<TcpListener>, router: Router, connections_max: usize) {
-    let turns = Arc::new(Semaphore::new(TURN_MAX));
+    let permits = Arc::new(Semaphore::new(YIELD_AFTER));
     let mut connections = Connections { open: Vec::new(), max: connections_max };
     let mut accepted = 0_usize;
     loop {
         match listener.accept().await {
             Ok((stream, client)) => {
-                // Answers are small; without this option the kernel may delay them.
+                // Responses are small; without this option the kernel may delay them.
                 drop(stream.set_nodelay(true));
                 connections.make_space().await;
-                connections.add(stream, client, &router, &turns);
+                connections.add(stream, client, &router, &permits);
                 accepted += 1;
                 // Yield, so that the new connections read the requests that have already arrived.
-                if accepted.is_multiple_of(TURN_MAX) || connections.are_full() {
+                if accepted.is_multiple_of(YIELD_AFTER) || connections.are_full() {
                     yield_now().await;
                 }
             }
@@ -89,7 +89,7 @@ struct Connection {
     task: AbortHandle,
     accepted: Instant,
     /// When its request arrived.
-    asked: Arc<OnceLock<Instant>>,
+    requested: Arc<OnceLock<Instant>>,
 }
 
 impl Connections {
@@ -111,25 +111,25 @@ impl Connections {
         }
     }
 
-    /// The oldest connection without a request, or else the oldest one whose answer is not read.
+    /// The oldest connection without a request, or else the oldest one whose response is not read.
     fn slowest(&self) -> Option<usize> {
         let has_no_request =
-            |it: &Connection| it.asked.get().is_none() && it.accepted.elapsed() >= REQUEST_TIME;
-        let has_an_answer =
-            |it: &Connection| it.asked.get().is_some_and(|at| at.elapsed() >= ANSWER_TIME);
+            |it: &Connection| it.requested.get().is_none() && it.accepted.elapsed() >= REQUEST_TIME;
+        let is_not_reading =
+            |it: &Connection| it.requested.get().is_some_and(|at| at.elapsed() >= RESPONSE_TIME);
         let waiting = self.open.iter().position(has_no_request);
-        waiting.or_else(|| self.open.iter().position(has_an_answer))
+        waiting.or_else(|| self.open.iter().position(is_not_reading))
     }
 
-    fn add<T>(&mut self, stream: T, client: SocketAddr, router: &Router, turns: &Arc<Semaphore>)
+    fn add<T>(&mut self, stream: T, client: SocketAddr, router: &Router, permits: &Arc<Semaphore>)
     where
         T: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        let asked = Arc::<OnceLock<Instant>>::default();
+        let requested = Arc::<OnceLock<Instant>>::default();
         let serving =
-            connection(stream, client, router.clone(), Arc::clone(turns), Arc::clone(&asked));
+            connection(stream, client, router.clone(), Arc::clone(permits), Arc::clone(&requested));
         let task = tokio::spawn(serving).abort_handle();
-        self.open.push(Connection { task, accepted: Instant::now(), asked });
+        self.open.push(Connection { task, accepted: Instant::now(), requested });
     }
 }
 
@@ -137,28 +137,28 @@ async fn connection<T>(
     stream: T,
     client: SocketAddr,
     router: Router,
-    turns: Arc<Semaphore>,
-    asked: Arc<OnceLock<Instant>>,
+    permits: Arc<Semaphore>,
+    requested: Arc<OnceLock<Instant>>,
 ) where
     T: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let answer = service_fn(move |request| {
-        asked.get_or_init(Instant::now);
+    let service = service_fn(move |request| {
+        requested.get_or_init(Instant::now);
         let request = with_client(request, client);
-        let (router, turns) = (router.clone(), Arc::clone(&turns));
+        let (router, permits) = (router.clone(), Arc::clone(&permits));
         async move {
             // The tasks that are ready run before this request.
-            let turn = turns.acquire().await;
+            let permit = permits.acquire().await;
             yield_now().await;
-            drop(turn);
+            drop(permit);
             router.oneshot(request).await
         }
     });
     let mut builder = Builder::new(TokioExecutor::new()).http1_only();
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
     builder.http1().max_buf_size(HEAD_MAX).keep_alive(false);
-    let answer = TowerToHyperService::new(answer);
-    let served = timeout(AGE_MAX, builder.serve_connection(TokioIo::new(stream), answer));
+    let service = TowerToHyperService::new(service);
+    let served = timeout(AGE_MAX, builder.serve_connection(TokioIo::new(stream), service));
     if let Ok(Err(error)) = served.await {
         debug!(%error, "a connection failed");
     }

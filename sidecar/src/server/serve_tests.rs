@@ -26,20 +26,20 @@ async fn start(connections_max: usize) -> SocketAddr {
     address
 }
 
-/// The answer to one request, up to the end of the connection.
+/// The response to one request, up to the end of the connection.
 async fn ask(address: SocketAddr) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(request("/").as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response
 }
 
 #[tokio::test]
-async fn a_connection_ends_with_its_answer() {
-    let answer = ask(start(1).await).await;
-    assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with("hello"), "{answer}");
-    assert!(answer.contains("connection: close"), "{answer}");
+async fn a_connection_ends_with_its_response() {
+    let response = ask(start(1).await).await;
+    assert!(response.starts_with("HTTP/1.1 200") && response.ends_with("hello"), "{response}");
+    assert!(response.contains("connection: close"), "{response}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -57,9 +57,9 @@ async fn a_request_head_has_a_size_limit() {
         let head = format!("GET / HTTP/1.1\r\nX: {}\r\n\r\n", "x".repeat(bytes));
         // The server may close the connection before it has read all of it.
         stream.write_all(head.as_bytes()).await.ok();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        assert_eq!(answer.split(' ').nth(1), Some(expected), "{bytes} bytes: {answer}");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        assert_eq!(response.split(' ').nth(1), Some(expected), "{bytes} bytes: {response}");
     }
 }
 
@@ -80,15 +80,15 @@ async fn silent_connections_keep_no_request_waiting() {
         tokio::spawn(stay_connected(stream, address));
     }
     for _ in 0..20 {
-        let answer = timeout(SOON, ask(address)).await.expect("a response before the timeout");
-        assert!(answer.ends_with("hello"), "{answer}");
+        let response = timeout(SOON, ask(address)).await.expect("a response before the timeout");
+        assert!(response.ends_with("hello"), "{response}");
     }
 }
 
 #[tokio::test]
 async fn each_of_500_simultaneous_clients_is_answered_over_16_connections() {
     let address = start(16).await;
-    // The server has no turn before all of them have sent their requests.
+    // The server does not run before all of them have sent their requests.
     let streams: Vec<_> = (0..500)
         .map(|_| {
             let mut stream = std::net::TcpStream::connect(address).unwrap();
@@ -98,31 +98,31 @@ async fn each_of_500_simultaneous_clients_is_answered_over_16_connections() {
         })
         .collect();
     for stream in streams {
-        let mut answer = String::new();
-        TcpStream::from_std(stream).unwrap().read_to_string(&mut answer).await.unwrap();
-        assert!(answer.ends_with("hello"), "{answer}");
+        let mut response = String::new();
+        TcpStream::from_std(stream).unwrap().read_to_string(&mut response).await.unwrap();
+        assert!(response.ends_with("hello"), "{response}");
     }
 }
 
 /// Connections in memory: what a client writes arrives at once.
 struct Server {
     connections: Connections,
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     router: Router,
 }
 
 impl Server {
     fn new(connections_max: usize, router: Router) -> Self {
         let connections = Connections { open: Vec::new(), max: connections_max };
-        Self { connections, turns: Arc::new(Semaphore::new(TURN_MAX)), router }
+        Self { connections, permits: Arc::new(Semaphore::new(YIELD_AFTER)), router }
     }
 
-    /// `buffer`: the bytes of an answer that the connection takes before the client reads.
+    /// `buffer`: the bytes of a response that the connection takes before the client reads.
     async fn connect(&mut self, buffer: usize) -> DuplexStream {
         let (near, far) = duplex(buffer);
         self.connections.make_space().await;
         let client = SocketAddr::from(([127, 0, 0, 1], 1));
-        self.connections.add(far, client, &self.router, &self.turns);
+        self.connections.add(far, client, &self.router, &self.permits);
         near
     }
 }
@@ -144,14 +144,14 @@ async fn clients_that_read_nothing_keep_no_request_waiting() {
     }
     let mut probe = server.connect(1 << 10).await;
     probe.write_all(request("/").as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    probe.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
-    assert!(begun.elapsed() < 3 * ANSWER_TIME, "{:?}", begun.elapsed());
+    let mut response = String::new();
+    probe.read_to_string(&mut response).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+    assert!(begun.elapsed() < 3 * RESPONSE_TIME, "{:?}", begun.elapsed());
 }
 
 #[tokio::test]
-async fn other_tasks_run_after_16_answers() {
+async fn other_tasks_run_after_16_responses() {
     const CROWD: usize = 200;
     static ANSWERED: AtomicUsize = AtomicUsize::new(0);
     let count = async || _ = ANSWERED.fetch_add(1, Ordering::Relaxed);
@@ -166,7 +166,11 @@ async fn other_tasks_run_after_16_answers() {
     while before < CROWD {
         yield_now().await;
         let answered = ANSWERED.load(Ordering::Relaxed);
-        assert!(answered - before <= TURN_MAX, "{} answers in a turn", answered - before);
+        assert!(
+            answered - before <= YIELD_AFTER,
+            "{} responses without a yield",
+            answered - before
+        );
         before = answered;
     }
 }

@@ -8,7 +8,7 @@ use tokio::net::UnixStream;
 
 use crate::admin::client::{CoreClient, CoreError, SocketCore};
 
-/// What answers on the admin socket.
+/// The state of core, as its admin socket shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CoreState {
     /// No process listens.
@@ -18,8 +18,8 @@ pub enum CoreState {
     Unknown(String),
     /// A process listens and does not answer: core may be stopped, or hang. With the error.
     Silent(String),
-    /// Core answers. With its warnings.
-    Answers(Vec<String>),
+    /// Core responds. Holds its warnings.
+    Responding(Vec<String>),
 }
 
 impl CoreState {
@@ -28,7 +28,7 @@ impl CoreState {
     pub fn runs(&self) -> bool {
         match self {
             Self::Absent | Self::Unknown(_) => false,
-            Self::Silent(_) | Self::Answers(_) => true,
+            Self::Silent(_) | Self::Responding(_) => true,
         }
     }
 
@@ -38,7 +38,7 @@ impl CoreState {
             Self::Absent => "absent",
             Self::Unknown(_) => "unknown",
             Self::Silent(_) => "silent",
-            Self::Answers(_) => "answers",
+            Self::Responding(_) => "answers",
         }
     }
 
@@ -58,7 +58,7 @@ pub async fn ask(socket: &Path) -> CoreState {
         return without_connection(&error);
     }
     match SocketCore::new(socket.to_owned()).observe().await {
-        Ok(response) => CoreState::Answers(response.warnings),
+        Ok(response) => CoreState::Responding(response.warnings),
         Err(CoreError::Absent) => CoreState::Absent,
         Err(error) => CoreState::Silent(error.to_string()),
     }

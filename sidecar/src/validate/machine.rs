@@ -207,8 +207,8 @@ mod tests {
     use crate::validate::tests::reviewed;
 
     /// The variables and reasons of errors and warnings for a data directory below a temporary one.
-    fn found(place: &TempDir, data: &str, more: &[(&str, &str)]) -> (Vec<String>, Vec<String>) {
-        let data = place.path().join(data);
+    fn found(dir: &TempDir, data: &str, more: &[(&str, &str)]) -> (Vec<String>, Vec<String>) {
+        let data = dir.path().join(data);
         let vars = [&[(DATA, data.to_str().unwrap())], more].concat();
         let machine = files(&reviewed(&vars).settings);
         let text = |it: &Finding| format!("{}: {}", it.variable, it.reason);
@@ -217,15 +217,15 @@ mod tests {
 
     #[test]
     fn a_directory_that_core_can_create_is_right() {
-        let place = tempfile::tempdir().unwrap();
-        assert_eq!(found(&place, "not/yet", &[]).0, [""; 0]);
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(found(&dir, "not/yet", &[]).0, [""; 0]);
     }
 
     #[test]
     fn a_path_that_cannot_become_a_directory_is_an_error() {
-        let place = tempfile::tempdir().unwrap();
-        fs::write(place.path().join("file"), "").unwrap();
-        std::os::unix::fs::symlink("nowhere", place.path().join("link")).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("file"), "").unwrap();
+        std::os::unix::fs::symlink("nowhere", dir.path().join("link")).unwrap();
         for (data, expected) in [
             ("file", "file is not a directory"),
             ("file/data", "file is not a directory"),
@@ -233,7 +233,7 @@ mod tests {
             ("link/data", "link is not a directory"),
             ("/proc/metastore", "its file system has no space for files"),
         ] {
-            let errors = found(&place, data, &[]).0;
+            let errors = found(&dir, data, &[]).0;
             assert!(errors.iter().any(|it| it.ends_with(expected)), "{data}: {errors:?}");
         }
     }
@@ -243,18 +243,18 @@ mod tests {
         for (name, expected) in
             [("member", "this is the data of etcd"), ("base", "base belongs to another program")]
         {
-            let place = tempfile::tempdir().unwrap();
-            fs::create_dir_all(place.path().join("data").join(name)).unwrap();
-            assert_eq!(found(&place, "data", &[]).0, [format!("{DATA}: {expected}")]);
-            fs::write(place.path().join("data/IDENTITY"), "").unwrap();
-            assert_eq!(found(&place, "data", &[]).0, [""; 0], "it is metastore's");
+            let dir = tempfile::tempdir().unwrap();
+            fs::create_dir_all(dir.path().join("data").join(name)).unwrap();
+            assert_eq!(found(&dir, "data", &[]).0, [format!("{DATA}: {expected}")]);
+            fs::write(dir.path().join("data/IDENTITY"), "").unwrap();
+            assert_eq!(found(&dir, "data", &[]).0, [""; 0], "it is metastore's");
         }
     }
 
     #[test]
     fn the_default_quota_is_a_part_of_what_the_member_may_use() {
-        let place = tempfile::tempdir().unwrap();
-        let data = (DATA, place.path().to_str().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let data = (DATA, dir.path().to_str().unwrap());
         let capacity = ("METASTORE_DISK_CAPACITY_BYTES", "1000000");
         let quota = |vars: &[(&str, &str)]| files(&reviewed(vars).settings).default_quota;
         assert_eq!(quota(&[data, capacity]), Some(800_000));
@@ -264,20 +264,20 @@ mod tests {
 
     #[test]
     fn the_admin_socket_needs_a_directory() {
-        let place = tempfile::tempdir().unwrap();
-        let file = place.path().join("file");
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("file");
         fs::write(&file, "").unwrap();
-        let absent = place.path().join("absent/admin.sock");
+        let absent = dir.path().join("absent/admin.sock");
         for (socket, expected) in [(&file, "is not a socket"), (&absent, "there is no directory")] {
-            let errors = found(&place, "data", &[(SOCKET, socket.to_str().unwrap())]).0;
+            let errors = found(&dir, "data", &[(SOCKET, socket.to_str().unwrap())]).0;
             assert!(errors.len() == 1 && errors[0].contains(expected), "{errors:?}");
         }
     }
 
     #[test]
     fn a_quota_above_the_volume_is_a_warning() {
-        let place = tempfile::tempdir().unwrap();
-        let (errors, warnings) = found(&place, "data", &[(QUOTA, "1000000TiB")]);
+        let dir = tempfile::tempdir().unwrap();
+        let (errors, warnings) = found(&dir, "data", &[(QUOTA, "1000000TiB")]);
         assert_eq!(errors, [""; 0]);
         assert!(
             warnings.iter().any(|it| it.contains("before the quota is reached")),

@@ -33,7 +33,7 @@ pub fn text(report: &Report, explain: bool) -> String {
         CoreState::Silent(reason) => {
             text += &format!("core does not answer: {}\n", harmless(reason));
         }
-        CoreState::Answers(warnings) => {
+        CoreState::Responding(warnings) => {
             let is_new = |it: &&String| !report.warnings.iter().any(|own| own.to_string() == **it);
             for warning in warnings.iter().filter(is_new) {
                 text += &format!("core warns: {}\n", harmless(warning));
@@ -68,7 +68,7 @@ fn counted(number: usize, what: &str) -> String {
 /// `docs/reference/configuration.md` describes the fields. No field is ever removed.
 pub fn json(report: &Report, explain: bool) -> String {
     let warnings = match &report.core {
-        CoreState::Answers(warnings) => warnings.iter().map(|it| harmless(it)).collect(),
+        CoreState::Responding(warnings) => warnings.iter().map(|it| harmless(it)).collect(),
         CoreState::Absent | CoreState::Unknown(_) | CoreState::Silent(_) => Vec::new(),
     };
     let setting = |effective| Setting::new(effective, report);

@@ -26,16 +26,16 @@ pub struct Report {
 pub async fn report(review: Review) -> Report {
     let machine = machine::check(&review.settings).await;
     let core = core::ask(&review.settings.admin.socket).await;
-    judge(review, machine, core)
+    combine(review, machine, core)
 }
 
-pub(super) fn judge(review: Review, machine: Machine, core: CoreState) -> Report {
+pub(super) fn combine(review: Review, machine: Machine, core: CoreState) -> Report {
     let Review { settings, errors, warnings } = review;
     // An invalid variable fell back to its default. Findings about that default would mislead.
     let is_right = |it: &Finding| !errors.iter().any(|other| other.variable == it.variable);
     let of_machine = machine.errors.into_iter().filter(|it| !core.runs() && is_right(it));
     let errors: Vec<_> = errors.iter().cloned().chain(of_machine).collect();
-    // A warning becomes an error where core would begin an empty store.
+    // A warning becomes an error where core would create an empty store.
     let is_error = |it: &Finding| {
         errors
             .iter()

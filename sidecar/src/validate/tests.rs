@@ -5,7 +5,7 @@ use metastore_proto::config::{Finding, Review, review};
 use super::core::{self, CoreState};
 use super::machine::Machine;
 use super::print;
-use super::report::{Report, at_start, judge};
+use super::report::{Report, at_start, combine};
 use crate::reload::Warnings;
 
 pub(super) fn reviewed(vars: &[(&str, &str)]) -> Review {
@@ -29,17 +29,21 @@ fn counts(report: &Report) -> (usize, usize) {
 
 #[test]
 fn an_error_of_the_machine_counts_only_while_core_does_not_run() {
-    let judged = |core| counts(&judge(reviewed(&[]), machine(), core));
-    assert_eq!(judged(CoreState::Absent), (1, 1));
-    assert_eq!(judged(CoreState::Unknown("denied".to_owned())), (1, 2), "one is about the state");
-    assert_eq!(judged(CoreState::Answers(Vec::new())), (0, 1));
-    assert_eq!(judged(CoreState::Silent("no answer".to_owned())), (0, 1));
+    let counts_with = |core| counts(&combine(reviewed(&[]), machine(), core));
+    assert_eq!(counts_with(CoreState::Absent), (1, 1));
+    assert_eq!(
+        counts_with(CoreState::Unknown("denied".to_owned())),
+        (1, 2),
+        "one is about the state"
+    );
+    assert_eq!(counts_with(CoreState::Responding(Vec::new())), (0, 1));
+    assert_eq!(counts_with(CoreState::Silent("no response".to_owned())), (0, 1));
 }
 
 #[test]
-fn a_mistake_of_the_environment_always_counts() {
+fn a_configuration_error_always_counts() {
     let vars = [("METASTORE_LISTEN_CLIENT_URLS", "nowhere"), ("ETCD_NAME", "x")];
-    let report = judge(reviewed(&vars), machine(), CoreState::Absent);
+    let report = combine(reviewed(&vars), machine(), CoreState::Absent);
     // The finding about the default port is left out.
     assert_eq!(counts(&report), (1, 2), "{report:?}");
     assert_eq!(report.errors[0].variable, "METASTORE_LISTEN_CLIENT_URLS");
@@ -47,8 +51,8 @@ fn a_mistake_of_the_environment_always_counts() {
 
 #[tokio::test]
 async fn the_sidecar_starts_with_the_warnings_that_concern_it() {
-    let place = tempfile::tempdir().unwrap();
-    let data = place.path().join("data");
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
     let vars = [
         ("METASTORE_DATA_DIR", data.to_str().unwrap()),
         ("METASTORE_LISTEN_CLIENT_URLS", "http://127.0.0.1:0"),
@@ -61,15 +65,15 @@ async fn the_sidecar_starts_with_the_warnings_that_concern_it() {
     assert_eq!(warnings.len(), 3);
     let of_machine = at_start(&settings).await.unwrap();
     let text: Vec<_> = Warnings { of_settings: warnings, of_machine }.texts().collect();
-    let says = |name: &str| text.iter().any(|it| it.starts_with(name));
-    assert!(says("METASTORE_LIVENESS_WINDOW") && says("ETCD_NAME"), "{text:?}");
-    assert!(!says("METASTORE_BALLAST_BYTES"), "core warns of it: {text:?}");
+    let mentions = |name: &str| text.iter().any(|it| it.starts_with(name));
+    assert!(mentions("METASTORE_LIVENESS_WINDOW") && mentions("ETCD_NAME"), "{text:?}");
+    assert!(!mentions("METASTORE_BALLAST_BYTES"), "core warns of it: {text:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_sidecar_does_not_start_on_a_machine_where_core_cannot() {
-    let place = tempfile::tempdir().unwrap();
-    let file = place.path().join("file");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("file");
     std::fs::write(&file, "").unwrap();
     let vars = [
         ("METASTORE_DATA_DIR", file.to_str().unwrap()),
@@ -82,8 +86,8 @@ async fn a_sidecar_does_not_start_on_a_machine_where_core_cannot() {
 
 #[tokio::test]
 async fn a_process_that_listens_on_the_socket_is_a_core() {
-    let place = tempfile::tempdir().unwrap();
-    let socket = place.path().join("admin.sock");
+    let dir = tempfile::tempdir().unwrap();
+    let socket = dir.path().join("admin.sock");
     assert_eq!(core::ask(&socket).await, CoreState::Absent);
     let listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
     let state = core::ask(&socket).await;
@@ -95,8 +99,8 @@ async fn a_process_that_listens_on_the_socket_is_a_core() {
 #[test]
 fn the_json_has_a_form_that_stays() {
     let vars = [("METASTORE_LOG_LEVEL", "loud"), ("ETCD_AUTH_TOKEN", "hunter2")];
-    let core = CoreState::Answers(vec!["slow".to_owned()]);
-    let report = judge(reviewed(&vars), machine(), core);
+    let core = CoreState::Responding(vec!["slow".to_owned()]);
+    let report = combine(reviewed(&vars), machine(), core);
     let json = print::json(&report, true);
     assert!(!json.contains("hunter2"));
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
@@ -133,7 +137,7 @@ fn a_quota_of_0_is_explained() {
     let shown = |quota: &str, default_quota| {
         let machine = Machine { default_quota, ..Machine::default() };
         let vars = [("METASTORE_QUOTA_BACKEND_BYTES", quota)];
-        let report = judge(reviewed(&vars), machine, CoreState::Absent);
+        let report = combine(reviewed(&vars), machine, CoreState::Absent);
         let text = print::text(&report, true);
         let line =
             text.lines().find_map(|line| line.strip_prefix("METASTORE_QUOTA_BACKEND_BYTES="));
@@ -156,7 +160,7 @@ fn a_quota_of_0_is_explained() {
 
 #[test]
 fn the_text_ends_with_the_number_of_findings() {
-    let report = judge(reviewed(&[]), machine(), CoreState::Absent);
+    let report = combine(reviewed(&[]), machine(), CoreState::Absent);
     let text = print::text(&report, true);
     let lines: Vec<_> = text.lines().collect();
     assert_eq!(lines[0], "METASTORE_NAME=default (default)");
@@ -170,9 +174,9 @@ fn the_text_ends_with_the_number_of_findings() {
 fn no_printed_text_steers_a_terminal() {
     const HOSTILE: &str = "METASTORE_\u{1b}[2J\u{9b}\nX";
     let vars = [(HOSTILE, "1"), ("METASTORE_NAME", "\u{1b}[2J\u{7f}")];
-    let core = CoreState::Answers(vec![HOSTILE.to_owned()]);
-    let text = judge(reviewed(&vars), machine(), core);
-    let silent = judge(reviewed(&vars), machine(), CoreState::Silent(HOSTILE.to_owned()));
+    let core = CoreState::Responding(vec![HOSTILE.to_owned()]);
+    let text = combine(reviewed(&vars), machine(), core);
+    let silent = combine(reviewed(&vars), machine(), CoreState::Silent(HOSTILE.to_owned()));
     for report in [text, silent] {
         for text in [print::text(&report, true), print::json(&report, true)] {
             assert!(!text.contains(|it: char| it.is_control() && it != '\n'), "{text:?}");

@@ -10,10 +10,10 @@ use tokio::time::Instant;
 
 use super::form::Form;
 
-/// A document is rendered again after this time, which is also the default time between two questions to core.
+/// A document is rendered again after this time, which is also the default time between two calls to core.
 const AGE_MAX: Duration = Duration::from_secs(1);
 
-/// The newest document of each form. All answers share its bytes.
+/// The newest document of each form. All responses share its bytes.
 #[derive(Default)]
 pub(super) struct Cache(Mutex<BTreeMap<Form, (Instant, Bytes)>>);
 

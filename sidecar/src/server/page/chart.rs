@@ -10,7 +10,7 @@ pub(super) fn chart(markup: &mut Markup, drawing: &Drawing) {
     markup.element("<span class=\"what\">", drawing.title, "</span> ");
     markup.element("<b class=\"now\">", &drawing.now, "</b></figcaption><svg role=\"img\"");
     markup.attribute("aria-label", &in_words(drawing));
-    let width = drawing.places.saturating_sub(1).max(1);
+    let width = drawing.slots.saturating_sub(1).max(1);
     markup.attribute("viewBox", &format!("0 -4 {width} {}", HEIGHT + 8));
     markup.raw(" preserveAspectRatio=\"none\"><path class=\"base\"");
     markup.attribute("d", &format!("M0 {HEIGHT}H{width}")).raw("/>");
@@ -39,9 +39,9 @@ fn in_words(drawing: &Drawing) -> String {
 /// gaps is a line without length, whose round ends show as a dot.
 fn paths(drawing: &Drawing) -> (String, String) {
     let (mut area, mut line) = (String::new(), String::new());
-    let begin = drawing.places.saturating_sub(drawing.points.len());
-    let places: Vec<_> = (begin..).zip(&drawing.points).collect();
-    for run in places.split(|(_, point)| point.is_none()) {
+    let begin = drawing.slots.saturating_sub(drawing.points.len());
+    let positions: Vec<_> = (begin..).zip(&drawing.points).collect();
+    for run in positions.split(|(_, point)| point.is_none()) {
         let points = run.iter().filter_map(|(x, point)| Some((*x, HEIGHT - (**point)?)));
         let (mut first, mut last) = (None, 0);
         for (x, y) in points {
@@ -81,7 +81,7 @@ mod tests {
             range: "0 to 1".to_owned(),
             points: vec![Some(0), Some(100), None, Some(50)],
             marks: vec![Mark { point: 20, text: "quota 2".to_owned() }],
-            places: 10,
+            slots: 10,
         };
         let (area, line) = paths(&drawing);
         assert_eq!(line, "M6 100L7 0M9 50h0");

@@ -1,4 +1,4 @@
-//! The form of an answer: HTML, text or JSON.
+//! The form of a response: HTML, text or JSON.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Form {

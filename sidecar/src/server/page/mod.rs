@@ -1,6 +1,6 @@
 //! The page for people.
 //!
-//! | path | answer |
+//! | path | response |
 //! |---|---|
 //! | `/` | the report: HTML for browsers, else text; `?format=html`, `text` or `json` chooses |
 //! | `/report.json` | the report as JSON |
@@ -11,14 +11,14 @@
 //! colleague. Its script fetches the document again and patches the differences, so that the report
 //! is rendered only on the server. Without a script the browser reloads the page.
 
-pub mod answer;
 mod cache;
 mod chart;
 mod form;
+pub mod handlers;
 mod html;
 mod markup;
 
-pub use answer::routes;
+pub use handlers::routes;
 
 #[cfg(test)]
 mod tests;

@@ -8,7 +8,7 @@ use metastore_proto::config::harmless_json;
 use sha2::{Digest, Sha256};
 use tower::ServiceExt;
 
-use super::answer::POLICY;
+use super::handlers::POLICY;
 use super::html;
 use crate::report::Report;
 use crate::report::samples::{Sample, hostile};

@@ -1,14 +1,14 @@
-//! The answers to probes, in the form that clients of etcd know.
+//! The responses to probes, in the form that clients of etcd know.
 //!
 //! Each check of a probe has its own path, such as `/readyz/data_corruption`. The parameters
 //! `verbose`, `exclude` and `serializable` work as in etcd; `format=json` is an addition.
 
-pub mod answer;
+pub mod handlers;
 mod parameters;
 mod pieces;
 mod respond;
 
-pub use answer::{metrics_route, routes};
+pub use handlers::{metrics_route, routes};
 
 #[cfg(test)]
 mod tests;

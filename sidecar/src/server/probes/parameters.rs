@@ -15,7 +15,7 @@ pub(super) struct Parameters {
     excluded: Vec<String>,
     /// `/health` leaves out the check for a leader.
     pub serializable: bool,
-    /// A successful answer has the list of checks, too.
+    /// A successful response has the list of checks, too.
     pub verbose: bool,
     pub json: bool,
 }
@@ -33,7 +33,7 @@ impl Parameters {
         }
     }
 
-    /// Whether an answer of `/health` has the check.
+    /// Whether a response of `/health` has the check.
     pub(super) fn include_in_health(&self, check: &Check) -> bool {
         let is_alarm = |name: &str| {
             let meant = ALARMS.iter().find(|(alarm, _)| *alarm == name);
@@ -43,7 +43,7 @@ impl Parameters {
         self.include(check) && !excluded && !(self.serializable && check.name == LINEARIZABLE)
     }
 
-    /// Whether an answer has the check.
+    /// Whether a response has the check.
     pub(super) fn include(&self, check: &Check) -> bool {
         self.excluded.iter().all(|name| name != check.name)
     }

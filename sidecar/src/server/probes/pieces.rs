@@ -1,4 +1,4 @@
-//! A body of several pieces of bytes, which other answers may share.
+//! A body of several pieces of bytes, which other responses may share.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;

@@ -28,7 +28,7 @@ static CORES: &[u8] = b"etcd_server_has_leader 1\n";
 fn state(response: Option<ObserveResponse>) -> AppState {
     let mut observation = Observation::default();
     if let Some(response) = response {
-        observation.answered(response, Instant::now());
+        observation.record_response(response, Instant::now());
     }
     AppState {
         observed: watch::channel(observation).1,
@@ -73,8 +73,8 @@ async fn all_probes_of_a_serving_core_say_ok() {
     for path in
         ["/readiness", "/readyz", "/liveness", "/livez", "/startup", "/sidecar/livez", "/readyz?x"]
     {
-        let answer = get(state(Some(serving())), path).await;
-        assert_eq!(answer, (200, "ok\n".to_owned()), "{path}");
+        let response = get(state(Some(serving())), path).await;
+        assert_eq!(response, (200, "ok\n".to_owned()), "{path}");
     }
 }
 
@@ -114,8 +114,8 @@ async fn verbose_lists_the_checks() {
     }
     let expected = "[+]observed ok\n[+]serving ok\n[-]data_corruption failed: ALARM CORRUPT\n\
         [+]linearizable_read ok\n[+]non_learner ok\n[+]serializable_read ok\n[+]caught_up ok\n";
-    let answer = get(state(with_alarm(AlarmKind::Corrupt)), "/readyz").await;
-    assert_eq!(answer, (503, expected.to_owned()));
+    let response = get(state(with_alarm(AlarmKind::Corrupt)), "/readyz").await;
+    assert_eq!(response, (503, expected.to_owned()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -351,7 +351,7 @@ async fn a_disk_fails_no_probe_of_kubernetes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn answers_are_counted_as_etcd_counts_them() {
+async fn responses_are_counted_as_etcd_counts_them() {
     let state = state(Some(without_leader()));
     for path in
         ["/health", "/health?serializable=true", "/readyz", "/readyz?exclude=serving", "/livez"]
@@ -392,7 +392,7 @@ async fn other_methods_are_refused_with_those_allowed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_answer_forbids_caching_and_guessing() {
+async fn each_response_forbids_caching_and_sniffing() {
     for (method, path) in
         [("GET", "/health"), ("GET", "/readyz"), ("GET", "/no/such"), ("POST", "/health")]
     {

@@ -1,4 +1,4 @@
-//! How the sidecar answered probes, under the names that etcd has for it.
+//! Counts of probe results, under etcd's metric names.
 
 use prometheus::core::Collector;
 use prometheus::{IntCounter, IntCounterVec, IntGaugeVec, Opts};
@@ -12,35 +12,35 @@ pub const PREFIX: &str = "etcd_server_health";
 
 /// Clones share their values.
 #[derive(Clone)]
-pub struct AnswerCounts {
+pub struct ProbeCounts {
     success: IntCounter,
     failures: IntCounter,
     newest: IntGaugeVec,
     total: IntCounterVec,
 }
 
-impl Default for AnswerCounts {
+impl Default for ProbeCounts {
     fn default() -> Self {
         let opts = |name: &str, help: &str| Opts::new(format!("{PREFIX}{name}"), help);
         let counter = |name, help| IntCounter::with_opts(opts(name, help)).expect(VALID);
         let newest = opts("check", "The newest result of a check that a probe asked for.");
         let total = opts("checks_total", "Checks that probes asked for, by result.");
         Self {
-            success: counter("_success", "Answers of /health that said healthy."),
-            failures: counter("_failures", "Answers of /health that said unhealthy."),
+            success: counter("_success", "Healthy responses of /health."),
+            failures: counter("_failures", "Unhealthy responses of /health."),
             newest: IntGaugeVec::new(newest, &["type", "name"]).expect(VALID),
             total: IntCounterVec::new(total, &["type", "name", "status"]).expect(VALID),
         }
     }
 }
 
-impl AnswerCounts {
+impl ProbeCounts {
     pub fn health(&self, is_healthy: bool) {
         let counter = if is_healthy { &self.success } else { &self.failures };
         counter.inc();
     }
 
-    /// Counts the checks of one answer. An unknown check fails no probe and counts as a success.
+    /// Counts the checks of one response. An unknown check fails no probe and counts as a success.
     pub fn probe(&self, probe: Probe, checks: &[&Check]) {
         let kind = match probe {
             Probe::Startup => "startup",

@@ -42,7 +42,7 @@ async fn page(
     let format = pairs.iter().find(|(name, _)| name == "format").map(|(_, value)| value.as_str());
     let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     match Form::of(format, accept) {
-        Some(form) => answer(form, &state, &cache),
+        Some(form) => respond(form, &state, &cache),
         None => (StatusCode::BAD_REQUEST, "format: use one of html, text, json\n").into_response(),
     }
 }
@@ -51,10 +51,10 @@ async fn report_json(
     State(state): State<AppState>,
     Extension(cache): Extension<Arc<Cache>>,
 ) -> Response {
-    answer(Form::Json, &state, &cache)
+    respond(Form::Json, &state, &cache)
 }
 
-fn answer(form: Form, state: &AppState, cache: &Cache) -> Response {
+fn respond(form: Form, state: &AppState, cache: &Cache) -> Response {
     let body = cache.get(form, || {
         let report = state.report(Instant::now());
         match form {

@@ -47,7 +47,7 @@ fn all(probe: Probe) -> MethodRouter<AppState> {
             debug!(?probe, names = ?unmatched, "a probe excludes checks that do not exist");
         }
         let checks: Vec<_> = all.into_iter().filter(|check| parameters.include(check)).collect();
-        answer(&state, probe, &checks, &parameters, unmatched)
+        respond_with(&state, probe, &checks, &parameters, unmatched)
     })
 }
 
@@ -59,18 +59,18 @@ fn one(probe: Probe) -> MethodRouter<AppState> {
         if check.is_empty() {
             return respond::not_found();
         }
-        answer(&state, probe, &check, &parameters, Vec::new())
+        respond_with(&state, probe, &check, &parameters, Vec::new())
     })
 }
 
-fn answer(
+fn respond_with(
     state: &AppState,
     probe: Probe,
     checks: &[&Check],
     parameters: &Parameters,
     unmatched: Vec<&str>,
 ) -> Response {
-    state.metrics.answers.probe(probe, checks);
+    state.metrics.probe_counts.probe(probe, checks);
     respond::probe(probe, checks, parameters, unmatched, (state.clock)())
 }
 
@@ -79,7 +79,7 @@ async fn health(State(state): State<AppState>, pairs: Pairs) -> Response {
     let (verdict, parameters) = (state.verdict(now), Parameters::of(&pairs));
     let all = verdict.checks_of(Probe::Health);
     let checks: Vec<_> = all.filter(|check| parameters.include_in_health(check)).collect();
-    state.metrics.answers.health(checks.iter().all(|check| check.failure().is_none()));
+    state.metrics.probe_counts.health(checks.iter().all(|check| check.failure().is_none()));
     let observation = state.observed.borrow();
     let current = observation.response().filter(|_| verdict.is_observed());
     let remarks = respond::Remarks {

@@ -462,10 +462,10 @@ def settings_roll(at: Stage) -> str:
 def settings_live(at: Stage) -> str:
     pod = at.serving()
     assert not at.upgrade({"sidecar": {"disk": {"warnFree": "99%"}}}), "rolled"
-    at.until(lambda: "settings were read again" in pod.logs("sidecar"), 10, "not taken over")
+    at.until(lambda: "settings were reloaded" in pod.logs("sidecar"), 10, "not taken over")
     took = time.monotonic() - at.mark
     at.steady(5)
-    line = next(line for line in pod.logs("sidecar").splitlines() if "settings were read again" in line)
+    line = next(line for line in pod.logs("sidecar").splitlines() if "settings were reloaded" in line)
     assert "METASTORE_DISK_WARN_FREE" in line, line
     assert pod["core"].starts == pod["sidecar"].starts == 1 and pod.is_endpoint
     assert at.writer.longest_gap(at.mark) < 1.5

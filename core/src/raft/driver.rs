@@ -407,6 +407,7 @@ mod tests {
         Driver::open(CONFIG, Box::new(log), Stored { applied: 1, configuration, lineage: &[] })
     }
 
+    /// raft-rs looks for pending membership changes only in the first 16 MiB of unapplied entries, so a former sole voter could elect itself and lose acknowledged writes.
     #[test]
     fn a_sole_voter_leads_when_it_has_applied_what_may_have_made_others_voters() {
         let mut driver = logged(HardState { term: 1, vote: 1, commit: 3 }, &[1, 1, 1]).unwrap();
@@ -463,6 +464,7 @@ mod tests {
         assert_eq!(driver.raft_status().role, Role::Follower);
     }
 
+    /// raft-rs panics if terms go back, and damaged data must exit with code 65 instead.
     #[test]
     fn a_log_with_impossible_terms_is_refused() {
         let state = HardState { term: 3, vote: 1, commit: 1 };

@@ -14,7 +14,7 @@ use crate::raft::TraceContext;
 /// What came out of one or more iterations.
 #[derive(Debug, Default)]
 pub struct Outputs {
-    pub answers: Vec<ProposalOutcome>,
+    pub outcomes: Vec<ProposalOutcome>,
     /// Changes of keys, in order. Readers can see them already.
     pub events: Vec<Arc<EventBatch>>,
     /// The numbers of the rounds of linearizable reads that may run now.

@@ -86,7 +86,7 @@ async fn serve(
     tokio::spawn(async move {
         if let Ok(worker) = connected.await {
             shared.connect(Arc::clone(&worker));
-            worker.hand_out().await;
+            worker.dispatch_mail().await;
         }
     });
     let listener = match UnixListener::from_std(listener) {

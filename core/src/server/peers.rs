@@ -59,7 +59,7 @@ pub(super) fn start(settings: &Settings, sockets: Vec<Socket>) -> Result<PeerThr
             }
             // This fails only when the process ends.
             if let Ok(worker) = connected.await {
-                tokio::spawn(Arc::clone(&worker).hand_out());
+                tokio::spawn(Arc::clone(&worker).dispatch_mail());
                 let every = settings.raft.corrupt_check_time;
                 tokio::spawn(hash_check::run(Arc::clone(&worker), every));
                 tokio::spawn(block_check::run(Arc::clone(&worker.context), every));

@@ -93,7 +93,7 @@ async fn serve(
             return Ok(End::Stopped);
         }
     };
-    admin.service.introduce(process(settings, &opened));
+    admin.service.set_identity(process(settings, &opened));
     status.set_phase(Phase::Replaying);
     let running = match Running::start(settings, hooks, opened, &status, faults) {
         Ok(running) => running,
@@ -101,7 +101,7 @@ async fn serve(
     };
     let admin_worker = running.workers.admin.clone();
     admin.connect(admin_worker.clone());
-    peers.service.introduce(bootstrap::introduction(settings, &directory.incarnation()?));
+    peers.service.set_identity(bootstrap::introduction(settings, &directory.incarnation()?));
     peers.connect(Arc::clone(&running.workers.peers));
     tokio::spawn(force::renew_when_unset(settings.clone(), Arc::clone(&directory), hooks));
     tokio::spawn(follow_hangups(hangups, admin_worker.clone()));

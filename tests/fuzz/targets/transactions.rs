@@ -67,7 +67,7 @@ fn apply(
         Ok(Response::Txn(response)) => {
             let reader = Reader::new(store.clone(), Arc::new(MemberStatus::new()));
             let client = Clients::default().connect(([127, 0, 0, 1], 1).into(), drop);
-            let memory = Budget::new(RESPONSE_BYTES, 0, Held::Answers).share(&client.client);
+            let memory = Budget::new(RESPONSE_BYTES, 0, Held::Responses).share(&client.client);
             let mut builder = ResponseBuilder::new(memory);
             let source = (&reader, &reader.keep());
             let built = responses::txn(&mut builder, source, response, ResponseHeader::default());

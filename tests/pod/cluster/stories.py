@@ -192,7 +192,7 @@ def limits(at: Cluster) -> str:
     path = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/kube-controller-manager"
     maps, held = f"{at.namespace('limits')}/configmaps", at.api.get(path)["spec"]
     assert not at.store.upgrade({"rateLimits": [{"class": "write", "qps": 200}]}), "a changed limit has replaced the pod"
-    until(lambda: "settings were taken over" in at.store.pod.logs("core"), 10, "core has not taken the limit over")
+    until(lambda: "settings were reloaded" in at.store.pod.logs("core"), 10, "core has not taken the limit over")
     since = time.monotonic()
     with concurrent.futures.ThreadPoolExecutor(20) as writers:
         list(writers.map(lambda number: at.api.post(maps, config_map(f"limited-{number}", a="1")), range(LIMITED)))

@@ -151,7 +151,7 @@ async fn a_file_that_is_emptied_is_a_warning_with_old_and_new_values() {
     let logged = async |process: &metastore_tests::member::Process, text: &str| {
         eventually(text, START_LIMIT, async || process.output().contains(text).then_some(())).await;
     };
-    logged(&sidecar, "core has its settings").await;
+    logged(&sidecar, "core has applied its settings").await;
     site.write("");
     core.signal(Signal::HUP);
     let lost =

@@ -82,7 +82,7 @@ async fn a_store_of_an_old_misreading_is_named() {
         ("METASTORE_DATA_DIR=${STATE_DIRECTORY}/store", "ROOT/${STATE_DIRECTORY}/store"),
     ] {
         move_store(&site, "moved", misread);
-        let named = format!("made a store in '{misread}'");
+        let named = format!("created a store in '{misread}'");
         site.write(content);
         site.assert_refused(&[&named, "move "]).await;
         // The line is corrected, and the store is still where it was.
@@ -103,7 +103,7 @@ async fn a_store_in_the_default_directory_is_named_if_the_line_had_no_effect() {
     make_store(&site, "data").await;
     for content in ["# CR\rMETASTORE_DATA_DIR=ROOT/store\r", "metastore_data_dir=ROOT/store"] {
         site.write(content);
-        site.assert_refused(&["made a store in 'ROOT/data'"]).await;
+        site.assert_refused(&["created a store in 'ROOT/data'"]).await;
     }
 }
 

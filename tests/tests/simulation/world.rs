@@ -276,7 +276,7 @@ impl World {
             self.trace.line(format!("seen {} by {:?}", seen.revision, seen.query.range));
         }
         let ours = |counter| metastore_core::replica::write::proposer::thread_of(counter) == 0;
-        for completion in outputs.answers.iter().filter(|completion| ours(completion.counter)) {
+        for completion in outputs.outcomes.iter().filter(|completion| ours(completion.counter)) {
             self.outcomes.completed(completion, &self.history, &member.reader)?;
             self.trace.line(format!("{completion:?}"));
         }

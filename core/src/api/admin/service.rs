@@ -35,7 +35,7 @@ impl AdminService {
     }
 
     /// Sets the identity of this process, once it has been read from the data directory.
-    pub fn introduce(&self, process: Process) {
+    pub fn set_identity(&self, process: Process) {
         // Called once, at the start.
         drop(self.process.set(process));
     }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Status};
 
 use crate::api::status;
-use crate::api::transport::{RESPONSE_TIMEOUT, answered, meet};
+use crate::api::transport::{RESPONSE_TIMEOUT, call_with_timeout, handshake};
 use crate::api::worker::context::Context;
 use crate::api::worker::state::Worker;
 use crate::domain::Command;
@@ -138,7 +138,7 @@ async fn admit(context: &Context, request: &MembersRequest) -> Result<Admitted, 
             Err(refusal) => {
                 if refusal == Refusal::RemovesLeader {
                     // The caller asks again, whichever member leads then.
-                    drop(hand_over(context).await);
+                    drop(transfer_leadership(context).await);
                 }
                 return Err(refused(refusal, request));
             }
@@ -186,7 +186,7 @@ async fn fill_vacancy(context: &Context, applicant: &Applicant) -> Option<u64> {
     let others = vacancy.voters.iter().filter(|id| **id != vacancy.id);
     for mut voter in others.filter_map(|id| context.peers.client(*id)) {
         calls.spawn(async move {
-            answered(RESPONSE_TIMEOUT, voter.meet(Introduction::default())).await
+            call_with_timeout(RESPONSE_TIMEOUT, voter.meet(Introduction::default())).await
         });
     }
     let mut log_ends = BTreeMap::from([(context.identity.member_id, status.log_end())]);
@@ -200,7 +200,7 @@ async fn fill_vacancy(context: &Context, applicant: &Applicant) -> Option<u64> {
 }
 
 /// Transfers leadership to the voter that has most entries.
-pub async fn hand_over(context: &Context) -> Result<(), Status> {
+pub async fn transfer_leadership(context: &Context) -> Result<(), Status> {
     let followers = context.replica.status.followers();
     let can_lead = |it: &&Follower| it.votes && context.is_connected(it.id);
     let next = followers.iter().filter(can_lead).max_by_key(|it| it.matched);
@@ -224,7 +224,7 @@ pub async fn transfer(context: &Context, to: u64) -> Result<(), Status> {
 async fn check_present(request: &MembersRequest) -> Result<(), Status> {
     let mut why = String::new();
     for url in request.peer_urls.iter().take(URLS_MAX) {
-        why = match meet(url, Introduction::default()).await {
+        why = match handshake(url, Introduction::default()).await {
             Ok(response) if response.volume == request.volume => return Ok(()),
             Ok(_other) => "another process answers there".to_owned(),
             Err(why) => why,

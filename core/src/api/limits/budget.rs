@@ -154,7 +154,7 @@ mod tests {
     #[test]
     fn a_client_gets_half_and_leaves_memory_for_others() {
         let [one, other] = clients();
-        let budget = Budget::new(100, 0, Held::Answers);
+        let budget = Budget::new(100, 0, Held::Responses);
         let [mut first, mut second] = [(); 2].map(|()| budget.share(&one));
         assert!(first.grow(30) && second.grow(20) && !second.grow(1), "both are of one client");
         let mut third = budget.share(&other);
@@ -166,7 +166,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_response_does_not_starve_others_of_its_client() {
         let [client, _] = clients();
-        let budget = Budget::new(100, 0, Held::Answers);
+        let budget = Budget::new(100, 0, Held::Responses);
         let [mut one, mut other] = [(); 2].map(|()| budget.share(&client));
         assert!(one.grow(40));
         let other_has_some = async { assert!(other.wait_for(40).await) };
@@ -188,7 +188,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_response_without_memory_lets_a_smaller_one_pass_and_ends_after_a_minute() {
         let [client, _] = clients();
-        let budget = Budget::new(100, 0, Held::Answers);
+        let budget = Budget::new(100, 0, Held::Responses);
         let [mut unread, mut large, mut small] = [(); 3].map(|()| budget.share(&client));
         assert!(unread.grow(40));
         let (large, small) = tokio::join!(large.wait_for(40), small.wait_for(5));
@@ -198,7 +198,7 @@ mod tests {
     #[test]
     fn each_client_gets_its_minimum() {
         let [hog, modest] = clients();
-        let budget = Budget::new(4, 10, Held::Answers);
+        let budget = Budget::new(4, 10, Held::Responses);
         let _all = budget.take(&hog, 10).unwrap();
         let mut share = budget.share(&modest);
         assert!(share.grow(10) && !share.grow(1));
@@ -207,7 +207,7 @@ mod tests {
     #[test]
     fn long_responses_leave_memory_for_short_ones_of_the_same_client() {
         let [client, _] = clients();
-        let budget = Budget::new(64 << 20, 0, Held::Answers);
+        let budget = Budget::new(64 << 20, 0, Held::Responses);
         let mut long = budget.share(&client);
         while long.grow(STEP) {}
         assert!(long.bytes > 27 << 20);

@@ -44,7 +44,7 @@ impl fmt::Display for Address {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Held {
     /// Responses that are not sent yet.
-    Answers,
+    Responses,
     /// Requests that wait for admission.
     Requests,
     /// Urgent requests that wait for a permit.
@@ -114,7 +114,7 @@ impl Client {
     pub fn held(&self, of: Held) -> &AtomicUsize {
         let [responses, requests, urgent] = &self.held;
         match of {
-            Held::Answers => responses,
+            Held::Responses => responses,
             Held::Requests => requests,
             Held::Urgent => urgent,
         }

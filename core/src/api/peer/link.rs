@@ -10,7 +10,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::api::transport::delivery::Delivery;
-use crate::api::transport::dial::{RESPONSE_TIMEOUT, answered, dial, with_cause};
+use crate::api::transport::dial::{RESPONSE_TIMEOUT, call_with_timeout, dial, with_cause};
 use crate::api::transport::outbox::Frames;
 use crate::api::transport::peers::Peer;
 use crate::api::transport::protocol::{DUPLICATE, PROTOCOL, REMOVED};
@@ -100,7 +100,7 @@ async fn measure(context: &Context, peer: &Peer, mut client: PeersClient<Channel
     loop {
         sleep(MEASURE).await;
         let (sent, since) = (peer.outbox.sent(), Instant::now());
-        if let Ok(response) = answered(RESPONSE_TIMEOUT, client.meet(me.clone())).await {
+        if let Ok(response) = call_with_timeout(RESPONSE_TIMEOUT, client.meet(me.clone())).await {
             peer.record_introduction(&response);
             context.telemetry.metrics.peers.round_trip(peer.id, since.elapsed());
             delivery.acknowledged(response.frames_taken, sent.frames, Instant::now());
@@ -120,10 +120,11 @@ async fn stream_packets(context: &Arc<Context>, peer: &Arc<Peer>, url: &str) -> 
         Err(why) => return Status::unavailable(why),
     };
     // A host that hangs still accepts connections.
-    let response = match answered(RESPONSE_TIMEOUT, client.meet(Introduction::default())).await {
-        Ok(response) => response,
-        Err(status) => return status,
-    };
+    let response =
+        match call_with_timeout(RESPONSE_TIMEOUT, client.meet(Introduction::default())).await {
+            Ok(response) => response,
+            Err(status) => return status,
+        };
     peer.record_introduction(&response);
     // A member that has just begun to listen does not know its incarnation yet.
     if response.volume != 0 && response.cluster_id == 0 {

@@ -25,7 +25,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::snapshot::Transfers;
 use crate::api::leader::{leases, members};
 use crate::api::status;
-use crate::api::transport::dial::{RESPONSE_TIMEOUT, answered};
+use crate::api::transport::dial::{RESPONSE_TIMEOUT, call_with_timeout};
 use crate::api::transport::peers::{Peer, readable};
 use crate::api::transport::pending::Caller;
 use crate::api::transport::protocol::{DUPLICATE, PROTOCOL, REMOVED};
@@ -85,7 +85,7 @@ fn check_handshake<T>(request: &Request<T>) -> Result<(), Status> {
 
 impl PeerService {
     /// Sets this member's response to `Meet`. The values in `introduction` must be durable.
-    pub fn introduce(&self, introduction: pb::Introduction) {
+    pub fn set_identity(&self, introduction: pb::Introduction) {
         *self.shared.introduction.lock() = introduction;
     }
 
@@ -229,7 +229,7 @@ async fn check_single(context: &Context, hello: &pb::Hello) -> Result<(), Status
     let (Some(peer), Some(mut client)) = (linked, context.peers.client(hello.from)) else {
         return Ok(());
     };
-    match answered(RESPONSE_TIMEOUT, client.meet(pb::Introduction::default())).await {
+    match call_with_timeout(RESPONSE_TIMEOUT, client.meet(pb::Introduction::default())).await {
         Ok(response) if response.member_id == hello.from && is_other(response.boot) => {
             let (first, second) = (peer.urls.join(","), hello.peer_urls.join(","));
             tracing::error!(

@@ -48,14 +48,14 @@ pub async fn dial(url: &str) -> Result<PeersClient<Channel>, String> {
 
 /// Asks the process at `url` what it is. Needs no further timeout: with a slow name server it may
 /// take 30 s. A caller may give up earlier, and its next attempt finds the address at once.
-pub async fn meet(url: &str, me: Introduction) -> Result<Introduction, String> {
-    let response = answered(RESPONSE_TIMEOUT, dial(url).await?.meet(me)).await;
+pub async fn handshake(url: &str, me: Introduction) -> Result<Introduction, String> {
+    let response = call_with_timeout(RESPONSE_TIMEOUT, dial(url).await?.meet(me)).await;
     response.map_err(|status| status.message().to_owned())
 }
 
 /// Waits for the response to a call. Pings are no bound: a process whose disk hangs, or a proxy,
 /// answers them.
-pub async fn answered<T>(
+pub async fn call_with_timeout<T>(
     limit: Duration,
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, Status> {

@@ -8,7 +8,7 @@ pub(super) mod peers;
 pub(super) mod pending;
 pub(super) mod protocol;
 
-pub use dial::{REFUSED, RESPONSE_TIMEOUT, answered, dial, meet};
+pub use dial::{REFUSED, RESPONSE_TIMEOUT, call_with_timeout, dial, handshake};
 pub use peers::{Peer, Peers};
 pub use pending::{CallerStream, PendingConnections};
 pub use protocol::WINDOW;

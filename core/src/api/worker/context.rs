@@ -119,7 +119,7 @@ impl Context {
         let admission = AdmissionControl {
             read_pools: ReadPools::default(),
             partial_requests: Arc::default(),
-            response_memory: Budget::new(RESPONSE_BYTES, RESPONSE_BYTES_ALWAYS, Held::Answers),
+            response_memory: Budget::new(RESPONSE_BYTES, RESPONSE_BYTES_ALWAYS, Held::Responses),
             rates: Rates::new(&settings.rates),
             permits: Arc::default(),
             busiest: Busiest::default(),

@@ -60,7 +60,7 @@ impl Worker {
 
     /// Passes events from the mailbox to the watchers, and outcomes to the waiting requests. Never
     /// returns.
-    pub async fn hand_out(self: Arc<Self>) {
+    pub async fn dispatch_mail(self: Arc<Self>) {
         loop {
             let mail = self.mailbox.take().await;
             // Events first: a client that has the response to its write may ask for the progress of its

@@ -163,6 +163,7 @@ mod tests {
         assert_eq!(read_index.next(1, 20), Some(102));
     }
 
+    /// The leader may still owe a ReadIndex response to the previous process, and its old index would let a read miss acknowledged writes.
     #[test]
     fn a_response_to_an_earlier_process_is_ignored() {
         let mut read_index = ReadIndexQueue::new(100, 50);

@@ -53,7 +53,7 @@ impl MemberStatus {
 
     /// The commit index that the current leader has reported. `None` without a leader, and until
     /// this member's log has an entry of the current term.
-    pub fn told_commit(&self) -> Option<u64> {
+    pub fn reported_commit(&self) -> Option<u64> {
         let (last_term, _) = self.log_end();
         let has_reported = self.leader() != 0 && last_term == self.term();
         has_reported.then(|| self.leader_commit_index())
@@ -207,7 +207,7 @@ mod tests {
             };
             status.set_raft_status(&raft_status, Applied { index, term }, false);
             status.set_log_end(term, index);
-            status.told_commit()
+            status.reported_commit()
         };
         status.set_leader_commit(60);
         assert_eq!(publish(0, 7, 50), None, "there is no leader");

@@ -209,7 +209,7 @@ impl Replica {
                 self.own.applied(id.counter);
                 let Effects { outcome: result, revision, .. } = effects;
                 let outcome = Outcome::Decided { result, revision, times };
-                outputs.answers.push(ProposalOutcome { counter: id.counter, outcome });
+                outputs.outcomes.push(ProposalOutcome { counter: id.counter, outcome });
             }
         }
         // Must run after the loop above: own proposals of earlier terms that remain now are lost.

@@ -143,7 +143,7 @@ impl Replica {
     pub(super) fn give_up(&mut self, counter: u64, why: Unavailable, outputs: &mut Outputs) {
         self.expiry.proposal_ended(counter);
         self.status.space.release([counter].into_iter());
-        outputs.answers.push(ProposalOutcome { counter, outcome: Outcome::Unavailable(why) });
+        outputs.outcomes.push(ProposalOutcome { counter, outcome: Outcome::Unavailable(why) });
     }
 
     pub(super) fn add_proposal(&mut self, mut proposal: Proposal) {

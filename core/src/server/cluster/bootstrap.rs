@@ -73,7 +73,7 @@ async fn bootstrap_or_join(
     loop {
         let (listed, own) = first_list(settings, &incarnation);
         let me = introduction(settings, &incarnation);
-        service.introduce(me.clone());
+        service.set_identity(me.clone());
         let others = listed.iter().enumerate().filter(|(at, _)| *at != own);
         let others: Vec<_> = others.map(|(_, member)| member).collect();
         let Responses { by_name: heard, with_data, failures } = ask_all(&others, &me).await;
@@ -191,7 +191,7 @@ async fn ask_all(others: &[&ListedMember], me: &Introduction) -> Responses {
 }
 
 async fn ask(url: &str, me: Introduction) -> Result<Introduction, String> {
-    let response = transport::meet(url, me).await?;
+    let response = transport::handshake(url, me).await?;
     // Ignores incomplete responses: a member that has just begun to listen has no incarnation yet,
     // and an older version does not send `agreed_members`.
     let is_whole =

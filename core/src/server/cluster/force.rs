@@ -24,7 +24,7 @@ use metastore_proto::peer::Introduction;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
 
-use crate::api::transport::{REFUSED, meet};
+use crate::api::transport::{REFUSED, handshake};
 use crate::api::worker::context::Hooks;
 use crate::disk::ballast::Ballast;
 use crate::domain::cluster::member::Member;
@@ -113,7 +113,7 @@ pub(crate) async fn renew_if_lost(
 async fn stays_absent(url: String, cluster_id: u64, until: Instant) -> bool {
     let mut is_absent = false;
     while Instant::now() < until {
-        is_absent = match meet(&url, Introduction::default()).await {
+        is_absent = match handshake(&url, Introduction::default()).await {
             Ok(response) if response.cluster_id == cluster_id => return false,
             // A process that is opening its data names no incarnation yet.
             Ok(response) => response.volume != 0,

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use crate::api::peer::hash_at;
-use crate::api::transport::answered;
+use crate::api::transport::call_with_timeout;
 use crate::api::{Context, Worker};
 use crate::clock;
 use crate::replica::{Input, Role, Vote, is_confirmed};
@@ -133,7 +133,7 @@ async fn confirm(context: &Context, hashes: &BTreeMap<u64, Vote>) {
     for (id, vote) in hashes.iter().filter(|(_, vote)| vote.origin != 0) {
         let Some(mut client) = context.peers.client(*id) else { continue };
         let request = HashRequest { revision: 0, confirmed_origin: vote.origin };
-        drop(answered(context.request_timeout(), client.hash(request)).await);
+        drop(call_with_timeout(context.request_timeout(), client.hash(request)).await);
     }
 }
 
@@ -148,7 +148,7 @@ async fn hashes(worker: &Arc<Worker>) -> Result<BTreeMap<u64, Vote>, Status> {
         let Some(mut client) = context.peers.client(member.id) else { continue };
         let request = HashRequest { revision: own.revision, confirmed_origin: 0 };
         // A member whose disk hangs never answers, but its connection stays alive.
-        match answered(limit, client.hash(request)).await {
+        match call_with_timeout(limit, client.hash(request)).await {
             Ok(response) if response.compacted == own.compacted => {
                 hashes.insert(member.id, vote(response));
             }

@@ -10,7 +10,7 @@ use tonic::Status;
 
 use super::resync::{self, BESIDE_SNAPSHOT, Space};
 use crate::api::status;
-use crate::api::transport::{answered, dial};
+use crate::api::transport::{call_with_timeout, dial};
 use crate::disk::ballast::Ballast;
 use crate::replica::MemberStatus;
 use crate::server::open;
@@ -43,7 +43,7 @@ pub(crate) async fn join(
     for url in urls {
         let response = async {
             let mut client = dial(url).await.map_err(Status::unavailable)?;
-            answered(JOIN_TIMEOUT, client.members(request.clone())).await
+            call_with_timeout(JOIN_TIMEOUT, client.members(request.clone())).await
         };
         match response.await {
             Ok(joined) => return receive(settings, directory, joined, status, ballast).await,

@@ -70,7 +70,7 @@ pub(crate) async fn transfer_leadership(context: &Context) {
     if is_alone || context.replica.status.role() != Role::Leader {
         return;
     }
-    if let Err(status) = members::hand_over(context).await {
+    if let Err(status) = members::transfer_leadership(context).await {
         tracing::warn!(
             error = status.message(),
             "the leadership transfer failed, so the other members hold an election"

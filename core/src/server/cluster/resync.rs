@@ -166,7 +166,7 @@ pub(super) async fn when_behind(context: &Arc<Context>) {
         // An attempt was broken off, perhaps by a restart.
         let (mut has_part, mut goal) = (incoming.state().exists(), None);
         while !context.replica.status.is_behind() {
-            goal = goal.or_else(|| context.replica.status.told_commit());
+            goal = goal.or_else(|| context.replica.status.reported_commit());
             if has_part && is_dispensable(&incoming, &context.replica.status, goal) {
                 has_part = false;
                 discard(&incoming).await;

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status, Streaming};
 
 use crate::api::peer::FILES_KEPT;
-use crate::api::transport::{answered, dial};
+use crate::api::transport::{call_with_timeout, dial};
 use crate::disk::faults::io_fault;
 use crate::store::snapshot::tables;
 
@@ -91,7 +91,7 @@ pub(super) async fn report_damage(url: &str, request: FilesRequest) {
 
 async fn call(url: &str, request: FilesRequest) -> Result<Streaming<FilePart>, Status> {
     let mut client = dial(url).await.map_err(Status::unavailable)?;
-    answered(PART_TIMEOUT, client.files(request)).await
+    call_with_timeout(PART_TIMEOUT, client.files(request)).await
 }
 
 /// Asks at each URL: another member may have one of them now. Returns the URL that has answered. The

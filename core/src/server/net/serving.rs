@@ -196,7 +196,7 @@ impl Thread {
 
     async fn serve(self, mut receiver: mpsc::Receiver<Accepted>) {
         let interval = self.worker.context.settings().watch.progress_notify_interval;
-        tokio::spawn(Arc::clone(&self.worker).hand_out());
+        tokio::spawn(Arc::clone(&self.worker).dispatch_mail());
         tokio::spawn(catch_up(Arc::clone(&self.worker)));
         tokio::spawn(notify_progress(Arc::clone(&self.worker), interval));
         while let Some(accepted) = receiver.recv().await {
@@ -304,7 +304,7 @@ fn protocol(streams_max: u32) -> auto::Builder<TokioExecutor> {
 pub(crate) fn deliver(context: &Context, mailboxes: &Mailboxes, outputs: &mut Outputs) {
     let mut outcomes: Vec<Vec<_>> = mailboxes.all.iter().map(|_| Vec::new()).collect();
     let mut rounds = vec![None; mailboxes.all.len()];
-    for outcome in outputs.answers.drain(..) {
+    for outcome in outputs.outcomes.drain(..) {
         if let Some(of_thread) = outcomes.get_mut(thread_of(outcome.counter)) {
             of_thread.push(outcome);
         }

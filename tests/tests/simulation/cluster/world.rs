@@ -332,7 +332,7 @@ impl Cluster {
             }
         }
         for completion in
-            outputs.answers.iter().filter(|completion| thread_of(completion.counter) == 0)
+            outputs.outcomes.iter().filter(|completion| thread_of(completion.counter) == 0)
         {
             outcomes.completed(completion, &self.history, &member.reader)?;
             self.trace.line(format!("{slot} {completion:?}"));
@@ -344,7 +344,7 @@ impl Cluster {
             self.newest = self.newest.max(revision);
             self.trace.line(format!("{slot} read {context}"));
         }
-        let mut operated = outputs.answers.iter().filter(|it| thread_of(it.counter) == OPERATOR);
+        let mut operated = outputs.outcomes.iter().filter(|it| thread_of(it.counter) == OPERATOR);
         operated.try_for_each(|completion| self.change_completed(slot, completion))
     }
 

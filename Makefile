@@ -1,5 +1,6 @@
-# The project's verbs. Each recipe that compiles sources .ci/env: it names the target directory, checks
-# the C++ tools and provides the RocksDB archive. `step: …` lines are for the times that .ci/run prints.
+# The make targets; tests/README.md describes them. Each recipe that compiles sources .ci/env: it names
+# the target directory, checks the C++ tools and provides the RocksDB archive. `step: …` lines are for the times
+# that .ci/run prints.
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
@@ -10,10 +11,6 @@ MAKEFLAGS += --no-print-directory
 binaries = METASTORE_CORE_BIN="$$CARGO_TARGET_DIR/$(1)/metastore-core" METASTORE_SIDECAR_BIN="$$CARGO_TARGET_DIR/$(1)/metastore-sidecar"
 programs = "$$METASTORE_CORE_BIN" "$$METASTORE_SIDECAR_BIN"
 
-# The tests in `waiting` mostly wait, so 6 of them run at a time. The others run one for each processor.
-waiting = compaction probes
-working = $(filter-out $(waiting),$(sort $(basename $(notdir $(wildcard tests/tests/*)))))
-
 # Crates outside the workspace: they have dependencies that the programs do not need.
 apart = tests/clients/rust tests/fuzz
 
@@ -23,7 +20,8 @@ released = c39ef61
 cache = $(or $(METASTORE_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/metastore)
 before = $(abspath $(or $(BEFORE),$(cache)/released/$(released)/metastore-core))
 
-.PHONY: help run test test-pod test-run test-kubernetes test-cluster test-upgrade test-migration keep-data test-etcd verify fix sim crashes abuse fuzz bench image tidy
+.PHONY: help run build test test-pod test-chart test-run test-builds test-kubernetes test-cluster test-upgrade
+.PHONY: test-migration keep-data test-etcd verify lint fix sim crashes abuse fuzz bench image tidy
 
 help: ## Print this list.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' Makefile
@@ -31,54 +29,63 @@ help: ## Print this list.
 run: ## Build, start core on :2379 and the sidecar on :2381 with data in ./data; MEMBERS=3 starts a cluster.
 	@if [[ "$(or $(MEMBERS),1)" == 1 ]]; then exec .ci/dev; fi; MEMBERS="$(MEMBERS)" exec .ci/cluster
 
-test: ## Run the tests, then etcd's clients against the real programs (absent toolchains are named).
-	@. .ci/env; \
-	export $(call binaries,debug); \
-	echo "step: compile the programs and the tests"; \
-	cargo build --workspace --bins --tests --locked; \
-	cargo test --workspace --locked --no-fail-fast --lib --bins $(working:%=--test %); \
-	cargo test --workspace --locked --no-fail-fast $(waiting:%=--test %) -- --test-threads 6; \
-	cargo test --workspace --locked --doc; \
-	echo "step: etcd's clients, and beside them the page"; \
-	.ci/beside 'tests/clients/run "$$METASTORE_CORE_BIN"' 'tests/page/run $(programs)'
+# Always with the tests: their dependencies add features, and cargo would compile again without them.
+build: ## Compile the debug programs and the tests.
+	@echo "step: compile the programs and the tests"; . .ci/env; \
+	cargo build --workspace --bins --tests --locked
 
-test-pod: ## Test the chart and its dashboard, build the images, and run the pod for real (needs root).
+test: ## Run the tests, etcd's clients and the page, and count the skipped; ONLY=name runs a suite or a test.
+	@tests/run "$${ONLY-}"
+
+test-pod: build ## Test the chart and its dashboard, and run the pod with images of the debug programs (needs root).
 	@. .ci/env; \
 	export $(call binaries,debug); \
-	cargo build --workspace --bins --tests --locked; \
 	echo "step: the tools of the chart and of the dashboard"; \
 	tests/pod/tools >/dev/null; \
 	tests/dashboard/tools >/dev/null || [[ $$? == 3 ]]; \
-	.ci/beside 'tests/pod/run' 'nice tests/pod/chart' 'tests/dashboard/run $(programs)'
+	.ci/beside 'tests/pod/run "$$CARGO_TARGET_DIR/debug"' 'nice tests/pod/chart --sample' 'tests/dashboard/run $(programs)'
 
-test-run: ## Do what README.md tells a newcomer: `make run` with one member and with three, a write, Ctrl-C.
-	@echo "step: make run"
+test-chart: ## Run every case of the chart's tests: both versions of Helm, and each version of Kubernetes.
+	@tests/pod/chart
+
+test-run: build ## Follow README.md with the debug programs: `make run` with one member and three, a write, Ctrl-C.
+	@echo "step: make run"; . .ci/env; \
+	PROGRAMS="$$CARGO_TARGET_DIR/debug" tests/first_run.py
+
+test-builds: ## Test the builds that users run: that of `make run`, and the Dockerfile's with its pod (needs root).
 	@tests/first_run.py
+	@tests/pod/run --scenarios
 
 test-kubernetes: ## Run a Kubernetes API server on the pod, and on three members that fail (needs root and Go).
 	@tests/pod/run --cluster
 	@tests/pod/run --members
 
-verify: ## Check format, lints, layers, tests and clients; write nothing in the tree.
+verify: lint test ## Run `make lint` and `make test`; write nothing in the tree.
+
+# The docs are for contributors, so they have the private items and may link to them.
+lint: ## Check format, layers, scripts, licences, clippy's lints and the Rust docs.
 	@.ci/need cargo rustfmt clippy
 	cargo fmt --all --check
 	@for crate in $(apart); do cargo fmt --manifest-path $$crate/Cargo.toml --check; done
 	@$(MAKE) tidy
+	@.ci/lint
 	@echo "step: RocksDB"; . .ci/env; \
 	echo "step: clippy"; \
 	cargo clippy --workspace --all-targets --locked -- -D warnings; \
-	cargo clippy --manifest-path tests/fuzz/Cargo.toml --bins --lib --locked --no-deps -- -D warnings
-	@$(MAKE) test
+	cargo clippy --manifest-path tests/fuzz/Cargo.toml --bins --lib --locked --no-deps -- -D warnings; \
+	echo "step: cargo doc"; \
+	RUSTDOCFLAGS='-D warnings -A rustdoc::private_intra_doc_links' \
+	  cargo doc --workspace --no-deps --document-private-items --locked --keep-going
 
-fix: ## Format the code and apply what clippy can repair by itself.
+fix: ## Format the code and apply what clippy and ruff can repair.
 	@.ci/need cargo rustfmt clippy
 	@. .ci/env; cargo clippy --workspace --all-targets --locked --fix --allow-dirty --allow-staged
 	cargo fmt --all
+	@.ci/lint --fix
 	@for crate in $(apart); do cargo fmt --manifest-path $$crate/Cargo.toml; done
 	@# This lock file has core's dependencies, too.
 	cargo update --workspace --manifest-path tests/fuzz/Cargo.toml
 
-# The gate has a short run of each of the next four.
 sim: ## Simulate SEEDS (10000) lives of a member, and of a cluster; a failure says how to replay its seed.
 	@. .ci/env; METASTORE_SIM_SEEDS=$(or $(SEEDS),10000) cargo test --workspace --locked --test simulation -- \
 	  nothing_acknowledged a_cluster_keeps
@@ -126,10 +133,10 @@ $(abspath $(cache))/released/%/metastore-core:
 	mv "$$CARGO_TARGET_DIR/debug/metastore-core" "$@"
 	@rm -rf "$(@D)/source" "$(@D)/target"
 
-test-etcd: ## Run etcd's own tests of one member and of three against core (needs Go).
+test-etcd: build ## Run etcd's own tests of one member and of three against core (needs Go).
 	@. .ci/env; \
 	export $(call binaries,debug); \
-	cargo build --workspace --bins --locked; \
+	echo "step: etcd's own tests"; \
 	tests/etcd/run "$$METASTORE_CORE_BIN"
 
 crashes: ## Kill core under load ROUNDS (200) times, and cut its power as often (needs root).

@@ -1,8 +1,30 @@
-"""METASTORE_REQUIRE_ALL turns a skipped test into a failure."""
+"""METASTORE_REQUIRE_ALL turns a skipped test into a failure. --sample thins out the largest matrices."""
 
+import collections
 import os
 
 import pytest
+
+from helm import KUBES
+
+
+def pytest_addoption(parser):
+    parser.addoption("--sample", action="store_true", help="every fifth case with Helm 3; whole renders for two versions of Kubernetes")
+
+
+def pytest_collection_modifyitems(config, items):
+    if not config.getoption("--sample", False):
+        return
+    seen, kept, dropped = collections.Counter(), [], []
+    for item in items:
+        case = item.callspec.params if hasattr(item, "callspec") else {}
+        is_dropped = item.path.name == "test_renders.py" and case.get("kube") in KUBES[1:-1]
+        if case.get("helm") == "helm3":
+            is_dropped |= seen[item.function] % 5 != 0
+            seen[item.function] += 1
+        (dropped if is_dropped else kept).append(item)
+    config.hook.pytest_deselected(items=dropped)
+    items[:] = kept
 
 
 @pytest.hookimpl(hookwrapper=True)

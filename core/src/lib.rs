@@ -1,4 +1,5 @@
-//! The store, in layers. ARCHITECTURE.md says which layer may use which, and follows a Put through the files.
+//! The store, in layers. ARCHITECTURE.md says which layer may use which, and follows a Put through
+//! the files.
 //!
 //! - [`domain`]: the rules, as pure functions: they take a command and return its effects.
 //! - [`disk`]: how much space the disk has, and what its errors mean.
@@ -7,7 +8,8 @@
 //! - [`replica`]: one member at work: applies what consensus has committed.
 //! - [`api`]: decodes and checks requests, and encodes responses.
 //!
-//! [`server`] puts them together and starts the threads. Before that, [`format1`] migrates old data.
+//! [`server`] puts them together and starts the threads. Before that, [`format1`] migrates old
+//! data.
 
 pub mod api;
 pub mod clock;

@@ -1,17 +1,18 @@
-//! Whose data is in METASTORE_DATA_DIR? Core writes nothing into the directory of another program, and the
-//! sidecar reports such a directory before core starts.
+//! Whose data is in METASTORE_DATA_DIR? Core writes nothing into the directory of another program,
+//! and the sidecar reports such a directory before core starts.
 
 use std::fmt;
 use std::io;
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
-/// The file that says which member the data belongs to. Core writes it when all other data of a new member
-/// is durable.
+/// The file that says which member the data belongs to. Core writes it when all other data of a new
+/// member is durable.
 pub const IDENTITY: &str = "IDENTITY";
 /// The marker file that exists while core creates the data of a new member.
 pub const CREATING: &str = "CREATING";
-/// The directory with links to files of the store that are being sent or verified. A start removes it.
+/// The directory with links to files of the store that are being sent or verified. A start removes
+/// it.
 pub const CHECKPOINTS: &str = "checkpoint";
 /// Entries that are not the data of another program: core's own files, and `lost+found`.
 const HARMLESS: [&str; 13] = [
@@ -43,8 +44,8 @@ impl fmt::Display for Foreign {
     }
 }
 
-/// The data of another program in this directory; `None` if core may use the directory. It is an error if
-/// the directory does not exist, or if this user may not read it.
+/// The data of another program in this directory; `None` if core may use the directory. It is an
+/// error if the directory does not exist, or if this user may not read it.
 pub fn foreign(directory: &Path) -> io::Result<Option<Foreign>> {
     for own in [CREATING, IDENTITY] {
         if directory.join(own).try_exists()? {

@@ -1,10 +1,10 @@
 //! What core, the sidecar and their clients agree on.
 //!
 //! The messages and services of the `.proto` files, the table of environment variables with the one
-//! way to read it ([`config`]), whose data a directory has ([`data_dir`]), how much of a
-//! volume stays free ([`free_space`]), the table of etcd's RPCs ([`rpcs`]), what an error of the admin
-//! socket means ([`cause`]), and the request with which programs of the same machine ask the sidecar
-//! ([`http`]).
+//! way to read it ([`config`]), whose data a directory has ([`data_dir`]), how much of a volume
+//! stays free ([`free_space`]), the table of etcd's RPCs ([`rpcs`]), what an error of the admin
+//! socket means ([`cause`]), and the request with which programs of the same machine ask the
+//! sidecar ([`http`]).
 
 pub mod cause;
 pub mod config;

@@ -61,8 +61,8 @@ impl Kind {
 }
 
 impl Rpc {
-    /// Whether the server ends its calls after a while, without a further message from the client. A
-    /// member that stops waits for such calls.
+    /// Whether the server ends its calls after a while, without a further message from the client.
+    /// A member that stops waits for such calls.
     pub fn is_finite(&self) -> bool {
         self.kind == Kind::Unary || self.method == "RangeStream"
     }

@@ -8,8 +8,8 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 /// The first `Some` of `check`; panics with `what` when there is none within `limit`.
 ///
-/// It fails only when a check that began after the deadline finds nothing. An earlier check may have
-/// been slow because the machine is busy, and its result may be old.
+/// It fails only when a check that began after the deadline finds nothing. An earlier check may
+/// have been slow because the machine is busy, and its result may be old.
 pub async fn eventually<T>(
     what: &str,
     limit: Duration,

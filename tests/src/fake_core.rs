@@ -97,8 +97,8 @@ impl FakeCore {
         self.state.lock().observed
     }
 
-    /// Does what a process does when it dies: nothing listens on the socket, whose file remains. After the
-    /// next [`Self::appear`] it has another boot id.
+    /// Does what a process does when it dies: nothing listens on the socket, whose file remains.
+    /// After the next [`Self::appear`] it has another boot id.
     pub async fn vanish(&mut self) {
         self.end();
         eventually("nothing listens", Duration::from_secs(10), async || {

@@ -1,7 +1,7 @@
 //! The real programs as processes of a test: started, paused, killed, started again.
 //!
-//! `METASTORE_CORE_BIN` and `METASTORE_SIDECAR_BIN` name the binaries; without them, those of
-//! the test's own build are used. `METASTORE_` variables of the test's environment are not passed on.
+//! `METASTORE_CORE_BIN` and `METASTORE_SIDECAR_BIN` name the binaries; without them, those of the
+//! test's own build are used. `METASTORE_` variables of the test's environment are not passed on.
 
 use std::fs::File;
 use std::net::TcpListener;
@@ -232,7 +232,8 @@ impl Core {
         Self { program: core_binary(), process, sandbox, port, variables }
     }
 
-    /// The core of another commit, on a directory that the test keeps. Does not wait until it serves.
+    /// The core of another commit, on a directory that the test keeps. Does not wait until it
+    /// serves.
     pub fn launch_program(program: &Path, data: &Path, variables: &[(&str, &str)]) -> Self {
         let sandbox = Sandbox { data: data.to_owned(), ..Sandbox::new() };
         Self::launch_as(program.to_owned(), sandbox, free_port(), variables)
@@ -258,8 +259,8 @@ impl Core {
         program.clone_into(&mut self.program);
     }
 
-    /// Starts the program again on the same data and port, after it has ended. Does not wait until it
-    /// serves.
+    /// Starts the program again on the same data and port, after it has ended. Does not wait until
+    /// it serves.
     pub fn launch_again(&mut self) {
         self.process = Process::start(&self.program, &self.sandbox.output, &self.variables);
     }
@@ -307,8 +308,8 @@ impl Core {
         self.process.stop().await
     }
 
-    /// Stops core with SIGSTOP, until [`Self::resume`]. Returns when none of its threads runs any more: a
-    /// thread inside a system call stops when that call ends.
+    /// Stops core with SIGSTOP, until [`Self::resume`]. Returns when none of its threads runs any
+    /// more: a thread inside a system call stops when that call ends.
     pub fn pause(&self) {
         self.process.signal(Signal::STOP);
         while self.process.is_running() {
@@ -349,7 +350,8 @@ impl Core {
         format!("127.0.0.1:{}", self.port)
     }
 
-    /// The value of a metric, which `name` names with its labels. `None` if there is none, or core does not answer.
+    /// The value of a metric, which `name` names with its labels. `None` if there is none, or core
+    /// does not answer.
     pub async fn metric<T: FromStr>(&self, name: &str) -> Option<T> {
         let metrics = http::get(&self.address(), "/metrics").await.ok()?.body;
         metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
@@ -464,9 +466,9 @@ pub fn raise_file_limit() -> u64 {
     maximum.unwrap_or(u64::MAX)
 }
 
-/// The next free loopback port. It is below the range from which the kernel takes ports for outgoing
-/// connections, so no other process takes it between two starts. No other test gets it, not even
-/// one of a suite that runs at the same time.
+/// The next free loopback port. It is below the range from which the kernel takes ports for
+/// outgoing connections, so no other process takes it between two starts. No other test gets it,
+/// not even one of a suite that runs at the same time.
 pub fn free_port() -> u16 {
     static BLOCK: Mutex<Range<u16>> = Mutex::new(0..0);
     let mut block = BLOCK.lock();

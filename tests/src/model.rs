@@ -1,8 +1,8 @@
 //! What a store must return, as simple code: it keeps a map of all keys for every revision.
 //!
-//! Tests compare the replica and the real binaries with it, on random histories. It shares the types
-//! of commands and refusals with core, and none of its rules: it is slow and obvious where core is
-//! fast. The behaviour is that of etcd's `server/etcdserver/txn` and `server/storage/mvcc`.
+//! Tests compare the replica and the real binaries with it, on random histories. It shares the
+//! types of commands and refusals with core, and none of its rules: it is slow and obvious where
+//! core is fast. The behaviour is that of etcd's `server/etcdserver/txn` and `server/storage/mvcc`.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,7 +82,8 @@ impl Model {
         self.oldest
     }
 
-    /// Another store with the state of `revision`. It has no older history, and no leases and alarms.
+    /// Another store with the state of `revision`. It has no older history, and no leases and
+    /// alarms.
     pub fn as_of(&self, revision: i64) -> Self {
         Self { states: vec![self.at(revision).clone()], oldest: revision, ..Self::default() }
     }
@@ -133,7 +134,8 @@ impl Model {
             }
             Command::ClearAlarm { member, kind, cause } => Ok(self.clear(*member, *kind, *cause)),
             Command::PublishMember { .. } => Ok(ClientResponse::PublishMember),
-            // The model has no members, and does not check the response to a membership change. An id is removed once.
+            // The model has no members, and does not check the response to a membership change. An
+            // id is removed once.
             Command::ChangeMember(change) => {
                 if let MemberChange::Remove { id } = change
                     && self.removed.insert(*id)
@@ -265,8 +267,8 @@ impl Model {
         Ok(ClientResponse::LeaseGrant { id, ttl })
     }
 
-    /// Deletes at most `limit` keys of the lease; 0: all. A lease that still has keys then stays, with a
-    /// TTL of 0.
+    /// Deletes at most `limit` keys of the lease; 0: all. A lease that still has keys then stays,
+    /// with a TTL of 0.
     fn revoke(&mut self, id: i64, limit: i64) -> Result<ClientResponse, Rejection> {
         self.leases.remove(&id).ok_or(Rejection::LeaseNotFound(id))?;
         let attached = self.now().values().filter(|kv| kv.lease == id);
@@ -292,7 +294,8 @@ impl Model {
         ClientResponse::Alarms(cleared)
     }
 
-    /// All that `rule` writes becomes one revision. If it writes nothing, the revision stays the same.
+    /// All that `rule` writes becomes one revision. If it writes nothing, the revision stays the
+    /// same.
     fn write<T>(&mut self, rule: impl FnOnce(&mut PendingWrite<'_>) -> T) -> T {
         let main = self.revision() + 1;
         let state = self.now().clone();

@@ -1,7 +1,7 @@
 //! A store to test: a core started for the test, or any server that speaks etcd's API.
 //!
-//! `METASTORE_TESTS_ENDPOINT=http://…` names such a server, and the same tests run against it. They use
-//! it one after the other. Each begins with an empty key space, at any revision.
+//! `METASTORE_TESTS_ENDPOINT=http://…` names such a server, and the same tests run against it. They
+//! use it one after the other. Each begins with an empty key space, at any revision.
 
 use tokio::sync::{Mutex, MutexGuard};
 
@@ -28,7 +28,8 @@ impl Store {
         Self::start_with(&[]).await
     }
 
-    /// The same, with these environment variables. A server that is running already does not get them.
+    /// The same, with these environment variables. A server that is running already does not get
+    /// them.
     pub async fn start_with(variables: &[(&str, &str)]) -> Self {
         match std::env::var(ENDPOINT) {
             Ok(url) => Self::external(&url).await,

@@ -1,9 +1,9 @@
-//! What the compiler does not check: which layer may name which, what a layer may not do, that files do not
-//! import each other in a circle, how long a file may be, and that documents name files and
-//! headings that exist.
+//! What the compiler does not check: which layer may name which, what a layer may not do, that
+//! files do not import each other in a circle, how long a file may be, and that documents name
+//! files and headings that exist.
 //!
-//! Needs only std, so `make tidy` compiles it alone, in a second. This file reads the tree. The rules and
-//! their own tests are in tidy/rules.rs, tidy/circles.rs and tidy/pages.rs.
+//! Needs only std, so `make tidy` compiles it alone, in a second. This file reads the tree. The
+//! rules and their own tests are in tidy/rules.rs, tidy/circles.rs and tidy/pages.rs.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,6 +1,9 @@
-//! The servers of a member: etcd's API and plain HTTP on the client port, the peer port, and the admin API on a Unix socket.
+//! The servers of a member: etcd's API and plain HTTP on the client port, the peer port, and the
+//! admin API on a Unix socket.
 //!
-//! `router.rs` finds the handler of an RPC in `etcd/`. The handler checks the request and converts it to a command, and `worker/state.rs` proposes the command and waits for its outcome. What a command does to the keys is decided in `domain`, not here.
+//! `router.rs` finds the handler of an RPC in `etcd/`. The handler checks the request and converts
+//! it to a command, and `worker/state.rs` proposes the command and waits for its outcome. What a
+//! command does to the keys is decided in `domain`, not here.
 
 pub mod admin;
 pub mod etcd;

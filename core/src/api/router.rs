@@ -1,5 +1,5 @@
-//! The client port's table of handlers: one line for each RPC that is served. Other requests are plain
-//! HTTP.
+//! The client port's table of handlers: one line for each RPC that is served. Other requests are
+//! plain HTTP.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -66,8 +66,9 @@ fn is_for_learners(rpc: &Rpc) -> bool {
     matches!((rpc.service, rpc.method), (KV, "Range") | (MAINTENANCE, "Status" | "Snapshot"))
 }
 
-/// The error for an RPC that a member does not serve while it is unfit. The others need no other member, or let an
-/// operator inspect and repair the member. A linearizable read is refused at its ReadIndex request.
+/// The error for an RPC that a member does not serve while it is unfit. The others need no other
+/// member, or let an operator inspect and repair the member. A linearizable read is refused at its
+/// ReadIndex request.
 fn refusal_when_unfit(rpc: &Rpc, why: Unfit) -> Option<Status> {
     match (rpc.service, rpc.method) {
         (KV, "Range" | "RangeStream") | (CLUSTER, "MemberList") | (HEALTH, _) => None,
@@ -77,7 +78,8 @@ fn refusal_when_unfit(rpc: &Rpc, why: Unfit) -> Option<Status> {
     }
 }
 
-/// gRPC needs HTTP/2, as in etcd. A watch over HTTP/1.1 might be on the thread `http`, which gets no events.
+/// gRPC needs HTTP/2, as in etcd. A watch over HTTP/1.1 might be on the thread `http`, which gets
+/// no events.
 fn is_grpc(head: &Parts) -> bool {
     let kind = head.headers.get(header::CONTENT_TYPE);
     head.version == Version::HTTP_2

@@ -1,6 +1,6 @@
-//! The one table of errors for clients: gRPC codes and texts. Clients recognise etcd's errors by their
-//! exact text; `tests/tests/compat/errors.rs` compares them with etcd's. Texts that begin with
-//! `metastore:` are our own.
+//! The one table of errors for clients: gRPC codes and texts. Clients recognise etcd's errors by
+//! their exact text; `tests/tests/compat/errors.rs` compares them with etcd's. Texts that begin
+//! with `metastore:` are our own.
 
 use std::time::Duration;
 
@@ -145,8 +145,8 @@ pub fn rejected(rejection: Rejection) -> Status {
     known.into()
 }
 
-/// The error for a request that this member cannot serve now. `TimedOut` has a text after which etcd's
-/// clients do not repeat a write by themselves: it may yet be applied.
+/// The error for a request that this member cannot serve now. `TimedOut` has a text after which
+/// etcd's clients do not repeat a write by themselves: it may yet be applied.
 pub fn unavailable(unavailable: Unavailable) -> Status {
     let known = match unavailable {
         Unavailable::NoLeader => NO_LEADER,
@@ -159,13 +159,14 @@ pub fn unavailable(unavailable: Unavailable) -> Status {
     known.into()
 }
 
-/// The error for a call that another member should serve. etcd's Go client repeats it there, unless it writes.
+/// The error for a call that another member should serve. etcd's Go client repeats it there, unless
+/// it writes.
 pub fn unfit(why: Unfit) -> Status {
     Status::unavailable(format!("metastore: {why}; ask another member"))
 }
 
-/// The same for a write, which has had no effect. etcd's Go client repeats a write only after exactly this text, so the
-/// reason is in the metadata.
+/// The same for a write, which has had no effect. etcd's Go client repeats a write only after
+/// exactly this text, so the reason is in the metadata.
 pub fn unfit_to_write(why: Unfit) -> Status {
     let mut metadata = MetadataMap::new();
     if let Ok(reason) = why.to_string().parse() {

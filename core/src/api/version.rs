@@ -1,4 +1,5 @@
-//! The versions of etcd that clients are told. Clients choose by them which parts of the API they use.
+//! The versions of etcd that clients are told. Clients choose by them which parts of the API they
+//! use.
 
 /// The release whose API is served.
 pub const SERVER: &str = "3.7.1";

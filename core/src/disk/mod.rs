@@ -1,4 +1,5 @@
-//! The disk below the store and the raft log: its free space, its speed, the ballast, and what its errors mean.
+//! The disk below the store and the raft log: its free space, its speed, the ballast, and what its
+//! errors mean.
 
 pub mod ballast;
 pub mod directories;

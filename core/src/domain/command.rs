@@ -29,7 +29,8 @@ pub enum Command {
         id: i64,
         limit: i64,
     },
-    /// How much time each of these leases has left, in seconds; 0: its full time, because it was renewed.
+    /// How much time each of these leases has left, in seconds; 0: its full time, because it was
+    /// renewed.
     LeaseCheckpoint(Vec<(i64, i64)>),
     RaiseAlarm {
         member: u64,
@@ -294,9 +295,9 @@ impl Put {
         OPERATION_BYTES + self.key.len() as u64 + self.value.len() as u64
     }
 
-    /// An upper bound of the space that the put takes in the store. The key is written up to 6 times.
-    /// The replaced row is copied to the event log, with its value if the value is shorter than
-    /// [`APART_BYTES`].
+    /// An upper bound of the space that the put takes in the store. The key is written up to 6
+    /// times. The replaced row is copied to the event log, with its value if the value is shorter
+    /// than [`APART_BYTES`].
     fn row_bytes(&self) -> u64 {
         let (key, value) = (self.key.len() as u64, self.value.len() as u64);
         OPERATION_BYTES + 6 * key + value + APART_BYTES as u64

@@ -32,7 +32,8 @@ pub trait Spill {
 /// The result of a command that was not rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Response {
-    /// `previous` may lack its value: large values are stored apart from their rows (`kv/version.rs`).
+    /// `previous` may lack its value: large values are stored apart from their rows
+    /// (`kv/version.rs`).
     Put {
         previous: Option<KeyValue>,
     },

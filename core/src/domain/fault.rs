@@ -1,7 +1,7 @@
 //! Why a member stops.
 
-/// A failure after which a member cannot continue: it stops. The text names the file or row, says what is
-/// wrong, and ends with what to do where that is known.
+/// A failure after which a member cannot continue: it stops. The text names the file or row, says
+/// what is wrong, and ends with what to do where that is known.
 ///
 /// A refusal that all members agree on is a [`super::Rejection`], and never a fault.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -22,7 +22,8 @@ pub enum FaultKind {
     DamagedRows,
     /// The disk failed a read or a write. Exit code 74.
     Disk,
-    /// There was no space for a write: on the volume (ENOSPC), or in a quota of it (EDQUOT). Exit code 74.
+    /// There was no space for a write: on the volume (ENOSPC), or in a quota of it (EDQUOT). Exit
+    /// code 74.
     Full,
     /// The system gives core too few threads, open files or memory. Exit code 71.
     System,

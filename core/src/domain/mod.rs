@@ -1,8 +1,8 @@
 //! The rules of the store, as pure functions.
 //!
 //! A [`Machine`] takes a [`Command`] and a [`View`] of the stored rows, and returns [`Effects`]:
-//! the outcome, the rows to write and the events for watchers. Nothing here reads a clock, a disk or
-//! a random number, so all members that apply the same commands reach the same state.
+//! the outcome, the rows to write and the events for watchers. Nothing here reads a clock, a disk
+//! or a random number, so all members that apply the same commands reach the same state.
 //!
 //! A command starts in `machine/state_machine.rs`.
 

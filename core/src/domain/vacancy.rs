@@ -1,12 +1,13 @@
 //! When an announced voter gets its id although nothing can be committed before it votes.
 //!
-//! No entry can then bind the id to one data directory. So the id may have been given before, to a directory that has
-//! acknowledged entries and is lost. That does no harm if the number of voters is even: any two majorities then share two
-//! voters, and one of them remembers. With an odd number it could lose a write, and the directory waits for a leader.
+//! No entry can then bind the id to one data directory. So the id may have been given before, to a
+//! directory that has acknowledged entries and is lost. That does no harm if the number of voters
+//! is even: any two majorities then share two voters, and one of them remembers. With an odd number
+//! it could lose a write, and the directory waits for a leader.
 //!
-//! The list of voters must be the newest one. So the member that gives the id away has no entry in its log that could
-//! change the list, and its log is at least as new as those of half of the voters, as in an election. Every majority
-//! includes one of them.
+//! The list of voters must be the newest one. So the member that gives the id away has no entry in
+//! its log that could change the list, and its log is at least as new as those of half of the
+//! voters, as in an election. Every majority includes one of them.
 
 use std::collections::BTreeMap;
 
@@ -41,7 +42,8 @@ impl Vacancy {
         voters.len().is_multiple_of(2).then_some(Self { id: vacant.id, voters, log_end })
     }
 
-    /// Whether a command that is in the log, and not applied, may have ended the vacancy at other members.
+    /// Whether a command that is in the log, and not applied, may have ended the vacancy at other
+    /// members.
     pub fn is_contested_by(&self, command: &Command) -> bool {
         match command {
             Command::PublishMember { id, .. } => *id == self.id,
@@ -60,7 +62,8 @@ impl Vacancy {
         applicant.announced(members).is_some_and(|member| member.id == self.id)
     }
 
-    /// Whether the vacancy may be filled. `log_ends` has what members have answered since the applicant has asked.
+    /// Whether the vacancy may be filled. `log_ends` has what members have answered since the
+    /// applicant has asked.
     pub fn is_confirmed(&self, log_ends: &BTreeMap<u64, LogEnd>) -> bool {
         let confirms =
             |id: &&u64| **id != self.id && log_ends.get(id).is_some_and(|end| *end <= self.log_end);

@@ -1,4 +1,5 @@
-//! Reports the progress of a migration: in the member's status for the sidecar, and in the log for people.
+//! Reports the progress of a migration: in the member's status for the sidecar, and in the log for
+//! people.
 
 use crate::clock::monotonic_ms;
 use crate::replica::{MemberStatus, Phase};

@@ -62,7 +62,8 @@ impl<'r> OldRows<'r> {
         Ok(Self { reads, state: state.ok_or_else(|| damaged_row(Column::Meta, META_STATE))? })
     }
 
-    /// The number of rows that [`Self::convert`] goes through. Reads only the columns without values.
+    /// The number of rows that [`Self::convert`] goes through. Reads only the columns without
+    /// values.
     pub fn count(&self) -> Result<u64, Fault> {
         let mut count = self.state.totals.live_rows.cast_unsigned();
         for column in UNCHANGED.into_iter().chain([Column::Events]) {

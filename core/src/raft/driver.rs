@@ -2,9 +2,10 @@
 //!
 //! `raft/mod.rs` says in which order a caller must use a [`Driver`], and why.
 //!
-//! One step is an iteration, which handles one `Ready` of the raft library. It appends all that was proposed since the last iteration, and one sync of the log is
-//! for all of it. An iteration has two halves, [`Driver::begin`] and [`Driver::finish`], so that the caller can
-//! apply committed entries while the disk syncs.
+//! One step is an iteration, which handles one `Ready` of the raft library. It appends all that was
+//! proposed since the last iteration, and one sync of the log is for all of it. An iteration has
+//! two halves, [`Driver::begin`] and [`Driver::finish`], so that the caller can apply committed
+//! entries while the disk syncs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,8 +39,8 @@ const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 #[derive(Debug, Clone, Copy)]
 pub struct DriverConfig {
     pub member: u64,
-    /// A follower becomes a candidate after this many ticks without a message of the leader, or up to
-    /// twice as many.
+    /// A follower becomes a candidate after this many ticks without a message of the leader, or up
+    /// to twice as many.
     pub election_ticks: usize,
 }
 
@@ -85,12 +86,12 @@ pub struct Driver {
     pub(super) election_ticks: usize,
     /// Ticks since the start.
     pub(super) ticks: usize,
-    /// On the leader: the tick of each member's newest response. The library's `recent_active` does not serve: each
-    /// check of the quorum clears it.
+    /// On the leader: the tick of each member's newest response. The library's `recent_active` does
+    /// not serve: each check of the quorum clears it.
     pub(super) responded_at: BTreeMap<u64, usize>,
-    /// The leader's request to campaign at once, and the tick at which it came. It waits until this member has applied
-    /// all committed entries. The library refuses to campaign while a change of members is not applied, but it checks
-    /// only the first entries.
+    /// The leader's request to campaign at once, and the tick at which it came. It waits until this
+    /// member has applied all committed entries. The library refuses to campaign while a change of
+    /// members is not applied, but it checks only the first entries.
     pub(super) timeout_now: Option<(Message, usize)>,
 }
 
@@ -139,8 +140,8 @@ impl Driver {
         Ok(driver)
     }
 
-    /// Proposes entries, all or none. Each comes back in an [`Iteration`] when it is committed, or never. To be
-    /// called only on the leader.
+    /// Proposes entries, all or none. Each comes back in an [`Iteration`] when it is committed, or
+    /// never. To be called only on the leader.
     pub fn propose(&mut self, entries: Vec<EntryData>) -> Result<(), NotAppended> {
         let entry = |data: EntryData| {
             let mut entry = Entry::default();
@@ -163,8 +164,10 @@ impl Driver {
         self.node.raft.has_pending_conf()
     }
 
-    /// Requests the read index: the entry that must be applied before a linearizable read. The response comes in a later iteration with the same `context`, or never. Retry with a new context:
-    /// otherwise the library would count late responses to the first request for the retry.
+    /// Requests the read index: the entry that must be applied before a linearizable read. The
+    /// response comes in a later iteration with the same `context`, or never. Retry with a new
+    /// context: otherwise the library would count late responses to the first request for the
+    /// retry.
     pub fn read_index(&mut self, context: u64) {
         self.node.read_index(context.to_be_bytes().to_vec());
     }
@@ -195,8 +198,8 @@ impl Driver {
         if kind == MessageType::MsgTimeoutNow && !self.has_applied_all() {
             self.timeout_now = Some((message, self.ticks));
         } else if !is_outdated {
-            // The library counts a follower's response towards the quorum here. An error means that the sender is no
-            // member any more.
+            // The library counts a follower's response towards the quorum here. An error means that
+            // the sender is no member any more.
             drop(self.node.step(message));
         }
         Ok(())
@@ -218,8 +221,8 @@ impl Driver {
         self.node.report_unreachable(member);
     }
 
-    /// The first half of an iteration: appends new entries to the log, and returns what is committed. `None`:
-    /// there is nothing to do.
+    /// The first half of an iteration: appends new entries to the log, and returns what is
+    /// committed. `None`: there is nothing to do.
     pub fn begin(&mut self) -> Result<Option<Iteration>, Fault> {
         self.node.mut_store().begin_iteration();
         let released = self.unsynced.release();
@@ -250,7 +253,8 @@ impl Driver {
                 (log.hard_state.term, log.hard_state.vote) != (before.term, before.vote);
             self.unsynced.appended(number, is_vote_new);
         } else if let Some(state) = ready.hs() {
-            // The next append writes the commit index. If a crash loses it, a quorum determines it again.
+            // The next append writes the commit index. If a crash loses it, a quorum determines it
+            // again.
             log.hard_state.commit = state.commit;
         }
         for message in messages {
@@ -281,11 +285,12 @@ impl Driver {
         !self.unsynced.is_empty()
     }
 
-    /// The second half of an iteration: takes the result of the sync. `None`: nothing has become durable.
-    /// Otherwise the microseconds that the sync took; the next iteration returns what is committed by it.
+    /// The second half of an iteration: takes the result of the sync. `None`: nothing has become
+    /// durable. Otherwise the microseconds that the sync took; the next iteration returns what is
+    /// committed by it.
     ///
-    /// With `wait` it returns when all is durable. Then it calls `syncing(true)` before the sync and
-    /// `syncing(false)` after it, so that the caller can publish what the thread waits for.
+    /// With `wait` it returns when all is durable. Then it calls `syncing(true)` before the sync
+    /// and `syncing(false)` after it, so that the caller can publish what the thread waits for.
     pub fn finish(
         &mut self,
         wait: bool,
@@ -310,8 +315,9 @@ impl Driver {
         Ok(Some(took_us))
     }
 
-    /// Makes it durable that the entries up to `index` are committed, and waits for the disk. To be called before a
-    /// change of members takes effect: the quorum that could commit it again after a crash may be gone by then.
+    /// Makes it durable that the entries up to `index` are committed, and waits for the disk. To be
+    /// called before a change of members takes effect: the quorum that could commit it again after
+    /// a crash may be gone by then.
     pub fn sync_commit(&mut self, index: u64) -> Result<(), Fault> {
         self.node.mut_store().sync_commit(index)
     }
@@ -357,7 +363,8 @@ impl Driver {
         self.node.mut_store().truncate(index, keep)
     }
 
-    /// Entries from `index` on, committed or not: at least one if there is any, and about 16 MiB at most.
+    /// Entries from `index` on, committed or not: at least one if there is any, and about 16 MiB at
+    /// most.
     pub fn entries_from(&mut self, index: u64) -> Result<Vec<Committed>, Fault> {
         let log = &self.node.raft.raft_log;
         let entries = log.entries(index, READY_BYTES_MAX, GetEntriesContext::empty(false));
@@ -407,7 +414,8 @@ mod tests {
         Driver::open(CONFIG, Box::new(log), Stored { applied: 1, configuration, lineage: &[] })
     }
 
-    /// raft-rs looks for pending membership changes only in the first 16 MiB of unapplied entries, so a former sole voter could elect itself and lose acknowledged writes.
+    /// raft-rs looks for pending membership changes only in the first 16 MiB of unapplied entries,
+    /// so a former sole voter could elect itself and lose acknowledged writes.
     #[test]
     fn a_sole_voter_leads_when_it_has_applied_what_may_have_made_others_voters() {
         let mut driver = logged(HardState { term: 1, vote: 1, commit: 3 }, &[1, 1, 1]).unwrap();

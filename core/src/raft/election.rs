@@ -6,7 +6,8 @@ use super::driver::Driver;
 use super::status::Role;
 
 impl Driver {
-    /// Counts one tick of the clock, of which [`DriverConfig::election_ticks`](super::DriverConfig) make a timeout.
+    /// Counts one tick of the clock, of which [`DriverConfig::election_ticks`](super::DriverConfig)
+    /// make a timeout.
     pub fn tick(&mut self) {
         self.ticks += 1;
         let since = self.ticks.saturating_sub(self.election_ticks);
@@ -35,8 +36,8 @@ impl Driver {
     fn election_timeout(&self) -> usize {
         let raft = &self.node.raft;
         let voters = &self.node.store().configuration.voters;
-        // All members must compute the same order, also with different versions of a library. So the
-        // mixing function of SplitMix64 is written out.
+        // All members must compute the same order, also with different versions of a library. So
+        // the mixing function of SplitMix64 is written out.
         let order = |id: u64| {
             let mixed = (id ^ raft.term.wrapping_mul(0x9e37_79b9_7f4a_7c15))
                 .wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -48,8 +49,9 @@ impl Driver {
         first + rank * (self.election_ticks - 1) / voters.len().max(1)
     }
 
-    /// Elects this member at once when it is the only one that votes. Otherwise it would wait for an election timeout.
-    /// First it applies all committed entries: one of them may have made other members voters.
+    /// Elects this member at once when it is the only one that votes. Otherwise it would wait for
+    /// an election timeout. First it applies all committed entries: one of them may have made other
+    /// members voters.
     pub(super) fn campaign_if_alone(&mut self) {
         let raft_status = self.raft_status();
         if raft_status.is_sole_voter && raft_status.role == Role::Follower && self.is_settled() {
@@ -72,7 +74,8 @@ impl Driver {
         self.node.raft.lead_transferee.is_some()
     }
 
-    /// Follows the leader's request to campaign, which has waited until all committed entries are applied.
+    /// Follows the leader's request to campaign, which has waited until all committed entries are
+    /// applied.
     pub(super) fn campaign_if_requested(&mut self) {
         // A member that has become the sole voter wins at once, so its log must be durable first.
         if self.is_settled()

@@ -1,8 +1,9 @@
-//! How members prove to each other that they have the same history. `log/lineage.rs` compares two of them.
+//! How members prove to each other that they have the same history. `log/lineage.rs` compares two
+//! of them.
 //!
-//! A leader sends its lineage until a follower has accepted an entry, and a candidate with each request for a vote. The
-//! receiver takes no message that comes with another history. So the history of the majority wins. Members of earlier
-//! releases send no lineage, and ignore it.
+//! A leader sends its lineage until a follower has accepted an entry, and a candidate with each
+//! request for a vote. The receiver takes no message that comes with another history. So the
+//! history of the majority wins. Members of earlier releases send no lineage, and ignore it.
 
 use metastore_proto::peer as wire;
 use raft::eraftpb::{Message, MessageType};
@@ -13,15 +14,16 @@ use super::log::lineage::TENURES_MAX;
 use super::wire::{Refused, is_append};
 
 impl Driver {
-    /// Whether this member leads, and its term has only its first entry, which is empty. The caller must propose any
-    /// command before the next iteration: its entry names this leadership.
+    /// Whether this member leads, and its term has only its first entry, which is empty. The caller
+    /// must propose any command before the next iteration: its entry names this leadership.
     pub fn lacks_second_entry(&self) -> bool {
         let raft = &self.node.raft;
         let before_last = raft.raft_log.last_index().saturating_sub(1);
         raft.state == StateRole::Leader && !raft.raft_log.match_term(before_last, raft.term)
     }
 
-    /// The lineage that the store must have when it goes from the entry `before` to `applied`. `None`: it stays.
+    /// The lineage that the store must have when it goes from the entry `before` to `applied`.
+    /// `None`: it stays.
     pub fn changed_lineage(&self, before: u64, applied: u64) -> Option<Vec<u8>> {
         self.node.store().lineage.changed(before, applied)
     }
@@ -69,7 +71,8 @@ impl Driver {
             let term = raft.term;
             raft.become_follower(term, 0);
         }
-        // Until it has committed an entry of its term, a leader may be a deposed one whose log lacks a committed entry.
+        // Until it has committed an entry of its term, a leader may be a deposed one whose log
+        // lacks a committed entry.
         let newest = other.tenures.last().filter(|it| it.term == message.term);
         let has_majority = leads && newest.is_some_and(|it| it.first <= other.commit);
         Err(Refused::OtherHistory { has_majority })

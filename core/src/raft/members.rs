@@ -1,8 +1,8 @@
 //! The members that take part in consensus: the stored list, and the log entries that change it.
 //!
-//! The list follows from the store's table of members, so it has no rules of its own. One entry changes
-//! one member. Its payload is a command like that of any other entry: the raft library only has to see
-//! that there is a change.
+//! The list follows from the store's table of members, so it has no rules of its own. One entry
+//! changes one member. Its payload is a command like that of any other entry: the raft library only
+//! has to see that there is a change.
 
 use std::collections::BTreeSet;
 

@@ -4,27 +4,31 @@
 //!
 //! # How to use a [`Driver`]
 //!
-//! A [`Driver`] has no thread and no clock. Its caller (`replica/step/replica.rs`) repeats these steps:
+//! A [`Driver`] has no thread and no clock. Its caller (`replica/step/replica.rs`) repeats these
+//! steps:
 //!
 //! 1. Pass in what has arrived: [`Driver::tick`], [`Driver::step`], [`Driver::propose`],
 //!    [`Driver::read_index`].
-//! 2. [`Driver::begin`] appends the new entries to the log, and returns an [`Iteration`]: messages for other
-//!    members, and the entries that are committed by now. [`Driver::start_sync`] begins to sync the log.
+//! 2. [`Driver::begin`] appends the new entries to the log, and returns an [`Iteration`]: messages
+//!    for other members, and the entries that are committed by now. [`Driver::start_sync`] begins
+//!    to sync the log.
 //! 3. Send the messages, and apply the committed entries. The disks of all members sync meanwhile.
-//! 4. [`Driver::finish`] takes the result of the sync. A member that is alone waits for it: nothing can be
-//!    committed before. With other members nothing waits; a later iteration takes the result.
+//! 4. [`Driver::finish`] takes the result of the sync. A member that is alone waits for it: nothing
+//!    can be committed before. With other members nothing waits; a later iteration takes the
+//!    result.
 //! 5. [`Driver::applied_to`] names the newest entry whose changes are written to the store.
 //!
 //! # What is promised
 //!
-//! * **A member acknowledges only what is durable.** Its votes and acknowledgements leave
-//!   after the sync of its log. `unsynced.rs` keeps these messages back. A leader counts its own log in the
+//! * **A member acknowledges only what is durable.** Its votes and acknowledgements leave after the
+//!   sync of its log. `unsynced.rs` keeps these messages back. A leader counts its own log in the
 //!   same way.
 //! * **Entries are applied in order, each once.** After a restart, entries whose changes were not
 //!   flushed are applied again. [`Driver::open`] is given the index of the last flushed entry.
-//! * **A change of members takes effect when it is applied** ([`Driver::follow_members`]), and no crash takes it
-//!   back ([`Driver::sync_commit`]).
-//! * **Messages of other members never cause a panic.** `wire.rs` checks each before the library sees it.
+//! * **A change of members takes effect when it is applied** ([`Driver::follow_members`]), and no
+//!   crash takes it back ([`Driver::sync_commit`]).
+//! * **Messages of other members never cause a panic.** `wire.rs` checks each before the library
+//!   sees it.
 //!
 //! # Traps
 //!
@@ -37,8 +41,8 @@
 //! * [`Driver::truncate`] may only name entries whose changes are *durable* in the store. Applied
 //!   is not enough: the store has no write-ahead log of its own, and a crash loses its unflushed
 //!   rows.
-//! * The library never sends a snapshot here. [`Driver::take_behind`] names the members that need one, and
-//!   they fetch it from the leader with an RPC of their own (`server/cluster/resync.rs`).
+//! * The library never sends a snapshot here. [`Driver::take_behind`] names the members that need
+//!   one, and they fetch it from the leader with an RPC of their own (`server/cluster/resync.rs`).
 
 mod commands;
 mod driver;

@@ -50,7 +50,8 @@ pub fn entry(proposal: &Proposal) -> EntryData {
     EntryData { changes_members: true, payload: change.entry(payload) }
 }
 
-/// Adds to a payload the time at which the leader takes the proposal: only the clock of the leader counts.
+/// Adds to a payload the time at which the leader takes the proposal: only the clock of the leader
+/// counts.
 pub fn stamp(payload: &Bytes, proposed_at: i64) -> Bytes {
     const PROPOSED_AT: u32 = 5;
     let mut stamped = Vec::with_capacity(payload.len() + 11);
@@ -80,8 +81,8 @@ pub fn decode(payload: Bytes) -> Result<Proposal, Fault> {
     })
 }
 
-/// Decodes the data of an entry that another member has sent. What does not decode must not get into the log: it would
-/// stop the member when it is applied, again after each restart.
+/// Decodes the data of an entry that another member has sent. What does not decode must not get
+/// into the log: it would stop the member when it is applied, again after each restart.
 pub fn read(data: &EntryData) -> Result<Proposal, Fault> {
     decode(match data.changes_members {
         true => members::payload(0, &data.payload)?,

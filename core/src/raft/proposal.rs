@@ -12,7 +12,8 @@ pub struct ProposalId {
     pub counter: u64,
 }
 
-/// Names the trace of a request, so that every member can add its part: trace id, span id and flags.
+/// Names the trace of a request, so that every member can add its part: trace id, span id and
+/// flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TraceContext(pub [u8; 25]);
 

@@ -37,10 +37,10 @@ impl Unsynced {
     /// Whether a message must wait. A message reports this member's vote or log, and the report
     /// must still be true after a power cut. There are two exceptions:
     ///
-    /// * A leader sends its entries while it syncs them itself: it counts itself only after that. But its
-    ///   term and vote must be durable, or the same term could have two leaders.
-    /// * A heartbeat response says only that this member follows. Otherwise a slow disk would look like
-    ///   a lost member.
+    /// * A leader sends its entries while it syncs them itself: it counts itself only after that.
+    ///   But its term and vote must be durable, or the same term could have two leaders.
+    /// * A heartbeat response says only that this member follows. Otherwise a slow disk would look
+    ///   like a lost member.
     pub(super) fn must_hold(&self, leads: bool, kind: MessageType) -> bool {
         if leads {
             self.voted > self.synced

@@ -9,8 +9,9 @@ use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
 use super::log::terms::NUMBER_MAX;
 
-/// A term that is further ahead than this is refused: no member misses that many elections. Otherwise a false term
-/// could spread to all members, and after the highest possible term no member can lead.
+/// A term that is further ahead than this is refused: no member misses that many elections.
+/// Otherwise a false term could spread to all members, and after the highest possible term no
+/// member can lead.
 const TERMS_AHEAD: u64 = 1 << 24;
 /// The context of a vote request in a leadership transfer: voters grant it despite a live leader.
 const TRANSFER: &[u8] = b"CampaignTransfer";
@@ -39,8 +40,8 @@ pub enum Refused {
          the disk has lost entries that were synced"
     )]
     Lost { commit: u64, last_index: u64 },
-    /// The log of the sender belongs to another history (`log/lineage.rs`). `has_majority`: the sender leads, and a majority
-    /// has accepted its history.
+    /// The log of the sender belongs to another history (`log/lineage.rs`). `has_majority`: the
+    /// sender leads, and a majority has accepted its history.
     #[error("the log of the sender belongs to another history")]
     OtherHistory { has_majority: bool },
 }
@@ -72,7 +73,8 @@ pub(super) fn to_wire(message: Message) -> wire::Message {
     }
 }
 
-/// The message of member `from` as the library takes it. `None`: it is late, and means nothing any more.
+/// The message of member `from` as the library takes it. `None`: it is late, and means nothing any
+/// more.
 pub(super) fn from_wire(
     from: u64,
     message: wire::Message,

@@ -74,7 +74,8 @@ struct Queue {
 }
 
 impl Inbox {
-    /// Puts an input in. It is refused when the member is stopping; a proposal also when too much waits.
+    /// Puts an input in. It is refused when the member is stopping; a proposal also when too much
+    /// waits.
     pub fn put(&self, input: Input) -> Result<(), Unavailable> {
         if self.add(input)? {
             self.wake();
@@ -82,8 +83,8 @@ impl Inbox {
         Ok(())
     }
 
-    /// Puts an input in without waking the thread that takes the inputs. Returns whether that thread waits: then the
-    /// caller has to call [`Self::wake`] soon.
+    /// Puts an input in without waking the thread that takes the inputs. Returns whether that
+    /// thread waits: then the caller has to call [`Self::wake`] soon.
     pub fn add(&self, input: Input) -> Result<bool, Unavailable> {
         let mut queue = self.queue.lock();
         if queue.closed {

@@ -1,7 +1,7 @@
 //! One member's replicated state machine: proposals and reads go in, outcomes and events come out.
 //!
-//! The thread `consensus` (`server/consensus.rs`) or the simulator steps a [`Replica`]. Nothing here
-//! waits for the network. Other threads submit work through the [`Inbox`], read keys through a
+//! The thread `consensus` (`server/consensus.rs`) or the simulator steps a [`Replica`]. Nothing
+//! here waits for the network. Other threads submit work through the [`Inbox`], read keys through a
 //! [`Reader`], and read the member's state from [`MemberStatus`].
 //!
 //! Start with `step/replica.rs` for the order of an iteration, and with `step/apply.rs` for the

@@ -1,4 +1,5 @@
-//! What the replica gives to the other threads of the member: outcomes, events, and reads that may run.
+//! What the replica gives to the other threads of the member: outcomes, events, and reads that may
+//! run.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

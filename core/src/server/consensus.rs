@@ -60,8 +60,8 @@ impl Consensus {
                 self.replica.step(input, &mut outputs)?;
             }
             has_more = self.iterate(&mut outputs)?;
-            // In a single member, an iteration commits what it appends: so the clients of a whole group get
-            // their responses before the next group is taken, which makes groups large.
+            // In a single member, an iteration commits what it appends: so the clients of a whole
+            // group get their responses before the next group is taken, which makes groups large.
             while has_more && self.replica.is_alone() {
                 has_more = self.iterate(&mut outputs)?;
             }

@@ -23,8 +23,8 @@ const CLIENTS_MIN: u64 = 64;
 const MORE_FILES: &str =
     "raise it to 65536 (LimitNOFILE= of systemd, ulimits of the container runtime)";
 /// The memory of core besides its cache: 112 MiB for rows and log that are not in files yet, 32 MiB
-/// for the queue to consensus, 96 MiB for requests that wait for it, 64 MiB for requests that arrive, as
-/// much for responses, and the program. They are seldom all in use.
+/// for the queue to consensus, 96 MiB for requests that wait for it, 64 MiB for requests that
+/// arrive, as much for responses, and the program. They are seldom all in use.
 const MEMORY_BESIDES: u64 = 256 << 20;
 /// One processor, in thousandths.
 const ONE_CPU: u64 = 1000;
@@ -66,7 +66,8 @@ impl Limits {
     /// always get those that it needs. `threads` is the number of serving threads.
     pub(super) fn connections_max(&self, threads: usize) -> Result<usize, Fault> {
         let limit = self.open_files.unwrap_or(u64::MAX);
-        // The main thread, `http`, `admin` and `traces` wait for the network, too. The last has a connection.
+        // The main thread, `http`, `admin` and `traces` wait for the network, too. The last has a
+        // connection.
         let own = STORE_FILES + PEER_FILES + THREAD_FILES * (threads as u64 + 4) + 1;
         let clients = limit.saturating_sub(own);
         if clients < CLIENTS_MIN {
@@ -106,8 +107,8 @@ impl Limits {
     }
 }
 
-/// Refuses a cache that is larger than the memory of the machine. RocksDB maps a table for the whole
-/// cache at once, and aborts if the system refuses that.
+/// Refuses a cache that is larger than the memory of the machine. RocksDB maps a table for the
+/// whole cache at once, and aborts if the system refuses that.
 fn check_cache(settings: &Settings) -> Result<(), Fault> {
     let system = rustix::system::sysinfo();
     let memory = system.totalram.saturating_mul(system.mem_unit.into());

@@ -162,7 +162,8 @@ pub(super) fn free_ballast(ballast: &Ballast, fault: &Fault) -> bool {
     }
 }
 
-/// Removes unfinished files of the store if the fault is a full disk. Returns whether that has freed space.
+/// Removes unfinished files of the store if the fault is a full disk. Returns whether that has
+/// freed space.
 fn free_leftovers(directory: &Directory, fault: &Fault) -> bool {
     if !fault.is_disk_full() {
         return false;
@@ -203,8 +204,8 @@ pub(super) fn as_agreed(settings: &Settings, incarnation: &Incarnation) -> Setti
     settings
 }
 
-/// Creates the data of a first member. All first members create the same state. After a crash in between, the next
-/// start begins again.
+/// Creates the data of a first member. All first members create the same state. After a crash in
+/// between, the next start begins again.
 fn create(
     settings: &Settings,
     directory: &Directory,

@@ -27,7 +27,8 @@ const RETRY: Duration = Duration::from_secs(1);
 const POOL: usize = 4;
 /// Accepted connections that may wait.
 const QUEUE: usize = 16;
-/// How often an idle caller is pinged, and for how long it may not answer: it may be waiting for its disk.
+/// How often an idle caller is pinged, and for how long it may not answer: it may be waiting for
+/// its disk.
 const PING: Duration = Duration::from_secs(10);
 const PONG_WITHIN: Duration = Duration::from_secs(60);
 
@@ -46,8 +47,8 @@ impl PeerThread {
     }
 }
 
-/// Starts the thread. `sockets` are bound already if there are other members; otherwise the port is taken when
-/// the first one is added.
+/// Starts the thread. `sockets` are bound already if there are other members; otherwise the port is
+/// taken when the first one is added.
 pub(super) fn start(settings: &Settings, sockets: Vec<Socket>) -> Result<PeerThread, Fault> {
     let service = PeerService::default();
     let (worker, connected) = oneshot::channel::<Arc<Worker>>();

@@ -320,7 +320,8 @@ mod tests {
         assert!(detail(Column::Meta, b"state").contains("column meta: the row state does not"));
     }
 
-    /// The bytes of a negative position sort after all others, so a cursor over `history` would never pass the row.
+    /// The bytes of a negative position sort after all others, so a cursor over `history` would
+    /// never pass the row.
     #[test]
     fn a_negative_position_is_refused() {
         for (main, sub) in [(-1, 0), (1, -1), (i64::MIN, i64::MIN)] {

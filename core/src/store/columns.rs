@@ -101,7 +101,8 @@ impl Column {
 pub const META_STATE: &[u8] = b"state";
 /// `meta`: the voters and the learners, as raft-rs encodes its `ConfState`.
 pub const META_CONFIGURATION: &[u8] = b"configuration";
-/// `meta`: the newest terms of the applied entries (`raft/log/lineage.rs`). The data of earlier releases lacks the row.
+/// `meta`: the newest terms of the applied entries (`raft/log/lineage.rs`). The data of earlier
+/// releases lacks the row.
 pub const META_LINEAGE: &[u8] = b"lineage";
 /// `meta`: the alarms that are raised, 10 bytes each: member (8), kind (1), cause (1).
 pub const META_ALARMS: &[u8] = b"alarms";

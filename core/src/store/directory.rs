@@ -51,14 +51,15 @@ struct Sealed {
 pub struct Incarnation {
     /// Random.
     pub number: u64,
-    /// The incarnations of the cluster's first members, in the order of their names. Empty: not agreed yet.
+    /// The incarnations of the cluster's first members, in the order of their names. Empty: not
+    /// agreed yet.
     pub agreed: Vec<u64>,
     /// The settings that the first members agreed on. They determine the ids and the initial state,
     /// even if the settings change later.
     #[serde(default)]
     pub environment: Option<Environment>,
-    /// The directory has had data. Without that data it must not pass for the same incarnation: its member may have
-    /// acknowledged entries.
+    /// The directory has had data. Without that data it must not pass for the same incarnation: its
+    /// member may have acknowledged entries.
     #[serde(default)]
     pub is_used: bool,
     /// The peer URLs of this member's settings at the last start. Empty: the member was alone, or
@@ -158,7 +159,8 @@ impl Directory {
         Ok(Some(sealed.identity))
     }
 
-    /// The incarnation of this directory. Its number is drawn at the first call, and again if the data was lost.
+    /// The incarnation of this directory. Its number is drawn at the first call, and again if the
+    /// data was lost.
     pub fn incarnation(&self) -> Result<Incarnation, Fault> {
         let path = self.path.join("VOLUME");
         let known: Option<Incarnation> = match std::fs::read(&path) {

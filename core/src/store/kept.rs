@@ -1,8 +1,8 @@
 //! Keeps compacted history on the disk while readers still need it.
 //!
-//! A compaction removes rows for good, also from a RocksDB snapshot. So a reader whose response takes several
-//! reads holds a [`Kept`], and [`super::Store::reclaim`] waits for all readers that came before it.
-//! It waits a minute at most: a client that stops reading must not fill the disk.
+//! A compaction removes rows for good, also from a RocksDB snapshot. So a reader whose response
+//! takes several reads holds a [`Kept`], and [`super::Store::reclaim`] waits for all readers that
+//! came before it. It waits a minute at most: a client that stops reading must not fill the disk.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -21,7 +21,8 @@
 //!    here: the raft log serves as one.
 //! 4. A flush writes what is in memory to files, for all columns in one step. So the files always
 //!    show one moment, and their `meta/state` says which. RocksDB flushes when 48 MiB are in
-//!    memory, and `server/maintenance/upkeep.rs` asks for a flush when a restart would take too long.
+//!    memory, and `server/maintenance/upkeep.rs` asks for a flush when a restart would take too
+//!    long.
 //! 5. [`Store::durable`] says up to which entry the files reach. Older entries may leave the raft
 //!    log.
 //!
@@ -49,14 +50,15 @@
 //!
 //! * Only the consensus thread writes batches of changes. The only other batches come from the
 //!   thread `reclaim`, and delete rows of `garbage`.
-//! * [`Store::reclaim`] removes rows for good, and a RocksDB snapshot does not protect them. The record of
-//!   the compaction must be durable before that. A reader whose response takes several reads holds a
-//!   [`Kept`] meanwhile.
+//! * [`Store::reclaim`] removes rows for good, and a RocksDB snapshot does not protect them. The
+//!   record of the compaction must be durable before that. A reader whose response takes several
+//!   reads holds a [`Kept`] meanwhile.
 //! * A row that does not decode is a fault, and the member stops. Readers never skip it.
 //!
 //! # Folders
 //!
-//! [`Store`] is the entry for other modules. `engine/` is the port to RocksDB, `read/` builds reads of keys on it, and `snapshot/` copies a whole store. `directory.rs` guards the data directory.
+//! [`Store`] is the entry for other modules. `engine/` is the port to RocksDB, `read/` builds reads
+//! of keys on it, and `snapshot/` copies a whole store. `directory.rs` guards the data directory.
 
 pub mod batch;
 pub mod codec;

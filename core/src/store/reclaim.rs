@@ -1,7 +1,8 @@
 //! Frees the space of history that a compaction made unreadable.
 //!
-//! Rows vanish at once and for good, also from RocksDB snapshots. So the record of the compaction must be
-//! durable first: a member must not go back, after a crash, to a revision whose rows are gone.
+//! Rows vanish at once and for good, also from RocksDB snapshots. So the record of the compaction
+//! must be durable first: a member must not go back, after a crash, to a revision whose rows are
+//! gone.
 //!
 //! Each column frees its space in its own way:
 //!

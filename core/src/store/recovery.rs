@@ -73,7 +73,8 @@ impl Store {
         Ok(Recovered { machine, applied, configuration, lineage })
     }
 
-    /// Writes the first rows of a new directory, durably. `batch` has all of them but the format and the level.
+    /// Writes the first rows of a new directory, durably. `batch` has all of them but the format
+    /// and the level.
     pub fn initialise(&self, batch: &mut Batch) -> Result<(), Fault> {
         batch.put(Column::Meta, &[META_FORMAT], &[&FORMAT.to_be_bytes()]);
         batch.put(Column::Meta, &[META_LEVEL], &[&LEVEL.to_be_bytes()]);

@@ -38,8 +38,8 @@ impl Store {
         &self.counts
     }
 
-    /// Reads the newest rows, without a RocksDB snapshot: two reads may see different states, unless the
-    /// caller is the thread that writes.
+    /// Reads the newest rows, without a RocksDB snapshot: two reads may see different states,
+    /// unless the caller is the thread that writes.
     pub fn newest(&self) -> Rows<'_> {
         Rows::new(self.engine.newest())
     }
@@ -50,8 +50,8 @@ impl Store {
         Prefetched::read(self.engine.newest(), keys)
     }
 
-    /// Runs `read` on a RocksDB snapshot. `read` must be short: RocksDB keeps all rows of the snapshot,
-    /// also those that were deleted meanwhile.
+    /// Runs `read` on a RocksDB snapshot. `read` must be short: RocksDB keeps all rows of the
+    /// snapshot, also those that were deleted meanwhile.
     pub fn at_one_moment<T>(&self, read: impl FnOnce(&Rows<'_>) -> T) -> T {
         let snapshot = self.engine.snapshot();
         read(&Rows::counted(snapshot.as_ref(), &self.counts, self.engine.newest()))

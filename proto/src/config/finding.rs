@@ -7,8 +7,8 @@ use serde::Serialize;
 
 use super::shown::{self, harmless};
 
-/// One thing that an operator should change. Prints as a line. Neither the line nor its JSON can control
-/// a terminal, whatever the environment holds.
+/// One thing that an operator should change. Prints as a line. Neither the line nor its JSON can
+/// control a terminal, whatever the environment holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
     /// The name of the variable, or of the machine's limit, that the finding is about.

@@ -1,6 +1,6 @@
 //! The environment of core and the sidecar: which variables exist, and the one way to read them.
 //!
-//! [`read`] takes variables as values; only a `main` asks the process for them. It reports every
+//! [`read()`] takes variables as values; only a `main` asks the process for them. It reports every
 //! error at once. Except for [`read_file`] and [`wrong_store`], nothing here looks at the machine:
 //! whether a directory can be written or a port is free is checked by the process that needs it.
 //!

@@ -37,9 +37,9 @@ pub fn read(
 
 /// Reads the environment of either process.
 ///
-/// `vars` is the process environment. `file` reads the file that METASTORE_ENV_FILE names; the process
-/// environment overrides it. An empty value counts as not set. Passwords and the values of unknown
-/// variables are never part of a finding.
+/// `vars` is the process environment. `file` reads the file that METASTORE_ENV_FILE names; the
+/// process environment overrides it. An empty value counts as not set. Passwords and the values of
+/// unknown variables are never part of a finding.
 pub fn review(
     vars: impl IntoIterator<Item = (OsString, OsString)>,
     file: impl Fn(&Path) -> io::Result<String>,
@@ -191,8 +191,8 @@ impl Environment {
     }
 }
 
-/// Whether etcd, or a released version, starts with any value of this variable. A wrong value is then
-/// only a warning.
+/// Whether etcd, or a released version, starts with any value of this variable. A wrong value is
+/// then only a warning.
 fn is_unused(variable: &str, settings: &Settings) -> bool {
     match variable {
         "METASTORE_METRICS" => true,

@@ -6,8 +6,8 @@ use serde::{Serialize, Serializer};
 use super::value::urls;
 use super::variable::{Kind, Variable};
 
-/// The text with control characters and other invisible ones escaped as in Rust: `\u{1b}`. A line stays
-/// one line.
+/// The text with control characters and other invisible ones escaped as in Rust: `\u{1b}`. A line
+/// stays one line.
 pub fn harmless(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for letter in text.chars() {
@@ -20,8 +20,8 @@ pub fn harmless(text: &str) -> String {
     shown
 }
 
-/// A JSON document with the same values, in which invisible characters are escaped as JSON allows it:
-/// `\u009b`.
+/// A JSON document with the same values, in which invisible characters are escaped as JSON allows
+/// it: `\u009b`.
 pub fn harmless_json(document: &str) -> String {
     let mut shown = String::with_capacity(document.len());
     for letter in document.chars() {
@@ -71,8 +71,8 @@ pub(super) fn shortened(text: &str) -> String {
 }
 
 /// The text of a variable without the users, passwords and queries of its URLs, as
-/// `http://…@host:2379`. A URL may be malformed, or in a variable that takes none: so all before the
-/// last `@` is left out, unless the `@` is known to be part of a name.
+/// `http://…@host:2379`. A URL may be malformed, or in a variable that takes none: so all before
+/// the last `@` is left out, unless the `@` is known to be part of a name.
 pub(super) fn without_users(variable: &Variable, text: &str) -> String {
     let has_only_names =
         |members: Vec<(String, String)>| members.iter().all(|(name, _)| !name.contains(':'));

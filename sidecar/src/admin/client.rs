@@ -36,8 +36,8 @@ const METRICS_DEADLINE: Duration = Duration::from_secs(2);
 const COMPACT_DEADLINE: Duration = Duration::from_secs(30);
 /// A new quota may end an alarm, which goes through consensus.
 const CONFIGURE_DEADLINE: Duration = Duration::from_secs(10);
-/// A connection without a response to a ping is closed and made again: another process may listen on
-/// the socket by then. Both durations together are far shorter than a liveness window.
+/// A connection without a response to a ping is closed and made again: another process may listen
+/// on the socket by then. Both durations together are far shorter than a liveness window.
 const PING_INTERVAL: Duration = Duration::from_secs(3);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
 /// The largest response in bytes; metrics are the largest.

@@ -61,8 +61,8 @@ pub fn role_and_leader(response: &ObserveResponse) -> Option<String> {
     })
 }
 
-/// Core's memory with its limit, as in `212 of 512 MiB`, and whether nine tenths of it are used. `None`
-/// where core does not tell it.
+/// Core's memory with its limit, as in `212 of 512 MiB`, and whether nine tenths of it are used.
+/// `None` where core does not tell it.
 pub fn memory(response: &ObserveResponse) -> Option<(String, bool)> {
     let memory = response.memory.filter(|memory| memory.resident_bytes > 0)?;
     let (used, limit) = (memory.resident_bytes, memory.limit_bytes);

@@ -1,5 +1,5 @@
-//! What a series of responses shows and a single response does not. The observer folds each response into
-//! a [`Trend`], so that `evaluate` stays a function of what is known.
+//! What a series of responses shows and a single response does not. The observer folds each
+//! response into a [`Trend`], so that `evaluate` stays a function of what is known.
 
 use metastore_proto::admin::{ObserveResponse, Phase};
 use metastore_proto::config::HealthSettings;
@@ -133,8 +133,8 @@ fn is_stalled(before: &ObserveResponse, response: &ObserveResponse) -> bool {
 mod tests {
     use super::*;
 
-    /// Each letter of the first text is a response: `y` the fact is true, `n` it is false, `?` it is
-    /// missing. The letter below it says whether the fact holds afterwards.
+    /// Each letter of the first text is a response: `y` the fact is true, `n` it is false, `?` it
+    /// is missing. The letter below it says whether the fact holds afterwards.
     #[test]
     fn a_fact_changes_when_the_change_lasts() {
         let thresholds = Thresholds { failures: 3, successes: 2 };

@@ -57,8 +57,8 @@ pub enum Status {
     Ok,
     /// With the reason.
     Failed(String),
-    /// Core did not report the fact, or its response is stale. Fails no probe: where a probe needs a
-    /// fresh response, the check `observed` fails.
+    /// Core did not report the fact, or its response is stale. Fails no probe: where a probe needs
+    /// a fresh response, the check `observed` fails.
     Unknown,
 }
 

@@ -1,5 +1,6 @@
 //! Sends core its variables from METASTORE_ENV_FILE, after each start of core and each change of
-//! the file. Core accepts all of them or none. The sidecar warns of settings that are not effective.
+//! the file. Core accepts all of them or none. The sidecar warns of settings that are not
+//! effective.
 
 use std::future::pending;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Reloads changed settings while the sidecar runs: on SIGHUP, and when the file
 //! METASTORE_ENV_FILE has changed. `core_settings.rs` sends core its variables.
 //!
-//! If the new settings have an error, all old settings stay in both processes. A setting that cannot
-//! change at run time is reported, and takes effect at the next start.
+//! If the new settings have an error, all old settings stay in both processes. A setting that
+//! cannot change at run time is reported, and takes effect at the next start.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -82,7 +82,8 @@ impl<H: Hangup> Reloader<H> {
     pub async fn run(mut self) {
         let file = self.current.env_file.clone();
         let mut seen = content(file.as_deref()).await;
-        // The file may have changed while the sidecar checked the machine. Then it counts as unseen.
+        // The file may have changed while the sidecar checked the machine. Then it counts as
+        // unseen.
         if seen.is_some() && !self.is_current().await {
             seen = None;
         }
@@ -118,8 +119,8 @@ impl<H: Hangup> Reloader<H> {
     }
 
     /// Applies the new values of the sidecar's variables, and warns of those that need a restart.
-    /// Core reports the same for its own variables. A value that the file has lost is a warning in the
-    /// log; if the whole file `is_blank`, that is hardly meant, and the page shows it too.
+    /// Core reports the same for its own variables. A value that the file has lost is a warning in
+    /// the log; if the whole file `is_blank`, that is hardly meant, and the page shows it too.
     fn take(&mut self, cause: &str, fresh: &Settings, warnings: Vec<Warning>, is_blank: bool) {
         let Change { settings, mut now, mut later, lost } = self.current.change_to(fresh);
         self.warnings.of_settings = warnings;

@@ -82,8 +82,8 @@ pub struct Requests {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestRate {
     pub per_minute: u64,
-    /// Half of the requests took at most `half_within_ms`, and 99 of 100 at most `most_within_ms`. `null`: there were
-    /// none, or they took longer than 8 s.
+    /// Half of the requests took at most `half_within_ms`, and 99 of 100 at most `most_within_ms`.
+    /// `null`: there were none, or they took longer than 8 s.
     pub half_within_ms: Option<u64>,
     pub most_within_ms: Option<u64>,
 }
@@ -216,7 +216,8 @@ pub struct Run {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Disk {
-    /// The absolute path of core's data directory; the sidecar's own until core has opened its store.
+    /// The absolute path of core's data directory; the sidecar's own until core has opened its
+    /// store.
     #[serde(default)]
     pub directory: String,
     /// `null` when the measurement fails.
@@ -232,7 +233,8 @@ pub struct Disk {
     /// When the disk is full if it fills as in the last minutes; `null` if it does not fill.
     #[serde(default)]
     pub full_in_ms: Option<u64>,
-    /// Whether core raises the alarm NOSPACE before the disk is full: it has said what it keeps free.
+    /// Whether core raises the alarm NOSPACE before the disk is full: it has said what it keeps
+    /// free.
     #[serde(default)]
     pub guard: bool,
     /// When core last raised or cleared that alarm, in words.

@@ -1,6 +1,6 @@
 //! Converts members, request rates, rate limits, the busiest clients and slow calls from core's
-//! response to the report, and the report to tables. Pure. A table is left out if it has no lines, as
-//! with an older core.
+//! response to the report, and the report to tables. Pure. A table is left out if it has no lines,
+//! as with an older core.
 
 use metastore_proto::admin as pb;
 

@@ -18,8 +18,8 @@ use tower_governor::governor::{GovernorConfig, GovernorConfigBuilder};
 use tower_governor::key_extractor::KeyExtractor;
 use tower_governor::{GovernorError, GovernorLayer};
 
-/// Requests of one client in a second. An open page asks every two seconds, and Prometheus less often: a
-/// hundred pages behind one address are served. The thread can answer thousands.
+/// Requests of one client in a second. An open page asks every two seconds, and Prometheus less
+/// often: a hundred pages behind one address are served. The thread can answer thousands.
 const PER_SECOND: u32 = 50;
 /// The burst: all tabs of a browser that starts, or a script.
 const BURST: u32 = 4 * PER_SECOND;

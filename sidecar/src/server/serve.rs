@@ -3,8 +3,8 @@
 //!
 //! * Each connection carries one request.
 //! * 512 connections are open at most. For one more, the server closes the oldest one without a
-//!   request, if it has been silent for 100 ms, or else the oldest one whose client has not read its
-//!   response for a second.
+//!   request, if it has been silent for 100 ms, or else the oldest one whose client has not read
+//!   its response for a second.
 //! * The server yields to other tasks after it has accepted 16 connections or answered 16 requests.
 //!   The observer must be polled several times for each call to core, and would otherwise starve.
 
@@ -37,8 +37,8 @@ const HEAD_MAX: usize = 16 << 10;
 /// How long a client may take to send its request while another client needs the connection's
 /// slot.
 const REQUEST_TIME: Duration = Duration::from_millis(100);
-/// How long a client may take to read its response while another client needs the connection's slot.
-/// All probes have a longer timeout.
+/// How long a client may take to read its response while another client needs the connection's
+/// slot. All probes have a longer timeout.
 const RESPONSE_TIME: Duration = Duration::from_secs(1);
 /// How long a connection may last.
 const AGE_MAX: Duration = Duration::from_secs(60);

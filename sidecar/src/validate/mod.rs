@@ -1,5 +1,5 @@
-//! Checks the settings, and whether core can run on this machine. `metastore-sidecar validate` prints
-//! the result, and the sidecar runs the same checks before it starts.
+//! Checks the settings, and whether core can run on this machine. `metastore-sidecar validate`
+//! prints the result, and the sidecar runs the same checks before it starts.
 //!
 //! An invalid setting is always an error. A finding about the machine is an error only
 //! while core does not run: a core that runs has shown that the machine suits it.

@@ -1,5 +1,5 @@
-//! A report as text and as JSON. The environment's reader has removed passwords already, and escaped
-//! control characters in findings. Texts of core are escaped here.
+//! A report as text and as JSON. The environment's reader has removed passwords already, and
+//! escaped control characters in findings. Texts of core are escaped here.
 
 use std::fmt::Write;
 

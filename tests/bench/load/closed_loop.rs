@@ -1,4 +1,5 @@
-//! Calls in a closed loop: each of `in-flight` workers sends its next request when it has its response.
+//! Calls in a closed loop: each of `in-flight` workers sends its next request when it has its
+//! response.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

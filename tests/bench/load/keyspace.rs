@@ -1,4 +1,5 @@
-//! Which keys and values the load touches: numbered keys of one size, and values cut from random bytes.
+//! Which keys and values the load touches: numbered keys of one size, and values cut from random
+//! bytes.
 
 use bytes::Bytes;
 use rand::rngs::SmallRng;
@@ -6,8 +7,8 @@ use rand::{Rng, SeedableRng};
 
 use crate::options::Options;
 
-/// Each value begins at one of this many offsets in one random text. Values that a server stores side by
-/// side hardly ever overlap, so compression gains nothing.
+/// Each value begins at one of this many offsets in one random text. Values that a server stores
+/// side by side hardly ever overlap, so compression gains nothing.
 const OFFSETS: usize = 1 << 20;
 
 #[derive(Clone, Debug)]

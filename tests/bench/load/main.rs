@@ -1,11 +1,11 @@
-//! A load generator for servers that speak etcd's v3 API: one run does one kind of work and prints one
-//! line of JSON.
+//! A load generator for servers that speak etcd's v3 API: one run does one kind of work and prints
+//! one line of JSON.
 //!
 //!     metastore-load put --endpoint 127.0.0.1:2379 --connections 10 --in-flight 100 --pid 4711
 //!
-//! It shares the machine with the server that it measures, so it does little itself: raw HTTP/2, one thread,
-//! responses checked by status and length, and decoded only once per worker. Loopback only.
-//! `tests/bench/run` drives it.
+//! It shares the machine with the server that it measures, so it does little itself: raw HTTP/2,
+//! one thread, responses checked by status and length, and decoded only once per worker. Loopback
+//! only. `tests/bench/run` drives it.
 
 mod closed_loop;
 mod crowd;

@@ -14,7 +14,8 @@ use crate::options::Options;
 const PAUSE: Duration = Duration::from_millis(2);
 const LIMIT: Duration = Duration::from_secs(2);
 
-/// Probes until the time is over. A response with another status than `--status`, or none, is an error.
+/// Probes until the time is over. A response with another status than `--status`, or none, is an
+/// error.
 pub(crate) async fn run(options: &Options) -> Result<Value, Failure> {
     let mut latencies = Latencies::default();
     let (mut done, mut errors, mut first_error) = (0, 0, None);

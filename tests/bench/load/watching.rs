@@ -1,8 +1,8 @@
-//! Watches: many that watch every key while another process writes, and many that resume from an old
-//! revision.
+//! Watches: many that watch every key while another process writes, and many that resume from an
+//! old revision.
 //!
-//! Events are counted by walking over the outermost fields of a response; decoding them would cost more
-//! than sending them costs the server.
+//! Events are counted by walking over the outermost fields of a response; decoding them would cost
+//! more than sending them costs the server.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -106,8 +106,8 @@ async fn count(mut messages: Messages, events: &Cell<u64>) -> Result<(), Failure
     Err("the stream ended".into())
 }
 
-/// Watchers of one key each, on few streams of one connection, all from one old revision. Done when each has
-/// `--events` events; their number must be right.
+/// Watchers of one key each, on few streams of one connection, all from one old revision. Done when
+/// each has `--events` events; their number must be right.
 pub(crate) async fn resume(options: &Options) -> Result<Value, Failure> {
     let method = Method::new(options.endpoint, "/etcdserverpb.Watch/Watch")?;
     let connection = Connection::open(options.endpoint).await?;

@@ -114,7 +114,8 @@ impl Connection {
         }
     }
 
-    /// Passes the response to `take` as it arrives. The server may replace a chunk's bytes after `take`.
+    /// Passes the response to `take` as it arrives. The server may replace a chunk's bytes after
+    /// `take`.
     pub(crate) async fn receive(
         &self,
         method: &Method,
@@ -168,7 +169,8 @@ pub(crate) struct Messages {
 }
 
 impl Messages {
-    /// Gives every message that is complete after the next chunk to `take`; false at the stream's end.
+    /// Gives every message that is complete after the next chunk to `take`; false at the stream's
+    /// end.
     pub(crate) async fn next(
         &mut self,
         mut take: impl FnMut(&[u8]) -> Result<(), Failure>,

@@ -1,7 +1,8 @@
-//! Writes the first inputs of the fuzzer into the directory FUZZ_SEEDS: for each target a directory of
-//! inputs that decode.
+//! Writes the first inputs of the fuzzer into the directory FUZZ_SEEDS: for each target a directory
+//! of inputs that decode.
 //!
-//! It is a fuzz target itself, which does nothing with its input, because it is compiled like the others.
+//! It is a fuzz target itself, which does nothing with its input, because it is compiled like the
+//! others.
 
 #![no_main]
 

@@ -1,5 +1,5 @@
-//! The environment: any names, any values, any file. Values that may be secret are not printed, and the
-//! effective settings can be read again with the same result (`proto/src/config/read.rs`).
+//! The environment: any names, any values, any file. Values that may be secret are not printed, and
+//! the effective settings can be read again with the same result (`proto/src/config/read.rs`).
 //!
 //! Input: lines NAME=VALUE, a zero byte, the file that METASTORE_ENV_FILE names.
 
@@ -44,8 +44,8 @@ fn variables(lines: &[u8]) -> Variables {
     pairs.map(|(name, value)| (OsString::from_vec(name), OsString::from_vec(value))).collect()
 }
 
-/// The effective values, read as an environment, give the same settings. A line that shows one may be printed
-/// anywhere.
+/// The effective values, read as an environment, give the same settings. A line that shows one may
+/// be printed anywhere.
 fn reads_back(settings: &Settings) {
     let variables = settings.effective.iter().map(|effective| {
         let (name, source) = (effective.variable.name, effective.source.as_str());

@@ -1,4 +1,5 @@
-//! gRPC messages come out the same, however the bytes are cut into frames (`core/src/api/wire/framing.rs`).
+//! gRPC messages come out the same, however the bytes are cut into frames
+//! (`core/src/api/wire/framing.rs`).
 //!
 //! Input: the limit (2 bytes), then frames: length (1), bytes.
 

@@ -1,5 +1,5 @@
-//! Packets of another member with any content: consensus takes or refuses them, and the process goes on
-//! (`core/src/raft/wire.rs`).
+//! Packets of another member with any content: consensus takes or refuses them, and the process
+//! goes on (`core/src/raft/wire.rs`).
 //!
 //! Input: packets (`metastore/peer/v1/peer.proto`), each with its length (2 bytes) before it.
 

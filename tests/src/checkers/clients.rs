@@ -1,10 +1,11 @@
 //! Clients of a real store, whose log no checker can read.
 //!
-//! The events of a watch are the log, and the model follows them. Each revision must be the work of one command that
-//! a client has sent, or the end of a lease. A command whose response was lost is done once or never, now or later.
+//! The events of a watch are the log, and the model follows them. Each revision must be the work of
+//! one command that a client has sent, or the end of a lease. A command whose response was lost is
+//! done once or never, now or later.
 //!
-//! Clients report a request before they send it, and a response after they have it. So the order of the reports is
-//! that of real time.
+//! Clients report a request before they send it, and a response after they have it. So the order of
+//! the reports is that of real time.
 
 use std::collections::BTreeMap;
 
@@ -21,8 +22,8 @@ use crate::model::Model;
 
 /// Serializable reads more than 10,000 revisions behind are not checked, which bounds memory.
 const KEPT: i64 = 10_000;
-/// A command whose response was lost takes effect within 2 minutes or never: by then its log entry is
-/// committed or discarded.
+/// A command whose response was lost takes effect within 2 minutes or never: by then its log entry
+/// is committed or discarded.
 const LOST_MS: i64 = 120_000;
 
 /// What the clients of one store have seen since its first revision.
@@ -121,7 +122,8 @@ impl ClientHistory {
         self.explain()
     }
 
-    /// A client has read. Before a linearizable read began, [`Self::newest`] was `floor`; for another read it is 0.
+    /// A client has read. Before a linearizable read began, [`Self::newest`] was `floor`; for
+    /// another read it is 0.
     pub fn reads(&mut self, floor: i64, seen: Seen) -> Verdict {
         check_fresh(seen.revision, floor)?;
         self.observe(seen.revision, Observation::Read(seen))
@@ -156,8 +158,8 @@ impl ClientHistory {
         Ok(())
     }
 
-    /// The client is told that its watch has everything up to `revision`. Before it asked for that, [`Self::newest`]
-    /// was `floor`.
+    /// The client is told that its watch has everything up to `revision`. Before it asked for that,
+    /// [`Self::newest`] was `floor`.
     pub fn progressed(&mut self, watch: usize, revision: i64, floor: i64) -> Verdict {
         require(floor <= revision, || {
             format!("the progress of a watch is {revision}, and a client had seen {floor} before")
@@ -237,8 +239,8 @@ impl ClientHistory {
         require(is_first, || format!("revision {revision} has another author than {command:?}"))
     }
 
-    /// Finds the command behind each revision that no response has named. Postpones a revision while
-    /// a command that was sent before the watch event still waits for its response.
+    /// Finds the command behind each revision that no response has named. Postpones a revision
+    /// while a command that was sent before the watch event still waits for its response.
     fn explain(&mut self) -> Verdict {
         while let Some((&revision, &(sent, shown_ms))) = self.unexplained.first_key_value()
             && self.waiting.keys().next().is_none_or(|oldest| *oldest > sent)
@@ -249,8 +251,8 @@ impl ClientHistory {
         Ok(())
     }
 
-    /// The author is a command whose response was lost, or the end of a lease. `shown_ms`: when a watch showed the
-    /// revision.
+    /// The author is a command whose response was lost, or the end of a lease. `shown_ms`: when a
+    /// watch showed the revision.
     fn find_author(&mut self, revision: i64, shown_ms: i64) -> Verdict {
         let events = events_of(&self.model, revision);
         let is_author = |command: &Command| {

@@ -1,5 +1,5 @@
-//! Reads return what the model returns at the revision that they claim. A linearizable read shows every write that
-//! was acknowledged before it began.
+//! Reads return what the model returns at the revision that they claim. A linearizable read shows
+//! every write that was acknowledged before it began.
 
 use metastore_core::domain::command::Range;
 

@@ -13,7 +13,8 @@ pub fn everything() -> Spec {
     Spec { range: KeyRange::all(), skip_puts: false, skip_deletes: false, prev_kv: true }
 }
 
-/// A watch as its client sees it: after a crash the client creates it again, from the next revision on.
+/// A watch as its client sees it: after a crash the client creates it again, from the next revision
+/// on.
 #[derive(Debug, Clone)]
 pub struct Stream {
     pub spec: Spec,

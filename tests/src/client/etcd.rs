@@ -17,14 +17,16 @@ use tonic::{Code, Status};
 
 use crate::client::requests::{bytes, delete_everything, key, put};
 
-/// The HTTP/2 library counts a small response as 256 bytes, and closes a connection whose unread responses take half of its
-/// window. This is enough for 30,000 calls that are answered while the test is busy.
+/// The HTTP/2 library counts a small response as 256 bytes, and closes a connection whose unread
+/// responses take half of its window. This is enough for 30,000 calls that are answered while the
+/// test is busy.
 const CONNECTION_WINDOW: u32 = 16 << 20;
 
 /// How long a response may take before a test gives up.
 pub const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// No call of a test lasts longer: a server that never answers fails one test, and does not stop them all.
+/// No call of a test lasts longer: a server that never answers fails one test, and does not stop
+/// them all.
 const LONGEST_CALL: Duration = Duration::from_secs(300);
 
 pub type CallResult<T> = Result<T, Status>;

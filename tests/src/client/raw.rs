@@ -1,5 +1,5 @@
-//! A gRPC client that sends raw frames: a test chooses the bytes of each frame, and may leave a message
-//! unfinished.
+//! A gRPC client that sends raw frames: a test chooses the bytes of each frame, and may leave a
+//! message unfinished.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use h2::client::{ResponseFuture, SendRequest};

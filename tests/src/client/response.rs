@@ -79,7 +79,8 @@ pub fn event(event: &Event, prev_kv: bool) -> mvccpb::Event {
 }
 
 impl ClientResponse {
-    /// The client's response. Rows that the response only refers to are read here, as the server does.
+    /// The client's response. Rows that the response only refers to are read here, as the server
+    /// does.
     pub fn of(response: &Response, reader: &Reader) -> Result<Self, Fault> {
         Ok(match response {
             Response::Put { previous } => Self::put(previous, reader)?,
@@ -177,7 +178,8 @@ fn as_fault(error: Unreadable) -> Fault {
     Fault::corrupt(error.to_string())
 }
 
-/// All rows, read in slices of one, two, three and more. Every second slice ends because the next row is refused.
+/// All rows, read in slices of one, two, three and more. Every second slice ends because the next
+/// row is refused.
 fn kvs(rows: &mut impl Slices) -> Result<Vec<Kv>, Unreadable> {
     let (mut kvs, mut slice) = (Vec::new(), 0);
     while rows.has_more() {

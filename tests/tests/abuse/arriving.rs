@@ -13,7 +13,8 @@ const PUT: &str = "/etcdserverpb.KV/Put";
 const BEGUN: usize = 3_000;
 const BEGUN_COST_MAX: u64 = 100 << 20;
 
-/// Reserving the announced length is not free: with huge pages the first byte of each request takes 2 MiB.
+/// Reserving the announced length is not free: with huge pages the first byte of each request takes
+/// 2 MiB.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn memory_is_taken_for_what_has_arrived_and_not_for_long() {
     let store = Store::start().await;

@@ -34,7 +34,8 @@ impl Neighbour {
     }
 }
 
-/// Sends each message in a frame of its own, on `streams` streams at once, and reads `responses` messages on each.
+/// Sends each message in a frame of its own, on `streams` streams at once, and reads `responses`
+/// messages on each.
 async fn burst(
     raw: &Raw,
     path: &str,
@@ -65,7 +66,8 @@ pub(crate) async fn cancelled_watches(raw: &Raw, watches: usize) -> CallResult<(
     burst(raw, WATCH, 1, &messages, 2 * watches).await
 }
 
-/// The HTTP/2 library closes a connection with too many unread small frames, and that limit must be above what a stream's window admits.
+/// The HTTP/2 library closes a connection with too many unread small frames, and that limit must be
+/// above what a stream's window admits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keep_alives_may_come_all_at_once() {
     let store = Store::start().await;

@@ -1,5 +1,5 @@
-//! Reads of much data: they take little memory, read no more than they need, and other clients do not
-//! wait for them.
+//! Reads of much data: they take little memory, read no more than they need, and other clients do
+//! not wait for them.
 
 use metastore_proto::etcdserverpb as pb;
 use metastore_tests::client::raw::{Raw, Responses, framed};
@@ -24,7 +24,8 @@ async fn fill(client: &Client, value_bytes: usize, keys: usize) {
     Values::of(value_bytes).fill(client, "k", 0..keys, |_| 0).await;
 }
 
-/// Calls this method of KV. The response has begun, and the rest of it waits until the caller reads it.
+/// Calls this method of KV. The response has begun, and the rest of it waits until the caller reads
+/// it.
 async fn unread(raw: &Raw, method: &str, request: &impl Message) -> Responses {
     let mut call = raw.call(&format!("/etcdserverpb.KV/{method}")).await.unwrap();
     call.send_last(framed(request.encode_to_vec())).unwrap();

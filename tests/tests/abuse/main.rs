@@ -1,4 +1,5 @@
-//! Clients that behave badly: nothing is lost, other clients notice nothing, and memory stays bounded.
+//! Clients that behave badly: nothing is lost, other clients notice nothing, and memory stays
+//! bounded.
 //!
 //! Like `compat`, these run against another server with `METASTORE_TESTS_ENDPOINT`.
 #![allow(

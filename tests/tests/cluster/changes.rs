@@ -20,8 +20,8 @@ fn url(pair: &str) -> String {
     pair.split('=').nth(1).unwrap().to_owned()
 }
 
-/// A member with the key `a` that was told of a second one, which has not started. Also returns the environments of
-/// both, and the id of the second one.
+/// A member with the key `a` that was told of a second one, which has not started. Also returns the
+/// environments of both, and the id of the second one.
 pub(crate) async fn one_that_expects_another(is_learner: bool) -> (Vec<String>, Core, u64) {
     let list = list(2);
     let mut first = launch(&list[..1], 0, &[]);
@@ -33,8 +33,8 @@ pub(crate) async fn one_that_expects_another(is_learner: bool) -> (Vec<String>, 
     (list, first, id)
 }
 
-/// Adds the next member of the list through the first one, and starts it. The second member votes at once, and later
-/// ones begin as learners.
+/// Adds the next member of the list through the first one, and starts it. The second member votes
+/// at once, and later ones begin as learners.
 async fn add_next(members: &mut Members) {
     let (client, index) = (members.client(0), members.cores.len());
     let peer_ur_ls = vec![url(&members.list[index])];

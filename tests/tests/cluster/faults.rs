@@ -119,7 +119,8 @@ async fn a_leader_that_is_cut_off_in_one_direction_is_replaced() {
     }
 }
 
-/// etcd's clients say that they need a leader when they renew leases, and then turn to another member in time.
+/// etcd's clients say that they need a leader when they renew leases, and then turn to another
+/// member in time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_without_a_quorum_says_so_before_leases_end() {
     let mut members = Members::start(3, &[]).await;
@@ -171,7 +172,8 @@ async fn a_transfer_that_breaks_off_goes_on_where_it_stopped() {
     let lost = (leader + 1) % 3;
     members.cores[lost].kill();
     std::fs::remove_dir_all(members.cores[lost].data()).unwrap();
-    // No connection passes a third of the data. So a member that starts over each time never has all of it.
+    // No connection passes a third of the data. So a member that starts over each time never has
+    // all of it.
     relays.set(leader, Network { file_bytes_max: 5 << 20, ..Network::WHOLE });
     members.cores[lost].restart().await;
     members.all_vote().await;

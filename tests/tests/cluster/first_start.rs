@@ -54,8 +54,8 @@ async fn the_first_client_of_a_member_finds_a_leader() {
     }
 }
 
-/// A first member crashes between the agreement and its first row, and starts again at another address, with the
-/// settings of a cluster that has begun.
+/// A first member crashes between the agreement and its first row, and starts again at another
+/// address, with the settings of a cluster that has begun.
 #[tokio::test]
 async fn a_first_member_that_has_agreed_and_has_no_data_may_move() {
     let (mut list, dir) = (list(3), tempfile::tempdir().unwrap());

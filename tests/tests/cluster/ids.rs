@@ -17,7 +17,8 @@ use crate::harness::operator::{
 /// How long the empty directory asks after each start. The replay takes a part of that.
 const REPLAY: Duration = Duration::from_millis(700);
 
-/// The first member has flushed its store when it sent a snapshot to the second one, which had not started then.
+/// The first member has flushed its store when it sent a snapshot to the second one, which had not
+/// started then.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_replays_its_log_gives_no_old_id_away() {
     let mut members = first_of(list(3), &[]).await;
@@ -99,7 +100,8 @@ async fn a_member_without_its_log_or_its_identity_does_not_start() {
     assert_eq!(id_of(core).await, id);
 }
 
-/// `count` members, one more that is announced as a voter, and one of the first that has died since.
+/// `count` members, one more that is announced as a voter, and one of the first that has died
+/// since.
 async fn announced_and_one_dead(count: usize) -> Members {
     let mut members = Members::start(count, &[]).await;
     members.list.extend(list(count + 1).pop());
@@ -123,7 +125,8 @@ async fn an_announced_voter_starts_without_a_quorum_if_it_makes_one() {
     assert_eq!(members.client(3).value("kept").await, "1");
 }
 
-/// The dead member and an earlier directory of the new one may have been a majority, and have acknowledged writes.
+/// The dead member and an earlier directory of the new one may have been a majority, and have
+/// acknowledged writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_third_of_three_voters_waits_for_a_leader() {
     let mut members = announced_and_one_dead(2).await;

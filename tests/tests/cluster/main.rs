@@ -1,4 +1,5 @@
-//! Several real members: they find each other, replicate, and survive what happens to a minority of them.
+//! Several real members: they find each other, replicate, and survive what happens to a minority of
+//! them.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

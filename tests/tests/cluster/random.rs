@@ -182,8 +182,8 @@ impl World {
         self.members.client(leader).move_leader(request).await.ok();
     }
 
-    /// Little is left on the volume, or nothing. A member that can write no more ends, also a moment after there is
-    /// space again. It is started again until it takes a write.
+    /// Little is left on the volume, or nothing. A member that can write no more ends, also a
+    /// moment after there is space again. It is started again until it takes a write.
     async fn fill_disk(&mut self, lasts: Duration, to_the_last_byte: bool) {
         let volume = self.volume.as_ref().expect("a volume").path();
         filler::fill_at_once(&volume, if to_the_last_byte { 0 } else { 64 << 20 });

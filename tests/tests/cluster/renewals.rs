@@ -13,7 +13,8 @@ use tokio::time::sleep;
 const TTL: i64 = 2;
 const KEYS: usize = 256_000;
 
-/// Renews a lease all the time while `meanwhile` runs, and once after that. Then the lease ends by itself.
+/// Renews a lease all the time while `meanwhile` runs, and once after that. Then the lease ends by
+/// itself.
 async fn outlives(client: &Client, meanwhile: impl Future<Output = ()>) {
     let id = client.granted(TTL).await;
     // A renewal may fail while a leader is elected.

@@ -194,8 +194,8 @@ async fn a_leader_whose_disk_hangs_does_not_claim_to_lead() {
     logged(&members.cores[0], "the disk answers again").await;
 }
 
-/// The next volume is lost as soon as a check passes. With this election timeout, the promotion and raft's check of the
-/// quorum are due at the same tick.
+/// The next volume is lost as soon as a check passes. With this election timeout, the promotion and
+/// raft's check of the quorum are due at the same tick.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replacement_passes_no_health_check_before_it_votes() {
     let timeouts = [("METASTORE_ELECTION_TIMEOUT", "500"), ("METASTORE_HEARTBEAT_INTERVAL", "100")];

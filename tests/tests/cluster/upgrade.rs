@@ -1,4 +1,5 @@
-//! A rolling upgrade from the last release, while clients write, read and watch (`make test-upgrade`).
+//! A rolling upgrade from the last release, while clients write, read and watch
+//! (`make test-upgrade`).
 
 use std::path::PathBuf;
 
@@ -130,7 +131,8 @@ async fn a_rolling_upgrade_loses_no_write_and_no_event() {
     for core in &mut members.cores {
         assert!(core.stop().await.success());
         let output = core.output();
-        // Members replace data that differs, which would hide that the versions apply an entry differently.
+        // Members replace data that differs, which would hide that the versions apply an entry
+        // differently.
         let errors: Vec<_> = output.lines().filter(|line| line.contains(" ERROR ")).collect();
         assert!(errors.is_empty(), "{errors:#?}");
     }

@@ -83,8 +83,8 @@ async fn a_time_of_day_that_is_set_moves_no_window() {
     let sidecar = Sidecar::start(&core, &clock.with(&keeping("6s"))).await;
     let writer = Writer::start(core.client());
     writer.next().await;
-    // Marks are 10 s apart, and the clock is set one second after a new one. The second round begins when
-    // the newest mark is as old as the window, so it waits only for the rest.
+    // Marks are 10 s apart, and the clock is set one second after a new one. The second round
+    // begins when the newest mark is as old as the window, so it waits only for the rest.
     let mut until_mark = MARK_APART;
     for shift_s in [HOUR_S, -HOUR_S] {
         tokio::time::sleep(until_mark).await;

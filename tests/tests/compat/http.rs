@@ -268,7 +268,8 @@ async fn a_call_that_ends_at_its_deadline_is_handled_as_such() {
     .await;
 }
 
-/// Many hashes at once take a while, also on a fast server. The client gives up when all have begun.
+/// Many hashes at once take a while, also on a fast server. The client gives up when all have
+/// begun.
 #[tokio::test]
 async fn calls_that_their_client_gave_up_are_handled() {
     const CALLS: u64 = 20;

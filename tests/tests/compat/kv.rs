@@ -238,7 +238,8 @@ async fn pieces(store: &Store, request: RangeRequest) -> Option<Vec<RangeRespons
     }
 }
 
-/// No message may be without keys: kube-apiserver takes an empty message for an error when more keys may follow.
+/// No message may be without keys: kube-apiserver takes an empty message for an error when more
+/// keys may follow.
 #[tokio::test]
 async fn a_range_in_pieces_is_the_range() {
     let store = Store::start().await;

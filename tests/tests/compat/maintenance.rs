@@ -103,8 +103,8 @@ async fn alarms_are_listed_raised_and_cleared() {
     client.set("a", "1").await;
 }
 
-/// A request for member 0 means the alarms of member 0, not those of all members. etcdctl's `alarm disarm`
-/// names each member.
+/// A request for member 0 means the alarms of member 0, not those of all members. etcdctl's
+/// `alarm disarm` names each member.
 #[tokio::test]
 async fn an_alarm_belongs_to_the_member_that_the_request_names() {
     let store = Store::start().await;

@@ -268,8 +268,8 @@ async fn validate_refuses_the_data_of_another_program_with_the_words_of_core() {
     }
 }
 
-/// `metastore-sidecar validate` by a user that may not use the sockets of other users. Root may use all, so
-/// it becomes another user.
+/// `metastore-sidecar validate` by a user that may not use the sockets of other users. Root may use
+/// all, so it becomes another user.
 fn validate_as_another(dir: &Path, variables: &[(&str, &str)]) -> (Option<i32>, String) {
     const NOBODY: u32 = 65534;
     let program = dir.join("metastore-sidecar");
@@ -281,7 +281,8 @@ fn validate_as_another(dir: &Path, variables: &[(&str, &str)]) -> (Option<i32>, 
     }
     let output = loop {
         match command.output() {
-            // A process that another test starts at this moment still has the copy open for writing.
+            // A process that another test starts at this moment still has the copy open for
+            // writing.
             Err(error) if error.kind() == ErrorKind::ExecutableFileBusy => std::thread::yield_now(),
             done => break done.unwrap(),
         }

@@ -1,4 +1,5 @@
-//! A working directory with a settings file, in which the real programs start as an operator starts them.
+//! A working directory with a settings file, in which the real programs start as an operator starts
+//! them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -93,8 +94,8 @@ impl Site {
         (command.ended().await.code(), command.output())
     }
 
-    /// Asserts that core and `validate` exit with code 64, print each of `parts`, and create nothing. Returns
-    /// what core has printed.
+    /// Asserts that core and `validate` exit with code 64, print each of `parts`, and create
+    /// nothing. Returns what core has printed.
     pub(crate) async fn assert_refused(&self, parts: &[&str]) -> String {
         let before = tree(&self.root);
         let (code, validated) = self.command("validate").await;

@@ -1,5 +1,5 @@
-//! Deletes of any size: they take a bounded part of memory and of the disk, and a kill in their middle
-//! does not keep them from being done. For clients each stays one revision.
+//! Deletes of any size: they take a bounded part of memory and of the disk, and a kill in their
+//! middle does not keep them from being done. For clients each stays one revision.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

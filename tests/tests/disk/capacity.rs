@@ -1,5 +1,5 @@
-//! A volume that other programs use too: the member may take its configured share, and no more, even if
-//! more is free.
+//! A volume that other programs use too: the member may take its configured share, and no more,
+//! even if more is free.
 
 use metastore_proto::etcdserverpb as pb;
 use metastore_tests::client::requests::put;

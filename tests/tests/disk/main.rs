@@ -1,4 +1,5 @@
-//! A disk that another program fills: core raises its alarm, serves what it can, and clears the alarm.
+//! A disk that another program fills: core raises its alarm, serves what it can, and clears the
+//! alarm.
 //!
 //! Each test has a small loop-mounted ext4 volume, which needs root.
 #![allow(

@@ -27,7 +27,8 @@ const SETTINGS: [(&str, &str); 3] = [
 pub(crate) struct Pod {
     pub(crate) core: Core,
     pub(crate) client: Client,
-    /// The last field, so that it is dropped last: a volume can only be unmounted when no process uses it.
+    /// The last field, so that it is dropped last: a volume can only be unmounted when no process
+    /// uses it.
     volume: Volume,
 }
 

@@ -1,4 +1,5 @@
-//! The disk becomes full to the last byte while many rows are only in memory and clients go on writing.
+//! The disk becomes full to the last byte while many rows are only in memory and clients go on
+//! writing.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,7 +22,8 @@ const BEFORE_LIMIT: Duration = Duration::from_secs(120);
 /// Longer than core takes to find out that a write of its store is stuck.
 const FULL: Duration = Duration::from_secs(20);
 
-/// Puts, and deletes every second key, until the test `is_over`. Returns the keys that must be there.
+/// Puts, and deletes every second key, until the test `is_over`. Returns the keys that must be
+/// there.
 async fn write(client: Client, writer: usize, is_over: Arc<AtomicBool>) -> Vec<bytes::Bytes> {
     let (name, mut kept) = (format!("w{writer}"), Vec::new());
     for number in 0.. {

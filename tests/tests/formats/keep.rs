@@ -98,7 +98,8 @@ async fn keep_three(release: &Release) {
     let mut members = Members { cores: (0..3).map(member).collect(), list };
     members.ready().await;
     let compacted = first_writes(&mut members.cores).await;
-    // This member lacks the last writes. The next version must get them from the logs of the others.
+    // This member lacks the last writes. The next version must get them from the logs of the
+    // others.
     let behind = if members.leader().await == 2 { 1 } else { 2 };
     members.cores[behind].kill();
     last_writes(&members.cores[0], compacted).await;

@@ -117,8 +117,8 @@ async fn events(client: &Client, compacted: i64, newest: i64, out: &mut String) 
             by_revision.entry(event.kv.as_ref().unwrap().mod_revision).or_default().push(event);
         }
     }
-    // As in etcd, the versions before the compacted revision cannot be read. The program of format 1
-    // sent them until its disk had lost them.
+    // As in etcd, the versions before the compacted revision cannot be read. The program of format
+    // 1 sent them until its disk had lost them.
     by_revision.entry(compacted).or_default().iter_mut().for_each(|event| event.prev_kv = None);
     for (revision, events) in by_revision {
         writeln!(out, "events of {revision}: {}", digest(&events)).unwrap();

@@ -1,4 +1,5 @@
-//! Routes, JSON keys, metrics and commands: what running programs show is compared with `names.txt`.
+//! Routes, JSON keys, metrics and commands: what running programs show is compared with
+//! `names.txt`.
 
 use std::collections::BTreeSet;
 use std::process::Command;

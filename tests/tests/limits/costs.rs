@@ -1,5 +1,5 @@
-//! What counts against a rate limit: the call, and the bytes of its request and response. Calls of an
-//! exempt client do not count.
+//! What counts against a rate limit: the call, and the bytes of its request and response. Calls of
+//! an exempt client do not count.
 
 use std::time::Duration;
 

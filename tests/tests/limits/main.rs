@@ -1,5 +1,5 @@
-//! Limits of rates, fairness with and without them, and what is recorded of calls. Each client has an address of its
-//! own in 127.0.0.0/8.
+//! Limits of rates, fairness with and without them, and what is recorded of calls. Each client has
+//! an address of its own in 127.0.0.0/8.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

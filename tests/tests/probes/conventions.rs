@@ -1,5 +1,5 @@
-//! The probes of kubeadm's manifests have the responses of etcd 3.7.1, from the sidecar and on core's
-//! client port.
+//! The probes of kubeadm's manifests have the responses of etcd 3.7.1, from the sidecar and on
+//! core's client port.
 //!
 //! With `METASTORE_TESTS_ENDPOINT=http://…` the same table is checked against that server, such as
 //! etcd itself.

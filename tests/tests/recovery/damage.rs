@@ -1,4 +1,5 @@
-//! A damaged data directory is refused, with the file and the reason, and is never taken for an empty one.
+//! A damaged data directory is refused, with the file and the reason, and is never taken for an
+//! empty one.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -148,7 +149,8 @@ async fn outcome(data: &Path, content: &[KeyValue]) -> (Outcome, String) {
     (outcome, core.output())
 }
 
-/// Damages a file of a copy. Returns `None` if core then does what it must, otherwise a description.
+/// Damages a file of a copy. Returns `None` if core then does what it must, otherwise a
+/// description.
 async fn refusal(template: &Template, copy: &Copy, path: &Path, how: Damage) -> Option<String> {
     damage(path, how);
     let (outcome, output) = outcome(&copy.data(), &template.content).await;
@@ -156,8 +158,8 @@ async fn refusal(template: &Template, copy: &Copy, path: &Path, how: Damage) -> 
     if outcome == Outcome::Stopped(Some(65)) && named {
         return None;
     }
-    // A crash may leave a manifest that ends early. Core then applies the raft log again, or refuses to
-    // start if the log does not reach back far enough.
+    // A crash may leave a manifest that ends early. Core then applies the raft log again, or
+    // refuses to start if the log does not reach back far enough.
     if matches!(outcome, Outcome::Whole | Outcome::Stopped(Some(65)))
         && matches!(how, Truncated)
         && file_name(path).starts_with("MANIFEST")
@@ -178,8 +180,8 @@ async fn refusal(template: &Template, copy: &Copy, path: &Path, how: Damage) -> 
     Some(format!("{part} {how:?}: {outcome:?}, location named: {named}, output: {tail:#?}"))
 }
 
-/// Whether an error names the damaged file. For logs and manifests the directory is enough: RocksDB does
-/// not always name the file, and a raft log that ends too early has no damaged offset.
+/// Whether an error names the damaged file. For logs and manifests the directory is enough: RocksDB
+/// does not always name the file, and a raft log that ends too early has no damaged offset.
 fn names(line: &str, path: &Path) -> bool {
     let directory = path.parent().unwrap().display().to_string();
     let is_enough = is_wal(&file_name(path)) || file_name(path).starts_with("MANIFEST");

@@ -22,7 +22,8 @@ const VALUE_BYTES: usize = 100_000;
 const DELETED_AT_ONCE: usize = 100;
 const SPACE_LIMIT: Duration = Duration::from_secs(30);
 
-/// Puts values of 100 kB until one is refused or core has ended. Returns how many were acknowledged.
+/// Puts values of 100 kB until one is refused or core has ended. Returns how many were
+/// acknowledged.
 async fn fill(client: &Client) -> (usize, tonic::Status) {
     let mut value = vec![0; VALUE_BYTES];
     for number in 0_usize.. {

@@ -1,4 +1,5 @@
-//! 100 writers and some watchers on a core that is killed, or loses power, in the middle of each round.
+//! 100 writers and some watchers on a core that is killed, or loses power, in the middle of each
+//! round.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
@@ -38,8 +39,8 @@ impl Load {
         Self { watchers, tasks, base, acknowledged_total: 0 }
     }
 
-    /// Writes until `target` writes are acknowledged, calls `cut` in the middle of it all, and returns
-    /// what was acknowledged until the last writer met an error.
+    /// Writes until `target` writes are acknowledged, calls `cut` in the middle of it all, and
+    /// returns what was acknowledged until the last writer met an error.
     pub(crate) async fn write_until(
         &mut self,
         core: &mut Core,
@@ -64,8 +65,8 @@ impl Load {
         acknowledged
     }
 
-    /// Compares the history since the last check with the acknowledged writes and with what each watcher
-    /// received.
+    /// Compares the history since the last check with the acknowledged writes and with what each
+    /// watcher received.
     pub(crate) async fn check(&mut self, core: &Core, acknowledged: &[Write]) {
         let client = core.client();
         let newest = client.revision().await;

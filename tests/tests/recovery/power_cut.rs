@@ -1,4 +1,5 @@
-//! The power fails in the middle of writes, again and again. Unlike after `kill -9`, the page cache is lost.
+//! The power fails in the middle of writes, again and again. Unlike after `kill -9`, the page cache
+//! is lost.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};

@@ -55,7 +55,8 @@ async fn a_stop_does_not_wait_until_the_data_is_open() {
     assert_eq!(core.stop().await.code(), Some(0));
 }
 
-/// Closing a socket while the client still sends resets the connection, which discards what the client has not read.
+/// Closing a socket while the client still sends resets the connection, which discards what the
+/// client has not read.
 #[tokio::test]
 async fn responses_that_are_read_slowly_arrive_whole() {
     let mut core = Core::start().await;

@@ -6,8 +6,8 @@ use metastore_tests::eventually::eventually;
 use metastore_tests::member::Sidecar;
 use serde_json::Value;
 
-/// The member at this index in the report. `None`: the sidecar refuses the client that asks too often, or does not know
-/// the member yet.
+/// The member at this index in the report. `None`: the sidecar refuses the client that asks too
+/// often, or does not know the member yet.
 async fn member(sidecar: &Sidecar, index: usize) -> Option<Value> {
     let report: Value = serde_json::from_str(&sidecar.probe("/report.json").await.body).ok()?;
     report["cluster"].get(index).cloned()

@@ -47,8 +47,8 @@ async fn silent_connections_keep_no_probe_waiting() {
     }
 }
 
-/// Asks for pages and reads none of them. Each client has an address of its own: the sidecar refuses too
-/// many pages to one.
+/// Asks for pages and reads none of them. Each client has an address of its own: the sidecar
+/// refuses too many pages to one.
 async fn read_nothing(address: &str, client: usize) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
     let own = [127, 1, client / 250, client % 250 + 1].map(|part| u8::try_from(part).unwrap());

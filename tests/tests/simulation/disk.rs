@@ -1,8 +1,8 @@
 //! Disks that can lose power at every point where data becomes durable.
 //!
-//! [`Power`] counts down these points. At 0 the member gets a fault, and one at each later point, until
-//! the world crashes it. The log's wrapper also keeps the ledger: every entry that was appended, which
-//! the checkers replay.
+//! [`Power`] counts down these points. At 0 the member gets a fault, and one at each later point,
+//! until the world crashes it. The log's wrapper also keeps the ledger: every entry that was
+//! appended, which the checkers replay.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,10 +1,11 @@
-//! Seeded simulation of one member or a cluster: crashes at every persist point, checked against a model.
+//! Seeded simulation of one member or a cluster: crashes at every persist point, checked against a
+//! model.
 //!
 //! One seed is one run, to the byte. `METASTORE_TESTS_SEED=7 make test ONLY=simulation` replays
-//! seed 7; `METASTORE_SIM_SEEDS=100000` runs as many. The parts: [`world`] moves
-//! a [`member`] over [`disk`]s that lose power; [`clients`] send the requests that [`workload`] makes, and
-//! follow [`streams`] of events; each file of [`checkers`] checks one property. Real members have some of the same
-//! checkers ([`metastore_tests::checkers`]).
+//! seed 7; `METASTORE_SIM_SEEDS=100000` runs as many. The parts: [`world`] moves a [`member`] over
+//! [`disk`]s that lose power; [`clients`] send the requests that [`workload`] makes, and follow
+//! [`streams`] of events; each file of [`checkers`] checks one property. Real members have some of
+//! the same checkers ([`metastore_tests::checkers`]).
 
 #![allow(
     clippy::unwrap_used,
@@ -81,7 +82,8 @@ fn clusters(plan: Plan, divisor: u64) -> Vec<Report> {
     run_all(&seeds, plan, run_cluster).unwrap_or_else(|failure| panic!("{failure}"))
 }
 
-/// Each of these things has happened in at least one of 25 runs, on average. A few runs prove nothing.
+/// Each of these things has happened in at least one of 25 runs, on average. A few runs prove
+/// nothing.
 fn check_seen<const N: usize>(reports: &[Report], counts: fn(&Changes) -> [usize; N]) {
     let seen: Vec<usize> =
         (0..N).map(|at| reports.iter().map(|it| counts(&it.changes)[at]).sum()).collect();

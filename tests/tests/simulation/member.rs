@@ -1,4 +1,5 @@
-//! One start of the member, from opening to the crash, with the parts that `server/` adds in production.
+//! One start of the member, from opening to the crash, with the parts that `server/` adds in
+//! production.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

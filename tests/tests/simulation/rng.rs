@@ -1,5 +1,5 @@
-//! Random numbers from a seed. SplitMix64 is written out here, because a new release of a library must not
-//! change what a seed does.
+//! Random numbers from a seed. SplitMix64 is written out here, because a new release of a library
+//! must not change what a seed does.
 
 pub(crate) struct Rng(u64);
 

@@ -23,14 +23,15 @@ pub(crate) enum Plan {
     Honest,
     /// The same, and all commands have a trace context.
     Traced,
-    /// Nothing is wrong in a cluster that begins with one member. Others join, and the first one restarts with the list
-    /// in which it was alone.
+    /// Nothing is wrong in a cluster that begins with one member. Others join, and the first one
+    /// restarts with the list in which it was alone.
     Grow,
-    /// Nothing is wrong in a cluster that begins with one member, and whose operator is busy: voters are added and
-    /// removed, down to one, removed members are deleted, and the power fails right after a change.
+    /// Nothing is wrong in a cluster that begins with one member, and whose operator is busy:
+    /// voters are added and removed, down to one, removed members are deleted, and the power fails
+    /// right after a change.
     Operate,
-    /// A planted bug of such a cluster: a member gives the id of an announced voter away by its list of members alone,
-    /// also while it replays its log.
+    /// A planted bug of such a cluster: a member gives the id of an announced voter away by its
+    /// list of members alone, also while it replays its log.
     TrustOldLists,
     /// A planted bug of such a cluster: the commit index reaches the disk only with the next entry.
     ForgetLastCommit,
@@ -54,25 +55,29 @@ pub(crate) enum Plan {
     ForgetVoteWithFiles,
     /// A planted bug of a cluster: a new term counts as durable before it is synced.
     AnnounceTermsEarly,
-    /// A planted bug of a cluster: the log forgets what is committed, so a restarted member may campaign before it
-    /// has applied a change of the members.
+    /// A planted bug of a cluster: the log forgets what is committed, so a restarted member may
+    /// campaign before it has applied a change of the members.
     ForgetCommits,
-    /// A planted bug of a cluster: after a restart, consensus does not know a change of the members that is applied.
+    /// A planted bug of a cluster: after a restart, consensus does not know a change of the members
+    /// that is applied.
     ForgetMembers,
-    /// A planted bug of a cluster: entries count as applied before the changes of the members in them have taken
-    /// effect. It does harm only in a cluster that began with one member, as in [`Self::Grow`]: in between, a member can
-    /// do no more than begin a campaign. One that is alone in its old list wins at once. Any other one needs votes,
-    /// which come later and are counted with the new list.
+    /// A planted bug of a cluster: entries count as applied before the changes of the members in
+    /// them have taken effect. It does harm only in a cluster that began with one member, as in
+    /// [`Self::Grow`]: in between, a member can do no more than begin a campaign. One that is alone
+    /// in its old list wins at once. Any other one needs votes, which come later and are counted
+    /// with the new list.
     CountAppliedEarly,
     /// A planted bug of a cluster: a member that has lost its disks keeps its id.
     KeepWipedIds,
     /// A planted bug of a cluster: a leader answers reads without having heard of a quorum.
     ReadWithoutQuorum,
-    /// A planted bug of a cluster: the response to an earlier ReadIndex request counts for a new one.
+    /// A planted bug of a cluster: the response to an earlier ReadIndex request counts for a new
+    /// one.
     RepeatReadIndex,
     /// A planted bug of a cluster: a proposal is sent to the leader twice, as two proposals.
     RepeatProposals,
-    /// A planted bug of a cluster: a new leader does not know of renewals, and keeps the deadlines of leases.
+    /// A planted bug of a cluster: a new leader does not know of renewals, and keeps the deadlines
+    /// of leases.
     KeepDeadlines,
     /// A planted bug of a cluster: one member loses rows.
     LoseRows,
@@ -95,7 +100,8 @@ impl Plan {
         matches!(self, Self::RestoreCopies | Self::HideLineages)
     }
 
-    /// Some planted bugs show only if members join, and others restart with a list that is two changes older.
+    /// Some planted bugs show only if members join, and others restart with a list that is two
+    /// changes older.
     pub(crate) fn needs_old_lists(self) -> bool {
         self == Self::ForgetCommits || self.begins_alone()
     }

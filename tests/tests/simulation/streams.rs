@@ -1,4 +1,5 @@
-//! Watches and the thread that serves them: events that are late or dropped, and clients that do not read.
+//! Watches and the thread that serves them: events that are late or dropped, and clients that do
+//! not read.
 
 use metastore_core::domain::watch::{Spec, WatcherId};
 use metastore_core::replica::Wanted;

@@ -1,5 +1,5 @@
-//! Makes the requests of clients: on few keys, so that requests affect each other, and with bytes that are
-//! hard to store in order.
+//! Makes the requests of clients: on few keys, so that requests affect each other, and with bytes
+//! that are hard to store in order.
 
 use bytes::Bytes;
 use metastore_core::domain::KeyRange;

@@ -28,8 +28,8 @@ use crate::workload::Known;
 /// The member must have nothing left to do after this many iterations.
 const ITERATIONS_MAX: usize = 100;
 
-/// How many crashes there were, by the point at which the power failed and by whether the member was
-/// still replaying.
+/// How many crashes there were, by the point at which the power failed and by whether the member
+/// was still replaying.
 pub(crate) type Crashes = BTreeMap<(Option<Point>, bool), usize>;
 
 pub(crate) struct World {
@@ -148,7 +148,8 @@ impl World {
         self.pump_for(ITERATIONS_MAX)
     }
 
-    /// The same with at most `iterations` iterations, so that the next inputs come before all is applied.
+    /// The same with at most `iterations` iterations, so that the next inputs come before all is
+    /// applied.
     pub(crate) fn pump_for(&mut self, iterations: usize) -> Verdict {
         let Some(member) = &mut self.member else { return Ok(()) };
         let mut inputs = Vec::new();
@@ -289,8 +290,8 @@ impl World {
         Ok(())
     }
 
-    /// If the member says that linearizable reads may be answered now, its store must be new enough, also
-    /// while it replays.
+    /// If the member says that linearizable reads may be answered now, its store must be new
+    /// enough, also while it replays.
     fn check_linear(&self) -> Verdict {
         let Some(member) = &self.member else { return Ok(()) };
         if member.status.reads_are_linear() {

@@ -1,8 +1,8 @@
 //! Which file of a crate imports which, and the circles among files and among folders.
 //!
-//! An import is a `use`, a path that begins with `crate` or `super`, or a path that begins with a child
-//! module. A name that a front page (`mod.rs`) only passes on with `use` counts for the file that defines
-//! it. Tests may import what they want.
+//! An import is a `use`, a path that begins with `crate` or `super`, or a path that begins with a
+//! child module. A name that a front page (`mod.rs`) only passes on with `use` counts for the file
+//! that defines it. Tests may import what they want.
 
 use crate::text::is_identifier;
 use crate::text::leading_identifier;

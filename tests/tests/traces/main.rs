@@ -275,8 +275,8 @@ async fn a_slow_disk_is_named_in_the_log_and_in_a_trace() {
     core.kill();
 }
 
-/// Two of three members must have a write. So it waits for a leader that is paused, and for a follower if the
-/// other one is down.
+/// Two of three members must have a write. So it waits for a leader that is paused, and for a
+/// follower if the other one is down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_paused_member_is_named_in_the_log_and_in_a_trace() {
     let Some(collector) = Collector::start("a member that is paused").await else { return };

@@ -1,5 +1,5 @@
-//! The RPC `Alarm`. Core guards its disk itself, but sidecars of earlier versions raise and clear the
-//! alarm NOSPACE by thresholds of their own.
+//! The RPC `Alarm`. Core guards its disk itself, but sidecars of earlier versions raise and clear
+//! the alarm NOSPACE by thresholds of their own.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,8 @@ use crate::domain::Command;
 use crate::domain::alarm::{AlarmCause, AlarmKind};
 use crate::replica::MemberStatus;
 
-/// How long core keeps a disk alarm that a sidecar has raised by a stricter threshold than core's own. A sidecar that still wants the alarm raises it again.
+/// How long core keeps a disk alarm that a sidecar has raised by a stricter threshold than core's
+/// own. A sidecar that still wants the alarm raises it again.
 const HOLD: Duration = Duration::from_secs(300);
 
 /// The task that ends the hold of the newest call.

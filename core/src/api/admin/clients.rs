@@ -1,4 +1,5 @@
-//! Reports to the sidecar the load from clients: the use of each limit, the busiest clients, and slow calls.
+//! Reports to the sidecar the load from clients: the use of each limit, the busiest clients, and
+//! slow calls.
 
 use metastore_proto::admin as pb;
 

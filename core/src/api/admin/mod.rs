@@ -1,6 +1,7 @@
 //! The admin API, which core serves to the sidecar on a Unix socket: `proto/metastore/admin/v1`.
 //!
-//! To report another value to the sidecar: keep it in `MemberStatus` (`replica/status/`), add a field to `admin.proto`, and fill it in `observe.rs`.
+//! To report another value to the sidecar: keep it in `MemberStatus` (`replica/status/`), add a
+//! field to `admin.proto`, and fill it in `observe.rs`.
 
 mod alarm;
 mod clients;

@@ -1,5 +1,5 @@
-//! Reports the state of core to the sidecar. Everything is read from [`MemberStatus`], so the response never waits
-//! for the disk or for consensus.
+//! Reports the state of core to the sidecar. Everything is read from [`MemberStatus`], so the
+//! response never waits for the disk or for consensus.
 
 use std::sync::atomic::Ordering;
 
@@ -63,7 +63,8 @@ pub fn observe(
     }
 }
 
-/// Memory of the process that is not a copy of a file: the kernel cannot take it back. 0: not known.
+/// Memory of the process that is not a copy of a file: the kernel cannot take it back. 0: not
+/// known.
 fn resident_bytes() -> u64 {
     // Pages: the size of the process, those in memory, and those of them that are in files.
     let pages = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
@@ -133,8 +134,9 @@ fn history(status: &MemberStatus) -> pb::History {
     }
 }
 
-/// The replicated marks, and one for the newest revision with the time since which it is the newest.
-/// Without it, revisions written shortly after the last mark would have none until the next write.
+/// The replicated marks, and one for the newest revision with the time since which it is the
+/// newest. Without it, revisions written shortly after the last mark would have none until the next
+/// write.
 fn marks(status: &MemberStatus) -> Vec<pb::TimeMark> {
     let (at, settled) = status.settled();
     let marks = status.marks();

@@ -1,5 +1,6 @@
-//! Reports to the sidecar how many requests came lately, how long they took, and which calls have failed. All of it is
-//! the difference of counters that the metrics have anyway, so it costs a request nothing.
+//! Reports to the sidecar how many requests came lately, how long they took, and which calls have
+//! failed. All of it is the difference of counters that the metrics have anyway, so it costs a
+//! request nothing.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -34,8 +35,8 @@ struct Sample {
     failed: Vec<(&'static str, u64)>,
 }
 
-/// A bucket of a histogram: a duration in seconds, and the number of requests that took at most that long. The last
-/// bucket has all requests.
+/// A bucket of a histogram: a duration in seconds, and the number of requests that took at most
+/// that long. The last bucket has all requests.
 type Bucket = (f64, u64);
 
 impl Requests {

@@ -17,8 +17,8 @@ use crate::clock;
 use crate::domain::Command;
 use crate::replica::{MemberStatus, Phase};
 
-/// Answers `observe` from the start of the process. Methods that need the store are refused until it is
-/// open.
+/// Answers `observe` from the start of the process. Methods that need the store are refused until
+/// it is open.
 #[derive(Debug, Clone)]
 pub struct AdminService {
     status: Arc<MemberStatus>,

@@ -1,5 +1,5 @@
-//! The service Auth. There are no users yet. A client that was given a user name asks for a token first,
-//! and continues without one when it is told that authentication is not enabled.
+//! The service Auth. There are no users yet. A client that was given a user name asks for a token
+//! first, and continues without one when it is told that authentication is not enabled.
 
 use metastore_proto::etcdserverpb as pb;
 use tonic::Status;

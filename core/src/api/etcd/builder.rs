@@ -1,8 +1,8 @@
 //! A response while it is being made: encoded fields, and rows copied from the store.
 //!
-//! gRPC sends the length of a message before the message. Rows for which there is no memory are therefore
-//! read twice: first without their large values, to add up their lengths, and again while the client
-//! takes them.
+//! gRPC sends the length of a message before the message. Rows for which there is no memory are
+//! therefore read twice: first without their large values, to add up their lengths, and again while
+//! the client takes them.
 
 use std::collections::VecDeque;
 
@@ -92,8 +92,8 @@ impl ResponseBuilder {
         Ok(())
     }
 
-    /// Appends the next rows as the repeated field `tag`, until `is_enough` is true for their number and
-    /// length.
+    /// Appends the next rows as the repeated field `tag`, until `is_enough` is true for their
+    /// number and length.
     pub fn some_rows(
         &mut self,
         tag: u8,
@@ -140,7 +140,8 @@ impl ResponseBuilder {
         Ok(())
     }
 
-    /// Takes memory for a row. A message that has waited for memory gets at least one row, however long it is.
+    /// Takes memory for a row. A message that has waited for memory gets at least one row, however
+    /// long it is.
     fn has_space(&mut self, len: usize) -> bool {
         let counted = (self.held + len).saturating_sub(UNCOUNTED_BYTES);
         let is_first = self.held == 0 && !self.memory.is_empty();

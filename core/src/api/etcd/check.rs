@@ -43,8 +43,8 @@ pub fn delete(request: &pb::DeleteRangeRequest) -> Result<(), StaticStatus> {
 /// decoded transaction below 10 MB.
 const ALL_OPERATIONS_MAX: usize = 16_384;
 
-/// Refuses a transaction with too many operations before it is decoded. An operation can take two bytes
-/// on the wire, and a hundred times as much when it is decoded.
+/// Refuses a transaction with too many operations before it is decoded. An operation can take two
+/// bytes on the wire, and a hundred times as much when it is decoded.
 pub fn encoded_txn(bytes: &[u8], max_txn_ops: usize) -> Result<(), StaticStatus> {
     // A transaction without nested ones has three lists, each with up to `max_txn_ops`.
     let mut left = ALL_OPERATIONS_MAX.max(max_txn_ops.saturating_mul(3));
@@ -126,7 +126,8 @@ fn written(operations: &[pb::RequestOp]) -> Result<Written, StaticStatus> {
     let mut branch = Written::default();
     for operation in operations {
         if let Some(Request::RequestDeleteRange(delete)) = &operation.request {
-            // etcd overlooks a range without an end here, so such a delete never collides with a put.
+            // etcd overlooks a range without an end here, so such a delete never collides with a
+            // put.
             if delete.range_end.as_ref() != b"\0" {
                 let range = KeyRange::from_wire(delete.key.clone(), delete.range_end.clone());
                 branch.deletes.push(range);

@@ -63,7 +63,8 @@ pub async fn member_add(
     let is_learner = request.is_learner;
     let id = change(&call, members_request(Kind::Add, 0, peer_urls, is_learner)).await?;
     let members = listed(&call);
-    // Clients read the new member from the response, and this member may not have applied it in time.
+    // Clients read the new member from the response, and this member may not have applied it in
+    // time.
     let member = members.iter().find(|member| member.id == id).ok_or(status::TIMED_OUT)?;
     let member = Some(member.clone());
     Ok(EncodedResponse::of(&pb::MemberAddResponse { header: Some(header(&call)), member, members }))
@@ -106,7 +107,8 @@ fn members_request(
     MembersRequest { kind: kind.into(), id, peer_urls, is_learner, volume: 0 }
 }
 
-/// Has the leader make the change, and waits until this member has applied it. Returns the id of the member.
+/// Has the leader make the change, and waits until this member has applied it. Returns the id of
+/// the member.
 async fn change(call: &Call, request: MembersRequest) -> Result<u64, Status> {
     let (kind, requested_id) = (request.kind(), request.id);
     let id = members::change(&call.worker, request).await?.id;
@@ -142,9 +144,9 @@ fn checked(urls: Vec<String>) -> Result<Vec<String>, Status> {
     Ok(urls)
 }
 
-/// The URLs at which clients reach this member. Without an advertised URL these are the URLs on which it
-/// listens. If such a URL means every address of the host, or any port, it is replaced by the authority
-/// that the client has used.
+/// The URLs at which clients reach this member. Without an advertised URL these are the URLs on
+/// which it listens. If such a URL means every address of the host, or any port, it is replaced by
+/// the authority that the client has used.
 fn reachable(urls: &[String], used: Option<&Authority>) -> Vec<String> {
     let replaced = |url: &String| used.and_then(|used| replacement(url, used));
     let mut urls: Vec<_> = urls.iter().map(|url| replaced(url).unwrap_or(url.clone())).collect();

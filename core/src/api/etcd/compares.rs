@@ -1,5 +1,5 @@
-//! Bounds the compares of a transaction. All writes wait while a transaction is decided, so one whose
-//! compares would take long is refused before it is proposed.
+//! Bounds the compares of a transaction. All writes wait while a transaction is decided, so one
+//! whose compares would take long is refused before it is proposed.
 
 use tonic::Status;
 

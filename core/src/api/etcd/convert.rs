@@ -76,8 +76,8 @@ pub fn txn(request: pb::TxnRequest) -> Txn {
     }
 }
 
-/// The keys of a watcher. An empty key means the first possible key. The keys are copied: a reference would
-/// keep the whole request in memory as long as the watcher lives.
+/// The keys of a watcher. An empty key means the first possible key. The keys are copied: a
+/// reference would keep the whole request in memory as long as the watcher lives.
 pub fn watch_range(request: &pb::WatchCreateRequest) -> KeyRange {
     let key =
         if request.key.is_empty() { Bytes::from_static(b"\0") } else { detached(&request.key) };

@@ -1,5 +1,5 @@
-//! The service `grpc.health.v1.Health`. It knows only the service "", which is serving unless the member sends its
-//! clients to other members.
+//! The service `grpc.health.v1.Health`. It knows only the service "", which is serving unless the
+//! member sends its clients to other members.
 
 use std::time::Duration;
 

@@ -27,8 +27,8 @@ use crate::replica::Slices;
 /// etcd limits the size of a request's entry in the raft log. An entry has this many bytes besides
 /// the request: header, field number, length.
 const PAYLOAD_OVERHEAD: usize = 20;
-/// The worker reads a list up to this number of rows and bytes. Its other clients wait meanwhile, so a pool
-/// thread reads the rest of a longer list.
+/// The worker reads a list up to this number of rows and bytes. Its other clients wait meanwhile,
+/// so a pool thread reads the rest of a longer list.
 const SHORT_ROWS: usize = 1000;
 const SHORT_BYTES: usize = 256 << 10;
 

@@ -24,8 +24,8 @@ use crate::domain::effects::Response;
 /// The longest time to live, in seconds.
 const TTL_MAX: i64 = 9_000_000_000;
 
-/// As in etcd, a time to live that is too short is raised to the shortest one. The id 0 asks for a random
-/// id.
+/// As in etcd, a time to live that is too short is raised to the shortest one. The id 0 asks for a
+/// random id.
 pub async fn grant(call: Call, request: pb::LeaseGrantRequest) -> Result<EncodedResponse, Status> {
     if request.ttl > TTL_MAX {
         return Err(status::LEASE_TTL_TOO_LARGE.into());

@@ -2,9 +2,9 @@
 //!
 //! Each message waits for its memory: a client may begin many streams and read none of them.
 //!
-//! All messages are read at one revision, which is in the header: a client that watches from the next
-//! revision on misses nothing. Header, `more` and `count` are in the last message. Every message has keys
-//! unless the range is empty: clients take a message without keys for an error.
+//! All messages are read at one revision, which is in the header: a client that watches from the
+//! next revision on misses nothing. Header, `more` and `count` are in the last message. Every
+//! message has keys unless the range is empty: clients take a message without keys for an error.
 
 use std::sync::Arc;
 

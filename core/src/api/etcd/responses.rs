@@ -1,5 +1,5 @@
-//! The responses of KV, with their rows. The outcome of a command names the rows and does not contain
-//! them: they are read from the store here.
+//! The responses of KV, with their rows. The outcome of a command names the rows and does not
+//! contain them: they are read from the store here.
 
 use metastore_proto::etcdserverpb as pb;
 
@@ -64,8 +64,8 @@ pub fn deleted(
     builder.rows(DELETED_KVS_TAG, &mut reader.removed(deleted, kept))
 }
 
-/// The response to a transaction. `kept` keeps replaced and deleted rows readable; it was made before the
-/// transaction.
+/// The response to a transaction. `kept` keeps replaced and deleted rows readable; it was made
+/// before the transaction.
 pub fn txn(
     builder: &mut ResponseBuilder,
     rows: (&Reader, &Kept),

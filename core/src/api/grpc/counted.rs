@@ -1,4 +1,5 @@
-//! Counts a call: as started when its head has arrived, as handled after the last byte of its response.
+//! Counts a call: as started when its head has arrived, as handled after the last byte of its
+//! response.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -45,7 +46,8 @@ impl Counted {
         Self { worker, record, since, code: Code::Cancelled }
     }
 
-    /// A response that is only an error ends the call here. Every other one ends it with its last byte.
+    /// A response that is only an error ends the call here. Every other one ends it with its last
+    /// byte.
     pub(crate) fn attach(self, response: Response<Body>) -> Response<CountedBody> {
         let code = code(response.headers());
         let mut response = response.map(|body| CountedBody { body, call: Some(self) });

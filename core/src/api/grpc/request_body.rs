@@ -22,9 +22,9 @@ use crate::api::wire::framing::Framing;
 use crate::api::wire::partial_requests::Permit;
 use crate::api::worker::state::Worker;
 
-/// A call may be answered before all of its body has arrived. The rest is then read and thrown away:
-/// frames for a stream that the server has forgotten count as misuse in HTTP/2, and after a thousand of
-/// them the connection would be closed, with all other calls on it.
+/// A call may be answered before all of its body has arrived. The rest is then read and thrown
+/// away: frames for a stream that the server has forgotten count as misuse in HTTP/2, and after a
+/// thousand of them the connection would be closed, with all other calls on it.
 pub struct RequestBody {
     framing: Framing,
     /// `None` at the end of the body.
@@ -97,8 +97,9 @@ impl Drop for RequestBody {
 }
 
 impl Rest {
-    /// The next bytes, or `None` at the end. `due` is the number of bytes that the call holds while it
-    /// waits for more; `None` if it can continue without them. A call that waits too long is refused.
+    /// The next bytes, or `None` at the end. `due` is the number of bytes that the call holds while
+    /// it waits for more; `None` if it can continue without them. A call that waits too long is
+    /// refused.
     fn poll(
         &mut self,
         cx: &mut Task<'_>,
@@ -169,7 +170,8 @@ impl<M: FromWire> Stream for Messages<M> {
 pub trait FromWire: Sized {
     fn from_wire(bytes: Bytes) -> Result<Self, Status>;
 
-    /// The call type, which selects the rate limits (`api/limits/rules.rs`); usually that of the RPC.
+    /// The call type, which selects the rate limits (`api/limits/rules.rs`); usually that of the
+    /// RPC.
     fn call_type(_bytes: &Bytes, rpc: &RpcMetrics) -> usize {
         rpc.call_type
     }

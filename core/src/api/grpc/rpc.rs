@@ -1,5 +1,5 @@
-//! The three shapes of a gRPC call. Each decodes the client's messages, calls the handler and sends its
-//! responses.
+//! The three shapes of a gRPC call. Each decodes the client's messages, calls the handler and sends
+//! its responses.
 
 use std::future::Future;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Changes of the cluster's members: requested at any member, carried out by the leader.
 //!
-//! This file asks, waits and proposes. It decides nothing: the rules are in `domain/cluster/admission.rs` and
-//! `domain/vacancy.rs`, where the simulator runs them.
+//! This file asks, waits and proposes. It decides nothing: the rules are in
+//! `domain/cluster/admission.rs` and `domain/vacancy.rs`, where the simulator runs them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -128,7 +128,8 @@ async fn admit(context: &Context, request: &MembersRequest) -> Result<Admitted, 
         Kind::Join => Request::Join(applicant(request)),
         Kind::Unspecified => return Err(Status::invalid_argument("unknown change of members")),
     };
-    // `MemberStatus` has the followers' progress of the last tick, and a learner may have caught up since.
+    // `MemberStatus` has the followers' progress of the last tick, and a learner may have caught up
+    // since.
     let until = Instant::now() + 2 * context.settings().raft.heartbeat_interval;
     loop {
         let own = context.identity.member_id;
@@ -178,7 +179,8 @@ fn members_response(context: &Context, id: u64) -> MembersResponse {
     MembersResponse { id, cluster_id: context.identity.cluster_id, leader_urls, is_needed: false }
 }
 
-/// The id of the announced voter whose vacancy the applicant fills without a leader, if enough voters confirm that.
+/// The id of the announced voter whose vacancy the applicant fills without a leader, if enough
+/// voters confirm that.
 async fn fill_vacancy(context: &Context, applicant: &Applicant) -> Option<u64> {
     let status = &context.replica.status;
     let vacancy = status.vacancy().filter(|it| it.is_for(applicant, &status.members()))?;

@@ -1,8 +1,8 @@
 //! A budget of memory that requests share. A request that gets no more of it has to work with less.
 //!
 //! A client never holds more bytes than remain free. So one client gets at most half of the budget,
-//! and the next client still gets memory. A budget may guarantee each client a minimum. An eighth is
-//! reserved for shares of up to 64 KiB, so that long responses do not block short responses.
+//! and the next client still gets memory. A budget may guarantee each client a minimum. An eighth
+//! is reserved for shares of up to 64 KiB, so that long responses do not block short responses.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -63,7 +63,8 @@ pub struct Share {
 }
 
 impl Share {
-    /// Takes more bytes. Returns `false`, and takes nothing, if the client would hold more than is free.
+    /// Takes more bytes. Returns `false`, and takes nothing, if the client would hold more than is
+    /// free.
     pub fn grow(&mut self, bytes: usize) -> bool {
         let (taken, held) = (&self.budget.taken, self.client.held(self.budget.of));
         let all = taken.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
@@ -96,8 +97,9 @@ impl Share {
         self.budget.share(&self.client)
     }
 
-    /// Waits until this share has grown by `bytes`. The requests of a client queue for memory. Otherwise
-    /// a request that has just freed memory would take it again, and starve the other requests.
+    /// Waits until this share has grown by `bytes`. The requests of a client queue for memory.
+    /// Otherwise a request that has just freed memory would take it again, and starve the other
+    /// requests.
     ///
     /// Returns `false` after a minute without memory: the client does not read its responses.
     pub async fn wait_for(&mut self, bytes: usize) -> bool {

@@ -110,9 +110,9 @@ impl Past {
         top
     }
 
-    /// The clients that the log names now, each with the calls that were refused since its last line. A client is
-    /// named at its first refusal, and then at most once in a minute. If there are more than [`LINES_MAX`], the others
-    /// are named in the next seconds.
+    /// The clients that the log names now, each with the calls that were refused since its last
+    /// line. A client is named at its first refusal, and then at most once in a minute. If there
+    /// are more than [`LINES_MAX`], the others are named in the next seconds.
     fn refused(&mut self, second: u64) -> Vec<(Address, u64)> {
         let is_due =
             |known: &Known| known.refused > known.refused_in_log && second >= known.next_line;

@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 pub(super) const NUMBERS: usize = 8 << 10;
 /// The slot number that all further clients share when the other 8,191 are taken.
 const SHARED: usize = NUMBERS - 1;
-/// Core remembers a client for this time after its last connection. So a shell loop that connects for each call is
-/// one client, and the log names it once in this time.
+/// Core remembers a client for this time after its last connection. So a shell loop that connects
+/// for each call is one client, and the log names it once in this time.
 pub(super) const REMEMBERED_SECONDS: u64 = 60;
 
 /// An IPv4 address, or the /64 prefix of an IPv6 address: one machine usually owns a whole /64.
@@ -65,11 +65,13 @@ pub struct Client {
     pub waiting: AtomicUsize,
     /// Calls that were refused with "too many requests".
     pub refused: AtomicU64,
-    /// The permits that this client holds, and how many of its calls wait for one ([`super::Permits`]).
+    /// The permits that this client holds, and how many of its calls wait for one
+    /// ([`super::Permits`]).
     pub permits: AtomicUsize,
     pub waiting_for_permit: AtomicUsize,
     held: [AtomicUsize; 3],
-    /// Held by the one response of this client that may ask for memory. Other responses queue for it.
+    /// Held by the one response of this client that may ask for memory. Other responses queue for
+    /// it.
     pub(super) memory_queue: tokio::sync::Mutex<()>,
     connections: Mutex<Vec<Arc<Usage>>>,
     /// The sum of the connections that have ended.

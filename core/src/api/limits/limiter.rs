@@ -22,7 +22,8 @@ use crate::clock;
 const CELL_BYTES: u64 = 1 << 10;
 
 /// After a rule for all clients has delayed two different clients, the rule counts as shared for
-/// this time (see [`Rate::take`]). The time is long, so that a client that calls rarely is admitted too.
+/// this time (see [`Rate::take`]). The time is long, so that a client that calls rarely is admitted
+/// too.
 const SHARED: Duration = Duration::from_secs(3600);
 
 /// The clock of all rules, in the time since the start of the process.
@@ -167,8 +168,9 @@ impl Rate {
     /// Charges a call of this client. Returns how long the call has to wait. If it may not wait
     /// that long, the call takes nothing.
     ///
-    /// When several clients share a rule, the time that the waiting calls of one client take counts twice. So one
-    /// client fills at most half of the longest wait, and the calls of the other clients are still admitted.
+    /// When several clients share a rule, the time that the waiting calls of one client take counts
+    /// twice. So one client fills at most half of the longest wait, and the calls of the other
+    /// clients are still admitted.
     pub(super) fn take(
         &self,
         number: usize,
@@ -209,8 +211,8 @@ impl Rate {
         Duration::from_nanos(self.call_nanos.saturating_mul(calls.load(Ordering::Relaxed)))
     }
 
-    /// Another rule has refused the call, so it takes nothing here and does not count. `delayed` is 1 if this rule has
-    /// delayed it, else 0.
+    /// Another rule has refused the call, so it takes nothing here and does not count. `delayed` is
+    /// 1 if this rule has delayed it, else 0.
     pub(super) fn forget_call(&self, number: usize, delayed: u64) {
         let slot = self.slots.get(number);
         slot.refund(self.call_nanos);
@@ -285,12 +287,14 @@ impl Rate {
             refused: sum.refused + of(&slot.refused),
         });
         let admitted = sum.admitted.saturating_sub(sum.delayed + sum.refused);
-        // A call that is being refused looks admitted for a moment. The number that is reported must not go down.
+        // A call that is being refused looks admitted for a moment. The number that is reported
+        // must not go down.
         let reported = self.reported.fetch_max(admitted, Ordering::Relaxed);
         Counts { admitted: admitted.max(reported), ..sum }
     }
 
-    /// Measures how much of the rate was taken since the last time, `time` ago, by the client that took most.
+    /// Measures how much of the rate was taken since the last time, `time` ago, by the client that
+    /// took most.
     pub(super) fn measure(&self, time: Duration) {
         // A rule about bytes counts its use in `carried`, not by calls.
         let call_nanos = if self.is_about_bytes() { 0 } else { self.call_nanos };

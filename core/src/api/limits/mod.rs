@@ -1,4 +1,6 @@
-//! Admission control. Limits what each client takes from core: by rate limits that an operator configures (`rates.rs`), and by fair shares of the proposal queue (`permits.rs`) and of memory (`budget.rs`). The shares also apply without any rate limit.
+//! Admission control. Limits what each client takes from core: by rate limits that an operator
+//! configures (`rates.rs`), and by fair shares of the proposal queue (`permits.rs`) and of memory
+//! (`budget.rs`). The shares also apply without any rate limit.
 
 mod admission;
 mod budget;

@@ -1,11 +1,13 @@
 //! Permits for the slots of the proposal queue, shared fairly among clients.
 //!
-//! A client gets another permit only while it holds fewer permits than are free, and at most 1,000 of
-//! the 5,000. So a client that comes later gets a permit at once, and its write is not behind
-//! thousands of others. Calls that get no permit join their client's wait list. Free permits go to the clients round-robin.
+//! A client gets another permit only while it holds fewer permits than are free, and at most 1,000
+//! of the 5,000. So a client that comes later gets a permit at once, and its write is not behind
+//! thousands of others. Calls that get no permit join their client's wait list. Free permits go to
+//! the clients round-robin.
 //!
 //! Revocations of leases, compactions and alarms are urgent. They obey their client's limit of
-//! permits too, but they go to the front of its wait list, and are not refused because that is long.
+//! permits too, but they go to the front of its wait list, and are not refused because that is
+//! long.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,8 +26,8 @@ use crate::replica::inbox::{BYTES_MAX, INPUTS_MAX};
 const PERMITS: usize = INPUTS_MAX;
 /// The most permits of one client. More writes in one group commit would not raise the throughput.
 const CLIENT_MAX: usize = PERMITS / 5;
-/// A large command takes one more permit for each part of this size. So all commands together never exceed the bytes
-/// of the queue.
+/// A large command takes one more permit for each part of this size. So all commands together never
+/// exceed the bytes of the queue.
 const PERMIT_BYTES: usize = BYTES_MAX as usize / PERMITS;
 /// The most wait lists that are checked when a permit becomes free.
 const LISTS_CHECKED_MAX: usize = 8;
@@ -36,8 +38,8 @@ pub struct Permits {
     taken: AtomicUsize,
     /// Calls in all wait lists.
     waiting: AtomicUsize,
-    /// Freed permits are reserved for the first waiting call. Otherwise small commands, which need a
-    /// single permit each, would starve a large command.
+    /// Freed permits are reserved for the first waiting call. Otherwise small commands, which need
+    /// a single permit each, would starve a large command.
     is_kept: AtomicBool,
     /// Calls that got a permit in this second.
     served: AtomicUsize,
@@ -100,8 +102,8 @@ pub struct Permit {
 }
 
 impl Permits {
-    /// Takes a permit for a command that has this number of bytes, if the client may have one now. A call does not
-    /// overtake the waiting calls of its client.
+    /// Takes a permit for a command that has this number of bytes, if the client may have one now.
+    /// A call does not overtake the waiting calls of its client.
     pub fn take(self: &Arc<Self>, client: &Arc<Client>, bytes: usize) -> Option<Permit> {
         let is_next = client.waiting_for_permit.load(Ordering::Relaxed) == 0;
         is_next.then(|| self.take_urgent(client, bytes)).flatten()
@@ -161,8 +163,8 @@ impl Permits {
         self.throughput.store(if had_space { 0 } else { served }, Ordering::Relaxed);
     }
 
-    /// How long a call will probably wait. A call that gives up after a second of waiting has only cost
-    /// time, so it is better refused at once.
+    /// How long a call will probably wait. A call that gives up after a second of waiting has only
+    /// cost time, so it is better refused at once.
     fn expected(&self, client: &Client) -> Duration {
         // In each round, one call of each client gets its permit. The call needs a round for
         // each waiting call of its client, and one for itself.

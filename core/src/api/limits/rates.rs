@@ -73,8 +73,9 @@ impl Rates {
         self.rules.load().max_wait(Duration::ZERO, None)
     }
 
-    /// Waits until the call is admitted. `call_type` returns the RPC's index in the table, or [`super::READING_TXN`]; it is called
-    /// only if there are rules. `delayed` is called when a delayed call is admitted.
+    /// Waits until the call is admitted. `call_type` returns the RPC's index in the table, or
+    /// [`super::READING_TXN`]; it is called only if there are rules. `delayed` is called when a
+    /// delayed call is admitted.
     pub async fn admit(
         &self,
         request: AdmissionRequest<'_>,
@@ -83,7 +84,8 @@ impl Rates {
     ) -> Result<Admission, TooMany> {
         let AdmissionRequest { client, bytes, deadline, received_us } = request;
         let received = limiter::at(received_us);
-        // Taken when a rule delays the call, and kept until it is admitted. Without memory the call must not wait.
+        // Taken when a rule delays the call, and kept until it is admitted. Without memory the call
+        // must not wait.
         let mut memory = None;
         let mut now = received;
         loop {
@@ -112,7 +114,8 @@ impl Rates {
         }
     }
 
-    /// Waits until the reservation is due. `false`: the rules have changed meanwhile, and the call needs a new decision.
+    /// Waits until the reservation is due. `false`: the rules have changed meanwhile, and the call
+    /// needs a new decision.
     async fn wait_until_due(
         &self,
         client: &Client,
@@ -148,7 +151,8 @@ impl Rates {
         decided.ok().and_then(|(_admission, reservation)| reservation)
     }
 
-    /// Whether a call or a watcher still has to wait for this reservation. Otherwise it needs a new one.
+    /// Whether a call or a watcher still has to wait for this reservation. Otherwise it needs a new
+    /// one.
     pub fn still_apply(
         &self,
         client: &Client,

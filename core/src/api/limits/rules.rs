@@ -12,7 +12,8 @@ use super::admission::{Admission, Reservation, TooMany};
 use super::clients::Client;
 use super::limiter::{Counts, Rate};
 
-/// The call type selects the rules for a call. The type of an RPC is its index in [`RPCS`]. Two more types follow: transactions that only read, and plain HTTP requests.
+/// The call type selects the rules for a call. The type of an RPC is its index in [`RPCS`]. Two
+/// more types follow: transactions that only read, and plain HTTP requests.
 pub const READING_TXN: usize = RPCS.len();
 pub(super) const PLAIN: usize = READING_TXN + 1;
 
@@ -22,8 +23,8 @@ pub(super) struct Rules {
     limits: Vec<Arc<Rate>>,
     trial: Vec<Arc<Rate>>,
     wait: Duration,
-    /// For each call type the enforced rules, and the trial rules, which only count. Without any rule
-    /// this is empty.
+    /// For each call type the enforced rules, and the trial rules, which only count. Without any
+    /// rule this is empty.
     groups: Vec<[Group; 2]>,
 }
 
@@ -147,9 +148,9 @@ impl Rules {
         deadline.map_or(max_wait, |deadline| max_wait.min(left(deadline)))
     }
 
-    /// Admits, delays or refuses a call at the time `now`. Calls `call_type` only if there are rules, and
-    /// `may_wait` only if a rule delays the call. Returns the call's admission, and a reservation if the
-    /// call must wait.
+    /// Admits, delays or refuses a call at the time `now`. Calls `call_type` only if there are
+    /// rules, and `may_wait` only if a rule delays the call. Returns the call's admission, and a
+    /// reservation if the call must wait.
     pub(super) fn decide(
         &self,
         client: &Arc<Client>,

@@ -1,6 +1,8 @@
-//! The peer protocol (`proto/metastore/peer/v1/peer.proto`): the service that other members call, the links to them, and the sending of snapshots.
+//! The peer protocol (`proto/metastore/peer/v1/peer.proto`): the service that other members call,
+//! the links to them, and the sending of snapshots.
 //!
-//! Each member opens one stream to each other member, and sends its packets only on that stream. So the packets of each direction stay in order.
+//! Each member opens one stream to each other member, and sends its packets only on that stream. So
+//! the packets of each direction stay in order.
 
 mod link;
 mod service;

@@ -1,5 +1,5 @@
-//! Calls of other members. Every program that reaches the port can call, so a caller names its cluster and its member
-//! first, and every packet is checked before raft sees it (`raft/wire.rs`).
+//! Calls of other members. Every program that reaches the port can call, so a caller names its
+//! cluster and its member first, and every packet is checked before raft sees it (`raft/wire.rs`).
 //!
 //! | call | allowed for |
 //! |---|---|
@@ -155,7 +155,8 @@ impl PeerService {
         let context = &self.worker()?.context;
         let received = context.telemetry.metrics.peers.received(from);
         loop {
-            // Records the version before any packet arrives: followers rarely send each other packets.
+            // Records the version before any packet arrives: followers rarely send each other
+            // packets.
             if let Some(peer) = context.peers.get(from) {
                 peer.runs(version);
             }
@@ -197,7 +198,8 @@ impl PeerService {
         }
     }
 
-    /// Puts a packet into the queue of the consensus thread. The caller sends no more while that is full.
+    /// Puts a packet into the queue of the consensus thread. The caller sends no more while that is
+    /// full.
     async fn take(&self, from: u64, number: u64, packet: pb::Packet) -> Result<(), Status> {
         let context = &self.worker()?.context;
         let peer = timeout(IDLE_TIMEOUT, peer_of(context, from)).await;
@@ -221,8 +223,8 @@ impl PeerService {
 
 /// Refuses a second process with the id of a member, such as one on a copy of its data directory.
 ///
-/// The member is the process that this member's link reaches: only that one gets entries and requests
-/// for votes. If it answers after the caller's handshake, the caller is not its restart.
+/// The member is the process that this member's link reaches: only that one gets entries and
+/// requests for votes. If it answers after the caller's handshake, the caller is not its restart.
 async fn check_single(context: &Context, hello: &pb::Hello) -> Result<(), Status> {
     let is_other = |boot| boot != 0 && hello.boot != 0 && boot != hello.boot;
     let linked = context.peers.get(hello.from).filter(|it| it.is_linked() && is_other(it.boot()));

@@ -1,8 +1,8 @@
 //! How large a message to the port for peers may be.
 //!
 //! A frame of `Packets` may have a whole request of a client. Each member has its own
-//! `METASTORE_MAX_REQUEST_BYTES`, which may change while it runs, and a member that refused an entry
-//! could never catch up. So a frame may be as large as the highest value of that setting.
+//! `METASTORE_MAX_REQUEST_BYTES`, which may change while it runs, and a member that refused an
+//! entry could never catch up. So a frame may be as large as the highest value of that setting.
 //!
 //! The decoder reserves the memory that a message announces. So the `Hello` must be small, and so
 //! must the messages of other calls.

@@ -1,10 +1,11 @@
-//! Sends a snapshot (a checkpoint of the store's files) to a member that has no data, is too far behind, or has
-//! wrong data.
+//! Sends a snapshot (a checkpoint of the store's files) to a member that has no data, is too far
+//! behind, or has wrong data.
 //!
-//! When the connection breaks, the files stay for a minute. A receiver that connects again gets what it still
-//! lacks. When the transfer costs this member too much, it ends (`replica/space/transfer_cost.rs`). After that, and after a
-//! restart of the receiver or of this member, a new transfer begins: with newer files, and without those that the
-//! receiver has already (`store/snapshot/tables.rs`).
+//! When the connection breaks, the files stay for a minute. A receiver that connects again gets
+//! what it still lacks. When the transfer costs this member too much, it ends
+//! (`replica/space/transfer_cost.rs`). After that, and after a restart of the receiver or of this
+//! member, a new transfer begins: with newer files, and without those that the receiver has already
+//! (`store/snapshot/tables.rs`).
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -31,7 +32,8 @@ use crate::replica::{Checkpoint, MemberStatus, Reader, TransferCost};
 const PART_BYTES: usize = 1 << 20;
 /// Messages that may wait for a slow receiver.
 const PARTS: usize = 4;
-/// A transfer ends if no receiver takes anything for this time: it keeps files and log entries on the disk.
+/// A transfer ends if no receiver takes anything for this time: it keeps files and log entries on
+/// the disk.
 pub const FILES_KEPT: Duration = Duration::from_secs(60);
 /// How long the files stay after the last part was sent, in case that part is lost. A receiver
 /// notices a broken connection within 10 s.
@@ -165,8 +167,8 @@ impl Transfer {
         status.sent_snapshots.end(sending, is_complete, clock::monotonic_ms());
     }
 
-    /// Serves the first call, and those that come after a broken connection. Returns whether the member has all
-    /// files.
+    /// Serves the first call, and those that come after a broken connection. Returns whether the
+    /// member has all files.
     fn serve_calls(&mut self, mut call: Call, checkpoint: &Checkpoint) -> bool {
         loop {
             let (is_complete, kept_for) = match self.send_missing(&call, checkpoint) {

@@ -52,7 +52,8 @@ pub struct Durations {
     /// use.
     of_request: [[OnceLock<Histogram>; 2]; 11],
     slow: IntCounter,
-    /// A read, or the application of a group of writes, is slow if it takes longer, in microseconds.
+    /// A read, or the application of a group of writes, is slow if it takes longer, in
+    /// microseconds.
     slow_after_us: AtomicU64,
     /// Throttles the warnings about slow applies, which the thread `consensus` logs.
     throttle: LogThrottle,
@@ -94,7 +95,8 @@ impl Durations {
         took.as_micros() > u128::from(self.slow_after_us.load(Ordering::Relaxed))
     }
 
-    /// A group of commands was applied. If that was slow it is counted, and logged at most once in a second.
+    /// A group of commands was applied. If that was slow it is counted, and logged at most once in
+    /// a second.
     pub fn applied(&self, took: Duration) {
         if !self.is_slow(took) {
             return;

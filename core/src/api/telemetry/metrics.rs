@@ -24,7 +24,8 @@ use crate::api::limits::{Rates, RuleUse};
 use crate::api::version;
 use crate::replica::{LeaseKeeper, MemberStatus, Role};
 
-/// Counters that other files increment, and gauges that are read from [`MemberStatus`] at each scrape.
+/// Counters that other files increment, and gauges that are read from [`MemberStatus`] at each
+/// scrape.
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
@@ -84,7 +85,8 @@ struct Gauges {
 }
 
 impl Metrics {
-    /// `is_extensive` adds histograms of the duration of calls, as etcd's `--metrics=extensive` does.
+    /// `is_extensive` adds histograms of the duration of calls, as etcd's `--metrics=extensive`
+    /// does.
     pub fn new(is_extensive: bool, member_id: u64) -> Registered<Arc<Self>> {
         let register = Register::default();
         register.0.register(Box::new(ProcessMetrics::new()?))?;
@@ -199,7 +201,8 @@ impl Metrics {
         self.healthchecks.with_label_values(&[probe, check, status]).inc();
     }
 
-    /// All metrics in the Prometheus text format. `physical_bytes` is the size of the store's files.
+    /// All metrics in the Prometheus text format. `physical_bytes` is the size of the store's
+    /// files.
     pub fn render(
         &self,
         status: &MemberStatus,

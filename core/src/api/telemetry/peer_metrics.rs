@@ -1,4 +1,5 @@
-//! Metrics of the connections to other members, with etcd's names and labels: ids in hexadecimal digits.
+//! Metrics of the connections to other members, with etcd's names and labels: ids in hexadecimal
+//! digits.
 
 use std::time::Duration;
 

@@ -8,9 +8,9 @@ use rustix::time::{ClockId, clock_gettime};
 
 const CPU: &str = "process_cpu_seconds_total";
 
-/// The metrics of the Prometheus library, with two changes. The library counts processor time in whole
-/// seconds: the rate of an idle process would be 0 for a minute and then jump. And etcd has a second name
-/// for the open files and their limit.
+/// The metrics of the Prometheus library, with two changes. The library counts processor time in
+/// whole seconds: the rate of an idle process would be 0 for a minute and then jump. And etcd has a
+/// second name for the open files and their limit.
 pub(super) struct ProcessMetrics {
     others: ProcessCollector,
     cpu: Counter,

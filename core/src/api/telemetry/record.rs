@@ -1,5 +1,5 @@
-//! What is noted of a call while it runs: the stages that it has passed, and its sizes. The log of slow
-//! calls, the traces and the histograms of stages are made from it when the call has ended.
+//! What is noted of a call while it runs: the stages that it has passed, and its sizes. The log of
+//! slow calls, the traces and the histograms of stages are made from it when the call has ended.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -183,8 +183,8 @@ impl CallRecord {
         }
     }
 
-    /// The time from the arrival of the request to the newest stage, in microseconds. A client that sends or
-    /// reads slowly does not make it longer, and neither does a wait under a limit.
+    /// The time from the arrival of the request to the newest stage, in microseconds. A client that
+    /// sends or reads slowly does not make it longer, and neither does a wait under a limit.
     pub fn took_us(&self) -> u32 {
         let (from, to) = self.worked_us();
         to - from
@@ -198,7 +198,8 @@ impl CallRecord {
         (from, if received == 0 { from } else { later.into_iter().fold(from, u32::max) })
     }
 
-    /// Notes for which members the cluster waited during the call, if the call needed other members.
+    /// Notes for which members the cluster waited during the call, if the call needed other
+    /// members.
     pub fn note_late_members(&self, status: &MemberStatus) {
         if self.spans().any(|span| span.stage.needs_members()) {
             let (from, to) = self.worked_us();
@@ -221,7 +222,8 @@ impl CallRecord {
             let to = passed.load(Ordering::Relaxed);
             let at = |since: u32| self.received_at + i64::from(since);
             let span = Span { stage, from: at(from), to: at(to) };
-            // Threads read the clock one after the other, so a stage may seem to end before it began.
+            // Threads read the clock one after the other, so a stage may seem to end before it
+            // began.
             (to > from).then(|| {
                 from = to;
                 span

@@ -30,8 +30,8 @@ const CODES: [&str; 17] = [
     "DataLoss",
     "Unauthenticated",
 ];
-/// Versions of etcd's API that are told apart: 3.0 to 3.15. The text comes from clients, so the number
-/// of labels needs a bound.
+/// Versions of etcd's API that are told apart: 3.0 to 3.15. The text comes from clients, so the
+/// number of labels needs a bound.
 const MINORS: usize = 16;
 
 static API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
@@ -54,8 +54,8 @@ pub struct RpcMetrics {
 }
 
 impl RpcMetrics {
-    /// The counters of all RPCs, in the table's order. They live as long as the process: a call refers to
-    /// them without counting references, which all workers would have to share.
+    /// The counters of all RPCs, in the table's order. They live as long as the process: a call
+    /// refers to them without counting references, which all workers would have to share.
     pub fn all(
         register: &Register,
         is_extensive: bool,
@@ -121,8 +121,8 @@ impl RpcMetrics {
         }
     }
 
-    /// Calls of these RPCs that have failed since the start, by their code. Those that their clients have cancelled are
-    /// not among them.
+    /// Calls of these RPCs that have failed since the start, by their code. Those that their
+    /// clients have cancelled are not among them.
     pub fn failed(rpcs: &[Self]) -> Vec<(&'static str, u64)> {
         let calls = |code: usize| -> u64 {
             rpcs.iter().filter_map(|it| it.handled.get(code)).map(IntCounter::get).sum()

@@ -1,4 +1,5 @@
-//! The ids of a call's trace: from the client's header `traceparent` (W3C Trace Context), or new ones.
+//! The ids of a call's trace: from the client's header `traceparent` (W3C Trace Context), or new
+//! ones.
 
 use std::fmt;
 
@@ -15,8 +16,8 @@ const SAMPLED: u8 = 1;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TraceIds {
     pub trace: [u8; 16],
-    /// The span to which this one belongs. `None` if the trace begins here, and if the client does not
-    /// export its span: then no span here would have its parent.
+    /// The span to which this one belongs. `None` if the trace begins here, and if the client does
+    /// not export its span: then no span here would have its parent.
     pub parent: Option<[u8; 8]>,
     pub span: [u8; 8],
     /// Whether spans are exported. Without that the trace id is only for the log.
@@ -67,8 +68,8 @@ impl fmt::Display for TraceIds {
     }
 }
 
-/// `VERSION-TRACE-PARENT-FLAGS` in lower-case hexadecimal digits. A later version may have more fields.
-/// `None` if the header is not valid: the call is then treated as one without it.
+/// `VERSION-TRACE-PARENT-FLAGS` in lower-case hexadecimal digits. A later version may have more
+/// fields. `None` if the header is not valid: the call is then treated as one without it.
 fn parse(header: &HeaderValue) -> Option<TraceIds> {
     let mut fields = header.as_bytes().split(|byte| *byte == b'-');
     let [version] = digits(fields.next()?)?;

@@ -27,8 +27,8 @@ impl Delivery {
         Self { taken: 0, progress_at: now }
     }
 
-    /// The member has taken `taken` frames; `None`: its version does not report that. `sent` frames were
-    /// sent before it was asked.
+    /// The member has taken `taken` frames; `None`: its version does not report that. `sent` frames
+    /// were sent before it was asked.
     pub(crate) fn acknowledged(&mut self, taken: Option<u64>, sent: u64, now: Instant) {
         let taken = taken.unwrap_or(sent);
         if std::mem::replace(&mut self.taken, taken) != taken || taken == sent {

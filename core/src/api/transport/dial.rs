@@ -1,4 +1,5 @@
-//! Connects to another member. Each step has a timeout, and an error names the step that has failed.
+//! Connects to another member. Each step has a timeout, and an error names the step that has
+//! failed.
 
 use std::io::ErrorKind;
 use std::pin::Pin;

@@ -1,8 +1,8 @@
 //! Looks up the addresses of other members.
 //!
 //! A look-up blocks its thread and cannot be cancelled, and a name server may take many seconds. So
-//! each look-up has a thread of its own, callers share the one that is under way for a name, and the
-//! last known addresses serve while the name server is slow or fails.
+//! each look-up has a thread of its own, callers share the one that is under way for a name, and
+//! the last known addresses serve while the name server is slow or fails.
 
 use std::collections::HashMap;
 use std::net::{SocketAddr, ToSocketAddrs};

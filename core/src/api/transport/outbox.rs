@@ -13,8 +13,8 @@ use prometheus::IntCounter;
 use super::delivery::Sent;
 use crate::replica::inbox::packet_bytes;
 
-/// Bytes that may wait. When there are more, the raft messages of new packets are dropped: raft sends their
-/// entries again.
+/// Bytes that may wait. When there are more, the raft messages of new packets are dropped: raft
+/// sends their entries again.
 const BYTES_MAX: u64 = 64 << 20;
 /// Packets that may wait, also without their raft messages. With more the outbox closes: the
 /// connection ends, and the next one repeats what is still needed.
@@ -92,7 +92,8 @@ impl Outbox {
     }
 }
 
-/// Divides a packet into frames of about [`FRAME_BYTES`], in order. Only raft messages and proposals are large.
+/// Divides a packet into frames of about [`FRAME_BYTES`], in order. Only raft messages and
+/// proposals are large.
 fn parts(mut packet: Packet) -> impl Iterator<Item = Packet> {
     let mut parts = Vec::new();
     if packet_bytes(&packet) > FRAME_BYTES {
@@ -120,12 +121,13 @@ fn parts(mut packet: Packet) -> impl Iterator<Item = Packet> {
     parts.into_iter()
 }
 
-/// The frames of one connection: the `Hello`, and then the packets as they come. Ends when the outbox is
-/// closed.
+/// The frames of one connection: the `Hello`, and then the packets as they come. Ends when the
+/// outbox is closed.
 pub(crate) struct Frames {
     pub(crate) hello: Option<Hello>,
     pub(crate) outbox: Arc<Outbox>,
-    /// From [`Outbox::open`]. A connection that was given up must not take the packets of the next one.
+    /// From [`Outbox::open`]. A connection that was given up must not take the packets of the next
+    /// one.
     pub(crate) connection: u64,
     /// Called when the connection is there.
     pub(crate) connected: Box<dyn Fn() + Send>,

@@ -41,7 +41,8 @@ pub struct Peer {
     version: ArcSwap<String>,
     /// Why there is no connection to it, if there is none.
     pub(crate) trouble: Mutex<String>,
-    /// Wakes the link when the other member has connected to this one: then it can be reached again.
+    /// Wakes the link when the other member has connected to this one: then it can be reached
+    /// again.
     pub(crate) arrived: Notify,
     /// This member has refused a packet of the peer, so the peer's connection must end.
     pub(crate) is_refused: AtomicBool,
@@ -89,7 +90,8 @@ impl Peer {
         self.is_damaged.load(Ordering::Relaxed)
     }
 
-    /// The member whose snapshot it has installed, until a consistency check confirms the data; else 0.
+    /// The member whose snapshot it has installed, until a consistency check confirms the data;
+    /// else 0.
     pub fn origin(&self) -> u64 {
         self.origin.load(Ordering::Relaxed)
     }

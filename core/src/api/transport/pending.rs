@@ -1,6 +1,9 @@
 //! Limits for peer connections that have not finished the handshake.
 //!
-//! Every program that reaches the port for peers can connect to it. Until its handshake, a connection is *pending*: it may send 32 KiB, and at most 64 are pending. A 65th closes the oldest. Members finish the handshake within a round trip, so a flood of connections does not lock them out.
+//! Every program that reaches the port for peers can connect to it. Until its handshake, a
+//! connection is *pending*: it may send 32 KiB, and at most 64 are pending. A 65th closes the
+//! oldest. Members finish the handshake within a round trip, so a flood of connections does not
+//! lock them out.
 
 use std::collections::VecDeque;
 use std::io::{Error, ErrorKind};
@@ -14,8 +17,8 @@ use tokio::net::TcpStream;
 use tonic::transport::server::Connected;
 
 const PENDING_MAX: usize = 64;
-/// Enough for an `Introduction`, a request to join, or a `Hello` with the packets behind it in the same frame of HTTP/2,
-/// which has up to 16 KiB.
+/// Enough for an `Introduction`, a request to join, or a `Hello` with the packets behind it in the
+/// same frame of HTTP/2, which has up to 16 KiB.
 const BYTES_MAX: usize = 32 << 10;
 
 /// The pending connections, the oldest first.

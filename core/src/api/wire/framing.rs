@@ -1,4 +1,5 @@
-//! Cuts the bytes of a client's stream into gRPC messages. A message may lie in several HTTP/2 frames.
+//! Cuts the bytes of a client's stream into gRPC messages. A message may lie in several HTTP/2
+//! frames.
 //!
 //! Memory grows with the bytes that have arrived, never with the length that a prefix announces: a
 //! client may announce a message and not send it.
@@ -53,8 +54,8 @@ impl Framing {
         }
     }
 
-    /// The first message, if all of it has arrived. A message that is too long is refused as soon as its
-    /// prefix is there.
+    /// The first message, if all of it has arrived. A message that is too long is refused as soon
+    /// as its prefix is there.
     pub fn take_message(&mut self) -> Result<Option<Bytes>, Status> {
         let Some([compressed, len @ ..]) = self.prefix() else { return Ok(None) };
         let len = u32::from_be_bytes(len) as usize;

@@ -1,9 +1,9 @@
 //! Bounds the memory of requests that have arrived only in part, over all clients of a member.
 //!
-//! A request holds a permit while it waits for the rest of its body. It is refused if no byte arrives
-//! for 10 s, or if all such requests together hold too much and it is the oldest: a client that
-//! works properly finishes a request within milliseconds. A request that arrives in one piece needs no
-//! permit.
+//! A request holds a permit while it waits for the rest of its body. It is refused if no byte
+//! arrives for 10 s, or if all such requests together hold too much and it is the oldest: a client
+//! that works properly finishes a request within milliseconds. A request that arrives in one piece
+//! needs no permit.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -22,8 +22,8 @@ use crate::api::status::{self, StaticStatus};
 /// Bytes that all unfinished requests together may hold, or two requests of the largest allowed
 /// size if that is more.
 const BYTES_MAX: usize = 64 << 20;
-/// Requests that may be unfinished at the same time. A client with 20,000 writes in flight may send all
-/// their heads before the first body. Each takes about 8 KiB besides its body.
+/// Requests that may be unfinished at the same time. A client with 20,000 writes in flight may send
+/// all their heads before the first body. Each takes about 8 KiB besides its body.
 const REQUESTS_MAX: usize = 24 << 10;
 /// Bytes that are charged for each request besides its body.
 const REQUEST_BYTES: usize = BYTES_MAX / REQUESTS_MAX;

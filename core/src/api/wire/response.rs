@@ -1,5 +1,5 @@
-//! One gRPC message to a client, encoded. Rows and watch events are copied from the store as they are:
-//! the store keeps them in the encoding that clients get.
+//! One gRPC message to a client, encoded. Rows and watch events are copied from the store as they
+//! are: the store keeps them in the encoding that clients get.
 
 use std::fmt;
 
@@ -9,8 +9,8 @@ use tonic::Status;
 
 use crate::api::limits::Share;
 
-/// An encoded message in parts. Several responses can share one `body`, and a long message is not moved
-/// while parts are added.
+/// An encoded message in parts. Several responses can share one `body`, and a long message is not
+/// moved while parts are added.
 #[derive(Debug, Default)]
 pub struct EncodedResponse {
     pub head: Bytes,

@@ -25,7 +25,8 @@ use crate::api::status;
 /// A part of up to this length is copied into the buffer of the gRPC prefix: a copy costs less than
 /// a frame.
 const COPIED_MAX: usize = 4 << 10;
-/// The longest frame. The connection takes a whole frame as soon as the client's window has one free byte.
+/// The longest frame. The connection takes a whole frame as soon as the client's window has one
+/// free byte.
 const FRAME_BYTES: usize = 64 << 10;
 /// A frame takes no further message once it has this many bytes.
 const JOINED_BYTES: usize = 32 << 10;
@@ -124,8 +125,8 @@ impl Parts {
     }
 }
 
-/// The parts of a message that are read while the client takes it. They are read on a pool thread, one at
-/// a time: other clients do not wait for the disk.
+/// The parts of a message that are read while the client takes it. They are read on a pool thread,
+/// one at a time: other clients do not wait for the disk.
 fn made_later(
     later: Later,
     memory: Option<Share>,
@@ -138,7 +139,8 @@ fn made_later(
         if let Some(own) = &mut own
             && !own.wait_for(part_len).await
         {
-            // `TIMED_OUT`, so that the client does not retry: this may be the response to an applied write.
+            // `TIMED_OUT`, so that the client does not retry: this may be the response to an
+            // applied write.
             return Err(status::TIMED_OUT.into());
         }
         // A separate task acquires the permit. This stream is not polled while the client does not

@@ -30,8 +30,8 @@ pub struct Call {
 }
 
 impl Call {
-    /// Replicates a command and waits until it is applied. Returns its response, and the newest revision
-    /// at that moment.
+    /// Replicates a command and waits until it is applied. Returns its response, and the newest
+    /// revision at that moment.
     pub async fn propose(&self, command: Command) -> Result<(Response, i64), Status> {
         self.worker.propose(Some(&self.record), command).await
     }

@@ -156,8 +156,8 @@ impl Context {
         ![0, self.identity.member_id].contains(&leader) && !self.is_connected(leader)
     }
 
-    /// Returns the error that ends a stream, when its client should go to another member: this one is unfit, or has known
-    /// no leader for three election timeouts and the client `needs_leader`.
+    /// Returns the error that ends a stream, when its client should go to another member: this one
+    /// is unfit, or has known no leader for three election timeouts and the client `needs_leader`.
     pub async fn dismissal(&self, needs_leader: bool) -> Status {
         loop {
             let leaderless = self.is_leaderless.notified();
@@ -225,7 +225,8 @@ impl Context {
         }
     }
 
-    /// The effective settings. Some may change while core runs, so a value must not be kept for long.
+    /// The effective settings. Some may change while core runs, so a value must not be kept for
+    /// long.
     pub fn settings(&self) -> Guard<Arc<Settings>> {
         self.settings.load()
     }
@@ -249,7 +250,8 @@ impl Context {
     }
 
     /// Whether this member is a learner that waits for an operator to promote it. A learner that
-    /// replaces a member with lost data does not count: it is unfit until it is promoted automatically.
+    /// replaces a member with lost data does not count: it is unfit until it is promoted
+    /// automatically.
     pub fn serves_as_learner(&self) -> bool {
         let own = |member: &Member| member.id == self.identity.member_id;
         let status = &self.replica.status;
@@ -273,7 +275,8 @@ impl Context {
         self.settings().limits.max_request_bytes + (512 << 10)
     }
 
-    /// The shortest time to live of a lease, in seconds: one and a half election timeouts, rounded up.
+    /// The shortest time to live of a lease, in seconds: one and a half election timeouts, rounded
+    /// up.
     pub fn min_lease_ttl(&self) -> i64 {
         let millis = self.settings().raft.election_timeout.as_millis() * 3 / 2;
         i64::try_from(millis.div_ceil(1000)).unwrap_or(i64::MAX)

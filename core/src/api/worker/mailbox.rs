@@ -8,11 +8,12 @@ use tokio::sync::Notify;
 use crate::domain::Event;
 use crate::replica::{EventBatch, ProposalOutcome};
 
-/// Bytes of events that may wait in a mailbox. Beyond this they are dropped, and the watchers of the
-/// thread read them from the store.
+/// Bytes of events that may wait in a mailbox. Beyond this they are dropped, and the watchers of
+/// the thread read them from the store.
 const EVENT_BYTES_MAX: usize = 64 << 20;
 
-/// The mailbox of a worker. The consensus thread may fill it several times before the worker empties it.
+/// The mailbox of a worker. The consensus thread may fill it several times before the worker
+/// empties it.
 #[derive(Debug, Default)]
 pub struct Mailbox {
     mail: Mutex<Mail>,

@@ -1,4 +1,5 @@
-//! A worker is a thread that serves connections. This folder has its state, the context that all workers share, and how a request waits for the replica.
+//! A worker is a thread that serves connections. This folder has its state, the context that all
+//! workers share, and how a request waits for the replica.
 
 pub(super) mod call;
 pub mod context;

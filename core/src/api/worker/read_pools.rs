@@ -57,8 +57,8 @@ impl ReadPool {
         self.read(deadline, read).await
     }
 
-    /// Waits for a permit, then reads on a pool thread. The wait ends when the client cancels the call, and
-    /// at its deadline.
+    /// Waits for a permit, then reads on a pool thread. The wait ends when the client cancels the
+    /// call, and at its deadline.
     pub async fn read<T: Send + 'static>(
         &self,
         deadline: Option<Instant>,

@@ -27,7 +27,8 @@ struct Rounds {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Joined {
     pub round: u64,
-    /// No round waits for its read index, and no read of this thread waits: the caller has to call [`ReadRounds::ask`] soon.
+    /// No round waits for its read index, and no read of this thread waits: the caller has to call
+    /// [`ReadRounds::ask`] soon.
     pub is_first: bool,
 }
 
@@ -49,7 +50,8 @@ impl ReadRounds {
         self.0.lock().ask(inbox)
     }
 
-    /// Ends the newest round, and asks for the read index of the next round. Returns the workers with reads of the round that ended.
+    /// Ends the newest round, and asks for the read index of the next round. Returns the workers
+    /// with reads of the round that ended.
     pub fn end(&self, inbox: &Inbox) -> Vec<usize> {
         let mut rounds = self.0.lock();
         let ended = std::mem::take(&mut rounds.threads);

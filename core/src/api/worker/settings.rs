@@ -11,8 +11,9 @@ use super::state::Worker;
 const QUOTA: [&str; 2] = ["METASTORE_QUOTA_BACKEND_BYTES", "METASTORE_DISK_CAPACITY_BYTES"];
 
 impl Context {
-    /// Applies the settings that may change without a restart. After a configuration error, all old settings stay. If `variables` is `None` and core has no settings file, core reuses the variables that the
-    /// sidecar sent last.
+    /// Applies the settings that may change without a restart. After a configuration error, all old
+    /// settings stay. If `variables` is `None` and core has no settings file, core reuses the
+    /// variables that the sidecar sent last.
     fn change_settings(
         &self,
         variables: Option<Variables>,

@@ -63,8 +63,8 @@ impl Worker {
     pub async fn dispatch_mail(self: Arc<Self>) {
         loop {
             let mail = self.mailbox.take().await;
-            // Events first: a client that has the response to its write may ask for the progress of its
-            // watchers at once, and they must have the event by then.
+            // Events first: a client that has the response to its write may ask for the progress of
+            // its watchers at once, and they must have the event by then.
             if mail.gap > 0 {
                 self.watching.gap(mail.gap);
             }
@@ -114,8 +114,9 @@ impl Worker {
         }
     }
 
-    /// Bytes of disk space that a command with deletes needs: for its entry in the raft log, and for
-    /// the history that it writes. History is not counted while there is space to delete every key.
+    /// Bytes of disk space that a command with deletes needs: for its entry in the raft log, and
+    /// for the history that it writes. History is not counted while there is space to delete every
+    /// key.
     async fn bytes_for_deletes(&self, command: &Command) -> Result<u64, Status> {
         if !command.removes() {
             return Ok(0);
@@ -142,7 +143,8 @@ impl Worker {
         status::rejected(Rejection::NoSpace)
     }
 
-    /// Proposes a command and waits for its outcome. `needed` bytes of the disk are reserved until then.
+    /// Proposes a command and waits for its outcome. `needed` bytes of the disk are reserved until
+    /// then.
     async fn replicate(
         &self,
         call: Option<&CallRecord>,

@@ -8,7 +8,8 @@ use tokio::sync::oneshot;
 
 use crate::replica::write::proposer::counter;
 
-/// The waiting requests, by the counter that their outcome will carry. Each keeps a `K` until the outcome comes, also when the client has given up: the replica still works on it.
+/// The waiting requests, by the counter that their outcome will carry. Each keeps a `K` until the
+/// outcome comes, also when the client has given up: the replica still works on it.
 #[derive(Debug)]
 pub struct Waiting<T, K> {
     thread: usize,

@@ -1,8 +1,10 @@
-//! What the leader checks before it proposes a change of the members, and which id a new data directory gets.
+//! What the leader checks before it proposes a change of the members, and which id a new data
+//! directory gets.
 //!
-//! These rules use what only the leader knows: which members are connected, and how much of the log they have. What
-//! follows from the list alone is decided when the change is applied (`membership.rs`). `domain/vacancy.rs` has the one case in
-//! which a directory gets an id without a committed change.
+//! These rules use what only the leader knows: which members are connected, and how much of the log
+//! they have. What follows from the list alone is decided when the change is applied
+//! (`membership.rs`). `domain/vacancy.rs` has the one case in which a directory gets an id without
+//! a committed change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,8 +48,8 @@ pub struct Admitted {
     pub id: u64,
     /// To be proposed one after the other. The request is answered when the last one is applied.
     pub changes: Vec<MemberChange>,
-    /// The applicant replaces a member, so it must first answer at its URLs. Otherwise any program could have a member
-    /// removed that is restarting.
+    /// The applicant replaces a member, so it must first answer at its URLs. Otherwise any program
+    /// could have a member removed that is restarting.
     pub replaces: bool,
 }
 
@@ -94,8 +96,8 @@ impl Roster {
         if !is_learner {
             self.check_started(1, 0)?;
         }
-        // As in etcd, the new member counts as a voter that does not answer, also if it is a learner. A cluster with a
-        // single voter skips this check.
+        // As in etcd, the new member counts as a voter that does not answer, also if it is a
+        // learner. A cluster with a single voter skips this check.
         if self.voters().count() == 1 {
             Ok(())
         } else {
@@ -125,11 +127,12 @@ impl Roster {
         if id == self.leader { Err(Refusal::RemovesLeader) } else { Ok(()) }
     }
 
-    /// If the member at the URLs was announced and has not started, the applicant gets its id. If that member had another
-    /// directory, the applicant gets a new id, because the old one may have acknowledged entries. The leader removes the
-    /// old member later (`replica/step/ticks.rs`).
+    /// If the member at the URLs was announced and has not started, the applicant gets its id. If
+    /// that member had another directory, the applicant gets a new id, because the old one may have
+    /// acknowledged entries. The leader removes the old member later (`replica/step/ticks.rs`).
     fn join(&self, applicant: &Applicant) -> Result<Admitted, Refusal> {
-        // A member that has filled a vacancy acknowledges entries before it is known to have started.
+        // A member that has filled a vacancy acknowledges entries before it is known to have
+        // started.
         let is_unused = |it: &&Member| self.matched.get(&it.id).is_none_or(|matched| *matched == 0);
         let mut admitted = match applicant.announced(&self.members).filter(is_unused) {
             Some(Member { id, incarnation: 0, .. }) => {
@@ -143,7 +146,8 @@ impl Roster {
                 Admitted { id: applicant.id, changes: vec![add], replaces: true }
             }
         };
-        // Old learners go last: if the request ends early, their URL is still listed, and the applicant asks again.
+        // Old learners go last: if the request ends early, their URL is still listed, and the
+        // applicant asks again.
         let is_left =
             |it: &&Member| it.id != admitted.id && it.is_learner && it.is_at(&applicant.peer_urls);
         let left: Vec<_> = self.members.iter().filter(is_left).map(|it| it.id).collect();
@@ -167,8 +171,9 @@ impl Roster {
         Ok(Member { id, peer_urls, is_learner: true, is_joining, incarnation, ..Member::default() })
     }
 
-    /// A majority of the voters that there are after a change must be connected. `votes` selects the present members
-    /// that vote after the change. `absent` is the number of new voters, which count as not connected.
+    /// A majority of the voters that there are after a change must be connected. `votes` selects
+    /// the present members that vote after the change. `absent` is the number of new voters, which
+    /// count as not connected.
     fn check_connected(
         &self,
         absent: usize,
@@ -179,8 +184,8 @@ impl Roster {
         if connected > (voters.len() + absent) / 2 { Ok(()) } else { Err(Refusal::Unhealthy) }
     }
 
-    /// As in etcd, a quorum of the voters must have started. Counts `added` voters as not started, and `removed` started
-    /// ones as gone. A second voter may always join the first one.
+    /// As in etcd, a quorum of the voters must have started. Counts `added` voters as not started,
+    /// and `removed` started ones as gone. A second voter may always join the first one.
     fn check_started(&self, added: usize, removed: usize) -> Result<(), Refusal> {
         let started = self.voters().filter(|it| it.has_started()).count() - removed;
         let voters = self.voters().count() + added - removed;
@@ -202,7 +207,8 @@ impl Roster {
 }
 
 impl Applicant {
-    /// The member at the applicant's URLs that has not started, and is not bound to another directory.
+    /// The member at the applicant's URLs that has not started, and is not bound to another
+    /// directory.
     pub fn announced<'m>(&self, members: &'m [Member]) -> Option<&'m Member> {
         let bound_to = |incarnation| {
             members.iter().find(|it| {

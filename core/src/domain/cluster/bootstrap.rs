@@ -1,6 +1,8 @@
-//! Bootstrap of a cluster of several members: when a member without data may create it, and with which others.
+//! Bootstrap of a cluster of several members: when a member without data may create it, and with
+//! which others.
 //!
-//! Each data directory has an *incarnation*: a random number, drawn once. A *list* names the incarnation of every listed member.
+//! Each data directory has an *incarnation*: a random number, drawn once. A *list* names the
+//! incarnation of every listed member.
 //!
 //! | state | condition | next |
 //! |---|---|---|
@@ -9,11 +11,12 @@
 //! | new | every listed member answers, is new, has an incarnation of its own, and the same environment | agree to the list of their incarnations |
 //! | agreed | every incarnation of the list has agreed to it, or one of them has data already | begin with that list |
 //!
-//! **Two clusters cannot begin.** (a) An incarnation agrees to one list in its life. (b) A member has data only after
-//! all incarnations of its list have agreed. (c) Two lists of equal environments name the same addresses, and by (a)
-//! and (b) they have no incarnation in common: so every address would have had two incarnations. While one incarnation that
-//! has agreed answers at its address, no other list can be completed. Late, lost and repeated responses do no
-//! harm: each rule rests on facts that are durable before they are reported, and never change.
+//! **Two clusters cannot begin.** (a) An incarnation agrees to one list in its life. (b) A member
+//! has data only after all incarnations of its list have agreed. (c) Two lists of equal
+//! environments name the same addresses, and by (a) and (b) they have no incarnation in common: so
+//! every address would have had two incarnations. While one incarnation that has agreed answers at
+//! its address, no other list can be completed. Late, lost and repeated responses do no harm: each
+//! rule rests on facts that are durable before they are reported, and never change.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +28,8 @@ pub struct Candidate {
     pub environment: String,
     pub name: String,
     pub incarnation: u64,
-    /// The list that it has agreed to: incarnations in the order of the members' names. Empty: none yet.
+    /// The list that it has agreed to: incarnations in the order of the members' names. Empty: none
+    /// yet.
     pub agreed: Vec<u64>,
     /// 0: it has no data.
     pub cluster_id: u64,

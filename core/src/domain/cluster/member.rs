@@ -11,12 +11,14 @@ pub struct Member {
     pub is_learner: bool,
     /// The member is a learner that is promoted automatically when it has caught up.
     pub is_joining: bool,
-    /// The incarnation of its data directory (`bootstrap.rs`). 0: it was announced, and has not started.
+    /// The incarnation of its data directory (`bootstrap.rs`). 0: it was announced, and has not
+    /// started.
     pub incarnation: u64,
 }
 
 impl Member {
-    /// Whether a process has had this id, as far as the cluster knows. The first members count as started.
+    /// Whether a process has had this id, as far as the cluster knows. The first members count as
+    /// started.
     pub fn has_started(&self) -> bool {
         !self.name.is_empty()
     }

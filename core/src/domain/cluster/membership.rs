@@ -53,8 +53,9 @@ impl Membership {
         let id = match change {
             MemberChange::Add(member) => {
                 let id = member.id;
-                // A member that asks to join with a new incarnation replaces the members at its URL,
-                // which are removed next. A repeated request must not give the incarnation a second id.
+                // A member that asks to join with a new incarnation replaces the members at its
+                // URL, which are removed next. A repeated request must not give the incarnation a
+                // second id.
                 let is_successor = member.incarnation != 0;
                 let is_again = is_successor
                     && self

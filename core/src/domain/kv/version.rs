@@ -2,8 +2,8 @@
 //!
 //! The bytes are fields 2 to 6 of etcd's `mvccpb.KeyValue` in canonical order (`create_revision`,
 //! `mod_revision`, `version`, `value`, `lease`; zero fields left out). They are encoded once, when
-//! the put is applied; the row on disk, the response to a range, the watch event and HashKV all copy
-//! them. In front of them the key makes a whole `KeyValue`.
+//! the put is applied; the row on disk, the response to a range, the watch event and HashKV all
+//! copy them. In front of them the key makes a whole `KeyValue`.
 //!
 //! A large value *lies apart*: it is stored in the column `values`, not in its row. Instead of the
 //! value, the row has the value's length and checksum (0, length, CRC-32C): enough to list keys, to

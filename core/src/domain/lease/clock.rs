@@ -1,5 +1,5 @@
-//! The clock by which leases end. It stands still while no lease can be renewed: a client that renews in time must not
-//! lose its lease to a pause or a long apply of the leader.
+//! The clock by which leases end. It stands still while no lease can be renewed: a client that
+//! renews in time must not lose its lease to a pause or a long apply of the leader.
 
 /// Follows the monotonic clock, less the periods without renewals. All times are in milliseconds.
 #[derive(Debug, Default)]
@@ -15,7 +15,8 @@ impl LeaseClock {
         self.runs_until.map_or(now, |until| now.min(until)) - self.skipped
     }
 
-    /// Leases can be renewed from `now` on, for at least `span`. A caller's `now` may be older than another one's.
+    /// Leases can be renewed from `now` on, for at least `span`. A caller's `now` may be older than
+    /// another one's.
     pub fn run(&mut self, now: i64, span: i64) {
         let until = self.runs_until.unwrap_or(now);
         self.skipped += (now - until).max(0);

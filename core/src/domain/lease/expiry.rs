@@ -16,8 +16,8 @@ struct Running {
     noted_at: i64,
 }
 
-/// The log has a checkpoint of the lease. Another entry must remove it before the lease is renewed: otherwise the
-/// next leader would end the lease too early.
+/// The log has a checkpoint of the lease. Another entry must remove it before the lease is renewed:
+/// otherwise the next leader would end the lease too early.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Checkpointed;
 
@@ -115,8 +115,8 @@ impl Deadlines {
             .collect()
     }
 
-    /// Gives every lease the time that it had at its last checkpoint, or its full time, and `grace_ms` more. A new leader
-    /// does not know of later renewals.
+    /// Gives every lease the time that it had at its last checkpoint, or its full time, and
+    /// `grace_ms` more. A new leader does not know of later renewals.
     pub fn restart_all(&mut self, now: i64, grace_ms: i64) {
         let all: Vec<_> = self.running.iter().map(|(id, running)| (*id, *running)).collect();
         for (id, before) in all {

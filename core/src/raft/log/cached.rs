@@ -20,8 +20,8 @@ const CACHE_BYTES_MAX: usize = 8 << 20;
 /// Bytes of entries for a read without a limit of its own. The library makes such a read before a
 /// campaign, when it looks for a change of members.
 const UNLIMITED_BYTES_MAX: u64 = 16 << 20;
-/// Bytes that one iteration reads from the disk for followers. Without this bound, a follower that is
-/// far behind would delay the heartbeats. Its acknowledgement triggers the next read.
+/// Bytes that one iteration reads from the disk for followers. Without this bound, a follower that
+/// is far behind would delay the heartbeats. Its acknowledgement triggers the next read.
 const ITERATION_READ_MAX: u64 = 4 << 20;
 
 /// A [`LogStore`] with its newest entries in memory, along with the hard state, members and terms.

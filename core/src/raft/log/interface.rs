@@ -87,7 +87,8 @@ pub trait LogStore: Send {
     /// Starts to sync in the background. [`Self::is_synced`] and [`Self::sync`] take the result.
     fn start_sync(&mut self) -> Result<(), Fault>;
 
-    /// Whether all is durable that was appended when [`Self::start_sync`] was called for the last time.
+    /// Whether all is durable that was appended when [`Self::start_sync`] was called for the last
+    /// time.
     fn is_synced(&mut self) -> Result<bool, Fault>;
 
     /// Returns when everything that was appended is durable.

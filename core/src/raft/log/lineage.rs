@@ -1,12 +1,14 @@
 //! Which leaders wrote a log, so that two members can tell whether they have the same history.
 //!
-//! Raft takes two logs for equal if an entry has the same index and term in both. That fails when several volumes go back
-//! to old copies: the cluster then uses indexes and terms a second time. But the second entry of a term is never the
-//! same twice, because it has the random boot id of its proposer. So its checksum names the leadership, and a list of
-//! these names does what a checksum over all entries would do. Unlike that checksum, the list needs no common beginning,
-//! which the data of earlier releases does not have.
+//! Raft takes two logs for equal if an entry has the same index and term in both. That fails when
+//! several volumes go back to old copies: the cluster then uses indexes and terms a second time.
+//! But the second entry of a term is never the same twice, because it has the random boot id of its
+//! proposer. So its checksum names the leadership, and a list of these names does what a checksum
+//! over all entries would do. Unlike that checksum, the list needs no common beginning, which the
+//! data of earlier releases does not have.
 //!
-//! The list is kept in the store, too, because the log loses its old entries (`docs/reference/storage-format.md`).
+//! The list is kept in the store, too, because the log loses its old entries
+//! (`docs/reference/storage-format.md`).
 
 use metastore_proto::peer::{self as wire, Tenure};
 
@@ -15,8 +17,8 @@ use super::terms::{LogPosition, Terms};
 use crate::disk::faults::damaged;
 use crate::domain::Fault;
 
-/// The newest terms that are kept. A copy that is older by more elections needs a snapshot in any case, unless the
-/// cluster has written next to nothing.
+/// The newest terms that are kept. A copy that is older by more elections needs a snapshot in any
+/// case, unless the cluster has written next to nothing.
 pub(crate) const TENURES_MAX: usize = 64;
 /// The stored bytes of one tenure: term, first index, checksum.
 const TENURE_BYTES: usize = 20;
@@ -25,7 +27,8 @@ const TENURE_BYTES: usize = 20;
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct Lineage {
     tenures: Vec<Tenure>,
-    /// The index of the second entry of the newest term, if that term is known from its first entry on.
+    /// The index of the second entry of the newest term, if that term is known from its first entry
+    /// on.
     second: Option<u64>,
 }
 
@@ -81,7 +84,8 @@ impl Lineage {
         wire::Lineage { tenures: self.tenures.clone(), commit }
     }
 
-    /// The stored form of the lineage up to the entry `applied`, if it differs from that up to the entry `before`.
+    /// The stored form of the lineage up to the entry `applied`, if it differs from that up to the
+    /// entry `before`.
     pub(crate) fn changed(&self, before: u64, applied: u64) -> Option<Vec<u8>> {
         let known = || self.tenures.iter().filter(|it| it.first <= applied);
         known().next_back().filter(|newest| before <= newest.first)?;
@@ -95,8 +99,8 @@ impl Lineage {
         Some(bytes)
     }
 
-    /// Whether a log with the tenures `other` belongs to another history than this one, in which the entries up to
-    /// `committed` are committed.
+    /// Whether a log with the tenures `other` belongs to another history than this one, in which
+    /// the entries up to `committed` are committed.
     pub(crate) fn contradicts(&self, other: &[Tenure], committed: u64) -> bool {
         // Up to here both logs must be equal.
         let mut agreed = committed;

@@ -25,7 +25,8 @@ struct Disk {
     unsynced: Vec<Write>,
     /// Whether a sync does nothing.
     skips_syncs: bool,
-    /// How many of the unsynced writes the sync in the background covers; `None`: none is under way.
+    /// How many of the unsynced writes the sync in the background covers; `None`: none is under
+    /// way.
     covered: Option<usize>,
     /// Whether a sync in the background does not end.
     is_slow: bool,

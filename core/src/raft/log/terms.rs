@@ -29,7 +29,8 @@ pub struct Terms {
 /// What becomes of a log when a snapshot is installed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Continuation {
-    /// The log has the snapshot's entry, and stays: this member may have acknowledged later entries.
+    /// The log has the snapshot's entry, and stays: this member may have acknowledged later
+    /// entries.
     Keep,
     /// The log begins again after the snapshot's entry. Term and vote stay.
     Reset,
@@ -38,8 +39,8 @@ pub enum Continuation {
 }
 
 impl Terms {
-    /// How this log continues after a snapshot with the entries up to `snapshot`. `has_diverged`: the log belongs to
-    /// another history, so equal terms prove nothing.
+    /// How this log continues after a snapshot with the entries up to `snapshot`. `has_diverged`:
+    /// the log belongs to another history, so equal terms prove nothing.
     pub fn behind(&self, snapshot: LogPosition, has_diverged: bool) -> Continuation {
         match self.of(snapshot.index) {
             _ if has_diverged => Continuation::Reset,

@@ -1,4 +1,5 @@
-//! Whether the leader still has the log entries that this member needs next. If not, the member needs a snapshot (`server/cluster/resync.rs`).
+//! Whether the leader still has the log entries that this member needs next. If not, the member
+//! needs a snapshot (`server/cluster/resync.rs`).
 
 /// The reports of leaders that they have removed log entries which this member needs.
 #[derive(Debug)]

@@ -1,19 +1,20 @@
-//! The consistency check. It compares checksums of what the members have written, to find a member whose data differs: a disk
-//! may return wrong bytes, and a bug may apply an entry in two ways.
+//! The consistency check. It compares checksums of what the members have written, to find a member
+//! whose data differs: a disk may return wrong bytes, and a bug may apply an entry in two ways.
 //!
 //! Each member adds up the checksums of the key changes that it applies. At the end of each
 //! *section* (a fixed number of log entries) it sends the sum to the leader. The majority's sum
-//! counts as correct. Members with another sum fetch a snapshot (`server/cluster/resync.rs`), one at a
-//! time. If no majority agrees, the leader raises the alarm CORRUPT, which refuses all writes
+//! counts as correct. Members with another sum fetch a snapshot (`server/cluster/resync.rs`), one
+//! at a time. If no majority agrees, the leader raises the alarm CORRUPT, which refuses all writes
 //! (`replica/step/consistency.rs`).
 //!
-//! A snapshot has the errors of its source. So a member that has installed a snapshot shares one vote with its *origin* while the two agree, until a hash of all data has confirmed the snapshot.
+//! A snapshot has the errors of its source. So a member that has installed a snapshot shares one
+//! vote with its *origin* while the two agree, until a hash of all data has confirmed the snapshot.
 //!
 //! The members keep their newest sums, and send them again to a new leader: the previous leader may
 //! have failed before it had the sums of a majority.
 //!
-//! A change of a key is added with the version that it replaces. So a wrong row is found when it is written
-//! again.
+//! A change of a key is added with the version that it replaces. So a wrong row is found when it is
+//! written again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::once;
@@ -36,7 +37,8 @@ pub(crate) struct Checksums {
     /// Entries in a section.
     length: u64,
     sum: u64,
-    /// Whether `sum` has all entries of the section. It lacks some if core has started within the section.
+    /// Whether `sum` has all entries of the section. It lacks some if core has started within the
+    /// section.
     is_whole: bool,
     /// The newest sections that have ended.
     ended: Vec<SectionSum>,
@@ -112,7 +114,8 @@ fn checksum(mutation: &Mutation) -> u32 {
     }
 }
 
-/// What the leader knows of the newest sections: the sum of each member, by the section's last index.
+/// What the leader knows of the newest sections: the sum of each member, by the section's last
+/// index.
 #[derive(Debug, Default)]
 pub(crate) struct ConsistencyCheck {
     sections: BTreeMap<u64, BTreeMap<u64, Vote>>,

@@ -1,4 +1,5 @@
-//! When linearizable reads may run. Raft returns a read index: once that is applied, the store has everything that was acknowledged before the read began.
+//! When linearizable reads may run. Raft returns a read index: once that is applied, the store has
+//! everything that was acknowledged before the read began.
 //!
 //! One ReadIndex request is in flight at a time. It covers all reads
 //! that began before it, on the leader also the reads of other members. So a quorum is asked once
@@ -44,8 +45,8 @@ pub(crate) struct ReadIndexQueue {
 }
 
 impl ReadIndexQueue {
-    /// `first` must differ from start to start: a response to an earlier process of this member may still
-    /// arrive.
+    /// `first` must differ from start to start: a response to an earlier process of this member may
+    /// still arrive.
     pub(crate) fn new(first: u64, timeout_ms: i64) -> Self {
         let (waiting, known) = (Vec::new(), Vec::new());
         Self {
@@ -95,7 +96,8 @@ impl ReadIndexQueue {
         Some(self.issued)
     }
 
-    /// Takes the response to a request, and returns the responses for other members. A late response counts, too: on a slow network all responses may be late.
+    /// Takes the response to a request, and returns the responses for other members. A late
+    /// response counts, too: on a slow network all responses may be late.
     pub(crate) fn complete(&mut self, number: u64, index: u64) -> Vec<(u64, ReadIndex)> {
         let mut members = Vec::new();
         // Ignores responses to requests from before a restart: their index may be too old.
@@ -163,7 +165,8 @@ mod tests {
         assert_eq!(read_index.next(1, 20), Some(102));
     }
 
-    /// The leader may still owe a ReadIndex response to the previous process, and its old index would let a read miss acknowledged writes.
+    /// The leader may still owe a ReadIndex response to the previous process, and its old index
+    /// would let a read miss acknowledged writes.
     #[test]
     fn a_response_to_an_earlier_process_is_ignored() {
         let mut read_index = ReadIndexQueue::new(100, 50);

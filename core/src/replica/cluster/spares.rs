@@ -1,7 +1,7 @@
 //! Which members the cluster can do without, so that one full disk does not stop it.
 //!
-//! Each member tells the leader whether it lacks space, and the leader tells each member whether it is *spare*. A member
-//! that lacks space acts on that:
+//! Each member tells the leader whether it lacks space, and the leader tells each member whether it
+//! is *spare*. A member that lacks space acts on that:
 //!
 //! | | it |
 //! |---|---|
@@ -34,7 +34,8 @@ pub(crate) struct Spares {
 pub(crate) struct Survey {
     pub(crate) term: u64,
     since_ms: i64,
-    /// The entry that a voter must have, the one that it must have next, and when that one was the newest.
+    /// The entry that a voter must have, the one that it must have next, and when that one was the
+    /// newest.
     due: (u64, u64, i64),
     spare: BTreeSet<u64>,
     /// The voters that have space and keep up.
@@ -84,13 +85,14 @@ impl Spares {
         was_so
     }
 
-    /// Whether this member lacks entries for which it has no space. A leader sends them again with each heartbeat.
+    /// Whether this member lacks entries for which it has no space. A leader sends them again with
+    /// each heartbeat.
     pub(crate) fn drops_entries(&self, now_ms: i64) -> bool {
         self.dropped_at.is_some_and(|at| now_ms - at <= LAG_TIMEOUTS * self.election_timeout_ms)
     }
 
-    /// On the leader of `term`: finds the spare members. `own` is the leader, with the newest entry of its log.
-    /// `previous` is the last result; one of another term is ignored.
+    /// On the leader of `term`: finds the spare members. `own` is the leader, with the newest entry
+    /// of its log. `previous` is the last result; one of another term is ignored.
     pub(crate) fn update(
         &mut self,
         previous: Option<Survey>,
@@ -119,7 +121,8 @@ impl Spares {
         let is_majority_without = |member: &Follower, is: &dyn Fn(&Follower) -> bool| {
             voters().filter(|it| it.id != member.id && is(it)).count() > voters().count() / 2
         };
-        // A member that lags is of no help to voters that lack space: catching up would fill its disk.
+        // A member that lags is of no help to voters that lack space: catching up would fill its
+        // disk.
         let is_spare = |it: &&Follower| {
             !it.votes
                 || is_majority_without(it, &is_healthy)

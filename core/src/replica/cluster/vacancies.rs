@@ -15,7 +15,8 @@ pub(crate) struct Scan {
 }
 
 impl Scan {
-    /// Whether an entry after `applied` contests the vacancy, which is that of the members at `applied`.
+    /// Whether an entry after `applied` contests the vacancy, which is that of the members at
+    /// `applied`.
     pub(crate) fn contests(
         &mut self,
         vacancy: &Vacancy,

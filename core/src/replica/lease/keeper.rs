@@ -76,8 +76,8 @@ impl LeaseKeeper {
         self.renewal.load() != Renewal::NotLeader
     }
 
-    /// Whether a lease may be renewed now. A leader that was stopped for a while does not know whether
-    /// another member leads.
+    /// Whether a lease may be renewed now. A leader that was stopped for a while does not know
+    /// whether another member leads.
     pub fn may_renew(&self, now_ms: i64) -> bool {
         match self.renewal.load() {
             Renewal::NotLeader | Renewal::Suspended => false,
@@ -139,9 +139,10 @@ impl LeaseKeeper {
         self.deadlines.lock().expired(now_ms, limit)
     }
 
-    /// Sets the deadlines of all leases, because this member leads now. A lease gets the time of its last checkpoint,
-    /// or its full time. It also gets `grace_ms`, because the clients have to find the new leader, and because the
-    /// earlier leader may not know yet that it has lost the leadership.
+    /// Sets the deadlines of all leases, because this member leads now. A lease gets the time of
+    /// its last checkpoint, or its full time. It also gets `grace_ms`, because the clients have to
+    /// find the new leader, and because the earlier leader may not know yet that it has lost the
+    /// leadership.
     pub(crate) fn restart_deadlines(&self, now_ms: i64, grace_ms: i64) {
         if !self.keeps_deadlines {
             let now_ms = self.clock.lock().at(now_ms);
@@ -157,8 +158,8 @@ impl LeaseKeeper {
         self.renewal.store(renewal);
     }
 
-    /// Records that the process runs. A sole voter renews leases also while its consensus thread is busy, so that time
-    /// counts; a pause of the whole process does not.
+    /// Records that the process runs. A sole voter renews leases also while its consensus thread is
+    /// busy, so that time counts; a pause of the whole process does not.
     pub fn keep_running(&self, now_ms: i64, span_ms: i64) {
         if self.renewal.load() == Renewal::Always {
             self.clock.lock().run(now_ms, span_ms);

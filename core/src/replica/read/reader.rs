@@ -1,6 +1,7 @@
 //! Reads rows for the serving threads: one key without a snapshot, everything else at one moment.
 //!
-//! A read never waits for writes. A linearizable read must first check [`MemberStatus::reads_are_linear`], or wait for its read index.
+//! A read never waits for writes. A linearizable read must first check
+//! [`MemberStatus::reads_are_linear`], or wait for its read index.
 
 use std::ops::ControlFlow;
 use std::path::Path;

@@ -103,8 +103,8 @@ impl Listing {
         }
     }
 
-    /// Whether the first rows that are read are the first of the response: there is no filter, and no
-    /// other order.
+    /// Whether the first rows that are read are the first of the response: there is no filter, and
+    /// no other order.
     pub fn is_unfiltered_by_key(&self) -> bool {
         range::is_by_key(&self.query) && !self.query.is_filtered()
     }
@@ -115,8 +115,8 @@ impl Listing {
         is_whole || self.query.revision <= 0 || self.reader.is_new(self.query.revision)
     }
 
-    /// What the response has beside its rows, and the newest revision at the first read. To be called
-    /// after the last row.
+    /// What the response has beside its rows, and the newest revision at the first read. To be
+    /// called after the last row.
     pub fn summary(&mut self) -> Result<(Summary, i64), Unreadable> {
         if let Some((_, summary)) = self.sorted {
             return Ok((summary, self.newest));

@@ -46,8 +46,8 @@ pub struct CaughtUp {
     shares: Vec<Share>,
     revision: i64,
     /// A revision with too many events for one pass, and the watchers that need it next. The caller
-    /// (`api/worker/watchers/long.rs`) filters and sends the events of that revision. It leaves these
-    /// watchers out of further passes until it has called [`WatchHub::passed`].
+    /// (`api/worker/watchers/long.rs`) filters and sends the events of that revision. It leaves
+    /// these watchers out of further passes until it has called [`WatchHub::passed`].
     pub long: Option<(i64, Vec<(Spec, WatcherId)>)>,
     /// Watchers whose next event is compacted, with the compacted revision. The hub has removed
     /// them.
@@ -107,7 +107,8 @@ impl WatchHub {
 
     /// Adds a watcher from revision `start` on. It is live at once if that is the hub's next
     /// revision. With an older or a later start it lags. So does a watcher "from now on" while
-    /// events for this thread wait, because its start is counted from the member's visible revision.
+    /// events for this thread wait, because its start is counted from the member's visible
+    /// revision.
     pub fn watch(&mut self, spec: Spec, start: i64) -> WatcherId {
         self.next_id += 1;
         let id = WatcherId(self.next_id);

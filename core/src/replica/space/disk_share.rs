@@ -24,8 +24,8 @@ pub struct DiskShare {
 }
 
 impl DiskShare {
-    /// The effective quota. What other programs have on the volume does not make it smaller: they may
-    /// give the space back.
+    /// The effective quota. What other programs have on the volume does not make it smaller: they
+    /// may give the space back.
     pub(crate) fn quota(&self) -> i64 {
         if self.quota_backend_bytes != 0 {
             return self.quota_backend_bytes;

@@ -7,20 +7,22 @@
 //! * The data has reached the quota (`Quota`). The alarm stays until it is disarmed, as in etcd, or
 //!   until a new quota has space for the data.
 //! * Little is free on the volume (`Disk`). Core clears this alarm when there is space again
-//!   (`alarms.rs`). A member that the cluster can do without steps aside instead (`replica/cluster/spares.rs`).
+//!   (`alarms.rs`). A member that the cluster can do without steps aside instead
+//!   (`replica/cluster/spares.rs`).
 //!
 //! # What happens while a volume fills, in this order
 //!
-//! 1. Too little is free for growth: NOSPACE is raised. Writes that make the store grow are refused.
-//!    Reads and deletes go on, and the space that is left is for deletes (`replica/status/reservations.rs`).
-//! 2. A delete writes history, so it needs space, too. Once not all keys could be deleted, the bytes of
-//!    each delete are counted and reserved (`delete_cost.rs`), and a delete without space is refused. A
-//!    lease that has expired waits, or ends in parts (`replica/lease/expiry.rs`).
+//! 1. Too little is free for growth: NOSPACE is raised. Writes that make the store grow are
+//!    refused. Reads and deletes go on, and the space that is left is for deletes
+//!    (`replica/status/reservations.rs`).
+//! 2. A delete writes history, so it needs space, too. Once not all keys could be deleted, the
+//!    bytes of each delete are counted and reserved (`delete_cost.rs`), and a delete without space
+//!    is refused. A lease that has expired waits, or ends in parts (`replica/lease/expiry.rs`).
 //! 3. Core tells the sidecar that a delete found no space. The sidecar compacts at once, and
 //!    `server/maintenance/reclaim.rs` gives the space back.
 //! 4. The volume is nearly full: the next write or flush deletes the ballast (`disk/ballast.rs`).
-//! 5. A flush fails, and a write waits for it: the member exits (`server/maintenance/stall.rs`). It starts again with
-//!    the space of the ballast.
+//! 5. A flush fails, and a write waits for it: the member exits (`server/maintenance/stall.rs`). It
+//!    starts again with the space of the ballast.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -105,7 +107,8 @@ impl Quota {
         self.share.store(Arc::new(share));
     }
 
-    /// The command that ends the alarm of the quota, if it is raised and the data is below the quota.
+    /// The command that ends the alarm of the quota, if it is raised and the data is below the
+    /// quota.
     pub fn alarm_to_clear(&self) -> Option<Command> {
         let (member, kind, cause) = (self.member, AlarmKind::NoSpace, AlarmCause::Quota);
         let is_raised = self.status.alarms().contains(&Alarm { member, kind, cause });
@@ -149,8 +152,8 @@ impl Quota {
         count()
     }
 
-    /// Reserves space for a proposal with deletes. Returns whether there was enough. The ballast counts
-    /// as space, so the next write deletes it if little else is left.
+    /// Reserves space for a proposal with deletes. Returns whether there was enough. The ballast
+    /// counts as space, so the next write deletes it if little else is left.
     pub fn reserve_deletes(&self, proposal: u64, bytes: u64) -> bool {
         let fits = self.status.space.reserve_deletes(proposal, bytes);
         if fits
@@ -217,8 +220,8 @@ impl Quota {
         let share = self.share.load();
         let (inodes, mut free) = (share.disk.inodes(), 0);
         self.status.space.measure(|| {
-            // Rows in memory will need files. In this order, rows that are flushed meanwhile may count
-            // twice, but are never left out.
+            // Rows in memory will need files. In this order, rows that are flushed meanwhile may
+            // count twice, but are never left out.
             let unflushed = self.store.engine().unflushed_bytes();
             free = free_bytes(&share.disk.directory);
             self.divide(free.saturating_sub(unflushed), inodes)

@@ -37,7 +37,8 @@ impl TransferCost {
         self.taken += bytes as u64;
     }
 
-    /// Why the transfer has to end; `None`: it may go on. After the end the receiver requests a newer snapshot.
+    /// Why the transfer has to end; `None`: it may go on. After the end the receiver requests a
+    /// newer snapshot.
     pub fn excess(&self, now_ms: i64) -> Option<&'static str> {
         let space = &self.status.space;
         let (_bytes, is_enough) = space.left_for_deletes();

@@ -83,8 +83,8 @@ impl MemberStatus {
         self.contents.lists.lock().followers = followers;
     }
 
-    /// The facts for checking a membership change. `None` unless this member leads, and has applied all changes of members
-    /// that its log has: until then its list may be old. `own` is its id.
+    /// The facts for checking a membership change. `None` unless this member leads, and has applied
+    /// all changes of members that its log has: until then its list may be old. `own` is its id.
     pub fn roster(&self, own: u64, is_connected: impl Fn(u64) -> bool) -> Option<Roster> {
         if !self.consensus.has_roster.load(Ordering::Acquire) {
             return None;
@@ -103,7 +103,8 @@ impl MemberStatus {
         self.consensus.has_roster.store(has_roster, Ordering::Release);
     }
 
-    /// The vacancy of an announced voter whose id this member may assign, if enough voters confirm it.
+    /// The vacancy of an announced voter whose id this member may assign, if enough voters confirm
+    /// it.
     pub fn vacancy(&self) -> Option<Vacancy> {
         self.contents.lists.lock().vacancy.clone()
     }

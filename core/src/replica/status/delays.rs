@@ -63,7 +63,8 @@ impl Delays {
         if let Some(ticked_at) = self.ticked_at.replace(now_ms)
             && now_ms.saturating_sub(ticked_at) > self.late_ms
         {
-            // This process was paused, or its thread was busy. So this member is late, and not the others.
+            // This process was paused, or its thread was busy. So this member is late, and not the
+            // others.
             self.members.clear();
             return vec![Late { member: self.own, since_ms: ticked_at }];
         }
@@ -71,7 +72,8 @@ impl Delays {
             self.leader = raft_status.leader;
         }
         if raft_status.role != Role::Leader {
-            // Resets the progress: after an election, a follower's position is unknown until it responds.
+            // Resets the progress: after an election, a follower's position is unknown until it
+            // responds.
             self.members.values_mut().for_each(|seen| seen.lacked = (0, now_ms));
             let leader = self.members.get(&self.leader).map(|leader| leader.heard_at);
             let since = leader.filter(|heard_at| now_ms - heard_at > self.late_ms);

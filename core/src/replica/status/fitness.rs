@@ -11,7 +11,8 @@ const HANGS_MS: i64 = 5000;
 /// The same for reads. One entry may read millions of rows, at all members at once.
 const READ_HANGS_MS: i64 = 30_000;
 
-/// Why a member of a cluster sends its clients to the other members. The texts are in errors and probes.
+/// Why a member of a cluster sends its clients to the other members. The texts are in errors and
+/// probes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
     /// If it passed for healthy, the next member would be replaced too early.
@@ -24,7 +25,8 @@ pub enum Unfit {
 }
 
 impl MemberStatus {
-    /// `None`: this member can serve, or no other one could. Takes no lock, because each RPC calls it.
+    /// `None`: this member can serve, or no other one could. Takes no lock, because each RPC calls
+    /// it.
     pub fn unfit(&self) -> Option<Unfit> {
         let fitness = &self.fitness;
         if !fitness.has_other_voters.load(Ordering::Relaxed) {

@@ -4,7 +4,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-/// A part of `MemberStatus`. `server/cluster/block_check.rs` finds damage, and `server/cluster/repair.rs` repairs it.
+/// A part of `MemberStatus`. `server/cluster/block_check.rs` finds damage, and
+/// `server/cluster/repair.rs` repairs it.
 #[derive(Debug, Default)]
 pub struct Integrity {
     damage: Mutex<Option<String>>,

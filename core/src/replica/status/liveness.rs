@@ -42,10 +42,11 @@ impl MemberStatus {
         (ticked_at.load(Ordering::Relaxed), applied_at.load(Ordering::Relaxed))
     }
 
-    /// The disk call that the consensus thread is inside of, and since when, in microseconds
-    /// of the monotonic clock. With several members the log syncs in the background, and that counts, too.
+    /// The disk call that the consensus thread is inside of, and since when, in microseconds of the
+    /// monotonic clock. With several members the log syncs in the background, and that counts, too.
     pub fn operation(&self) -> (Operation, i64) {
-        // A background sync is reported only while the loop ticks: it cannot explain a stalled loop.
+        // A background sync is reported only while the loop ticks: it cannot explain a stalled
+        // loop.
         let is_ticking = clock::monotonic_ms() - self.moved_at().0 < STILL_MS;
         let syncing_since = self.syncing_since().filter(|_| is_ticking);
         let operation = match self.liveness.operation.load(Ordering::Acquire) {

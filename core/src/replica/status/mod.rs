@@ -1,7 +1,7 @@
 //! What other threads see of this member: numbers and short lists that they read without waiting.
 //!
-//! All threads share one [`MemberStatus`]. `numbers.rs` has its fields; the getter and the setter of
-//! a value are together in the file of their subject.
+//! All threads share one [`MemberStatus`]. `numbers.rs` has its fields; the getter and the setter
+//! of a value are together in the file of their subject.
 //!
 //! | thread | publishes |
 //! |---|---|

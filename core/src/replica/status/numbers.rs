@@ -1,5 +1,5 @@
-//! The fields of [`MemberStatus`]. Each group is written and read by the functions of one file beside
-//! this one.
+//! The fields of [`MemberStatus`]. Each group is written and read by the functions of one file
+//! beside this one.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

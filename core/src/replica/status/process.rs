@@ -92,7 +92,8 @@ impl MemberStatus {
         self.process.is_different.store(true, Ordering::Relaxed);
     }
 
-    /// Whether a majority of the members has another history. Then the log of this member is as wrong as its data.
+    /// Whether a majority of the members has another history. Then the log of this member is as
+    /// wrong as its data.
     pub fn has_diverged(&self) -> bool {
         self.process.has_diverged.load(Ordering::Relaxed)
     }

@@ -5,9 +5,10 @@
 //! then is for deletes. Each proposal reserves its bytes before it is made, so that this member
 //! has the space to apply it.
 //!
-//! RocksDB needs space as well: it writes new files before it removes old ones, and if the disk fills
-//! meanwhile, a flush fails and the member exits. So deletes leave as much free as they take, up to
-//! [`Measured::for_rewriting`]. All deletes whose space is not reclaimed yet count together for that.
+//! RocksDB needs space as well: it writes new files before it removes old ones, and if the disk
+//! fills meanwhile, a flush fails and the member exits. So deletes leave as much free as they take,
+//! up to [`Measured::for_rewriting`]. All deletes whose space is not reclaimed yet count together
+//! for that.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -22,13 +23,14 @@ const ALL_SMALL_BYTES: u64 = 4 << 20;
 /// How long a refusal for lack of space counts as recent.
 const REFUSAL_MS: i64 = 30_000;
 
-/// How much is free, as far as it matters for the alarm of the disk. The order is from little to much.
+/// How much is free, as far as it matters for the alarm of the disk. The order is from little to
+/// much.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
     /// The store must not grow: the alarm is raised.
     Low,
-    /// Enough not to raise the alarm, and too little to clear it; or nothing was measured yet. After
-    /// [`Level::Low`] this counts as low.
+    /// Enough not to raise the alarm, and too little to clear it; or nothing was measured yet.
+    /// After [`Level::Low`] this counts as low.
     Between,
     /// The alarm is cleared.
     Ample,
@@ -40,7 +42,8 @@ pub struct Measured {
     pub level: Level,
     /// Bytes for writes that make the store grow.
     pub for_growth: u64,
-    /// Bytes for the leader's entries, while the cluster can do without this member (`replica/cluster/spares.rs`).
+    /// Bytes for the leader's entries, while the cluster can do without this member
+    /// (`replica/cluster/spares.rs`).
     pub for_following: u64,
     /// Bytes for deletes: all free space, with `for_growth` and the ballast.
     pub for_deletes: u64,
@@ -95,8 +98,8 @@ impl Account {
         self.measured.for_deletes.saturating_sub(self.taken)
     }
 
-    /// The most that one more delete may take. Afterwards either `for_rewriting` is still free, or as
-    /// much as all deletes have taken: `free − bytes ≥ unreclaimed + bytes`.
+    /// The most that one more delete may take. Afterwards either `for_rewriting` is still free, or
+    /// as much as all deletes have taken: `free − bytes ≥ unreclaimed + bytes`.
     fn left_for_deletes(&self) -> u64 {
         let beside_rewriting = self.free().saturating_sub(self.measured.for_rewriting);
         let leaving_as_much = self.free().saturating_sub(self.unreclaimed) / 2;
@@ -129,7 +132,8 @@ impl SpaceReservations {
         if self.is_alarm_held.load(Ordering::Relaxed) { level.min(Level::Between) } else { level }
     }
 
-    /// While it is held, the level does not clear an alarm of the disk: the admin API has raised it.
+    /// While it is held, the level does not clear an alarm of the disk: the admin API has raised
+    /// it.
     pub fn hold_alarm(&self, is_held: bool) {
         self.is_alarm_held.store(is_held, Ordering::Relaxed);
     }
@@ -145,7 +149,8 @@ impl SpaceReservations {
         fits
     }
 
-    /// Reserves bytes for entries of the leader, until the next measurement. Returns whether there were enough.
+    /// Reserves bytes for entries of the leader, until the next measurement. Returns whether there
+    /// were enough.
     pub fn reserve_following(&self, bytes: u64) -> bool {
         let left = &mut self.account.lock().measured.for_following;
         let fits = bytes < *left;
@@ -155,7 +160,8 @@ impl SpaceReservations {
         fits
     }
 
-    /// Reserves bytes for entries that a member with a full disk has missed. Returns whether there were enough.
+    /// Reserves bytes for entries that a member with a full disk has missed. Returns whether there
+    /// were enough.
     pub fn reserve_catching_up(&self, bytes: u64) -> bool {
         let mut account = self.account.lock();
         let fits =
@@ -166,8 +172,8 @@ impl SpaceReservations {
         fits
     }
 
-    /// A write that makes the store grow has found no space. The disk counts as full until it has much space again: refused
-    /// writes would never bring it down to [`Level::Low`].
+    /// A write that makes the store grow has found no space. The disk counts as full until it has
+    /// much space again: refused writes would never bring it down to [`Level::Low`].
     pub fn note_full(&self) {
         self.account.lock().measured.level = Level::Low;
     }
@@ -187,8 +193,8 @@ impl SpaceReservations {
         (left, left >= account.measured.for_rewriting / 2)
     }
 
-    /// Bytes that are free when all rows are flushed, all reserved bytes are written, and the ballast
-    /// is deleted.
+    /// Bytes that are free when all rows are flushed, all reserved bytes are written, and the
+    /// ballast is deleted.
     pub fn free(&self) -> u64 {
         self.account.lock().free()
     }

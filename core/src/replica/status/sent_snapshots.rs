@@ -1,5 +1,6 @@
-//! Tracks the snapshots that this member sends. A receiver next needs the log entries after its snapshot, so they are kept even if the log exceeds its size limit. Otherwise the
-//! receiver would need one snapshot after another.
+//! Tracks the snapshots that this member sends. A receiver next needs the log entries after its
+//! snapshot, so they are kept even if the log exceeds its size limit. Otherwise the receiver would
+//! need one snapshot after another.
 
 use parking_lot::Mutex;
 
@@ -28,8 +29,8 @@ impl SentSnapshots {
         transfer
     }
 
-    /// Ends a transfer. `is_complete`: the receiver has the whole snapshot. Otherwise the receiver will fetch
-    /// a newer one, and does not need the log entries.
+    /// Ends a transfer. `is_complete`: the receiver has the whole snapshot. Otherwise the receiver
+    /// will fetch a newer one, and does not need the log entries.
     pub fn end(&self, transfer: Transfer, is_complete: bool, now_ms: i64) {
         let took_ms = now_ms - transfer.began_ms;
         if let Some(found) = self.0.lock().iter_mut().find(|it| **it == transfer) {

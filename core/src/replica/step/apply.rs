@@ -69,8 +69,8 @@ fn keys_of(group: &[Decoded]) -> Vec<Bytes> {
 }
 
 impl Replica {
-    /// The second part of an iteration: applies the committed entries in groups, and returns whether
-    /// there were any. An entry that must have a write of its own is a group by itself.
+    /// The second part of an iteration: applies the committed entries in groups, and returns
+    /// whether there were any. An entry that must have a write of its own is a group by itself.
     pub fn apply_committed(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
         if self.committed.is_empty() {
             return Ok(false);

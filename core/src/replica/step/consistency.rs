@@ -1,4 +1,5 @@
-//! The consistency check: sends this member's checksums to the leader, and acts when the members' data differs.
+//! The consistency check: sends this member's checksums to the leader, and acts when the members'
+//! data differs.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,8 @@ use crate::replica::cluster::checksums::{Finding, Remedy, Vote, find_difference}
 use crate::replica::outputs::Outputs;
 
 impl Replica {
-    /// Sends the leader the new section checksums. Without a leader, they wait until one is elected.
+    /// Sends the leader the new section checksums. Without a leader, they wait until one is
+    /// elected.
     pub(super) fn send_checksums(&mut self, raft_status: &RaftStatus, outputs: &mut Outputs) {
         if raft_status.leader == 0 {
             return;
@@ -29,8 +31,8 @@ impl Replica {
         }
     }
 
-    /// On the leader: compares a section checksum with those of the other members. `from` is the id of
-    /// the member, and the origin of its data.
+    /// On the leader: compares a section checksum with those of the other members. `from` is the id
+    /// of the member, and the origin of its data.
     pub(super) fn compare(&mut self, from: (u64, u64), section: SectionSum, outputs: &mut Outputs) {
         let at = section.index;
         let check = &mut self.leadership.get_or_insert_default().consistency;
@@ -38,7 +40,8 @@ impl Replica {
         self.act_on(finding, at, outputs);
     }
 
-    /// On the leader: compares the members' hashes of all their data. `hashes` is keyed by member id.
+    /// On the leader: compares the members' hashes of all their data. `hashes` is keyed by member
+    /// id.
     pub(super) fn compare_hashes(&mut self, hashes: &BTreeMap<u64, Vote>, outputs: &mut Outputs) {
         let finding = find_difference(hashes, self.machine.membership.members.len());
         self.act_on(finding, self.applied.index, outputs);
@@ -55,7 +58,8 @@ impl Replica {
                     "the data of these members differs from the majority's, and is replaced by a snapshot; \
                      check their disks and memory"
                 );
-                // Hashes may arrive just after this member has stepped down. It still reports the finding once.
+                // Hashes may arrive just after this member has stepped down. It still reports the
+                // finding once.
                 self.leadership.get_or_insert_default().consistency.found_wrong(wrong, at);
                 self.request_repair(outputs);
             }
@@ -69,7 +73,8 @@ impl Replica {
         }
     }
 
-    /// Tells a member with wrong data to fetch a snapshot. Called on each tick: a packet may be lost.
+    /// Tells a member with wrong data to fetch a snapshot. Called on each tick: a packet may be
+    /// lost.
     pub(super) fn request_repair(&mut self, outputs: &mut Outputs) {
         let Some(leadership) = &mut self.leadership else { return };
         let own = self.config.member;
@@ -89,7 +94,8 @@ impl Replica {
         }
     }
 
-    /// The leader reports that this member's data was wrong at the entry `at`. It repeats the report until this member confirms that it has installed a snapshot.
+    /// The leader reports that this member's data was wrong at the entry `at`. It repeats the
+    /// report until this member confirms that it has installed a snapshot.
     pub(super) fn handle_difference(&mut self, leader: u64, at: u64, outputs: &mut Outputs) {
         if self.status.was_different() && at <= self.applied_at_open {
             outputs.packet_to(leader).different_at = at;
@@ -150,8 +156,8 @@ mod tests {
         Replica::open(config, store, Box::new(log), status, leases).unwrap()
     }
 
-    /// Has the member apply the entries after `before` up to `last` in one iteration, and returns the ends of the sections
-    /// that it reports to `leader`.
+    /// Has the member apply the entries after `before` up to `last` in one iteration, and returns
+    /// the ends of the sections that it reports to `leader`.
     fn reported_after(
         replica: &mut Replica,
         (term, leader): (u64, u64),

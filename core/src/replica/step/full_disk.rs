@@ -1,4 +1,5 @@
-//! What a member of a cluster does about a full disk, its own or another one's. `replica/cluster/spares.rs` has the rules.
+//! What a member of a cluster does about a full disk, its own or another one's.
+//! `replica/cluster/spares.rs` has the rules.
 
 use metastore_proto::peer::{Message, Packet};
 
@@ -12,8 +13,8 @@ use crate::replica::status::reservations::Level;
 const COPIES: u64 = 2;
 
 impl Replica {
-    /// On each tick: notes whether the disk is full. A leader also finds the spare members, and transfers the leadership if it
-    /// is one of them and lacks space.
+    /// On each tick: notes whether the disk is full. A leader also finds the spare members, and
+    /// transfers the leadership if it is one of them and lacks space.
     pub(super) fn follow_space(&mut self, raft_status: &RaftStatus, followers: &[Follower]) {
         let lacks_space = self.status.space.level() == Level::Low;
         self.spares.record_space(self.config.member, lacks_space);
@@ -58,7 +59,8 @@ impl Replica {
         !raft_status.is_sole_voter && self.spares.is_spare(raft_status.term, raft_status.leader)
     }
 
-    /// Adds the disk's state, and the leader's verdict, to a packet with raft messages for the member `to`.
+    /// Adds the disk's state, and the leader's verdict, to a packet with raft messages for the
+    /// member `to`.
     pub(super) fn add_space_report(
         &mut self,
         raft_status: &RaftStatus,
@@ -74,8 +76,8 @@ impl Replica {
         }
     }
 
-    /// Whether the disk has space for a message of the leader. If not, the message is dropped, and raft sends its entries
-    /// again.
+    /// Whether the disk has space for a message of the leader. If not, the message is dropped, and
+    /// raft sends its entries again.
     pub(super) fn has_space_for(&mut self, message: &Message) -> bool {
         if !wire::is_append(message) {
             return true;
@@ -85,8 +87,8 @@ impl Replica {
         if self.status.is_spare() {
             return self.status.space.reserve_following(bytes);
         }
-        // The quorum needs this member, so it takes new entries at any cost. What it has missed may not fit at all, and
-        // it must stay alive to vote.
+        // The quorum needs this member, so it takes new entries at any cost. What it has missed may
+        // not fit at all, and it must stay alive to vote.
         let was_missed =
             message.index.saturating_add(message.entries.len() as u64) <= message.commit;
         let lacks_space = self.spares.lacks_space(self.config.member) == Some(true);
@@ -100,8 +102,8 @@ impl Replica {
         fits
     }
 
-    /// Proposes to raise or clear the alarm of this member's disk. The leader also clears that of spare members: they
-    /// may be down, or take no entries.
+    /// Proposes to raise or clear the alarm of this member's disk. The leader also clears that of
+    /// spare members: they may be down, or take no entries.
     pub(super) fn propose_disk_alarms(&mut self, raft_status: &RaftStatus, followers: &[Follower]) {
         let (own, level) = (self.config.member, self.status.space.level());
         // Only a leader can decide whether this member is spare.

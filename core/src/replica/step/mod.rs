@@ -1,5 +1,6 @@
-//! [`Replica`](replica::Replica), which the consensus thread steps. `replica.rs` has its fields and the order of
-//! an iteration. `leadership.rs` has the fields of a leader. Each other file has its methods for one subject.
+//! [`Replica`](replica::Replica), which the consensus thread steps. `replica.rs` has its fields and
+//! the order of an iteration. `leadership.rs` has the fields of a leader. Each other file has its
+//! methods for one subject.
 
 mod apply;
 mod consistency;

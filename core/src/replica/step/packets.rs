@@ -1,7 +1,8 @@
 //! What a member does with the packets of other members.
 //!
-//! Every program that reaches the peer port can claim to be a member. So this member checks the role of the
-//! sender: a follower obeys only the leader, and the leader takes proposals and ReadIndex requests only from members.
+//! Every program that reaches the peer port can claim to be a member. So this member checks the
+//! role of the sender: a follower obeys only the leader, and the leader takes proposals and
+//! ReadIndex requests only from members.
 
 use std::fmt::Display;
 
@@ -55,7 +56,8 @@ impl Replica {
             }
         }
         if let Some(ReadIndex { question, index }) = packet.read_index {
-            // This member sent the request as a follower, so only its own reads wait for the response.
+            // This member sent the request as a follower, so only its own reads wait for the
+            // response.
             self.read_index.complete(question, index);
         }
         let raft_status = self.driver.raft_status();
@@ -72,14 +74,15 @@ impl Replica {
         } else if is_member {
             self.handle_follower_packet(from, packet, &raft_status, outputs);
         } else if !packet.forwarded.is_empty() {
-            // The sender's addition may not be applied here yet. It resends its proposals on reconnect.
+            // The sender's addition may not be applied here yet. It resends its proposals on
+            // reconnect.
             refuse(from, "proposal", "the sender is not a member yet", outputs);
         }
         Ok(())
     }
 
-    /// The volumes of several members were set back to copies of different moments, and `from` has another history.
-    /// If that is the history of a majority, this member must adopt it.
+    /// The volumes of several members were set back to copies of different moments, and `from` has
+    /// another history. If that is the history of a majority, this member must adopt it.
     fn handle_other_history(&mut self, from: u64, has_majority: bool, outputs: &mut Outputs) {
         if has_majority {
             self.status.set_diverged();
@@ -159,9 +162,9 @@ impl Replica {
             outputs.packet_to(from).resend_from = Some(first);
         }
         if question > 0 && raft_status.leads_with_commit && self.driver.is_majority_with(from) {
-            // When the follower sent the request, it had voted in no later term. The follower and this leader
-            // are a majority, so there was no later leader, and this member knows every entry that
-            // was committed until then.
+            // When the follower sent the request, it had voted in no later term. The follower and
+            // this leader are a majority, so there was no later leader, and this member knows every
+            // entry that was committed until then.
             outputs.packet_to(from).read_index =
                 Some(ReadIndex { question, index: raft_status.commit });
         } else if question > 0 {

@@ -1,10 +1,11 @@
 //! One member, step by step.
 //!
-//! Proposals and reads wait for the next iteration; packets are taken at once. An iteration has three parts:
-//! [`Replica::begin`] appends the proposals to the log, [`Replica::apply_committed`] applies what is committed, and
-//! [`Replica::finish`] takes the result of the log's sync. A member that is alone waits for the sync: it commits the
-//! proposals of the iteration, and the following iteration applies them. With other members nothing waits for the disk: a
-//! later iteration takes the result.
+//! Proposals and reads wait for the next iteration; packets are taken at once. An iteration has
+//! three parts: [`Replica::begin`] appends the proposals to the log, [`Replica::apply_committed`]
+//! applies what is committed, and [`Replica::finish`] takes the result of the log's sync. A member
+//! that is alone waits for the sync: it commits the proposals of the iteration, and the following
+//! iteration applies them. With other members nothing waits for the disk: a later iteration takes
+//! the result.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -230,8 +231,8 @@ impl Replica {
         self.set_time();
     }
 
-    /// The first part of an iteration: appends to the log what was proposed, and starts to sync it if there is
-    /// something to do meanwhile. Returns whether there was anything to do.
+    /// The first part of an iteration: appends to the log what was proposed, and starts to sync it
+    /// if there is something to do meanwhile. Returns whether there was anything to do.
     pub fn begin(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
         let raft_status = self.driver.raft_status();
         self.submit_proposals(&raft_status, outputs);
@@ -293,10 +294,12 @@ impl Replica {
         Ok(true)
     }
 
-    /// Entries up to `index` are durable in the store. Returns the index up to which no member needs them any more. A
-    /// member that was down gets the entries that it lacks from the log of the leader, and any member may lead next.
+    /// Entries up to `index` are durable in the store. Returns the index up to which no member
+    /// needs them any more. A member that was down gets the entries that it lacks from the log of
+    /// the leader, and any member may lead next.
     fn not_needed(&self, index: u64) -> u64 {
-        // Two voters are a quorum only together, so each keeps every entry that the other one may lack.
+        // Two voters are a quorum only together, so each keeps every entry that the other one may
+        // lack.
         let (voters, learners) = self.machine.membership.roles();
         let is_pair = voters.len() == 2 && learners.is_empty();
         let is_too_long = self.driver.log_bytes() > self.config.log_bytes_max && !is_pair;
@@ -397,7 +400,8 @@ impl Replica {
         if !is_leader {
             self.read_index.forget_members();
         }
-        // The raft library drops a ReadIndex request that comes before the first commit of the term.
+        // The raft library drops a ReadIndex request that comes before the first commit of the
+        // term.
         if raft_status.leader == 0 || is_leader && !raft_status.leads_with_commit {
             return;
         }
@@ -420,7 +424,8 @@ impl Replica {
             self.leadership.get_or_insert_default().caught_up_in = None;
         } else if has_all && self.leads_in() != Some(raft_status.term) {
             self.leadership.get_or_insert_default().caught_up_in = Some(raft_status.term);
-            // A membership change or a leadership transfer may need the followers before the next tick.
+            // A membership change or a leadership transfer may need the followers before the next
+            // tick.
             self.status.set_followers(self.driver.followers());
         }
         if !leads
@@ -440,7 +445,8 @@ impl Replica {
         let has_slept = self.now_ms - self.followed_at > step_ms;
         self.followed_at = self.now_ms;
         if leads && has_slept {
-            // After a pause another member may lead. No lease is renewed until a quorum confirms the leadership.
+            // After a pause another member may lead. No lease is renewed until a quorum confirms
+            // the leadership.
             self.read_index.confirm_leadership();
         }
         let renewal = if !self.leads() {
@@ -458,11 +464,12 @@ impl Replica {
         }
     }
 
-    /// Publishes the vacancy of an announced voter, if this member may assign its id. To be called in each iteration, before an entry
-    /// of that iteration is acknowledged.
+    /// Publishes the vacancy of an announced voter, if this member may assign its id. To be called
+    /// in each iteration, before an entry of that iteration is acknowledged.
     fn set_vacancy(&mut self, raft_status: &RaftStatus) -> Result<(), Fault> {
         let has_applied_all = self.is_recovered && self.applied.index >= raft_status.commit;
-        // A leader binds the id with an entry, unless no entry can be committed without the vacant voter.
+        // A leader binds the id with an entry, unless no entry can be committed without the vacant
+        // voter.
         let is_needed =
             |it: &Vacancy| has_applied_all && (raft_status.leader == 0 || it.voters.len() == 2);
         let log_end = (self.driver.last_term(), self.driver.last_index());

@@ -1,6 +1,7 @@
 //! What holds during each disk call.
 //!
-//! The liveness probe treats a consensus loop without progress as hung, unless `MemberStatus` reports a disk call. So each call has to be declared there.
+//! The liveness probe treats a consensus loop without progress as hung, unless `MemberStatus`
+//! reports a disk call. So each call has to be declared there.
 
 use bytes::Bytes;
 use parking_lot::Mutex;

@@ -1,4 +1,5 @@
-//! How proposals get into the log: into that of this member if it leads, and otherwise to the leader.
+//! How proposals get into the log: into that of this member if it leads, and otherwise to the
+//! leader.
 
 use metastore_proto::peer::Forwarded;
 
@@ -61,7 +62,8 @@ impl Replica {
         }
     }
 
-    /// On a follower: asks the leader whether it lacks proposals, if one has waited for two heartbeats.
+    /// On a follower: asks the leader whether it lacks proposals, if one has waited for two
+    /// heartbeats.
     pub(super) fn check_overdue(&mut self, raft_status: &RaftStatus, outputs: &mut Outputs) {
         let since_ms = self.now_ms - 2 * self.config.heartbeat_ms();
         if raft_status.leader != 0
@@ -72,8 +74,8 @@ impl Replica {
         }
     }
 
-    /// Appends a command without effect as the second entry of a term, so that the first message of the term can name
-    /// this leadership (`raft/log/lineage.rs`).
+    /// Appends a command without effect as the second entry of a term, so that the first message of
+    /// the term can name this leadership (`raft/log/lineage.rs`).
     fn name_leadership(&mut self) {
         if !self.driver.is_alone() && self.driver.lacks_second_entry() {
             let proposer = Proposer { member: self.config.member, boot: self.config.boot };
@@ -85,9 +87,9 @@ impl Replica {
     }
 
     /// Whether the proposals that wait are worth a group of their own: each group costs every
-    /// member a sync, a write and several messages. So they wait for the acknowledgements of earlier groups,
-    /// unless they are at least half as many as the entries that wait for a quorum. (This resembles
-    /// Nagle's algorithm, RFC 896.)
+    /// member a sync, a write and several messages. So they wait for the acknowledgements of
+    /// earlier groups, unless they are at least half as many as the entries that wait for a quorum.
+    /// (This resembles Nagle's algorithm, RFC 896.)
     fn is_worth_a_group(&self, raft_status: &RaftStatus) -> bool {
         let uncommitted = self.driver.last_index().saturating_sub(raft_status.commit);
         let foreign = self.leadership.as_ref().map_or(0, |it| it.foreign.waiting());

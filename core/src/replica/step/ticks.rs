@@ -71,7 +71,8 @@ impl Replica {
         }
     }
 
-    /// Publishes the members for which the cluster waits. The leader sends the list to its followers.
+    /// Publishes the members for which the cluster waits. The leader sends the list to its
+    /// followers.
     fn set_late(
         &mut self,
         raft_status: &RaftStatus,
@@ -115,7 +116,8 @@ impl Replica {
         self.status.set_progress(progress);
     }
 
-    /// On the leader: proposes the steps of a join, lease checkpoints, and the revocation of expired leases.
+    /// On the leader: proposes the steps of a join, lease checkpoints, and the revocation of
+    /// expired leases.
     fn propose_as_leader(&mut self) -> Result<(), Fault> {
         if !self.leases.is_kept_here() {
             return Ok(());

@@ -11,7 +11,8 @@ const ACKS_MAX: usize = 256;
 /// A follower that has not acknowledged an entry after 10 seconds counts as down.
 const TIMEOUT_US: i64 = 10_000_000;
 
-/// From sending an entry until a member has acknowledged that it has synced it, in microseconds of the monotonic clock.
+/// From sending an entry until a member has acknowledged that it has synced it, in microseconds of
+/// the monotonic clock.
 #[derive(Debug, Clone, Copy)]
 pub struct Replicated {
     pub trace: TraceContext,
@@ -80,7 +81,8 @@ impl ReplicationTimes {
                     entry.members.push(follower.id);
                     let Entry { index, trace, sent_at: from, .. } = *entry;
                     let until = acknowledged_at(acks, follower.id, index).unwrap_or(now);
-                    // Entries that are applied together share the time at which the newest was sent.
+                    // Entries that are applied together share the time at which the newest was
+                    // sent.
                     to.push(Replicated { trace, member: follower.id, from, to: until.max(from) });
                 }
             }

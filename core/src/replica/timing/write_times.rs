@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 
-/// Microseconds of the monotonic clock (`clock::monotonic_us`). All writes of an iteration share them.
+/// Microseconds of the monotonic clock (`clock::monotonic_us`). All writes of an iteration share
+/// them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct WriteTimes {
     /// The thread `consensus` has taken the command from its queue.

@@ -1,5 +1,5 @@
-//! Proposals on their way into the log: those of this member until they are applied, and those that other
-//! members have sent to it as the leader.
+//! Proposals on their way into the log: those of this member until they are applied, and those that
+//! other members have sent to it as the leader.
 //!
 //! **A proposal is applied once, also when its leader dies.** The terms of a log never fall. So
 //! when a member applies an entry of a later term, a proposal that it gave to an earlier leader,
@@ -8,9 +8,9 @@
 //!
 //! A leader takes the proposals of a member only in the term for which they were sent, each once
 //! and without gaps: after a lost proposal it ignores the later ones. So the member sends all
-//! unapplied proposals again after a reconnect, and when its known leader changes. A proposal may also
-//! get lost on a connection that stays. So a member whose proposals wait for long names its newest
-//! one, and the leader asks for those that it lacks.
+//! unapplied proposals again after a reconnect, and when its known leader changes. A proposal may
+//! also get lost on a connection that stays. So a member whose proposals wait for long names its
+//! newest one, and the leader asks for those that it lacks.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -35,8 +35,8 @@ pub(crate) struct Own {
 pub(crate) struct Arrival {
     /// On the monotonic clock.
     pub(crate) at_ms: i64,
-    /// The term in which this member led when the proposal arrived; `None`: it did not lead. In that
-    /// term the proposal already has the leader's timestamp.
+    /// The term in which this member led when the proposal arrived; `None`: it did not lead. In
+    /// that term the proposal already has the leader's timestamp.
     pub(crate) stamped_in: Option<u64>,
 }
 
@@ -56,7 +56,8 @@ pub(crate) struct OwnProposals {
     /// The term of the newest given proposal, and the number of proposals given in that term.
     term: u64,
     issued: u64,
-    /// The leader was asked whether it lacks proposals. Only one response counts: each costs all proposals again.
+    /// The leader was asked whether it lacks proposals. Only one response counts: each costs all
+    /// proposals again.
     expects_resend: bool,
 }
 
@@ -79,9 +80,10 @@ impl OwnProposals {
         taken
     }
 
-    /// Removes the proposals that hold only in the term of the leader that made them, unless this member leads in that
-    /// `term`; `None`: it does not lead. Returns their counters. A new leader decides by its own clock which leases have ended,
-    /// and checks a change of members against its own list.
+    /// Removes the proposals that hold only in the term of the leader that made them, unless this
+    /// member leads in that `term`; `None`: it does not lead. Returns their counters. A new leader
+    /// decides by its own clock which leases have ended, and checks a change of members against its
+    /// own list.
     pub(crate) fn forget_outdated(&mut self, term: Option<u64>) -> Vec<u64> {
         let is_outdated = |own: &Own| match own.arrival.stamped_in {
             None => own.data.changes_members,
@@ -122,15 +124,16 @@ impl OwnProposals {
         self.sent_from(term, first)
     }
 
-    /// What to send to the leader of `term` after the connection to it was lost: all that waits, and all that the
-    /// leader may not have got.
+    /// What to send to the leader of `term` after the connection to it was lost: all that waits,
+    /// and all that the leader may not have got.
     pub(crate) fn forward_again(&mut self, term: u64) -> Vec<Forwarded> {
         let waiting = std::mem::take(&mut self.waiting);
         self.given(waiting, term);
         self.sent_from(term, 0)
     }
 
-    /// The newest proposal that was sent to the leader of `term`, if one from before `since_ms` is not applied.
+    /// The newest proposal that was sent to the leader of `term`, if one from before `since_ms` is
+    /// not applied.
     pub(crate) fn overdue(&mut self, term: u64, since_ms: i64) -> Option<Sequence> {
         let is_overdue = self.given.front().is_some_and(|own| own.arrival.at_ms < since_ms);
         self.expects_resend = is_overdue && self.term == term;
@@ -164,9 +167,10 @@ impl OwnProposals {
         }
     }
 
-    /// An entry of `term` is applied, so the proposals that an earlier leader has got are lost, and wait again. Two
-    /// kinds are dropped, and their counters are returned: proposals from before `since_ms`, because their clients
-    /// have given up, and those of the replica itself, because it proposes them again if they are still due.
+    /// An entry of `term` is applied, so the proposals that an earlier leader has got are lost, and
+    /// wait again. Two kinds are dropped, and their counters are returned: proposals from before
+    /// `since_ms`, because their clients have given up, and those of the replica itself, because it
+    /// proposes them again if they are still due.
     pub(crate) fn term_began(&mut self, term: u64, since_ms: i64) -> Vec<u64> {
         let mut dropped = Vec::new();
         while self.given.front().is_some_and(|own| own.term < term) {
@@ -224,15 +228,16 @@ impl ForeignProposals {
         }
     }
 
-    /// The first proposal up to `newest` that has not arrived. To be called after [`Self::add`] for the same packet.
+    /// The first proposal up to `newest` that has not arrived. To be called after [`Self::add`] for
+    /// the same packet.
     pub(crate) fn missing(&self, sender: u64, newest: Sequence) -> Option<Sequence> {
         let (_, taken) = self.taken.get(&sender)?;
         (newest.term == self.term && *taken < newest.number)
             .then_some(Sequence { term: self.term, number: taken + 1 })
     }
 
-    /// Takes all that waits for the log of `term`. What came for another term is dropped: the members that
-    /// have sent it send it again.
+    /// Takes all that waits for the log of `term`. What came for another term is dropped: the
+    /// members that have sent it send it again.
     pub(crate) fn take(&mut self, term: u64, may_change: &mut bool) -> Vec<EntryData> {
         let all = std::mem::take(&mut self.waiting);
         if self.term != term {
@@ -297,7 +302,8 @@ mod tests {
         assert_eq!(texts(&own.forward(6)), ["new"]);
     }
 
-    /// A paused leader expires leases by its own stale deadlines, so it must not forward those revocations to its successor, where clients have renewed them.
+    /// A paused leader expires leases by its own stale deadlines, so it must not forward those
+    /// revocations to its successor, where clients have renewed them.
     #[test]
     fn a_former_leader_ends_no_leases() {
         let mut own = OwnProposals::default();

@@ -1,5 +1,5 @@
-//! Every `METASTORE_CORRUPT_CHECK_TIME` each member reads all blocks of its files, also a member that
-//! is alone. It does so at once when another member reports that its snapshot was damaged.
+//! Every `METASTORE_CORRUPT_CHECK_TIME` each member reads all blocks of its files, also a member
+//! that is alone. It does so at once when another member reports that its snapshot was damaged.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The first start with several members: they find each other, agree on the list of first members, and each
-//! creates the same data. `domain/cluster/bootstrap.rs` has the rules.
+//! The first start with several members: they find each other, agree on the list of first members,
+//! and each creates the same data. `domain/cluster/bootstrap.rs` has the rules.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,8 @@ use crate::store::directory::{Directory, Environment, Incarnation};
 
 /// The pause before a member asks the others again.
 const ROUND: Duration = Duration::from_millis(250);
-/// Once a member with data has answered, the others get this time: a dead one must not delay a join.
+/// Once a member with data has answered, the others get this time: a dead one must not delay a
+/// join.
 const REST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The responses of one round.

@@ -1,7 +1,7 @@
 //! Ends a second process with the id of a member (`api/peer/service.rs` finds it).
 //!
-//! Its directory lacks what the first process acknowledges. If it started again while the first one is
-//! down, its vote could lose these writes. So the file `DUPLICATE` refuses every further start.
+//! Its directory lacks what the first process acknowledges. If it started again while the first one
+//! is down, its vote could lose these writes. So the file `DUPLICATE` refuses every further start.
 
 use std::time::Duration;
 
@@ -27,8 +27,8 @@ pub(crate) async fn found(context: &Context, directory: &Directory) -> Fault {
     }
 }
 
-/// Refuses a directory that was found to be a duplicate. `is_forced`: it is to become a new cluster,
-/// and so the only member with its id.
+/// Refuses a directory that was found to be a duplicate. `is_forced`: it is to become a new
+/// cluster, and so the only member with its id.
 pub(crate) fn check(directory: &Directory, is_forced: bool) -> Result<(), Fault> {
     let mark = directory.path().join(DUPLICATE);
     if !mark.exists() || is_forced && std::fs::remove_file(&mark).is_ok() {

@@ -6,8 +6,8 @@
 //! | all other members count as removed, also those that the log would still add | the next start repeats this |
 //! | the file `FORCED` is written | later starts do not force, although the variable is set |
 //!
-//! Without the file, a restart would remove the members that an operator has added since. It is removed when the operator can
-//! only mean a new recovery:
+//! Without the file, a restart would remove the members that an operator has added since. It is
+//! removed when the operator can only mean a new recovery:
 //!
 //! | the variable is in | `FORCED` is removed |
 //! |---|---|
@@ -50,8 +50,8 @@ pub(crate) fn is_pending(settings: &Settings, directory: &Directory) -> bool {
     settings.member.force_new_cluster && !directory.path().join(DONE).exists()
 }
 
-/// Refuses a start without data: a member that is new would join the survivor, and then leave it for a cluster of its
-/// own.
+/// Refuses a start without data: a member that is new would join the survivor, and then leave it
+/// for a cluster of its own.
 pub(crate) fn check(settings: &Settings, directory: &Directory) -> Result<(), Fault> {
     if settings.member.force_new_cluster && directory.identity()?.is_none() {
         return Err(Fault::corrupt(format!(
@@ -62,8 +62,8 @@ pub(crate) fn check(settings: &Settings, directory: &Directory) -> Result<(), Fa
     Ok(())
 }
 
-/// If the environment still has the variable of an earlier recovery: waits for the other members, and lets this start
-/// force again if all are absent. To be called before the data is opened.
+/// If the environment still has the variable of an earlier recovery: waits for the other members,
+/// and lets this start force again if all are absent. To be called before the data is opened.
 pub(crate) async fn renew_if_lost(
     settings: &Settings,
     directory: &Arc<Directory>,
@@ -108,8 +108,8 @@ pub(crate) async fn renew_if_lost(
     if are_absent { remove_mark(directory.path(), DONE) } else { Ok(()) }
 }
 
-/// Whether the host at `url` says until then that it has no member of this cluster: it refuses the connection, or the
-/// process there has no data, or that of another cluster.
+/// Whether the host at `url` says until then that it has no member of this cluster: it refuses the
+/// connection, or the process there has no data, or that of another cluster.
 async fn stays_absent(url: String, cluster_id: u64, until: Instant) -> bool {
     let mut is_absent = false;
     while Instant::now() < until {
@@ -125,7 +125,8 @@ async fn stays_absent(url: String, cluster_id: u64, until: Instant) -> bool {
     is_absent
 }
 
-/// Reads the settings file until the variable is unset there, so that the next start that has it forces again.
+/// Reads the settings file until the variable is unset there, so that the next start that has it
+/// forces again.
 pub(crate) async fn renew_when_unset(settings: Settings, directory: Arc<Directory>, hooks: Hooks) {
     if !settings.member.force_new_cluster || std::env::var_os(VARIABLE).is_some() {
         return;
@@ -177,8 +178,8 @@ pub(crate) fn new_cluster(
     make_mark(directory.path(), DONE)
 }
 
-/// The members that the store has, and those that the log adds. Removals in the log do not count: they may not be
-/// committed.
+/// The members that the store has, and those that the log adds. Removals in the log do not count:
+/// they may not be committed.
 fn all_members(
     settings: &Settings,
     directory: &Directory,

@@ -1,5 +1,6 @@
-//! Every `METASTORE_CORRUPT_CHECK_TIME` the leader compares a hash of all keys at one revision with those of the other
-//! members: so keys that no write touches are compared, too. `replica/cluster/checksums.rs` decides what follows from it.
+//! Every `METASTORE_CORRUPT_CHECK_TIME` the leader compares a hash of all keys at one revision with
+//! those of the other members: so keys that no write touches are compared, too.
+//! `replica/cluster/checksums.rs` decides what follows from it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,17 +18,19 @@ use crate::replica::{Input, Role, Vote, is_confirmed};
 
 /// How often a member checks, between two comparisons, whether the next one is due.
 const POLLS_PER_COMPARISON: u32 = 100;
-/// The pause before the next attempt, if a member could not be compared: it was starting, or has compacted a moment
-/// later.
+/// The pause before the next attempt, if a member could not be compared: it was starting, or has
+/// compacted a moment later.
 const RETRY: Duration = Duration::from_secs(60);
-/// A comparison reads all data of all members. So the pause after it is at least this many times as long.
+/// A comparison reads all data of all members. So the pause after it is at least this many times as
+/// long.
 const PAUSE_FACTOR: i64 = 9;
 /// Another member gets a minute for its hash, and ten times as long as this member has taken.
 const HASH_WITHIN: Duration = Duration::from_secs(60);
 const SLOWER_MAX: u32 = 10;
 
-/// When each other member is to be compared with this one, on the monotonic clock. A new leader has a schedule of its
-/// own, so a change of the leader may bring a comparison early, and never skips one.
+/// When each other member is to be compared with this one, on the monotonic clock. A new leader has
+/// a schedule of its own, so a change of the leader may bring a comparison early, and never skips
+/// one.
 #[derive(Debug)]
 struct Schedule {
     every_ms: i64,
@@ -49,15 +52,16 @@ impl Schedule {
         Self { every_ms, retry_ms, due_at, pause_until: 0, misses: 0, unconfirmed }
     }
 
-    /// Follows the list of the other members. The first comparison comes early: members that restart each night
-    /// are compared, too.
+    /// Follows the list of the other members. The first comparison comes early: members that
+    /// restart each night are compared, too.
     fn follow(&mut self, members: impl Iterator<Item = u64>, now_ms: i64) {
         let first_at = now_ms.saturating_add(self.every_ms / 24);
         let due_at = |id: u64| (id, self.due_at.get(&id).copied().unwrap_or(first_at));
         self.due_at = members.map(due_at).collect();
     }
 
-    /// All members are due when one has got a snapshot: until a comparison it has no vote of its own.
+    /// All members are due when one has got a snapshot: until a comparison it has no vote of its
+    /// own.
     fn follow_unconfirmed(&mut self, unconfirmed: BTreeSet<u64>, now_ms: i64) {
         if !unconfirmed.is_subset(&self.unconfirmed) {
             self.due_at.values_mut().for_each(|due_at| *due_at = now_ms.min(*due_at));
@@ -71,8 +75,8 @@ impl Schedule {
         now_ms >= self.pause_until && due.any(|(id, _)| is_connected(*id))
     }
 
-    /// A comparison has ended. `equal` are the members with the same data. Each other one is compared again after the
-    /// pause.
+    /// A comparison has ended. `equal` are the members with the same data. Each other one is
+    /// compared again after the pause.
     fn compared(&mut self, equal: &[u64], began_ms: i64, now_ms: i64) {
         for id in equal {
             if let Some(due_at) = self.due_at.get_mut(id) {
@@ -126,8 +130,8 @@ pub(crate) async fn run(worker: Arc<Worker>, every: Duration) {
     }
 }
 
-/// Tells the members whose data came from a snapshot that it is confirmed. A member that does not hear
-/// it is told after the next comparison.
+/// Tells the members whose data came from a snapshot that it is confirmed. A member that does not
+/// hear it is told after the next comparison.
 async fn confirm(context: &Context, hashes: &BTreeMap<u64, Vote>) {
     context.replica.status.integrity.set_origin(0);
     for (id, vote) in hashes.iter().filter(|(_, vote)| vote.origin != 0) {

@@ -24,7 +24,8 @@ const JOINING: &str = "this member joins the cluster, and gets its data from the
 /// The member that is asked may wait for a leader, and the leader for several commits.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Tries to join at one of `urls`, which are those of members with data. `Err` says what is missing; the caller tries again.
+/// Tries to join at one of `urls`, which are those of members with data. `Err` says what is
+/// missing; the caller tries again.
 pub(crate) async fn join(
     settings: &Settings,
     directory: &Arc<Directory>,
@@ -66,8 +67,8 @@ fn reason(url: &str, refusal: &Status) -> String {
     format!("{text} (at {url})")
 }
 
-/// Creates this member's data from the leader's snapshot. If this fails, or if the process ends, complete files stay,
-/// and the next attempt gets the rest.
+/// Creates this member's data from the leader's snapshot. If this fails, or if the process ends,
+/// complete files stay, and the next attempt gets the rest.
 async fn receive(
     settings: &Settings,
     directory: &Arc<Directory>,

@@ -1,6 +1,7 @@
 //! A member's life in its cluster: bootstrap, join, consistency checks, repair, and leaving.
 //!
-//! `join.rs`, `resync.rs` and `repair.rs` decide when a member needs a snapshot, `transfer.rs` fetches it, and `store/snapshot/` installs it. `force.rs` recovers from a lost majority.
+//! `join.rs`, `resync.rs` and `repair.rs` decide when a member needs a snapshot, `transfer.rs`
+//! fetches it, and `store/snapshot/` installs it. `force.rs` recovers from a lost majority.
 
 pub(super) mod block_check;
 pub(super) mod bootstrap;

@@ -1,5 +1,5 @@
-//! What a member does between its replay and its first client: it waits for a leader, and tells the cluster its name
-//! and its URLs.
+//! What a member does between its replay and its first client: it waits for a leader, and tells the
+//! cluster its name and its URLs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +27,8 @@ const PUBLISH_RETRY: Duration = Duration::from_secs(1);
 /// The pause between attempts to publish new peer URLs while another member is listed at them.
 const TAKEN_RETRY: Duration = Duration::from_secs(60);
 
-/// Waits until the log is replayed. Then publishes the name and the client URLs of this member, if they are new.
+/// Waits until the log is replayed. Then publishes the name and the client URLs of this member, if
+/// they are new.
 ///
 /// As in etcd, the member waits for a leader before it serves: etcd's clients give up a watch that
 /// begins without a leader. After the request timeout the member serves anyway, for the reads that
@@ -71,8 +72,8 @@ pub(crate) async fn prepare_to_serve(
     })
 }
 
-/// Waits for a leader, and proposes the command until it is applied. A member that replaces a lost one
-/// then waits until it votes.
+/// Waits for a leader, and proposes the command until it is applied. A member that replaces a lost
+/// one then waits until it votes.
 async fn publish_when_led(worker: Arc<Worker>, command: Option<Command>) {
     let mut pause = POLL_INTERVAL;
     while worker.context.replica.status.leader() == 0 {

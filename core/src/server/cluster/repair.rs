@@ -1,15 +1,15 @@
-//! A member of a cluster replaces a damaged store with a snapshot of a healthy member. Its raft log, term
-//! and vote stay, so it keeps its id.
+//! A member of a cluster replaces a damaged store with a snapshot of a healthy member. Its raft
+//! log, term and vote stay, so it keeps its id.
 //!
 //! | the damage is found by | the member |
 //! |---|---|
 //! | `block_check.rs` | transfers leadership, fetches the snapshot while it serves and votes, and restarts |
 //! | a read, a write, a compaction or the start | restarts, and fetches the snapshot before it opens its store |
 //!
-//! Several members may be damaged, each in another block. So a member that gets no snapshot continues
-//! with its own store if it opens, and keeps trying. `incoming/DAMAGED` tells the next start of the
-//! damage, and has the URLs of the other members, because the store may not open. The snapshot is
-//! installed by `store/snapshot/incoming.rs`.
+//! Several members may be damaged, each in another block. So a member that gets no snapshot
+//! continues with its own store if it opens, and keeps trying. `incoming/DAMAGED` tells the next
+//! start of the damage, and has the URLs of the other members, because the store may not open. The
+//! snapshot is installed by `store/snapshot/incoming.rs`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -100,8 +100,8 @@ async fn get(context: &Context, incoming: &Incoming) -> Result<(), String> {
     incoming.mark(Marker::Complete).map_err(|fault| fault.to_string())
 }
 
-/// Transfers leadership to a healthy voter whenever this member leads: new members get their snapshots from
-/// the leader. Returns when there is nothing to repair any more.
+/// Transfers leadership to a healthy voter whenever this member leads: new members get their
+/// snapshots from the leader. Returns when there is nothing to repair any more.
 async fn transfer_leadership(context: &Context) {
     while is_repairable(&context.replica.status) {
         let is_healthy = |id: &u64| context.peers.get(*id).is_some_and(|peer| !peer.is_damaged());

@@ -6,8 +6,9 @@
 //! | its data differs from the majority's (`replica/cluster/checksums.rs`) | after it has stopped: it must not serve that data |
 //! | a majority has another history (`raft/log/lineage.rs`) | the same; the marker is `DIVERGED`, and the log is dropped |
 //!
-//! A member whose data differs writes `incoming/DIFFERS` and restarts; every start that finds the marker fetches a snapshot.
-//! `store/snapshot/incoming.rs` has the steps from there on. A member that catches up without the snapshot removes it.
+//! A member whose data differs writes `incoming/DIFFERS` and restarts; every start that finds the
+//! marker fetches a snapshot. `store/snapshot/incoming.rs` has the steps from there on. A member
+//! that catches up without the snapshot removes it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,8 +66,8 @@ pub(super) struct Wanted {
     pub from_any_member: bool,
 }
 
-/// `identity` is the cluster id and this member's id. The sender refuses if its snapshot does not fit into
-/// `space`.
+/// `identity` is the cluster id and this member's id. The sender refuses if its snapshot does not
+/// fit into `space`.
 fn request((cluster_id, member_id): (u64, u64), space: Space) -> FilesRequest {
     FilesRequest {
         cluster_id,
@@ -77,9 +78,9 @@ fn request((cluster_id, member_id): (u64, u64), space: Space) -> FilesRequest {
     }
 }
 
-/// Fetches and verifies a snapshot of the leader, which is at one of `urls`. `identity` is the cluster id and
-/// this member's id. Calls `begins` when the leader has agreed. The leader refuses if the snapshot
-/// does not fit into `space`.
+/// Fetches and verifies a snapshot of the leader, which is at one of `urls`. `identity` is the
+/// cluster id and this member's id. Calls `begins` when the leader has agreed. The leader refuses
+/// if the snapshot does not fit into `space`.
 pub(super) async fn get(
     incoming: &Incoming,
     urls: &[String],
@@ -141,8 +142,8 @@ pub(super) async fn peek(
     opened.await.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())
 }
 
-/// Whether the partial snapshot can be deleted: this member has applied the entry `goal` without it, or the disk needs
-/// the space.
+/// Whether the partial snapshot can be deleted: this member has applied the entry `goal` without
+/// it, or the disk needs the space.
 fn is_dispensable(incoming: &Incoming, status: &MemberStatus, goal: Option<u64>) -> bool {
     goal.is_some_and(|goal| status.applied_index() >= goal)
         || free_bytes(incoming.path()) < free_bytes_to_keep(status)
@@ -154,7 +155,8 @@ async fn discard(incoming: &Incoming) {
     drop(spawn_blocking(move || new.discard()).await);
 }
 
-/// Twice the free space at which core raises the alarm NOSPACE, which stops the writes of the whole cluster.
+/// Twice the free space at which core raises the alarm NOSPACE, which stops the writes of the whole
+/// cluster.
 pub(super) fn free_bytes_to_keep(status: &MemberStatus) -> u64 {
     2 * status.keep_free_bytes()
 }
@@ -209,8 +211,8 @@ async fn get_while_serving(context: &Arc<Context>) -> Result<(), String> {
     incoming.mark(Marker::Complete).map_err(|fault| fault.to_string())
 }
 
-/// Returns when the sender is gone, and another member leads. The new leader may need this member for its quorum, so this
-/// member must not wait for the sender until the transfer ends.
+/// Returns when the sender is gone, and another member leads. The new leader may need this member
+/// for its quorum, so this member must not wait for the sender until the transfer ends.
 async fn another_leads(context: &Context, sender: u64) {
     let is_gone = || {
         let silent_ms = i64::try_from(SENDER_SILENT.as_millis()).unwrap_or(i64::MAX);
@@ -243,7 +245,8 @@ pub(super) async fn when_different(context: &Arc<Context>) -> Result<(), Fault> 
     incoming.mark(Marker::Differs)
 }
 
-/// To be called before the data is opened: if it is known to differ, fetches a snapshot from the leader.
+/// To be called before the data is opened: if it is known to differ, fetches a snapshot from the
+/// leader.
 pub(crate) async fn replace_different(
     settings: &Settings,
     directory: &Directory,
@@ -294,7 +297,8 @@ pub(super) fn log_base(directory: &Directory, ballast: &Arc<Ballast>) -> Result<
     Ok(FileLog::open(&directory.log(), Arc::clone(ballast))?.load()?.terms.base().index)
 }
 
-/// Fetches a snapshot from the first member that has a suitable one. The error has the reason of each URL.
+/// Fetches a snapshot from the first member that has a suitable one. The error has the reason of
+/// each URL.
 pub(super) async fn get_newer(
     settings: &Settings,
     incoming: &Incoming,

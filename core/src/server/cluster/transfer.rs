@@ -1,8 +1,10 @@
-//! Fetches the files of a snapshot from another member. When the connection breaks, the transfer resumes where it stopped.
+//! Fetches the files of a snapshot from another member. When the connection breaks, the transfer
+//! resumes where it stopped.
 //!
-//! A file gets its name when it is complete and durable. After a crash, or when the leader has ended the transfer, the
-//! next one keeps the tables that are here with their names, if the leader still has them (`store/snapshot/tables.rs`).
-//! Only the files that were in flight are fetched again.
+//! A file gets its name when it is complete and durable. After a crash, or when the leader has
+//! ended the transfer, the next one keeps the tables that are here with their names, if the leader
+//! still has them (`store/snapshot/tables.rs`). Only the files that were in flight are fetched
+//! again.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -23,7 +25,8 @@ use crate::store::snapshot::tables;
 
 /// The pause before the leader is asked again after a broken connection.
 const RETRY: Duration = Duration::from_millis(200);
-/// The longest wait for a part of at most 1 MiB. The first one comes after a flush of the sender's store.
+/// The longest wait for a part of at most 1 MiB. The first one comes after a flush of the sender's
+/// store.
 const PART_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The member that has sent the files.
@@ -49,8 +52,8 @@ fn unfinished(name: &str) -> String {
     format!("{name}.part")
 }
 
-/// Fetches the files into a directory, which may have some of them already. They are durable on return. Calls `begins` when
-/// the leader has agreed to send them.
+/// Fetches the files into a directory, which may have some of them already. They are durable on
+/// return. Calls `begins` when the leader has agreed to send them.
 pub(super) async fn fetch(
     urls: &[String],
     request: FilesRequest,
@@ -94,8 +97,8 @@ async fn call(url: &str, request: FilesRequest) -> Result<Streaming<FilePart>, S
     call_with_timeout(PART_TIMEOUT, client.files(request)).await
 }
 
-/// Asks at each URL: another member may have one of them now. Returns the URL that has answered. The
-/// error has the reason of each URL.
+/// Asks at each URL: another member may have one of them now. Returns the URL that has answered.
+/// The error has the reason of each URL.
 async fn ask(
     urls: &[String],
     request: &FilesRequest,
@@ -169,7 +172,8 @@ impl Files<'_> {
         }
     }
 
-    /// A transfer begins. Keeps the first of its tables if they are here already, and removes all other files.
+    /// A transfer begins. Keeps the first of its tables if they are here already, and removes all
+    /// other files.
     async fn begin(&mut self, transfer: u64, listed: Vec<Table>) -> Result<(), String> {
         let directory = self.directory.to_owned();
         let kept = spawn_blocking(move || tables::keep(&directory, listed)).await;

@@ -127,7 +127,8 @@ impl Rounds {
         Ok(())
     }
 
-    /// Returns whether there was space. If not, the rows stay in memory, and the next round tries again.
+    /// Returns whether there was space. If not, the rows stay in memory, and the next round tries
+    /// again.
     fn flush(&self) -> Result<bool, Fault> {
         // A flush that fails ends the member, because RocksDB takes no writes after it.
         let has_space = self.context.replica.status.space.free() > 0;

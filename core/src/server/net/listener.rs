@@ -19,8 +19,8 @@ use crate::replica::MemberStatus;
 const BACKLOG: i32 = 1024;
 /// Time until accepting is tried again.
 const RETRY: Duration = Duration::from_millis(50);
-/// The connection of a client that has acknowledged nothing for this time is closed: the client has lost
-/// its power or its network. TCP sends probes from half of this time on.
+/// The connection of a client that has acknowledged nothing for this time is closed: the client has
+/// lost its power or its network. TCP sends probes from half of this time on.
 const GONE: Duration = Duration::from_secs(120);
 
 /// Binds all URLs. `variable` is the setting that has them.
@@ -114,8 +114,8 @@ pub(crate) fn begin(socket: Socket) -> std::io::Result<TcpListener> {
     TcpListener::from_std(StdListener::from(socket))
 }
 
-/// Gives each connection to a serving thread. While `connections_max` are open, others wait to be accepted: the store
-/// needs the remaining file descriptors.
+/// Gives each connection to a serving thread. While `connections_max` are open, others wait to be
+/// accepted: the store needs the remaining file descriptors.
 async fn accept(
     listener: TcpListener,
     threads: ServingThreads,

@@ -1,4 +1,5 @@
-//! The serving threads. Each has a runtime of its own, and a connection stays on its thread until it ends.
+//! The serving threads. Each has a runtime of its own, and a connection stays on its thread until
+//! it ends.
 
 use std::error::Error;
 use std::net::TcpStream as StdStream;
@@ -20,16 +21,17 @@ use crate::replica::Outputs;
 use crate::replica::write::proposer::{THREADS_MAX, thread_of};
 use crate::server::threads::spawn_serving;
 
-/// Accepted connections that may wait for a thread. With more, core accepts no other until one is taken.
+/// Accepted connections that may wait for a thread. With more, core accepts no other until one is
+/// taken.
 const QUEUE: usize = 256;
 /// Streams that a client may reset before they are accepted. A client that cancels all its watches
 /// at once stays below this limit.
 const PENDING_RESETS_MAX: usize = 20_000;
 /// Bytes of a connection that may have arrived without being read.
 const CONNECTION_WINDOW: u32 = 8 << 20;
-/// Bytes of a stream that may have arrived without being read. The HTTP/2 library counts each small frame as 256
-/// bytes, and closes a connection whose unread frames take half of its window. A stream full of the smallest
-/// requests, of 7 bytes, takes a quarter of the window.
+/// Bytes of a stream that may have arrived without being read. The HTTP/2 library counts each small
+/// frame as 256 bytes, and closes a connection whose unread frames take half of its window. A
+/// stream full of the smallest requests, of 7 bytes, takes a quarter of the window.
 const STREAM_WINDOW: u32 = CONNECTION_WINDOW / 4 / 256 * 7;
 /// Most bytes of a request's metadata. Tokens and tracing baggage can exceed HTTP/2's usual 16 KiB.
 const HEADER_BYTES_MAX: u32 = 256 << 10;
@@ -47,11 +49,13 @@ const SENDING_ROUNDS: usize = 200;
 /// A connection that had responses to send stays open for this time after the last of them.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// The mailboxes by the numbers of their threads: those for gRPC, and then those of `http`, `admin` and `peers`.
+/// The mailboxes by the numbers of their threads: those for gRPC, and then those of `http`, `admin`
+/// and `peers`.
 #[derive(Clone)]
 pub(crate) struct Mailboxes {
     all: Vec<Arc<Mailbox>>,
-    /// The number of threads for gRPC. Only these have watchers and get events, because a delivery wakes the thread.
+    /// The number of threads for gRPC. Only these have watchers and get events, because a delivery
+    /// wakes the thread.
     grpc: usize,
 }
 
@@ -156,8 +160,8 @@ pub(crate) fn start(configured: usize, context: &Arc<Context>) -> Result<Workers
     Ok(Workers { threads, mailboxes, admin, peers, ended, stop })
 }
 
-/// Half of the cores: the others are for consensus and the disk. With two or three cores there are two
-/// threads, so that a long response on one does not delay all others.
+/// Half of the cores: the others are for consensus and the disk. With two or three cores there are
+/// two threads, so that a long response on one does not delay all others.
 fn default_threads() -> usize {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     (cores / 2).max(cores.min(2))
@@ -261,8 +265,9 @@ async fn connection(worker: Arc<Worker>, accepted: Accepted, mut stopping: watch
                 let since = tokio::time::Instant::now();
                 serving.as_mut().graceful_shutdown();
                 drop(serving.as_mut().await);
-                // While the client reads its last responses it may still send. If the connection were
-                // closed now, it would be reset, and the client would lose what it has not read.
+                // While the client reads its last responses it may still send. If the connection
+                // were closed now, it would be reset, and the client would lose what it has not
+                // read.
                 if since.elapsed() > ROUND {
                     tokio::time::sleep(LINGER).await;
                 }

@@ -1,7 +1,8 @@
 //! Reads a client's bytes in short bursts, and yields between them.
 //!
-//! The HTTP/2 library reads as long as bytes are there, and only then are the requests served. Without
-//! yielding, a flood of requests would be in memory as a whole, and delay the other clients of the thread.
+//! The HTTP/2 library reads as long as bytes are there, and only then are the requests served.
+//! Without yielding, a flood of requests would be in memory as a whole, and delay the other clients
+//! of the thread.
 
 use std::io;
 use std::pin::Pin;
@@ -13,8 +14,8 @@ use tokio::net::tcp::OwnedReadHalf;
 use tokio::task::coop;
 
 /// tokio's cooperative budget gives a task 128 steps before the task must yield. A read takes 32 of
-/// them, so the task yields after 4 reads of about 8 KiB: some hundred small requests, which take a few
-/// milliseconds.
+/// them, so the task yields after 4 reads of about 8 KiB: some hundred small requests, which take a
+/// few milliseconds.
 const STEPS: usize = 32;
 
 pub(super) fn yielding(stream: TcpStream) -> impl AsyncRead + AsyncWrite + Unpin {

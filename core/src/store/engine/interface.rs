@@ -13,9 +13,9 @@ use crate::store::columns::Column;
 
 /// Sorted rows. An error is a [`Fault`]: the member stops.
 ///
-/// Functions whose names begin with `drop` remove rows from the disk for good, also from RocksDB snapshots,
-/// and no crash brings them back. So the record of the compaction that allows it must be durable
-/// before.
+/// Functions whose names begin with `drop` remove rows from the disk for good, also from RocksDB
+/// snapshots, and no crash brings them back. So the record of the compaction that allows it must be
+/// durable before.
 pub trait Engine: Send + Sync {
     /// Writes the whole batch or nothing. Readers see it on return. It becomes durable when all
     /// columns are flushed, which the engine may do by itself, and never before an earlier batch.
@@ -57,9 +57,9 @@ pub trait Engine: Send + Sync {
         Ok(())
     }
 
-    /// Reads every block of every column from the disk, and checks it. Damage is a fault of the kind
-    /// `DamagedRows`. Takes as long as reading all files does; reads and writes continue meanwhile. An
-    /// engine whose rows cannot be damaged has nothing to do.
+    /// Reads every block of every column from the disk, and checks it. Damage is a fault of the
+    /// kind `DamagedRows`. Takes as long as reading all files does; reads and writes continue
+    /// meanwhile. An engine whose rows cannot be damaged has nothing to do.
     fn verify(&self) -> Result<(), Fault> {
         Ok(())
     }

@@ -16,8 +16,8 @@ const MIB: usize = 1 << 20;
 /// Memory for rows that are not flushed, of all columns together. They are flushed when it is
 /// nearly full. A restart after a crash applies again what was in it.
 const MEMTABLE_BYTES: usize = 48 * MIB;
-/// Until a compaction is finished, the disk has its old files and its new ones. So it takes at most 8
-/// files, which together fit into the space that core keeps free for it: 1 to 64 MiB each.
+/// Until a compaction is finished, the disk has its old files and its new ones. So it takes at most
+/// 8 files, which together fit into the space that core keeps free for it: 1 to 64 MiB each.
 const FILES_OF_COMPACTION: u64 = 8;
 /// For a volume below 40 MiB, or one whose size is not known.
 const COMPACTION_BYTES_MIN: u64 = 8 << 20;

@@ -107,7 +107,8 @@ fn rows_of_a_file_that_cannot_be_written_again_are_not_reported_as_gone() {
     engine.write(&batch).unwrap();
     engine.flush().unwrap();
     let file = engine.files(Column::Values).unwrap().remove(0);
-    // RocksDB replaces the file by itself, and from then on it can write no other: the disk is full.
+    // RocksDB replaces the file by itself, and from then on it can write no other: the disk is
+    // full.
     engine.rewrite(Column::Values, &file).unwrap();
     engine.db.cancel_all_background_work(true);
     assert!(!engine.drop_rows(Column::Values, &file, vec![key(3), key(7)]).unwrap());

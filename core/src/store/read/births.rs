@@ -44,7 +44,8 @@ pub(super) fn born_from(
     Ok(Some(born))
 }
 
-/// Keys of `range` that were created after the revision `after` and up to `until`, minus those that were deleted.
+/// Keys of `range` that were created after the revision `after` and up to `until`, minus those that
+/// were deleted.
 pub(super) fn born_between(
     reads: &dyn Reads,
     range: &KeyRange,

@@ -24,8 +24,8 @@ const KEY_BYTES_MAX: usize = 4 << 20;
 /// A count at an older revision may read 1,000 rows of `births`, even if the range has fewer keys.
 const BIRTHS_MIN: i64 = 1000;
 
-/// Reads of rows. With a RocksDB snapshot behind them, all reads see one moment. Otherwise each read sees
-/// the newest rows.
+/// Reads of rows. With a RocksDB snapshot behind them, all reads see one moment. Otherwise each
+/// read sees the newest rows.
 #[derive(Clone, Copy)]
 pub struct Rows<'r> {
     reads: &'r dyn Reads,

@@ -38,7 +38,8 @@ pub enum Marker {
 }
 
 impl Marker {
-    /// In the order of removal. `Complete` is last: any other marker without it requests a snapshot.
+    /// In the order of removal. `Complete` is last: any other marker without it requests a
+    /// snapshot.
     const ALL: [Self; 4] = [Self::Differs, Self::Diverged, Self::Damaged, Self::Complete];
 
     fn file_name(self) -> &'static str {

@@ -19,8 +19,9 @@ const END_BYTES: u64 = 16 << 10;
 /// has them.
 const LISTED_MAX: usize = 50_000;
 
-/// The names of all files, in the order in which they are sent: the tables first, by their numbers. New tables have
-/// higher numbers than old ones. So a receiver whose transfer was interrupted has the first tables of the next one.
+/// The names of all files, in the order in which they are sent: the tables first, by their numbers.
+/// New tables have higher numbers than old ones. So a receiver whose transfer was interrupted has
+/// the first tables of the next one.
 pub(super) fn names(directory: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(directory)? {
@@ -51,8 +52,9 @@ fn describe(directory: &Path, name: &str) -> io::Result<Table> {
     Ok(Table { name: name.to_owned(), bytes, end_hash: Sha256::digest(&end).to_vec().into() })
 }
 
-/// Compares the files of the receiver with the list of the sender. The first tables that are the same stay, and are
-/// returned. All other files are removed: so the two transfers together take no more space than one.
+/// Compares the files of the receiver with the list of the sender. The first tables that are the
+/// same stay, and are returned. All other files are removed: so the two transfers together take no
+/// more space than one.
 pub fn keep(directory: &Path, mut listed: Vec<Table>) -> io::Result<Vec<Table>> {
     let mut others: HashSet<_> = names(directory)?.into_iter().collect();
     let mut kept = 0;

@@ -1,4 +1,5 @@
-//! Rules over the parsed settings: errors, warnings, and guards against starting on the wrong store.
+//! Rules over the parsed settings: errors, warnings, and guards against starting on the wrong
+//! store.
 
 pub(super) mod advice;
 pub(super) mod rules;

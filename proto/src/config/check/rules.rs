@@ -1,6 +1,8 @@
-//! Rules that concern several variables. A value that breaks one keeps both processes from starting.
+//! Rules that concern several variables. A value that breaks one keeps both processes from
+//! starting.
 //!
-//! A rule is skipped if one of its variables is invalid by itself: its value is only the default then.
+//! A rule is skipped if one of its variables is invalid by itself: its value is only the default
+//! then.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -151,8 +153,8 @@ fn one_listener_a_port(fields: &Fields, settings: &Settings) -> Vec<ConfigError>
     found
 }
 
-/// Whether only one of the two addresses can be bound. `[::]` means both families; port 0 is any free
-/// one.
+/// Whether only one of the two addresses can be bound. `[::]` means both families; port 0 is any
+/// free one.
 fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
     let covers = |wide: IpAddr, narrow: IpAddr| match wide {
         IpAddr::V6(_) => wide.is_unspecified(),
@@ -192,7 +194,8 @@ fn liveness_window(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     })
 }
 
-/// METASTORE_INITIAL_CLUSTER must list this member, or the member would bootstrap a separate cluster.
+/// METASTORE_INITIAL_CLUSTER must list this member, or the member would bootstrap a separate
+/// cluster.
 fn initial_cluster(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let field = &fields.initial_cluster;
     if !field.is_given() {
@@ -227,9 +230,9 @@ fn initial_cluster(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     })
 }
 
-/// Several members with the same name look like one member with several URLs, and each would bootstrap
-/// its own cluster. So METASTORE_INITIAL_ADVERTISE_PEER_URLS must confirm that all these URLs
-/// belong to this member, as in etcd. Each member checks only its own name.
+/// Several members with the same name look like one member with several URLs, and each would
+/// bootstrap its own cluster. So METASTORE_INITIAL_ADVERTISE_PEER_URLS must confirm that all these
+/// URLs belong to this member, as in etcd. Each member checks only its own name.
 fn shared_name(fields: &Fields, settings: &Settings) -> Option<ConfigError> {
     let (me, advertised) = (&settings.member, &fields.initial_advertise_peer_urls);
     let listed = me.cluster.iter().find(|it| it.name == me.name && it.peer_urls.len() > 1)?;

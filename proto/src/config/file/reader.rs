@@ -26,8 +26,8 @@ pub fn read_file(path: &Path) -> io::Result<String> {
     })
 }
 
-/// The bytes as text, or the number of the first line that is none. UTF-16 without a byte order mark
-/// is valid UTF-8 with zeros.
+/// The bytes as text, or the number of the first line that is none. UTF-16 without a byte order
+/// mark is valid UTF-8 with zeros.
 fn text(content: &[u8]) -> Result<String, usize> {
     let valid = content.utf8_chunks().next().map_or("", |chunk| chunk.valid());
     let valid = valid.split('\0').next().unwrap_or(valid);

@@ -11,7 +11,8 @@ use crate::config::table::Field;
 use crate::config::value::parse::{self, Parsed, refusal};
 use crate::rpcs::{Class, RPCS, Rpc};
 
-/// The highest rates. Beyond them the time between two calls, in nanoseconds, is too short to be exact.
+/// The highest rates. Beyond them the time between two calls, in nanoseconds, is too short to be
+/// exact.
 const CALLS_MAX: u64 = 10_000_000;
 const BYTES_MAX: u64 = 10 << 30;
 /// The lowest byte rate is 1 KiB, because core's limiter counts bytes in units of 1 KiB.
@@ -85,7 +86,8 @@ impl RateRule {
     }
 }
 
-/// The shortest text that means the same rule. It names the rule in metrics, in logs and on the page.
+/// The shortest text that means the same rule. It names the rule in metrics, in logs and on the
+/// page.
 impl fmt::Display for RateRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.per_client {

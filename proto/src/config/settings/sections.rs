@@ -20,7 +20,8 @@ use crate::config::value::{
 
 /// The default peer URL, as in etcd.
 const PEER_URL: &str = "http://localhost:2380";
-/// What 0 means for METASTORE_QUOTA_BACKEND_BYTES: this part of the volume, or of what the member may use of it.
+/// What 0 means for METASTORE_QUOTA_BACKEND_BYTES: this part of the volume, or of what the member
+/// may use of it.
 pub const DEFAULT_QUOTA: Share = Share::Part(8000);
 /// A larger request, or transaction, would not fit in memory.
 const REQUEST_BYTES_MAX: usize = 1 << 30;
@@ -76,7 +77,8 @@ pub struct MemberSettings {
     pub advertise_client_urls: Vec<String>,
     /// Normalised, sorted, at least one. Part of the member's and the cluster's id.
     pub advertise_peer_urls: Vec<String>,
-    /// The first members of the cluster, by name: this one, and those that METASTORE_INITIAL_CLUSTER lists.
+    /// The first members of the cluster, by name: this one, and those that
+    /// METASTORE_INITIAL_CLUSTER lists.
     pub cluster: Vec<ListedMember>,
     /// Gives clusters with the same URLs different ids.
     pub initial_cluster_token: String,

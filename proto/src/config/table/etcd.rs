@@ -1,6 +1,6 @@
 //! Settings of etcd that metastore does not have, and what becomes of each. The settings that
-//! metastore has are in `variables.rs`. Names are those of etcd 3.7.1 and of Bitnami's image, without
-//! their prefix.
+//! metastore has are in `variables.rs`. Names are those of etcd 3.7.1 and of Bitnami's image,
+//! without their prefix.
 
 use Fate::{Ignored, Missing, Moved, Refused, RefusedWithPeers};
 

@@ -122,7 +122,8 @@ const FLAGS: &[(&str, &str, &str)] = &[
     ("watch-progress-notify-interval", "0s", "50ms"),
 ];
 
-/// What cannot work yet, or would be unsafe to drop in silence. Each is an error with the other value.
+/// What cannot work yet, or would be unsafe to drop in silence. Each is an error with the other
+/// value.
 const REFUSED: &[&str] = &[
     "auto-tls",
     "cert-file",

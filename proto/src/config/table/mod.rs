@@ -1,4 +1,5 @@
-//! Which variables exist, and what becomes of etcd's other settings and of retired or unknown names.
+//! Which variables exist, and what becomes of etcd's other settings and of retired or unknown
+//! names.
 
 pub(super) mod etcd;
 pub(super) mod retired;

@@ -16,8 +16,8 @@ const EXPERIMENTAL: &str = "EXPERIMENTAL_";
 /// The longest name of a Service, and of one of its ports (DNS labels).
 const LABEL_MAX: usize = 63;
 const PORT_OF_SERVICE: &str = "_SERVICE_PORT_";
-/// The longest name that Kubernetes sets: `<Service>_SERVICE_PORT_<port>`. A longer name is not compared
-/// with the table. In characters.
+/// The longest name that Kubernetes sets: `<Service>_SERVICE_PORT_<port>`. A longer name is not
+/// compared with the table. In characters.
 const NAME_MAX: usize = LABEL_MAX + PORT_OF_SERVICE.len() + LABEL_MAX;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -80,8 +80,9 @@ pub(crate) fn classify(name: &str, text: &str, has_peers: bool) -> Verdict {
     Verdict::Warning(Finding::of_name(name, reason, remedy))
 }
 
-/// A variable of etcd which says that there is data elsewhere. Core would create an empty store beside
-/// that data, so this is an error until `is_set` holds for metastore's variable of the same meaning.
+/// A variable of etcd which says that there is data elsewhere. Core would create an empty store
+/// beside that data, so this is an error until `is_set` holds for metastore's variable of the same
+/// meaning.
 pub(crate) fn other_store(
     name: &str,
     text: &str,

@@ -73,7 +73,8 @@ impl Share {
         }
     }
 
-    /// A percentage with at most two decimals, or a size. `10` alone is refused: it would be 10 bytes.
+    /// A percentage with at most two decimals, or a size. `10` alone is refused: it would be 10
+    /// bytes.
     pub(crate) fn parse(text: &str) -> Parsed<Self> {
         let refused =
             || refusal("neither a percentage nor a size", "write for example 10% or 2GiB");

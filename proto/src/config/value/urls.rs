@@ -29,7 +29,8 @@ pub(crate) fn listen_urls(text: &str) -> Parsed<Vec<ListenUrl>> {
     })
 }
 
-/// URLs to listen on for other members, each once. If there are others, `check/rules.rs` refuses `https`.
+/// URLs to listen on for other members, each once. If there are others, `check/rules.rs` refuses
+/// `https`.
 pub(crate) fn peer_listen_urls(text: &str) -> Parsed<Vec<ListenUrl>> {
     each_once(text, listen_url)
 }

@@ -10,7 +10,8 @@ use tokio::time::Instant;
 
 use super::form::Form;
 
-/// A document is rendered again after this time, which is also the default time between two calls to core.
+/// A document is rendered again after this time, which is also the default time between two calls
+/// to core.
 const AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The newest document of each form. All responses share its bytes.

@@ -20,7 +20,8 @@ const DISK_FULL: (i32, &str) = (74, "full disk: ");
 /// A core that ends drops its connections first.
 const ENDING: Duration = Duration::from_secs(5);
 
-/// With half of the volume free, and less than that in the store, core must take puts within the limit.
+/// With half of the volume free, and less than that in the store, core must take puts within the
+/// limit.
 const AMPLE_BYTES: u64 = VOLUME_MIB << 19;
 const SPACE_LIMIT: Duration = Duration::from_secs(30);
 
@@ -47,7 +48,8 @@ impl Checker {
         }
     }
 
-    /// Waits until core serves, as long as any start may take. It may end by itself once, for lack of space.
+    /// Waits until core serves, as long as any start may take. It may end by itself once, for lack
+    /// of space.
     pub(crate) async fn serves_again(&mut self, core: &mut Core, quiet: &Quiet) {
         while let Some(status) = core.settled().await {
             quiet.expect_silence();
@@ -61,7 +63,8 @@ impl Checker {
         quiet.expect_responses();
     }
 
-    /// Core takes puts where there is free space, at the latest when an operator has cleared the alarm.
+    /// Core takes puts where there is free space, at the latest when an operator has cleared the
+    /// alarm.
     pub(crate) async fn takes_puts(&self, core: &mut Core) {
         let client = core.client();
         eventually("puts are taken with half of the volume free", SPACE_LIMIT, async || {

@@ -24,13 +24,14 @@ const LEFT_MIB: [u64; 8] = [16, 130, 300, 400, VOLUME_MIB, VOLUME_MIB, VOLUME_MI
 /// Attacks that begin together.
 #[derive(Debug)]
 pub(crate) struct Round {
-    /// From here on another program takes all but this number of MiB of the volume. `None`: as in the round before.
+    /// From here on another program takes all but this number of MiB of the volume. `None`: as in
+    /// the round before.
     pub(crate) left_mib: Option<u64>,
     pub(crate) attacks: Vec<Attack>,
     /// After this time the clients vanish, whatever they have under way.
     pub(crate) lasts: Duration,
-    /// How long core runs after each `kill -9` before the next one. The first kill comes just before the
-    /// clients vanish; after the last one core is left alone. Empty: no kill.
+    /// How long core runs after each `kill -9` before the next one. The first kill comes just
+    /// before the clients vanish; after the last one core is left alone. Empty: no kill.
     pub(crate) kills: Vec<Duration>,
 }
 

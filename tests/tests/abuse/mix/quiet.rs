@@ -1,5 +1,5 @@
-//! Clients that put and get keys of their own beside the abuse. They notice what is lost or wrong, what is
-//! refused without a reason, and how long each response took.
+//! Clients that put and get keys of their own beside the abuse. They notice what is lost or wrong,
+//! what is refused without a reason, and how long each response took.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -51,7 +51,8 @@ impl Quiet {
         Self { notes, clients }
     }
 
-    /// Core is about to be killed, or has ended: until [`Self::expect_responses`] a failure is none.
+    /// Core is about to be killed, or has ended: until [`Self::expect_responses`] a failure is
+    /// none.
     pub(crate) fn expect_silence(&self) {
         self.notes.life.fetch_or(1, Ordering::SeqCst);
     }
@@ -184,7 +185,8 @@ impl QuietClient {
     }
 }
 
-/// The value of a number: its digits, behind as many zeros as make it longer or shorter than the one before.
+/// The value of a number: its digits, behind as many zeros as make it longer or shorter than the
+/// one before.
 fn value(number: usize) -> Bytes {
     let width = 10 + number * 997 % VALUE_BYTES_MAX;
     format!("{number:0width$}").into()

@@ -25,8 +25,8 @@ const ENDLESS: usize = 100_000_000;
 const TTL: i64 = 4;
 
 impl Round {
-    /// Attacks until all is done, or the round's time is over. Returns how the finished attacks ended, and
-    /// the tasks of the others: their clients vanish when these are dropped.
+    /// Attacks until all is done, or the round's time is over. Returns how the finished attacks
+    /// ended, and the tasks of the others: their clients vanish when these are dropped.
     pub(crate) async fn begin(&self, core: &Core) -> (Vec<String>, JoinSet<String>) {
         let attack = |it: &Attack| {
             let (attack, address) = (it.clone(), core.address());

@@ -1,4 +1,5 @@
-//! What was acknowledged about members outlives a crash, and a forced recovery works each time that it is needed.
+//! What was acknowledged about members outlives a crash, and a forced recovery works each time that
+//! it is needed.
 
 use metastore_proto::etcdserverpb as pb;
 use metastore_tests::cluster::{LIMIT, Members, launch, list};
@@ -68,7 +69,8 @@ async fn assert_alone(members: &mut Members) {
     assert_eq!(listed(&members.cores[0]).await.len(), 1);
 }
 
-/// Core cannot see that a variable is removed from the environment of its next start, so it asks the others.
+/// Core cannot see that a variable is removed from the environment of its next start, so it asks
+/// the others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_recovery_is_forced_if_no_other_member_runs() {
     let mut members = recovered_once(&[], |core| core.set(FORCE, "true")).await;

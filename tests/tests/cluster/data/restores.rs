@@ -8,8 +8,8 @@ use metastore_tests::member::{Core, copy_directory};
 
 use crate::harness::operator::{logged, lose_volume, make_leader};
 
-/// Two members are copied before `owner=old` is written, and the third one after that. `terms` leaders come in between.
-/// Returns the members with their copies in place, none of them running.
+/// Two members are copied before `owner=old` is written, and the third one after that. `terms`
+/// leaders come in between. Returns the members with their copies in place, none of them running.
 async fn restored(terms: usize, old_writes: usize) -> Members {
     let mut members = Members::start(3, &[]).await;
     make_leader(&members, 0).await;

@@ -65,7 +65,8 @@ pub(crate) fn lose_volume(core: &mut Core) {
     std::fs::remove_dir_all(core.data()).unwrap();
 }
 
-/// As the manual says: the member starts with an empty directory. Returns when it votes, and its predecessor is gone.
+/// As the manual says: the member starts with an empty directory. Returns when it votes, and its
+/// predecessor is gone.
 pub(crate) async fn replace(members: &mut Members, index: usize) {
     lose_volume(&mut members.cores[index]);
     members.cores[index].restart().await;

@@ -1,5 +1,5 @@
-//! The network between members. They reach each other through relays, which delay what passes, hold it back, or end the
-//! connections.
+//! The network between members. They reach each other through relays, which delay what passes, hold
+//! it back, or end the connections.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -13,7 +13,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
-/// Pieces that may be on their way in one direction of a connection. When there are more, the sender waits.
+/// Pieces that may be on their way in one direction of a connection. When there are more, the
+/// sender waits.
 const PIECES_MAX: usize = 4096;
 /// A member names its URL within the first bytes of a connection.
 const HANDSHAKE_BYTES: usize = 4096;
@@ -21,7 +22,8 @@ const HANDSHAKE_BYTES: usize = 4096;
 /// The network of one member.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Network {
-    /// The delay of what others send to the member. `None`: nothing arrives, and no connection ends.
+    /// The delay of what others send to the member. `None`: nothing arrives, and no connection
+    /// ends.
     pub(crate) incoming: Option<Duration>,
     /// The same for what the member sends.
     pub(crate) outgoing: Option<Duration>,
@@ -73,8 +75,8 @@ impl Relays {
         Self { urls, networks, file_bytes, tasks }
     }
 
-    /// Bytes that the member has sent on connections on which members fetch files. The first bytes of other connections
-    /// count, too.
+    /// Bytes that the member has sent on connections on which members fetch files. The first bytes
+    /// of other connections count, too.
     pub(crate) fn file_bytes(&self, member: usize) -> usize {
         self.file_bytes[member].load(Ordering::Relaxed)
     }
@@ -116,8 +118,9 @@ async fn serve(
 struct Connection {
     /// The member that is called.
     member: usize,
-    /// The member that calls, once it has named its URL. It does that where it sends packets, and not where it fetches
-    /// files or asks for a cluster: there only the network of the called member counts.
+    /// The member that calls, once it has named its URL. It does that where it sends packets, and
+    /// not where it fetches files or asks for a cluster: there only the network of the called
+    /// member counts.
     caller: OnceLock<usize>,
     urls: Arc<[String]>,
     networks: watch::Receiver<Vec<Network>>,
@@ -178,8 +181,8 @@ impl Connection {
         tokio::join!(read, write);
     }
 
-    /// Counts a piece that the member sends. Returns whether the connection ends, because the member has sent too many
-    /// bytes of files. A caller that gets packets has named its URL.
+    /// Counts a piece that the member sends. Returns whether the connection ends, because the
+    /// member has sent too many bytes of files. A caller that gets packets has named its URL.
     fn is_too_long(&self, sent: usize, piece: usize) -> bool {
         if self.caller.get().is_some() {
             return false;

@@ -9,7 +9,8 @@ use crate::harness::relay::Relays;
 pub(crate) struct World {
     pub(crate) members: Members,
     pub(crate) relays: Relays,
-    /// The last member has its data here. The last field, so that it is unmounted when no process uses it.
+    /// The last member has its data here. The last field, so that it is unmounted when no process
+    /// uses it.
     pub(crate) volume: Option<Volume>,
 }
 

@@ -1,5 +1,5 @@
-//! First starts of members that have a network and a directory of their own, as on three machines. Their environments
-//! differ only in the name.
+//! First starts of members that have a network and a directory of their own, as on three machines.
+//! Their environments differ only in the name.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -107,7 +107,8 @@ async fn are_ready() -> bool {
     true
 }
 
-/// Starts the members in any order and at any delay. Now and then one loses its directory meanwhile.
+/// Starts the members in any order and at any delay. Now and then one loses its directory
+/// meanwhile.
 async fn first_start(rng: &mut StdRng) {
     let directory = TempDir::new().unwrap();
     let mut members: Vec<Option<Process>> = vec![None, None, None];

@@ -64,7 +64,8 @@ pub(crate) async fn connect(url: &str) -> PeersClient<Channel> {
     PeersClient::new(Endpoint::from_shared(url.to_owned()).unwrap().connect().await.unwrap())
 }
 
-/// Claims to be the member of the handshake, and sends a packet, and then empty ones until it is refused.
+/// Claims to be the member of the handshake, and sends a packet, and then empty ones until it is
+/// refused.
 async fn pretend(url: &str, hello: pb::Hello, packet: pb::Packet) -> Status {
     let frames = [(Some(hello), None), (None, Some(packet))];
     let frames = tokio_stream::iter(frames.map(|(hello, packet)| pb::Frame { hello, packet }));

@@ -1,7 +1,7 @@
 //! The model replays the committed log: the store must be equal to the result.
 //!
-//! Nothing committed is ever lost: an entry that was applied once, so that a client may have seen it, is
-//! in the log after every crash, at the same index.
+//! Nothing committed is ever lost: an entry that was applied once, so that a client may have seen
+//! it, is in the log after every crash, at the same index.
 
 use std::collections::BTreeMap;
 

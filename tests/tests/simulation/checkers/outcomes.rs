@@ -1,5 +1,5 @@
-//! Each write gets one outcome, in the order of the log and equal to the model's, and a restart does not
-//! undo it.
+//! Each write gets one outcome, in the order of the log and equal to the model's, and a restart
+//! does not undo it.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Reads return what the model returns, at every revision. A linearizable read shows every write that was
-//! acknowledged before it began.
+//! Reads return what the model returns, at every revision. A linearizable read shows every write
+//! that was acknowledged before it began.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! No time mark looks older than it is, however often the member restarts and the time of day is changed:
-//! compaction by time would remove history too early.
+//! No time mark looks older than it is, however often the member restarts and the time of day is
+//! changed: compaction by time would remove history too early.
 
 use std::collections::BTreeMap;
 

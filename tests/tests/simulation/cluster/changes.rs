@@ -1,5 +1,6 @@
-//! An operator adds, promotes and removes members. The leader decides by the rules of the real program
-//! (`core/src/domain/cluster/admission.rs`); this file does what `core/src/api/leader/members.rs` does around them.
+//! An operator adds, promotes and removes members. The leader decides by the rules of the real
+//! program (`core/src/domain/cluster/admission.rs`); this file does what
+//! `core/src/api/leader/members.rs` does around them.
 
 use metastore_core::domain::Command;
 use metastore_core::domain::cluster::admission::{Admitted, Refusal, Request, Roster};
@@ -57,7 +58,8 @@ impl Cluster {
             .is_some_and(|other| self.nodes[other].runs_at(self.now_ms) && is_open(other))
     }
 
-    /// What the member decides on. `None` if it does not lead, or another change is under way there.
+    /// What the member decides on. `None` if it does not lead, or another change is under way
+    /// there.
     pub(super) fn roster(&self, slot: usize) -> Option<Roster> {
         let node = &self.nodes[slot];
         let member = node.member.as_ref().filter(|_| node.changing.is_empty())?;
@@ -131,7 +133,8 @@ impl Cluster {
         counter
     }
 
-    /// The operator's proposal has an outcome. A member that was removed is deleted at once, and the power may fail right then.
+    /// The operator's proposal has an outcome. A member that was removed is deleted at once, and
+    /// the power may fail right then.
     pub(super) fn change_completed(
         &mut self,
         slot: usize,

@@ -1,5 +1,6 @@
-//! All volumes go back to copies of different moments. A majority starts and goes on, and the others come later with
-//! entries that the cluster no longer has, maybe under the same indexes and terms.
+//! All volumes go back to copies of different moments. A majority starts and goes on, and the
+//! others come later with entries that the cluster no longer has, maybe under the same indexes and
+//! terms.
 
 use std::sync::Arc;
 
@@ -113,7 +114,8 @@ impl Cluster {
             .try_for_each(|slot| self.nodes[*slot].machine.engine.flush().map_err(unexpected))
     }
 
-    /// Follows a member that has started from an old copy. The checkers see it once it takes part in the cluster.
+    /// Follows a member that has started from an old copy. The checkers see it once it takes part
+    /// in the cluster.
     pub(super) fn follow_returning(&mut self, slot: usize, is_different: bool) -> Verdict {
         let node = &mut self.nodes[slot];
         let Some(member) = &mut node.member else { return Ok(()) };

@@ -5,7 +5,8 @@ use crate::finding::Verdict;
 use crate::run::Plan;
 
 impl Cluster {
-    /// A step that random steps seldom make at the right moment. `None`: the plan needs no such step now.
+    /// A step that random steps seldom make at the right moment. `None`: the plan needs no such
+    /// step now.
     pub(super) fn step_of_plan(&mut self, slot: usize) -> Option<Verdict> {
         match self.plan {
             // The bug shows in a read of a leader that was cut off a moment ago.
@@ -88,7 +89,8 @@ impl Cluster {
         }
     }
 
-    /// Others join the first member. When it leads three voters, it loses its power, and the others elect a leader.
+    /// Others join the first member. When it leads three voters, it loses its power, and the others
+    /// elect a leader.
     fn grow(&mut self) -> Option<Verdict> {
         if !self.has_grown() {
             return Some(self.change_members());

@@ -1,5 +1,6 @@
-//! Empty directories ask to join, and members take snapshots over. The decisions are those of the real program; this file
-//! does what `core/src/server/cluster/join.rs` and `refetch.rs` do around them.
+//! Empty directories ask to join, and members take snapshots over. The decisions are those of the
+//! real program; this file does what `core/src/server/cluster/join.rs` and `refetch.rs` do around
+//! them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +25,8 @@ impl Cluster {
         self.applicants.push(Applicant { id, peer_urls: vec![url], incarnation: volume });
     }
 
-    /// Each empty directory asks some member, and each member that is not known to have started says so.
+    /// Each empty directory asks some member, and each member that is not known to have started
+    /// says so.
     pub(super) fn go_on_joining(&mut self) -> Verdict {
         for slot in 0..self.nodes.len() {
             let (id, name) = (self.nodes[slot].id, format!("m{slot}"));

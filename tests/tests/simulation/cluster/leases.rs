@@ -9,8 +9,8 @@ use metastore_tests::checkers::leases::Leases as Deadlines;
 use crate::checkers::history::Decided;
 use crate::finding::Verdict;
 
-/// A revocation names only the id of the lease. If the id is granted again before the revocation is applied, the new
-/// lease ends. So ends within this steady time after a grant are not checked.
+/// A revocation names only the id of the lease. If the id is granted again before the revocation is
+/// applied, the new lease ends. So ends within this steady time after a grant are not checked.
 const RACE_MS: i64 = 300;
 
 #[derive(Default)]

@@ -11,7 +11,8 @@ const HEARTBEAT: u32 = 8;
 const HEARTBEAT_RESPONSE: u32 = 9;
 
 impl Cluster {
-    /// Changes a packet that member `from` sends to member `to`, or gives them a packet that no member sent.
+    /// Changes a packet that member `from` sends to member `to`, or gives them a packet that no
+    /// member sent.
     pub(super) fn lie(&mut self, from: usize, to: usize, packet: &mut Packet) {
         match self.plan {
             Plan::ReadWithoutQuorum => self.forge_quorum(from, to, packet),

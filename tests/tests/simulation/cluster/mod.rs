@@ -1,10 +1,10 @@
-//! Several members of one cluster under one seed: crashes, pauses, slow and full disks, lost volumes, and a network that
-//! delays, breaks and cuts connections.
+//! Several members of one cluster under one seed: crashes, pauses, slow and full disks, lost
+//! volumes, and a network that delays, breaks and cuts connections.
 //!
-//! [`world`] has the members and checks what they do, [`network`] carries their packets, [`steps`] are the random
-//! steps of clients, [`faults`] and [`volumes`] what goes wrong, [`changes`] the steps of an operator, [`joins`] those
-//! of an empty directory, and [`copies`] a restore of all volumes. The checkers of a single member check each of these
-//! as well.
+//! [`world`] has the members and checks what they do, [`network`] carries their packets, [`steps`]
+//! are the random steps of clients, [`faults`] and [`volumes`] what goes wrong, [`changes`] the
+//! steps of an operator, [`joins`] those of an empty directory, and [`copies`] a restore of all
+//! volumes. The checkers of a single member check each of these as well.
 
 pub(crate) mod changes;
 pub(crate) mod copies;

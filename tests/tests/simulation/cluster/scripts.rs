@@ -52,7 +52,8 @@ impl Cluster {
         self.elapse_ticks(5)
     }
 
-    /// These members lose their power and all rows since the beginning. The others do not hear from them after that.
+    /// These members lose their power and all rows since the beginning. The others do not hear from
+    /// them after that.
     fn lose_rows(&mut self, slots: &[usize]) {
         for slot in slots {
             let node = &mut self.nodes[*slot];
@@ -67,8 +68,8 @@ impl Cluster {
         self.nodes[slot].member.as_ref().unwrap().replica.applied().index
     }
 
-    /// Writes `KEY` again and again, so that the log ends with the entry `last`. Returns at the moment when the leader
-    /// has applied it, and the others have not.
+    /// Writes `KEY` again and again, so that the log ends with the entry `last`. Returns at the
+    /// moment when the leader has applied it, and the others have not.
     fn write_until(&mut self, leader: usize, last: u64) {
         for _ in self.applied(leader)..last {
             let put = convert::put(put(KEY, "1"));
@@ -92,8 +93,8 @@ impl Cluster {
         engine.write(&batch).unwrap();
     }
 
-    /// Writes `KEY` in the section with this number. Before that the disk of a member alters its row. Returns when only
-    /// the leader has applied the section.
+    /// Writes `KEY` in the section with this number. Before that the disk of a member alters its
+    /// row. Returns when only the leader has applied the section.
     fn write_wrong_row(&mut self, leader: usize, altered: usize, section: u64) {
         self.write_until(leader, (section - 1) * SECTION);
         self.elapse_ticks(5).unwrap();
@@ -119,8 +120,8 @@ fn a_leader_whose_disk_hangs_is_replaced() {
     cluster.next_leader(Some(leader));
 }
 
-/// How long members that do not tick at the same moment are without a leader after its power has failed. `None` if
-/// the clocks of this seed are wrong.
+/// How long members that do not tick at the same moment are without a leader after its power has
+/// failed. `None` if the clocks of this seed are wrong.
 fn without_leader_ms(seed: u64) -> Option<i64> {
     let mut cluster = Cluster::new(seed, Plan::Honest);
     cluster.has_faults = false;
@@ -149,12 +150,13 @@ fn without_leader_ms(seed: u64) -> Option<i64> {
 #[test]
 fn the_first_candidate_is_elected() {
     let waits: Vec<_> = (0..100).filter_map(without_leader_ms).collect();
-    // The first of three voters campaigns after 11 ticks, and the second one, if the first was the leader, after 14.
+    // The first of three voters campaigns after 11 ticks, and the second one, if the first was the
+    // leader, after 14.
     assert!(waits.iter().all(|wait| *wait <= 15 * TICK_MS), "{waits:?}");
 }
 
-/// Two of three members restart without their newest rows, while two others have joined. In the old list of members the
-/// two are a majority, and in the new one the others are.
+/// Two of three members restart without their newest rows, while two others have joined. In the old
+/// list of members the two are a majority, and in the new one the others are.
 fn two_restart_with_an_old_list(plan: Plan) -> Verdict {
     let mut cluster = Cluster::new(2, plan);
     assert_eq!(cluster.nodes.len(), 3);
@@ -176,8 +178,8 @@ fn a_restarted_member_does_not_lead_before_it_has_applied_changes_of_the_members
     assert!(found.contains("an entry that"), "found for another reason: {found}");
 }
 
-/// The first member restarts without its newest rows, after two others have joined and elected a leader. In its old
-/// list of members it is alone.
+/// The first member restarts without its newest rows, after two others have joined and elected a
+/// leader. In its old list of members it is alone.
 fn one_restarts_with_an_old_list(plan: Plan) -> Verdict {
     let mut cluster = Cluster::new(2, plan);
     cluster.has_faults = false;
@@ -198,8 +200,8 @@ fn a_member_that_was_alone_does_not_lead_before_it_has_applied_changes_of_the_me
     assert!(found.contains("has the leaders"), "found for another reason: {found}");
 }
 
-/// Three members without faults, the slot of their leader, and that of a member with a wrong row. The section in which
-/// the row was written ends now.
+/// Three members without faults, the slot of their leader, and that of a member with a wrong row.
+/// The section in which the row was written ends now.
 fn one_has_a_wrong_row() -> (Cluster, usize, usize) {
     let mut cluster = Cluster::new(2, Plan::Honest);
     cluster.has_faults = false;
@@ -254,7 +256,8 @@ fn a_member_gets_one_snapshot_each_time_that_its_data_is_wrong() {
     cluster.expect_difference(altered);
 }
 
-/// The next leader may have added another voter meanwhile, and the two together may cost the quorum.
+/// The next leader may have added another voter meanwhile, and the two together may cost the
+/// quorum.
 #[test]
 fn a_change_of_members_is_not_carried_to_the_next_leader() {
     let mut cluster = Cluster::new(2, Plan::Honest);

@@ -1,5 +1,5 @@
-//! The random steps of a run, and its end: without faults, every request gets its response, and all members
-//! are equal.
+//! The random steps of a run, and its end: without faults, every request gets its response, and all
+//! members are equal.
 
 use metastore_core::domain::Command;
 use metastore_core::domain::lease::expiry::Checkpointed;
@@ -146,7 +146,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Ends the faults. Then there is one leader, every client has its response, and all members are equal.
+    /// Ends the faults. Then there is one leader, every client has its response, and all members
+    /// are equal.
     pub(crate) fn finish(&mut self) -> Verdict {
         self.has_faults = false;
         self.network.heal();

@@ -1,4 +1,5 @@
-//! What happens to the volume of a member: it is lost, wholly or in part, a table is damaged, or it is full.
+//! What happens to the volume of a member: it is lost, wholly or in part, a table is damaged, or it
+//! is full.
 
 use std::sync::Arc;
 
@@ -18,8 +19,8 @@ use crate::run::Plan;
 const UNREAD: &[u8] = &[0xff; 17];
 
 impl Cluster {
-    /// The slot of the leader, if the cluster outlives the loss of any one volume: it has three voters or more, all have
-    /// data, and no change of the members is under way.
+    /// The slot of the leader, if the cluster outlives the loss of any one volume: it has three
+    /// voters or more, all have data, and no change of the members is under way.
     fn calm_leader(&self) -> Option<usize> {
         let leader = self.leader()?;
         let Roster { members, commit, .. } = self.roster(leader)?;
@@ -86,8 +87,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// One member is down while the others write. Then a volume is lost, the others are out of reach, and the empty
-    /// directory asks the first member before that has replayed its log.
+    /// One member is down while the others write. Then a volume is lost, the others are out of
+    /// reach, and the empty directory asks the first member before that has replayed its log.
     fn lose_volume_beside_a_replay(&mut self, lost: usize, leader: usize) -> Verdict {
         let mut others = (0..self.nodes.len()).filter(|it| ![lost, leader].contains(it));
         let Some(down) = others.find(|it| !self.nodes[*it].is_gone) else { return Ok(()) };
@@ -101,7 +102,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// The log is gone, and the store is there. The member must refuse to start, and the operator empties the directory.
+    /// The log is gone, and the store is there. The member must refuse to start, and the operator
+    /// empties the directory.
     fn lose_log(&mut self, slot: usize) -> Verdict {
         self.nodes[slot].machine.engine.flush().map_err(unexpected)?;
         let has_state =
@@ -162,7 +164,8 @@ impl Cluster {
         Ok(holds(self))
     }
 
-    /// In a cluster at rest, the disk of one member fills. It steps aside, and the others go on without an alarm.
+    /// In a cluster at rest, the disk of one member fills. It steps aside, and the others go on
+    /// without an alarm.
     pub(super) fn outlive_a_full_disk(&mut self, members: &[usize]) -> Verdict {
         let Some(_) = self.calm_leader() else { return Ok(()) };
         let full = *self.rng.pick(members);

@@ -140,7 +140,8 @@ impl Cluster {
         }
     }
 
-    /// Starts a member that is down. It serves clients when it has applied what it knew to be committed.
+    /// Starts a member that is down. It serves clients when it has applied what it knew to be
+    /// committed.
     pub(crate) fn start(&mut self, slot: usize) -> Verdict {
         if self.nodes[slot].lacks_state {
             return self.repair(slot);
@@ -220,7 +221,8 @@ impl Cluster {
         self.go_on_joining()
     }
 
-    /// A packet to a member that is down is lost. One that is up refuses those of members that were removed.
+    /// A packet to a member that is down is lost. One that is up refuses those of members that were
+    /// removed.
     fn receive(&mut self, (from, to): Direction, packet: Packet) {
         let sender = self.nodes[from].id;
         let Some(member) = &self.nodes[to].member else { return };

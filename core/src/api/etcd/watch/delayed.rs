@@ -6,8 +6,8 @@ use metastore_proto::etcdserverpb as pb;
 
 use crate::domain::kv::key::detached;
 
-/// With this many bytes the stream is not read any further, so all its requests wait. More than 50,000 usual watchers
-/// fit in.
+/// With this many bytes the stream is not read any further, so all its requests wait. More than
+/// 50,000 usual watchers fit in.
 const BYTES_MAX: usize = 16 << 20;
 
 /// The requests for the watchers, in their order.
@@ -26,7 +26,8 @@ impl DelayedCreates {
         self.bytes < BYTES_MAX
     }
 
-    /// Copies the keys: a reference would keep everything in memory that has arrived with the request.
+    /// Copies the keys: a reference would keep everything in memory that has arrived with the
+    /// request.
     pub(crate) fn push(&mut self, mut create: pb::WatchCreateRequest) {
         create.key = detached(&create.key);
         create.range_end = detached(&create.range_end);

@@ -1,8 +1,9 @@
 //! The service Watch.
 //!
-//! `stream.rs` reads the requests of a stream. New watchers that a limit delays wait in `delayed.rs`.
-//! `Watching` has all watchers of a worker: it asks the hub of the replica which watchers get an
-//! event, encodes the event once for all of them, and puts it into the outbox of each stream.
+//! `stream.rs` reads the requests of a stream. New watchers that a limit delays wait in
+//! `delayed.rs`. `Watching` has all watchers of a worker: it asks the hub of the replica which
+//! watchers get an event, encodes the event once for all of them, and puts it into the outbox of
+//! each stream.
 //!
 //! # Watchers that lag
 //!
@@ -12,15 +13,17 @@
 //! * if the outbox of its stream is full;
 //! * if its thread was so far behind that events were dropped (`api/worker/mailbox.rs`).
 //!
-//! A lagging watcher keeps only the revision that it needs next. `Watching::catch_up` makes a pass for
-//! all of them when a stream has space again, when new events come, and when a watcher is created:
+//! A lagging watcher keeps only the revision that it needs next. `Watching::catch_up` makes a pass
+//! for all of them when a stream has space again, when new events come, and when a watcher is
+//! created:
 //!
-//! 1. It takes the watchers whose stream has space, and reads the event log once, from the oldest revision
-//!    that one of them needs.
-//! 2. Watchers whose next revision is compacted end, and their clients are told the compacted revision.
+//! 1. It takes the watchers whose stream has space, and reads the event log once, from the oldest
+//!    revision that one of them needs.
+//! 2. Watchers whose next revision is compacted end, and their clients are told the compacted
+//!    revision.
 //! 3. Watchers with the same range, filters and next revision share the encoded events.
-//! 4. `api/worker/watchers/long.rs` sends a revision that has too many events for memory. It reads them in slices: once for the
-//!    length of the message, and once while the client takes it.
+//! 4. `api/worker/watchers/long.rs` sends a revision that has too many events for memory. It reads
+//!    them in slices: once for the length of the message, and once while the client takes it.
 //!
 //! If the event log cannot be read, all watch streams of the thread end, and the member stops.
 

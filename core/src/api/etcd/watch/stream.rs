@@ -32,8 +32,8 @@ use crate::domain::watch::{Spec, WatcherId};
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 
-/// Serves a stream until the client cancels it. The watchers stay when the client has closed its half of
-/// the stream.
+/// Serves a stream until the client cancels it. The watchers stay when the client has closed its
+/// half of the stream.
 pub async fn watch(
     call: Call,
     requests: Messages<pb::WatchRequest>,
@@ -80,9 +80,12 @@ struct StreamReader {
     record: Arc<CallRecord>,
     outbox: Arc<Outbox>,
     ids: Arc<Mutex<Ids>>,
-    /// New watchers that a rate limit delays. The stream is read meanwhile: no limit applies to its other requests.
+    /// New watchers that a rate limit delays. The stream is read meanwhile: no limit applies to its
+    /// other requests.
     delayed: DelayedCreates,
-    /// The reservation of the first watcher in `delayed`. Each of the others makes one when it is the first. So the streams alternate, and thousands of watchers of one stream do not delay a new watcher of another stream.
+    /// The reservation of the first watcher in `delayed`. Each of the others makes one when it is
+    /// the first. So the streams alternate, and thousands of watchers of one stream do not delay a
+    /// new watcher of another stream.
     reservation: Option<Reservation>,
     /// The client wants an error when this member has had no leader for three election timeouts.
     needs_leader: bool,
@@ -254,7 +257,8 @@ impl StreamReader {
 
     /// As in etcd, an unknown id gets no response.
     fn cancel(&mut self, watch_id: i64) {
-        // A client that has chosen the id may cancel a watcher that still waits. The next in the queue gets its reservation.
+        // A client that has chosen the id may cancel a watcher that still waits. The next in the
+        // queue gets its reservation.
         if let Some(create) = self.delayed.take(watch_id) {
             self.create(create);
             self.reservation = self.reservation.take().filter(|_| !self.delayed.is_empty());

@@ -1,4 +1,5 @@
-//! Which calls are traced, and the queue through which the thread `traces` gets what is known of them.
+//! Which calls are traced, and the queue through which the thread `traces` gets what is known of
+//! them.
 //!
 //! The client decides, with the flag of its header `traceparent`. Calls without the header are
 //! sampled at random. A slow call is traced in any case.
@@ -23,8 +24,9 @@ use crate::api::telemetry::record::{CallRecord, Span};
 use crate::api::telemetry::trace_ids::TraceIds;
 use crate::replica::{Replicated, TraceContext, WriteTimes};
 
-/// The most open traces. A trace is open from the start of its call until the thread `traces` has taken the record of
-/// the call. Further calls are not traced: if their records were dropped later, spans would lack their parents.
+/// The most open traces. A trace is open from the start of its call until the thread `traces` has
+/// taken the record of the call. Further calls are not traced: if their records were dropped later,
+/// spans would lack their parents.
 const OPEN_MAX: usize = 4096;
 /// Slots in the queue. An open trace takes up to two, for its call and for its write. Writes leave
 /// [`OPEN_MAX`] slots free, so that the record of each call fits: it makes the parent span of the

@@ -22,7 +22,8 @@ pub(super) fn exporter(settings: &TraceSettings, member: &str) -> Result<SpanExp
     }
     let mut exporter = builder.build().map_err(|error| error.to_string())?;
     let instance = if instance_id.is_empty() { member } else { instance_id };
-    // The library takes the values of OTEL_RESOURCE_ATTRIBUTES as they are. But a comma or a space is percent-encoded there.
+    // The library takes the values of OTEL_RESOURCE_ATTRIBUTES as they are. But a comma or a space
+    // is percent-encoded there.
     let of_operator = EnvResourceDetector::new().detect();
     let decoded = of_operator.iter().map(|(name, value)| {
         let value = percent_decode_str(&value.as_str()).decode_utf8_lossy().into_owned();

@@ -1,5 +1,5 @@
-//! Takes what is known of traced calls from the queue, and exports it in batches. While the collector does not
-//! take them, batches are dropped and counted, and fewer calls are traced.
+//! Takes what is known of traced calls from the queue, and exports it in batches. While the
+//! collector does not take them, batches are dropped and counted, and fewer calls are traced.
 
 use std::time::Duration;
 
@@ -84,12 +84,14 @@ impl Exporter {
         }
     }
 
-    /// Whether the collector has taken the spans. If not, the log says why, once until it takes some again.
+    /// Whether the collector has taken the spans. If not, the log says why, once until it takes
+    /// some again.
     async fn send(&mut self, spans: Vec<SpanData>) -> bool {
         let mut settings = self.outgoing.settings.clone();
         let exported = tokio::select! {
             exported = self.export(spans) => exported,
-            // New settings abort the export, so that a hung collector does not delay its replacement.
+            // New settings abort the export, so that a hung collector does not delay its
+            // replacement.
             _changed = settings.changed() => return false,
         };
         match exported {

@@ -1,5 +1,5 @@
-//! Encodes watch responses: the events once for all watchers that get them, the other fields for each
-//! watcher.
+//! Encodes watch responses: the events once for all watchers that get them, the other fields for
+//! each watcher.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use metastore_proto::etcdserverpb as pb;
@@ -16,8 +16,8 @@ const EVENT_PREV_TAG: u8 = (3 << 3) | 2;
 const KEY_TAG: u8 = (1 << 3) | 2;
 const MODIFIED_TAG: u8 = 3 << 3;
 
-/// About the most bytes of events in one response. The events of one revision are split only for a client
-/// that takes fragments.
+/// About the most bytes of events in one response. The events of one revision are split only for a
+/// client that takes fragments.
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// The encoded events of one or more whole revisions.

@@ -1,9 +1,9 @@
 //! Sends a revision that has too many events to be kept in memory.
 //!
-//! A delete of all keys is one revision, a watcher gets a revision in one message, and gRPC sends the
-//! length of a message first. So the events are read once to find the watchers that get any of them and
-//! the length of each message, and again for each of these watchers while its client takes the message. A
-//! watcher that takes fragments gets a message for each slice.
+//! A delete of all keys is one revision, a watcher gets a revision in one message, and gRPC sends
+//! the length of a message first. So the events are read once to find the watchers that get any of
+//! them and the length of each message, and again for each of these watchers while its client takes
+//! the message. A watcher that takes fragments gets a message for each slice.
 
 use std::collections::HashMap;
 

@@ -12,8 +12,8 @@ use tonic::Status;
 
 use crate::api::wire::response::EncodedResponse;
 
-/// An outbox with this many bytes takes no more events. An outbox with fewer takes one more message of any
-/// length.
+/// An outbox with this many bytes takes no more events. An outbox with fewer takes one more message
+/// of any length.
 const BYTES_MAX: usize = 1 << 20;
 
 /// The sending end of the queue, which watchers fill. [`Drain`] is the receiving end.
@@ -37,8 +37,8 @@ impl Outbox {
         self.inner.lock().bytes < BYTES_MAX
     }
 
-    /// Waits until the outbox has space. The stream's next request is read after that, so a client that does not read cannot
-    /// fill the outbox with responses.
+    /// Waits until the outbox has space. The stream's next request is read after that, so a client
+    /// that does not read cannot fill the outbox with responses.
     pub(crate) async fn wait_for_space(&self) {
         while !self.has_space() {
             self.drained.notified().await;
@@ -64,8 +64,8 @@ impl Outbox {
     }
 }
 
-/// The responses in the order in which they are sent. Calls `on_space` when a full outbox has space again, and
-/// `on_end` when the stream has ended.
+/// The responses in the order in which they are sent. Calls `on_space` when a full outbox has space
+/// again, and `on_end` when the stream has ended.
 pub(crate) struct Drain {
     outbox: Arc<Outbox>,
     on_space: Box<dyn Fn() + Send>,

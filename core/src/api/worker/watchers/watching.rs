@@ -39,8 +39,8 @@ struct Inner {
     measuring: VecDeque<Measuring>,
     /// Revisions with too many events for memory that are being sent in fragments.
     fragments: VecDeque<Fragments>,
-    /// Streams whose client has requested the progress, with the revision that their watchers must have
-    /// reached before the response.
+    /// Streams whose client has requested the progress, with the revision that their watchers must
+    /// have reached before the response.
     progress_requests: Vec<(Arc<Outbox>, i64)>,
 }
 
@@ -89,7 +89,8 @@ impl Watching {
         streams.push(Arc::downgrade(outbox));
     }
 
-    /// Ends all streams with an error, because the member stops. Clients then continue at another member.
+    /// Ends all streams with an error, because the member stops. Clients then continue at another
+    /// member.
     pub fn end(&self) {
         let streams = std::mem::take(&mut self.inner.lock().streams);
         for stream in streams.iter().filter_map(Weak::upgrade) {
@@ -97,8 +98,8 @@ impl Watching {
         }
     }
 
-    /// Starts a watcher. The response to its creation must already be in the outbox: clients expect it before
-    /// the first event.
+    /// Starts a watcher. The response to its creation must already be in the outbox: clients expect
+    /// it before the first event.
     pub(crate) fn start(&self, outbox: &Arc<Outbox>, request: Request) -> WatcherId {
         let mut inner = self.inner.lock();
         let id = inner.hub.watch(request.spec, request.start);
@@ -147,8 +148,8 @@ impl Watching {
         self.lagging.notify_one();
     }
 
-    /// Answers a progress request as soon as the stream's watchers have every event that a client can have
-    /// seen by now. There is no response if one of them lags at that moment.
+    /// Answers a progress request as soon as the stream's watchers have every event that a client
+    /// can have seen by now. There is no response if one of them lags at that moment.
     pub(crate) fn request_progress(&self, outbox: &Arc<Outbox>) {
         let mut inner = self.inner.lock();
         let target = inner.context.replica.status.writing_revision();
@@ -156,8 +157,8 @@ impl Watching {
         inner.answer_progress();
     }
 
-    /// Sends a progress notification to each watcher that asked for them and got no events since the last
-    /// call.
+    /// Sends a progress notification to each watcher that asked for them and got no events since
+    /// the last call.
     pub fn notify_progress(&self) {
         let mut inner = self.inner.lock();
         let Inner { context, hub, owners, .. } = &mut *inner;
@@ -232,7 +233,8 @@ impl Inner {
         Ok(false)
     }
 
-    /// Starts to send a long revision whose lengths are known. Watchers that get nothing of it continue.
+    /// Starts to send a long revision whose lengths are known. Watchers that get nothing of it
+    /// continue.
     fn send_measured(&mut self, measuring: &Measuring) {
         let (events, mut in_parts) = (measuring.events(), Vec::new());
         let header = header::at(&self.context, events.revision());
@@ -283,8 +285,8 @@ impl Inner {
         self.set_busy(watchers, false);
     }
 
-    /// Stops sending a long revision that cannot be read. If it was compacted, the next pass tells the
-    /// client.
+    /// Stops sending a long revision that cannot be read. If it was compacted, the next pass tells
+    /// the client.
     fn give_up(&mut self, watchers: &[WatcherId], error: Unreadable) -> Result<(), Fault> {
         self.set_busy(watchers, false);
         match error {
@@ -391,8 +393,8 @@ fn progress(header: pb::ResponseHeader, watch_id: i64) -> EncodedResponse {
     })
 }
 
-/// Tells a client that its watcher has ended, because the next event is compacted. As in etcd the header has
-/// no revision.
+/// Tells a client that its watcher has ended, because the next event is compacted. As in etcd the
+/// header has no revision.
 fn compacted_notice(context: &Context, watch_id: i64, compacted: i64) -> EncodedResponse {
     EncodedResponse::of(&pb::WatchResponse {
         header: Some(header::at(context, 0)),

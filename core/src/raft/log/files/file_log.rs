@@ -87,7 +87,8 @@ impl FileLog {
         Ok(Self { directory, full, active, contents, ballast, syncer, retirer, last_sync_us: 0 })
     }
 
-    /// Removes every entry. The next one follows `base`, whose changes the store got from a snapshot. The hard state stays.
+    /// Removes every entry. The next one follows `base`, whose changes the store got from a
+    /// snapshot. The hard state stays.
     pub fn reset(&mut self, base: LogPosition) -> Result<(), Fault> {
         self.sync()?;
         let hard_state = self.contents.hard_state.behind(base);

@@ -1,7 +1,7 @@
 //! Reads all segments at a start, and finishes what a crash has interrupted.
 //!
-//! `raft/log/files/mod.rs` lists what a crash can leave. Everything else is damage: a fault that names
-//! the file.
+//! `raft/log/files/mod.rs` lists what a crash can leave. Everything else is damage: a fault that
+//! names the file.
 
 use std::collections::VecDeque;
 

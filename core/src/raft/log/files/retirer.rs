@@ -1,5 +1,5 @@
-//! Takes old segments out of the log on a thread of its own. Each costs a sync of the directory, and
-//! a long log has hundreds: the consensus thread must not wait for them.
+//! Takes old segments out of the log on a thread of its own. Each costs a sync of the directory,
+//! and a long log has hundreds: the consensus thread must not wait for them.
 
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};

@@ -1,5 +1,5 @@
-//! A client that has a key with a lease. It renews the lease for a while, and then the key must end with it, and not
-//! before.
+//! A client that has a key with a lease. It renews the lease for a while, and then the key must end
+//! with it, and not before.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,11 +83,13 @@ impl Session {
         revoked.is_ok()
     }
 
-    /// Waits until the key does not have the lease any more. After an acknowledged revocation no read shows it.
+    /// Waits until the key does not have the lease any more. After an acknowledged revocation no
+    /// read shows it.
     async fn await_end(&mut self, id: i64, is_revoked: bool) {
         let (mut until, mut term) = (Instant::now() + LIMIT, 0);
         loop {
-            // The last read begins after the deadline: an earlier one may have waited for a paused member.
+            // The last read begins after the deadline: an earlier one may have waited for a paused
+            // member.
             let is_last = Instant::now() >= until;
             if let Some(found) = self.read(key(KEY)).await {
                 if found.kvs.iter().all(|kv| kv.lease != id) {

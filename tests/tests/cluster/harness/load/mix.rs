@@ -25,7 +25,8 @@ pub(super) struct Mix {
     rng: StdRng,
     /// Requests so far.
     count: u64,
-    /// The key that the client has just read, and the revision of its newest version; 0: the key was missing.
+    /// The key that the client has just read, and the revision of its newest version; 0: the key
+    /// was missing.
     read: Option<(&'static str, i64)>,
 }
 
@@ -36,8 +37,8 @@ impl Mix {
 
     pub(super) fn request(&mut self) -> Request {
         self.count += 1;
-        // No value is written twice: the checkers know each command by its values. Plain deletes have one key. Lost
-        // deletes of the same key cannot be told apart.
+        // No value is written twice: the checkers know each command by its values. Plain deletes
+        // have one key. Lost deletes of the same key cannot be told apart.
         let value = format!("{} of client {}", self.count, self.client);
         if let Some((key, revision)) = self.read.take()
             && self.rng.random_bool(0.5)

@@ -1,5 +1,5 @@
-//! Clients that work all the time at every member. Their requests and responses go to the checkers of the simulation
-//! ([`metastore_tests::checkers`]).
+//! Clients that work all the time at every member. Their requests and responses go to the checkers
+//! of the simulation ([`metastore_tests::checkers`]).
 
 mod leases;
 mod mix;

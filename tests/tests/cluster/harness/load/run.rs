@@ -66,8 +66,8 @@ impl Load {
         self.shared.written.load(Ordering::SeqCst)
     }
 
-    /// Waits until the watches have delivered all that clients have seen by now. Panics if a client has seen something
-    /// wrong.
+    /// Waits until the watches have delivered all that clients have seen by now. Panics if a client
+    /// has seen something wrong.
     pub(crate) async fn check(&mut self) {
         let newest = self.shared.history().newest();
         eventually("the watches have all events", LIMIT, async || {
@@ -81,7 +81,8 @@ impl Load {
         .await;
     }
 
-    /// Compacts what no watch needs any more: a member that has lost its data must copy all the history in time.
+    /// Compacts what no watch needs any more: a member that has lost its data must copy all the
+    /// history in time.
     pub(crate) async fn compact(&self) {
         let next = (0..WATCHES).map(|watch| self.shared.history().next_of(watch)).min();
         let revision = next.unwrap_or(0) - KEPT;

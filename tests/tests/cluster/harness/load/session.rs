@@ -79,7 +79,8 @@ pub(super) async fn in_time<T>(call: impl Future<Output = CallResult<T>>) -> Cal
     result.unwrap_or_else(|_late| Err(Status::deadline_exceeded("the member does not answer")))
 }
 
-/// Panics if a call has failed for another reason than that a member is down, has no leader, or has a full disk.
+/// Panics if a call has failed for another reason than that a member is down, has no leader, or has
+/// a full disk.
 fn assert_temporary(status: &Status) {
     let is_full = status.code() == Code::ResourceExhausted && status.message() == NO_SPACE;
     let is_temporary = matches!(

@@ -1,5 +1,5 @@
-//! A client that watches all keys. When its stream ends it goes on at the next member, from the first revision that
-//! it lacks.
+//! A client that watches all keys. When its stream ends it goes on at the next member, from the
+//! first revision that it lacks.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -33,8 +33,8 @@ async fn follow(shared: &Shared, watch: usize, index: usize) -> CallResult<()> {
     let start_revision = shared.history().next_of(watch);
     let create = pb::WatchCreateRequest { start_revision, prev_kv: true, ..watch_everything() };
     let mut stream = in_time(Watching::open(&client, [watch_create(create)])).await?;
-    // For each progress request, the newest revision that a client had seen before it. Some requests get no
-    // response, so a response belongs to the oldest request or to a later one.
+    // For each progress request, the newest revision that a client had seen before it. Some
+    // requests get no response, so a response belongs to the oldest request or to a later one.
     let mut floors = VecDeque::new();
     for number in 0..RESPONSES_MAX {
         let Some(response) = in_time(stream.wait()).await? else { break };
@@ -56,7 +56,8 @@ async fn follow(shared: &Shared, watch: usize, index: usize) -> CallResult<()> {
             shared.history().shown(watch, &response.events)
         };
         shared.assert_ok(index, verdict);
-        // The first progress request comes right after the creation, when the member may still read old events.
+        // The first progress request comes right after the creation, when the member may still read
+        // old events.
         if number % INTERVAL == 0 {
             floors.push_back(shared.history().newest());
             stream.try_send(watch_progress()).await;

@@ -36,6 +36,7 @@ use rules::named_but_absent;
 use rules::rpcs_not_mentioned;
 use rules::too_long;
 use rules::unfinished;
+use rules::wide_comments;
 use text::lines_of_code;
 use text::without_comments_and_strings;
 use text::without_tests;
@@ -190,6 +191,13 @@ fn the_lines_of_code_are_counted() {
     }
     assert!(0 < without && without < all, "{without} of {all} lines");
     remark(&format!("lines of Rust: {without}, and {} of tests\n", all - without));
+}
+
+#[test]
+fn no_comment_is_wider_than_the_code() {
+    let all = sources();
+    let rust = all.iter().filter(|(path, _)| path.ends_with(".rs"));
+    assert_none(&rust.flat_map(|(path, text)| wide_comments(path, text)).collect::<Vec<_>>());
 }
 
 #[test]

@@ -57,6 +57,7 @@ const LEAVES: &[&str] = &["clock"];
 /// The consensus library's crates; only the layer `raft` may use them.
 const RAFT_CRATES: &[&str] = &["raft", "raft_proto"];
 
+const WIDTH_MAX: usize = 100;
 const LINES_MAX: usize = 700;
 pub(crate) const LINES_REPORTED: usize = 500;
 pub(crate) const MODULES_MAX: usize = 15;
@@ -160,6 +161,18 @@ pub(crate) fn unfinished(path: &str, source: &str) -> Vec<String> {
         .filter_map(|(number, line)| Some((number, mark(line)?)))
         .map(|(number, mark)| format!("{path}:{number}: `{mark}`: finish it, or open an issue"))
         .collect()
+}
+
+/// Comments that are wider than the code: rustfmt does not wrap them. Rows of tables cannot be
+/// wrapped.
+pub(crate) fn wide_comments(path: &str, source: &str) -> Vec<String> {
+    let is_wide = |line: &str| {
+        let comment = line.trim_start().strip_prefix("//");
+        let text = comment.map(|it| it.trim_start_matches(['/', '!', ' ']));
+        text.is_some_and(|text| !text.starts_with('|')) && line.chars().count() > WIDTH_MAX
+    };
+    let wide = (1..).zip(source.lines()).filter(|(_, line)| is_wide(line));
+    wide.map(|(number, _)| format!("{path}:{number}: wrap the comment at {WIDTH_MAX}")).collect()
 }
 
 pub(crate) fn too_long(path: &str, source: &str) -> Option<String> {
@@ -291,6 +304,13 @@ mod tests {
         assert!(unfinished("a.rs", &note).first().unwrap().starts_with("a.rs:2:"));
         assert!(too_long("a.rs", &"x\n".repeat(LINES_MAX + 1)).is_some());
         assert!(too_long("a.rs", &"x\n".repeat(LINES_MAX)).is_none());
+    }
+
+    #[test]
+    fn a_wide_comment_is_found_but_not_a_table_or_code() {
+        let long = "x ".repeat(WIDTH_MAX / 2);
+        let source = format!("//! | {long} |\nlet s = \"{long}\";\n    /// {long}");
+        assert_eq!(wide_comments("a.rs", &source), ["a.rs:3: wrap the comment at 100"]);
     }
 
     #[test]

@@ -359,13 +359,13 @@ mod tests {
             let (permits, client) = (Arc::clone(&permits), Arc::clone(client));
             tokio::spawn(async move { permits.wait(&client, 0, max_wait).await.is_ok() })
         };
-        let patient: Vec<_> = (0..100).map(|_| wait(&greedy, 200 * SECOND)).collect();
+        let waiting: Vec<_> = (0..100).map(|_| wait(&greedy, 200 * SECOND)).collect();
         tokio::time::sleep(SECOND).await;
         let call = wait(&modest, 2 * SECOND);
         tokio::time::sleep(SECOND).await;
         drop(full);
         assert!(call.await.unwrap());
-        for call in patient {
+        for call in waiting {
             assert!(call.await.unwrap());
         }
     }
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn calls_that_give_up_behind_a_patient_one_are_removed() {
+    async fn calls_that_give_up_behind_a_waiting_one_are_removed() {
         let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
         let client = client(&clients, 1);
         let _full = permits.hold(&client, PERMITS);
@@ -442,12 +442,12 @@ mod tests {
             let (permits, client) = (Arc::clone(&permits), Arc::clone(&client));
             tokio::spawn(async move { permits.wait(&client, 0, 3 * SECOND).await.is_ok() })
         };
-        let patient = [waits(), waits()];
+        let waiting = [waits(), waits()];
         tokio::time::sleep(SECOND / 2).await;
         let refused = permits.wait(&client, 0, SECOND).await.unwrap_err();
         assert_eq!(refused.again_after, SECOND, "two calls wait, and one is served in a second");
         drop(full);
-        for call in patient {
+        for call in waiting {
             assert!(call.await.unwrap());
         }
     }

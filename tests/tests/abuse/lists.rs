@@ -223,7 +223,7 @@ async fn a_transaction_returns_all_keys_or_that_they_are_compacted() {
             loop {
                 match reader.txn(request.clone()).await {
                     Ok(response) => {
-                        assert_eq!(rows(&response.responses[1]), FEW, "keys are missing")
+                        assert_eq!(rows(&response.responses[1]), FEW, "keys are missing");
                     }
                     Err(refused) => return refused.code(),
                 }

@@ -76,7 +76,7 @@ impl Fixture {
         let proposer = Proposer { member: 1, boot: 1 };
         let proposal = proposer.proposal(proposer::counter(0, self.proposals), command);
         self.replica.step(Input::Propose(proposal), &mut Outputs::default()).unwrap();
-        match self.settle().answers.pop().unwrap().outcome {
+        match self.settle().outcomes.pop().unwrap().outcome {
             Outcome::Decided { result, .. } => result.map(drop),
             Outcome::Unavailable(why) => panic!("{why}"),
         }

@@ -22,6 +22,7 @@ pub struct Change {
 /// The variables that set this member's peer URLs. If neither is set, the member keeps the URLs of
 /// its last start.
 const PEERS: [&str; 2] = ["METASTORE_INITIAL_CLUSTER", "METASTORE_INITIAL_ADVERTISE_PEER_URLS"];
+const FORCE: &str = "METASTORE_FORCE_NEW_CLUSTER";
 
 impl Settings {
     /// These settings with `last`, the peer URLs of the last start, unless a variable sets the peer
@@ -59,8 +60,11 @@ impl Settings {
         let merged = pairs.map(|(old, new)| {
             let is_reloadable = new.variable.is_at_run_time();
             if old != new && old.source != Source::Data {
-                let names = if is_reloadable { &mut now } else { &mut later };
-                names.push(new.variable.name);
+                if is_reloadable {
+                    now.push(new.variable.name);
+                } else if old.text != new.text && self.needs_restart(fresh, new.variable.name) {
+                    later.push(new.variable.name);
+                }
             }
             if is_reloadable { new } else { old }.clone()
         });
@@ -68,13 +72,28 @@ impl Settings {
         let lost = self.effective.iter().zip(&fresh.effective).filter_map(lost).collect();
         Change { settings, now, later, lost }
     }
+
+    /// Whether a restart with the new value of this variable would change anything. The list and
+    /// the state are rewritten after each change of members, for a start without data.
+    fn needs_restart(&self, fresh: &Self, name: &str) -> bool {
+        let own = &self.member.advertise_peer_urls;
+        match name {
+            "METASTORE_INITIAL_CLUSTER" => {
+                fresh.with_peer_urls(own).member.advertise_peer_urls != *own
+            }
+            "METASTORE_INITIAL_CLUSTER_STATE" => false,
+            FORCE => fresh.member.force_new_cluster,
+            _ => true,
+        }
+    }
 }
 
-/// A template that failed leaves a file without some lines, and without an error.
+/// A template that failed leaves a file without some lines, and without an error. [`FORCE`] is
+/// meant to be removed.
 fn lost((old, new): (&Effective, &Effective)) -> Option<Warning> {
     let is_lost =
         (old.source, new.source) == (Source::File, Source::Default) && old.text != new.text;
-    is_lost.then(|| {
+    (is_lost && new.variable.name != FORCE).then(|| {
         let [was, is] = [old, new].map(|it| it.redacted().unwrap_or_else(|| "empty".to_owned()));
         let when = if new.variable.is_at_run_time() { "now" } else { "from the next start on" };
         let reason =
@@ -104,6 +123,18 @@ mod tests {
         assert_eq!(change.settings.rates.limits.len(), 1);
         let back = change.settings.change_to(&old);
         assert_eq!((back.later, back.settings.limits.max_txn_ops), (vec![], 5));
+    }
+
+    #[test]
+    fn the_steps_of_a_recovery_ask_for_no_restart() {
+        let (name, force) = (("METASTORE_NAME", "a"), ("METASTORE_FORCE_NEW_CLUSTER", "true"));
+        let list = |text| ("METASTORE_INITIAL_CLUSTER", text);
+        let (alone, grown) = (list("a=http://a:1"), list("a=http://a:1,b=http://b:1,c=http://c:1"));
+        let state = ("METASTORE_INITIAL_CLUSTER_STATE", "existing");
+        let change = settings(&[name, alone, force]).change_to(&settings(&[name, grown, state]));
+        assert!(change.later.is_empty() && change.lost.is_empty(), "{:?}", change.later);
+        let moved = settings(&[name, list("a=http://e:1"), force]);
+        assert_eq!(settings(&[name, alone]).change_to(&moved).later, [alone.0, force.0]);
     }
 
     #[test]

@@ -10,6 +10,10 @@ use super::state::Worker;
 /// Variables on which the quota depends.
 const QUOTA: [&str; 2] = ["METASTORE_QUOTA_BACKEND_BYTES", "METASTORE_DISK_CAPACITY_BYTES"];
 
+fn is_of_core(name: &str) -> bool {
+    Variable::find(name).is_some_and(|it| it.process.concerns(Process::Core))
+}
+
 impl Context {
     /// Applies the settings that may change without a restart. After a configuration error, all old
     /// settings stay. If `variables` is `None` and core has no settings file, core reuses the
@@ -23,7 +27,11 @@ impl Context {
         let variables = variables.or_else(|| last_sent.clone().filter(|_| !has_file));
         let (fresh, warnings) = (self.hooks.read)(variables.clone())?;
         *last_sent = variables;
-        let change = self.settings().change_to(&fresh);
+        let mut change = self.settings().change_to(&fresh);
+        // The sidecar sends only core's part of the file, so its own variables seem to be gone.
+        change.now.retain(|name| is_of_core(name));
+        change.later.retain(|name| is_of_core(name));
+        change.lost.retain(|warning| is_of_core(&warning.variable));
         let Settings { store, rates, traces, log, .. } = &change.settings;
         self.replica.quota.change(store.quota_backend_bytes, store.disk_capacity_bytes);
         self.admission.rates.change(rates);
@@ -46,10 +54,7 @@ impl Worker {
             errors.iter().for_each(|error| tracing::warn!("{error}"));
         })?;
         let Change { now, later, lost, .. } = &reloaded.0;
-        let is_own = |it: &&Warning| {
-            Variable::find(&it.variable).is_some_and(|it| it.process.concerns(Process::Core))
-        };
-        lost.iter().filter(is_own).for_each(|warning| tracing::warn!("{warning}"));
+        lost.iter().for_each(|warning| tracing::warn!("{warning}"));
         if !(now.is_empty() && later.is_empty()) {
             tracing::info!(?now, at_next_start = ?later, "settings were reloaded");
         }

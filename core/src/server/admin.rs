@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use metastore_proto::admin::admin_server::AdminServer;
+use metastore_proto::config::Settings;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -38,9 +39,9 @@ impl AdminThread {
 
 /// Binds the socket and starts the thread. The data directory is locked, so a socket that is
 /// already there belongs to no running core, and is replaced.
-pub(super) fn start(path: &Path, status: Arc<MemberStatus>) -> Result<AdminThread, Fault> {
-    let listener = bind(path)?;
-    let service = AdminService::new(status);
+pub(super) fn start(settings: &Settings, status: Arc<MemberStatus>) -> Result<AdminThread, Fault> {
+    let listener = bind(&settings.admin.socket)?;
+    let service = AdminService::new(status, settings.member.name.clone());
     let (worker, connected) = oneshot::channel();
     let served = service.clone();
     spawn_serving("admin".to_owned(), 1, move |runtime| {

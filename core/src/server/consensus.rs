@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, watch};
 
+use super::events::EventLog;
 use super::maintenance::upkeep::Upkeep;
 use super::net::serving::{self, Mailboxes};
 use super::threads::spawn;
@@ -43,7 +44,7 @@ impl Consensus {
     /// The main loop: gives all queued inputs to the replica, and runs [`Self::iterate`]. The loop
     /// waits for inputs only when the replica has no more work.
     fn run(mut self) -> Result<(), Fault> {
-        let mut inputs = Vec::new();
+        let (mut inputs, mut events) = (Vec::new(), EventLog::default());
         let (mut next_tick, mut has_more) = (Instant::now(), false);
         loop {
             let until_tick = next_tick.saturating_duration_since(Instant::now());
@@ -66,6 +67,9 @@ impl Consensus {
                 has_more = self.iterate(&mut outputs)?;
             }
             self.deliver(&mut outputs);
+            if self.replica.is_recovered() {
+                events.follow(&self.context);
+            }
             if is_last && !has_more {
                 return Ok(());
             }

@@ -5,7 +5,7 @@
 //! | main | `run.rs`, `net/listener.rs` | starts and stops the others, accepts client connections, samples their rates, waits for signals |
 //! | `serve-N` | `net/serving.rs` | serves the gRPC connections that it was given |
 //! | `http` | `net/serving.rs` | serves probes, metrics and other plain HTTP |
-//! | `consensus` | `consensus.rs` | steps the replica: appends to the log, syncs it, applies, returns outcomes |
+//! | `consensus` | `consensus.rs`, `events.rs` | steps the replica: appends to the log, syncs it, applies, returns outcomes; logs changes of leader and members |
 //! | `log-sync` | `raft/log/files/syncer.rs` | syncs the log while `consensus` applies; a single member waits for each sync |
 //! | `log-retire` | `raft/log/files/retirer.rs` | removes old files of the log |
 //! | `admin` | `admin.rs` | serves the admin socket, also while the store is being opened |
@@ -47,6 +47,7 @@
 mod admin;
 mod cluster;
 mod consensus;
+mod events;
 mod limits;
 mod maintenance;
 mod net;

@@ -69,7 +69,7 @@ async fn serve(
     let directory = take_with_retry(|| Directory::take(&settings.member.data_dir)).await?;
     let directory = Arc::new(directory);
     let (faults, mut faulted) = mpsc::channel(FAULTS);
-    let admin = admin::start(&settings.admin.socket, Arc::clone(&status))?;
+    let admin = admin::start(settings, Arc::clone(&status))?;
     let Some(settings) = &migrated(settings, &directory, &status, stop.recv()).await? else {
         return Ok(End::Stopped);
     };
@@ -150,6 +150,7 @@ async fn prepare_and_serve(
     tokio::select! {
         fault = faulted.recv() => Err(or_silent(fault)),
         () = stop.recv() => Ok(End::Stopped),
+        fault = leaving::when_removed(&worker.context) => Err(fault),
         published = prepare_to_serve(running, settings, worker, &worker.context.replica.status, directory) => {
             published?;
             until_end(running, settings, listen()?, stop, faulted).await

@@ -15,6 +15,7 @@ mod faults;
 mod first_start;
 mod harness;
 mod ids;
+mod log;
 mod network;
 mod processes;
 mod random;

@@ -40,6 +40,23 @@ pub(super) fn members(context: &Context) -> Vec<pb::ClusterMember> {
     members
 }
 
+/// A warning if the member list has this member at none of its own peer URLs, as after a restore on
+/// another host.
+pub fn wrong_peer_url(context: &Context) -> Option<String> {
+    let (members, settings) = (context.replica.status.members(), context.settings());
+    let listed = members.iter().find(|it| it.id == context.identity.member_id)?;
+    let own = &settings.member.advertise_peer_urls;
+    (!listed.is_at(own)).then(|| {
+        format!(
+            "the member list has this member at {}, which is not its peer URL, so a new member \
+             would not find it; run: etcdctl member update {:x} --peer-urls={}",
+            listed.peer_urls.join(","),
+            listed.id,
+            own.join(",")
+        )
+    })
+}
+
 /// What a member waits for; empty: nothing. `peer` is `None` for this member itself.
 fn waits_for(peer: Option<&Peer>, progress: Option<&Progress>) -> String {
     if let Some(why) = peer.and_then(Peer::trouble) {

@@ -10,4 +10,5 @@ pub mod observe;
 mod requests;
 mod service;
 
+pub use members::wrong_peer_url;
 pub use service::AdminService;

@@ -9,7 +9,7 @@ use tonic::{Request, Response, Status};
 
 use super::alarm::Alarms;
 use super::clients;
-use super::members::members;
+use super::members::{members, wrong_peer_url};
 use super::observe::{Process, observe};
 use super::requests::Requests;
 use crate::api::worker::state::Worker;
@@ -22,6 +22,7 @@ use crate::replica::{MemberStatus, Phase};
 #[derive(Debug, Clone)]
 pub struct AdminService {
     status: Arc<MemberStatus>,
+    name: String,
     process: Arc<OnceLock<Process>>,
     worker: Arc<OnceLock<Arc<Worker>>>,
     requests: Arc<Requests>,
@@ -29,9 +30,9 @@ pub struct AdminService {
 }
 
 impl AdminService {
-    pub fn new(status: Arc<MemberStatus>) -> Self {
+    pub fn new(status: Arc<MemberStatus>, name: String) -> Self {
         let (process, worker, requests, alarms) = Default::default();
-        Self { status, process, worker, requests, alarms }
+        Self { status, name, process, worker, requests, alarms }
     }
 
     /// Sets the identity of this process, once it has been read from the data directory.
@@ -52,8 +53,8 @@ impl AdminService {
 }
 
 /// The identity before the data directory has been read.
-fn unknown() -> Process {
-    Process { boot: 0, name: String::new(), cluster_id: 0, member_id: 0 }
+fn unknown(name: &str) -> Process {
+    Process { boot: 0, name: name.to_owned(), cluster_id: 0, member_id: 0 }
 }
 
 /// A warning for the sidecar's page if the versions of core and the sidecar differ. The sidecar
@@ -76,13 +77,14 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::ObserveResponse>, Status> {
         let now_ms = clock::monotonic_ms();
         self.status.set_admin_call(now_ms);
-        let process = self.process.get().cloned().unwrap_or_else(unknown);
+        let process = self.process.get().cloned().unwrap_or_else(|| unknown(&self.name));
         let context = self.worker.get().map(|worker| &worker.context);
         let physical = context.map_or(0, |context| context.replica.quota.physical_bytes());
         let waiting = context.map_or(0, |context| context.replica.inbox.waiting());
         let mut report = observe(&self.status, &process, physical, waiting);
         if let Some(context) = context {
             clients::add(context, &mut report);
+            report.warnings.extend(wrong_peer_url(context));
             let data_dir = context.settings().member.absolute_data_dir();
             report.data_dir = data_dir.to_string_lossy().into_owned();
             report.requests = Some(self.requests.report(&context.telemetry.metrics, now_ms));

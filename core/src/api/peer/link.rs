@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+use super::link_log::{LinkLog, reason};
 use crate::api::transport::delivery::Delivery;
 use crate::api::transport::dial::{RESPONSE_TIMEOUT, call_with_timeout, dial, with_cause};
 use crate::api::transport::outbox::Frames;
@@ -28,12 +29,12 @@ const MEASURE: Duration = Duration::from_secs(2);
 /// Connects to the member, sends what is in its outbox, and connects again when the connection
 /// breaks. Returns when the member was removed, or has other URLs.
 pub async fn keep(context: Arc<Context>, peer: Arc<Peer>) {
-    let (mut pause, mut attempt) = (PAUSE_MIN, 0);
+    let (mut pause, mut attempt, mut log) = (PAUSE_MIN, 0, LinkLog::default());
     while is_current(&context, &peer) {
         let since = Instant::now();
         let url = peer.urls.get(attempt % peer.urls.len().max(1)).cloned().unwrap_or_default();
         let ended = tokio::select! {
-            ended = stream_packets(&context, &peer, &url) => ended,
+            ended = stream_packets(&context, &peer, &url, &mut log) => ended,
             () = watch(&context, &peer) => break,
         };
         // The URL may belong to another member by now, which refuses this one.
@@ -43,7 +44,7 @@ pub async fn keep(context: Arc<Context>, peer: Arc<Peer>) {
         context.peers.unlinked();
         context.telemetry.metrics.peers.disconnected(peer.id);
         let _stopping = context.replica.inbox.put(Input::Unreachable { peer: peer.id });
-        let why = ended.message().to_owned();
+        let why = reason(&ended);
         if why.starts_with(REMOVED) && is_known(&context, peer.id, &url) {
             context.replica.status.set_removed();
         }
@@ -51,11 +52,8 @@ pub async fn keep(context: Arc<Context>, peer: Arc<Peer>) {
             // The first reason stays.
             drop(context.peers.duplicate.set(why.clone()));
         }
-        let previous = std::mem::replace(&mut *peer.trouble.lock(), why.clone());
-        if why != previous {
-            let member = format!("{:x}", peer.id);
-            tracing::warn!(member, url, reason = why, "no connection to another member");
-        }
+        *peer.trouble.lock() = why;
+        log.ended(&context.replica.status, peer.id, &url, &ended);
         if has_worked {
             pause = PAUSE_MIN;
         } else {
@@ -94,7 +92,12 @@ async fn watch(context: &Context, peer: &Arc<Peer>) {
 }
 
 /// Measures round trips, and asks what has arrived. Returns when the member takes no packets.
-async fn measure(context: &Context, peer: &Peer, mut client: PeersClient<Channel>) -> Status {
+async fn measure(
+    context: &Context,
+    peer: &Peer,
+    mut client: PeersClient<Channel>,
+    log: &mut LinkLog,
+) -> Status {
     let me = Introduction { member_id: context.identity.member_id, ..Introduction::default() };
     let mut delivery = Delivery::new(Instant::now());
     loop {
@@ -104,6 +107,10 @@ async fn measure(context: &Context, peer: &Peer, mut client: PeersClient<Channel
             peer.record_introduction(&response);
             context.telemetry.metrics.peers.round_trip(peer.id, since.elapsed());
             delivery.acknowledged(response.frames_taken, sent.frames, Instant::now());
+            // A member that is starting, or refuses this one, accepts a connection and no frame.
+            if response.frames_taken != Some(0) {
+                log.connected(&context.replica.status, peer.id);
+            }
         }
         if !peer.outbox.is_open() || delivery.is_stalled(sent, Instant::now()) {
             return Status::unavailable(
@@ -114,7 +121,12 @@ async fn measure(context: &Context, peer: &Peer, mut client: PeersClient<Channel
 }
 
 /// Opens one connection and sends packets on it. Returns why the connection has ended.
-async fn stream_packets(context: &Arc<Context>, peer: &Arc<Peer>, url: &str) -> Status {
+async fn stream_packets(
+    context: &Arc<Context>,
+    peer: &Arc<Peer>,
+    url: &str,
+    log: &mut LinkLog,
+) -> Status {
     let mut client = match dial(url).await {
         Ok(client) => client,
         Err(why) => return Status::unavailable(why),
@@ -155,7 +167,7 @@ async fn stream_packets(context: &Arc<Context>, peer: &Arc<Peer>, url: &str) -> 
         sent: context.telemetry.metrics.peers.sent(id),
     };
     tokio::select! {
-        stalled = measure(context, peer, client.clone()) => stalled,
+        stalled = measure(context, peer, client.clone(), log) => stalled,
         ended = client.packets(frames) => match ended {
             Ok(_end) => Status::unavailable("the member has closed the connection"),
             Err(status) => with_cause(status),

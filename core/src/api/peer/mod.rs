@@ -5,6 +5,7 @@
 //! the packets of each direction stay in order.
 
 mod link;
+mod link_log;
 mod service;
 mod sizes;
 mod snapshot;

@@ -2,6 +2,7 @@
 
 use crate::domain::Command;
 use crate::domain::alarm::{Alarm, AlarmCause, AlarmKind, Alarms};
+use crate::domain::cluster::membership::Membership;
 use crate::replica::status::reservations::Level;
 
 /// The command that raises or clears this member's alarm of the disk; `None` if nothing has to
@@ -31,14 +32,21 @@ pub(crate) struct AlarmLog {
 impl AlarmLog {
     /// To be called when the log is replayed, and after each change: a restart logs only the alarms
     /// that are still raised.
-    pub(crate) fn follow(&mut self, alarms: &Alarms) {
+    pub(crate) fn follow(&mut self, alarms: &Alarms, membership: &Membership) {
         let raised = alarms.all();
         if self.logged == raised {
             return;
         }
+        let name_of = |id: u64| membership.members.get(&id).map_or("", |it| it.name.as_str());
         for alarm in raised.iter().filter(|alarm| !self.logged.contains(alarm)) {
             let member = format!("{:x}", alarm.member);
-            tracing::warn!(member, "the alarm {} is raised: {}", name(alarm), advice(alarm));
+            tracing::warn!(
+                name = name_of(alarm.member),
+                member,
+                "the alarm {} is raised: {}",
+                name(alarm),
+                advice(alarm)
+            );
         }
         for alarm in self.logged.iter().filter(|alarm| !raised.contains(alarm)) {
             let member = format!("{:x}", alarm.member);
@@ -46,7 +54,12 @@ impl AlarmLog {
                 [] => "writes are accepted again",
                 _ => "another alarm is still raised",
             };
-            tracing::warn!(member, "the alarm {} is cleared: {now}", name(alarm));
+            tracing::warn!(
+                name = name_of(alarm.member),
+                member,
+                "the alarm {} is cleared: {now}",
+                name(alarm)
+            );
         }
         self.logged = raised.to_vec();
     }

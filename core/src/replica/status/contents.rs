@@ -57,6 +57,11 @@ impl MemberStatus {
         Arc::clone(&self.contents.lists.lock().members)
     }
 
+    /// The name of a member; empty if it is not listed, or has not started.
+    pub fn name_of(&self, id: u64) -> String {
+        self.members().iter().find(|it| it.id == id).map(|it| it.name.clone()).unwrap_or_default()
+    }
+
     /// The ids of members that were removed.
     pub fn removed(&self) -> Arc<BTreeSet<u64>> {
         Arc::clone(&self.contents.lists.lock().removed)

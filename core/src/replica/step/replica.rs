@@ -460,7 +460,7 @@ impl Replica {
         };
         self.leases.set_renewal(renewal, self.now_ms, step_ms);
         if self.is_recovered {
-            self.alarm_log.follow(&self.machine.alarms);
+            self.alarm_log.follow(&self.machine.alarms, &self.machine.membership);
         }
     }
 

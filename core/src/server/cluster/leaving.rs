@@ -11,7 +11,7 @@ use super::{repair, resync};
 use crate::api::Context;
 use crate::api::leader::members;
 use crate::domain::Fault;
-use crate::replica::{MemberStatus, Role};
+use crate::replica::Role;
 
 /// What Linux adds to the path of a program whose file was replaced while it ran, as in an upgrade.
 const REPLACED: &str = " (deleted)";
@@ -31,13 +31,7 @@ pub(crate) async fn due(context: &Arc<Context>) -> Result<End, Fault> {
     tokio::select! {
         () = snapshot_complete(context) => Ok(End::Restart),
         marked = resync::when_different(context) => marked.map(|()| End::Restart),
-        () = removed(&context.replica.status) => Err(Fault::corrupt(format!(
-            "this member was removed from the cluster; if METASTORE_FORCE_NEW_CLUSTER at another member did that by mistake, \
-             keep this directory, which may have newer writes; to join the cluster again, empty METASTORE_DATA_DIR and run: \
-             etcdctl member add {} --peer-urls={}",
-            context.settings().member.name,
-            context.settings().member.advertise_peer_urls.join(",")
-        ))),
+        fault = when_removed(context) => Err(fault),
     }
 }
 
@@ -57,10 +51,17 @@ async fn snapshot_complete(context: &Arc<Context>) {
 
 /// Returns when another member says that this member was removed from the cluster. Until then the
 /// cluster may need this member's vote.
-async fn removed(status: &MemberStatus) {
-    while !status.is_removed() {
+pub(crate) async fn when_removed(context: &Context) -> Fault {
+    while !context.replica.status.is_removed() {
         sleep(POLL_INTERVAL).await;
     }
+    Fault::corrupt(format!(
+        "this member was removed from the cluster; if METASTORE_FORCE_NEW_CLUSTER at another member did that by mistake, \
+         keep this directory, which may have newer writes; to join the cluster again, empty METASTORE_DATA_DIR and run: \
+         etcdctl member add {} --peer-urls={}",
+        context.settings().member.name,
+        context.settings().member.advertise_peer_urls.join(",")
+    ))
 }
 
 /// Transfers the leadership if this member leads. Clients then wait a few milliseconds for a new

@@ -46,6 +46,13 @@ pub(crate) async fn prepare_to_serve(
         (worker.context.hooks.replayed)(status.visible_revision());
     }
     let id = worker.context.identity.member_id;
+    if status.removed().contains(&id) {
+        // The process ends in `leaving::when_removed`.
+        let waits = "its data says that it was removed from the cluster; no member confirms it yet";
+        tracing::warn!("this member serves no clients: {waits}");
+        status.set_waiting(waits);
+        std::future::pending::<()>().await;
+    }
     let (name, client_urls) =
         (settings.member.name.clone(), settings.member.advertise_client_urls.clone());
     let is_published = status

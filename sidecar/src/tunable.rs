@@ -9,6 +9,8 @@ use metastore_proto::config::{CompactionSettings, DiskSettings, HealthSettings, 
 pub struct Tunable {
     /// Absolute. It never changes; the report shows it until core has named its own.
     pub data_dir: PathBuf,
+    /// It never changes either.
+    pub is_in_pod: bool,
     pub health: HealthSettings,
     pub disk: DiskSettings,
     pub compaction: CompactionSettings,
@@ -19,6 +21,7 @@ impl From<&Settings> for Tunable {
         let sidecar = &settings.sidecar;
         Self {
             data_dir: settings.member.absolute_data_dir(),
+            is_in_pod: is_in_pod(),
             health: sidecar.health.clone(),
             disk: sidecar.disk.clone(),
             compaction: sidecar.compaction.clone(),
@@ -26,12 +29,17 @@ impl From<&Settings> for Tunable {
     }
 }
 
+/// Kubelet sets this variable in every container.
+pub fn is_in_pod() -> bool {
+    std::env::var_os("KUBERNETES_SERVICE_HOST").is_some_and(|host| !host.is_empty())
+}
+
 #[cfg(test)]
 impl Default for Tunable {
-    /// The settings without any variable.
+    /// The settings without any variable, on a host.
     fn default() -> Self {
         let none: [(std::ffi::OsString, std::ffi::OsString); 0] = [];
         let read = metastore_proto::config::read(none, |path| std::fs::read_to_string(path));
-        Self::from(&read.unwrap().0)
+        Self { is_in_pod: false, ..Self::from(&read.unwrap().0) }
     }
 }

@@ -56,6 +56,8 @@ impl Process {
                 command.env_remove(name);
             }
         }
+        // The tests may run in a pod, and the programs must not notice.
+        command.env_remove("KUBERNETES_SERVICE_HOST");
         let child = command
             .args(arguments)
             .envs(variables.iter().cloned())

@@ -1,5 +1,6 @@
 //! The running sidecar: its tasks and its log.
 
+pub mod grace;
 pub mod tasks;
 pub mod telemetry;
 

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info};
 
 use crate::admin::client::SocketCore;
+use crate::app::grace::shutdown_grace;
 use crate::app::telemetry::Verbosity;
 use crate::app_state::AppState;
 use crate::compaction::{CompactionMetrics, CompactionState, Scheduler};
@@ -49,11 +50,13 @@ pub struct Start {
 /// second signal arrives. Fails only if the process cannot receive signals.
 pub async fn run(start: Start) -> io::Result<()> {
     let mut stop = Stop::new()?;
-    let grace = start.settings.sidecar.shutdown_grace;
+    let grace = shutdown_grace(&start.settings);
     let (publish, observed) = watch::channel(Observation::default());
     let _tasks = spawn(start, publish, &observed);
     stop.signalled().await;
-    linger(observed, grace, &mut stop).await;
+    if let Some(grace) = grace {
+        linger(observed, grace, &mut stop).await;
+    }
     Ok(())
 }
 

@@ -25,6 +25,7 @@ pub fn warnings(response: &ObserveResponse) -> Vec<String> {
         found.push(format!("core has {lag} committed entries to apply"));
     }
     found.extend(response.consensus.iter().flat_map(|consensus| of_members(&consensus.members)));
+    found.extend(of_limits(response));
     let sync = response.disk.map(|disk| Duration::from_micros(disk.last_sync_us));
     if let Some(sync) = sync.filter(|sync| *sync > SYNC_SLOW) {
         found.push(format!("the newest sync of the raft log took {sync:.1?}"));
@@ -49,6 +50,24 @@ pub fn warnings(response: &ObserveResponse) -> Vec<String> {
         }
     }
     found
+}
+
+/// Warns of the rate limits that have refused calls, for five minutes after the last refusal. Core
+/// counts failed calls every 5 s, and the refusals of its busiest clients every second.
+fn of_limits(response: &ObserveResponse) -> Option<String> {
+    let mut failures = response.requests.iter().flat_map(|requests| &requests.failures);
+    let is_recent = response.clients.iter().any(|client| client.calls_refused > 0)
+        || failures.any(|failure| failure.code == "ResourceExhausted");
+    let refusing = response.rate_rules.iter().filter(|rule| !rule.is_trial && rule.refused > 0);
+    let rules: Vec<_> = refusing
+        .map(|rule| format!("{} ({} so far)", rule.rule, words::count(rule.refused)))
+        .collect();
+    (is_recent && !rules.is_empty()).then(|| {
+        format!(
+            "rate limits refuse calls: {}; slow the busiest clients down, or raise the limit",
+            rules.join(", ")
+        )
+    })
 }
 
 /// Warns of voting members that are silent, and of an even number of voting members.
@@ -83,14 +102,19 @@ fn is_silent(member: &ClusterMember) -> bool {
     age.map_or(member.waits_for.starts_with("a connection"), |age| age > SILENCE_LONG)
 }
 
+/// Whether a member is silent or has no connection. Unlike the warning, this holds at once.
+pub fn is_unreachable(member: &ClusterMember) -> bool {
+    is_silent(member) || member.waits_for.starts_with("a connection")
+}
+
 /// A member that has never started has only an id.
-fn name(member: &ClusterMember) -> String {
+pub fn name(member: &ClusterMember) -> String {
     if member.name.is_empty() { words::id(member.id) } else { member.name.clone() }
 }
 
 #[cfg(test)]
 mod tests {
-    use metastore_proto::admin::{LongOperation, Memory};
+    use metastore_proto::admin::{Client, Failure, LongOperation, Memory, RateRule, Requests};
 
     use super::*;
     use crate::admin::fake_core::serving;
@@ -122,6 +146,25 @@ mod tests {
             let sentence = |it| format!("no contact with {it}; check their cores and the network");
             assert_eq!(of_members(&members), Vec::from_iter(expected.map(sentence)));
         }
+    }
+
+    #[test]
+    fn a_limit_that_has_lately_refused_calls_is_a_warning() {
+        let rule = |is_trial| RateRule {
+            rule: "Put=5".to_owned(),
+            is_trial,
+            refused: 15_305,
+            ..RateRule::default()
+        };
+        let old = ObserveResponse { rate_rules: vec![rule(false), rule(true)], ..serving() };
+        assert_eq!(warnings(&old), [""; 0]);
+        let clients = vec![Client { calls_refused: 1, ..Client::default() }];
+        let failures = vec![Failure { code: "ResourceExhausted".to_owned(), calls: 1 }];
+        let requests = Some(Requests { failures, ..Requests::default() });
+        let expected = "rate limits refuse calls: Put=5 (15,305 so far); slow the busiest clients \
+                        down, or raise the limit";
+        assert_eq!(warnings(&ObserveResponse { clients, ..old.clone() }), [expected]);
+        assert_eq!(warnings(&ObserveResponse { requests, ..old }), [expected]);
     }
 
     #[test]

@@ -12,8 +12,8 @@ const ROWS: [Row; 14] = [
     Row {
         name: "observed",
         meaning: "the sidecar has a recent response from core",
-        advice: "Check that core runs, and read its log. If this lasts, the liveness probe fails and \
-                 kubelet restarts core.",
+        advice: "Read the end of core's log, and start core if it has exited: the sidecar does not. \
+                 For exit code 65 see docs/operations/cluster.md, \"A member exits with code 65\".",
     },
     Row {
         name: "answering",
@@ -96,6 +96,12 @@ pub fn meaning(check: &str) -> &'static str {
 }
 
 /// What to do when the check fails; `None` for an unknown check.
-pub fn advice(check: &str) -> Option<&'static str> {
+pub fn advice(check: &str, is_in_pod: bool) -> Option<&'static str> {
+    if is_in_pod && ["observed", "answering", "ticking", "applying"].contains(&check) {
+        return Some(
+            "Read core's log: kubectl logs POD -c core, with --previous after a restart. Kubelet \
+             restarts a core that has exited, or fails its liveness probe.",
+        );
+    }
     row(check).map(|row| row.advice)
 }

@@ -10,7 +10,7 @@ use super::checks::meaning;
 use super::history::{CoreSample, INTERVAL, LastHour, SAMPLES, Sample};
 use super::model::{
     Alarm, Check, Compaction, Core, Database, Disk, Heard, History, Hour, LongOperation, Member,
-    Memory, Probe, Reading, Report, Run, Sidecar, Space, Status, Work,
+    Memory, Probe, Quorum, Reading, Report, Run, Sidecar, Space, Status, Work,
 };
 use super::traffic::{client, cluster, limit, requests, slow_call};
 use crate::compaction::state::{self, CompactionState};
@@ -20,6 +20,7 @@ use crate::disk::state::DiskState;
 use crate::health::observation::Observation;
 use crate::health::response::{phase_in_words, role_in_words};
 use crate::health::verdict::{self, Verdict};
+use crate::health::warnings::{is_unreachable, name};
 use crate::tunable::Tunable;
 use crate::wall_clock::{rfc3339, unix_ms};
 use crate::words;
@@ -59,15 +60,17 @@ pub fn compose(facts: &Facts<'_>) -> Report {
         work: response.map(work),
         memory: response.and_then(memory),
         cluster: all(response, cluster),
+        quorum: response.and_then(|response| response.consensus.as_ref()).and_then(quorum),
         requests: response.and_then(|response| response.requests.as_ref()).map(requests),
         limits: all(response, |response| response.rate_rules.iter().map(limit).collect()),
         clients: all(response, |response| response.clients.iter().map(client).collect()),
         slow_calls: all(response, |response| response.slow_calls.iter().map(slow_call).collect()),
         alarms: all(response, |response| alarms(facts, response)),
-        warnings: facts.warnings.to_vec(),
+        warnings: advice_last(facts.warnings),
         sidecar: Sidecar {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime_ms: ms(facts.now.duration_since(facts.started)),
+            in_pod: facts.tunable.is_in_pod,
         },
         last_hour: hour(facts),
     }
@@ -79,6 +82,18 @@ fn all<T>(
     of: impl FnOnce(&ObserveResponse) -> Vec<T>,
 ) -> Vec<T> {
     response.map(of).unwrap_or_default()
+}
+
+/// Moves advice on a setting, such as `METASTORE_X="1": …`, to the end. It may stand for months,
+/// and must not hide what has just happened.
+fn advice_last(warnings: &[String]) -> Vec<String> {
+    let is_advice = |warning: &String| {
+        let subject = warning.split_once(['=', ':']).map_or("", |(subject, _)| subject);
+        ["METASTORE_", "ETCD_"].iter().any(|it| subject.starts_with(*it)) && !subject.contains(' ')
+    };
+    let mut sorted = warnings.to_vec();
+    sorted.sort_by_key(is_advice);
+    sorted
 }
 
 fn ms(time: Duration) -> u64 {
@@ -143,10 +158,24 @@ fn member(consensus: &pb::Consensus) -> Member {
         role: role_in_words(consensus.role()).unwrap_or("none yet").to_owned(),
         term: consensus.term,
         leader_id: Some(consensus.leader_id).filter(|id| *id != 0).map(words::id),
+        leader_name: name_of(consensus, consensus.leader_id),
         commit_index: consensus.commit_index,
         applied_index: consensus.applied_index,
         client_urls: consensus.client_urls.iter().map(|url| connectable(url)).collect(),
     }
+}
+
+/// `None` for a member that is not listed, or has not started.
+fn name_of(consensus: &pb::Consensus, id: u64) -> Option<String> {
+    let member = consensus.members.iter().find(|it| it.id == id && !it.name.is_empty())?;
+    Some(member.name.clone())
+}
+
+fn quorum(consensus: &pb::Consensus) -> Option<Quorum> {
+    let voters = consensus.members.iter().filter(|member| !member.is_learner);
+    let unreachable = voters.clone().filter(|member| is_unreachable(member)).map(name).collect();
+    let voters = voters.count();
+    (voters > 0).then_some(Quorum { voters, unreachable })
 }
 
 /// Replaces a wildcard address with 127.0.0.1. Core reports a wildcard if it listens on all
@@ -286,6 +315,7 @@ fn alarms(facts: &Facts<'_>, response: &ObserveResponse) -> Vec<Alarm> {
             kind: kind.to_owned(),
             cause: cause.to_owned(),
             member_id: words::id(alarm.member_id),
+            member_name: response.consensus.as_ref().and_then(|it| name_of(it, alarm.member_id)),
             commands: commands(facts, response, alarm),
         }
     };
@@ -296,10 +326,12 @@ fn alarms(facts: &Facts<'_>, response: &ObserveResponse) -> Vec<Alarm> {
 fn commands(facts: &Facts<'_>, response: &ObserveResponse, alarm: &pb::RaisedAlarm) -> Vec<String> {
     let revision = response.history.as_ref().map_or(0, |history| history.revision);
     let compact = format!("etcdctl compact {revision}   # a delete changes this number");
-    let raise = match larger_quota(facts, response) {
-        Some(bytes) => format!(
-            "METASTORE_QUOTA_BACKEND_BYTES={}MiB   # in METASTORE_ENV_FILE, or restart core",
-            (bytes >> 20).max(1)
+    let raise = match larger_quota(facts, response).map(|bytes| (bytes >> 20).max(1)) {
+        Some(mebibytes) if facts.tunable.is_in_pod => format!(
+            "helm upgrade RELEASE CHART --reset-then-reuse-values --set core.quotaBackendBytes={mebibytes}Mi"
+        ),
+        Some(mebibytes) => format!(
+            "METASTORE_QUOTA_BACKEND_BYTES={mebibytes}MiB   # in METASTORE_ENV_FILE, or restart core"
         ),
         None => "# a larger quota needs a larger volume".to_owned(),
     };

@@ -7,12 +7,13 @@
 //!          history             └─► JSON ─► `metastore-sidecar status`
 //! ```
 //!
-//! [`rows`] and [`traffic`] produce the shared wording, so that HTML and text differ in their
-//! markup only.
+//! [`headline`], [`rows`] and [`traffic`] produce the shared wording, so that HTML and text differ
+//! in their markup only.
 
 pub mod checks;
 pub mod compose;
 pub mod drawing;
+pub mod headline;
 pub mod history;
 pub mod model;
 pub mod rows;

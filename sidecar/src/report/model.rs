@@ -32,6 +32,9 @@ pub struct Report {
     /// The members of the cluster, this one too. Empty where core does not tell them.
     #[serde(default)]
     pub cluster: Vec<ClusterMember>,
+    /// `null` where core does not tell the members.
+    #[serde(default)]
+    pub quorum: Option<Quorum>,
     /// `null` where core does not tell it.
     #[serde(default)]
     pub requests: Option<Requests>,
@@ -45,10 +48,18 @@ pub struct Report {
     #[serde(default)]
     pub slow_calls: Vec<SlowCall>,
     pub alarms: Vec<Alarm>,
-    /// Findings for which no probe fails, one sentence each.
+    /// Findings for which no probe fails, one sentence each. Advice on settings comes last.
     pub warnings: Vec<String>,
     pub sidecar: Sidecar,
     pub last_hour: Hour,
+}
+
+/// The voting members, as this member sees them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Quorum {
+    pub voters: usize,
+    /// The names of the voters that this member has no contact with.
+    pub unreachable: Vec<String>,
 }
 
 /// A member of the cluster, as this one sees it.
@@ -166,6 +177,8 @@ pub struct Member {
     pub term: u64,
     /// `null` when the member knows no leader.
     pub leader_id: Option<String>,
+    #[serde(default)]
+    pub leader_name: Option<String>,
     pub commit_index: u64,
     pub applied_index: u64,
     /// Where clients reach the member.
@@ -353,9 +366,23 @@ pub struct Alarm {
     pub kind: String,
     pub cause: String,
     pub member_id: String,
+    /// `null` if no member with a name has that id.
+    #[serde(default)]
+    pub member_name: Option<String>,
     /// Shell commands that clear the alarm.
     #[serde(default)]
     pub commands: Vec<String>,
+}
+
+impl Alarm {
+    /// The cause, with the name and the id of the member.
+    pub fn sentence(&self) -> String {
+        let Self { cause, member_id, .. } = self;
+        match &self.member_name {
+            Some(name) => format!("{cause} (member {name}, {member_id})"),
+            None => format!("{cause} (member {member_id})"),
+        }
+    }
 }
 
 /// The process that makes the report.
@@ -363,6 +390,9 @@ pub struct Alarm {
 pub struct Sidecar {
     pub version: String,
     pub uptime_ms: u64,
+    /// Whether it runs in Kubernetes.
+    #[serde(default)]
+    pub in_pod: bool,
 }
 
 /// One value each `interval_s` seconds, oldest first; the last one is from now. `null` where core

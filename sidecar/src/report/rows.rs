@@ -1,14 +1,13 @@
-//! The report in words: a headline, and sections of labelled rows. Pure, without markup.
+//! The report in words: sections of labelled rows. Pure, without markup.
 
 use std::time::Duration;
 
-use super::checks::advice;
 use super::model::{
     Compaction, Database, Disk, Heard, Member, Memory, Reading, Report, RequestRate, Requests,
     Space, Status, Work,
 };
 use crate::health::response::is_short;
-use crate::words::{bytes, count, counted, duration, microseconds, milliseconds};
+use crate::words::{bytes, count, counted, duration, id, microseconds, milliseconds};
 
 /// The severity of a text, shown as a colour. The text must be clear without the colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,18 +17,6 @@ pub enum Level {
     Warn,
     Bad,
     Unknown,
-}
-
-/// The most important fact.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Headline {
-    pub level: Level,
-    /// Such as `Healthy`.
-    pub word: &'static str,
-    /// The reason.
-    pub sentence: String,
-    /// What the reason means for clients, and what to do.
-    pub advice: Option<&'static str>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,74 +45,8 @@ impl Row {
     }
 }
 
-/// The headline of the worst failure.
-pub fn headline(report: &Report) -> Headline {
-    let fails = |name: &str| {
-        let probe = report.probes.iter().find(|probe| probe.name == name && !probe.passes)?;
-        Some(probe.reason.clone().unwrap_or_default())
-    };
-    let failed = |level, word, reason: String| {
-        let is_reason = |of: &Option<String>| of.as_ref() == Some(&reason);
-        let check = report.checks.iter().find(|check| is_reason(&check.reason));
-        let advice = check.and_then(|check| advice(&check.name));
-        Headline { level, word, sentence: reason, advice }
-    };
-    if let Some(reason) = fails("liveness") {
-        failed(Level::Bad, "Not alive", reason)
-    } else if report.heard.age_ms.is_none() {
-        failed(Level::Warn, "Waiting for core", not_yet(report))
-    } else if !report.heard.is_current {
-        let cause = report.heard.silence.as_deref().unwrap_or("the sidecar has not asked it since");
-        let sentence = format!("core last answered {} ago: {cause}", age(&report.heard));
-        let advice = advice("observed");
-        Headline { level: Level::Bad, word: "Core is silent", sentence, advice }
-    } else if let Some(reason) = fails("startup") {
-        failed(Level::Warn, "Starting", reason)
-    } else if let Some(reason) = fails("readiness") {
-        failed(Level::Bad, "Not ready", reason)
-    } else if let Some(reason) = fails("health") {
-        failed(Level::Bad, "Not healthy", reason)
-    } else {
-        healthy(report)
-    }
-}
-
-/// The reason of the probe, with the error of the newest call.
-fn not_yet(report: &Report) -> String {
-    let reason = report.reason.as_deref().unwrap_or("core has not answered yet");
-    match &report.heard.silence {
-        Some(cause) if cause != reason => format!("{reason}: {cause}"),
-        Some(_) | None => reason.to_owned(),
-    }
-}
-
-fn age(heard: &Heard) -> String {
+pub(super) fn age(heard: &Heard) -> String {
     heard.age_ms.map_or_else(|| "never".to_owned(), milliseconds)
-}
-
-fn healthy(report: &Report) -> Headline {
-    let role = report.member.as_ref().map_or("none yet", |member| member.role.as_str());
-    let served = match role {
-        "leader" => "core serves clients and leads",
-        "follower" => "core serves clients and follows a leader",
-        _ => "core serves clients",
-    };
-    let warnings = match report.warnings.len() {
-        0 => String::new(),
-        number => format!(", with {}", counted(number as u64, "warning", "warnings")),
-    };
-    let sentence = format!("{served}{warnings}");
-    match report.disk.level.as_str() {
-        "warn" | "low" => Headline {
-            level: Level::Warn,
-            word: "The disk fills up",
-            sentence,
-            advice: Some(
-                "Expand the volume, delete keys or keep less history, before core refuses writes.",
-            ),
-        },
-        _ => Headline { level: Level::Good, word: "Healthy", sentence, advice: None },
-    }
 }
 
 /// The measured value and its limit; empty for a check without them.
@@ -179,10 +100,19 @@ pub fn sections(report: &Report) -> Vec<Section> {
 }
 
 fn member(member: &Member) -> Vec<Row> {
+    if member.member_id == id(0) {
+        return vec![
+            row("name", &member.name, ""),
+            row("id", "none yet", "core has no open store"),
+        ];
+    }
     let leader = match &member.leader_id {
         None => row("leader", "unknown", "").at(Level::Bad),
         Some(id) if *id == member.member_id => row("leader", "this member", ""),
-        Some(id) => row("leader", id, ""),
+        Some(id) => match &member.leader_name {
+            Some(name) => row("leader", name, id),
+            None => row("leader", id, ""),
+        },
     };
     let behind = member.commit_index.saturating_sub(member.applied_index);
     let log = match behind {
@@ -216,11 +146,15 @@ fn revisions(report: &Report) -> Vec<Row> {
             row("kept history", kept, time.unwrap_or_default()),
         ]);
     }
-    rows.extend(compaction(&report.compaction));
+    let has_other_leader =
+        |it: &Member| it.leader_id.as_ref().is_some_and(|id| *id != it.member_id);
+    let follows = report.member.as_ref().is_some_and(has_other_leader);
+    rows.extend(compaction(&report.compaction, follows));
     rows
 }
 
-fn compaction(compaction: &Compaction) -> Vec<Row> {
+/// `follows`: another member leads.
+fn compaction(compaction: &Compaction, follows: bool) -> Vec<Row> {
     let lag = match compaction.lag {
         Some(0) => "nothing to compact now".to_owned(),
         Some(lag) => format!("{} to compact", counted(lag, "revision", "revisions")),
@@ -240,6 +174,7 @@ fn compaction(compaction: &Compaction) -> Vec<Row> {
     });
     if let Some(left) = compaction.next_due_in_ms {
         rows.push(match u64::try_from(left) {
+            _ if follows => row("next run", "at the leader", "its sidecar compacts for all"),
             Ok(left) => row("next run", format!("in {}", milliseconds(left)), ""),
             Err(_) => row("next run", "waits for core", ""),
         });
@@ -249,11 +184,12 @@ fn compaction(compaction: &Compaction) -> Vec<Row> {
 
 fn storage(report: &Report) -> Vec<Row> {
     let directory = row("data directory", &report.disk.directory, "");
-    let mut rows = vec![match &report.database {
-        Some(Database { writable: false, .. }) => {
-            Row { note: "not writable".to_owned(), ..directory }.at(Level::Bad)
-        }
-        Some(_) | None => directory,
+    // `Database::writable` is also false before core has tested the directory.
+    let fails = report.checks.iter().any(|it| it.name == "writable" && it.status == Status::Failed);
+    let mut rows = vec![if fails {
+        Row { note: "not writable".to_owned(), ..directory }.at(Level::Bad)
+    } else {
+        directory
     }];
     rows.extend(disk(&report.disk));
     if let Some(found) = &report.database {

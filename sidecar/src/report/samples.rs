@@ -162,6 +162,21 @@ fn response() -> ObserveResponse {
     response
 }
 
+/// Makes the member the first of `voters` members `m0`, `m1`, …. The last `down` of them have just
+/// been killed.
+pub(crate) fn members(response: &mut ObserveResponse, voters: u64, down: u64) {
+    let consensus = response.consensus.as_mut().unwrap();
+    let first = consensus.member_id;
+    let member = |number: u64| ClusterMember {
+        id: first + number,
+        name: format!("m{number}"),
+        contact_age_ms: (number > 0).then_some(100),
+        waits_for: if number + down < voters { "" } else { "a connection: refused" }.to_owned(),
+        ..ClusterMember::default()
+    };
+    consensus.members = (0..voters).map(member).collect();
+}
+
 /// Many reads, few writes, and calls that have failed with a code.
 fn requests(response: &mut ObserveResponse, code: &str) {
     let rate = |per_minute, half, most| RequestRate {
@@ -194,7 +209,7 @@ fn traffic(response: &mut ObserveResponse, [rule, client, method, stage]: [&str;
         bytes_per_second: 3 << 20,
         calls_under_way: 30,
         calls_waiting: 12,
-        calls_refused: 8,
+        calls_refused: 0,
     }];
     response.slow_calls = vec![SlowCall {
         age_ms: 4_200,

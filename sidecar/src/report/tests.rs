@@ -2,9 +2,10 @@ use metastore_proto::admin::{
     AlarmCause, AlarmKind, ClusterMember, Phase, RaisedAlarm, Requests, Role, TimeMark,
 };
 
+use super::headline::headline;
 use super::model::Status;
-use super::rows::{Level, headline, sections, stale};
-use super::samples::{AT, Sample, hostile};
+use super::rows::{Level, sections, stale};
+use super::samples::{AT, Sample, hostile, members};
 use super::*;
 use crate::disk;
 
@@ -16,7 +17,7 @@ fn row(report: &Report, section: &str, label: &str) -> (String, String) {
     (row.value.clone(), row.note.clone())
 }
 
-fn words(sample: &Sample) -> (&'static str, String) {
+fn words(sample: &Sample) -> (String, String) {
     let headline = headline(&sample.report());
     (headline.word, headline.sentence)
 }
@@ -76,7 +77,7 @@ fn headlines() {
             ("Not alive", "core has not answered for 61s: no response within 1s"),
         ),
     ] {
-        assert_eq!(words(&sample), (expected.0, expected.1.to_owned()));
+        assert_eq!(words(&sample), (expected.0.to_owned(), expected.1.to_owned()));
     }
 }
 
@@ -91,7 +92,7 @@ fn every_failure_of_core_has_advice() {
     assert_eq!(headline(&Sample::healthy().report()).advice, None);
     for sample in [Sample::healthy().silent(70), hostile()] {
         for check in sample.report().checks.iter().filter(|check| check.status == Status::Failed) {
-            assert!(checks::advice(&check.name).is_some(), "{}", check.name);
+            assert!(checks::advice(&check.name, false).is_some(), "{}", check.name);
         }
     }
 }
@@ -102,7 +103,7 @@ fn a_nearly_full_disk_is_the_headline() {
     sample.disk.level = disk::Level::Warn;
     let report = sample.report();
     let headline = headline(&report);
-    assert_eq!((headline.level, headline.word), (Level::Warn, "The disk fills up"));
+    assert_eq!((headline.level, headline.word.as_str()), (Level::Warn, "The disk fills up"));
     assert!(report.healthy);
     assert_eq!(row(&report, "storage", "disk, free").1, "nearly full: 60 % of 100 GiB");
     assert_eq!(
@@ -295,7 +296,7 @@ fn tables_tell_what_clients_ask_for() {
         [
             format!("client:write=500/1000: 100 % used, {counts}"),
             format!("client:write=500/1000 (trial): 37 % used, {counts}"),
-            "10.0.0.7: 5,000 calls/s, 3.00 MiB/s, 30 under way, 12 waiting, 8 refused".to_owned(),
+            "10.0.0.7: 5,000 calls/s, 3.00 MiB/s, 30 under way, 12 waiting, 0 refused".to_owned(),
             "Put: 1.2 s, 3 s ago, from 10.0.0.7: sync 1.1 s, waited for sync, trace sync"
                 .to_owned(),
         ]
@@ -327,8 +328,7 @@ fn every_member_is_shown_with_its_version_and_what_it_waits_for() {
             member(0xab, "", ""),
         ];
     });
-    let tables = traffic::tables(&sample.report());
-    let lines = &tables[0].lines;
+    let lines = traffic::members(&sample.report()).unwrap().lines;
     let phrases: Vec<_> =
         lines.iter().map(|line| (line.name.as_str(), line.phrase.as_str())).collect();
     let lost = "voter, 0.1.0, lacks 1,234 entries, last seen 12 s ago, waits for a connection: \
@@ -373,4 +373,54 @@ fn the_hour_ends_now() {
     assert_eq!((hour.interval_s, hour.places), (15, 241));
     let late = Sample::healthy().silent(16).report();
     assert_eq!(late.last_hour.revision, [None], "the response is older than an interval");
+}
+
+#[test]
+fn the_leader_and_the_member_of_an_alarm_have_their_names() {
+    let report = Sample::with(|response| {
+        members(response, 3, 0);
+        let consensus = response.consensus.as_mut().unwrap();
+        consensus.set_role(Role::Follower);
+        consensus.leader_id += 1;
+        let member_id = consensus.leader_id;
+        response.alarms = vec![RaisedAlarm { member_id, ..nospace(AlarmCause::Operator) }];
+    })
+    .report();
+    assert_eq!(row(&report, "member", "leader"), ("m1".into(), "8e9e05c52164694e".into()));
+    assert_eq!(report.alarms[0].sentence(), "raised by an operator (member m1, 8e9e05c52164694e)");
+    assert_eq!(row(&report, "revisions", "next run").0, "at the leader");
+}
+
+#[test]
+fn a_directory_is_not_called_unwritable_before_core_has_tested_it() {
+    for (phase, expected) in [(Phase::Starting, ""), (Phase::Serving, "not writable")] {
+        let sample = Sample::with(|response| {
+            response.process.as_mut().unwrap().set_phase(phase);
+            response.disk.as_mut().unwrap().writable = false;
+        });
+        assert_eq!(row(&sample.report(), "storage", "data directory").1, expected);
+    }
+}
+
+#[test]
+fn advice_on_settings_is_the_last_of_the_warnings() {
+    let mut sample = Sample::with(|response| members(response, 2, 0));
+    let standing = "METASTORE_LISTEN_PEER_URLS=\"http://[::]:2380\": without TLS; use a firewall";
+    let changed = "METASTORE_NAME has changed: restart";
+    sample.warnings = [standing, changed].map(str::to_owned).into();
+    let warnings = sample.report().warnings;
+    assert_eq!((warnings[0].as_str(), warnings[2].as_str()), (changed, standing));
+}
+
+#[test]
+fn no_limit_is_more_than_fully_used() {
+    let report = Sample::with(|response| response.rate_rules[0].used = 1170).report();
+    assert_eq!(traffic::tables(&report)[0].lines[0].cells[0], "100 %");
+}
+
+#[test]
+fn in_a_pod_the_quota_is_raised_with_helm() {
+    let mut sample = Sample::with(|response| response.alarms = vec![nospace(AlarmCause::Quota)]);
+    sample.tunable.is_in_pod = true;
+    assert!(alarm(&sample).commands[3].ends_with(" --set core.quotaBackendBytes=16384Mi"));
 }

@@ -4,9 +4,10 @@
 use metastore_proto::config::harmless;
 
 use super::drawing::{Drawing, HEIGHT, drawings};
+use super::headline::headline;
 use super::model::{Alarm, Report};
-use super::rows::{Level, Row, headline, reading, sections, stale, status};
-use super::traffic::{Table, tables};
+use super::rows::{Level, Row, reading, sections, stale, status};
+use super::traffic::{Table, members, tables};
 use crate::words::moment;
 
 const WIDTH: usize = 80;
@@ -47,6 +48,9 @@ impl Colour {
 pub fn render(report: &Report, colour: Colour) -> String {
     let mut page = Page { text: String::new(), colour };
     page.head(report);
+    if let Some(table) = members(report) {
+        page.table(&table);
+    }
     page.probes(report);
     page.alarms(&report.alarms);
     page.warnings(&report.warnings);
@@ -145,10 +149,10 @@ impl Page {
         if alarms.is_empty() {
             self.line("  none");
         }
-        for Alarm { kind, cause, member_id, commands } in alarms {
-            let text = format!("{kind}: {cause} (member {member_id})");
+        for alarm in alarms {
+            let text = format!("{}: {}", alarm.kind, alarm.sentence());
             self.wrapped("  - ", 4, Level::Bad, &text);
-            for command in commands {
+            for command in &alarm.commands {
                 self.wrapped("    ", 4, Level::Plain, command);
             }
         }

@@ -107,18 +107,21 @@ pub(super) fn slow_call(call: &pb::SlowCall) -> SlowCall {
     }
 }
 
-/// All tables that have lines.
+/// The table of members; `None` for a single member.
+pub fn members(report: &Report) -> Option<Table> {
+    (report.cluster.len() > 1).then(|| Table {
+        id: "cluster",
+        title: "Members",
+        caption: "Each member of the cluster with its version, the log entries that it lacks, and what \
+                  it waits for.",
+        heads: &["member", "role", "version", "lacks", "last seen", "waits for"],
+        lines: report.cluster.iter().map(member_in_words).collect(),
+    })
+}
+
+/// The tables about clients that have lines.
 pub fn tables(report: &Report) -> Vec<Table> {
-    let others = report.cluster.iter().filter(|_| report.cluster.len() > 1);
     let all = [
-        Table {
-            id: "cluster",
-            title: "Members",
-            caption: "Each member of the cluster with its version, the log entries that it lacks, and what \
-                      it waits for.",
-            heads: &["member", "role", "version", "lacks", "last seen", "waits for"],
-            lines: others.map(member_in_words).collect(),
-        },
         Table {
             id: "limits",
             title: "Limits",
@@ -171,7 +174,8 @@ fn member_in_words(member: &ClusterMember) -> Line {
 }
 
 fn limit_in_words(limit: &Limit) -> Line {
-    let used = format!("{} %", limit.used_percent);
+    // A burst lets more than the rate pass for a while.
+    let used = format!("{} %", limit.used_percent.min(100));
     let counts = [limit.admitted, limit.delayed, limit.refused].map(count);
     let [admitted, delayed, refused] = &counts;
     let phrase = format!("{used} used, {admitted} admitted, {delayed} delayed, {refused} refused");

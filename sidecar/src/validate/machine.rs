@@ -158,14 +158,21 @@ fn volatile(data: &Path, settings: &Settings) -> Option<Finding> {
 fn ports(settings: &Settings) -> impl Iterator<Item = Finding> {
     settings.listen.client_urls.iter().filter_map(|url| {
         let error = listen_error(url.addresses())?;
+        let socket = &settings.admin.socket;
         let (reason, remedy) = match error.kind() {
             io::ErrorKind::AddrInUse => (
                 format!("another process has the port of {}", url.text),
-                "stop it, or set another port",
+                format!(
+                    "if that is core, it uses another data directory, as no core answers at {}: \
+                     give both the same absolute {DATA}; otherwise stop that process, or set \
+                     another port",
+                    std::path::absolute(socket).unwrap_or_else(|_| socket.clone()).display()
+                ),
             ),
             _ => (
                 format!("core cannot listen on {}: {error}", url.text),
-                "set an address of this machine (0.0.0.0 for all) and a port from 1024 on",
+                "set an address of this machine (0.0.0.0 for all) and a port from 1024 on"
+                    .to_owned(),
             ),
         };
         Some(settings.finding(LISTEN, reason, remedy))

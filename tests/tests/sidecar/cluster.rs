@@ -6,6 +6,8 @@ use metastore_tests::eventually::eventually;
 use metastore_tests::member::Sidecar;
 use serde_json::Value;
 
+use super::{IN_POD, shown};
+
 /// The member at this index in the report. `None`: the sidecar refuses the client that asks too
 /// often, or does not know the member yet.
 async fn member(sidecar: &Sidecar, index: usize) -> Option<Value> {
@@ -49,4 +51,27 @@ async fn a_follower_shows_version_lag_and_trouble_of_every_member() {
         sidecar.probe("/health").await.body.contains(&warning).then_some(())
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_headline_counts_the_members_and_names_the_lost_ones() {
+    let mut members = Members::start(3, &[]).await;
+    let leader = members.leader().await;
+    let (own, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let on_host = Sidecar::start(&members.cores[own], &[]).await;
+    let in_pod = Sidecar::start(&members.cores[own], &[IN_POD]).await;
+    let text = shown(&on_host, &format!("leader m{leader} (")).await;
+    assert!(text.contains("next run at the leader"), "{text}");
+
+    members.cores[other].kill();
+    let text = shown(&on_host, &format!("with m{other}: the next failure stops the cluster")).await;
+    assert!(text.starts_with(&format!("m{own} 2 OF 3 MEMBERS")), "{text}");
+    assert!(text.contains("meanwhile. MEMBERS m0"), "the members are right below: {text}");
+
+    members.cores[leader].kill();
+    let text = shown(&on_host, "NO QUORUM").await;
+    let lost = format!("no contact with m{}, m{}", leader.min(other), leader.max(other));
+    assert!(text.contains(&lost) && text.contains("docs/operations/recovery.md"), "{text}");
+    assert!(!text.contains("recoverFrom"), "{text}");
+    shown(&in_pod, "recoverFrom").await;
 }

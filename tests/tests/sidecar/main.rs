@@ -7,6 +7,7 @@
     reason = "a test fails by panicking"
 )]
 
+mod advice;
 mod cluster;
 mod crowd;
 mod running;
@@ -29,6 +30,19 @@ async fn until(sidecar: &Sidecar, path: &str, status: u16, limit: Duration) -> S
     eventually(&format!("{path} answers {status}"), limit, async || {
         let response = sidecar.probe(path).await;
         (response.status == status).then_some(response.body)
+    })
+    .await
+}
+
+/// Makes a sidecar believe that it runs in a pod. It does not connect to this address.
+const IN_POD: (&str, &str) = ("KUBERNETES_SERVICE_HOST", "127.0.0.1");
+
+/// Waits until the text of `status` has `part`, and returns it with single spaces between words.
+async fn shown(sidecar: &Sidecar, part: &str) -> String {
+    eventually(part, 2 * LIMIT, async || {
+        let body = sidecar.probe("/?format=text").await.body;
+        let text = body.split_whitespace().collect::<Vec<_>>().join(" ");
+        text.contains(part).then_some(text)
     })
     .await
 }

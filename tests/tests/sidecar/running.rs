@@ -9,7 +9,7 @@ use metastore_tests::member::{Core, Sidecar};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use super::{LIMIT, until};
+use super::{IN_POD, LIMIT, shown, until};
 
 /// Longer than a test waits for a process to exit.
 const LONG_GRACE: (&str, &str) = ("METASTORE_SIDECAR_SHUTDOWN_GRACE", "120s");
@@ -150,6 +150,35 @@ async fn it_answers_as_long_as_core_is_there() {
     .await;
     core.stop().await;
     assert!(sidecar.process().ended().await.success());
+}
+
+#[tokio::test]
+async fn by_default_it_waits_for_core_only_in_a_pod() {
+    const WAITS: &str = "the sidecar stops when core has stopped";
+    let mut core = Core::start().await;
+    let mut on_host = Sidecar::start(&core, &[]).await;
+    let mut in_pod = Sidecar::start(&core, &[IN_POD]).await;
+    assert!(on_host.process().stop().await.success());
+    assert!(!on_host.process().output().contains(WAITS));
+    in_pod.process().signal(Signal::TERM);
+    eventually(WAITS, LIMIT, async || in_pod.process().output().contains(WAITS).then_some(()))
+        .await;
+    core.stop().await;
+    assert!(in_pod.process().ended().await.success());
+}
+
+#[tokio::test]
+async fn only_what_needs_a_restart_asks_for_one() {
+    // Both programs read the file. The environment of the sidecar overrides its address.
+    let shared = "METASTORE_SIDECAR_LISTEN=127.0.0.1:1\n";
+    let file = File::new(shared);
+    let core = Core::start_with(&[file.variable()]).await;
+    let sidecar = Sidecar::start(&core, &[file.variable()]).await;
+    file.write(&format!(
+        "{shared}METASTORE_INITIAL_CLUSTER_STATE=existing\nMETASTORE_SERVING_THREADS=3\n"
+    ));
+    let text = shown(&sidecar, "METASTORE_SERVING_THREADS has changed").await;
+    assert_eq!(text.matches("has changed").count(), 1, "{text}");
 }
 
 #[tokio::test]

@@ -347,7 +347,7 @@ variables! {
 
     sidecar_shutdown_grace "METASTORE_SIDECAR_SHUTDOWN_GRACE" Sidecar Duration = "25s"
     "How long the sidecar keeps serving after SIGTERM while core runs; less than the grace period of \
-    the pod."
+    the pod. Outside Kubernetes the sidecar exits at once unless this is set."
 }
 
 #[cfg(test)]

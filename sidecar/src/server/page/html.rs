@@ -4,11 +4,10 @@ use super::chart::chart;
 use super::markup::Markup;
 use crate::report::Report;
 use crate::report::drawing::drawings;
+use crate::report::headline::{Headline, headline};
 use crate::report::model::{Alarm, Check, Probe};
-use crate::report::rows::{
-    Headline, Level, Row, Section, headline, reading, sections, stale, status,
-};
-use crate::report::traffic::{Table, tables};
+use crate::report::rows::{Level, Row, Section, reading, sections, stale, status};
+use crate::report::traffic::{Table, members, tables};
 use crate::words::moment;
 
 pub(super) const STYLE: &str = include_str!("page.css");
@@ -32,7 +31,12 @@ pub(super) fn render(report: &Report) -> String {
     banner(&mut page, report);
     page.raw("<main>");
     verdict(&mut page, report, &headline);
-    page.raw("<div class=\"pair\">");
+    // In an element of its own, as the tables in `traffic`.
+    page.raw("<div id=\"members\">");
+    if let Some(table) = members(report) {
+        lines(&mut page, &table);
+    }
+    page.raw("</div><div class=\"pair\">");
     alarms(&mut page, &report.alarms);
     warnings(&mut page, &report.warnings);
     page.raw("</div>");
@@ -124,7 +128,7 @@ fn verdict(page: &mut Markup, report: &Report, headline: &Headline) {
     page.raw("<section").attribute("class", &format!("verdict {}", class(headline.level)));
     page.raw("><h1 aria-live=\"polite\">");
     shape(page, headline.level);
-    page.element("<span>", headline.word, "</span></h1><p>");
+    page.element("<span>", &headline.word, "</span></h1><p>");
     page.text(&headline.sentence).raw("</p>");
     if let Some(advice) = headline.advice {
         page.element("<p class=\"advice\">", advice, "</p>");
@@ -159,13 +163,13 @@ fn alarms(page: &mut Markup, alarms: &[Alarm]) {
         page.raw("<p class=\"note\">none</p>");
     }
     page.raw("<ul class=\"findings\">");
-    for Alarm { kind, cause, member_id, commands } in alarms {
+    for alarm in alarms {
         page.raw("<li><b class=\"bad\">");
         shape(page, Level::Bad);
-        page.text(kind).raw("</b><div>").text(&format!("{cause} (member {member_id})"));
-        if !commands.is_empty() {
+        page.text(&alarm.kind).raw("</b><div>").text(&alarm.sentence());
+        if !alarm.commands.is_empty() {
             page.raw("<pre>");
-            for command in commands {
+            for command in &alarm.commands {
                 page.element("<code>", command, "</code>\n");
             }
             page.raw("</pre>");
@@ -236,7 +240,7 @@ fn checks(page: &mut Markup, checks: &[Check]) {
     page.raw("</tbody></table></section>");
 }
 
-/// The tables of members, limits, clients and slow calls. They are in an element of their own, so
+/// The tables of limits, clients and slow calls. They are in an element of their own, so
 /// that the script changes nothing else when a table appears or disappears.
 fn traffic(page: &mut Markup, report: &Report) {
     page.raw("<div id=\"traffic\">");

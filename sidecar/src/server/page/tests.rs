@@ -11,7 +11,7 @@ use tower::ServiceExt;
 use super::handlers::POLICY;
 use super::html;
 use crate::report::Report;
-use crate::report::samples::{Sample, hostile};
+use crate::report::samples::{Sample, hostile, members};
 use crate::server::guard::Guard;
 use crate::server::router::router;
 
@@ -72,6 +72,15 @@ fn a_silent_core_is_shown_as_old() {
     assert!(page.contains("Core is silent"), "{page}");
     assert!(page.contains("The values of core below are 5 s old."));
     assert!(page.contains("8e9e05c52164694d"), "old values stay");
+}
+
+#[test]
+fn the_members_are_right_below_the_verdict() {
+    let page = html(&Sample::with(|response| members(response, 3, 1)));
+    let (_, below) = page.split_once("<section class=\"verdict warn\">").unwrap();
+    let (verdict, next) = below.split_once("</section>").unwrap();
+    assert!(verdict.contains("<span>2 of 3 members</span>"), "{verdict}");
+    assert!(next.starts_with("<div id=\"members\"><section aria-labelledby=\"cluster\">"));
 }
 
 #[test]

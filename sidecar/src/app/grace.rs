@@ -1,0 +1,18 @@
+//! Whether the sidecar waits for core before it exits.
+
+use std::time::Duration;
+
+use metastore_proto::config::{Settings, Source};
+
+use crate::tunable::is_in_pod;
+
+/// How long the sidecar waits for core after SIGTERM; `None`: it exits at once.
+///
+/// In a pod both get the signal, core after its hook, and core's probes need the sidecar until
+/// then. On a host the sidecar is often restarted alone, so it waits only if the variable is set.
+pub fn shutdown_grace(settings: &Settings) -> Option<Duration> {
+    let is_set = settings.effective.iter().any(|it| {
+        it.variable.name == "METASTORE_SIDECAR_SHUTDOWN_GRACE" && it.source != Source::Default
+    });
+    (is_set || is_in_pod()).then_some(settings.sidecar.shutdown_grace)
+}

@@ -11,22 +11,30 @@ use std::path::Path;
 pub const IDENTITY: &str = "IDENTITY";
 /// The marker file that exists while core creates the data of a new member.
 pub const CREATING: &str = "CREATING";
+/// The marker file of a pod without data that knows of a cluster, and so must not bootstrap one.
+pub const JOINING: &str = "JOINING";
 /// The directory with links to files of the store that are being sent or verified. A start removes
 /// it.
 pub const CHECKPOINTS: &str = "checkpoint";
 /// Entries that are not the data of another program: core's own files, and `lost+found`.
-const HARMLESS: [&str; 13] = [
+const HARMLESS: [&str; 19] = [
     IDENTITY,
     CREATING,
     CHECKPOINTS,
     "DUPLICATE",
     "FORCED",
     "incoming",
+    JOINING,
     "LOCK",
     "PROBE",
+    "RECOVER",
+    "RECOVERED",
+    "REJOIN",
     "VOLUME",
     "ballast",
     "log",
+    "set-aside",
+    "set-aside.part",
     "state",
     "lost+found",
 ];

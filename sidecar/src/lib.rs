@@ -9,7 +9,7 @@
 //!                   ├─ compaction::scheduler             ├─► report
 //!                   └─ reload::core_settings             └─► reload::core_settings
 //!
-//!  clients ──► server ──► app_state (the newest result of each task)
+//!  clients ──► server ──► server::state (the newest result of each task)
 //! ```
 
 pub mod admin;
@@ -24,8 +24,7 @@ pub mod compaction;
 pub mod disk;
 pub mod metrics;
 pub mod report;
-
-pub mod app_state;
+pub mod scaling;
 
 pub mod reload;
 pub mod tunable;

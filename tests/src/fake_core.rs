@@ -241,6 +241,20 @@ impl Admin for Service {
         .await
     }
 
+    async fn scale(
+        &self,
+        _: Request<pb::ScaleRequest>,
+    ) -> Result<Response<pb::ScaleResponse>, Status> {
+        Err(Status::unimplemented("this fake is no pod"))
+    }
+
+    async fn remove_member(
+        &self,
+        _: Request<pb::RemoveMemberRequest>,
+    ) -> Result<Response<pb::RemoveMemberResponse>, Status> {
+        Err(Status::unimplemented("this fake is no pod"))
+    }
+
     async fn drain(
         &self,
         _request: Request<pb::DrainRequest>,

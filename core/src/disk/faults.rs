@@ -21,6 +21,11 @@ pub(crate) fn newer(what: impl Display) -> Fault {
     Fault::corrupt(format!("{what}{RUN_NEWER}"))
 }
 
+/// Whether the fault is one of [`damaged`], so that the data of other members would mend it.
+pub(crate) fn is_damage(fault: &Fault) -> bool {
+    fault.detail.ends_with(RESTORE)
+}
+
 /// What is wrong, without the remedy of [`damaged`] or [`newer`]. That remedy does not fit bytes of
 /// another member, or damage that core repairs by itself.
 pub(crate) fn cause(fault: &Fault) -> &str {

@@ -53,6 +53,7 @@ mod maintenance;
 mod net;
 mod open;
 mod peers;
+mod pod;
 mod run;
 mod running;
 mod signals;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_proto::config::Settings;
+use metastore_proto::peer::Introduction;
 use socket2::Socket;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
@@ -40,8 +41,8 @@ pub(super) struct PeerThread {
 
 impl PeerThread {
     /// The data is open.
-    pub(super) fn connect(self, worker: Arc<Worker>) {
-        self.service.connect(Arc::clone(&worker));
+    pub(super) fn connect(self, introduction: Introduction, worker: Arc<Worker>) {
+        self.service.connect(introduction, Arc::clone(&worker));
         // The thread lives as long as the process.
         drop(self.worker.send(worker));
     }
@@ -75,7 +76,7 @@ pub(super) fn start(settings: &Settings, sockets: Vec<Socket>) -> Result<PeerThr
 /// Keeps a link to each other member. Never returns.
 async fn follow(worker: Arc<Worker>, service: PeerService, settings: Settings) {
     let context = &worker.context;
-    let mut is_serving = settings.member.cluster.len() > 1;
+    let mut is_serving = settings.expects_peers();
     let mut known = Arc::default();
     loop {
         let members = context.replica.status.members();

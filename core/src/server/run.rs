@@ -5,26 +5,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_proto::config::{Finding, Settings};
+use metastore_proto::data_dir::IDENTITY;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
+use super::cluster::bootstrap::{self, Start};
 use super::cluster::leaving::{self, End};
 use super::cluster::publishing::prepare_to_serve;
-use super::cluster::{bootstrap, duplicate, force, repair, resync};
+use super::cluster::{duplicate, force, repair, resync};
 use super::net::listener::Acceptor;
 use super::net::{listener, serving};
 use super::open::{Opened, free_ballast};
+use super::pod::{discovery, leave, recover, rejoin};
 use super::running::Running;
 use super::signals::{Hangups, Signals};
 use super::{admin, limits, open, peers, threads};
 use crate::api::Worker;
 use crate::api::admin::observe::Process;
-use crate::api::peer::PeerService;
 use crate::api::worker::context::Hooks;
 use crate::disk::ballast::Ballast;
 use crate::disk::write_probe;
 use crate::domain::{Fault, FaultKind};
 use crate::replica::{MemberStatus, Phase};
+use crate::store::aside::Aside;
 use crate::store::directory::Directory;
 use crate::store::snapshot::origin;
 
@@ -70,61 +73,73 @@ async fn serve(
     let directory = Arc::new(directory);
     let (faults, mut faulted) = mpsc::channel(FAULTS);
     let admin = admin::start(settings, Arc::clone(&status))?;
-    let Some(settings) = &migrated(settings, &directory, &status, stop.recv()).await? else {
-        return Ok(End::Stopped);
+    let ballast = Arc::new(Ballast::new(directory.path(), settings.store.ballast_bytes));
+    let is_damaged = tokio::select! {
+        is_damaged = rejoin::before_opening(settings, &status) => is_damaged?,
+        () = stop.recv() => return Ok(End::Stopped),
     };
-
-    let peer_sockets = if settings.member.cluster.len() > 1 {
+    let failed = |fault| after_fault(fault, settings, &directory, &status, &ballast, is_damaged);
+    let settings = &match migrated(settings, &directory, &status, stop.recv()).await {
+        Ok(Some(settings)) => settings,
+        Ok(None) => return Ok(End::Stopped),
+        Err(fault) => {
+            return rejoin::after(fault, settings, &status, is_damaged).map(|()| End::Restart);
+        }
+    };
+    let peer_sockets = if settings.expects_peers() {
         bind(&settings.listen.peer_urls, "METASTORE_LISTEN_PEER_URLS").await?
     } else {
         Vec::new()
     };
     let peers = peers::start(settings, peer_sockets)?;
-
-    let ballast = Arc::new(Ballast::new(directory.path(), settings.store.ballast_bytes));
-    let failed = |fault| after_fault(fault, settings, &directory, &status, &ballast);
-    let opened = tokio::select! {
-        opened = open_data(settings, &directory, &peers.service, &status, &ballast) => match opened {
-            Ok(opened) => opened,
-            Err(fault) => return failed(fault),
-        },
-        () = stop.recv() => {
-            tracing::info!("core stops before its data is open");
-            return Ok(End::Stopped);
-        }
+    let (service, status) = (&peers.service, &status);
+    let start = Start { settings, directory: &directory, service, status, ballast: &ballast };
+    let opened = match open_unless_stopped(&start, stop).await {
+        Ok(Some(opened)) => opened,
+        Ok(None) => return Ok(End::Stopped),
+        Err(fault) => return failed(fault),
     };
     admin.service.set_identity(process(settings, &opened));
     status.set_phase(Phase::Replaying);
-    let running = match Running::start(settings, hooks, opened, &status, faults) {
+    let running = match Running::start(settings, hooks, opened, status, faults) {
         Ok(running) => running,
         Err(fault) => return failed(fault),
     };
     let admin_worker = running.workers.admin.clone();
     admin.connect(admin_worker.clone());
-    peers.service.set_identity(bootstrap::introduction(settings, &directory.incarnation()?));
-    peers.connect(Arc::clone(&running.workers.peers));
-    tokio::spawn(force::renew_when_unset(settings.clone(), Arc::clone(&directory), hooks));
-    tokio::spawn(follow_hangups(hangups, admin_worker.clone()));
-    tokio::spawn(Arc::clone(&admin_worker.context).watch_for_leader());
-    tokio::spawn(Arc::clone(&admin_worker.context).count_seconds());
-
-    let listen = || listener::listen(sockets, &running.workers.threads, &status, connections_max);
+    let introduction = bootstrap::introduction(settings, &directory.incarnation()?);
+    peers.connect(introduction, Arc::clone(&running.workers.peers));
+    spawn_tasks(&admin_worker, settings, &directory, hangups);
+    let listen = || listener::listen(sockets, &running.workers.threads, status, connections_max);
     let ended = tokio::select! {
         fault = duplicate::found(&admin_worker.context, &directory) => Err(fault),
         ended = prepare_and_serve(&running, settings, &directory, listen, stop, &mut faulted) => ended,
     };
-    let end = match ended {
-        Ok(end) => end,
-        Err(fault) => return failed(fault),
-    };
-    match finish(running, settings, &mut faulted).await {
-        // A requested stop does not become a restart.
-        Some(fault) => failed(fault).map(|_again| end),
-        None => {
-            tracing::info!("core has stopped");
-            Ok(end)
-        }
+    match ended {
+        Ok(end) => match finish(running, settings, end, &mut faulted).await {
+            // A requested stop does not become a restart.
+            Some(fault) => failed(fault).map(|_again| end),
+            None => Ok(end),
+        },
+        Err(fault) => failed(fault),
     }
+}
+
+/// Starts the tasks of the main thread that run as long as the process.
+fn spawn_tasks(
+    worker: &Arc<Worker>,
+    settings: &Settings,
+    directory: &Arc<Directory>,
+    hangups: Hangups,
+) {
+    let context = &worker.context;
+    tokio::spawn(force::renew_when_unset(settings.clone(), Arc::clone(directory), context.hooks));
+    tokio::spawn(follow_hangups(hangups, Arc::clone(worker)));
+    tokio::spawn(Arc::clone(worker).follow_quota());
+    tokio::spawn(Arc::clone(context).watch_for_leader());
+    tokio::spawn(Arc::clone(context).count_seconds());
+    let (aside, status) = (Aside::of(directory.path()), Arc::clone(&context.replica.status));
+    tokio::spawn(rejoin::keep_for_a_while(aside, context.identity.cluster_id, status));
 }
 
 /// What the admin socket says of this process.
@@ -175,6 +190,7 @@ async fn until_end(
         fault = faulted.recv() => return Err(or_silent(fault)),
         () = stop.recv() => End::Stopped,
         due = leaving::due(context) => due?,
+        due = recover::due(context) => due.map(|()| End::Restart)?,
     };
     context.replica.status.set_phase(Phase::Draining);
     tracing::info!("core is stopping: it finishes the requests that it has");
@@ -218,20 +234,39 @@ async fn migrated(
     }
 }
 
+/// Opens the data. `None`: a signal came first.
+async fn open_unless_stopped(
+    start: &Start<'_>,
+    stop: &mut Signals,
+) -> Result<Option<Opened>, Fault> {
+    // A pod that is scaled away while it starts needs its data to leave the cluster.
+    let may_leave = start.settings.pod.as_ref().filter(|pod| pod.manage_members);
+    let may_leave = may_leave.filter(|_| start.directory.path().join(IDENTITY).exists());
+    let stopped = async {
+        sleep(may_leave.map_or(Duration::ZERO, |pod| pod.leave_timeout / 4)).await;
+        stop.recv().await;
+    };
+    tokio::select! {
+        opened = open_data(start) => opened.map(Some),
+        () = stopped => {
+            tracing::info!("core stops before its data is open");
+            Ok(None)
+        }
+    }
+}
+
 /// Finds the other members if there is no data, measures the disk, and opens the data. The disk may
 /// be slow or hang, so the last two steps run on a pool thread, and a signal can still end core.
-async fn open_data(
-    settings: &Settings,
-    directory: &Arc<Directory>,
-    peers: &PeerService,
-    status: &Arc<MemberStatus>,
-    ballast: &Arc<Ballast>,
-) -> Result<Opened, Fault> {
+async fn open_data(start: &Start<'_>) -> Result<Opened, Fault> {
+    let Start { directory, status, ballast, .. } = *start;
+    let settings = &recover::for_opening(start.settings)?;
     force::check(settings, directory)?;
     force::renew_if_lost(settings, directory, status, ballast).await?;
     duplicate::check(directory, force::is_pending(settings, directory))?;
-    let incarnations =
-        bootstrap::first_members(settings, directory, peers, status, ballast).await?;
+    let incarnations = match &settings.pod {
+        Some(pod) => discovery::first_members(start, pod).await?,
+        None => bootstrap::first_members(start).await?,
+    };
     resync::replace_different(settings, directory, status, ballast).await?;
     repair::before_opening(settings, directory, status, ballast).await?;
     status.set_phase(Phase::Opening);
@@ -242,6 +277,7 @@ async fn open_data(
         open::install_snapshot(&settings, &directory, &ballast)?;
         status.integrity.set_origin(origin::read(&directory.state()));
         force::new_cluster(&settings, &directory, &ballast)?;
+        recover::finish(directory.path())?;
         open::open(&settings, &directory, &incarnations, &status, &ballast)
     });
     opened.await.unwrap_or_else(|error| {
@@ -253,13 +289,23 @@ async fn open_data(
 async fn finish(
     running: Running,
     settings: &Settings,
+    end: End,
     faulted: &mut mpsc::Receiver<Fault>,
 ) -> Option<Fault> {
+    let context = Arc::clone(&running.workers.admin.context);
+    let leave = async {
+        if end == End::Stopped {
+            leave::settle(&context).await;
+        }
+    };
     tokio::select! {
         // A thread reports its fault before it ends. So when both are ready, the fault counts.
         biased;
         Some(fault) = faulted.recv() => Some(fault),
-        () = running.stop(settings.listen.shutdown_grace) => None,
+        () = running.stop(settings.listen.shutdown_grace, leave) => {
+            tracing::info!("core has stopped");
+            None
+        }
     }
 }
 
@@ -308,16 +354,20 @@ async fn follow_hangups(mut hangups: Hangups, worker: Arc<Worker>) {
     }
 }
 
-/// A damaged store restarts a member of a cluster. Every other fault ends the process.
+/// A damaged store restarts a member of a cluster, and other damage or a removal restarts a pod.
+/// Every other fault ends the process. `is_damaged` is from [`rejoin::before_opening`].
 fn after_fault(
     fault: Fault,
     settings: &Settings,
     directory: &Directory,
     status: &MemberStatus,
     ballast: &Ballast,
+    is_damaged: bool,
 ) -> Result<End, Fault> {
     status.set_fault(&fault.to_string());
     // Frees the ballast if the disk is full, so that the next start has space.
     free_ballast(ballast, &fault);
-    repair::after(fault, settings, directory, status).map(|()| End::Restart)
+    repair::after(fault, settings, directory, status)
+        .or_else(|fault| rejoin::after(fault, settings, status, is_damaged))
+        .map(|()| End::Restart)
 }

@@ -86,11 +86,12 @@ impl Running {
         Ok(Self { workers, is_recovered, inbox, upkeep, consensus, store })
     }
 
-    /// Waits for the requests under way, at most for `grace`. Then refuses new proposals, ends the
-    /// threads, and flushes the store and the traces.
-    pub(super) async fn stop(self, grace: Duration) {
+    /// Waits for the requests under way, at most for `grace`, and for `without_clients`. Then
+    /// refuses new proposals, ends the threads, and flushes the store and the traces.
+    pub(super) async fn stop(self, grace: Duration, without_clients: impl Future<Output = ()>) {
         let context = Arc::clone(&self.workers.admin.context);
         self.workers.stop(grace).await;
+        without_clients.await;
         self.inbox.close();
         self.upkeep.stop();
         let ended = tokio::task::spawn_blocking(move || {

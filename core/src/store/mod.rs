@@ -60,6 +60,7 @@
 //! [`Store`] is the entry for other modules. `engine/` is the port to RocksDB, `read/` builds reads
 //! of keys on it, and `snapshot/` copies a whole store. `directory.rs` guards the data directory.
 
+pub mod aside;
 pub mod batch;
 pub mod codec;
 pub mod columns;

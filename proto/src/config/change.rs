@@ -91,8 +91,10 @@ impl Settings {
 /// A template that failed leaves a file without some lines, and without an error. [`FORCE`] is
 /// meant to be removed.
 fn lost((old, new): (&Effective, &Effective)) -> Option<Warning> {
-    let is_lost =
-        (old.source, new.source) == (Source::File, Source::Default) && old.text != new.text;
+    // That variable is meant to be removed.
+    let is_lost = (old.source, new.source) == (Source::File, Source::Default)
+        && old.text != new.text
+        && new.variable.name != "METASTORE_RECOVER_FROM";
     (is_lost && new.variable.name != FORCE).then(|| {
         let [was, is] = [old, new].map(|it| it.redacted().unwrap_or_else(|| "empty".to_owned()));
         let when = if new.variable.is_at_run_time() { "now" } else { "from the next start on" };

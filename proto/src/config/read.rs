@@ -196,7 +196,7 @@ impl Environment {
 fn is_unused(variable: &str, settings: &Settings) -> bool {
     match variable {
         "METASTORE_METRICS" => true,
-        "METASTORE_LISTEN_PEER_URLS" => settings.member.cluster.len() == 1,
+        "METASTORE_LISTEN_PEER_URLS" => !settings.expects_peers(),
         _ => {
             variable.starts_with("METASTORE_DISTRIBUTED_TRACING_")
                 && !settings.traces.enable_distributed_tracing

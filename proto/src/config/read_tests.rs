@@ -113,6 +113,7 @@ fn each_variable_is_checked() {
     // They take any text.
     let free = [
         "METASTORE_INITIAL_CLUSTER_TOKEN",
+        "METASTORE_SERVICE_ACCOUNT_DIR",
         "METASTORE_DISTRIBUTED_TRACING_SERVICE_NAME",
         "METASTORE_DISTRIBUTED_TRACING_INSTANCE_ID",
     ];

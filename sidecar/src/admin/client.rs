@@ -16,7 +16,7 @@ use hyper_util::rt::TokioIo;
 use metastore_proto::admin::admin_client::AdminClient;
 use metastore_proto::admin::{
     CompactRequest, ConfigureRequest, ConfigureResponse, MetricsRequest, ObserveRequest,
-    ObserveResponse, Setting,
+    ObserveResponse, RemoveMemberRequest, ScaleRequest, ScaleResponse, Setting,
 };
 use metastore_proto::cause::{nothing_listens, root};
 use metastore_proto::config::harmless;
@@ -36,6 +36,8 @@ const METRICS_DEADLINE: Duration = Duration::from_secs(2);
 const COMPACT_DEADLINE: Duration = Duration::from_secs(30);
 /// A new quota may end an alarm, which goes through consensus.
 const CONFIGURE_DEADLINE: Duration = Duration::from_secs(10);
+/// A removal may wait for an election.
+const REMOVE_DEADLINE: Duration = Duration::from_secs(10);
 /// A connection without a response to a ping is closed and made again: another process may listen
 /// on the socket by then. Both durations together are far shorter than a liveness window.
 const PING_INTERVAL: Duration = Duration::from_secs(3);
@@ -111,6 +113,15 @@ impl SocketCore {
         let channel = endpoint.connect_with_connector_lazy(connect);
         let client = AdminClient::new(channel).max_decoding_message_size(RESPONSE_MAX);
         Self { client, disconnected }
+    }
+
+    pub async fn scale(&self, request: ScaleRequest) -> Result<ScaleResponse, CoreError> {
+        within(OBSERVE_DEADLINE, self.client.clone().scale(request)).await
+    }
+
+    pub async fn remove_member(&self, id: u64) -> Result<(), CoreError> {
+        let request = RemoveMemberRequest { id };
+        within(REMOVE_DEADLINE, self.client.clone().remove_member(request)).await.map(drop)
     }
 }
 

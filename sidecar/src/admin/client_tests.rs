@@ -4,7 +4,7 @@ use std::future::pending;
 use std::path::Path;
 
 use metastore_proto::admin::admin_server::{Admin, AdminServer};
-use metastore_proto::admin::{AlarmRequest, AlarmResponse};
+use metastore_proto::admin::{AlarmRequest, AlarmResponse, RemoveMemberResponse};
 use metastore_proto::admin::{
     CompactResponse, DrainRequest, DrainResponse, MetricsResponse, TimeMark,
 };
@@ -78,6 +78,17 @@ impl Admin for Core {
     ) -> Result<Response<ConfigureResponse>, Status> {
         let in_force = request.into_inner().settings;
         Ok(Response::new(ConfigureResponse { in_force, ..ConfigureResponse::default() }))
+    }
+
+    async fn scale(&self, _: Request<ScaleRequest>) -> Result<Response<ScaleResponse>, Status> {
+        Err(Status::unimplemented("this fake is no pod"))
+    }
+
+    async fn remove_member(
+        &self,
+        _: Request<RemoveMemberRequest>,
+    ) -> Result<Response<RemoveMemberResponse>, Status> {
+        Err(Status::unimplemented("this fake is no pod"))
     }
 
     async fn drain(&self, _: Request<DrainRequest>) -> Result<Response<DrainResponse>, Status> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use axum::body::Bytes;
-use metastore_proto::config::Settings;
+use metastore_proto::config::{PodSettings, Settings};
 use prometheus::core::Collector;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -18,7 +18,6 @@ use tracing::{error, info};
 use crate::admin::client::SocketCore;
 use crate::app::grace::shutdown_grace;
 use crate::app::telemetry::Verbosity;
-use crate::app_state::AppState;
 use crate::compaction::{CompactionMetrics, CompactionState, Scheduler};
 use crate::disk::{DiskMetrics, DiskState, DiskWatch};
 use crate::health::{Observation, Observer};
@@ -26,9 +25,11 @@ use crate::metrics::{CoreMetrics, Metrics, ProcessMetrics};
 use crate::reload::core_settings::{CoreSettings, CoreSettingsMetrics, ForCore};
 use crate::reload::{ReadEnvironment, ReloadMetrics, Reloader, Warnings};
 use crate::report::{LastHour, Sampler};
+use crate::scaling::{Reconciler, ScalingMetrics};
 use crate::server::guard::Guard;
 use crate::server::router::router;
 use crate::server::serve::{CONNECTIONS_MAX, serve};
+use crate::server::state::AppState;
 use crate::tunable::Tunable;
 use crate::wall_clock::WallClock;
 
@@ -83,6 +84,7 @@ fn spawn(
     let compaction = parts.compact();
     let (for_core, wanted) = watch::channel(None);
     let core_settings = parts.configure(&wanted);
+    let scaling = parts.scale(settings.pod.as_ref());
     parts.measure_itself();
 
     let reloads = ReloadMetrics::default();
@@ -112,6 +114,7 @@ fn spawn(
         compaction,
         warnings,
         core_settings,
+        scaling,
         core_metrics,
         hour,
         metrics,
@@ -206,6 +209,24 @@ impl Parts {
                 wanted: wanted.clone(),
                 publish: publish.clone(),
                 metrics: metrics.clone(),
+            }
+            .run()
+        });
+        findings
+    }
+
+    fn scale(&mut self, pod: Option<&PodSettings>) -> watch::Receiver<Arc<[String]>> {
+        let (publish, findings) = watch::channel(Arc::from([]));
+        let Some(pod) = pod.filter(|pod| pod.manage_members).cloned() else { return findings };
+        let (socket, metrics) = (self.socket.clone(), ScalingMetrics::default());
+        self.families.extend(metrics.families());
+        spawn_supervised(&mut self.tasks, "scaling", move || {
+            let core = SocketCore::new(socket.clone());
+            Reconciler {
+                core,
+                pod: pod.clone(),
+                metrics: metrics.clone(),
+                publish: publish.clone(),
             }
             .run()
         });

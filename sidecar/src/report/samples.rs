@@ -15,11 +15,11 @@ use tokio::time::Instant;
 use super::{LastHour, Report};
 use crate::admin::client::CoreError;
 use crate::admin::fake_core::serving;
-use crate::app_state::AppState;
 use crate::compaction::{CompactionState, Outcome, Run};
 use crate::disk::{DiskState, Level, Space};
 use crate::health::Observation;
 use crate::metrics::Metrics;
+use crate::server::state::AppState;
 use crate::tunable::Tunable;
 
 /// What the sidecar knows, for a test to change.
@@ -111,6 +111,7 @@ impl Sample {
             compaction: watch::channel(self.compaction.clone()).1,
             warnings: watch::channel(self.warnings.clone().into()).1,
             core_settings: watch::channel(Arc::from([])).1,
+            scaling: watch::channel(Arc::from([])).1,
             core_metrics: watch::channel(Bytes::new()).1,
             hour: watch::channel(self.hour.clone()).1,
             metrics: Arc::new(Metrics::new([])),

@@ -7,3 +7,4 @@ pub mod page;
 pub mod probes;
 pub mod router;
 pub mod serve;
+pub mod state;

@@ -21,8 +21,8 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::{Next, from_fn, map_response};
 use axum::response::{IntoResponse, Response};
 
-use crate::app_state::AppState;
 use crate::server::guard::Guard;
+use crate::server::state::AppState;
 use crate::server::{page, probes};
 
 /// Path and query may have 2 KiB and 64 parameters, about four times what excluding all checks

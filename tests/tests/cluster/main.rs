@@ -17,6 +17,7 @@ mod harness;
 mod ids;
 mod log;
 mod network;
+mod pods;
 mod processes;
 mod random;
 mod renewals;

@@ -104,7 +104,7 @@ async fn a_leader_missed_once() {
     )
     .await;
     fake.reports(healthy());
-    check("no leader in one answer only", &sidecar).await;
+    check("no leader in one response only", &sidecar).await;
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ mod clients;
 mod members;
 pub mod observe;
 mod requests;
+mod scale;
 mod service;
 
 pub use members::wrong_peer_url;

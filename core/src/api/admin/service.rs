@@ -12,6 +12,7 @@ use super::clients;
 use super::members::{members, wrong_peer_url};
 use super::observe::{Process, observe};
 use super::requests::Requests;
+use super::scale;
 use crate::api::worker::state::Worker;
 use crate::clock;
 use crate::domain::Command;
@@ -149,6 +150,22 @@ impl Admin for AdminService {
         };
         response.in_force = effective.map(setting).collect();
         Ok(Response::new(response))
+    }
+
+    async fn scale(
+        &self,
+        request: Request<pb::ScaleRequest>,
+    ) -> Result<Response<pb::ScaleResponse>, Status> {
+        self.status.set_admin_call(clock::monotonic_ms());
+        let context = self.worker.get().map(|worker| &*worker.context);
+        Ok(Response::new(scale::exchange(&self.status, context, request.get_ref())))
+    }
+
+    async fn remove_member(
+        &self,
+        request: Request<pb::RemoveMemberRequest>,
+    ) -> Result<Response<pb::RemoveMemberResponse>, Status> {
+        scale::remove(self.worker()?, request.get_ref().id).await.map(Response::new)
     }
 
     async fn drain(

@@ -104,7 +104,7 @@ fn members_request(
     peer_urls: Vec<String>,
     is_learner: bool,
 ) -> MembersRequest {
-    MembersRequest { kind: kind.into(), id, peer_urls, is_learner, volume: 0 }
+    MembersRequest { kind: kind.into(), id, peer_urls, is_learner, ..MembersRequest::default() }
 }
 
 /// Has the leader make the change, and waits until this member has applied it. Returns the id of

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use metastore_proto::config::PodSettings;
 use metastore_proto::peer::members_request::Kind;
 use metastore_proto::peer::{Introduction, MembersRequest, MembersResponse};
 use tokio::task::JoinSet;
@@ -16,8 +17,8 @@ use crate::api::status;
 use crate::api::transport::{RESPONSE_TIMEOUT, call_with_timeout, handshake};
 use crate::api::worker::context::Context;
 use crate::api::worker::state::Worker;
-use crate::domain::Command;
 use crate::domain::cluster::admission::{Admitted, Applicant, Refusal, Request};
+use crate::domain::{Command, Rejection};
 use crate::replica::{Follower, Input, Role};
 
 /// The pause before the next leader is asked.
@@ -41,7 +42,7 @@ pub async fn change(
     let mut may_be_done = false;
     loop {
         if request.kind() == Kind::Join
-            && let Some(id) = fill_vacancy(context, &applicant(&request)).await
+            && let Some(id) = fill_vacancy(context, &applicant(context, &request)).await
         {
             return Ok(MembersResponse { is_needed: true, ..members_response(context, id) });
         }
@@ -107,10 +108,12 @@ pub async fn change_as_leader(
             // The list has changed meanwhile. The caller asks again.
             return Err(status::NOT_LEADER.into());
         }
-        tracing::warn!(
-            urls = request.peer_urls.join(","),
-            "a member has lost its data: a new member at the same URL replaces it"
-        );
+        if context.replica.status.members().iter().any(|it| it.is_at(&request.peer_urls)) {
+            tracing::warn!(
+                urls = request.peer_urls.join(","),
+                "a member has lost its data: a new member at the same URL replaces it"
+            );
+        }
     }
     for change in changes {
         worker.propose(None, Command::ChangeMember(change)).await?;
@@ -125,7 +128,7 @@ async fn admit(context: &Context, request: &MembersRequest) -> Result<Admitted, 
         Kind::Promote => Request::Promote { id },
         Kind::Remove => Request::Remove { id },
         Kind::Update => Request::Update { id, peer_urls },
-        Kind::Join => Request::Join(applicant(request)),
+        Kind::Join => Request::Join(applicant(context, request)),
         Kind::Unspecified => return Err(Status::invalid_argument("unknown change of members")),
     };
     // `MemberStatus` has the followers' progress of the last tick, and a learner may have caught up
@@ -148,8 +151,12 @@ async fn admit(context: &Context, request: &MembersRequest) -> Result<Admitted, 
     }
 }
 
-fn applicant(request: &MembersRequest) -> Applicant {
-    Applicant { id: request.id, peer_urls: request.peer_urls.clone(), incarnation: request.volume }
+fn applicant(context: &Context, request: &MembersRequest) -> Applicant {
+    let peer_urls = request.peer_urls.clone();
+    // A reused address may lead a pod of another StatefulSet here.
+    let is_sibling = |pod: &PodSettings| pod.manage_members && pod.ordinal_at(&peer_urls).is_some();
+    let is_wanted = request.is_wanted && context.settings().pod.as_ref().is_some_and(is_sibling);
+    Applicant { id: request.id, peer_urls, incarnation: request.volume, is_wanted }
 }
 
 fn refused(refusal: Refusal, request: &MembersRequest) -> Status {
@@ -163,6 +170,10 @@ fn refused(refusal: Refusal, request: &MembersRequest) -> Status {
         Refusal::NotAnnounced => Status::failed_precondition(format!(
             "the cluster has no member at {urls}; announce it: etcdctl member add NAME --peer-urls={urls}"
         )),
+        Refusal::Busy(other) => Status::failed_precondition(format!(
+            "the member at {other} is joining, and new members join one at a time"
+        )),
+        Refusal::TooManyVoters => status::rejected(Rejection::TooManyVoters),
         Refusal::Alive(name) => Status::failed_precondition(format!(
             "the member {name} at the same URL is alive; give each member a URL of its own"
         )),
@@ -201,11 +212,18 @@ async fn fill_vacancy(context: &Context, applicant: &Applicant) -> Option<u64> {
     Some(vacancy.id)
 }
 
-/// Transfers leadership to the voter that has most entries.
+/// Transfers leadership to the voter that has most entries. Pods that are scaled away come last.
 pub async fn transfer_leadership(context: &Context) -> Result<(), Status> {
     let followers = context.replica.status.followers();
     let can_lead = |it: &&Follower| it.votes && context.is_connected(it.id);
-    let next = followers.iter().filter(can_lead).max_by_key(|it| it.matched);
+    let (status, settings) = (&context.replica.status, context.settings().clone());
+    let stays = |id| {
+        let members = status.members();
+        let member = members.iter().find(|member| member.id == id)?;
+        Some(status.scale.wants(settings.pod.as_ref()?.ordinal_at(&member.peer_urls)?))
+    };
+    let rank = |it: &&Follower| (stays(it.id) != Some(false), it.matched);
+    let next = followers.iter().filter(can_lead).max_by_key(rank);
     transfer(context, next.ok_or(status::UNHEALTHY)?.id).await
 }
 

@@ -63,6 +63,10 @@ impl LinkLog {
 
     /// `None`: the log has reported this outage, and there is nothing to add.
     fn severity(&mut self, ended: &Status, now: Instant) -> Option<Severity> {
+        // The removal of this member has a line of its own.
+        if ended.message().starts_with(REMOVED) {
+            return None;
+        }
         let is_first = self.lost_at.is_none();
         let is_long = now.duration_since(*self.lost_at.get_or_insert(now)) >= OUTAGE_LONG;
         let is_refused = matches!(

@@ -28,7 +28,7 @@ use crate::api::status;
 use crate::api::transport::dial::{RESPONSE_TIMEOUT, call_with_timeout};
 use crate::api::transport::peers::{Peer, readable};
 use crate::api::transport::pending::Caller;
-use crate::api::transport::protocol::{DUPLICATE, PROTOCOL, REMOVED};
+use crate::api::transport::protocol::{DUPLICATE, PROTOCOL, REMOVED, TOO_SMALL};
 use crate::api::worker::context::Context;
 use crate::api::worker::state::Worker;
 use crate::clock;
@@ -90,8 +90,10 @@ impl PeerService {
     }
 
     /// The data is open: packets go to this member from now on.
-    pub fn connect(&self, worker: Arc<Worker>) {
-        self.shared.introduction.lock().cluster_id = worker.context.identity.cluster_id;
+    pub fn connect(&self, introduction: pb::Introduction, worker: Arc<Worker>) {
+        // In one step: without its cluster id, a member would pass for one without data.
+        let cluster_id = worker.context.identity.cluster_id;
+        self.set_identity(pb::Introduction { cluster_id, ..introduction });
         // It is called once.
         drop(self.shared.worker.set(worker));
     }
@@ -118,13 +120,14 @@ impl PeerService {
                 identity.cluster_id
             )));
         }
+        // First, so that a removed member learns of it even if every address has a new member.
+        self.check_member(*from)?;
         if *to != identity.member_id {
             return Err(Status::permission_denied(format!(
                 "this is the member {:x}, not {to:x}: the address belongs to another one now",
                 identity.member_id
             )));
         }
-        self.check_member(*from)?;
         check_single(context, hello).await?;
         let has_leader = context.replica.status.leader() != 0 && !context.has_lost_leader();
         if from != to && context.peers.accept(*from, peer_urls.clone(), has_leader) {
@@ -280,7 +283,7 @@ fn check_sender(context: &Context, request: &pb::FilesRequest) -> Result<(), Sta
     if needed >= room_bytes {
         let [data, kept] = [needed, kept_bytes].map(|bytes| bytes.div_ceil(1 << 20));
         return Err(Status::failed_precondition(format!(
-            "the volume of this member is too small: it needs {} MiB of free space, {data} MiB for the data and \
+            "{TOO_SMALL}: it needs {} MiB of free space, {data} MiB for the data and \
              {kept} MiB that must stay free; expand the volume, or, if it has old data of this member, empty the data \
              directory: then the member starts without data",
             data + kept
@@ -395,6 +398,7 @@ impl Peers for PeerService {
             (response.member_id, response.boot) =
                 (context.identity.member_id, replica.proposer.boot);
             (response.last_term, response.last_index) = replica.status.log_end();
+            response.is_leader = replica.status.role() == Role::Leader;
             let integrity = &replica.status.integrity;
             (response.is_damaged, response.origin) = (integrity.is_damaged(), integrity.origin());
             let newest = self.shared.newest.lock();

@@ -82,6 +82,7 @@ struct Gauges {
     connections: IntGauge,
     was_different: IntGauge,
     is_damaged: IntGauge,
+    set_aside_at: IntGauge,
 }
 
 impl Metrics {
@@ -272,10 +273,7 @@ impl Gauges {
                 "metastore_raft_last_term",
                 "Term of the newest entry in the raft log.",
             )?,
-            pending: gauge(
-                "etcd_server_proposals_pending",
-                "Proposals that wait for their outcome.",
-            )?,
+            pending: gauge("etcd_server_proposals_pending", "Proposals without an outcome yet.")?,
             total_size: gauge(
                 "etcd_mvcc_db_total_size_in_bytes",
                 "Bytes of live keys and kept history.",
@@ -299,6 +297,10 @@ impl Gauges {
             )?,
             physical: gauge("metastore_physical_bytes", "Bytes of the store's files.")?,
             connections: gauge("metastore_connections", "Open client connections.")?,
+            set_aside_at: gauge(
+                "metastore_data_set_aside_timestamp_seconds",
+                "When this pod set data aside that was damaged or of another cluster, for a week; otherwise 0.",
+            )?,
             was_different: gauge(
                 "metastore_wrong_rows_replaced",
                 "1 if this member has started from a snapshot, because its data was damaged or differed from the majority's.",
@@ -339,6 +341,7 @@ impl Gauges {
         self.watchers.set(count(status.watchers.load(Ordering::Relaxed)));
         self.slow_watchers.set(count(status.lagging_watchers.load(Ordering::Relaxed)));
         self.connections.set(count(status.connections.load(Ordering::Relaxed)));
+        self.set_aside_at.set(status.scale.get().set_aside_at.unwrap_or(0).cast_signed());
         self.was_different.set(i64::from(status.was_different()));
         self.is_damaged.set(i64::from(status.integrity.is_damaged()));
     }

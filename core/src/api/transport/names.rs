@@ -13,6 +13,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+/// The beginning of the error of a failed look-up.
+pub const UNRESOLVED: &str = "the name does not resolve";
 /// A dead name server costs 5 s for each search domain, and a pod has several.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// After this time the last known addresses are used. The look-up goes on, for the next caller.
@@ -45,10 +47,17 @@ pub(super) async fn resolve(authority: &str) -> Result<Name, String> {
     match name.error {
         _ if !name.addresses.is_empty() => Ok(name),
         Some(error) if !is_late => Err(error),
-        _ => Err(format!(
-            "the name does not resolve: timeout after {LOOKUP_TIMEOUT:?}; check the name servers"
-        )),
+        _ => Err(format!("{UNRESOLVED}: timeout after {LOOKUP_TIMEOUT:?}; check the name servers")),
     }
+}
+
+/// Whether the error of a connection says that the name does not exist, and not that the name
+/// server has failed. The standard library has only the text of `getaddrinfo`'s error; these are
+/// glibc's and musl's.
+pub fn is_unknown_name(error: &str) -> bool {
+    ["Name or service not known", "No address associated with", "Name does not resolve"]
+        .iter()
+        .any(|text| error.contains(text))
 }
 
 /// Begins a look-up, unless one is under way.
@@ -79,7 +88,7 @@ fn finish(name: &watch::Sender<Name>, found: std::io::Result<Vec<SocketAddr>>) {
         name.is_pending = false;
         match found {
             Ok(addresses) => (name.addresses, name.error) = (addresses, None),
-            Err(error) => name.error = Some(format!("the name does not resolve: {error}")),
+            Err(error) => name.error = Some(format!("{UNRESOLVED}: {error}")),
         }
     });
 }

@@ -8,3 +8,5 @@ pub const WINDOW: u32 = 16 << 20;
 pub(crate) const REMOVED: &str = "this member was removed from the cluster";
 /// The prefix of the error with which peers refuse a second process with the id of a member.
 pub(crate) const DUPLICATE: &str = "another process runs as this member";
+/// The beginning of the refusal of a snapshot that does not fit on the receiver's volume.
+pub const TOO_SMALL: &str = "the volume of this member is too small";

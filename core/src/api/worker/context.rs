@@ -32,6 +32,8 @@ use crate::replica::{Inbox, LeaseKeeper, MemberStatus, Proposer, Quota, Reader, 
 const RESPONSE_BYTES: usize = 64 << 20;
 /// The part of [`RESPONSE_BYTES`] that each client gets, however much other clients hold.
 const RESPONSE_BYTES_ALWAYS: usize = 64 << 10;
+/// The least age of a connection that is shed: the Service takes seconds to drop a pod.
+const SHED_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub struct Context {
@@ -173,6 +175,16 @@ impl Context {
         }
     }
 
+    /// Returns when a connection that begins now is to get a GOAWAY, because this pod refuses
+    /// clients. A client whose only endpoint is the Service would otherwise retry here for ever.
+    pub async fn sheds_connection(&self) {
+        if self.settings().pod.is_none() {
+            return std::future::pending().await;
+        }
+        sleep(SHED_AFTER).await;
+        self.is_unfit.notified().await;
+    }
+
     /// Wakes the callers of [`Self::dismissal`]. One task runs this for all streams.
     pub async fn watch_for_leader(self: Arc<Self>) {
         let (mut since, mut has_hung) = (Instant::now(), false);
@@ -229,6 +241,12 @@ impl Context {
     /// long.
     pub fn settings(&self) -> Guard<Arc<Settings>> {
         self.settings.load()
+    }
+
+    /// Whether the settings file is among the effective settings. In a pod the sidecar sends it a
+    /// moment after the start.
+    pub fn has_read_file(&self) -> bool {
+        self.settings().env_file.is_some() || self.sidecar_variables.lock().is_some()
     }
 
     pub(crate) fn set(&self, settings: Settings) {

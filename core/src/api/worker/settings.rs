@@ -1,8 +1,11 @@
 //! Applies changed settings while core runs: from the sidecar, through the admin API, or from its
 //! own file on SIGHUP.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use metastore_proto::config::{Change, ConfigError, Process, Settings, Variable, Warning};
-use tonic::Status;
+use tokio::time::sleep;
 
 use super::context::{Context, Variables};
 use super::state::Worker;
@@ -13,6 +16,7 @@ const QUOTA: [&str; 2] = ["METASTORE_QUOTA_BACKEND_BYTES", "METASTORE_DISK_CAPAC
 fn is_of_core(name: &str) -> bool {
     Variable::find(name).is_some_and(|it| it.process.concerns(Process::Core))
 }
+const QUOTA_POLL: Duration = Duration::from_secs(1);
 
 impl Context {
     /// Applies the settings that may change without a restart. After a configuration error, all old
@@ -58,17 +62,32 @@ impl Worker {
         if !(now.is_empty() && later.is_empty()) {
             tracing::info!(?now, at_next_start = ?later, "settings were reloaded");
         }
-        let has_new_quota = now.iter().any(|name| QUOTA.contains(name));
-        let quota = &self.context.replica.quota;
-        if let Some(command) = quota.alarm_to_clear().filter(|_| has_new_quota) {
-            let cleared: Result<_, Status> = self.propose(None, command).await;
-            if let Err(status) = cleared {
-                tracing::warn!(
-                    error = status.message(),
-                    "the alarm NOSPACE stays raised; run `etcdctl alarm disarm`"
-                );
-            }
+        if now.iter().any(|name| QUOTA.contains(name)) {
+            self.clear_quota_alarm().await;
         }
         Ok(reloaded)
+    }
+
+    /// Clears the quota's alarm when the quota has grown with the volume. Never returns.
+    pub async fn follow_quota(self: Arc<Self>) {
+        let status = &self.context.replica.status;
+        let mut quota_bytes = status.quota_bytes();
+        loop {
+            sleep(QUOTA_POLL).await;
+            if std::mem::replace(&mut quota_bytes, status.quota_bytes()) < quota_bytes {
+                tracing::info!(quota_bytes, "the quota has grown");
+                self.clear_quota_alarm().await;
+            }
+        }
+    }
+
+    async fn clear_quota_alarm(&self) {
+        let Some(command) = self.context.replica.quota.alarm_to_clear() else { return };
+        if let Err(status) = self.propose(None, command).await {
+            tracing::warn!(
+                error = status.message(),
+                "the alarm NOSPACE stays raised; run `etcdctl alarm disarm`"
+            );
+        }
     }
 }

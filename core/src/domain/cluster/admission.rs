@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::member::Member;
-use super::membership::MemberChange;
+use super::membership::{MemberChange, VOTERS_MAX};
 
 /// What a leader knows that has applied the entries of all earlier terms.
 #[derive(Debug, Clone, Default)]
@@ -30,6 +30,8 @@ pub struct Applicant {
     pub id: u64,
     pub peer_urls: Vec<String>,
     pub incarnation: u64,
+    /// It is a pod that the StatefulSet wants: if no member has its URLs, the cluster grows.
+    pub is_wanted: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,6 +66,9 @@ pub enum Refusal {
     RemovesLeader,
     /// No member has the URLs of the applicant.
     NotAnnounced,
+    /// The member at this URL is joining, and new members join one at a time.
+    Busy(String),
+    TooManyVoters,
     /// The member with this name has the URLs of the applicant, and is connected.
     Alive(String),
 }
@@ -155,20 +160,32 @@ impl Roster {
         Ok(admitted)
     }
 
-    /// The learner that replaces the unreachable member at the URLs of the applicant.
+    /// The learner that grows the cluster, or that replaces the unreachable member at the URLs of
+    /// the applicant.
     fn successor(&self, applicant: &Applicant) -> Result<Member, Refusal> {
-        let Applicant { id, peer_urls, incarnation } = applicant.clone();
+        let Applicant { id, peer_urls, incarnation, is_wanted } = applicant.clone();
         let listed: Vec<_> = self.members.iter().filter(|it| it.is_at(&peer_urls)).collect();
         if listed.is_empty() {
-            return Err(Refusal::NotAnnounced);
+            self.check_growth(is_wanted)?;
         }
         if let Some(alive) = listed.iter().find(|it| self.is_here(it)) {
             return Err(Refusal::Alive(alive.name.clone()));
         }
         self.check_connected(0, |it| !it.is_learner)?;
         // The successor of a learner from `etcdctl member add --learner` stays a learner.
-        let is_joining = listed.iter().any(|it| !it.is_learner || it.is_joining);
+        let is_joining =
+            listed.is_empty() || listed.iter().any(|it| !it.is_learner || it.is_joining);
         Ok(Member { id, peer_urls, is_learner: true, is_joining, incarnation, ..Member::default() })
+    }
+
+    /// New members join one at a time: each costs the leader a snapshot.
+    fn check_growth(&self, is_wanted: bool) -> Result<(), Refusal> {
+        match self.members.iter().find(|it| it.is_joining) {
+            _ if !is_wanted => Err(Refusal::NotAnnounced),
+            Some(joining) => Err(Refusal::Busy(joining.peer_urls.join(","))),
+            None if self.voters().count() >= VOTERS_MAX => Err(Refusal::TooManyVoters),
+            None => Ok(()),
+        }
     }
 
     /// A majority of the voters that there are after a change must be connected. `votes` selects
@@ -237,7 +254,7 @@ mod tests {
     }
 
     fn join(at: u64) -> Request {
-        Request::Join(Applicant { id: 9, peer_urls: url(at), incarnation: 7 })
+        Request::Join(Applicant { id: 9, peer_urls: url(at), incarnation: 7, is_wanted: false })
     }
 
     #[test]

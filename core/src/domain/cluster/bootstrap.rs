@@ -66,10 +66,10 @@ pub enum Reason {
         "METASTORE_INITIAL_CLUSTER lists {0} members, and at most {VOTERS_MAX} may vote; list fewer members"
     )]
     TooMany(usize),
-    #[error("the list of first members is not confirmed yet by {0}")]
+    #[error("the initial member list is not confirmed yet by {0}")]
     Unconfirmed(String),
     #[error(
-        "{0} has lost its data directory while the cluster began; nothing was stored yet: delete the data \
+        "{0} has lost its data directory during bootstrap; nothing was stored yet: delete the data \
          directories of all members, and start them again"
     )]
     Lost(String),

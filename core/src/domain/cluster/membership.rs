@@ -12,7 +12,7 @@ use crate::domain::Rejection;
 /// exempt.
 const LEARNERS_MAX: usize = 1;
 /// More than 7 voters make each write wait for more disks, and add little fault tolerance.
-pub(super) const VOTERS_MAX: usize = 7;
+pub const VOTERS_MAX: usize = 7;
 
 /// A change of one member.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,3 +4,4 @@ pub mod admission;
 pub mod bootstrap;
 pub mod member;
 pub mod membership;
+pub mod siblings;

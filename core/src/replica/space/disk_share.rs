@@ -13,7 +13,7 @@ const INODES_MIN: u64 = 256;
 const INODES_MIN_PERCENT: u64 = 10;
 
 /// What is configured of the disk.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct DiskShare {
     pub directory: PathBuf,
     /// `METASTORE_QUOTA_BACKEND_BYTES`: 0 means 80 % of the member's share, a negative number means

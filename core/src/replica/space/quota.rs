@@ -107,6 +107,18 @@ impl Quota {
         self.share.store(Arc::new(share));
     }
 
+    /// Raises the default quota if the volume has grown. A smaller size is ignored: some file
+    /// systems report one when their pool fills.
+    pub fn follow_volume(&self) {
+        let old = self.share.load_full();
+        let new = Share::from(old.disk.clone());
+        if new.quota > old.quota {
+            // New settings may have come meanwhile, and win.
+            self.share.compare_and_swap(&old, Arc::new(new));
+            self.status.set_quota(self.share.load().quota);
+        }
+    }
+
     /// The command that ends the alarm of the quota, if it is raised and the data is below the
     /// quota.
     pub fn alarm_to_clear(&self) -> Option<Command> {

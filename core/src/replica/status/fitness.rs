@@ -16,7 +16,7 @@ const READ_HANGS_MS: i64 = 30_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
     /// If it passed for healthy, the next member would be replaced too early.
-    #[error("this member replaces a lost one, and does not vote yet")]
+    #[error("this member is joining the cluster, and does not vote yet")]
     Joining,
     #[error("the disk of this member is full")]
     DiskFull,

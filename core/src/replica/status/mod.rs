@@ -25,6 +25,7 @@ mod numbers;
 mod process;
 pub(super) mod reservations;
 mod revisions;
+mod scale;
 mod sent_snapshots;
 mod time;
 

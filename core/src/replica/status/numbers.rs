@@ -15,6 +15,7 @@ use crate::raft::Follower;
 use crate::replica::status::delays::Late;
 use crate::replica::status::integrity::Integrity;
 use crate::replica::status::reservations::SpaceReservations;
+use crate::replica::status::scale::Scale;
 use crate::replica::status::sent_snapshots::SentSnapshots;
 
 /// The state of this member that threads share. Most numbers have one writer, and two numbers need
@@ -35,6 +36,7 @@ pub struct MemberStatus {
     pub space: SpaceReservations,
     pub sent_snapshots: SentSnapshots,
     pub integrity: Integrity,
+    pub scale: Scale,
     pub watch_streams: AtomicUsize,
     pub watchers: AtomicUsize,
     pub lagging_watchers: AtomicUsize,

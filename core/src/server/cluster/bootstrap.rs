@@ -27,6 +27,26 @@ const ROUND: Duration = Duration::from_millis(250);
 /// join.
 const REST_TIMEOUT: Duration = Duration::from_secs(1);
 
+const ONLY_EXISTING: &str = "no listed member has a cluster, and METASTORE_INITIAL_CLUSTER_STATE=existing allows no new one";
+
+/// What a start has before the data is open.
+#[derive(Clone, Copy)]
+pub(crate) struct Start<'s> {
+    pub settings: &'s Settings,
+    pub directory: &'s Arc<Directory>,
+    pub service: &'s PeerService,
+    pub status: &'s Arc<MemberStatus>,
+    pub ballast: &'s Arc<Ballast>,
+}
+
+pub(crate) enum Round {
+    /// With the result of [`first_members`].
+    Done(Vec<u64>),
+    /// This member has taken a step, and asks again at once.
+    Again,
+    Waits(String),
+}
+
 /// The responses of one round.
 #[derive(Default)]
 struct Responses {
@@ -39,18 +59,13 @@ struct Responses {
 
 /// The incarnations of the first members, in the order of their names. Waits until the listed
 /// members may begin. Empty: the directory has data.
-pub(crate) async fn first_members(
-    settings: &Settings,
-    directory: &Arc<Directory>,
-    service: &PeerService,
-    status: &MemberStatus,
-    ballast: &Arc<Ballast>,
-) -> Result<Vec<u64>, Fault> {
+pub(crate) async fn first_members(start: &Start<'_>) -> Result<Vec<u64>, Fault> {
+    let Start { settings, directory, .. } = *start;
     if directory.identity()?.is_some() {
         return Ok(Vec::new());
     }
     if open::as_agreed(settings, &directory.incarnation()?).member.cluster.len() > 1 {
-        return bootstrap_or_join(settings, directory, service, status, ballast).await;
+        return bootstrap_or_join(start).await;
     }
     if settings.member.initial_cluster_state == ClusterState::Existing {
         return Err(Fault::corrupt(format!(
@@ -62,70 +77,87 @@ pub(crate) async fn first_members(
     Ok(vec![directory.incarnation()?.number])
 }
 
-async fn bootstrap_or_join(
-    settings: &Settings,
-    directory: &Arc<Directory>,
-    service: &PeerService,
-    status: &MemberStatus,
-    ballast: &Arc<Ballast>,
-) -> Result<Vec<u64>, Fault> {
-    let mut incarnation = directory.incarnation()?;
+async fn bootstrap_or_join(start: &Start<'_>) -> Result<Vec<u64>, Fault> {
     let mut logged = String::new();
     loop {
-        let (listed, own) = first_list(settings, &incarnation);
-        let me = introduction(settings, &incarnation);
-        service.set_identity(me.clone());
-        let others = listed.iter().enumerate().filter(|(at, _)| *at != own);
-        let others: Vec<_> = others.map(|(_, member)| member).collect();
-        let Responses { by_name: heard, with_data, failures } = ask_all(&others, &me).await;
-        let members: Vec<_> = (0..)
-            .zip(&listed)
-            .map(|(at, member)| {
-                let newest = if at == own { Some(&me) } else { heard.get(&member.name) };
-                (member.name.clone(), newest.map(candidate))
-            })
-            .collect();
-        let has_cluster = heard.values().any(|response| response.cluster_id != 0);
-        let may_begin = has_cluster || settings.member.initial_cluster_state == ClusterState::New;
-        let waits = match bootstrap::next(own, &members) {
-            Step::Agree(_) | Step::Begin(_) if !may_begin => {
-                "no listed member has a cluster, and METASTORE_INITIAL_CLUSTER_STATE=existing allows no new one"
-                    .to_owned()
+        match round(start).await? {
+            Round::Done(incarnations) => return Ok(incarnations),
+            Round::Again => {}
+            Round::Waits(reason) => {
+                report_wait(start.status, reason, &mut logged);
+                sleep(ROUND).await;
             }
-            Step::Agree(list) => {
-                let other = heard.values().find(|response| response.agreed == list);
-                incarnation.environment = Some(other.map_or_else(|| environment(settings), agreed));
-                incarnation.agreed = list;
-                directory.write_incarnation(&incarnation)?;
-                continue;
-            }
-            Step::Begin(list) => {
-                status.set_waiting("");
-                return Ok(list);
-            }
-            Step::Join => {
-                match join(settings, directory, incarnation.number, &with_data, status, ballast).await {
-                    Ok(()) => {
-                        status.set_waiting("");
-                        return Ok(Vec::new());
-                    }
-                    Err(why) => format!("this member cannot join the cluster: {why}"),
-                }
-            }
-            Step::Wait(Reason::Silent(names)) => format!(
-                "no response yet from {names}: {}; each must run, and be reached at its URL in \
-                 METASTORE_INITIAL_CLUSTER",
-                failures.join("; ")
-            ),
-            Step::Wait(reason) => reason.to_string(),
-        };
-        // Set in every round, because an attempt to join overwrites the text.
-        status.set_waiting(&waits);
-        if waits != logged {
-            tracing::info!(reason = waits, "the first start waits");
-            logged = waits;
         }
-        sleep(ROUND).await;
+    }
+}
+
+/// Says on the page what the start waits for, and in the log if that has changed.
+pub(crate) fn report_wait(status: &MemberStatus, reason: String, logged: &mut String) {
+    // Set in every round, because an attempt to join overwrites the text.
+    status.set_waiting(&reason);
+    if reason != *logged {
+        tracing::info!(reason, "the first start waits");
+        *logged = reason;
+    }
+}
+
+/// Asks the listed members once, and takes the step that follows.
+pub(crate) async fn round(start: &Start<'_>) -> Result<Round, Fault> {
+    let Start { settings, directory, service, status, .. } = *start;
+    let mut incarnation = directory.incarnation()?;
+    let (listed, own) = first_list(settings, &incarnation);
+    let me = introduction(settings, &incarnation);
+    service.set_identity(me.clone());
+    let others = listed.iter().enumerate().filter(|(at, _)| *at != own);
+    let others: Vec<_> = others.map(|(_, member)| member).collect();
+    let Responses { by_name: heard, with_data, failures } = ask_all(&others, &me).await;
+    let members: Vec<_> = (0..)
+        .zip(&listed)
+        .map(|(at, member)| {
+            let newest = if at == own { Some(&me) } else { heard.get(&member.name) };
+            (member.name.clone(), newest.map(candidate))
+        })
+        .collect();
+    let has_cluster = heard.values().any(|response| response.cluster_id != 0);
+    let may_begin = has_cluster || settings.member.initial_cluster_state == ClusterState::New;
+    Ok(match bootstrap::next(own, &members) {
+        Step::Agree(_) | Step::Begin(_) if !may_begin => Round::Waits(ONLY_EXISTING.to_owned()),
+        Step::Agree(list) => {
+            let other = heard.values().find(|response| response.agreed == list);
+            incarnation.environment = Some(other.map_or_else(|| environment(settings), agreed));
+            incarnation.agreed = list;
+            directory.write_incarnation(&incarnation)?;
+            Round::Again
+        }
+        Step::Begin(list) => {
+            status.set_waiting("");
+            Round::Done(list)
+        }
+        Step::Join => join_at(start, incarnation.number, &with_data).await,
+        Step::Wait(Reason::Silent(names)) if settings.pod.is_some() => {
+            Round::Waits(format!("no response yet from {names}: {}", failures.join("; ")))
+        }
+        Step::Wait(Reason::Silent(names)) => Round::Waits(format!(
+            "no response yet from {names}: {}; each must run, and be reached at its URL in \
+             METASTORE_INITIAL_CLUSTER",
+            failures.join("; ")
+        )),
+        Step::Wait(Reason::Differs(name)) if settings.pod.is_some() => Round::Waits(format!(
+            "{name} does not have the same number of replicas and cluster token yet"
+        )),
+        Step::Wait(reason) => Round::Waits(reason.to_string()),
+    })
+}
+
+/// Tries once to join the cluster of the members at `urls`.
+pub(crate) async fn join_at(start: &Start<'_>, incarnation: u64, urls: &[String]) -> Round {
+    let Start { settings, directory, status, ballast, .. } = *start;
+    match join(settings, directory, incarnation, urls, status, ballast).await {
+        Ok(()) => {
+            status.set_waiting("");
+            Round::Done(Vec::new())
+        }
+        Err(why) => Round::Waits(format!("this member cannot join the cluster: {why}")),
     }
 }
 
@@ -152,6 +184,7 @@ pub(crate) fn introduction(settings: &Settings, incarnation: &Incarnation) -> In
         volume: incarnation.number,
         agreed: incarnation.agreed.clone(),
         cluster_id: 0,
+        peer_urls: settings.member.advertise_peer_urls.clone(),
         agreed_token: token,
         agreed_members: members.into_iter().map(listed).collect(),
         ..Introduction::default()

@@ -16,6 +16,7 @@
 //!
 //! Silence proves nothing: behind a broken network the others may be a majority that takes writes.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -48,6 +49,11 @@ const UNSET_READS: u32 = 4;
 /// Whether this start makes a new cluster, so that there is no other member to ask for anything.
 pub(crate) fn is_pending(settings: &Settings, directory: &Directory) -> bool {
     settings.member.force_new_cluster && !directory.path().join(DONE).exists()
+}
+
+/// Lets the next start force again.
+pub(crate) fn allow_again(data_dir: &Path) -> Result<(), Fault> {
+    remove_mark(data_dir, DONE)
 }
 
 /// Refuses a start without data: a member that is new would join the survivor, and then leave it

@@ -38,6 +38,7 @@ pub(crate) async fn join(
         kind: Kind::Join.into(),
         peer_urls: settings.member.advertise_peer_urls.clone(),
         volume: incarnation,
+        is_wanted: settings.pod.as_ref().is_some_and(|pod| status.scale.wants(pod.ordinal)),
         ..MembersRequest::default()
     };
     let mut reasons = Vec::new();
@@ -48,7 +49,7 @@ pub(crate) async fn join(
         };
         match response.await {
             Ok(joined) => return receive(settings, directory, joined, status, ballast).await,
-            Err(status) => reasons.push(reason(url, &status)),
+            Err(status) => reasons.push(reason(settings, url, &status)),
         }
     }
     reasons.dedup();
@@ -56,13 +57,20 @@ pub(crate) async fn join(
 }
 
 /// Why the member at `url` has not let this one join.
-fn reason(url: &str, refusal: &Status) -> String {
+fn reason(settings: &Settings, url: &str, refusal: &Status) -> String {
     let text = refusal.message();
     if [status::NO_LEADER.text, status::UNHEALTHY.text].contains(&text) {
-        return format!(
-            "{text}; start the other members, because a majority must be connected; if their volumes are lost: \
-             docs/operations/recovery.md, \"When a majority is lost\""
-        );
+        let remedy = match settings.pod {
+            Some(_) => {
+                "a majority must be connected; if most volumes are lost, set the chart's recoverFrom: \
+                        docs/operations/scaling.md#when-most-volumes-are-lost"
+            }
+            None => {
+                "start the other members, because a majority must be connected; if their volumes are lost: \
+                     docs/operations/recovery.md, \"When a majority is lost\""
+            }
+        };
+        return format!("{text}; {remedy}");
     }
     format!("{text} (at {url})")
 }

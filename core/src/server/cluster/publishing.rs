@@ -69,6 +69,14 @@ pub(crate) async fn prepare_to_serve(
         status.set_waiting("");
         return Ok(());
     }
+    // Pods that join later call this member at its listed URL, which an older chart may have set.
+    let peer_urls = settings.member.advertise_peer_urls.clone();
+    if settings.pod.is_some() && !status.members().iter().all(|it| it.peer_urls == peer_urls) {
+        let update = Command::ChangeMember(MemberChange::Update { id, peer_urls });
+        if let Err(refused) = worker.propose(None, update).await {
+            tracing::warn!(error = refused.message(), "cannot publish the peer URL of this pod");
+        }
+    }
     let Some(command) = command else { return Ok(()) };
     let published = worker.propose(None, command).await;
     published.map(drop).map_err(|status| {

@@ -147,6 +147,7 @@ impl Rounds {
         let read = context.replica.reader.get(b"\0");
         context.replica.status.set_local_read(read.is_ok(), clock::monotonic_ms());
         read?;
+        context.replica.quota.follow_volume();
         context.replica.quota.check_disk();
         Ok(())
     }

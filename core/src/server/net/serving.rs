@@ -255,13 +255,19 @@ async fn connection(worker: Arc<Worker>, accepted: Accepted, mut stopping: watch
         });
         let serving = builder.serve_connection(TokioIo::new(yielding(stream)), service);
         tokio::pin!(serving);
+        let goes_away = async {
+            tokio::select! {
+                () = async { drop(stopping.wait_for(|it| *it).await) } => {}
+                () = worker.context.sheds_connection() => {}
+            }
+        };
         tokio::select! {
             ended = serving.as_mut() => {
                 if let Err(error) = ended && is_misuse(&*error) {
                     worker.context.telemetry.abuse.log(client, "its connection broke a limit of HTTP/2");
                 }
             }
-            () = async { drop(stopping.wait_for(|it| *it).await) } => {
+            () = goes_away => {
                 let since = tokio::time::Instant::now();
                 serving.as_mut().graceful_shutdown();
                 drop(serving.as_mut().await);

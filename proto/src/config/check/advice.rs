@@ -138,7 +138,7 @@ fn peers_without_tls(fields: &Fields, settings: &Settings) -> Option<Warning> {
 
 /// If there are other members, `rules.rs` refuses such a URL.
 fn tls_without_peers(fields: &Fields, settings: &Settings) -> Option<Warning> {
-    let is_alone = settings.member.cluster.len() == 1;
+    let is_alone = !settings.expects_peers();
     let has_tls = settings.listen.peer_urls.iter().any(ListenUrl::has_tls);
     (is_alone && has_tls).then(|| {
         let reason = "core listens there only when there are other members, and then without TLS";

@@ -104,7 +104,7 @@ fn advertised_peers(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
 
 /// If there are no other members, `advice.rs` warns of such a URL.
 fn tls_for_peers(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
-    let has_peers = settings.member.cluster.len() > 1;
+    let has_peers = settings.expects_peers();
     let has_tls = settings.listen.peer_urls.iter().any(ListenUrl::has_tls);
     when(has_peers && has_tls, || no_tls_between_members(&fields.listen_peer_urls))
 }
@@ -135,7 +135,7 @@ fn one_listener_a_port(fields: &Fields, settings: &Settings) -> Vec<ConfigError>
     let address = settings.sidecar.listen;
     let sidecar = Listener { field: &fields.sidecar_listen, text: address.to_string(), address };
     urls.push(vec![sidecar]);
-    if settings.member.cluster.len() > 1 {
+    if settings.expects_peers() {
         let given = &fields.listen_peer_urls;
         let field = if given.is_given() { given } else { &fields.initial_cluster };
         // Peer URLs may overlap each other: a host name may mean any address of this host.

@@ -1,6 +1,7 @@
 //! The parsed settings that the programs get.
 
 mod meaning;
+pub(super) mod pod;
 pub(super) mod rates;
 mod sections;
 pub(super) mod sidecar;

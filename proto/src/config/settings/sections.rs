@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
+use super::pod::PodSettings;
 use super::rates::{self, RateRule};
 use super::sidecar::SidecarSettings;
 use super::traces::TraceSettings;
@@ -38,6 +39,8 @@ const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub member: MemberSettings,
+    /// `None` outside a StatefulSet.
+    pub pod: Option<PodSettings>,
     pub listen: ListenSettings,
     pub raft: RaftSettings,
     pub store: StoreSettings,
@@ -177,6 +180,11 @@ pub struct AdminSettings {
 }
 
 impl Settings {
+    /// Whether the peer port is open from the start, and not only once a second member is added.
+    pub fn expects_peers(&self) -> bool {
+        self.member.cluster.len() > 1 || self.pod.is_some()
+    }
+
     /// A finding about a variable of the table, with the effective value.
     pub fn finding(
         &self,
@@ -203,6 +211,7 @@ impl Settings {
             listen.peer_urls = urls::listened_for_peers(&member.advertise_peer_urls);
         }
         let settings = Self {
+            pod: PodSettings::parse(fields, &member.name, &member.advertise_peer_urls, errors),
             member,
             listen,
             raft: RaftSettings::parse(fields, errors),

@@ -21,6 +21,7 @@ pub(crate) const ENV_FILE: &str = "METASTORE_ENV_FILE";
 pub(super) const AT_RUN_TIME: &[&str] = &[
     "METASTORE_LOG_LEVEL",
     "METASTORE_DISK_CAPACITY_BYTES",
+    "METASTORE_RECOVER_FROM",
     "METASTORE_QUOTA_BACKEND_BYTES",
     "METASTORE_MAX_REQUEST_BYTES",
     "METASTORE_MAX_TXN_OPS",
@@ -160,7 +161,7 @@ macro_rules! variables {
 
 variables! {
     name "METASTORE_NAME" Both Text = "default"
-    "The name of the member, as clients list it. It has no `,`, `=` or control character."
+    "The name of the member, as clients list it. It has no comma, equals sign or control character."
 
     data_dir "METASTORE_DATA_DIR" Both Path = "./data"
     "The directory of the data. Core writes it, the sidecar only reads it."
@@ -212,6 +213,32 @@ variables! {
     force_new_cluster "METASTORE_FORCE_NEW_CLUSTER" Core Bool = "false"
     "For one start, when a majority of the members is lost for good: this member becomes the only one, with the data \
     that it has. Read docs/operations/recovery.md#when-a-majority-is-lost first, and remove the variable afterwards."
+
+    stateful_set "METASTORE_STATEFUL_SET" Both Text = ""
+    "The Kubernetes StatefulSet of this pod. Its pods are the members, in place of METASTORE_INITIAL_CLUSTER: \
+    METASTORE_NAME is the pod's name, and the peer URL's host begins with it. Empty: not a pod of a StatefulSet."
+
+    replicas "METASTORE_REPLICAS" Both Count("pods") = "1"
+    "The pods that bootstrap the cluster, if the sidecar does not read the StatefulSet."
+
+    manage_members "METASTORE_MANAGE_MEMBERS" Both Bool = "false"
+    "Whether the sidecar watches the StatefulSet, so that pods join and leave the cluster when it is scaled."
+
+    kubernetes_url "METASTORE_KUBERNETES_URL" Sidecar Urls = ""
+    "The Kubernetes API server. Empty: the one that KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT name."
+
+    service_account_dir "METASTORE_SERVICE_ACCOUNT_DIR" Sidecar Path = "/var/run/secrets/kubernetes.io/serviceaccount"
+    "The directory with the files `token`, `ca.crt` and `namespace` of the pod's service account."
+
+    leave_timeout "METASTORE_LEAVE_TIMEOUT" Both Duration = "40s"
+    "How long a stopping pod whose clients are gone tries to learn whether it is scaled away, and to leave the cluster."
+
+    auto_rejoin "METASTORE_AUTO_REJOIN" Core Bool = "true"
+    "Whether a pod of a StatefulSet whose data is damaged sets it aside and joins again, if the other members have a leader."
+
+    recover_from "METASTORE_RECOVER_FROM" Core Text = ""
+    "After a lost majority: the name of the pod that becomes the only member, once. Read \
+    docs/operations/scaling.md#when-most-volumes-are-lost first, and remove the variable afterwards."
 
     heartbeat_interval "METASTORE_HEARTBEAT_INTERVAL" Core Milliseconds = "100ms"
     "How often a leader sends heartbeats to the other members."
@@ -347,7 +374,8 @@ variables! {
 
     sidecar_shutdown_grace "METASTORE_SIDECAR_SHUTDOWN_GRACE" Sidecar Duration = "25s"
     "How long the sidecar keeps serving after SIGTERM while core runs; less than the grace period of \
-    the pod. Outside Kubernetes the sidecar exits at once unless this is set."
+    the pod. With METASTORE_MANAGE_MEMBERS, METASTORE_LEAVE_TIMEOUT is added. Outside Kubernetes the sidecar \
+    exits at once unless this is set."
 }
 
 #[cfg(test)]

@@ -20,9 +20,9 @@ use tokio::time::Instant;
 use super::cache::Cache;
 use super::form::Form;
 use super::html;
-use crate::app_state::AppState;
 use crate::report::text::{Colour, render};
 use crate::server::json;
+use crate::server::state::AppState;
 
 pub fn routes() -> Router<AppState> {
     Router::new()

@@ -9,9 +9,9 @@ use tracing::debug;
 
 use super::parameters::Parameters;
 use super::respond;
-use crate::app_state::AppState;
 use crate::health::response::{memory, role_and_leader};
 use crate::health::verdict::{Check, Probe};
+use crate::server::state::AppState;
 
 type Pairs = Query<Vec<(String, String)>>;
 

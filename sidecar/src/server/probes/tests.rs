@@ -12,7 +12,6 @@ use tokio::time::Instant;
 use tower::ServiceExt;
 
 use crate::admin::fake_core::serving;
-use crate::app_state::AppState;
 use crate::compaction::CompactionState;
 use crate::disk::{DiskState, Level, Space};
 use crate::health::Observation;
@@ -20,6 +19,7 @@ use crate::metrics::Metrics;
 use crate::report::LastHour;
 use crate::server::guard::Guard;
 use crate::server::router::{PARAMETERS_MAX, TARGET_MAX, router};
+use crate::server::state::AppState;
 use crate::tunable::Tunable;
 
 static CORES: &[u8] = b"etcd_server_has_leader 1\n";
@@ -42,6 +42,7 @@ fn state(response: Option<ObserveResponse>) -> AppState {
         compaction: watch::channel(CompactionState::default()).1,
         warnings: watch::channel(Arc::from([])).1,
         core_settings: watch::channel(Arc::from([])).1,
+        scaling: watch::channel(Arc::from([])).1,
         core_metrics: watch::channel(Bytes::from_static(CORES)).1,
         hour: watch::channel(LastHour::starting(Instant::now())).1,
         metrics: Arc::new(Metrics::new([])),

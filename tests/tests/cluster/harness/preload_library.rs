@@ -2,11 +2,11 @@
 //!
 //! | function | effect |
 //! |---|---|
-//! | `getaddrinfo` | `slow-N.test` is 127.0.0.1 after N ms. Other names do not exist. No name server is asked |
+//! | `getaddrinfo` | `slow-N.test` is 127.0.0.1 after N ms. A name `….pods.test` has the address in the file of that name. Other names do not exist. No name server is asked |
 //! | `unlink`, `rename` | for a file of the raft log: makes the file `held`, and waits while the file `hold` exists |
 //! | `fsync` | adds the path to the file `synced` |
 
-use std::ffi::{CStr, c_char, c_int, c_void};
+use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -36,10 +36,16 @@ unsafe extern "C" fn getaddrinfo(
 ) -> c_int {
     let name = unsafe { CStr::from_ptr(name) }.to_string_lossy();
     let delay = name.strip_prefix("slow-").and_then(|it| it.strip_suffix(".test")?.parse().ok());
-    let Some(delay_ms) = delay else { return EAI_NONAME };
-    std::thread::sleep(Duration::from_millis(delay_ms));
+    let address = match delay {
+        Some(delay_ms) => {
+            std::thread::sleep(Duration::from_millis(delay_ms));
+            Some(b"127.0.0.1".to_vec())
+        }
+        None => name.ends_with(".pods.test").then(|| std::fs::read(file(&name)).ok()).flatten(),
+    };
+    let Some(Ok(address)) = address.map(CString::new) else { return EAI_NONAME };
     type Real = unsafe extern "C" fn(*const c_char, usize, usize, usize) -> c_int;
-    unsafe { real::<Real>(c"getaddrinfo")(c"127.0.0.1".as_ptr(), service, hints, found) }
+    unsafe { real::<Real>(c"getaddrinfo")(address.as_ptr(), service, hints, found) }
 }
 
 unsafe fn hold(path: *const c_char) {

@@ -22,7 +22,12 @@ use crate::run::Plan;
 impl Cluster {
     pub(super) fn add_empty_directory(&mut self, url: String) {
         let (id, volume) = (self.rng.roll() | 1 << 63, self.rng.roll() | 1);
-        self.applicants.push(Applicant { id, peer_urls: vec![url], incarnation: volume });
+        self.applicants.push(Applicant {
+            id,
+            peer_urls: vec![url],
+            incarnation: volume,
+            is_wanted: false,
+        });
     }
 
     /// Each empty directory asks some member, and each member that is not known to have started

@@ -25,6 +25,8 @@ pub struct AppState {
     pub warnings: watch::Receiver<Arc<[String]>>,
     /// Settings that are not effective in core, one sentence each.
     pub core_settings: watch::Receiver<Arc<[String]>>,
+    /// What hinders scaling, one sentence each.
+    pub scaling: watch::Receiver<Arc<[String]>>,
     pub core_metrics: watch::Receiver<Bytes>,
     pub hour: watch::Receiver<LastHour>,
     pub metrics: Arc<Metrics>,
@@ -49,6 +51,7 @@ impl AppState {
         if let Some(latest) = latest.filter(|latest| now.duration_since(latest.at) <= age_max) {
             add(&mut all, health::warnings::warnings(&latest.response));
         }
+        add(&mut all, self.scaling.borrow().iter().cloned());
         add(&mut all, disk::check::warning(&self.disk.borrow()));
         all
     }

@@ -1,0 +1,58 @@
+//! The RPCs by which the sidecar keeps the members equal to the pods of its StatefulSet. It decides
+//! (`sidecar/src/scaling/policy.rs`); the leader checks each removal as it does an operator's.
+
+use metastore_proto::admin as pb;
+use metastore_proto::config::harmless;
+use metastore_proto::peer::MembersRequest;
+use metastore_proto::peer::members_request::Kind;
+use tonic::Status;
+
+use crate::api::leader::members;
+use crate::api::worker::context::Context;
+use crate::api::worker::state::Worker;
+use crate::clock;
+use crate::domain::cluster::member::Member;
+use crate::domain::cluster::siblings::Replicas;
+use crate::replica::{MemberStatus, Phase, Role};
+
+/// Followers exchange no packets, and only measure their round trip every 2 s.
+const CONTACT_MS: i64 = 5000;
+
+/// `context` is `None` before the store is open.
+pub(super) fn exchange(
+    status: &MemberStatus,
+    context: Option<&Context>,
+    request: &pb::ScaleRequest,
+) -> pb::ScaleResponse {
+    let unknown = || Replicas::Unknown(harmless(&request.unknown_because));
+    status.scale.update(|scale| {
+        scale.replicas = Some(request.replicas.map_or_else(unknown, Replicas::Known));
+        scale.may_stop = request.may_stop;
+    });
+    let may_leave = status.scale.get().may_leave;
+    pb::ScaleResponse {
+        members: context.map(pods).unwrap_or_default(),
+        is_leader: status.role() == Role::Leader,
+        has_leader: status.leader() != 0,
+        is_stopping: may_leave || status.phase() == Phase::Draining,
+        may_leave,
+    }
+}
+
+fn pods(context: &Context) -> Vec<pb::PodMember> {
+    let (settings, now_ms) = (context.settings(), clock::monotonic_ms());
+    let pod = |member: &Member| {
+        let ordinal = settings.pod.as_ref()?.ordinal_at(&member.peer_urls)?;
+        let is_own = member.id == context.identity.member_id;
+        let peer = context.peers.get(member.id);
+        let is_connected = is_own
+            || peer.is_some_and(|it| it.is_linked() && now_ms - it.contact_at() < CONTACT_MS);
+        Some(pb::PodMember { id: member.id, ordinal, is_own, is_connected })
+    };
+    context.replica.status.members().iter().filter_map(pod).collect()
+}
+
+pub(super) async fn remove(worker: &Worker, id: u64) -> Result<pb::RemoveMemberResponse, Status> {
+    let request = MembersRequest { kind: Kind::Remove.into(), id, ..MembersRequest::default() };
+    members::change(worker, request).await.map(|_| pb::RemoveMemberResponse {})
+}

@@ -1,0 +1,35 @@
+//! What the sidecar has told this pod of its StatefulSet.
+
+use parking_lot::Mutex;
+
+use crate::domain::cluster::siblings::Replicas;
+
+#[derive(Debug, Default)]
+pub struct Scale(Mutex<ScaleState>);
+
+#[derive(Debug, Clone, Default)]
+pub struct ScaleState {
+    /// `None` until the sidecar's first call.
+    pub replicas: Option<Replicas>,
+    /// The pod stops, and is not scaled away.
+    pub may_stop: bool,
+    /// The member's clients are gone, so its removal fails no request.
+    pub may_leave: bool,
+    /// When damaged or foreign data was set aside, in seconds since the epoch.
+    pub set_aside_at: Option<u64>,
+}
+
+impl Scale {
+    pub fn get(&self) -> ScaleState {
+        self.0.lock().clone()
+    }
+
+    pub fn update(&self, change: impl FnOnce(&mut ScaleState)) {
+        change(&mut self.0.lock());
+    }
+
+    /// Whether the StatefulSet is known to want the pod with this ordinal.
+    pub fn wants(&self, ordinal: u32) -> bool {
+        matches!(self.0.lock().replicas, Some(Replicas::Known(count)) if ordinal < count)
+    }
+}

@@ -1,0 +1,11 @@
+//! What a member does because it is a pod of a StatefulSet: it finds its cluster without a list,
+//! leaves it when it is scaled away, and joins again when its data is of no use.
+//!
+//! The sidecar reads the StatefulSet (`sidecar/src/scaling/`), and reports to `api/admin/scale.rs`.
+//! `docs/design/scaling.md` has the reasons.
+
+pub(super) mod discovery;
+pub(super) mod leave;
+pub(super) mod recover;
+pub(super) mod rejoin;
+mod survey;

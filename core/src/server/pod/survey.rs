@@ -1,0 +1,75 @@
+//! Asks the other pods of the StatefulSet what they are.
+
+use std::time::Duration;
+
+use metastore_proto::config::PodSettings;
+use metastore_proto::peer::Introduction;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
+
+use crate::api::transport::{UNRESOLVED, handshake, is_unknown_name};
+use crate::domain::cluster::siblings::{Sibling, Siblings};
+
+/// Seven pods may vote, and a StatefulSet that is scaled too far may give two more a turn.
+const ORDINALS: u32 = 9;
+/// Once a member has responded, the others get this time: a dead pod must not delay a join.
+const REST_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Every other ordinal, within `limit`.
+pub(super) async fn survey(pod: &PodSettings, limit: Duration) -> Siblings {
+    let others = (0..ORDINALS).filter(|ordinal| *ordinal != pod.ordinal);
+    let ask = |at| {
+        let (name, url) = (pod.name_of(at), pod.url_of(at));
+        async move { (at, sibling(&name, &url, handshake(&url, Introduction::default()).await)) }
+    };
+    let mut calls: JoinSet<_> = others.clone().map(ask).collect();
+    let silent = |at| (at, Sibling::Unreachable("no response in time".to_owned()));
+    let (mut siblings, mut until) =
+        (others.map(silent).collect::<Siblings>(), Instant::now() + limit);
+    while let Ok(Some(Ok((at, sibling)))) = timeout_at(until, calls.join_next()).await {
+        if matches!(sibling, Sibling::Member { .. }) {
+            until = until.min(Instant::now() + REST_TIMEOUT);
+        }
+        siblings.insert(at, sibling);
+    }
+    siblings
+}
+
+fn sibling(name: &str, url: &String, response: Result<Introduction, String>) -> Sibling {
+    let response = match response {
+        Ok(response) => response,
+        Err(why) if is_unknown_name(&why) => return Sibling::Absent,
+        Err(why) if why.starts_with(UNRESOLVED) => return Sibling::Unresolved(why),
+        Err(why) => return Sibling::Unreachable(why),
+    };
+    let Introduction { cluster_id, is_leader, agreed, peer_urls, .. } = response;
+    if response.volume == 0 {
+        Sibling::Starting
+    } else if response.name != name || !(peer_urls.is_empty() || peer_urls.contains(url)) {
+        Sibling::Unreachable("another pod has its last known address".to_owned())
+    } else if cluster_id == 0 {
+        Sibling::Empty
+    } else {
+        Sibling::Member { cluster_id, is_leader, agreed }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_of_the_same_name_in_another_namespace_is_no_sibling() {
+        let url = |namespace| format!("http://a-1.a.{namespace}:2380");
+        let response = |namespace| Introduction {
+            name: "a-1".to_owned(),
+            volume: 1,
+            cluster_id: 5,
+            peer_urls: vec![url(namespace)],
+            ..Introduction::default()
+        };
+        let seen = |namespace| sibling("a-1", &url("here"), Ok(response(namespace)));
+        assert!(matches!(seen("here"), Sibling::Member { cluster_id: 5, .. }));
+        assert!(matches!(seen("there"), Sibling::Unreachable(_)));
+    }
+}

@@ -1,0 +1,169 @@
+//! Requests to the Kubernetes API server, as the pod's service account.
+//!
+//! Each request has a connection of its own, and reads the token and the CA again: kubelet replaces
+//! both while the pod runs, and there are only a few requests a minute.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::http::{Method, Request, Response, StatusCode, Uri, header};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use metastore_proto::cause::root;
+use metastore_proto::config::PodSettings;
+use thiserror::Error;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
+
+/// Until the head of a response has come, and then again for a body that is no stream.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The API server stores no larger object.
+pub(super) const OBJECT_BYTES_MAX: usize = 3 << 20;
+
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub(super) enum ApiError {
+    #[error("the Kubernetes API refuses the sidecar ({0}); check its Role and its token")]
+    Denied(StatusCode),
+    #[error("the Kubernetes API does not answer: {0}")]
+    Failed(String),
+}
+
+pub(super) fn failed(error: impl std::error::Error + 'static) -> ApiError {
+    ApiError::Failed(root(&error).to_string())
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Api {
+    url: String,
+    service_account: PathBuf,
+}
+
+/// The body of a successful response. Its connection is closed when this is dropped.
+pub(super) struct Body {
+    pub frames: Incoming,
+    _connection: JoinSet<hyper::Result<()>>,
+}
+
+impl Api {
+    /// `None`: the process does not run in Kubernetes.
+    pub(super) fn find(pod: &PodSettings) -> Option<Self> {
+        let in_cluster = || {
+            let host = std::env::var("KUBERNETES_SERVICE_HOST").ok()?;
+            let port =
+                std::env::var("KUBERNETES_SERVICE_PORT").unwrap_or_else(|_| "443".to_owned());
+            let host = if host.contains(':') { format!("[{host}]") } else { host };
+            Some(format!("https://{host}:{port}"))
+        };
+        let url = pod.kubernetes_url.clone().or_else(in_cluster)?;
+        Some(Self { url, service_account: pod.service_account_dir.clone() })
+    }
+
+    /// Sends a request for `resource` in the pod's namespace. `group` is `api/v1` or `apis/…`.
+    pub(super) async fn send(
+        &self,
+        method: Method,
+        (group, resource): (&str, &str),
+        json: String,
+    ) -> Result<Body, ApiError> {
+        let server: Uri = self.url.parse().map_err(failed)?;
+        let (namespace, token) = (self.read("namespace")?, self.read("token")?);
+        let request = Request::builder()
+            .method(method)
+            .uri(format!("/{group}/namespaces/{namespace}/{resource}"))
+            .header(header::HOST, server.authority().map_or("", |it| it.as_str()))
+            .header(header::AUTHORIZATION, format!("Bearer {token}"))
+            .header(header::USER_AGENT, concat!("metastore-sidecar/", env!("CARGO_PKG_VERSION")))
+            .header(header::ACCEPT, "application/json")
+            .header(header::CONTENT_TYPE, "application/json")
+            .body(Full::new(Bytes::from(json)))
+            .map_err(failed)?;
+        let response = timeout(TIMEOUT, self.connect_and_send(&server, request)).await;
+        let response = response.map_err(|_late| timed_out())??;
+        match response.status() {
+            status if status.is_success() => Ok(response.into_body()),
+            status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
+                Err(ApiError::Denied(status))
+            }
+            status => Err(ApiError::Failed(status.to_string())),
+        }
+    }
+
+    async fn connect_and_send(
+        &self,
+        server: &Uri,
+        request: Request<Full<Bytes>>,
+    ) -> Result<Response<Body>, ApiError> {
+        let host = server.host().unwrap_or_default().trim_matches(['[', ']']);
+        let stream = TcpStream::connect((host, server.port_u16().unwrap_or(443))).await;
+        let stream = stream.map_err(failed)?;
+        if server.scheme_str() == Some("http") {
+            return exchange(stream, request).await;
+        }
+        let name = ServerName::try_from(host.to_owned()).map_err(failed)?;
+        let tls = connector(&self.service_account.join("ca.crt"))?;
+        exchange(tls.connect(name, stream).await.map_err(failed)?, request).await
+    }
+
+    /// The files are in memory (a projected volume), so reading them does not block.
+    fn read(&self, name: &str) -> Result<String, ApiError> {
+        let path = self.service_account.join(name);
+        let text = std::fs::read_to_string(&path).map_err(|error| unreadable(&path, &error))?;
+        Ok(text.trim().to_owned())
+    }
+}
+
+impl Body {
+    pub(super) async fn whole(self) -> Result<Bytes, ApiError> {
+        let Self { frames, _connection } = self;
+        let collected = timeout(TIMEOUT, Limited::new(frames, OBJECT_BYTES_MAX).collect()).await;
+        let collected = collected.map_err(|_late| timed_out())?;
+        Ok(collected.map_err(|error| ApiError::Failed(error.to_string()))?.to_bytes())
+    }
+}
+
+async fn exchange(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    request: Request<Full<Bytes>>,
+) -> Result<Response<Body>, ApiError> {
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
+    let mut task = JoinSet::new();
+    task.spawn(connection);
+    let response = sender.send_request(request).await.map_err(failed)?;
+    Ok(response.map(|frames| Body { frames, _connection: task }))
+}
+
+/// Trusts only the cluster's own CA.
+fn connector(ca: &Path) -> Result<TlsConnector, ApiError> {
+    let mut roots = RootCertStore::empty();
+    let certificates = CertificateDer::pem_file_iter(ca).map_err(|error| unreadable(ca, &error))?;
+    roots.add_parsable_certificates(certificates.flatten());
+    #[expect(
+        deprecated,
+        reason = "ring lacks post-quantum key exchange, and is core's provider, too"
+    )]
+    let provider = Arc::new(crypto::ring::default_provider());
+    let config = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .map_err(failed)?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    Ok(TlsConnector::from(Arc::new(config)))
+}
+
+fn unreadable(path: &Path, error: &dyn std::fmt::Display) -> ApiError {
+    ApiError::Failed(format!("cannot read {}: {error}", path.display()))
+}
+
+pub(super) fn timed_out() -> ApiError {
+    ApiError::Failed("timeout".to_owned())
+}

@@ -1,0 +1,124 @@
+//! Which member is removed next, and whether a stopping pod may go. Pure.
+//!
+//! | a member whose pod is scaled away | is removed by |
+//! |---|---|
+//! | is not connected | the leader's sidecar, or that of a pod that leaves. It goes first: it only raises the quorum |
+//! | is connected | its own sidecar, once its clients are gone |
+//!
+//! With no replicas at all nothing is removed: the same members come back.
+
+use metastore_proto::admin::{PodMember, ScaleResponse};
+use tokio::time::Instant;
+
+use super::stateful_set::Knowledge;
+
+/// The member to remove now. The leader refuses if that would cost the quorum.
+pub(super) fn removal(known: &Knowledge, core: &ScaleResponse) -> Option<PodMember> {
+    // A pod that was last known to be scaled away, and stops, needs no second opinion.
+    let reading = if core.may_leave { known.last } else { known.current() };
+    let replicas = reading.map(|it| it.replicas).filter(|replicas| *replicas > 0)?;
+    let unwanted = || core.members.iter().filter(|member| member.ordinal >= replicas);
+    let own = unwanted().find(|member| member.is_own && core.may_leave);
+    let is_responsible = own.is_some() || core.is_leader && known.current().is_some();
+    let absent = unwanted().filter(|member| !member.is_connected).max_by_key(|it| it.ordinal);
+    absent.filter(|_| is_responsible).or(own).copied()
+}
+
+/// Whether the pod, which stops since `stopping_since`, may go now and stay a member. Only a state
+/// from after that moment can say so: the stop may be the result of a change that has not arrived
+/// yet. It also waits for pods that are leaving, whose removal may need its vote.
+pub(super) fn may_stop(
+    known: &Knowledge,
+    ordinal: u32,
+    members: &[PodMember],
+    stopping_since: Option<Instant>,
+) -> bool {
+    let (Some(reading), Some(stopping_since)) = (known.last, stopping_since) else { return false };
+    let is_needed = members.iter().any(|it| it.ordinal >= reading.replicas && it.is_connected);
+    let stays = ordinal < reading.replicas && reading.since >= stopping_since;
+    // An uninstall deletes the Role, too, so no later state can be read.
+    reading.replicas == 0 || stays && !is_needed
+}
+
+/// Advice if the cluster has no leader because too many of its pods are scaled away.
+pub(super) fn lost_by_scaling(known: &Knowledge, core: &ScaleResponse) -> Option<String> {
+    let replicas = known.current()?.replicas;
+    let wanted = core.members.iter().filter(|member| member.ordinal < replicas).count();
+    let needed = core.members.iter().map(|member| member.ordinal + 1).max()?;
+    (!core.has_leader && replicas > 0 && 2 * wanted <= core.members.len()).then(|| {
+        format!(
+            "the StatefulSet has {replicas} of the cluster's {needed} pods, which is no majority; scale it to \
+             {needed} and then down again, or see docs/operations/scaling.md#when-most-volumes-are-lost"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::scaling::kubernetes::timed_out;
+    use crate::scaling::stateful_set::Reading;
+
+    fn known(replicas: u32) -> Knowledge {
+        let reading = Reading { replicas, is_rolling: false, since: Instant::now() };
+        Knowledge { last: Some(reading), error: None }
+    }
+
+    fn outdated(replicas: u32) -> Knowledge {
+        Knowledge { error: Some(timed_out()), ..known(replicas) }
+    }
+
+    /// Five members as the pod `own` sees them.
+    fn core(own: u32, down: &[u32]) -> ScaleResponse {
+        let member = |ordinal: u32| PodMember {
+            id: ordinal.into(),
+            ordinal,
+            is_own: ordinal == own,
+            is_connected: !down.contains(&ordinal),
+        };
+        ScaleResponse { members: (0..5).map(member).collect(), ..ScaleResponse::default() }
+    }
+
+    #[test]
+    fn only_members_that_are_scaled_away_and_serve_no_clients_are_removed() {
+        let leader = |down| ScaleResponse { is_leader: true, ..core(0, down) };
+        let leaving = |own, down| ScaleResponse { may_leave: true, ..core(own, down) };
+        for (case, known, core, expected) in [
+            ("a wanted member is down", known(5), leader(&[4]), None),
+            ("an unwanted one still serves", known(3), leader(&[1]), None),
+            ("unwanted ones are down", known(3), leader(&[3, 4]), Some(4)),
+            ("a follower leaves that to the leader", known(3), core(0, &[4]), None),
+            ("the API is away", outdated(3), leader(&[4]), None),
+            ("all pods go", known(0), leaving(4, &[3]), None),
+            ("a wanted pod restarts", known(3), leaving(2, &[4]), None),
+            ("a pod leaves", known(3), leaving(3, &[]), Some(3)),
+            ("a pod leaves while the API is away", outdated(3), leaving(3, &[]), Some(3)),
+            ("a dead one goes before it", known(1), leaving(3, &[2]), Some(2)),
+            ("nothing is known", Knowledge::default(), leaving(4, &[]), None),
+        ] {
+            assert_eq!(removal(&known, &core).map(|it| it.ordinal), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_pod_stops_at_once_only_on_a_state_from_after_its_stop_began() {
+        let before = Some(Instant::now());
+        let (three, none) = (known(3), outdated(0));
+        let after = Some(Instant::now() + Duration::from_secs(1));
+        assert!(may_stop(&three, 2, &[], before));
+        assert!(!may_stop(&three, 3, &[], before));
+        assert!(!may_stop(&three, 2, &[], after));
+        assert!(!may_stop(&three, 2, &[], None));
+        assert!(!may_stop(&three, 0, &core(0, &[3]).members, before));
+        assert!(may_stop(&three, 0, &core(0, &[3, 4]).members, before));
+        assert!(may_stop(&none, 2, &[], after));
+    }
+
+    #[test]
+    fn a_majority_that_is_scaled_away_is_named() {
+        assert!(lost_by_scaling(&known(2), &core(0, &[])).unwrap().contains("scale it to 5"));
+        assert_eq!(lost_by_scaling(&known(3), &core(0, &[])), None);
+    }
+}

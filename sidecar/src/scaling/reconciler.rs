@@ -1,0 +1,178 @@
+//! The task that connects the StatefulSet with core.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use metastore_proto::admin::{ScaleRequest, ScaleResponse};
+use metastore_proto::config::PodSettings;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{info, warn};
+
+use super::kubernetes::{Api, ApiError};
+use super::metrics::ScalingMetrics;
+use super::stateful_set::{self, Knowledge, Reading};
+use super::{policy, upgrade};
+use crate::admin::client::{CoreError, SocketCore};
+
+/// A stopping core waits for the next exchange.
+const EXCHANGE_INTERVAL: Duration = Duration::from_millis(250);
+const REMOVAL_RETRY: Duration = Duration::from_millis(250);
+const UPGRADE_INTERVAL: Duration = Duration::from_secs(2);
+
+pub struct Reconciler {
+    pub core: SocketCore,
+    pub pod: PodSettings,
+    pub metrics: ScalingMetrics,
+    /// What an operator should know, one sentence each.
+    pub publish: watch::Sender<Arc<[String]>>,
+}
+
+/// What the loops of the task share. Each may wait for seconds, so they run side by side.
+#[derive(Default)]
+struct Shared {
+    known: watch::Sender<Knowledge>,
+    refresh: Notify,
+    /// Core's newest response; `None` while it does not answer.
+    core: watch::Sender<Option<ScaleResponse>>,
+    /// Advice if the rollout may wait for an old pod that the sidecar must not delete.
+    stuck: watch::Sender<Option<String>>,
+}
+
+impl Reconciler {
+    /// Runs until dropped.
+    pub async fn run(self) {
+        let (shared, api) = (Shared::default(), Api::find(&self.pod));
+        let watching = async {
+            let Some(api) = &api else { return self.assume_replicas(&shared).await };
+            let name = &self.pod.stateful_set;
+            let following = stateful_set::follow(api, name, &shared.refresh, &shared.known);
+            tokio::join!(following, self.replace_old_pod(api, &shared));
+        };
+        tokio::join!(watching, self.exchange(&shared), self.remove(&shared));
+    }
+
+    /// Outside Kubernetes nothing scales the pods, so the settings are right at any moment.
+    async fn assume_replicas(&self, shared: &Shared) {
+        let replicas = self.pod.replicas;
+        warn!(
+            replicas,
+            "KUBERNETES_SERVICE_HOST is not set, so the sidecar relies on METASTORE_REPLICAS"
+        );
+        loop {
+            let reading = Reading { replicas, is_rolling: false, since: Instant::now() };
+            shared.known.send_replace(Knowledge { last: Some(reading), error: None });
+            shared.refresh.notified().await;
+        }
+    }
+
+    /// Tells core what is known, and learns its state.
+    async fn exchange(&self, shared: &Shared) {
+        let (mut changes, mut stopping_since) = (shared.known.subscribe(), None);
+        let mut logged = Knowledge::default();
+        loop {
+            let known = changes.borrow_and_update().clone();
+            log_change(&std::mem::replace(&mut logged, known.clone()), &known);
+            let unknown = || "the sidecar has not read the StatefulSet yet".to_owned();
+            let members =
+                shared.core.borrow().as_ref().map(|it| it.members.clone()).unwrap_or_default();
+            let request = ScaleRequest {
+                replicas: known.current().map(|reading| reading.replicas),
+                unknown_because: known.error.as_ref().map_or_else(unknown, ApiError::to_string),
+                may_stop: policy::may_stop(&known, self.pod.ordinal, &members, stopping_since),
+            };
+            let core = self.core.scale(request).await.ok();
+            match core.as_ref().map(|core| core.is_stopping) {
+                Some(true) if stopping_since.is_none() => {
+                    stopping_since = Some(Instant::now());
+                    shared.refresh.notify_one();
+                }
+                Some(true) => {}
+                Some(false) | None => stopping_since = None,
+            }
+            self.report(&known, core.as_ref(), shared);
+            shared.core.send_replace(core);
+            drop(timeout(EXCHANGE_INTERVAL, changes.changed()).await);
+        }
+    }
+
+    fn report(&self, known: &Knowledge, core: Option<&ScaleResponse>, shared: &Shared) {
+        self.metrics.set(known);
+        let api = known
+            .error
+            .as_ref()
+            .map(|error| format!("{error}; until then, scaling changes no member"));
+        let lost = core.and_then(|core| policy::lost_by_scaling(known, core));
+        self.publish.send_replace(
+            [lost, shared.stuck.borrow().clone(), api].into_iter().flatten().collect(),
+        );
+    }
+
+    async fn remove(&self, shared: &Shared) {
+        let (mut responses, mut logged) = (shared.core.subscribe(), None);
+        while responses.changed().await.is_ok() {
+            let core = responses.borrow_and_update().clone();
+            let next = core.and_then(|core| policy::removal(&shared.known.borrow(), &core));
+            let Some(member) = next else { continue };
+            let (pod, id) = (self.pod.name_of(member.ordinal), format!("{:x}", member.id));
+            match self.core.remove_member(member.id).await {
+                Ok(()) => {
+                    info!(
+                        pod,
+                        member = id,
+                        "a pod that is scaled away is removed from the cluster"
+                    );
+                }
+                Err(error) => {
+                    if logged.replace(member.id) != Some(member.id) && error != CoreError::Absent {
+                        info!(pod, %error, "a pod that is scaled away cannot be removed yet");
+                    }
+                }
+            }
+            // Core's next response must show the result.
+            sleep(REMOVAL_RETRY).await;
+            responses.mark_unchanged();
+        }
+    }
+
+    /// See `upgrade.rs`. One pod does this, while it has no data during a rollout.
+    async fn replace_old_pod(&self, api: &Api, shared: &Shared) {
+        if self.pod.ordinal != 1 {
+            return pending().await;
+        }
+        let first = self.pod.name_of(0);
+        loop {
+            sleep(UPGRADE_INTERVAL).await;
+            let is_rolling = shared.known.borrow().current().is_some_and(|it| it.is_rolling);
+            let is_waiting = shared.core.borrow().as_ref().is_some_and(|it| it.members.is_empty());
+            let replaced = match is_rolling && is_waiting {
+                true => upgrade::replace_if_old(api, &first).await,
+                false => Ok(false),
+            };
+            if replaced == Ok(true) {
+                info!(
+                    pod = first,
+                    "a pod without a peer port is deleted, so that the controller replaces it"
+                );
+            }
+            shared.stuck.send_replace(matches!(replaced, Err(ApiError::Denied(_))).then(|| {
+                format!(
+                    "the rollout waits for this pod; if {first} has no container port named peer, run: kubectl \
+                     delete pod {first}"
+                )
+            }));
+        }
+    }
+}
+
+fn log_change(before: &Knowledge, now: &Knowledge) {
+    let replicas = |known: &Knowledge| known.current().map(|reading| reading.replicas);
+    match (&now.error, replicas(now)) {
+        (Some(error), _) if before.error.is_none() => warn!("{error}"),
+        (None, Some(count)) if replicas(before) != Some(count) => {
+            info!(replicas = count, "the sidecar has read the StatefulSet");
+        }
+        _ => {}
+    }
+}

@@ -1,0 +1,162 @@
+//! Watches the pod's StatefulSet.
+//!
+//! With a watch the sidecar learns of a new number of replicas when the controller does, and so
+//! before any pod is told to stop. Each watch begins with the present state, so none is resumed.
+
+use std::time::Duration;
+
+use axum::http::Method;
+use http_body_util::BodyExt;
+use serde::Deserialize;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, timeout};
+
+use super::kubernetes::{Api, ApiError, OBJECT_BYTES_MAX, failed, timed_out};
+
+/// The server ends each watch after this time. A connection that has died in silence takes this
+/// long to show.
+const WATCH_SECONDS: u64 = 20;
+const WATCH_TIMEOUT: Duration = Duration::from_secs(WATCH_SECONDS + 5);
+/// The pause between two watches after an error.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// What is known of the StatefulSet.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Knowledge {
+    /// The newest state, however old it is.
+    pub last: Option<Reading>,
+    /// Why that state may be outdated.
+    pub error: Option<ApiError>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Reading {
+    /// 0 also if the StatefulSet is deleted: either way, all pods stop and stay members.
+    pub replicas: u32,
+    /// Some pod has an older template.
+    pub is_rolling: bool,
+    /// The state is from this moment or later.
+    pub since: Instant,
+}
+
+impl Knowledge {
+    pub(super) fn current(&self) -> Option<Reading> {
+        self.last.filter(|_| self.error.is_none())
+    }
+}
+
+#[derive(Deserialize)]
+struct Event {
+    #[serde(rename = "type")]
+    kind: String,
+    object: Object,
+}
+
+/// A StatefulSet, or the `Status` of an error.
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct Object {
+    metadata: Metadata,
+    spec: Spec,
+    /// An object in a StatefulSet, and a word in a `Status`.
+    status: serde_json::Value,
+    code: u16,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default, rename_all = "camelCase")]
+struct Metadata {
+    deletion_timestamp: Option<String>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct Spec {
+    replicas: Option<u32>,
+}
+
+/// Never returns. `refresh` begins a new watch, whose first event is newer than the notification.
+pub(super) async fn follow(
+    api: &Api,
+    name: &str,
+    refresh: &Notify,
+    publish: &watch::Sender<Knowledge>,
+) {
+    loop {
+        let ended = tokio::select! {
+            ended = timeout(WATCH_TIMEOUT, watch_once(api, name, publish)) => ended,
+            () = refresh.notified() => continue,
+        };
+        if let Err(error) = ended.unwrap_or_else(|_late| Err(timed_out())) {
+            publish.send_modify(|known| known.error = Some(error));
+        }
+        // Also after a regular end: a proxy may end every watch at once.
+        drop(timeout(RETRY, refresh.notified()).await);
+    }
+}
+
+async fn watch_once(
+    api: &Api,
+    name: &str,
+    publish: &watch::Sender<Knowledge>,
+) -> Result<(), ApiError> {
+    let since = Instant::now();
+    // A Role for one object allows a watch only with this selector.
+    let resource = format!(
+        "statefulsets?fieldSelector=metadata.name%3D{name}&watch=true&timeoutSeconds={WATCH_SECONDS}"
+    );
+    let mut body = api.send(Method::GET, ("apis/apps/v1", &resource), String::new()).await?;
+    let (mut pending, mut is_found) = (Vec::new(), false);
+    while let Some(frame) = body.frames.frame().await {
+        pending.extend_from_slice(frame.map_err(failed)?.data_ref().map_or(&[], |data| data));
+        while let Some(end) = pending.iter().position(|byte| *byte == b'\n') {
+            let line: Vec<_> = pending.drain(..=end).collect();
+            if let Some(reading) = parse(&line, since)? {
+                is_found = true;
+                publish.send_replace(Knowledge { last: Some(reading), error: None });
+            }
+        }
+        if pending.len() > OBJECT_BYTES_MAX {
+            return Err(ApiError::Failed("an event is too long".to_owned()));
+        }
+    }
+    if is_found { Ok(()) } else { Err(ApiError::Failed(format!("it has no StatefulSet {name}"))) }
+}
+
+fn parse(line: &[u8], since: Instant) -> Result<Option<Reading>, ApiError> {
+    let Event { kind, object } = serde_json::from_slice(line).map_err(failed)?;
+    let is_deleted = kind == "DELETED" || object.metadata.deletion_timestamp.is_some();
+    let replicas = match (kind.as_str(), object.spec.replicas) {
+        ("ERROR", _) => {
+            return Err(ApiError::Failed(format!("the watch ended with code {}", object.code)));
+        }
+        ("ADDED" | "MODIFIED" | "DELETED", _) if is_deleted => 0,
+        ("ADDED" | "MODIFIED", Some(replicas)) => replicas,
+        _ => return Ok(None),
+    };
+    let is_rolling = object.status.get("currentRevision") != object.status.get("updateRevision");
+    Ok(Some(Reading { replicas, is_rolling, since }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_statefulset_gives_a_number_of_replicas() {
+        let replicas = |kind: &str, object: &str| {
+            let line = format!(r#"{{"type":"{kind}","object":{object}}}"#);
+            parse(line.as_bytes(), Instant::now()).map(|it| it.map(|it| it.replicas))
+        };
+        let three = r#"{"spec":{"replicas":3},"status":{"replicas":5}}"#;
+        let ending =
+            r#"{"metadata":{"deletionTimestamp":"2026-01-01T00:00:00Z"},"spec":{"replicas":3}}"#;
+        assert_eq!(replicas("MODIFIED", three), Ok(Some(3)));
+        assert_eq!(replicas("DELETED", three), Ok(Some(0)));
+        assert_eq!(replicas("MODIFIED", ending), Ok(Some(0)));
+        assert_eq!(replicas("BOOKMARK", three), Ok(None));
+        assert_eq!(replicas("ADDED", "{}"), Ok(None));
+        assert!(replicas("ERROR", r#"{"status":"Failure","code":410}"#).is_err());
+        assert!(replicas("ADDED", r#"{"spec":{"replicas":-1}}"#).is_err());
+    }
+}

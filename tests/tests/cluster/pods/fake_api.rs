@@ -1,0 +1,49 @@
+//! A Kubernetes API server that serves the watch of one StatefulSet, without TLS.
+
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+pub(super) const TOKEN: &str = "a token";
+const WATCH: &str =
+    "GET /apis/apps/v1/namespaces/ns/statefulsets?fieldSelector=metadata.name%3Dstore&watch=true";
+
+pub(super) struct FakeApi {
+    pub url: String,
+    /// `None`: the server is away, and closes every connection.
+    pub replicas: watch::Sender<Option<u32>>,
+    _server: JoinSet<()>,
+}
+
+impl FakeApi {
+    pub(super) async fn start() -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let (replicas, current) = watch::channel(Some(0));
+        let mut server = JoinSet::new();
+        server.spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                tokio::spawn(serve(stream, current.clone()));
+            }
+        });
+        Self { url, replicas, _server: server }
+    }
+}
+
+async fn serve(mut stream: TcpStream, mut replicas: watch::Receiver<Option<u32>>) -> Option<()> {
+    let (mut head, mut reader) = (String::new(), BufReader::new(&mut stream));
+    while reader.read_line(&mut head).await.ok()? > 2 {}
+    if !head.starts_with(WATCH) || !head.contains(&format!("Bearer {TOKEN}\r\n")) {
+        return stream.write_all(b"HTTP/1.1 403 Forbidden\r\n\r\n").await.ok();
+    }
+    let mut before = "HTTP/1.1 200 OK\r\n\r\n";
+    loop {
+        let count = (*replicas.borrow_and_update())?;
+        let event =
+            serde_json::json!({"type": "MODIFIED", "object": {"spec": {"replicas": count}}});
+        stream.write_all(format!("{before}{event}\n").as_bytes()).await.ok()?;
+        replicas.changed().await.ok()?;
+        before = "";
+    }
+}

@@ -1,0 +1,107 @@
+//! Pods get over damaged data and a lost majority without a shell.
+
+use std::fs;
+
+use metastore_tests::cluster::LIMIT;
+use metastore_tests::eventually::eventually;
+
+use super::stateful_set::StatefulSet;
+
+const SET_ASIDE: &str = "metastore_data_set_aside_timestamp_seconds";
+
+/// Names the survivor once it has noticed the loss: a pod that sees a leader uses the value up.
+async fn recover_from(set: &StatefulSet, ordinal: u32) {
+    let has_leader = async || set.pods[&ordinal].core.metric::<u8>("etcd_server_has_leader").await;
+    eventually("the leader is lost", LIMIT, async || has_leader().await.filter(|it| *it == 0))
+        .await;
+    set.configure(&format!("METASTORE_RECOVER_FROM=store-{ordinal}\n"));
+}
+
+fn damage_log(set: &StatefulSet, ordinal: u32) {
+    for segment in fs::read_dir(set.volume(ordinal).join("log")).unwrap() {
+        fs::write(segment.unwrap().path(), [0x55; 4096]).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damaged_data_is_set_aside_beside_a_quorum() {
+    let mut set = StatefulSet::install(3).await;
+    let damage_identity =
+        |set: &StatefulSet, at| fs::write(set.volume(at).join("IDENTITY"), "{").unwrap();
+    for (ordinal, damage) in [(1, damage_log as fn(&StatefulSet, u32)), (2, damage_identity)] {
+        set.stop(&[ordinal]).await;
+        damage(&set, ordinal);
+        set.start(ordinal);
+        set.logs(ordinal, "has set its data aside").await;
+        set.core(ordinal).ready().await;
+        set.settled(3).await;
+        assert!(set.volume(ordinal).join("set-aside/state/CURRENT").exists());
+        assert!(set.core(ordinal).metric::<u64>(SET_ASIDE).await.unwrap() > 0);
+    }
+    assert_eq!(set.core(0).metric(SET_ASIDE).await, Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damaged_data_stays_without_a_quorum_or_if_the_setting_says_so() {
+    let mut set = StatefulSet::install(3).await;
+    set.stop(&[1]).await;
+    damage_log(&set, 1);
+    set.variables.push(("METASTORE_AUTO_REJOIN", "false"));
+    set.start(1);
+    assert_eq!(set.core(1).process().ended().await.code(), Some(65));
+    set.variables.clear();
+    set.kill(2);
+    set.start(1);
+    assert_eq!(set.core(1).process().ended().await.code(), Some(65));
+    assert!(set.core(1).output().contains("keeps its damaged data"));
+    assert!(set.volume(1).join("IDENTITY").exists() && !set.volume(1).join("set-aside").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_named_survivor_recovers_once_and_the_others_join_it() {
+    let mut set = StatefulSet::install(3).await;
+    let ids = set.settled(3).await;
+    // The newest write has reached the survivor.
+    set.client(1).range(metastore_tests::client::requests::key("count")).await.unwrap();
+    set.lose_volume(0);
+    set.kill(2);
+    set.start(0);
+    set.logs(0, "set the chart's recoverFrom").await;
+    recover_from(&set, 1).await;
+    set.logs(1, "the only one of its cluster now").await;
+    // Its volume is that of a member that the recovery has removed.
+    set.start(2);
+    let now = set.settled(3).await;
+    assert!(now[1] == ids[1] && now[2] != ids[2], "{ids:?} {now:?}");
+
+    // The variable is forgotten, and even the survivor's volume is lost.
+    set.lose_volume(1);
+    set.start(1);
+    let ids = set.settled(3).await;
+    set.logs(1, "METASTORE_RECOVER_FROM has no effect").await;
+    [0, 2].into_iter().for_each(|ordinal| set.kill(ordinal));
+    // Time is the subject: a recovery would begin after five election timeouts without a leader.
+    tokio::time::sleep(std::time::Duration::from_secs(9)).await;
+    set.scale(3).await;
+    assert_eq!(set.settled(3).await, ids);
+
+    set.configure("METASTORE_LOG_LEVEL=info\n");
+    let used = set.volume(1).join("RECOVERED");
+    eventually("the variable may be used again", LIMIT, async || (!used.exists()).then_some(()))
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_loss_is_recovered_without_a_restart_in_between() {
+    let mut set = StatefulSet::install(3).await;
+    for _ in 0..2 {
+        set.lose_volume(1);
+        set.lose_volume(2);
+        set.scale(3).await;
+        recover_from(&set, 0).await;
+        set.settled(3).await;
+        set.configure("METASTORE_LOG_LEVEL=info\n");
+        let used = set.volume(0).join("RECOVERED");
+        eventually("the variable is gone", LIMIT, async || (!used.exists()).then_some(())).await;
+    }
+}

@@ -34,8 +34,30 @@ commonAnnotations: {}
 # @schema anything-list
 extraDeploy: []
 
-# -- The number of members. This chart installs one; for several see docs/operations/hosts.md.
+# -- The number of members: 1, 3, 5 or 7. With 0 all pods stop and keep their data. A change restarts no pod.
+# @schema not-negative
 replicaCount: 1
+# -- Whether `replicaCount` may be 2, 4 or 6. An even number tolerates no more failures than the odd number below it.
+allowEvenReplicaCount: false
+# -- Whether a member with damaged data sets it aside and joins again, if the others have a healthy quorum. (METASTORE_AUTO_REJOIN; `true`)
+# @schema switch
+autoRejoin: ""
+# -- After a majority is lost for good: the name of the surviving pod. It becomes the only member, and the other pods join it. Works once; remove it afterwards. Read docs/operations/recovery.md first. Takes effect without a restart. (METASTORE_RECOVER_FROM)
+recoverFrom: ""
+
+rbac:
+  # -- Whether the sidecar may read its StatefulSet, with a Role for that one object. It then adds and removes members when the StatefulSet is scaled. Otherwise you do, with `etcdctl`.
+  create: true
+
+pdb:
+  # -- Whether a PodDisruptionBudget keeps evictions from taking the quorum. There is none with fewer than three members.
+  create: true
+  # -- How many pods must stay ready, as a number or a percentage; at least a majority. Empty: `maxUnavailable` counts.
+  # @schema pods
+  minAvailable: ""
+  # -- How many pods may be unavailable, as a number or a percentage; less than half. Empty: 1.
+  # @schema pods
+  maxUnavailable: ""
 
 image:
   # -- The registry of both images.
@@ -81,7 +103,7 @@ rateLimitWait: ""
 rateLimitExempt: []
 
 tracing:
-  # -- Whether core sends traces to an OpenTelemetry collector. The NetworkPolicy then lets out DNS and the port of `endpoint`. Takes effect without a restart. (METASTORE_ENABLE_DISTRIBUTED_TRACING; `false`)
+  # -- Whether core sends traces to an OpenTelemetry collector. The NetworkPolicy then lets out the port of `endpoint`. Takes effect without a restart. (METASTORE_ENABLE_DISTRIBUTED_TRACING; `false`)
   # @schema switch
   enabled: ""
   # -- The collector's port for OTLP over gRPC: `host:port`, or `https://host:port`. Takes effect without a restart. (METASTORE_DISTRIBUTED_TRACING_ADDRESS; `localhost:4317`)
@@ -95,7 +117,7 @@ tracing:
 # -- Variables of both containers. They override those of `extraEnvVarsCM` and `extraEnvVarsSecret`. A `METASTORE_` variable for which this chart has a value is refused.
 # @schema variables
 extraEnvVars: []
-# -- The name of a ConfigMap with more variables of both containers. A `METASTORE_` variable in it overrides the value here, also one that takes effect without a restart. A change in it restarts nothing. It cannot override the pod's own variables: `METASTORE_NAME`, `METASTORE_ENV_FILE`, `METASTORE_ADVERTISE_CLIENT_URLS`, `METASTORE_INITIAL_ADVERTISE_PEER_URLS`.
+# -- The name of a ConfigMap with more variables of both containers. A `METASTORE_` variable in it overrides the value here, also one that takes effect without a restart. A change in it restarts nothing. It cannot override the pod's own variables: `METASTORE_NAME`, `METASTORE_ENV_FILE`, `METASTORE_ADVERTISE_CLIENT_URLS`, `METASTORE_INITIAL_ADVERTISE_PEER_URLS`, `METASTORE_STATEFUL_SET`, `METASTORE_REPLICAS`, `METASTORE_MANAGE_MEMBERS`.
 extraEnvVarsCM: ""
 # -- The name of a Secret with more variables of both containers. It works as `extraEnvVarsCM`, and overrides it.
 extraEnvVarsSecret: ""
@@ -104,6 +126,9 @@ containerPorts:
   # -- The port on which core serves clients.
   # @schema port
   client: 2379
+  # -- The port on which core serves the other members. It is part of each member's peer URL: set it before the first install.
+  # @schema port
+  peer: 2380
   # -- The port on which the sidecar serves health checks, metrics and its page.
   # @schema port
   sidecar: 2381
@@ -356,7 +381,7 @@ persistentVolumeClaimRetentionPolicy:
   # -- Whether the claim is kept or deleted with the StatefulSet.
   # @schema {"enum": ["Retain", "Delete"]}
   whenDeleted: Retain
-  # -- Whether claims are kept when there are fewer members. `Delete` is refused: one member is scaled to 0 only for a repair.
+  # -- Whether claims are kept when there are fewer members. `Delete` is refused: scaling to 0 would delete all data.
   # @schema {"enum": ["Retain", "Delete"]}
   whenScaled: Retain
 
@@ -389,7 +414,7 @@ service:
     annotations: {}
 
 networkPolicy:
-  # -- Whether a NetworkPolicy lets in only the clients and monitors below, and nothing out but traces.
+  # -- Whether a NetworkPolicy lets in only the release's pods and the clients and monitors below, and lets the pods reach only each other, DNS, the API server and a collector of traces.
   enabled: true
   # -- The pods and addresses that may use the client port, as peers of a NetworkPolicy. By default every pod of the namespace, including that of `helm test`.
   # @schema objects
@@ -402,10 +427,17 @@ networkPolicy:
     - namespaceSelector:
         matchLabels:
           kubernetes.io/metadata.name: monitoring
+  apiServer:
+    # -- The ports on which the sidecar may reach the Kubernetes API server. `kubectl get endpointslices --namespace default` shows yours.
+    # @schema ports
+    ports: [443, 6443, 8443]
+    # -- The addresses of the API server, as peers of a NetworkPolicy. Empty: any address.
+    # @schema objects
+    to: []
   # -- More rules for traffic to the pod.
   # @schema objects
   extraIngress: []
-  # -- More rules for traffic from the pod. It needs none.
+  # -- More rules for traffic from the pod.
   # @schema objects
   extraEgress: []
 
@@ -512,7 +544,7 @@ containerSecurityContext:
   capabilities:
     drop: [ALL]
 
-# -- Seconds that the pod has to stop. It needs `core.preStopSeconds`, `core.shutdownGrace` and 5 s for the last sync.
+# -- Seconds that the pod has to stop. It needs `core.preStopSeconds`, `core.shutdownGrace` and 5 s for the last sync. A pod that is scaled away has the rest, up to 300 s, to leave the cluster.
 # @schema positive
 terminationGracePeriodSeconds: 60
 # -- Seconds that a new pod must be ready before it counts as available.
@@ -529,7 +561,22 @@ podLabels: {}
 # -- Annotations of the pod.
 # @schema labels
 podAnnotations: {}
-# -- Where the pod may run. Empty: preferably not on a node with another pod of this release.
+# -- Whether pods of this release avoid each other's nodes: where possible (`soft`), always (`hard`), or not (empty).
+# @schema {"enum": ["", "soft", "hard"]}
+podAntiAffinityPreset: soft
+# -- Whether pods of this release share a node: where possible (`soft`), always (`hard`), or by chance (empty).
+# @schema {"enum": ["", "soft", "hard"]}
+podAffinityPreset: ""
+nodeAffinityPreset:
+  # -- Whether pods prefer (`soft`) or need (`hard`) a node whose label `key` has one of `values`.
+  # @schema {"enum": ["", "soft", "hard"]}
+  type: ""
+  # -- The node's label.
+  key: ""
+  # -- The values of that label.
+  # @schema names
+  values: []
+# -- Where the pods may run. Replaces the three presets.
 # @schema object
 affinity: {}
 # -- Labels that the node must have.
@@ -538,7 +585,7 @@ nodeSelector: {}
 # -- Taints of nodes that the pod tolerates.
 # @schema objects
 tolerations: []
-# -- How pods spread over nodes and zones.
+# -- How pods spread over nodes and zones. A constraint without a `labelSelector` selects this release's pods. Empty: over zones, where possible.
 # @schema objects
 topologySpreadConstraints: []
 # -- The pod's priority class.

@@ -28,6 +28,8 @@ KINDS = {
     "positive-or-empty": {"type": ["string", "integer"], "pattern": "^([1-9][0-9]*)?$", "minimum": 1},
     "not-negative": {"type": "integer", "minimum": 0},
     "port": {"type": "integer", "minimum": 1, "maximum": 65535},
+    "ports": {"type": "array", "items": {"type": "integer", "minimum": 1, "maximum": 65535}},
+    "pods": {"type": ["string", "integer"], "pattern": "^((0|[1-9][0-9]*)%?)?$", "minimum": 0},
     "switch": {"enum": ["", True, False, "true", "false"]},
     "scrape-time": {"type": "string", "pattern": "^([0-9]{1,9}h)?([0-9]{1,9}m)?([0-9]{1,9}s)?([0-9]{1,9}ms)?$"},
     "quantity": {"type": ["string", "integer"], "pattern": f"^{QUANTITY}$", "minimum": 1},
@@ -182,7 +184,7 @@ def defaults() -> dict[str, object]:
 
 
 def defaults_text() -> str:
-    head = "# Made from values.yaml by tests/pod/documents, for templates/_defaults.tpl.\n"
+    head = "# Made from values.yaml by tests/pod/documents, for templates/helpers/_defaults.tpl.\n"
     return head + "".join(f"{path}: {json.dumps(default, ensure_ascii=False)}\n" for path, default in defaults().items())
 
 

@@ -23,11 +23,7 @@ hostAliases: core looks up only the host of tracing.endpoint; write its IP addre
 lifecycleHooks: core has its own preStop hook; set core.preStopSeconds instead
 shareProcessNamespace: "to see the processes of core, use `kubectl debug --target=core` instead"
 automountServiceAccountToken: the pod has no token; if one of sidecars needs it, add a projected volume to extraVolumes
-podAffinityPreset: set affinity instead
-podAntiAffinityPreset: ""
-nodeAffinityPreset.type: set affinity instead
 podManagementPolicy: ""
-pdb: ""
 defrag: ""
 preUpgradeJob: ""
 removeMemberOnContainerTermination: ""
@@ -35,7 +31,6 @@ volumePermissions: ""
 extraVolumeClaimTemplates: create the claim with extraDeploy, and name it in extraVolumes
 usePasswordFiles: ""
 persistentVolumeClaimRetentionPolicy.enabled: ""
-containerPorts.peer: ""
 containerPorts.metrics: moved to containerPorts.sidecar
 service.enabled: ""
 service.ports.peer: ""

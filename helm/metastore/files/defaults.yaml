@@ -1,4 +1,4 @@
-# Made from values.yaml by tests/pod/documents, for templates/_defaults.tpl.
+# Made from values.yaml by tests/pod/documents, for templates/helpers/_defaults.tpl.
 global.imageRegistry: ""
 global.imagePullSecrets: []
 global.storageClass: ""
@@ -11,6 +11,13 @@ commonLabels: {}
 commonAnnotations: {}
 extraDeploy: []
 replicaCount: 1
+allowEvenReplicaCount: false
+autoRejoin: ""
+recoverFrom: ""
+rbac.create: true
+pdb.create: true
+pdb.minAvailable: ""
+pdb.maxUnavailable: ""
 image.registry: ""
 image.tag: ""
 image.pullPolicy: "IfNotPresent"
@@ -33,6 +40,7 @@ extraEnvVars: []
 extraEnvVarsCM: ""
 extraEnvVarsSecret: ""
 containerPorts.client: 2379
+containerPorts.peer: 2380
 containerPorts.sidecar: 2381
 adminSocket: "/run/metastore/admin.sock"
 core.image.registry: ""
@@ -121,6 +129,8 @@ service.headless.annotations: {}
 networkPolicy.enabled: true
 networkPolicy.clients: [{"podSelector": {}}]
 networkPolicy.monitors: [{"podSelector": {}}, {"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "monitoring"}}}]
+networkPolicy.apiServer.ports: [443, 6443, 8443]
+networkPolicy.apiServer.to: []
 networkPolicy.extraIngress: []
 networkPolicy.extraEgress: []
 metrics.detail: ""
@@ -155,6 +165,11 @@ minReadySeconds: 10
 updateStrategy.type: "RollingUpdate"
 podLabels: {}
 podAnnotations: {}
+podAntiAffinityPreset: "soft"
+podAffinityPreset: ""
+nodeAffinityPreset.type: ""
+nodeAffinityPreset.key: ""
+nodeAffinityPreset.values: []
 affinity: {}
 nodeSelector: {}
 tolerations: []

@@ -1,5 +1,5 @@
-# How each variable of docs/reference/configuration.md is set in the pod; a test compares the two. The ConfigMaps are rendered
-# from this. In `extraEnvVars` these variables are refused.
+# How each variable of docs/reference/configuration.md is set in the pod; a test compares the two. The pod's variables are
+# rendered from this. In `extraEnvVars` these variables are refused.
 #
 #   value: the path in values.yaml. If that is empty, the variable is not set, and the program uses its default.
 #   into:  `start`: the environment of both containers; a change restarts the pod.
@@ -7,7 +7,7 @@
 #          pod, and extraEnvVarsCM does not override it.
 #          `run`: the file that the sidecar reads again, and of which it gives core its part; a change restarts nothing.
 #          Core has its part a moment after it has started. So settings with which it would refuse requests until
-#          then, such as METASTORE_MAX_REQUEST_BYTES, are not there, although core takes them over.
+#          then, such as METASTORE_MAX_REQUEST_BYTES, are not there, although core can reload them.
 #   chart: where the value comes from, if there is none in values.yaml.
 #   extra: `extraEnvVars` may have it all the same, because a released chart allowed that.
 variables:
@@ -20,12 +20,20 @@ variables:
   METASTORE_LOG_FORMAT: {value: logFormat, into: start}
   METASTORE_LISTEN_CLIENT_URLS: {chart: it is core.listenHost with containerPorts.client}
   METASTORE_ADVERTISE_CLIENT_URLS: {value: core.advertiseClientUrls, into: pod}
-  METASTORE_LISTEN_PEER_URLS: {chart: there is one member, extra: true}
+  METASTORE_LISTEN_PEER_URLS: {chart: it is core.listenHost with containerPorts.peer, extra: true}
   METASTORE_INITIAL_ADVERTISE_PEER_URLS: {chart: it is the name of the pod in DNS}
-  METASTORE_INITIAL_CLUSTER: {chart: there is one member}
+  METASTORE_INITIAL_CLUSTER: {chart: the members are the pods of the StatefulSet; set replicaCount instead}
   METASTORE_INITIAL_CLUSTER_TOKEN: {value: initialClusterToken, into: start}
   METASTORE_INITIAL_CLUSTER_STATE: {value: initialClusterState, into: start, extra: true}
-  METASTORE_FORCE_NEW_CLUSTER: {chart: there is one member}
+  METASTORE_FORCE_NEW_CLUSTER: {chart: every pod would become a cluster of its own; set recoverFrom instead}
+  METASTORE_STATEFUL_SET: {chart: it is the name of the StatefulSet}
+  METASTORE_REPLICAS: {chart: it is replicaCount}
+  METASTORE_MANAGE_MEMBERS: {chart: it is rbac.create}
+  METASTORE_SERVICE_ACCOUNT_DIR: {chart: the token is mounted at the default path}
+  METASTORE_KUBERNETES_URL: {chart: the sidecar uses the address that Kubernetes gives every pod, extra: true}
+  METASTORE_AUTO_REJOIN: {value: autoRejoin, into: start}
+  METASTORE_RECOVER_FROM: {value: recoverFrom, into: run}
+  METASTORE_LEAVE_TIMEOUT: {chart: it is what terminationGracePeriodSeconds leaves after core.preStopSeconds and core.shutdownGrace}
   METASTORE_HEARTBEAT_INTERVAL: {value: core.heartbeatInterval, into: start}
   METASTORE_ELECTION_TIMEOUT: {value: core.electionTimeout, into: start}
   METASTORE_SNAPSHOT_CATCHUP_ENTRIES: {value: core.snapshotCatchupEntries, into: start}

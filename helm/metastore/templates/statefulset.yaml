@@ -17,15 +17,15 @@ spec:
   selector:
     matchLabels:
       {{- include "metastore.selector" . | nindent 6 }}
+  # Nothing in the template may depend on replicaCount: scaling must not restart a pod.
   template:
     metadata:
       labels:
         {{- merge (include "metastore.selector" . | fromYaml) .Values.podLabels .Values.commonLabels | toYaml | nindent 8 }}
+      {{- with merge (dict) .Values.podAnnotations .Values.commonAnnotations }}
       annotations:
-        checksum/environment: {{ include "metastore.start" . | sha256sum }}
-        {{- with merge (dict) .Values.podAnnotations .Values.commonAnnotations }}
         {{- toYaml . | nindent 8 }}
-        {{- end }}
+      {{- end }}
     spec:
       serviceAccountName: {{ include "metastore.serviceAccount" . | quote }}
       automountServiceAccountToken: false
@@ -47,18 +47,7 @@ spec:
       runtimeClassName: {{ . | quote }}
       {{- end }}
       affinity:
-        {{- if .Values.affinity }}
-        {{- toYaml .Values.affinity | nindent 8 }}
-        {{- else }}
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    {{- include "metastore.selector" . | nindent 20 }}
-        {{- end }}
+        {{- include "metastore.affinity" . | nindent 8 }}
       {{- with .Values.nodeSelector }}
       nodeSelector:
         {{- toYaml . | nindent 8 }}
@@ -67,10 +56,8 @@ spec:
       tolerations:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.topologySpreadConstraints }}
       topologySpreadConstraints:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
+        {{- include "metastore.spread" . | nindent 8 }}
       {{- $native := include "metastore.native" . }}
       {{- if or $native .Values.initContainers }}
       initContainers:
@@ -100,6 +87,24 @@ spec:
         - name: tmp
           emptyDir:
             sizeLimit: 16Mi
+        {{- if .Values.rbac.create }}
+        - name: sidecar-token
+          projected:
+            sources:
+              - serviceAccountToken:
+                  path: token
+                  expirationSeconds: 3600
+              - configMap:
+                  name: kube-root-ca.crt
+                  items:
+                    - key: ca.crt
+                      path: ca.crt
+              - downwardAPI:
+                  items:
+                    - path: namespace
+                      fieldRef:
+                        fieldPath: metadata.namespace
+        {{- end }}
         {{- if not .Values.persistence.enabled }}
         - name: data
           emptyDir: {}

@@ -44,6 +44,16 @@
 {{- $given | default (min 2147483647 (div (add (max 600 (mul 60 $gib)) $period -1) $period)) -}}
 {{- end }}
 
+{{/* Seconds that any stop may take: the preStop hook, requests that finish, and 5 for the last sync. */}}
+{{- define "metastore.stopSeconds" -}}
+{{- add .Values.core.preStopSeconds (include "metastore.text" .Values.core.shutdownGrace | default "10s" | include "metastore.seconds") 5 -}}
+{{- end }}
+
+{{/* Seconds in which a pod that is scaled away may leave the cluster: the rest of the grace period, from 1 to 300. */}}
+{{- define "metastore.leaveSeconds" -}}
+{{- sub .Values.terminationGracePeriodSeconds (include "metastore.stopSeconds" .) | max 1 | min 300 -}}
+{{- end }}
+
 {{/* `true` if the sidecar is a native one, else empty. */}}
 {{- define "metastore.native" -}}
 {{- $has := semverCompare ">=1.29-0" .Capabilities.KubeVersion.Version -}}

@@ -15,9 +15,6 @@ their settings when they start, and the sidecar's log names each error. */}}
 {{- define "metastore.refusePod" -}}
 {{- $values := .Values -}}
 {{- $no := list -}}
-{{- if ne (int $values.replicaCount) 1 -}}
-{{- $no = append $no (printf "replicaCount is %d: this chart installs one member; set it to 1, and for several see docs/operations/hosts.md" (int $values.replicaCount)) -}}
-{{- end -}}
 {{- if eq $values.persistentVolumeClaimRetentionPolicy.whenScaled "Delete" -}}
 {{- $no = append $no "persistentVolumeClaimRetentionPolicy.whenScaled is Delete: scaling to 0, as for a repair, would delete the data; set it to Retain" -}}
 {{- end -}}
@@ -34,7 +31,7 @@ their settings when they start, and the sidecar's log names each error. */}}
 {{- $no = append $no (printf "adminSocket is %s, inside persistence.mountPath: its volume would hide the data; set another directory" $values.adminSocket) -}}
 {{- end -}}
 {{- $grace := int64 $values.terminationGracePeriodSeconds -}}
-{{- $stop := add $values.core.preStopSeconds (include "metastore.text" $values.core.shutdownGrace | default "10s" | include "metastore.seconds") 5 -}}
+{{- $stop := include "metastore.stopSeconds" . | int64 -}}
 {{- if gt $stop $grace -}}
 {{- $no = append $no (printf "terminationGracePeriodSeconds is %d: core.preStopSeconds, core.shutdownGrace and 5 s for the last sync take %d; set it to that or more" $grace $stop) -}}
 {{- end -}}

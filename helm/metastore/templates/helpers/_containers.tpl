@@ -10,6 +10,8 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 ports:
   - name: client
     containerPort: {{ .Values.containerPorts.client }}
+  - name: peer
+    containerPort: {{ .Values.containerPorts.peer }}
 startupProbe:
   httpGet:
     path: /startup
@@ -95,6 +97,11 @@ volumeMounts:
     readOnly: true
   - name: tmp
     mountPath: /tmp
+{{- if .Values.rbac.create }}
+  - name: sidecar-token
+    mountPath: /var/run/secrets/kubernetes.io/serviceaccount
+    readOnly: true
+{{- end }}
 {{- end }}
 
 {{- define "metastore.containerSecurity" -}}

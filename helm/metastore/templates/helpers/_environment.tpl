@@ -45,17 +45,27 @@
 {{- toYaml $set -}}
 {{- end }}
 
-{{/* The variables with which both containers start. A change restarts the pod. */}}
+{{/* The variables with which both containers start. A change restarts the pods. */}}
 {{- define "metastore.start" -}}
 {{- $chart := dict
   "METASTORE_DATA_DIR" (printf "%s/data" (trimSuffix "/" .Values.persistence.mountPath))
   "METASTORE_LISTEN_CLIENT_URLS" (printf "http://%s:%s" .Values.core.listenHost (include "metastore.text" .Values.containerPorts.client))
+  "METASTORE_LISTEN_PEER_URLS" (printf "http://%s:%s" .Values.core.listenHost (include "metastore.text" .Values.containerPorts.peer))
+  "METASTORE_LEAVE_TIMEOUT" (printf "%ss" (include "metastore.leaveSeconds" .))
   "METASTORE_SIDECAR_LISTEN" (printf "[::]:%s" (include "metastore.text" .Values.containerPorts.sidecar)) -}}
 {{/* Without a volume, the data is on a disk of the node, which other programs use, too. */}}
 {{- if or .Values.persistence.sharedFilesystem (not .Values.persistence.enabled) -}}
 {{- $_ := set $chart "METASTORE_DISK_CAPACITY_BYTES" (include "metastore.bytes" .Values.persistence.size) -}}
 {{- end -}}
 {{- toYaml (merge $chart (include "metastore.set" (list . "start") | fromYaml)) -}}
+{{- end }}
+
+{{/* The name of a ConfigMap with those variables, or empty if they are in the pod template itself. extraEnvVarsCM and extraEnvVarsSecret
+override them, and nothing in `envFrom` can override `env`. The name depends on the content, so a pod never sees a later revision's. */}}
+{{- define "metastore.startConfigMap" -}}
+{{- if or .Values.extraEnvVarsCM .Values.extraEnvVarsSecret -}}
+{{ include "metastore.fullname" . }}-{{ include "metastore.start" . | sha256sum | trunc 10 }}
+{{- end -}}
 {{- end }}
 
 {{/* The file that the sidecar reads again by itself. */}}
@@ -80,19 +90,29 @@
 {{- end -}}
 {{- end }}
 
-{{/* Takes (list root container): the container's variables. `env` overrides `envFrom`, so it has only the variables that must be the
-pod's own, and those of extraEnvVars. */}}
+{{/* Takes (list root container): the container's variables. `env` overrides `envFrom`. */}}
 {{- define "metastore.env" -}}
 {{- $root := index . 0 -}}
 {{- $container := index . 1 -}}
+{{- $extra := include "metastore.extraVariables" (list $root.Values.extraEnvVars (get $root.Values $container).extraEnvVars) | fromYamlArray -}}
+{{- $configMap := include "metastore.startConfigMap" $root -}}
 env:
   - name: METASTORE_NAME
     valueFrom:
       fieldRef:
         fieldPath: metadata.name
-{{- if eq $container "core" }}
+  - name: METASTORE_STATEFUL_SET
+    value: {{ include "metastore.fullname" $root | quote }}
+  - name: METASTORE_REPLICAS
+    valueFrom:
+      configMapKeyRef:
+        name: {{ include "metastore.fullname" $root }}-run
+        key: replicas
+  - name: METASTORE_MANAGE_MEMBERS
+    value: {{ $root.Values.rbac.create | quote }}
   - name: METASTORE_INITIAL_ADVERTISE_PEER_URLS
-    value: http://{{ include "metastore.podHost" $root }}:2380
+    value: {{ include "metastore.peerUrl" $root }}
+{{- if eq $container "core" }}
   - name: METASTORE_ADVERTISE_CLIENT_URLS
     value: {{ $root.Values.core.advertiseClientUrls | default (include "metastore.clientUrls" $root) | quote }}
 {{- else }}
@@ -103,12 +123,22 @@ env:
     value: {{ . | quote }}
 {{- end }}
 {{- end }}
-{{- with include "metastore.extraVariables" (list $root.Values.extraEnvVars (get $root.Values $container).extraEnvVars) | fromYamlArray }}
+{{- if not $configMap }}
+{{- $start := include "metastore.start" $root | fromYaml }}
+{{- range $extra }}{{ $_ := unset $start .name }}{{ end }}
+{{- range $name, $text := $start }}
+  - name: {{ $name }}
+    {{- /* In `env`, Kubernetes expands $(NAME) and reads $$ as $. */}}
+    value: {{ replace "$" "$$" $text | quote }}
+{{- end }}
+{{- end }}
+{{- with $extra }}
   {{- toYaml . | nindent 2 }}
 {{- end }}
+{{- if $configMap }}
 envFrom:
   - configMapRef:
-      name: {{ include "metastore.fullname" $root | quote }}
+      name: {{ $configMap | quote }}
 {{- with $root.Values.extraEnvVarsCM }}
   - configMapRef:
       name: {{ . | quote }}
@@ -117,6 +147,11 @@ envFrom:
   - secretRef:
       name: {{ . | quote }}
 {{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "metastore.peerUrl" -}}
+http://{{ include "metastore.podHost" . }}:{{ .Values.containerPorts.peer }}
 {{- end }}
 
 {{/* The pod and the client Service. */}}

@@ -13,6 +13,9 @@ spec:
     - name: client
       port: {{ .Values.containerPorts.client }}
       targetPort: client
+    - name: peer
+      port: {{ .Values.containerPorts.peer }}
+      targetPort: {{ .Values.containerPorts.peer }}
     - name: sidecar
       port: {{ .Values.containerPorts.sidecar }}
       targetPort: {{ .Values.containerPorts.sidecar }}

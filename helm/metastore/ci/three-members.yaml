@@ -1,0 +1,3 @@
+# Three members on three nodes.
+replicaCount: 3
+podAntiAffinityPreset: hard

@@ -1,0 +1,43 @@
+{{/* What the release has in the cluster. All of it is empty where `lookup` does not work, as in `helm template` and Argo CD. */}}
+
+{{- define "metastore.installed" -}}
+{{- lookup "apps/v1" "StatefulSet" (include "metastore.namespace" .) (include "metastore.fullname" .) | default dict | toJson -}}
+{{- end }}
+
+{{/* The chart's ConfigMaps that a pod, or the installed pod template, has in `envFrom`: a map from name to data. */}}
+{{- define "metastore.configMapsInUse" -}}
+{{- $namespace := include "metastore.namespace" . -}}
+{{- $name := include "metastore.fullname" . -}}
+{{- $found := dict -}}
+{{- with include "metastore.installed" . | fromJson -}}
+{{- $pods := list .spec.template -}}
+{{- range until (int .spec.replicas) -}}
+{{- with lookup "v1" "Pod" $namespace (printf "%s-%d" $name .) }}{{ $pods = append $pods . }}{{ end -}}
+{{- end -}}
+{{- range $pods }}{{ range .spec.containers }}{{ range .envFrom -}}
+{{- $used := dig "configMapRef" "name" "" . -}}
+{{- if and (regexMatch (printf "^%s(-core|-[0-9a-f]{10})?$" (regexQuoteMeta $name)) $used) (not (hasKey $found $used)) -}}
+{{- $map := lookup "v1" "ConfigMap" $namespace $used | default dict -}}
+{{- if eq (dig "metadata" "labels" "app.kubernetes.io/component" "" $map) "member" }}{{ $_ := set $found $used ($map.data | default dict) }}{{ end -}}
+{{- end -}}
+{{- end }}{{ end }}{{ end -}}
+{{- end -}}
+{{- toYaml $found -}}
+{{- end }}
+
+{{/* `true` if several members are wanted and pod 0 has no peer port, as in the chart of c39ef61. The other pods cannot become ready
+before it is replaced, and the StatefulSet controller does not replace it before they are ready. */}}
+{{- define "metastore.firstPodBlocks" -}}
+{{- if gt (int .Values.replicaCount) 1 -}}
+{{- with lookup "v1" "Pod" (include "metastore.namespace" .) (printf "%s-0" (include "metastore.fullname" .)) -}}
+{{- $ports := list -}}
+{{- range .spec.containers }}{{ range .ports }}{{ $ports = append $ports .name }}{{ end }}{{ end -}}
+{{- if not (has "peer" $ports) }}true{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- end }}
+
+{{/* `true` if the sidecars may delete that pod. Not with the ServiceAccount `default`, which every pod of the namespace may have. */}}
+{{- define "metastore.replacesFirstPod" -}}
+{{- if and .Values.rbac.create (ne (include "metastore.serviceAccount" .) "default") }}{{ include "metastore.firstPodBlocks" . }}{{ end -}}
+{{- end }}

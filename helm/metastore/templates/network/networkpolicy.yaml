@@ -1,0 +1,65 @@
+{{- include "metastore.defaults" . -}}
+{{- if .Values.networkPolicy.enabled }}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  {{- include "metastore.metadata" (list . (include "metastore.fullname" .) "member" dict dict) | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "metastore.selector" . | nindent 6 }}
+  policyTypes: [Ingress, Egress]
+  ingress:
+    {{- with .Values.networkPolicy.clients }}
+    - ports:
+        - port: {{ $.Values.containerPorts.client }}
+      from:
+        {{- toYaml . | nindent 8 }}
+    {{- end }}
+    {{- with .Values.networkPolicy.monitors }}
+    - ports:
+        - port: {{ $.Values.containerPorts.sidecar }}
+      from:
+        {{- toYaml . | nindent 8 }}
+    {{- end }}
+    # Also with one member: `kubectl scale` does not change this policy.
+    - ports:
+        - port: {{ .Values.containerPorts.peer }}
+      from:
+        - podSelector:
+            matchLabels:
+              {{- include "metastore.selector" . | nindent 14 }}
+    {{- with .Values.networkPolicy.extraIngress }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+  egress:
+    - ports:
+        - port: {{ .Values.containerPorts.peer }}
+      to:
+        - podSelector:
+            matchLabels:
+              {{- include "metastore.selector" . | nindent 14 }}
+    # DNS. A policy sees the port behind the Service, which is 5353 on OpenShift.
+    - ports:
+        - {port: 53, protocol: UDP}
+        - {port: 53, protocol: TCP}
+        - {port: 5353, protocol: UDP}
+        - {port: 5353, protocol: TCP}
+    {{- if and .Values.rbac.create .Values.networkPolicy.apiServer.ports }}
+    - ports:
+        {{- range .Values.networkPolicy.apiServer.ports }}
+        - port: {{ . }}
+        {{- end }}
+      {{- with .Values.networkPolicy.apiServer.to }}
+      to:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    {{- end }}
+    {{- if eq (toString .Values.tracing.enabled) "true" }}
+    - ports:
+        - port: {{ regexFind ":[0-9]+/?$" .Values.tracing.endpoint | trimAll ":/" | default "4317" }}
+    {{- end }}
+    {{- with .Values.networkPolicy.extraEgress }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+{{- end }}

@@ -1,0 +1,16 @@
+{{- include "metastore.defaults" . -}}
+{{- if include "metastore.hasBudget" . }}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  {{- include "metastore.metadata" (list . (include "metastore.fullname" .) "member" dict dict) | nindent 2 }}
+spec:
+  {{- with include "metastore.text" .Values.pdb.minAvailable }}
+  minAvailable: {{ . }}
+  {{- else }}
+  maxUnavailable: {{ include "metastore.text" .Values.pdb.maxUnavailable | default 1 }}
+  {{- end }}
+  selector:
+    matchLabels:
+      {{- include "metastore.selector" . | nindent 6 }}
+{{- end }}

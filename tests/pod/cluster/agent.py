@@ -2,12 +2,14 @@
 
 Scheduler: every pod fits. Provisioner: a claim gets an ext4 volume of its own, and the controller manager binds the
 two. Kubelet: a pod bound here is run by the harness from what the API server holds, its status is
-posted, and after its deletion and its grace the object goes. What a Service's name means inside a pod is written to its hosts file.
+posted, and after its deletion and its grace the object goes. DNS: the names of Services and of their pods follow the EndpointSlices.
 """
 
+import functools
 import http.client
 import threading
 import time
+from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -16,7 +18,7 @@ import yaml
 from cluster import logs
 from cluster.api import Api, Refused
 from cluster.certificates import Certificates
-from kubelet.node import Node
+from kubelet.node import GATEWAY, Node, command
 from kubelet.pod import Container, Pod
 from kubelet.setting import Absent, quantity
 
@@ -24,6 +26,9 @@ NAME = "node"
 TURN_SECONDS = 0.2
 # As in kubelet: the lease of the node lasts four times as long.
 HEARTBEAT_SECONDS = 10
+PROJECT_SECONDS = 1
+# The storage class of volumes that are a tmpfs.
+IN_MEMORY = "memory"
 
 
 def now(fraction: str = "") -> str:
@@ -101,10 +106,16 @@ class Agent(threading.Thread):
         self.logs = logs.serve(certificates, self.log_of)
         self.running: dict[str, Running] = {}
         self.past: list[Running] = []
+        # By the claim's uid.
         self.disks: dict[str, Path] = {}
+        self.claims: dict[tuple[str, str], dict] = {}
+        # Namespace and name of pods that stay Pending, as if no node had capacity.
+        self.held: set[tuple[str, str]] = set()
+        # By namespace: called with each new pod before its containers start.
+        self.prepare: dict[str, Callable[[Pod], None]] = {}
         self.faults: list[str] = []
         self.is_done = False
-        self.heartbeat_due = 0.0
+        self.heartbeat_due = self.project_due = 0.0
 
     def run(self) -> None:
         while not self.is_done:
@@ -122,7 +133,9 @@ class Agent(threading.Thread):
         self.join(30)
         self.logs.shutdown()
         for it in [*self.running.values(), *self.past]:
-            if not it.pod.is_ending:
+            if it.ending:
+                it.ending.join()
+            else:
                 it.pod.delete(grace=0)
             it.pod.remove()
         for disk in self.disks.values():
@@ -163,6 +176,8 @@ class Agent(threading.Thread):
 
     def turn(self) -> None:
         self.provide()
+        self.node.dns.zone = self.names()
+        self.project()
         pods = self.api.get("/api/v1/pods")["items"]
         for stored in pods:
             if "nodeName" in stored["spec"]:
@@ -170,18 +185,23 @@ class Agent(threading.Thread):
             elif not stored["metadata"].get("deletionTimestamp"):
                 self.bind(stored)
         there = {it["metadata"]["uid"] for it in pods}
-        for uid in [uid for uid, it in self.running.items() if uid not in there and it.ending is None]:
-            it = self.running[uid]
-            self.end(it, 0)
+        for uid, it in list(self.running.items()):
+            if uid not in there and it.ending is None:
+                self.end(it, 0)
 
     def provide(self) -> None:
-        for claim in self.api.get("/api/v1/persistentvolumeclaims")["items"]:
+        claims = self.api.get("/api/v1/persistentvolumeclaims")["items"]
+        self.claims = {(it["metadata"]["namespace"], it["metadata"]["name"]): it for it in claims}
+        # A container that still runs on the volume of a deleted claim keeps its own mount.
+        for uid in self.disks.keys() - {it["metadata"]["uid"] for it in claims}:
+            self.node.drop(self.disks.pop(uid))
+        for claim in claims:
             about, spec = claim["metadata"], claim["spec"]
-            key = f"{about['namespace']}/{about['name']}"
+            key = about["uid"]
             if key in self.disks or claim["status"].get("phase") != "Pending":
                 continue
             size = spec["resources"]["requests"]["storage"]
-            disk = self.node.disk(about["name"], quantity(size))
+            disk = self.node.disk(about["name"], quantity(size), spec.get("storageClassName") == IN_MEMORY)
             reference = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": about["namespace"], "name": about["name"]}
             volume = {
                 "capacity": {"storage": size},
@@ -191,13 +211,15 @@ class Agent(threading.Thread):
                 "hostPath": {"path": str(disk)},
             }
             self.disks[key] = disk
-            self.api.post("/api/v1/persistentvolumes", {"metadata": {"name": f"{about['namespace']}-{about['name']}"}, "spec": volume})
+            self.api.post("/api/v1/persistentvolumes", {"metadata": {"name": f"pvc-{key}"}, "spec": volume})
 
     def bind(self, stored: dict) -> None:
         about = stored["metadata"]
+        if (about["namespace"], about["name"]) in self.held:
+            return
         for name in claims_of(stored):
-            claim = self.api.get(f"/api/v1/namespaces/{about['namespace']}/persistentvolumeclaims/{name}")
-            if claim["status"].get("phase") != "Bound":
+            claim = self.claims.get((about["namespace"], name))
+            if not claim or claim["status"].get("phase") != "Bound" or claim["metadata"].get("deletionTimestamp"):
                 return
         target = {"apiVersion": "v1", "kind": "Node", "name": NAME}
         self.api.post(f"/api/v1/namespaces/{about['namespace']}/pods/{about['name']}/binding", {"metadata": {"name": about["name"]}, "target": target})
@@ -214,7 +236,6 @@ class Agent(threading.Thread):
             return
         if about.get("deletionTimestamp") and it.ending is None:
             self.end(it, about.get("deletionGracePeriodSeconds", 30))
-        self.project(it)
         status = it.status()
         if status != it.posted and it.ending is None:
             self.api.patch(f"{path_of(stored)}/status", {"status": status})
@@ -223,42 +244,61 @@ class Agent(threading.Thread):
     def begin(self, stored: dict) -> Running:
         namespace = stored["metadata"]["namespace"]
         others, versions = self.surroundings(namespace)
-        disks = {name: self.disks[f"{namespace}/{name}"] for name in claims_of(stored)}
+        disks = {name: self.disk(namespace, name) for name in claims_of(stored)}
         manifest = yaml.safe_dump_all([{**stored, "kind": "Pod"}, *others])
-        pod = Pod(self.node, manifest, stored["metadata"]["name"], disks)
-        pod.setting.hosts |= self.names(namespace)
+        pod = Pod(self.node, manifest, stored["metadata"]["name"], disks, token=self.token(stored))
+        if self.api.host == GATEWAY:
+            pod.setting.api_server = (self.api.host, self.api.port)
+        if prepare := self.prepare.get(namespace):
+            prepare(pod)
         pod.start()
         return Running(stored, pod, versions)
+
+    def disk(self, namespace: str, claim: str) -> Path:
+        return self.disks[self.claims[namespace, claim]["metadata"]["uid"]]
+
+    def token(self, stored: dict) -> str:
+        """A token of the pod's service account, valid while the pod's object exists. It is not renewed."""
+        about = stored["metadata"]
+        bound = {"apiVersion": "v1", "kind": "Pod", "name": about["name"], "uid": about["uid"]}
+        path = f"/api/v1/namespaces/{about['namespace']}/serviceaccounts/{stored['spec']['serviceAccountName']}/token"
+        return self.api.post(path, {"spec": {"boundObjectRef": bound}})["status"]["token"]
 
     def surroundings(self, namespace: str) -> tuple[list[dict], set[str]]:
         """The objects that a pod may refer to."""
         found = []
         for kind, plural in [("ConfigMap", "configmaps"), ("Secret", "secrets"), ("Service", "services")]:
-            found += [{**it, "kind": kind} for it in self.api.get(f"/api/v1/namespaces/{namespace}/{plural}")["items"]]
+            # Helm's records of releases are large.
+            listed = self.api.get(f"/api/v1/namespaces/{namespace}/{plural}", labelSelector="owner!=helm")
+            found += [{**it, "kind": kind} for it in listed["items"]]
         return found, {it["metadata"]["resourceVersion"] for it in found}
 
-    def names(self, namespace: str) -> dict[str, str]:
-        """The first ready address of each Service, from the EndpointSlices that the controller keeps."""
-        slices = self.api.get(f"/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices")["items"]
-        found = {}
-        for it in slices:
-            ready = [end["addresses"][0] for end in it.get("endpoints") or [] if end["conditions"].get("ready")]
-            if ready:
-                found[f"{it['metadata']['labels']['kubernetes.io/service-name']}.{namespace}.svc.cluster.local"] = ready[0]
+    def names(self) -> dict[str, list[str]]:
+        """The ready addresses of each Service and of each pod in it. A Service has no virtual address here."""
+        found: dict[str, list[str]] = {}
+        for it in self.api.get("/apis/discovery.k8s.io/v1/endpointslices")["items"]:
+            service = f"{it['metadata']['labels']['kubernetes.io/service-name']}.{it['metadata']['namespace']}.svc.cluster.local"
+            for end in it.get("endpoints") or []:
+                if end["conditions"].get("ready"):
+                    for name in [service, f"{end['hostname']}.{service}"] if "hostname" in end else [service]:
+                        found.setdefault(name, []).append(end["addresses"][0])
         return found
 
-    def project(self, it: Running) -> None:
+    def project(self) -> None:
         """Changed files, which kubelet itself brings within two minutes."""
-        if not it.pod.setting.files or it.ending:
+        if time.monotonic() < self.project_due:
             return
-        others, versions = self.surroundings(it.stored["metadata"]["namespace"])
-        if versions == it.versions:
-            return
-        try:
-            it.pod.setting.update(others)
-        except Absent:
-            pass  # deleted before the pod, as in an uninstall: it keeps its files
-        it.versions = versions
+        self.project_due = time.monotonic() + PROJECT_SECONDS
+        surroundings = functools.cache(self.surroundings)
+        for it in [it for it in list(self.running.values()) if not it.ending]:
+            others, versions = surroundings(it.stored["metadata"]["namespace"])
+            if versions == it.versions:
+                continue
+            try:
+                it.pod.setting.update(others)
+            except Absent:
+                pass  # deleted before the pod, as in an uninstall: it keeps its files
+            it.versions = versions
 
     def end(self, it: Running, grace: float) -> None:
         it.ending = threading.Thread(target=self.end_now, args=(it, grace), daemon=True)
@@ -266,6 +306,8 @@ class Agent(threading.Thread):
 
     def end_now(self, it: Running, grace: float) -> None:
         it.pod.delete(grace)
+        # The address of a pod that is gone does not even refuse connections.
+        command("ip", "-n", it.pod.setting.netns, "address", "flush", "dev", "eth0")
         self.past.append(self.running.pop(it.stored["metadata"]["uid"]))
         while not self.is_done:
             try:

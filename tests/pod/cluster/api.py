@@ -25,14 +25,14 @@ class Refused(Exception):
 class Api:
     """Each thread has a connection, which is replaced after it broke. The caller decides whether to retry."""
 
-    def __init__(self, port: int, certificates: Certificates, user: str):
-        self.port = port
+    def __init__(self, port: int, certificates: Certificates, user: str, host: str = "127.0.0.1"):
+        self.host, self.port = host, port
         self.tls = ssl.create_default_context(cafile=str(certificates / "ca.crt"))
         self.tls.load_cert_chain(certificates / f"{user}.crt", certificates / f"{user}.key")
         self.mine = threading.local()
 
     def connect(self, timeout: float) -> http.client.HTTPSConnection:
-        return http.client.HTTPSConnection("127.0.0.1", self.port, context=self.tls, timeout=timeout)
+        return http.client.HTTPSConnection(self.host, self.port, context=self.tls, timeout=timeout)
 
     def call(self, method: str, path: str, body: dict | None = None, kind: str = JSON, timeout: float = 30) -> dict:
         connection = getattr(self.mine, "connection", None) or self.connect(timeout)

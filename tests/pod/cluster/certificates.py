@@ -2,11 +2,11 @@
 
 from pathlib import Path
 
-from kubelet.node import command
+from kubelet.node import GATEWAY, command
 
 DAYS = 2
 SERVER_NAMES = (
-    "IP:127.0.0.1,IP:10.0.0.1,DNS:localhost,DNS:kubernetes,DNS:kubernetes.default,"
+    f"IP:127.0.0.1,IP:{GATEWAY},IP:10.0.0.1,DNS:localhost,DNS:kubernetes,DNS:kubernetes.default,"
     "DNS:kubernetes.default.svc,DNS:kubernetes.default.svc.cluster.local"
 )
 

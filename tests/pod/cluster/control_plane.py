@@ -1,4 +1,4 @@
-"""A real kube-apiserver and kube-controller-manager, on loopback, for one run.
+"""A real kube-apiserver and kube-controller-manager, on loopback or on the pods' bridge, for one run.
 
 There is no scheduler and no kubelet: `cluster/agent.py` plays both.
 """
@@ -41,11 +41,11 @@ def free_port() -> int:
 class ControlPlane:
     """`store` is the URL of an etcd, or of a store with its API."""
 
-    def __init__(self, directory: Path, programs: Path, store: str):
+    def __init__(self, directory: Path, programs: Path, store: str, host: str = "127.0.0.1"):
         self.directory, self.programs, self.store = directory, programs, store
         self.certificates = Certificates(directory / "keys")
         self.port = free_port()
-        self.api = Api(self.port, self.certificates, "admin")
+        self.api = Api(self.port, self.certificates, "admin", host)
         self.running: dict[str, subprocess.Popen] = {}
 
     def start(self) -> float:
@@ -61,7 +61,7 @@ class ControlPlane:
         keys = self.certificates
         return {
             "etcd-servers": self.store,
-            "bind-address": "127.0.0.1",
+            "bind-address": self.api.host,
             "advertise-address": "127.0.0.1",
             "secure-port": self.port,
             "cert-dir": self.directory,
@@ -123,7 +123,7 @@ class ControlPlane:
 
     def kubeconfig(self, user: str = "admin") -> Path:
         keys, at = self.certificates, self.directory / f"{user}.kubeconfig"
-        server = {"server": f"https://127.0.0.1:{self.port}", "certificate-authority": str(keys / "ca.crt")}
+        server = {"server": f"https://{self.api.host}:{self.port}", "certificate-authority": str(keys / "ca.crt")}
         client = {"client-certificate": str(keys / f"{user}.crt"), "client-key": str(keys / f"{user}.key")}
         config = {
             "apiVersion": "v1",
@@ -133,7 +133,8 @@ class ControlPlane:
             "contexts": [{"name": "here", "context": {"cluster": "here", "user": user}}],
             "current-context": "here",
         }
-        at.write_text(yaml.safe_dump(config))
+        if not at.exists():
+            at.write_text(yaml.safe_dump(config))
         return at
 
     def kubectl(self, *words: object, stdin: str | None = None) -> str:

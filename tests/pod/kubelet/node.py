@@ -5,6 +5,7 @@ Nothing of the machine's podman is touched. One run at a time: a lock says so.
 """
 
 import fcntl
+import ipaddress
 import itertools
 import json
 import os
@@ -14,8 +15,13 @@ import subprocess
 import time
 from pathlib import Path
 
+from kubelet.dns import Dns
+
 # Addresses for benchmarks (RFC 2544): no pods or services have them.
-SUBNET = "198.18.77"
+SUBNET = "198.18.128"
+# The node's own address. Pods get the following ones, and none is used twice.
+GATEWAY = f"{SUBNET}.1"
+PREFIX_BITS = 18
 BRIDGE = "ms-test-br"
 NAMESPACE = "ms-test-pod"
 
@@ -50,11 +56,14 @@ class Node:
         self.base += ["--storage-driver", driver, "--cgroup-manager", "cgroupfs", "--runtime", "runc"]
         self.numbers = itertools.count(2)
         self.clean()
-        command("ip", "link", "add", BRIDGE, "type", "bridge")
-        command("ip", "address", "add", f"{SUBNET}.1/24", "dev", BRIDGE)
+        # Without a MAC address of its own, a bridge takes that of a port, and changes it as pods come and go.
+        command("ip", "link", "add", BRIDGE, "address", "02:00:00:00:77:01", "type", "bridge")
+        command("ip", "address", "add", f"{GATEWAY}/{PREFIX_BITS}", "dev", BRIDGE)
         command("ip", "link", "set", BRIDGE, "up")
+        self.dns = Dns(GATEWAY)
 
     def close(self) -> None:
+        self.dns.close()
         self.clean()
         self.lock.close()
 
@@ -99,19 +108,22 @@ class Node:
 
     def network(self, number: int) -> tuple[str, str]:
         """A network namespace with an address that this machine and other pods reach: its name and the address."""
-        name, address = f"{NAMESPACE}-{number}", f"{SUBNET}.{number}"
+        name, address = f"{NAMESPACE}-{number}", str(ipaddress.ip_address(f"{SUBNET}.0") + number)
         command("ip", "netns", "add", name)
         command("ip", "link", "add", f"ms-test-{number}", "type", "veth", "peer", "name", "eth0", "netns", name)
         command("ip", "link", "set", f"ms-test-{number}", "master", BRIDGE, "up")
-        command("ip", "-n", name, "address", "add", f"{address}/24", "dev", "eth0")
+        command("ip", "-n", name, "address", "add", f"{address}/{PREFIX_BITS}", "dev", "eth0")
         for link in ("lo", "eth0"):
             command("ip", "-n", name, "link", "set", link, "up")
         return name, address
 
-    def disk(self, name: str, size: int) -> Path:
-        """A volume of its own: ext4 in a file, mounted. The caller unmounts it, or `clean` does."""
+    def disk(self, name: str, size: int, in_memory: bool = False) -> Path:
+        """A volume of its own: ext4 in a file, or a tmpfs, mounted. The caller unmounts it, or `clean` does."""
         at = self.directory / "pods" / f"claim-{next(self.numbers)}" / name
         at.mkdir(parents=True)
+        if in_memory:
+            command("mount", "-t", "tmpfs", "-o", f"size={size}", "ms-test", at)
+            return at
         image = at.with_suffix(".img")
         command("truncate", "--size", size, image)
         command("mkfs.ext4", "-q", "-m", "0", "-E", "nodiscard", image)
@@ -120,7 +132,7 @@ class Node:
 
     def drop(self, disk: Path) -> None:
         command("umount", disk)
-        disk.with_suffix(".img").unlink()
+        disk.with_suffix(".img").unlink(missing_ok=True)
         disk.rmdir()
 
 

@@ -166,7 +166,7 @@ class Container:
 class Pod:
     """`manifest` is Helm's output, `name` the pod's: `store-0` of the StatefulSet `store`, or a Pod's own."""
 
-    def __init__(self, node: Node, manifest: str, name: str, claims: dict[str, Path] | None = None, speed: float = 1):
+    def __init__(self, node: Node, manifest: str, name: str, claims: dict[str, Path] | None = None, speed: float = 1, token: str = ""):
         self.node, self.manifest, self.name, self.speed = node, manifest, name, speed
         self.objects = [it for it in yaml.load_all(manifest, yaml.CSafeLoader) if it]
         by_name = {(it["kind"], it["metadata"]["name"]): it for it in self.objects}
@@ -178,12 +178,14 @@ class Pod:
         named = [it["metadata"]["name"] for it in owner["spec"].get("volumeClaimTemplates", [])] if owner else []
         claimed = [{"name": it, "persistentVolumeClaim": {"claimName": f"{it}-{name}"}} for it in named]
         with_claims = {**self.spec, "volumes": self.spec.get("volumes", []) + claimed}
+        if owner and "serviceName" in owner["spec"]:
+            with_claims["subdomain"] = owner["spec"]["serviceName"]
         self.events: list[Event] = []
         self.changed = threading.Condition(threading.RLock())
         self.ending = threading.Event()
         self.is_ready = False
         self.grace = self.spec.get("terminationGracePeriodSeconds", 30)
-        self.setting = Setting(node, {"metadata": metadata, "spec": with_claims}, self.objects, claims or {})
+        self.setting = Setting(node, {"metadata": metadata, "spec": with_claims}, self.objects, claims or {}, token)
         self.address = self.setting.address
         inits = [Container(self, it, True) for it in self.spec.get("initContainers", [])]
         self.containers = {it.name: it for it in inits + [Container(self, it, False) for it in self.spec["containers"]]}

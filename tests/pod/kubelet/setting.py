@@ -8,7 +8,7 @@ import re
 import time
 from pathlib import Path
 
-from kubelet.node import Node, command
+from kubelet.node import GATEWAY, Node, command
 
 UNITS = {"Ki": 1 << 10, "Mi": 1 << 20, "Gi": 1 << 30, "Ti": 1 << 40, "k": 10**3, "M": 10**6, "G": 10**9, "T": 10**12}
 
@@ -70,7 +70,7 @@ def service_links(services: list[dict], address: str) -> dict[str, str]:
 class Setting:
     """The volumes of one pod on the node, and what else its containers share."""
 
-    def __init__(self, node: Node, pod: dict, objects: list[dict], claims: dict[str, Path]):
+    def __init__(self, node: Node, pod: dict, objects: list[dict], claims: dict[str, Path], token: str = ""):
         number = next(node.numbers)
         self.node, self.spec, self.objects, self.name = node, pod["spec"], objects, f"ms-test-{number}"
         self.metadata = pod["metadata"]
@@ -79,7 +79,13 @@ class Setting:
         self.directory = node.directory / "pods" / self.name
         self.directory.mkdir(parents=True)
         self.netns, self.address = node.network(number)
+        self.token = token
+        # Host and port of the API server, if there is one that the pod can reach.
+        self.api_server: tuple[str, int] | None = None
+        self.domain = f"{self.metadata['namespace']}.svc.cluster.local"
         self.hosts: dict[str, str] = {}
+        if "subdomain" in self.spec:
+            self.hosts[f"{self.metadata['name']}.{self.spec['subdomain']}.{self.domain}"] = self.address
         self.files: dict[str, tuple[Path, dict]] = {}
         self.mounted: list[Path] = []
         volumes = self.spec.get("volumes", [])
@@ -107,6 +113,18 @@ class Setting:
         data = self._data("ConfigMap", source["name"]) if "name" in source else self._data("Secret", source["secretName"])
         return {it["path"]: data[it["key"]] for it in source["items"]} if "items" in source else data
 
+    def _projected(self, source: dict) -> dict[str, bytes]:
+        """The files of one source of a projected volume."""
+        ((kind, reference),) = source.items()
+        if kind == "serviceAccountToken":
+            return {known(kind, reference, {"path", "expirationSeconds"})["path"]: self.token.encode()}
+        if kind == "downwardAPI":
+            return {it["path"]: self._field({"fieldRef": it["fieldRef"]}).encode() for it in reference["items"]}
+        if kind != "configMap":
+            raise Unsupported(f"projected {kind}")
+        # The controller manager publishes that one, so it is missing without a cluster.
+        return {} if reference["name"] == "kube-root-ca.crt" and not self.token else self._shown(reference)
+
     def _volume(self, volume: dict, claims: dict[str, Path]) -> Path:
         ((kind, source),) = [(key, value) for key, value in volume.items() if key != "name"]
         at = self.directory / volume["name"]
@@ -125,6 +143,8 @@ class Setting:
         elif kind in ("configMap", "secret"):
             self.files[volume["name"]] = (at, source)
             self._project(at, self._shown(source))
+        elif kind == "projected":
+            self._project(at, {path: text for it in source["sources"] for path, text in self._projected(it).items()})
         else:
             raise Unsupported(f"volume {kind}")
         return at
@@ -157,7 +177,10 @@ class Setting:
             self._project(at, self._shown(source))
 
     def variables(self, container: dict) -> dict[str, str]:
-        found = {"KUBERNETES_SERVICE_HOST": "10.0.0.1", "KUBERNETES_SERVICE_PORT": "443", "KUBERNETES_PORT": "tcp://10.0.0.1:443"}
+        found = {}
+        if self.api_server:
+            host, port = self.api_server
+            found = {"KUBERNETES_SERVICE_HOST": host, "KUBERNETES_SERVICE_PORT": str(port), "KUBERNETES_PORT": f"tcp://{host}:{port}"}
         if self.spec.get("enableServiceLinks", True):
             found |= service_links([it for it in self.objects if it["kind"] == "Service"], self.address)
         for source in container.get("envFrom", []):
@@ -194,6 +217,8 @@ class Setting:
         security = {**self.security, **known("securityContext", container.get("securityContext"), OF_SECURITY)}
         words = ["--network", f"ns:/run/netns/{self.netns}", "--hostname", self.metadata["name"], "--read-only-tmpfs=false"]
         words += [f"--add-host={name}:{address}" for name, address in self.hosts.items()]
+        words += [f"--dns={GATEWAY}", "--dns-option=ndots:5"]
+        words += [f"--dns-search={it}" for it in (self.domain, "svc.cluster.local", "cluster.local")]
         user = security.get("runAsUser")
         if user is not None:
             words += ["--user", f"{user}:{security.get('runAsGroup', 0)}"]

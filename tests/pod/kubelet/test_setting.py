@@ -26,7 +26,7 @@ def test_variables_come_from_everywhere(node, gone):
     service = {"kind": "Service", "metadata": {"name": "met-a"}, "spec": {"ports": [{"port": 2379}]}}
     main = container(
         "main",
-        "echo $A,$B,$C,$D,$E,[$F],$MET_A_PORT,$KUBERNETES_SERVICE_PORT",
+        "echo $A,$B,$C,$D,$E,[$F],$MET_A_PORT,[$KUBERNETES_SERVICE_PORT]",
         envFrom=[{"configMapRef": {"name": "settings"}}],
         env=[
             {"name": "NAME", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}},
@@ -40,7 +40,7 @@ def test_variables_come_from_everywhere(node, gone):
     )
     pod = gone(stand_in(node, [main], restartPolicy="Never", others=[settings, service]).start())
     assert pod.wait(lambda it: it["main"].exits == [0], 30), pod.table()
-    assert pod.logs("main").strip() == f"of the map,its own,tiny.of the map,$(LATER),of the map,[],tcp://{pod.address}:2379,443"
+    assert pod.logs("main").strip() == f"of the map,its own,tiny.of the map,$(LATER),of the map,[],tcp://{pod.address}:2379,[]"
 
 
 def test_no_links_where_the_spec_says_so(node, gone):
@@ -103,3 +103,12 @@ def test_what_is_not_played_is_refused(node, spec):
     pod = {"kind": "Pod", "metadata": {"name": "tiny"}, "spec": {"containers": [container("main", "true")], **spec}}
     with pytest.raises(Unsupported):
         Pod(node, yaml.safe_dump(pod), "tiny")
+
+
+def test_names_come_and_go(node, gone):
+    node.dns.zone = {"one.default.svc.cluster.local": ["198.18.0.9"]}
+    script = "while true; do busybox nslookup -type=a one.default.svc.cluster.local; sleep 0.2; done"
+    pod = gone(stand_in(node, [container("main", script)]).start())
+    assert eventually(lambda: "Address: 198.18.0.9" in pod.logs("main")), pod.logs("main")
+    node.dns.zone = {}
+    assert eventually(lambda: "NXDOMAIN" in pod.logs("main")), pod.logs("main")

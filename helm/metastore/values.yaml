@@ -1,4 +1,4 @@
-# Every value with its description. tests/pod/documents generates values.schema.json, files/defaults.yaml and the table
+# Every value with its description. tests/pod/documents generates files/schema.json, files/defaults.yaml and the table
 # in README.md from this file. `@schema` gives the type of a value if its default does not show it.
 #
 # A key that is left empty (null) has the default of this file. A setting with the default "" has the default of the
@@ -33,6 +33,9 @@ commonAnnotations: {}
 # -- More objects to install: each is an object, or a text that is rendered as a template.
 # @schema anything-list
 extraDeploy: []
+# -- Keys that a parent chart has among these values for its own use, such as `service.host`. Any other unknown key is refused.
+# @schema names
+parentChartKeys: []
 
 # -- The number of members: 1, 3, 5 or 7. With 0 all pods stop and keep their data. A change restarts no pod.
 # @schema not-negative
@@ -109,12 +112,12 @@ tracing:
   # -- The collector's port for OTLP over gRPC: `host:port`, or `https://host:port`. Takes effect without a restart. (METASTORE_DISTRIBUTED_TRACING_ADDRESS; `localhost:4317`)
   endpoint: ""
   # -- How many calls are traced of those whose client does not say whether it traces them: `1%`, a fraction such as `0.01`, or a number in a million. Takes effect without a restart. (METASTORE_DISTRIBUTED_TRACING_SAMPLING_RATE; `0`)
-  # @schema share
+  # @schema rate
   samplingRate: ""
   # -- The name under which traces show this store. Takes effect without a restart. (METASTORE_DISTRIBUTED_TRACING_SERVICE_NAME; `metastore`)
   serviceName: ""
 
-# -- Variables of both containers. They override those of `extraEnvVarsCM` and `extraEnvVarsSecret`. A `METASTORE_` variable for which this chart has a value is refused.
+# -- Variables of both containers. They override those of `extraEnvVarsCM` and `extraEnvVarsSecret`. A `METASTORE_` variable for which this chart has a value is refused; an `ETCD_` variable sets that value.
 # @schema variables
 extraEnvVars: []
 # -- The name of a ConfigMap with more variables of both containers. A `METASTORE_` variable in it overrides the value here, also one that takes effect without a restart. A change in it restarts nothing. It cannot override the pod's own variables: `METASTORE_NAME`, `METASTORE_ENV_FILE`, `METASTORE_ADVERTISE_CLIENT_URLS`, `METASTORE_INITIAL_ADVERTISE_PEER_URLS`, `METASTORE_STATEFUL_SET`, `METASTORE_REPLICAS`, `METASTORE_MANAGE_MEMBERS`.
@@ -395,7 +398,7 @@ service:
     client: 2379
   nodePorts:
     # -- The port on nodes, of a Service of type NodePort or LoadBalancer. Empty: the cluster chooses.
-    # @schema count
+    # @schema port-or-empty
     client: ""
   # -- The cluster's address for the client Service. Empty: the cluster chooses.
   clusterIP: ""
@@ -555,7 +558,7 @@ updateStrategy:
   # @schema {"enum": ["RollingUpdate", "OnDelete"]}
   type: RollingUpdate
 
-# -- Labels of the pod.
+# -- Labels of the pod. Here and in other labels, annotations and lists for the pod, a text that refers to `.Release`, `.Values` or `.Chart` is a template.
 # @schema labels
 podLabels: {}
 # -- Annotations of the pod.

@@ -211,6 +211,103 @@ tests:
         exp_alerts:
           - exp_labels: {namespace: shop, pod: store-metastore-0, To: b2, severity: warning}
           - exp_labels: {namespace: shop, pod: store-metastore-0, To: c3, severity: warning}
+  - name: one member is cut off, and then the quorum is lost
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{namespace="shop",pod="store-metastore-0"}', values: '1x9 0x10'}
+      - {series: 'etcd_server_has_leader{namespace="shop",pod="store-metastore-1"}', values: '0x20'}
+      - {series: 'etcd_network_active_peers{namespace="shop",pod="store-metastore-0",Remote="b2"}', values: '0x20'}
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: MetastoreNoQuorum
+        exp_alerts: []
+      - eval_time: 12m
+        alertname: MetastoreNoQuorum
+        exp_alerts:
+          - exp_labels: {namespace: shop, severity: critical}
+  - name: a single member without a leader has no quorum to lose
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{namespace="shop",pod="store-metastore-0"}', values: '0x20'}
+    alert_rule_test:
+      - eval_time: 12m
+        alertname: MetastoreNoQuorum
+        exp_alerts: []
+  - name: one learner is promoted, and one is not
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_is_learner{namespace="shop",pod="store-metastore-1"}', values: '1x5 0x20'}
+      - {series: 'etcd_server_is_learner{namespace="shop",pod="store-metastore-2"}', values: '1x25'}
+    alert_rule_test:
+      - eval_time: 14m
+        alertname: MetastoreLearnerStuck
+        exp_alerts: []
+      - eval_time: 16m
+        alertname: MetastoreLearnerStuck
+        exp_alerts:
+          - exp_labels: {namespace: shop, pod: store-metastore-2, severity: warning}
+  - name: three members stay after a scale to one
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_is_leader{namespace="shop",pod="store-metastore-0"}', values: '1x90'}
+      - {series: 'etcd_network_active_peers{namespace="shop",pod="store-metastore-0",Remote="b2"}', values: '1x90'}
+      - {series: 'etcd_network_active_peers{namespace="shop",pod="store-metastore-0",Remote="c3"}', values: '0x90'}
+      - {series: 'etcd_server_is_leader{namespace="shop",pod="store-metastore-1"}', values: '0x90'}
+      - {series: 'metastore_sidecar_replicas{namespace="shop",pod="store-metastore-0"}', values: '3x40 1x50'}
+      - {series: 'metastore_sidecar_replicas{namespace="shop",pod="store-metastore-1"}', values: '0x90'}
+    alert_rule_test:
+      - eval_time: 40m
+        alertname: MetastoreMemberCountMismatch
+        exp_alerts: []
+      - eval_time: 70m
+        alertname: MetastoreMemberCountMismatch
+        exp_alerts: []
+      - eval_time: 72m
+        alertname: MetastoreMemberCountMismatch
+        exp_alerts:
+          - exp_labels: {namespace: shop, severity: warning}
+  - name: one member stays alone after a scale to three
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_is_leader{namespace="shop",pod="store-metastore-0"}', values: '1x90'}
+      - {series: 'metastore_sidecar_replicas{namespace="shop",pod="store-metastore-0"}', values: '1x40 3x50'}
+    alert_rule_test:
+      - eval_time: 40m
+        alertname: MetastoreMemberCountMismatch
+        exp_alerts: []
+      - eval_time: 72m
+        alertname: MetastoreMemberCountMismatch
+        exp_alerts:
+          - exp_labels: {namespace: shop, severity: warning}
+  - name: the Kubernetes API is away, briefly for one pod
+    interval: 1m
+    input_series:
+      - {series: 'metastore_sidecar_kubernetes_up{namespace="shop",pod="store-metastore-0"}', values: '0x3 1x20'}
+      - {series: 'metastore_sidecar_kubernetes_up{namespace="shop",pod="store-metastore-1"}', values: '0x20'}
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: MetastoreKubernetesUnreachable
+        exp_alerts: []
+      - eval_time: 11m
+        alertname: MetastoreKubernetesUnreachable
+        exp_alerts:
+          - exp_labels: {namespace: shop, pod: store-metastore-1, severity: warning}
+  - name: a member sets its data aside
+    interval: 1m
+    input_series:
+      - {series: 'metastore_data_set_aside_timestamp_seconds{namespace="shop",pod="store-metastore-0"}', values: '0x1500'}
+      - {series: 'metastore_data_set_aside_timestamp_seconds{namespace="shop",pod="store-metastore-1"}', values: '0x9 600x1500'}
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: MetastoreDataSetAside
+        exp_alerts: []
+      - eval_time: 11m
+        alertname: MetastoreDataSetAside
+        exp_alerts:
+          - exp_labels: {namespace: shop, pod: store-metastore-1, severity: warning}
+      - eval_time: 25h
+        alertname: MetastoreDataSetAside
+        exp_alerts: []
   - name: a member is behind
     interval: 1m
     input_series:

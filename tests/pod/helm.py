@@ -65,6 +65,13 @@ class Release:
         every = pod["containers"] + pod.get("initContainers", [])
         return next(it for it in every if it["name"] == name)
 
+    def variables(self, container: str = "core") -> dict[str, str]:
+        """The variables with a text that a container has from the chart, in `env` or in a ConfigMap."""
+        found, spec = {}, self.container(container)
+        for source in spec.get("envFrom", [])[:1]:
+            found |= self.by_id()[f"ConfigMap/{source['configMapRef']['name']}"]["data"]
+        return found | {it["name"]: it["value"] for it in spec["env"] if "value" in it}
+
 
 def release(values: dict | None = None, **where) -> Release:
     return Release(json.dumps(values or {}), **where)
@@ -86,6 +93,17 @@ def rendered(release: Release) -> str:
     if done.returncode:
         raise Refused(done.stderr)
     return done.stdout
+
+
+def reasons(release: Release) -> list[str]:
+    """The reasons for which the chart refuses a release; none if it renders."""
+    try:
+        rendered(release)
+    except Refused as refused:
+        found = [line[2:] for line in str(refused).splitlines() if line.startswith("- ")]
+        assert found, refused
+        return found
+    return []
 
 
 def notes(release: Release) -> str:

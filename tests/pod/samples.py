@@ -8,7 +8,11 @@ OF_KIND = {
     "size": "100MiB",
     "signed-size": "3GiB",
     "share": "7%",
+    "rate": "7%",
     "count": 7,
+    "port-or-empty": 30007,
+    "ports": [7],
+    "pods": 3,
     "positive": 77,
     "positive-or-empty": 77,
     "not-negative": 7,
@@ -27,12 +31,15 @@ OF_KIND = {
     "anything-list": [{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "seven"}}],
     "variables": [{"name": "SEVEN", "value": "7"}],
     "limits": [{"method": "Put", "qps": 7}],
-    "resources": {"requests": {"cpu": "7"}, "limits": {"memory": "7Gi"}},
+    "resources": {"requests": {"cpu": "7", "memory": "1Gi"}, "limits": {"memory": "7Gi"}},
 }
 
 # For values whose kind does not determine an allowed value.
 OF_NAME = {
-    "replicaCount": 1,
+    "replicaCount": 3,
+    "recoverFrom": "store-metastore-0",
+    "pdb.maxUnavailable": 2,
+    "networkPolicy.apiServer.to": [{"ipBlock": {"cidr": "10.0.0.7/32"}}],
     "core.preStopSeconds": 7,
     "core.heartbeatInterval": "150ms",
     "core.electionTimeout": "7s",

@@ -70,10 +70,11 @@ def places(values: dict, name: str, **where) -> dict[str, str]:
     chart = release(values, **where)
     data = {it["metadata"]["name"]: it.get("data", {}) for it in chart.objects() if it["kind"] == "ConfigMap"}
     lines = data["store-metastore-run"]["run.env"].splitlines()
+    own = {"METASTORE_ADVERTISE_CLIENT_URLS"}
     sets = {
-        "start": data["store-metastore"],
+        "start": {key: text for key, text in chart.variables("sidecar").items() if chart.variables().get(key) == text},
         "run": dict(line.split("=", 1) for line in lines if "=" in line),
-        "pod": {it["name"]: it["value"] for it in chart.container("core")["env"] if "value" in it},
+        "pod": {key: text for key, text in chart.variables().items() if key in own},
     }
     return {place: variables[name] for place, variables in sets.items() if name in variables}
 
@@ -163,7 +164,7 @@ QUANTITIES = {
 def test_a_size_is_any_quantity_of_kubernetes(helm, size, number):
     """As in Kubernetes, a fraction is rounded up, and a number that is too large becomes the largest one."""
     chart = release({"persistence": {"sharedFilesystem": True, "size": size}}, helm=helm)
-    assert chart.one("ConfigMap", "-metastore")["data"]["METASTORE_DISK_CAPACITY_BYTES"] == str(number)
+    assert chart.variables()["METASTORE_DISK_CAPACITY_BYTES"] == str(number)
     claim = chart.one("StatefulSet")["spec"]["volumeClaimTemplates"][0]["spec"]
     assert claim["resources"]["requests"]["storage"] == (size if isinstance(size, str) else str(number))
     assert chart.container("core")["startupProbe"]["failureThreshold"] == max(600, min(60 * (number >> 30), 2**31 - 1))
@@ -173,7 +174,8 @@ def test_both_containers_start_with_the_same_variables():
     chart = release({"extraEnvVars": [{"name": "TZ", "value": "UTC"}], "extraEnvVarsCM": "a", "extraEnvVarsSecret": "b",
                      "core": {"extraEnvVars": [{"name": "RUST_BACKTRACE", "value": "1"}]}})
     core, sidecar = chart.container("core"), chart.container("sidecar")
-    ours, theirs = ({"configMapRef": {"name": name}} for name in ("store-metastore", "a"))
+    ours, theirs = sidecar["envFrom"][0], {"configMapRef": {"name": "a"}}
+    assert chart.variables() == release().variables() | {"TZ": "UTC", "RUST_BACKTRACE": "1"}
     assert sidecar["envFrom"] == [ours, theirs, {"secretRef": {"name": "b"}}], "of two that are loaded the later wins"
     assert core["envFrom"] == sidecar["envFrom"]
     names = [{it["name"] for it in one["env"]} for one in (core, sidecar)]
@@ -185,7 +187,7 @@ def test_both_containers_start_with_the_same_variables():
 def environment(chart: Release, container: str, theirs: dict[str, str]) -> dict[str, str]:
     """The environment as Kubernetes makes it: a later source overrides an earlier one, and `env` overrides all."""
     found = {}
-    for source in chart.container(container)["envFrom"]:
+    for source in chart.container(container).get("envFrom", []):
         name = source["configMapRef"]["name"]
         found |= theirs if name == "theirs" else chart.by_id()[f"ConfigMap/{name}"].get("data", {})
     return found | {it["name"]: it.get("value", "") for it in chart.container(container)["env"]}

@@ -25,6 +25,10 @@ def test_notes_say_what_to_do_next():
     ("values", "warning"),
     [
         ({}, "kind load docker-image metastore-core:0.1.0 metastore-sidecar:0.1.0"),
+        ({}, "k3d image import metastore-core:0.1.0 metastore-sidecar:0.1.0"),
+        ({}, "minikube image load metastore-core:0.1.0 metastore-sidecar:0.1.0"),
+        ({"recoverFrom": "store-metastore-0"}, "Remove it when all pods are ready"),
+        ({"replicaCount": 3, "sidecar": {"readinessMode": "local"}}, "a rollout or a drain can take the quorum"),
         ({"core": {"blockCacheBytes": "257MiB"}}, "Set core.resources.limits.memory to 513Mi or more"),
         ({"sidecar": {"disk": {"guard": False, "lowFree": "5%"}}}, "no effect any more: sidecar.disk.guard, sidecar.disk.lowFree."),
         ({"persistence": {"enabled": False}}, "persistence is disabled"),

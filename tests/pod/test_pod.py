@@ -108,7 +108,7 @@ def test_the_port_of_probes_is_one_number_everywhere():
     chart = release({"containerPorts": {"sidecar": 9381}, "core": {"liveness": "sidecar"}})
     probes = [it for name in ("core", "sidecar") for key, it in chart.container(name).items() if key.endswith("Probe")]
     assert {it["httpGet"]["port"] for it in probes} == {9381}
-    assert chart.one("ConfigMap", "metastore")["data"]["METASTORE_SIDECAR_LISTEN"] == "[::]:9381"
+    assert chart.variables()["METASTORE_SIDECAR_LISTEN"] == "[::]:9381"
 
 
 @pytest.mark.parametrize("native", [True, False])
@@ -122,7 +122,7 @@ def test_volumes_are_where_both_find_them(native):
     assert mounts["core"]["data"]["mountPath"] == mounts["sidecar"]["data"]["mountPath"]
     assert mounts["core"]["admin"] == mounts["sidecar"]["admin"] == {"name": "admin", "mountPath": "/run/metastore"}
     assert "run" not in mounts["core"], "the sidecar gives core its part of the file"
-    data = chart.one("ConfigMap", "metastore")["data"]
+    data = chart.variables()
     assert data["METASTORE_ADMIN_SOCKET"] == "/run/metastore/admin.sock"
     assert data["METASTORE_DATA_DIR"] == "/var/lib/metastore/data"
 
@@ -133,7 +133,7 @@ def test_a_socket_elsewhere_moves_its_volume_with_it():
     assert mount["mountPath"] == "/srv/sockets"
 
 
-def test_the_pod_knows_nothing_of_the_cluster():
+def test_the_pod_has_no_service_links_and_no_shared_token():
     pod = release(name="metastore").pod()
     assert pod["enableServiceLinks"] is False
     assert pod["automountServiceAccountToken"] is False
@@ -183,9 +183,9 @@ def test_selectors_find_the_pod_and_only_by_what_never_changes(kind):
 def test_the_network_policy_restricts():
     policy = release().one("NetworkPolicy")["spec"]
     assert policy["policyTypes"] == ["Ingress", "Egress"]
-    assert policy["egress"] == [], "the pod connects to nothing"
+    assert [[it["port"] for it in rule["ports"]] for rule in policy["egress"]] == [[2380], [53, 53, 5353, 5353], [443, 6443, 8443]]
     ports = {rule["ports"][0]["port"]: rule["from"] for rule in policy["ingress"]}
-    assert set(ports) == {2379, 2381}
+    assert set(ports) == {2379, 2380, 2381}
     assert ports[2379] == [{"podSelector": {}}], "this namespace's pods"
     assert all(rule["from"] for rule in policy["ingress"]), "a rule without peers would let every client in"
 
@@ -194,23 +194,23 @@ def test_the_network_policy_restricts():
 def test_traces_may_leave_the_pod(endpoint, port):
     more = [{"ports": [{"port": 7}]}]
     values = {"tracing": {"enabled": True, "endpoint": endpoint}, "networkPolicy": {"extraEgress": more}}
-    traces, *others = release(values).one("NetworkPolicy")["spec"]["egress"]
-    assert [(it["port"], it["protocol"]) for it in traces["ports"]] == [(53, "UDP"), (53, "TCP"), (port, "TCP")]
+    traces, *others = release(values).one("NetworkPolicy")["spec"]["egress"][3:]
+    assert traces == {"ports": [{"port": port}]}
     assert others == more
 
 
 @pytest.mark.parametrize("group", ["clients", "monitors"])
 def test_no_peers_are_not_all_peers(group):
     policy = release({"networkPolicy": {group: []}}).one("NetworkPolicy")["spec"]
-    assert len(policy["ingress"]) == 1, "an empty list of peers would mean all"
-    assert policy["ingress"][0]["from"]
+    assert len(policy["ingress"]) == 2, "an empty list of peers would mean all"
+    assert all(rule["from"] for rule in policy["ingress"])
 
 
 def test_the_chart_overrides_what_the_image_sets_for_a_container_alone():
     dockerfile = (CHART.parents[1] / "Dockerfile").read_text()
     of_the_image = set(re.findall(r"^(?:ENV|   ) +(METASTORE_\w+)=/?\w", dockerfile.split("AS core-image")[1], re.M))
     assert of_the_image == {"METASTORE_LISTEN_CLIENT_URLS", "METASTORE_DATA_DIR"}
-    assert of_the_image <= set(release().one("ConfigMap", "metastore")["data"])
+    assert of_the_image <= set(release().variables())
 
 
 def test_images_have_a_registry_a_tag_or_a_digest():
@@ -234,7 +234,7 @@ def test_without_a_volume_of_its_own_it_says_how_much_it_may_take():
     chart = release({"persistence": {"enabled": False, "size": "2Gi"}})
     assert "volumeClaimTemplates" not in chart.one("StatefulSet")["spec"]
     assert {"name": "data", "emptyDir": {}} in chart.pod()["volumes"]
-    assert chart.one("ConfigMap", "metastore")["data"]["METASTORE_DISK_CAPACITY_BYTES"] == str(2 << 30)
+    assert chart.variables()["METASTORE_DISK_CAPACITY_BYTES"] == str(2 << 30)
 
 
 def test_what_helm_test_runs_survives_kubernetes_own_dollars():

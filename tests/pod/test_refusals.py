@@ -1,17 +1,26 @@
 """The chart refuses at the install what only it can see: replicas, memory, times, its own variables, Bitnami's values."""
 
-import functools
+import subprocess
 
 import pytest
-import yaml
 
-from helm import HELMS, Refused, release, rendered
+from helm import HELMS, Refused, reasons, release, rendered
 from test_environment import nested
-from test_values import merged
-from values_yaml import CHART
+from values_yaml import CHART, read
 
 REFUSED = [
-    *(({"replicaCount": count}, f"replicaCount is {count}: this chart installs one member") for count in (0, 2, 3)),
+    ({"replicaCuont": 3}, "replicaCuont: this chart has no such value; did you mean replicaCount?"),
+    ({"core": {"colour": 1}}, "core.colour: this chart has no such value; remove it, or list it in parentChartKeys"),
+    ({"replicaCount": "three"}, 'replicaCount is "three": write a whole number from 0'),
+    ({"replicaCount": 1.5}, "replicaCount is 1.5: write a whole number from 0"),
+    ({"service": 5}, "service is 5: write a map"),
+    ({"tolerations": [None]}, "tolerations[0] is null: write a map"),
+    ({"rateLimitWait": 5}, "rateLimitWait is 5: write a duration with a unit"),
+    ({"core": {"quotaBackendBytes": "lots"}}, 'core.quotaBackendBytes is "lots": write a number or a size'),
+    ({"core": {"heartbeatInterval": 500}}, "core.electionTimeout is 1000ms: write at least 5 times core.heartbeatInterval"),
+    ({"sidecar": {"observeInterval": "2s"}}, "sidecar.observationMaxAge is 2500ms: write at least 2 times"),
+    ({"containerPorts": {"client": 2380}}, "containerPorts has client 2380, peer 2380 and sidecar 2381"),
+    ({"nodeAffinityPreset": {"type": "hard"}}, "nodeAffinityPreset.type is set, but selects no nodes"),
     (
         {"core": {"blockCacheBytes": "321MiB"}},
         "core.resources.limits.memory is 512Mi: core may need core.blockCacheBytes and 256 MiB, together 577 MiB",
@@ -78,12 +87,11 @@ REFUSED = [
         "adminSocket is /var/lib/metastore/data/admin.sock, inside persistence.mountPath: its volume would hide the data",
     ),
     # Of Bitnami's chart.
-    ({"resources": {"limits": {"memory": "1Gi"}}}, "resources: moved to core.resources and sidecar.resources"),
     ({"auth": {"rbac": {"create": True}}}, "auth.rbac.create: users and passwords are not supported yet"),
     ({"image": {"repository": "bitnami/etcd"}}, "image.repository: moved to core.image.repository"),
 ]
 
-# Refused by the schema. The texts of Helm 3 and 4 differ, but both contain the name.
+# Refused by files/schema.json.
 TYPOS = [
     ({"replicaCuont": 1}, "replicaCuont"),
     ({"core": {"quotaBackendByte": 1}}, "quotaBackendByte"),
@@ -128,32 +136,19 @@ def test_a_refusal_says_what_to_do(helm, values, sentence):
 @pytest.mark.parametrize("helm", HELMS)
 @pytest.mark.parametrize(("values", "name"), TYPOS, ids=[it[1] for it in TYPOS])
 def test_a_typo_is_refused_by_name(helm, values, name):
-    with pytest.raises(Refused) as refused:
-        rendered(release(values, helm=helm))
-    assert name in str(refused.value)
+    assert name in reasons(release(values, helm=helm))[0].split(":")[0]
 
 
-BITNAMI = yaml.safe_load((CHART / "files" / "bitnami.yaml").read_text())
-
-
-def all_set(paths) -> dict:
-    return functools.reduce(merged, (nested(path, True) for path in paths))
+@pytest.mark.parametrize("value", [it for it in read() if it.kind != "rest"], ids=lambda value: value.name)
+def test_a_value_of_the_wrong_type_is_refused_by_name(value):
+    wrong = {"a": 1} if isinstance(value.default, list) else [1]
+    assert [it.split()[0] for it in reasons(release(nested(value.name, wrong)))] == [value.name]
 
 
 @pytest.mark.parametrize("helm", HELMS)
-def test_each_value_of_bitnamis_chart_reaches_its_answer(helm):
-    """The schema lets it pass, and the template finds it."""
-    answers = {path: answer for path, answer in BITNAMI.items() if answer}
-    with pytest.raises(Refused) as refused:
-        rendered(release(all_set(answers), helm=helm))
-    lines = {line for line in str(refused.value).splitlines() if line.startswith("- ")}
-    assert lines == {f"- {path}: {answer}" for path, answer in answers.items()}
-
-
-@pytest.mark.parametrize("helm", HELMS)
-def test_a_value_of_bitnamis_chart_without_an_answer_changes_nothing(helm):
-    values = all_set(path for path, answer in BITNAMI.items() if not answer)
-    assert rendered(release(values, helm=helm)) == rendered(release(helm=helm))
+def test_lint_fails_for_refused_values(helm):
+    done = subprocess.run([helm, "lint", str(CHART), "--set", "replicaCuont=3"], capture_output=True, text=True, timeout=60)
+    assert done.returncode != 0 and "the values are refused" in done.stdout
 
 
 @pytest.mark.parametrize("helm", HELMS)
@@ -161,19 +156,23 @@ def test_all_reasons_come_at_once(helm):
     values = {
         "replicaCount": 2,
         "core": {"blockCacheBytes": "1GiB", "extraEnvVars": [{"name": "METASTORE_NAME"}]},
-        "resources": {"limits": {}},
+        "resourcesPreset": "micro",
+        "logLevle": "debug",
+        "minReadySeconds": "soon",
         "terminationGracePeriodSeconds": 6,
     }
     with pytest.raises(Refused) as refused:
         rendered(release(values, helm=helm))
     lines = [line for line in str(refused.value).splitlines() if line.startswith("- ")]
     assert [line.split()[1] for line in lines] == [
+        "logLevle:",
+        "minReadySeconds",
+        "resourcesPreset:",
         "replicaCount",
         "terminationGracePeriodSeconds",
         "sidecar.shutdownGrace",
         "core.resources.limits.memory",
         "core.extraEnvVars:",
-        "resources:",
     ]
 
 
@@ -196,7 +195,7 @@ ALLOWED = [
     {"core": {"shutdownGrace": 0}, "terminationGracePeriodSeconds": 26},
     {"core": {"liveness": "sidecar", "livenessProbe": {"failureThreshold": 9}}},
     {"extraEnvVars": [{"name": "METASTORE_WAL_DIR", "value": "/x"}, {"name": "ETCD_NAME", "value": "x"}]},
-    # The programs check sizes and durations.
+    # Sizes and durations as the programs take them.
     {"core": {"quotaBackendBytes": "8G", "electionTimeout": "0.5m"}, "sidecar": {"disk": {"warnFree": 600000000}}},
     # Of Bitnami's chart: switched off, or true of this chart in any case.
     {"auth": {"rbac": {"create": False, "allowNoneAuthentication": True}}, "metrics": {"enabled": True}, "pdb": {"create": True}},

@@ -11,11 +11,11 @@ import yaml
 from helm import HELMS, changes, immutable_changes, release
 from samples import another
 from test_environment import CHARTS, VALUES, nested
+from test_values import merged, needs
 from values_yaml import read
 
 BEFORE = release()
 POD = "StatefulSet/store-metastore.spec.template"
-CHECKSUM = f"{POD}.metadata.annotations.checksum/environment"
 RUN_FILE = "ConfigMap/store-metastore-run.data.run.env"
 
 # Names and volumes are fixed at the install, as docs/operations/install.md says. Kubernetes refuses to change them.
@@ -46,7 +46,8 @@ def after(path: str, leaf) -> set[str]:
 
 @pytest.mark.parametrize("value", OTHERS, ids=lambda value: value.name)
 def test_no_value_touches_what_is_immutable(value):
-    assert immutable_changes(BEFORE, release(nested(value.name, another(value)))) == set()
+    values = merged(needs(value.name), nested(value.name, another(value)))
+    assert immutable_changes(BEFORE, release(values)) == set()
 
 
 def test_what_is_decided_at_the_install_is_said_to_be():
@@ -74,12 +75,11 @@ def test_a_log_level_of_its_own_is_in_the_sidecars_environment():
 
 
 @pytest.mark.parametrize("name", [name for name, row in CHARTS["variables"].items() if row.get("into") == "start"])
-def test_any_other_setting_rolls_the_pod_through_the_checksum(name):
+def test_any_other_setting_is_in_the_pod_template_alone(name):
     path = CHARTS["variables"][name]["value"]
     changed = after(path, another(VALUES[path]))
-    assert {f"ConfigMap/store-metastore.data.{name}", CHECKSUM} <= changed
-    if path != "adminSocket":
-        assert len(changed) == 2, "nothing else changes"
+    assert {f"{POD}.spec.{it}.env[{name}].value" for it in ("containers[core]", "initContainers[sidecar]")} <= changed
+    assert all(it.startswith(POD) for it in changed), "a pod of the earlier revision sees no change"
 
 
 def test_a_new_image_changes_the_images_only():
@@ -155,7 +155,6 @@ def variables_of(text):
 def test_released_values_render_with_the_variables_that_they_had(file, helm):
     chart = release(yaml.safe_load(file.read_text()), helm=helm)
     found = variables_of(chart.one("ConfigMap", "-run")["data"]["run.env"])
-    found |= chart.by_id()["ConfigMap/store-metastore"]["data"]
-    found |= {it["name"]: it.get("value") for it in chart.container("core")["env"]}
+    found |= chart.variables()
     released = variables_of(file.with_suffix(".env").read_text())
     assert released and {name: found.get(name) for name in released} == released

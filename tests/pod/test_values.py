@@ -12,6 +12,8 @@ VISIBLE = [value for value in VALUES if value.kind != "rest"]
 
 # Values that must be set for others to have an effect.
 NEEDS = {
+    "pdb.": {"replicaCount": 5},
+    "nodeAffinityPreset.": {"nodeAffinityPreset": {"type": "hard", "key": "disk", "values": ["ssd"]}},
     "metrics.podMonitor.": {"metrics": {"podMonitor": {"enabled": True}}},
     "metrics.serviceMonitor.": {"metrics": {"serviceMonitor": {"enabled": True}}},
     "metrics.prometheusRule.": {"metrics": {"prometheusRule": {"enabled": True}}},
@@ -36,7 +38,7 @@ def needs(name: str) -> dict:
 
 
 def test_what_is_made_of_values_yaml_is_what_it_says():
-    assert (CHART / "values.schema.json").read_text() == schema_text(), "run tests/pod/documents"
+    assert (CHART / "files" / "schema.json").read_text() == schema_text(), "run tests/pod/documents"
     assert (CHART / "files" / "defaults.yaml").read_text() == defaults_text(), "run tests/pod/documents"
     assert (CHART / "README.md").read_text() == readme(), "run tests/pod/documents"
 
@@ -51,8 +53,8 @@ def test_a_value_has_a_sentence(value):
 
 @pytest.mark.parametrize("value", VISIBLE, ids=lambda value: value.name)
 def test_a_value_has_an_effect(value):
-    if value.name in ("replicaCount", "persistentVolumeClaimRetentionPolicy.whenScaled", "nameOverride"):
-        return  # those have a single allowed value; the last is seen in every name, below
+    if value.name in ("allowEvenReplicaCount", "parentChartKeys", "persistentVolumeClaimRetentionPolicy.whenScaled", "nameOverride"):
+        return  # two only lift a refusal, one has a single allowed value; the last is seen in every name, below
     base = needs(value.name)
     after = merged(base, nested(value.name, another(value)))
     assert changes(release(base), release(after)), f"{value.name} changes nothing"
@@ -67,7 +69,7 @@ ALL_EMPTY = {key: None for key in KEYS if "." not in key}
 @pytest.mark.parametrize("key", KEYS)
 def test_a_key_left_empty_has_its_default(helm, key):
     """Helm drops the default: without the chart's own defaults, the NetworkPolicy or the claim would be missing."""
-    base = needs(key)
+    base = {} if key.startswith("nodeAffinityPreset.") else needs(key)
     assert rendered(release(merged(base, nested(key, None)), helm=helm)) == rendered(release(base, helm=helm))
 
 
@@ -101,7 +103,7 @@ def test_a_key_of_kubernetes_left_empty_is_not_there(helm, key):
 
 def test_every_template_knows_the_defaults():
     for path in [*(CHART / "templates").rglob("*.yaml"), CHART / "templates" / "NOTES.txt"]:
-        assert path.read_text().startswith('{{- include "metastore.defaults" . -}}\n'), path
+        assert path.read_text().startswith('{{- include "metastore.prepare" . -}}\n'), path
 
 
 def test_name_override():

@@ -18,12 +18,29 @@ QUANTITY = r"\+?([0-9]+\.?[0-9]*|\.[0-9]+)([numkMGTPE]|[KMGTPE]i|[eE][+-]?[0-9]+
 TEXTS = {"type": "object", "additionalProperties": {"type": "string"}}
 AMOUNTS = {"type": "object", "additionalProperties": {"type": ["string", "number"]}}
 
-# Settings that the programs check when they start. Their messages are clearer than those of a schema.
-SETTING = {"type": ["string", "number"]}
+# The forms that proto/src/config/value/parse.rs takes. The programs also check ranges.
+WHOLE = r"\+?([0-9_]+|0[xXoObB][0-9a-fA-F_]+)"
+UNIT = "w|weeks?|d|days?|h|hr|hours?|m|min|minutes?|s|sec|seconds?|ms|msec|us|µs|μs|ns"
+DURATION = rf"[+-]?(0|([0-9.]+ *({UNIT}) *)+)"
+SIZE = rf"{WHOLE}|[0-9.]+ *([bB]|[kKmMgGtT][iI]?[bB]?)"
 
-# The words behind `@schema`. JSON is allowed there, too.
+
+def setting(pattern: str, title: str) -> dict:
+    return {"type": ["string", "number"], "pattern": rf"^\s*({pattern})?\s*$", "title": title}
+
+
+AMOUNT = setting(SIZE, "a number or a size, such as 1048576, 64MiB or 2GB")
+
+# The words behind `@schema`. JSON is allowed there, too. The chart prints `title` behind "write".
 KINDS = {
-    **dict.fromkeys(["duration", "duration-or-count", "size", "signed-size", "share", "count"], SETTING),
+    "duration": setting(DURATION, "a duration with a unit, such as 500ms, 10s or 1h30m"),
+    "duration-or-count": setting(f"{DURATION}|{WHOLE}", "a whole number, or a duration such as 500ms or 1h"),
+    "size": AMOUNT,
+    "signed-size": setting(f"-?({SIZE})", AMOUNT["title"]),
+    "share": setting(f"{SIZE}|[0-9.]+ *%", "a percentage or a size, such as 20% or 2GiB"),
+    "rate": setting(f"{WHOLE}|[0-9.]+([eE][+-]?[0-9]+)? *%?", "a percentage, a fraction or a number in a million"),
+    "count": setting(WHOLE, "a whole number"),
+    "port-or-empty": {"type": ["string", "integer"], "pattern": "^[0-9]{0,5}$", "maximum": 65535, "title": "a port"},
     "positive": {"type": "integer", "minimum": 1},
     "positive-or-empty": {"type": ["string", "integer"], "pattern": "^([1-9][0-9]*)?$", "minimum": 1},
     "not-negative": {"type": "integer", "minimum": 0},
@@ -59,8 +76,8 @@ KINDS = {
                 "method": {"type": "string", "pattern": "^[A-Za-z0-9./]+$"},
                 "class": {"enum": ["read", "write", "watch", "lease", "auth", "all"]},
                 "qps": {"type": "integer", "minimum": 1},
-                "bytesPerSecond": SETTING,
-                "burst": SETTING,
+                "bytesPerSecond": AMOUNT,
+                "burst": AMOUNT,
                 "perClient": {"type": "boolean"},
             },
             "additionalProperties": False,
@@ -133,6 +150,61 @@ def read(text: str | None = None) -> list[Value]:
     return found
 
 
+def bitnami_fields(root: dict) -> dict[str, dict]:
+    """The schema of each key of files/bitnami.yaml: that of its new place, or none."""
+    table = yaml.safe_load((CHART / "files" / "bitnami.yaml").read_text())
+    fields: dict[str, dict] = {path: {} for part in ("refused", "refusedIfFalse", "ignored", "accepted") for path in table[part]}
+    for old, new in table["moved"].items():
+        field = root
+        for key in new.split("."):
+            field = field["properties"].get(key, {})
+        fields[old] = field["items"] if old == "persistence.accessMode" else field
+    return fields
+
+
+TYPES = {
+    "string": "a text (in quotes, if it looks like a number or a boolean)",
+    "boolean": "true or false",
+    "integer": "a whole number",
+    "number": "a number",
+    "object": "a map",
+    "array": "a list",
+}
+PATTERNS = {
+    KINDS["positive-or-empty"]["pattern"]: "a whole number from 1",
+    KINDS["pods"]["pattern"]: "a number of pods or a percentage",
+    KINDS["scrape-time"]["pattern"]: "a duration such as 30s or 1m",
+    KINDS["quantity"]["pattern"]: "a quantity of Kubernetes, such as 8Gi",
+    KINDS["quantity-or-empty"]["pattern"]: "a quantity of Kubernetes, such as 8Gi",
+    KINDS["path"]["pattern"]: "an absolute path without spaces, colons and a slash at the end",
+    KINDS["digest"]["pattern"]: "sha256: and 64 hexadecimal digits",
+}
+
+
+def title(field: dict) -> str:
+    """What to write for a field, in words."""
+    if "enum" in field:
+        return "one of " + ", ".join(dict.fromkeys(json.dumps(it).strip('"') for it in field["enum"] if it != ""))
+    if "pattern" in field:
+        return PATTERNS.get(field["pattern"], f"a text that matches {field['pattern']}")
+    types = field["type"] if isinstance(field["type"], list) else [field["type"]]
+    words = " or ".join(TYPES[it] for it in types if it in TYPES)
+    bounds = "".join(f" {word} {field[key]}" for key, word in (("minimum", "from"), ("maximum", "to")) if key in field)
+    return words + bounds + "".join(f" with a {it}" for it in field.get("required", []))
+
+
+def titled(field):
+    """A schema in which each field that can be wrong has a title."""
+    if not isinstance(field, dict):
+        return field
+    field = {key: titled(part) if key in ("items", "additionalProperties") else part for key, part in field.items()}
+    if "properties" in field:
+        field["properties"] = {key: titled(part) for key, part in field["properties"].items()}
+    if "title" not in field and ("type" in field or "enum" in field):
+        field["title"] = title(field)
+    return field
+
+
 def schema() -> dict:
     root = {
         "$schema": "http://json-schema.org/draft-07/schema#",
@@ -152,19 +224,19 @@ def schema() -> dict:
             group["additionalProperties"] = True
         else:
             group["properties"][value.path[-1]] = {"description": value.sentence, **value.schema()}
-    for path in yaml.safe_load((CHART / "files" / "bitnami.yaml").read_text()):
+    for path, field in bitnami_fields(root).items():
         *groups, key = path.split(".")
         group = root
         for name in groups:
-            group = group["properties"].setdefault(name, {"type": "object", "properties": {}})
-        group["properties"][key] = {"description": "Of Bitnami's chart: files/bitnami.yaml has what to do instead."}
+            group = group["properties"].setdefault(name, {"type": "object", "properties": {}, "additionalProperties": False})
+        group["properties"][key] = {**field, "description": "Of Bitnami's chart: see files/bitnami.yaml."}
     for path in yaml.safe_load((CHART / "files" / "retired.yaml").read_text()):
         *groups, key = path.split(".")
         group = root
         for name in groups:
             group = group["properties"][name]
         group["properties"][key] = {"description": "Of an earlier version, without effect: files/retired.yaml."}
-    return root
+    return titled(root)
 
 
 def schema_text() -> str:
@@ -184,7 +256,7 @@ def defaults() -> dict[str, object]:
 
 
 def defaults_text() -> str:
-    head = "# Made from values.yaml by tests/pod/documents, for templates/helpers/_defaults.tpl.\n"
+    head = "# Made from values.yaml by tests/pod/documents, for templates/values/_prepare.tpl.\n"
     return head + "".join(f"{path}: {json.dumps(default, ensure_ascii=False)}\n" for path, default in defaults().items())
 
 

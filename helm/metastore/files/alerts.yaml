@@ -37,6 +37,15 @@ alerts:
     summary: The member has no leader.
     description: "{{ $labels.pod }}: no leader for a minute; writes and linearizable reads fail."
 
+  - alert: MetastoreNoQuorum
+    expr: |
+      max by (namespace) (etcd_server_has_leader{WHERE}) == 0
+      and on (namespace) etcd_network_active_peers{WHERE}
+    for: 1m
+    severity: critical
+    summary: The cluster has no quorum.
+    description: No member has had a leader for a minute; all writes and linearizable reads fail.
+
   - alert: MetastoreHighNumberOfLeaderChanges
     expr: increase(etcd_server_leader_changes_seen_total{WHERE}[15m]) >= 4
     for: 5m
@@ -60,6 +69,40 @@ alerts:
     severity: warning
     summary: A member is far behind the others.
     description: "{{ $labels.pod }}: for 5 minutes the member has lacked writes that the cluster committed more than 2 minutes before."
+
+  - alert: MetastoreLearnerStuck
+    expr: etcd_server_is_learner{WHERE} == 1
+    for: 15m
+    severity: warning
+    summary: A new member is not promoted.
+    description: "{{ $labels.pod }}: a learner for 15 minutes; it does not vote, and no other member can join meanwhile."
+
+  # The leader has one series for each other member, and `etcd_server_is_leader` counts for itself.
+  - alert: MetastoreMemberCountMismatch
+    expr: |
+      max by (namespace) (
+        count by (namespace, pod) (etcd_network_active_peers{WHERE} or etcd_server_is_leader{WHERE})
+        and on (namespace, pod) etcd_server_is_leader{WHERE} == 1
+      )
+      != max by (namespace) (metastore_sidecar_replicas{WHERE} > 0)
+    for: 30m
+    severity: warning
+    summary: The members are not those of the StatefulSet.
+    description: "For 30 minutes the number of members, now {{ $value }}, has differed from the replicas of the StatefulSet."
+
+  - alert: MetastoreKubernetesUnreachable
+    expr: metastore_sidecar_kubernetes_up{WHERE} == 0
+    for: 10m
+    severity: warning
+    summary: The sidecar cannot read its StatefulSet.
+    description: "{{ $labels.pod }}: no response from the Kubernetes API for 10 minutes; the member serves, but scaling waits."
+
+  - alert: MetastoreDataSetAside
+    expr: time() - (metastore_data_set_aside_timestamp_seconds{WHERE} > 0) < 24 * 60 * 60
+    for: 0m
+    severity: warning
+    summary: A member has set its data aside.
+    description: "{{ $labels.pod }}: {{ $value | humanizeDuration }} ago it gave up its data, after damage or a recovery, to join as a new member."
 
   - alert: MetastoreMemberDiffered
     expr: metastore_wrong_rows_replaced{WHERE} == 1

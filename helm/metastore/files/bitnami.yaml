@@ -1,71 +1,175 @@
-# Values of Bitnami's chart for etcd (version 12) that this chart does not have, with what to do about each.
-# templates/_refuse.tpl prints the advice if the value is set to more than `false` or nothing. Empty advice: the
-# value is accepted, because the pod is like that in any case, or has nothing that the value could change.
-resources: moved to core.resources and sidecar.resources
-resourcesPreset: set core.resources instead
-startupProbe: moved to core.startupProbe and sidecar.startupProbe
-readinessProbe: moved to core.readinessProbe
-livenessProbe: moved to core.livenessProbe and sidecar.livenessProbe
-customStartupProbe: set core.startupProbe instead
-customReadinessProbe: set core.readinessProbe instead
-customLivenessProbe: set core.liveness and core.livenessProbe instead
-extraVolumeMounts: moved to core.extraVolumeMounts
-image.repository: moved to core.image.repository and sidecar.image.repository
-image.digest: moved to core.image.digest and sidecar.image.digest
-image.debug: set logLevel to debug instead
-configuration: "this chart has a value for each setting: see its README"
-existingConfigmap: "this chart has a value for each setting: see its README"
-maxProcs: set core.servingThreads instead
-command: the images have one program each; set this chart's values or extraEnvVars instead
-args: the images have one program each; set this chart's values or extraEnvVars instead
-kubeVersion: "remove it; `helm template` has the option --kube-version"
-hostAliases: core looks up only the host of tracing.endpoint; write its IP address there instead
-lifecycleHooks: core has its own preStop hook; set core.preStopSeconds instead
-shareProcessNamespace: "to see the processes of core, use `kubectl debug --target=core` instead"
-automountServiceAccountToken: the pod has no token; if one of sidecars needs it, add a projected volume to extraVolumes
-podManagementPolicy: ""
-defrag: ""
-preUpgradeJob: ""
-removeMemberOnContainerTermination: ""
-volumePermissions: ""
-extraVolumeClaimTemplates: create the claim with extraDeploy, and name it in extraVolumes
-usePasswordFiles: ""
-persistentVolumeClaimRetentionPolicy.enabled: ""
-containerPorts.metrics: moved to containerPorts.sidecar
-service.enabled: ""
-service.ports.peer: ""
-service.ports.metrics: ""
-service.nodePorts.peer: ""
-service.nodePorts.metrics: add a Service of type NodePort for containerPorts.sidecar to extraDeploy
-service.clientPortNameOverride: "the port is called client; for another name, add a Service to extraDeploy"
-service.peerPortNameOverride: ""
-service.metricsPortNameOverride: ""
-service.loadBalancerIP: set the address in service.annotations, with the annotation of your load balancer
-service.loadBalancerClass: add a Service with this class to extraDeploy
-service.externalIPs: add a Service with these addresses to extraDeploy
-service.extraPorts: add a Service with these ports to extraDeploy
-service.sessionAffinity: ""
-service.sessionAffinityConfig: ""
-networkPolicy.allowExternal: set networkPolicy.clients instead
-networkPolicy.allowExternalEgress: ""
-networkPolicy.ingressNSMatchLabels: set networkPolicy.clients instead
-networkPolicy.ingressNSPodMatchLabels: set networkPolicy.clients instead
-metrics.enabled: ""
-metrics.useSeparateEndpoint: ""
-metrics.podAnnotations: moved to podAnnotations
-metrics.podMonitor.namespace: the release's namespace has it; select that with podMonitorNamespaceSelector of your Prometheus
-metrics.podMonitor.relabelings: set metrics.podMonitor.metricRelabelings instead, or add a PodMonitor to extraDeploy
-metrics.podMonitor.scheme: ""
-metrics.podMonitor.tlsConfig: TLS is not supported yet
-metrics.prometheusRule.namespace: the release's namespace has it; select that with ruleNamespaceSelector of your Prometheus
-metrics.prometheusRule.rules: moved to metrics.prometheusRule.extraRules
-serviceAccount.labels: set commonLabels instead
-serviceAccount.automountServiceAccountToken: the pod has no token; if one of sidecars needs it, add a projected volume to extraVolumes
-auth.rbac.create: users and passwords are not supported yet; set it to false, and restrict networkPolicy.clients
-auth.rbac.rootPassword: users and passwords are not supported yet
-auth.rbac.existingSecret: users and passwords are not supported yet
-auth.client.secureTransport: TLS is not supported yet
-auth.client.enableAuthentication: TLS is not supported yet
-disasterRecovery.enabled: scheduled backups are not supported yet; docs/operations/backup.md has other ways
-startFromSnapshot.enabled: "not supported yet: copy the data with `etcdctl make-mirror` (docs/operations/migration.md)"
-diagnosticMode.enabled: "the images have no shell: mount the volume in another pod (docs/operations/recovery.md)"
+# Values of Bitnami's chart for etcd (versions 5 to 12) that values.yaml does not have. templates/values/_bitnami.tpl applies this.
+
+# The meaning is the same: the value is used at its new place.
+moved:
+  statefulset.replicaCount: replicaCount
+  statefulset.updateStrategy: updateStrategy.type
+  etcd.initialClusterState: initialClusterState
+  resources: core.resources
+  extraVolumeMounts: core.extraVolumeMounts
+  startupProbe.periodSeconds: core.startupProbe.periodSeconds
+  startupProbe.timeoutSeconds: core.startupProbe.timeoutSeconds
+  startupProbe.failureThreshold: core.startupProbe.failureThreshold
+  readinessProbe.periodSeconds: core.readinessProbe.periodSeconds
+  readinessProbe.timeoutSeconds: core.readinessProbe.timeoutSeconds
+  readinessProbe.failureThreshold: core.readinessProbe.failureThreshold
+  readinessProbe.successThreshold: core.readinessProbe.successThreshold
+  livenessProbe.periodSeconds: core.livenessProbe.periodSeconds
+  livenessProbe.timeoutSeconds: core.livenessProbe.timeoutSeconds
+  livenessProbe.failureThreshold: core.livenessProbe.failureThreshold
+  securityContext.enabled: podSecurityContext.enabled
+  securityContext.fsGroup: podSecurityContext.fsGroup
+  securityContext.runAsUser: podSecurityContext.runAsUser
+  pdb.enabled: pdb.create
+  persistence.accessMode: persistence.accessModes
+  service.port: service.ports.client
+  service.nodePorts.clientPort: service.nodePorts.client
+  metrics.prometheusRule.rules: metrics.prometheusRule.extraRules
+
+# Refused with this advice, unless the value is false, empty, or what `harmless` has for it.
+refused:
+  # Protection that this chart does not give.
+  auth.rbac.create: &users users and passwords are not supported yet; set it to false, and restrict networkPolicy.clients
+  auth.rbac.enabled: *users
+  auth.rbac.rootPassword: &password users and passwords are not supported yet; remove it, and restrict networkPolicy.clients
+  auth.rbac.existingSecret: *password
+  auth.client.secureTransport: &tls TLS is not supported yet; turn it off only if plain text behind the NetworkPolicy is acceptable
+  auth.client.useAutoTLS: *tls
+  auth.client.enableAuthentication: *tls
+  auth.peer.secureTransport: *tls
+  auth.peer.useAutoTLS: *tls
+  auth.peer.enableAuthentication: *tls
+  auth.tls.enabled: *tls # APISIX
+  client.secureTransport: *tls # Mayastor
+  peer.secureTransport: *tls
+  metrics.podMonitor.scheme: *tls
+  metrics.podMonitor.tlsConfig: *tls
+  disasterRecovery.enabled: scheduled backups are not supported yet; docs/operations/backup.md has other ways
+
+  startFromSnapshot.enabled: "not supported yet: copy the data with `etcdctl make-mirror` (docs/operations/migration.md)"
+  diagnosticMode.enabled: "the images have no shell: mount the volume in another pod (docs/operations/recovery.md)"
+  resourcesPreset: set core.resources instead
+  customStartupProbe: set core.startupProbe instead
+  customReadinessProbe: set core.readinessProbe instead
+  customLivenessProbe: set core.liveness and core.livenessProbe instead
+  image.repository: 'moved to core.image.repository and sidecar.image.repository; set it to ""'
+  image.digest: moved to core.image.digest and sidecar.image.digest
+  image.debug: set logLevel to debug instead
+  configuration: &settings "this chart has a value for each setting: see its README"
+  existingConfigmap: *settings
+  configFileConfigMap: *settings
+  envVarsConfigMap: moved to extraEnvVarsCM; rename its variables from ETCD_ to METASTORE_
+  maxProcs: set core.servingThreads instead
+  command: &program the images have one program each; set this chart's values or extraEnvVars instead
+  args: *program
+  kubeVersion: "remove it; `helm template` has the option --kube-version"
+  hostAliases: core looks up only its peers and the host of tracing.endpoint; write that host's IP address there instead
+  lifecycleHooks: core has its own preStop hook; set core.preStopSeconds instead
+  shareProcessNamespace: "to see the processes of core, use `kubectl debug --target=core` instead"
+  automountServiceAccountToken: &token only the sidecar has a token; if one of sidecars needs it, add a projected volume to extraVolumes
+  serviceAccount.automountServiceAccountToken: *token
+  serviceAccount.labels: set commonLabels instead
+  statefulsetLabels: set commonLabels instead
+  updateStrategy.rollingUpdate: &partition pods restart one at a time; to choose which, set updateStrategy.type to OnDelete
+  statefulset.rollingUpdatePartition: *partition
+  extraVolumeClaimTemplates: create the claim with extraDeploy, and name it in extraVolumes
+  containerPorts.metrics: moved to containerPorts.sidecar
+  service.nodePorts.metrics: add a Service of type NodePort for containerPorts.sidecar to extraDeploy
+  service.clientPortNameOverride: "the port is called client; for another name, add a Service to extraDeploy"
+  service.loadBalancerIP: set the address in service.annotations, with the annotation of your load balancer
+  service.loadBalancerClass: add a Service with this class to extraDeploy
+  service.externalIPs: add a Service with these addresses to extraDeploy
+  service.extraPorts: add a Service with these ports to extraDeploy
+  networkPolicy.ingressNSMatchLabels: set networkPolicy.clients instead
+  networkPolicy.ingressNSPodMatchLabels: set networkPolicy.clients instead
+  metrics.podAnnotations: moved to podAnnotations; metrics are at containerPorts.sidecar
+  metrics.podMonitor.namespace: the release's namespace has it; select that with podMonitorNamespaceSelector of your Prometheus
+  metrics.podMonitor.relabelings: set metrics.podMonitor.metricRelabelings instead, or add a PodMonitor to extraDeploy
+  metrics.prometheusRule.namespace: the release's namespace has it; select that with ruleNamespaceSelector of your Prometheus
+  networkPolicy.allowExternal: list who may connect in networkPolicy.clients instead
+
+harmless:
+  resourcesPreset: none
+  containerPorts.metrics: 9090
+  metrics.podMonitor.scheme: http
+
+refusedIfFalse:
+  auth.rbac.allowNoneAuthentication: &anonymous users and passwords are not supported yet; set it to true, and restrict networkPolicy.clients
+  allowNoneAuthentication: *anonymous
+  readinessProbe.enabled: without the probe a rollout or a drain could take the quorum; set it to true
+
+# Variables of extraEnvVars, behind ETCD_ or METASTORE_. They are refused unless they are false or empty.
+refusedVariables:
+  ^(PEER_)?(AUTO_TLS|CLIENT_CERT_AUTH|(CLIENT_)?(CERT|KEY|CRL)_FILE|TRUSTED_CA_FILE|(CLIENT_)?CERT_ALLOWED_\w+)$: *tls
+  ^ROOT_PASSWORD(_FILE)?$: *password
+  ^DISCOVERY(_ENDPOINTS|_SRV|_TOKEN)?$: members find each other by the headless Service; remove it
+  ^CONFIG_FILE$: *settings
+
+# Accepted without effect, because the pods have nothing that the value could change. NOTES.txt names those that are set.
+ignored:
+  - defrag
+  - preUpgradeJob
+  - removeMemberOnContainerTermination
+  - volumePermissions
+  - usePasswordFiles
+  - podManagementPolicy
+  - statefulset.podManagementPolicy
+  - pdb.unhealthyPodEvictionPolicy
+  - startupProbe.initialDelaySeconds
+  - readinessProbe.initialDelaySeconds
+  - livenessProbe.initialDelaySeconds
+  - service.ports.peer
+  - service.peerPort
+  - service.ports.metrics
+  - service.nodePorts.peer
+  - service.nodePorts.peerPort
+  - service.peerPortNameOverride
+  - service.metricsPortNameOverride
+  - service.sessionAffinity
+  - service.sessionAffinityConfig
+  - networkPolicy.allowExternalEgress
+  - metrics.useSeparateEndpoint
+
+# Accepted silently.
+accepted:
+  # The pods are like that in any case, or the template reads the value itself.
+  - service.enabled
+  - metrics.enabled
+  - startupProbe.enabled
+  - startupProbe.successThreshold
+  - livenessProbe.enabled
+  - livenessProbe.successThreshold
+  - persistentVolumeClaimRetentionPolicy.enabled
+  # Details of what `refused` keeps switched off.
+  - auth.token
+  - auth.rbac.existingSecretPasswordKey
+  - auth.client.existingSecret
+  - auth.client.certFilename
+  - auth.client.certKeyFilename
+  - auth.client.caFilename
+  - auth.peer.existingSecret
+  - auth.peer.certFilename
+  - auth.peer.certKeyFilename
+  - auth.peer.caFilename
+  - diagnosticMode.command
+  - diagnosticMode.args
+  - disasterRecovery.cronjob
+  - disasterRecovery.pvc
+  - disasterRecovery.debug
+  - startFromSnapshot.existingClaim
+  - startFromSnapshot.snapshotFilename
+  # Keys that a parent chart has among etcd's values, and reads itself. APISIX:
+  - prefix
+  - timeout
+  - auth.tls.existingSecret
+  - auth.tls.certFilename
+  - auth.tls.certKeyFilename
+  - auth.tls.verify
+  - auth.tls.sni
+  # Milvus:
+  - name
+  # Mayastor:
+  - externalUrl
+  - localpvScConfig
+  - debug
+  - persistence.reclaimPolicy

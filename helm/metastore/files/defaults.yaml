@@ -1,4 +1,4 @@
-# Made from values.yaml by tests/pod/documents, for templates/helpers/_defaults.tpl.
+# Made from values.yaml by tests/pod/documents, for templates/values/_prepare.tpl.
 global.imageRegistry: ""
 global.imagePullSecrets: []
 global.storageClass: ""
@@ -10,6 +10,7 @@ clusterDomain: "cluster.local"
 commonLabels: {}
 commonAnnotations: {}
 extraDeploy: []
+parentChartKeys: []
 replicaCount: 1
 allowEvenReplicaCount: false
 autoRejoin: ""

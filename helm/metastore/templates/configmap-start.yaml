@@ -1,4 +1,4 @@
-{{- include "metastore.defaults" . -}}
+{{- include "metastore.prepare" . -}}
 {{- $current := include "metastore.startConfigMap" . }}
 {{- if $current }}
 apiVersion: v1

@@ -1,4 +1,4 @@
-{{- include "metastore.defaults" . -}}
+{{- include "metastore.prepare" . -}}
 {{- with .Values.metrics.dashboard }}
 {{- if .enabled }}
 apiVersion: v1

@@ -1,4 +1,4 @@
-{{- include "metastore.defaults" . -}}
+{{- include "metastore.prepare" . -}}
 {{- if include "metastore.hasBudget" . }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -1,4 +1,4 @@
-{{- include "metastore.defaults" . -}}
+{{- include "metastore.prepare" . -}}
 {{- with .Values.metrics.prometheusRule }}
 {{- if .enabled }}
 {{- $where := printf "namespace=%q,pod=~\"%s-[0-9]+\"" (include "metastore.namespace" $) (include "metastore.fullname" $) }}

@@ -1,4 +1,4 @@
-{{- include "metastore.defaults" . -}}
+{{- include "metastore.prepare" . -}}
 {{- if .Values.rbac.create }}
 {{- $name := include "metastore.fullname" . }}
 apiVersion: rbac.authorization.k8s.io/v1

@@ -1,4 +1,4 @@
-{{- include "metastore.defaults" . -}}
+{{- include "metastore.prepare" . -}}
 {{- if .Values.serviceAccount.create }}
 apiVersion: v1
 kind: ServiceAccount

@@ -1,4 +1,4 @@
-{{- include "metastore.defaults" . -}}
+{{- include "metastore.prepare" . -}}
 {{- with .Values.metrics.serviceMonitor }}
 {{- if .enabled }}
 apiVersion: monitoring.coreos.com/v1

@@ -1,5 +1,4 @@
-{{- include "metastore.defaults" . -}}
-{{- include "metastore.refuse" . -}}
+{{- include "metastore.prepare" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

@@ -13,17 +13,22 @@
 {{- include "metastore.text" (mulf (float64 $number) (get $factors $unit) | ceil) -}}
 {{- end }}
 
-{{/* Whole seconds of a duration as the programs take it (10s, 1m30s, 1m 30s, 0.5h, 2min, 1d). */}}
-{{- define "metastore.seconds" -}}
-{{- $factors := dict "w" 604800 "d" 86400 "h" 3600 "m" 60 "s" 1 -}}
-{{- $seconds := 0.0 -}}
-{{- range regexFindAll "[0-9.]+[^0-9.]+" (include "metastore.text" . | nospace) -1 -}}
+{{/* Whole milliseconds of a duration as the programs take it (10s, 1m30s, 1m 30s, 0.5h, 2min, 1d), or of a decimal number of them. */}}
+{{- define "metastore.milliseconds" -}}
+{{- $factors := dict "w" 604800000 "d" 86400000 "h" 3600000 "m" 60000 "s" 1000 -}}
+{{- $text := include "metastore.text" . | nospace -}}
+{{- $sum := regexFind "^[1-9][0-9]*$" $text | float64 -}}
+{{- range regexFindAll "[0-9.]+[a-z]+" $text -1 -}}
 {{- $number := regexFind "[0-9.]+" . -}}
 {{- $unit := trimPrefix $number . -}}
-{{- $factor := ternary 0.001 (get $factors (substr 0 1 $unit) | default 0) (hasPrefix "ms" $unit) -}}
-{{- $seconds = addf $seconds (mulf (float64 $number) $factor) -}}
+{{- $factor := ternary 1 (get $factors (substr 0 1 $unit) | default 0) (hasPrefix "ms" $unit) -}}
+{{- $sum = addf $sum (mulf (float64 $number) $factor) -}}
 {{- end -}}
-{{- int64 $seconds -}}
+{{- int64 $sum -}}
+{{- end }}
+
+{{- define "metastore.seconds" -}}
+{{- div (include "metastore.milliseconds" .) 1000 -}}
 {{- end }}
 
 {{/* A value as a text. Helm reads whole numbers as floats, which print as 1e+06; and 2^63-1 becomes one more. */}}

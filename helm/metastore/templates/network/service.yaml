@@ -1,4 +1,4 @@
-{{- include "metastore.defaults" . -}}
+{{- include "metastore.prepare" . -}}
 apiVersion: v1
 kind: Service
 metadata:

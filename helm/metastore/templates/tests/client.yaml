@@ -1,4 +1,4 @@
-{{- include "metastore.defaults" . -}}
+{{- include "metastore.prepare" . -}}
 {{- $name := include "metastore.fullname" . }}
 apiVersion: v1
 kind: Pod

@@ -1,17 +1,12 @@
-{{/* Refuses an install that cannot work, with every reason at once. Only what the chart alone can see is judged here: the programs judge
-their settings when they start, and the sidecar's log names each error. */}}
+{{/* Values that are valid alone, but cannot work together or in this cluster. The programs check their settings again when they start. */}}
 
 {{- define "metastore.refuse" -}}
-{{- $reasons := concat
-  (include "metastore.refusePod" . | fromYamlArray)
-  (include "metastore.refuseSizes" . | fromYamlArray)
-  (include "metastore.refuseLimits" . | fromYamlArray)
-  (include "metastore.refuseVariables" . | fromYamlArray)
-  (include "metastore.refuseBitnami" . | fromYamlArray) -}}
-{{- if $reasons }}{{ fail (printf "\n\n- %s\n" (join "\n- " $reasons)) }}{{ end -}}
+{{- range list "Members" "Pod" "Times" "Sizes" "Limits" "Variables" -}}
+{{- range include (print "metastore.refuse" .) $ | fromYamlArray }}{{ include "metastore.note" (list $ "reasons" .) }}{{ end -}}
+{{- end -}}
 {{- end }}
 
-{{/* Replicas, objects that exclude each other, and the time that the pod has to stop. */}}
+{{/* Objects and ports that exclude each other, and the time that the pod has to stop. */}}
 {{- define "metastore.refusePod" -}}
 {{- $values := .Values -}}
 {{- $no := list -}}
@@ -30,6 +25,14 @@ their settings when they start, and the sidecar's log names each error. */}}
 {{- if hasPrefix (printf "%s/" (trimSuffix "/" $values.persistence.mountPath)) $values.adminSocket -}}
 {{- $no = append $no (printf "adminSocket is %s, inside persistence.mountPath: its volume would hide the data; set another directory" $values.adminSocket) -}}
 {{- end -}}
+{{- with $values.containerPorts -}}
+{{- if lt (list (int .client) (int .peer) (int .sidecar) | uniq | len) 3 -}}
+{{- $no = append $no (printf "containerPorts has client %d, peer %d and sidecar %d: the containers share their ports; choose three different ones" (int .client) (int .peer) (int .sidecar)) -}}
+{{- end -}}
+{{- end -}}
+{{- if and $values.nodeAffinityPreset.type (not (and $values.nodeAffinityPreset.key $values.nodeAffinityPreset.values)) -}}
+{{- $no = append $no "nodeAffinityPreset.type is set, but selects no nodes: set nodeAffinityPreset.key and nodeAffinityPreset.values" -}}
+{{- end -}}
 {{- $grace := int64 $values.terminationGracePeriodSeconds -}}
 {{- $stop := include "metastore.stopSeconds" . | int64 -}}
 {{- if gt $stop $grace -}}
@@ -41,6 +44,22 @@ their settings when they start, and the sidecar's log names each error. */}}
 {{- $budget := mul $values.core.livenessProbe.periodSeconds $values.core.livenessProbe.failureThreshold -}}
 {{- if and (eq $values.core.liveness "sidecar") (lt $budget 90) -}}
 {{- $no = append $no (printf "core.liveness is sidecar and core.livenessProbe allows %d s: core would be killed when the sidecar restarts a few times, which takes 90 s; allow more" $budget) -}}
+{{- end -}}
+{{- toYaml $no -}}
+{{- end }}
+
+{{/* Settings that must be a multiple of another one. */}}
+{{- define "metastore.refuseTimes" -}}
+{{- $no := list -}}
+{{- range list
+  (list "core.electionTimeout" "1000ms" 5 "core.heartbeatInterval" "100ms")
+  (list "sidecar.observationMaxAge" "2500ms" 2 "sidecar.observeInterval" "1s") -}}
+{{- $long := include "metastore.value" (list $ (index . 0)) | default (index . 1) -}}
+{{- $short := include "metastore.value" (list $ (index . 3)) | default (index . 4) -}}
+{{- $has := include "metastore.milliseconds" $long | int64 -}}
+{{- if and (gt $has 0) (lt $has (mul (index . 2) (include "metastore.milliseconds" $short))) -}}
+{{- $no = append $no (printf "%s is %s: write at least %d times %s, which is %s" (index . 0) $long (index . 2) (index . 3) $short) -}}
+{{- end -}}
 {{- end -}}
 {{- toYaml $no -}}
 {{- end }}
@@ -57,7 +76,7 @@ their settings when they start, and the sidecar's log names each error. */}}
 {{- $no = append $no (printf "core.resources.limits.memory is %s: core may need core.blockCacheBytes and 256 MiB, together %d MiB; set it to that or more" $limit (add (div $cache 1048576) 256)) -}}
 {{- end -}}
 {{/* Empty without a cluster, as in `helm template`: then Kubernetes itself refuses the change. */}}
-{{- $installed := lookup "apps/v1" "StatefulSet" (include "metastore.namespace" .) (include "metastore.fullname" .) | default dict -}}
+{{- $installed := include "metastore.installed" . | fromJson -}}
 {{- $is := coalesce .Values.persistence.claimTemplateSize .Values.persistence.size | include "metastore.text" -}}
 {{- range dig "spec" "volumeClaimTemplates" list $installed -}}
 {{- $was := .spec.resources.requests.storage -}}
@@ -96,19 +115,6 @@ their settings when they start, and the sidecar's log names each error. */}}
 {{- $no = append $no (printf "%s: %s is set by the chart: %s" $where .name (ternary (printf "set %s instead" $row.value) (default "" $row.chart) (hasKey $row "value"))) -}}
 {{- end -}}
 {{- end -}}
-{{- end -}}
-{{- toYaml $no -}}
-{{- end }}
-
-{{/* Values of Bitnami's chart for etcd (files/bitnami.yaml). */}}
-{{- define "metastore.refuseBitnami" -}}
-{{- $no := list -}}
-{{- range $path, $advice := .Files.Get "files/bitnami.yaml" | fromYaml -}}
-{{- $found := $.Values -}}
-{{- range splitList "." $path -}}
-{{- if kindIs "map" $found }}{{ $found = get $found . }}{{ else }}{{ $found = "" }}{{ end -}}
-{{- end -}}
-{{- if and $found $advice }}{{ $no = append $no (printf "%s: %s" $path $advice) }}{{ end -}}
 {{- end -}}
 {{- toYaml $no -}}
 {{- end }}

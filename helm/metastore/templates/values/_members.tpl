@@ -1,0 +1,60 @@
+{{/* Refuses a number of members that cannot work, and values that would cost the quorum. */}}
+{{- define "metastore.refuseMembers" -}}
+{{- $values := .Values -}}
+{{- $count := int $values.replicaCount -}}
+{{- $no := list -}}
+{{- if gt $count 7 -}}
+{{- $no = append $no (printf "replicaCount is %d: more than 7 members slow every write down, and pods do not look for that many peers; set it to 1, 3, 5 or 7" $count) -}}
+{{- else if and (has $count (list 2 4 6)) (not $values.allowEvenReplicaCount) -}}
+{{- $no = append $no (printf "replicaCount is %d: an even number of members tolerates no more failures than %d, and has one more member that can fail; set it to %d or %d, or set allowEvenReplicaCount" $count (sub $count 1) (sub $count 1) (add $count 1)) -}}
+{{- end -}}
+{{- if and (gt $count 1) $values.persistence.existingClaim -}}
+{{- $no = append $no (printf "persistence.existingClaim is %s, and replicaCount is %d: each member needs a volume of its own; remove it, or set replicaCount to 1" $values.persistence.existingClaim $count) -}}
+{{- end -}}
+{{- with $values.recoverFrom -}}
+{{- $pods := list -}}
+{{- range until (min 7 ($count | default 7) | int) }}{{ $pods = append $pods (printf "%s-%d" (include "metastore.fullname" $) .) }}{{ end -}}
+{{- if not (has . $pods) -}}
+{{- $no = append $no (printf "recoverFrom is %s, which is no pod of this release: write one of %s, or remove it after a recovery" . (join ", " $pods)) -}}
+{{- end -}}
+{{- end -}}
+{{- toYaml (concat $no (include "metastore.refuseBudget" . | fromYamlArray) (include "metastore.refusePeerUrl" . | fromYamlArray)) -}}
+{{- end }}
+
+{{- define "metastore.refuseBudget" -}}
+{{- $no := list -}}
+{{- if include "metastore.hasBudget" . -}}
+{{- $count := int .Values.replicaCount -}}
+{{- $quorum := add (div $count 2) 1 -}}
+{{- $least := include "metastore.text" .Values.pdb.minAvailable -}}
+{{- $most := include "metastore.text" .Values.pdb.maxUnavailable -}}
+{{- $given := $least | default $most | default "1" -}}
+{{- $pods := trimSuffix "%" $given | int64 -}}
+{{/* Kubernetes rounds both percentages up. */}}
+{{- if hasSuffix "%" $given }}{{ $pods = div (add (mul $pods $count) 99) 100 }}{{ end -}}
+{{- if and $least $most -}}
+{{- $no = append $no "pdb.minAvailable and pdb.maxUnavailable are both set: a PodDisruptionBudget has one of them; remove the other" -}}
+{{- else if and $least (lt $pods $quorum) -}}
+{{- $no = append $no (printf "pdb.minAvailable is %s: evictions could leave fewer than the %d of %d members that a quorum needs; set it to %d or more, or remove it" $least $quorum $count $quorum) -}}
+{{- else if and $most (lt (sub $count $pods) $quorum) -}}
+{{- $no = append $no (printf "pdb.maxUnavailable is %s: evictions could leave fewer than the %d of %d members that a quorum needs; set it to %d or less, or remove it" $most $quorum $count (sub $count $quorum)) -}}
+{{- end -}}
+{{- end -}}
+{{- toYaml $no -}}
+{{- end }}
+
+{{/* Members store each other's peer URLs. A single member never uses its own. */}}
+{{- define "metastore.refusePeerUrl" -}}
+{{- $no := list -}}
+{{- $url := include "metastore.peerUrl" . -}}
+{{- with include "metastore.installed" . | fromJson -}}
+{{- if gt (max .spec.replicas $.Values.replicaCount) 1 -}}
+{{- range (first .spec.template.spec.containers).env -}}
+{{- if and (eq .name "METASTORE_INITIAL_ADVERTISE_PEER_URLS") (ne (toString .value) $url) -}}
+{{- $no = append $no (printf "containerPorts.peer or clusterDomain has changed: the members know each other as %s; set both as they are in that URL" .value) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- toYaml $no -}}
+{{- end }}

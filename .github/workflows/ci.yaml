@@ -1,0 +1,99 @@
+# CI, and for a tag the release. The work is in make targets, so that it also runs without GitHub.
+# docs/operations/images.md says which steps have never run.
+name: CI
+
+on:
+  push:
+    branches: [main]
+    tags: ["v*"]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+env:
+  METASTORE_CACHE: /cache
+  REGISTRY: ghcr.io/${{ github.repository }}
+  # The checkout belongs to the runner's user, and the containers run as root.
+  GIT_CONFIG_COUNT: "1"
+  GIT_CONFIG_KEY_0: safe.directory
+  GIT_CONFIG_VALUE_0: "*"
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 150
+    container:
+      image: rust:1.95-bookworm
+      # Tests mount loop devices, and run containers in network namespaces.
+      options: --privileged
+      volumes: [/cache, "/dev:/dev"]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # Tests read released commits.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-go@v5
+        with:
+          go-version: "1.26"
+          cache: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 22
+      - uses: mamba-org/setup-micromamba@v2
+      - run: make ci
+
+  images:
+    if: github.ref_type == 'tag'
+    needs: test
+    # Each architecture builds its own images: compiling RocksDB under emulation would take hours.
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 120
+    permissions:
+      contents: read
+      packages: write
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged
+      volumes: [/var/lib/containers]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: make release-images
+        env:
+          TAG: ${{ github.ref_name }}
+          REGISTRY_USER: ${{ github.actor }}
+          REGISTRY_PASSWORD: ${{ github.token }}
+
+  publish:
+    needs: images
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    permissions:
+      contents: read
+      packages: write
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged
+      volumes: [/var/lib/containers]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 22
+      - run: make release-index release-chart
+        env:
+          TAG: ${{ github.ref_name }}
+          REGISTRY_USER: ${{ github.actor }}
+          REGISTRY_PASSWORD: ${{ github.token }}

@@ -144,7 +144,7 @@ class Release:
         return {it.get("name", ""): it["ID"] for it in self.etcdctl(ordinal, "member", "list")["members"]}
 
     def metric(self, ordinal: int, name: str) -> float:
-        with urllib.request.urlopen(f"http://{self.pod(ordinal).address}:2381/metrics", timeout=5) as response:
+        with urllib.request.urlopen(f"http://{self.pod(ordinal).address}:2379/metrics", timeout=5) as response:
             found = re.search(rf"^{name} (\S+)$", response.read().decode(), re.MULTILINE)
         assert found, f"pod {ordinal} has no metric {name}"
         return float(found[1])

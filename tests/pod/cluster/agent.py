@@ -16,7 +16,7 @@ from pathlib import Path
 import yaml
 
 from cluster import logs
-from cluster.api import Api, Refused
+from cluster.api import Api, Mirror, Refused
 from cluster.certificates import Certificates
 from kubelet.node import GATEWAY, Node, command
 from kubelet.pod import Container, Pod
@@ -26,7 +26,7 @@ NAME = "node"
 TURN_SECONDS = 0.2
 # As in kubelet: the lease of the node lasts four times as long.
 HEARTBEAT_SECONDS = 10
-PROJECT_SECONDS = 1
+PROJECT_SECONDS = 3
 # The storage class of volumes that are a tmpfs.
 IN_MEMORY = "memory"
 
@@ -104,6 +104,8 @@ class Agent(threading.Thread):
         super().__init__(daemon=True, name="agent")
         self.api, self.node = api, node
         self.logs = logs.serve(certificates, self.log_of)
+        paths = ["/api/v1/pods", "/api/v1/persistentvolumeclaims", "/apis/discovery.k8s.io/v1/endpointslices"]
+        self.mirrors = {path.rpartition("/")[2]: Mirror(api, path) for path in paths}
         self.running: dict[str, Running] = {}
         self.past: list[Running] = []
         # By the claim's uid.
@@ -132,6 +134,8 @@ class Agent(threading.Thread):
         self.is_done = True
         self.join(30)
         self.logs.shutdown()
+        for mirror in self.mirrors.values():
+            mirror.is_done = True
         for it in [*self.running.values(), *self.past]:
             if it.ending:
                 it.ending.join()
@@ -178,7 +182,7 @@ class Agent(threading.Thread):
         self.provide()
         self.node.dns.zone = self.names()
         self.project()
-        pods = self.api.get("/api/v1/pods")["items"]
+        pods = self.mirrors["pods"].items()
         for stored in pods:
             if "nodeName" in stored["spec"]:
                 self.keep(stored)
@@ -190,7 +194,7 @@ class Agent(threading.Thread):
                 self.end(it, 0)
 
     def provide(self) -> None:
-        claims = self.api.get("/api/v1/persistentvolumeclaims")["items"]
+        claims = self.mirrors["persistentvolumeclaims"].items()
         self.claims = {(it["metadata"]["namespace"], it["metadata"]["name"]): it for it in claims}
         # A container that still runs on the volume of a deleted claim keeps its own mount.
         for uid in self.disks.keys() - {it["metadata"]["uid"] for it in claims}:
@@ -238,7 +242,8 @@ class Agent(threading.Thread):
             self.end(it, about.get("deletionGracePeriodSeconds", 30))
         status = it.status()
         if status != it.posted and it.ending is None:
-            self.api.patch(f"{path_of(stored)}/status", {"status": status})
+            # With the uid, so that it cannot reach a successor of the same name.
+            self.api.patch(f"{path_of(stored)}/status", {"metadata": {"uid": about["uid"]}, "status": status})
             it.posted = status
 
     def begin(self, stored: dict) -> Running:
@@ -276,7 +281,7 @@ class Agent(threading.Thread):
     def names(self) -> dict[str, list[str]]:
         """The ready addresses of each Service and of each pod in it. A Service has no virtual address here."""
         found: dict[str, list[str]] = {}
-        for it in self.api.get("/apis/discovery.k8s.io/v1/endpointslices")["items"]:
+        for it in self.mirrors["endpointslices"].items():
             service = f"{it['metadata']['labels']['kubernetes.io/service-name']}.{it['metadata']['namespace']}.svc.cluster.local"
             for end in it.get("endpoints") or []:
                 if end["conditions"].get("ready"):

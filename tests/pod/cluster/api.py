@@ -4,6 +4,7 @@ import http.client
 import json
 import ssl
 import threading
+import time
 from collections.abc import Iterator
 from urllib.parse import urlencode
 
@@ -88,6 +89,32 @@ class Api:
                 yield event["type"], event["object"]
         finally:
             connection.close()
+
+
+class Mirror(threading.Thread):
+    """The objects at a path, kept current by a watch."""
+
+    def __init__(self, api: Api, path: str):
+        super().__init__(daemon=True, name=path)
+        self.api, self.path, self.is_done = api, path, False
+        self.by_uid: dict[str, dict] = {}
+        self.start()
+
+    def items(self) -> list[dict]:
+        return list(self.by_uid.values())
+
+    def run(self) -> None:
+        while not self.is_done:
+            try:
+                listed = self.api.get(self.path)
+                self.by_uid = {it["metadata"]["uid"]: it for it in listed["items"]}
+                for kind, it in self.api.watch(self.path, listed["metadata"]["resourceVersion"], 600):
+                    if kind == "DELETED":
+                        del self.by_uid[it["metadata"]["uid"]]
+                    else:
+                        self.by_uid[it["metadata"]["uid"]] = it
+            except (OSError, ValueError, http.client.HTTPException, Refused):
+                time.sleep(0.2)
 
 
 def names(page: dict) -> list[str]:

@@ -145,8 +145,9 @@ class Process:
         self.node, self.name = node, name
         pidfile = node.directory / "pods" / f"{name}.pid"
         pidfile.unlink(missing_ok=True)
+        self.cidfile = pidfile.with_suffix(".id")
         words = [*node.base, "run", "--name", name, "--pull", "never", "--sig-proxy=false", "--log-driver", "none"]
-        words += ["--pidfile", str(pidfile), *arguments]
+        words += ["--pidfile", str(pidfile), "--cidfile", str(self.cidfile), *arguments]
         with open(log, "ab") as out:
             self.client = subprocess.Popen(
                 words, stdin=subprocess.DEVNULL, stdout=out, stderr=out, env=node.environment, start_new_session=True
@@ -159,6 +160,7 @@ class Process:
             time.sleep(0.01)
         self.begun = time.monotonic()
         if self.pid:
+            self.id = self.cidfile.read_text().strip()
             try:
                 self.handle = os.pidfd_open(self.pid)
             except ProcessLookupError:
@@ -180,7 +182,10 @@ class Process:
 
     def execute(self, words: list[str], timeout: float) -> tuple[bool, str]:
         """Runs a command in the container. Returns whether it succeeded, and its output."""
-        every = [*self.node.base, "exec", self.name, *words]
+        if not self.pid:
+            return False, "the container has not started"
+        # `podman exec` takes much more CPU, and a lock for which the probes and starts of other pods would wait.
+        every = ["runc", "exec", self.id, *words]
         try:
             done = subprocess.run(every, capture_output=True, text=True, timeout=timeout, env=self.node.environment)
         except subprocess.TimeoutExpired:

@@ -36,7 +36,7 @@ def until(holds: Callable[[], T], what: str, seconds: float = TIMEOUT_SECONDS) -
         except (AssertionError, OSError, RuntimeError) as error:
             reason = f": {error}"
         assert time.monotonic() < deadline, f"waited {seconds} s until {what}{reason}"
-        time.sleep(0.25)
+        time.sleep(0.5)
 
 
 @dataclass
@@ -79,7 +79,8 @@ class Release:
         self.values = merged(self.values, values)
         file = self.directory / "values.json"
         file.write_text(json.dumps(self.values))
-        self.helm("upgrade", "--install", self.name, chart, f"--values={file}")
+        # The schemas cost seconds of CPU, and cluster/stories.py has the server validate the chart.
+        self.helm("upgrade", "--install", self.name, chart, f"--values={file}", "--disable-openapi-validation")
         self.replicas = self.values.get("replicaCount", 1)
 
     def install(self, replicas: int = 3, values: dict | None = None, chart: Path = CHART) -> None:

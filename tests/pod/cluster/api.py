@@ -13,6 +13,8 @@ from cluster.certificates import Certificates
 JSON = "application/json"
 MERGE = "application/merge-patch+json"
 APPLY = "application/apply-patch+yaml"
+# The server closes a connection that is idle for 90 s.
+IDLE_SECONDS = 60
 
 
 class Refused(Exception):
@@ -36,6 +38,9 @@ class Api:
         return http.client.HTTPSConnection(self.host, self.port, context=self.tls, timeout=timeout)
 
     def call(self, method: str, path: str, body: dict | None = None, kind: str = JSON, timeout: float = 30) -> dict:
+        if time.monotonic() > getattr(self.mine, "used", 0) + IDLE_SECONDS:
+            self.mine.connection = None
+        self.mine.used = time.monotonic()
         connection = getattr(self.mine, "connection", None) or self.connect(timeout)
         self.mine.connection = None
         connection.request(method, path, json.dumps(body) if body is not None else None, {"Content-Type": kind, "Accept": JSON})

@@ -9,6 +9,7 @@ import ipaddress
 import itertools
 import json
 import os
+import re
 import resource
 import signal
 import subprocess
@@ -73,8 +74,9 @@ class Node:
         for line in command("ip", "netns", "list").splitlines():
             if line.startswith(NAMESPACE):
                 command("ip", "netns", "delete", line.split()[0])
-        if BRIDGE in command("ip", "-brief", "link"):
-            command("ip", "link", "delete", BRIDGE)
+        # A deleted namespace keeps its link while a socket in it is still closing.
+        for link in re.findall(r"^ms-test-\w+", command("ip", "-brief", "link"), re.MULTILINE):
+            subprocess.run(["ip", "link", "delete", link], capture_output=True)
         ours = f"{self.directory}/pods/"
         mounts = [line.split()[1] for line in Path("/proc/mounts").read_text().splitlines()]
         for mount in reversed([mount for mount in mounts if mount.startswith(ours)]):

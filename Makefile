@@ -20,11 +20,11 @@ released = c39ef61
 cache = $(or $(METASTORE_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/metastore)
 before = $(abspath $(or $(BEFORE),$(cache)/released/$(released)/metastore-core))
 
-.PHONY: help run build test test-pod test-chart test-run test-builds test-kubernetes test-cluster test-upgrade
+.PHONY: help run build test test-pod test-replicas test-chart test-run test-builds test-kubernetes test-cluster test-upgrade
 .PHONY: test-migration keep-data test-etcd verify lint fix sim crashes abuse fuzz bench image tidy
 
 help: ## Print this list.
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 run: ## Build, start core on :2379 and the sidecar on :2381 with data in ./data; MEMBERS=3 starts a cluster.
 	@if [[ "$(or $(MEMBERS),1)" == 1 ]]; then exec .ci/dev; fi; MEMBERS="$(MEMBERS)" exec .ci/cluster
@@ -43,7 +43,12 @@ test-pod: build ## Test the chart and its dashboard, and run the pod with images
 	echo "step: the tools of the chart and of the dashboard"; \
 	tests/pod/tools >/dev/null; \
 	tests/dashboard/tools >/dev/null || [[ $$? == 3 ]]; \
-	.ci/beside 'tests/pod/run "$$CARGO_TARGET_DIR/debug"' 'nice tests/pod/chart --sample' 'tests/dashboard/run $(programs)'
+	.ci/beside 'tests/pod/run "$$CARGO_TARGET_DIR/debug"' 'nice tests/pod/chart --sample' 'tests/dashboard/run $(programs)'; \
+	tests/pod/run --replicas "$$CARGO_TARGET_DIR/debug" --only install_three,kill_leader,wipe_volume --jobs 3
+
+test-replicas: build $(abspath $(cache))/released/$(released)/metastore-sidecar ## Run every scenario of several pods under the real controllers; ONLY=a,b selects (needs root).
+	@.ci/need iptables; . .ci/env; METASTORE_RELEASED_DIR="$(abspath $(cache))/released/$(released)" \
+	  tests/pod/run --replicas "$$CARGO_TARGET_DIR/debug" $(if $(ONLY),--only "$(ONLY)")
 
 test-chart: ## Run every case of the chart's tests: both versions of Helm, and each version of Kubernetes.
 	@tests/pod/chart
@@ -118,19 +123,19 @@ test-migration: ## Kill core ROUNDS (30) times while it migrates old data, and c
 	cargo build --workspace --bins --tests --locked; \
 	METASTORE_TESTS_ROUNDS=$(or $(ROUNDS),30) cargo test --workspace --locked --test formats -- --nocapture during_a_migration
 
-keep-data: $(before) ## Let the last release write its data directories and its answers to tests/released.
+keep-data: $(before) ## Let the last release write its data directories and its responses to tests/released.
 	@. .ci/env; \
 	export METASTORE_TESTS_BEFORE="$(before)" METASTORE_TESTS_COMMIT=$(released); \
 	cargo test --workspace --locked --test formats -- --nocapture --ignored keep::
 
-# Only the program stays: the target directory of a commit takes gigabytes.
-$(abspath $(cache))/released/%/metastore-core:
+# Only the programs stay: the target directory of a commit takes gigabytes.
+$(abspath $(cache))/released/%/metastore-core $(abspath $(cache))/released/%/metastore-sidecar:
 	@echo "step: build the released commit $*"
 	@git cat-file -e '$*^{commit}' || { echo "make: this clone lacks $*; fetch it, or set BEFORE" >&2; exit 1; }
 	@mkdir -p "$(@D)/source"; git archive $* | tar -x -C "$(@D)/source"; \
 	cd "$(@D)/source"; export CARGO_TARGET_DIR="$(@D)/target"; . .ci/env; \
-	cargo build --workspace --bin metastore-core --locked; \
-	mv "$$CARGO_TARGET_DIR/debug/metastore-core" "$@"
+	cargo build --workspace --bin metastore-core --bin metastore-sidecar --locked; \
+	mv "$$CARGO_TARGET_DIR"/debug/metastore-{core,sidecar} "$(@D)"
 	@rm -rf "$(@D)/source" "$(@D)/target"
 
 test-etcd: build ## Run etcd's own tests of one member and of three against core (needs Go).
@@ -175,3 +180,5 @@ tidy: ## Check layers, import circles, file sizes and names in documents; count 
 	@out=$$(mktemp -d); trap 'rm -rf "$$out"' EXIT; \
 	CARGO_MANIFEST_DIR="$(CURDIR)/tests" rustc --edition 2024 --test tests/tests/tidy.rs -o "$$out/tidy"; \
 	RUST_BACKTRACE=0 "$$out/tidy" --quiet
+
+include .ci/release.mk

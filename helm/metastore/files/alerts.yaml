@@ -102,7 +102,7 @@ alerts:
     for: 0m
     severity: warning
     summary: A member has set its data aside.
-    description: "{{ $labels.pod }}: {{ $value | humanizeDuration }} ago it gave up its data, after damage or a recovery, to join as a new member."
+    description: "{{ $labels.pod }}: {{ $value | humanizeDuration }} ago it gave up its data, which was damaged or of another cluster, to join as a new member."
 
   - alert: MetastoreMemberDiffered
     expr: metastore_wrong_rows_replaced{WHERE} == 1

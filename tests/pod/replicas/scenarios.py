@@ -384,8 +384,9 @@ def without_rbac(at: Release) -> None:
     name = at.pod_name(3)
     url = f"http://{name}.{at.pod(0).spec['subdomain']}.{at.namespace}.svc.cluster.local:2380"
     with at.step("`etcdctl member add`, then 3 → 4"):
-        until(lambda: at.etcdctl(0, "member", "add", name, "--learner", f"--peer-urls={url}"), "the member is added")
+        added = until(lambda: at.etcdctl(0, "member", "add", name, "--learner", f"--peer-urls={url}"), "it is added")
         at.scale(4)
+        until(lambda: etcdctl(at.pod(0).address, "member", "promote", f"{added['member']['ID']:x}"), "it is promoted")
     with at.step("`etcdctl member remove`, then 4 → 3"):
         until(lambda: at.etcdctl(0, "member", "remove", f"{at.members()[name]:x}"), "the member is removed")
         at.scale(3)

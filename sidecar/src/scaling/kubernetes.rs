@@ -147,11 +147,7 @@ fn connector(ca: &Path) -> Result<TlsConnector, ApiError> {
     let mut roots = RootCertStore::empty();
     let certificates = CertificateDer::pem_file_iter(ca).map_err(|error| unreadable(ca, &error))?;
     roots.add_parsable_certificates(certificates.flatten());
-    #[expect(
-        deprecated,
-        reason = "ring lacks post-quantum key exchange, and is core's provider, too"
-    )]
-    let provider = Arc::new(crypto::ring::default_provider());
+    let provider = Arc::new(crypto::aws_lc_rs::default_provider());
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(failed)?

@@ -44,7 +44,7 @@ pub(super) async fn serve(
     // Health and probes are never limited. The other paths obey only the rate limits that apply to
     // all calls.
     if matches!(path, "/metrics" | "/version")
-        && let Err(refused) = worker.context.admission.rates.http(&connection.client).await
+        && let Err(refused) = worker.context.admission.rates.http(connection).await
     {
         return too_many(refused);
     }

@@ -192,7 +192,9 @@ impl Kind {
             Self::Address => "IP address:port".to_owned(),
             Self::Endpoint => "host:port, or URL".to_owned(),
             Self::Rates => "limits, separated by commas".to_owned(),
-            Self::Networks => "IP addresses and networks, separated by commas".to_owned(),
+            Self::Clients => {
+                "users, certificates, IP addresses and networks, separated by commas".to_owned()
+            }
             Self::Part => "number in a million, percentage or fraction".to_owned(),
             Self::Bytes => "size".to_owned(),
             Self::Share => "percentage or size".to_owned(),

@@ -29,7 +29,7 @@ pub use file::read_file;
 pub use finding::{ConfigError, Finding, Warning};
 pub use read::{Review, read, read_with, review};
 pub use settings::pod::PodSettings;
-pub use settings::rates::{Limited, RateRule, Unit};
+pub use settings::rates::{Exempt, Limited, RateRule, Unit};
 pub use settings::sidecar::{CompactionSettings, DiskSettings, HealthSettings, SidecarSettings};
 pub use settings::traces::TraceSettings;
 pub use settings::{

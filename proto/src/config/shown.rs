@@ -79,8 +79,16 @@ pub(super) fn without_users(variable: &Variable, text: &str) -> String {
     match variable.kind {
         Kind::Text | Kind::Path => without_url_users(text),
         Kind::Members if urls::members(text).is_ok_and(has_only_names) => text.to_owned(),
+        Kind::Clients if text.split(',').all(has_no_url) => text.to_owned(),
         _ => without_secrets(text),
     }
+}
+
+/// Whether an item of a list of clients is no part of a URL. A name may have any letter, as in
+/// `user:alice@example.com`.
+fn has_no_url(item: &str) -> bool {
+    let is_name = ["user:", "cn:"].into_iter().any(|kind| item.trim_start().starts_with(kind));
+    is_name || !(item.contains(['@', '?']) || item.contains("://"))
 }
 
 /// The same for a name or a path, in which an `@` is usual. It counts only behind a colon.

@@ -43,8 +43,8 @@ pub enum Kind {
     Endpoint,
     /// A comma-separated list of `[client:]WHAT=RATE[/BURST]`.
     Rates,
-    /// A comma-separated list of IP addresses and networks.
-    Networks,
+    /// A comma-separated list of `user:NAME`, `cn:NAME`, IP addresses and networks.
+    Clients,
     /// A number in a million, a percentage, or a fraction.
     Part,
     /// `64MiB`, `2GB`, or a plain number.

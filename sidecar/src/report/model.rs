@@ -324,6 +324,7 @@ pub struct Limit {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Client {
+    /// `user:NAME`, `cn:NAME`, or the address of a client that has neither.
     pub address: String,
     /// Over the last ten seconds.
     pub calls_per_second: u64,

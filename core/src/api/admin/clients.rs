@@ -27,7 +27,7 @@ pub(super) fn add(context: &Context, report: &mut pb::ObserveResponse) {
 
 fn client(client: &ClientUse) -> pb::Client {
     pb::Client {
-        address: client.address.to_string(),
+        address: client.name.to_string(),
         calls_per_second: client.calls_per_second,
         bytes_per_second: client.bytes_per_second,
         calls_under_way: client.under_way,
@@ -45,7 +45,7 @@ fn slow_call(call: &CallRecord) -> pb::SlowCall {
     pb::SlowCall {
         age_ms: (age_us / 1000).unsigned_abs(),
         method: call.rpc.rpc.method.to_owned(),
-        client: call.connection.address.to_string(),
+        client: call.connection.shown_client(),
         took_ms: u64::from(call.took_us()) / 1000,
         stages: stages.collect(),
         trace_id: call.trace.map(|ids| ids.to_string()).unwrap_or_default(),

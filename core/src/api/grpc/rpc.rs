@@ -102,9 +102,9 @@ async fn only_message<M: FromWire>(
     record.pass_at(Stage::Received, received_us);
     record.rpc.received();
     record.request_bytes.store(bytes.len() as u64, Ordering::Relaxed);
-    let client = &record.connection.client;
+    let connection = &*record.connection;
     let request =
-        AdmissionRequest { client, bytes: bytes.len(), deadline: record.deadline, received_us };
+        AdmissionRequest { connection, bytes: bytes.len(), deadline: record.deadline, received_us };
     let call_type = || M::call_type(&bytes, record.rpc);
     let rates = &call.worker.context.admission.rates;
     let admission = rates.admit(request, call_type, || record.pass(Stage::Admitted)).await;

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::clients::{Address, Client, REMEMBERED_SECONDS, Used};
+use super::clients::{Client, REMEMBERED_SECONDS, Used};
 use super::limiter;
+use super::names::ClientName;
 use super::rates::Rates;
 
 /// Clients that are reported for each measure.
@@ -23,7 +24,7 @@ const LINES_MAX: usize = 10;
 /// What one client does.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientUse {
-    pub address: Address,
+    pub name: ClientName,
     /// Over the last ten seconds.
     pub calls_per_second: u64,
     pub bytes_per_second: u64,
@@ -45,7 +46,7 @@ struct Past {
     seconds: u64,
     /// When the use of the rules was measured last.
     measured_at: Duration,
-    clients: HashMap<Address, Known>,
+    clients: HashMap<ClientName, Known>,
 }
 
 /// The recent counts of one client.
@@ -91,13 +92,13 @@ impl Busiest {
 impl Past {
     fn follow(&mut self, client: &Client, second: u64) -> ClientUse {
         let (used, refused) = (client.used(), client.refused.load(Ordering::Relaxed));
-        let known = self.clients.entry(client.address).or_insert_with(|| Known::new(used));
+        let known = self.clients.entry(client.name.clone()).or_insert_with(|| Known::new(used));
         let at = usize::try_from(second).unwrap_or_default() % SPAN;
         let before = known.sums.get_mut(at).map_or(used, |sum| std::mem::replace(sum, used));
         let per_second = |now: u64, before: u64| now.saturating_sub(before) / SPAN as u64;
         (known.seen, known.refused) = (second, refused);
         let top = ClientUse {
-            address: client.address,
+            name: client.name.clone(),
             calls_per_second: per_second(used.calls, before.calls),
             bytes_per_second: per_second(used.bytes, before.bytes),
             under_way: used.under_way,
@@ -113,15 +114,15 @@ impl Past {
     /// The clients that the log names now, each with the calls that were refused since its last
     /// line. A client is named at its first refusal, and then at most once in a minute. If there
     /// are more than [`LINES_MAX`], the others are named in the next seconds.
-    fn refused(&mut self, second: u64) -> Vec<(Address, u64)> {
+    fn refused(&mut self, second: u64) -> Vec<(ClientName, u64)> {
         let is_due =
             |known: &Known| known.refused > known.refused_in_log && second >= known.next_line;
         let due = self.clients.iter_mut().filter(|(_, known)| is_due(known)).take(LINES_MAX);
-        let named = due.map(|(address, known)| {
+        let named = due.map(|(name, known)| {
             let calls = known.refused - known.refused_in_log;
             known.refused_in_log = known.refused;
             known.next_line = second + REMEMBERED_SECONDS;
-            (*address, calls)
+            (name.clone(), calls)
         });
         named.collect()
     }
@@ -202,7 +203,7 @@ mod tests {
     #[test]
     fn a_client_is_listed_once_for_all_measures() {
         let client = |last, calls_per_second, bytes_per_second| ClientUse {
-            address: IpAddr::from(Ipv4Addr::new(10, 0, 0, last)).into(),
+            name: ClientName::Address(IpAddr::from(Ipv4Addr::new(10, 0, 0, last)).into()),
             calls_per_second,
             bytes_per_second,
             under_way: 0,

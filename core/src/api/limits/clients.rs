@@ -1,13 +1,15 @@
-//! The clients of a member. A client is an address: all connections from it share what it may use.
+//! The clients of a member. A client is a user, a certificate or an address ([`ClientName`]): all
+//! its connections share what it may use.
 
 use std::collections::HashMap;
-use std::fmt;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
-use ipnet::IpNet;
+use metastore_proto::config::Exempt;
 use parking_lot::Mutex;
+
+use super::names::{Address, ClientName};
 
 /// Slots in each per-client rate limit. 8,191 clients get their own slot, and all further clients
 /// share the last one.
@@ -17,28 +19,6 @@ const SHARED: usize = NUMBERS - 1;
 /// Core remembers a client for this time after its last connection. So a shell loop that connects
 /// for each call is one client, and the log names it once in this time.
 pub(super) const REMEMBERED_SECONDS: u64 = 60;
-
-/// An IPv4 address, or the /64 prefix of an IPv6 address: one machine usually owns a whole /64.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Address(IpAddr);
-
-impl From<IpAddr> for Address {
-    fn from(address: IpAddr) -> Self {
-        Self(match address.to_canonical() {
-            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
-            address @ IpAddr::V4(_) => address,
-        })
-    }
-}
-
-impl fmt::Display for Address {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            IpAddr::V4(address) => address.fmt(f),
-            IpAddr::V6(network) => write!(f, "{network}/64"),
-        }
-    }
-}
 
 /// The kinds of shared memory budget ([`super::Budget`]) of which a client can hold bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,11 +34,9 @@ pub enum Held {
 /// One client.
 #[derive(Debug)]
 pub struct Client {
-    pub address: Address,
+    pub name: ClientName,
     /// The index of this client's slot in each per-client rule.
     pub number: usize,
-    /// No rate limit applies to this client.
-    pub is_exempt: AtomicBool,
     /// Seconds without a connection.
     gone_seconds: AtomicU64,
     /// Calls that wait for admission.
@@ -73,9 +51,21 @@ pub struct Client {
     /// Held by the one response of this client that may ask for memory. Other responses queue for
     /// it.
     pub(super) memory_queue: tokio::sync::Mutex<()>,
-    connections: Mutex<Vec<Arc<Usage>>>,
+    /// By [`Open::id`]. A user may have thousands, and a proxy may make one for each call.
+    connections: Mutex<HashMap<u64, Arc<Open>>>,
     /// The sum of the connections that have ended.
     past: Usage,
+}
+
+/// What a client knows of one of its connections.
+#[derive(Debug)]
+struct Open {
+    id: u64,
+    from: Address,
+    /// No rate limit applies. This is a fact of the connection, not of the client: a user may call
+    /// from an exempt network and from other addresses at once.
+    is_exempt: AtomicBool,
+    usage: Usage,
 }
 
 /// The calls and bytes of a connection. Only its worker changes the numbers.
@@ -95,11 +85,10 @@ pub struct Used {
 }
 
 impl Client {
-    fn new(address: Address, number: usize, exempt: &[IpNet]) -> Self {
+    fn new(name: ClientName, number: usize) -> Self {
         Self {
-            address,
+            name,
             number,
-            is_exempt: is_exempt(address, exempt).into(),
             gone_seconds: AtomicU64::new(0),
             waiting: AtomicUsize::new(0),
             refused: AtomicU64::new(0),
@@ -124,7 +113,7 @@ impl Client {
 
     pub fn used(&self) -> Used {
         let connections = self.connections.lock();
-        let all = connections.iter().map(Arc::as_ref).chain([&self.past]);
+        let all = connections.values().map(|open| &open.usage).chain([&self.past]);
         all.fold(Used::default(), |sum, usage| {
             let ended = usage.ended.load(Ordering::Relaxed);
             let started = usage.started.load(Ordering::Relaxed);
@@ -137,49 +126,59 @@ impl Client {
     }
 }
 
-/// Whether a network in `exempt` covers the client. A single IPv6 address exempts its whole /64,
-/// because that is one client.
-fn is_exempt(address: Address, exempt: &[IpNet]) -> bool {
-    let is_of =
-        |network: &IpNet| network.contains(&address.0) || Address::from(network.addr()) == address;
-    exempt.iter().any(is_of)
-}
-
-/// One connection of a client.
+/// The calls that one client sends over one TCP connection. A TCP connection that carries the calls
+/// of several users has several of these, so their number is not the number of TCP connections.
 #[derive(Debug)]
 pub struct Connection {
     pub client: Arc<Client>,
     pub address: SocketAddr,
-    usage: Arc<Usage>,
+    open: Arc<Open>,
 }
 
 impl Connection {
+    /// The client as the line about one call names it: an address is shown with its port.
+    pub fn shown_client(&self) -> String {
+        match &self.client.name {
+            ClientName::Address(_) => self.address.to_string(),
+            name => name.to_string(),
+        }
+    }
+
+    /// Whether the client is a user or a certificate, so that its name does not tell its address.
+    pub fn has_identity(&self) -> bool {
+        !matches!(self.client.name, ClientName::Address(_))
+    }
+
+    pub(super) fn is_exempt(&self) -> bool {
+        self.open.is_exempt.load(Ordering::Relaxed)
+    }
+
     pub fn call_started(&self) {
-        self.usage.started.fetch_add(1, Ordering::Relaxed);
+        self.open.usage.started.fetch_add(1, Ordering::Relaxed);
     }
 
     pub fn call_ended(&self) {
-        self.usage.ended.fetch_add(1, Ordering::Relaxed);
+        self.open.usage.ended.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Bytes of a request or a response.
     pub fn carried(&self, bytes: usize) {
-        self.usage.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.open.usage.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 }
 
 impl Drop for Connection {
     fn drop(&mut self) {
         let mut connections = self.client.connections.lock();
-        connections.retain(|usage| !Arc::ptr_eq(usage, &self.usage));
+        connections.remove(&self.open.id);
         let add = |sum: &AtomicU64, of: &AtomicU64| {
             sum.fetch_add(of.load(Ordering::Relaxed), Ordering::Relaxed);
         };
         let past = &self.client.past;
-        add(&past.started, &self.usage.started);
+        add(&past.started, &self.open.usage.started);
         // A call that ends after its connection is not counted twice.
-        add(&past.ended, &self.usage.started);
-        add(&past.bytes, &self.usage.bytes);
+        add(&past.ended, &self.open.usage.started);
+        add(&past.bytes, &self.open.usage.bytes);
     }
 }
 
@@ -189,46 +188,64 @@ pub struct Clients(Mutex<Table>);
 
 #[derive(Debug, Default)]
 struct Table {
-    by_address: HashMap<Address, Arc<Client>>,
-    exempt: Vec<IpNet>,
+    by_name: HashMap<ClientName, Arc<Client>>,
+    exempt: Vec<Exempt>,
+    /// The id of the newest connection.
+    last_id: u64,
     /// The lowest slot number that no client has had yet.
     next: usize,
     free: Vec<usize>,
 }
 
 impl Clients {
+    /// Like [`Self::connect_as`], for a client that has only its address as its name.
+    pub fn connect(&self, address: SocketAddr, forget: impl FnOnce(usize)) -> Connection {
+        self.connect_as(ClientName::Address(address.ip().into()), address, forget)
+    }
+
     /// Finds the client of a new connection: its rate limits keep their state, so a new connection
     /// gets no new burst. For a new client, calls `forget` with its slot number to reset that slot.
-    pub fn connect(&self, address: SocketAddr, forget: impl FnOnce(usize)) -> Connection {
+    pub fn connect_as(
+        &self,
+        name: ClientName,
+        address: SocketAddr,
+        forget: impl FnOnce(usize),
+    ) -> Connection {
+        // Held to the end, so that a new list of exempt clients cannot miss this connection.
         let mut table = self.0.lock();
-        let name = Address::from(address.ip());
-        let known = table.by_address.get(&name).cloned();
+        let known = table.by_name.get(&name).cloned();
         let client = known.unwrap_or_else(|| {
             let number = table.number();
             if number != SHARED {
                 forget(number);
             }
-            let client = Arc::new(Client::new(name, number, &table.exempt));
-            table.by_address.insert(name, Arc::clone(&client));
+            let client = Arc::new(Client::new(name.clone(), number));
+            table.by_name.insert(name, Arc::clone(&client));
             client
         });
         client.gone_seconds.store(0, Ordering::Relaxed);
-        let usage = Arc::<Usage>::default();
-        client.connections.lock().push(Arc::clone(&usage));
-        Connection { client, address, usage }
+        table.last_id += 1;
+        let from = Address::from(address.ip());
+        let is_exempt = AtomicBool::new(client.name.is_exempt(from, &table.exempt));
+        let open = Arc::new(Open { id: table.last_id, from, is_exempt, usage: Usage::default() });
+        client.connections.lock().insert(open.id, Arc::clone(&open));
+        Connection { client, address, open }
     }
 
-    /// Sets the clients to which no rate limit applies.
-    pub fn exempt(&self, exempt: &[IpNet]) {
+    /// Sets the clients to which no rate limit applies, also for the connections that are open.
+    pub fn exempt(&self, exempt: &[Exempt]) {
         let mut table = self.0.lock();
         table.exempt = exempt.to_vec();
-        for client in table.by_address.values() {
-            client.is_exempt.store(is_exempt(client.address, exempt), Ordering::Relaxed);
+        for client in table.by_name.values() {
+            let connections = client.connections.lock();
+            for open in connections.values() {
+                open.is_exempt.store(client.name.is_exempt(open.from, exempt), Ordering::Relaxed);
+            }
         }
     }
 
     pub fn all(&self) -> Vec<Arc<Client>> {
-        self.0.lock().by_address.values().cloned().collect()
+        self.0.lock().by_name.values().cloned().collect()
     }
 
     /// Forgets clients that disconnected a minute ago, if they have their full burst again under
@@ -257,8 +274,8 @@ impl Table {
 
     /// Keeps connected clients, and those of the others for which `stays` is true.
     fn retain(&mut self, stays: impl Fn(&Client) -> bool) {
-        let Self { by_address, free, .. } = self;
-        by_address.retain(|_, client| {
+        let Self { by_name, free, .. } = self;
+        by_name.retain(|_, client| {
             // Calls and connections refer to their client.
             let stays = Arc::strong_count(client) > 1 || stays(client);
             if !stays && client.number != SHARED {
@@ -271,17 +288,46 @@ impl Table {
 
 #[cfg(test)]
 mod tests {
+    use std::net::IpAddr;
+
     use super::*;
 
     fn at(address: &str) -> SocketAddr {
         SocketAddr::new(address.parse().unwrap(), 1)
     }
 
+    fn network(text: &str) -> Exempt {
+        Exempt::Network(text.parse().unwrap())
+    }
+
+    fn as_user(clients: &Clients, name: &str, address: &str) -> Connection {
+        clients.connect_as(ClientName::User(name.into()), at(address), drop)
+    }
+
     #[test]
-    fn an_ipv6_client_is_its_network() {
-        let name = |text: &str| Address::from(text.parse::<IpAddr>().unwrap()).to_string();
-        assert_eq!(name("2001:db8:0:1:2::3"), "2001:db8:0:1::/64");
-        assert_eq!(name("::ffff:10.0.0.1"), "10.0.0.1");
+    fn a_user_is_one_client_at_all_addresses_and_apart_from_them() {
+        let clients = Clients::default();
+        let all = [
+            as_user(&clients, "a", "10.0.0.1"),
+            as_user(&clients, "a", "10.0.0.2"),
+            as_user(&clients, "b", "10.0.0.1"),
+            clients.connect_as(ClientName::Certificate("a".into()), at("10.0.0.1"), drop),
+            clients.connect(at("10.0.0.1"), drop),
+        ];
+        assert_eq!(all.each_ref().map(|it| it.client.number), [0, 0, 1, 2, 3]);
+        let shown = all.each_ref().map(Connection::shown_client);
+        assert_eq!(shown, ["user:a", "user:a", "user:b", "cn:a", "10.0.0.1:1"]);
+    }
+
+    #[test]
+    fn a_connection_for_each_call_leaves_only_its_counts() {
+        let clients = Clients::default();
+        let stays = as_user(&clients, "a", "10.0.0.1");
+        for _ in 0..100 {
+            as_user(&clients, "a", "10.0.0.1").call_started();
+        }
+        assert_eq!(stays.client.connections.lock().len(), 1);
+        assert_eq!(stays.client.used(), Used { calls: 100, bytes: 0, under_way: 0 });
     }
 
     #[test]
@@ -335,15 +381,29 @@ mod tests {
     #[test]
     fn exempt_clients_are_found_by_their_network() {
         let clients = Clients::default();
-        let connect = |address| Arc::clone(&clients.connect(at(address), drop).client);
-        let client = connect("10.1.0.1");
-        clients.exempt(&["10.0.0.0/8".parse().unwrap()]);
+        let connect = |address: &str| clients.connect(at(address), drop);
+        let old = connect("10.1.0.1");
+        clients.exempt(&[network("10.0.0.0/8")]);
         let (new, other) = (connect("10.2.0.1"), connect("11.0.0.1"));
-        let is_exempt = [client, new, other].map(|it| it.is_exempt.load(Ordering::Relaxed));
+        assert_eq!([old, new, other].map(|it| it.is_exempt()), [true, true, false]);
+        clients.exempt(&[network("::1/128"), network("2001:db8::/32")]);
+        let is_exempt =
+            ["::1", "2001:db8:1::1", "2001:db9::1"].map(|address| connect(address).is_exempt());
         assert_eq!(is_exempt, [true, true, false]);
-        clients.exempt(&["::1/128".parse().unwrap(), "2001:db8::/32".parse().unwrap()]);
-        let is_exempt = ["::1", "2001:db8:1::1", "2001:db9::1"]
-            .map(|address| connect(address).is_exempt.load(Ordering::Relaxed));
-        assert_eq!(is_exempt, [true, true, false]);
+    }
+
+    #[test]
+    fn a_network_exempts_a_user_only_at_its_addresses_also_after_a_reload() {
+        let clients = Clients::default();
+        clients.exempt(&[network("10.0.0.0/8")]);
+        let both = ["10.0.0.1", "11.0.0.1"].map(|address| as_user(&clients, "a", address));
+        let is_exempt = || both.each_ref().map(Connection::is_exempt);
+        assert_eq!(is_exempt(), [true, false]);
+        clients.exempt(&[network("11.0.0.0/8")]);
+        assert_eq!(is_exempt(), [false, true]);
+        clients.exempt(&[Exempt::User("a".to_owned())]);
+        assert_eq!(is_exempt(), [true, true]);
+        clients.exempt(&[]);
+        assert_eq!(is_exempt(), [false, false]);
     }
 }

@@ -315,7 +315,7 @@ mod tests {
                 (Arc::clone(&permits), Arc::clone(client), Arc::clone(&served));
             tokio::spawn(async move {
                 let permit = permits.wait(&client, 0, SECOND).await.unwrap();
-                served.lock().push(client.address.to_string());
+                served.lock().push(client.name.to_string());
                 permit
             })
         });

@@ -14,6 +14,7 @@ use super::admission::{Admission, Reservation, TooMany};
 use super::budget::{Budget, Share};
 use super::clients::{Client, Clients, Connection, Held};
 use super::limiter;
+use super::names::ClientName;
 use super::rules::{PLAIN, RuleUse, Rules};
 use crate::clock;
 
@@ -37,7 +38,7 @@ pub struct Rates {
 /// A call that is to be admitted.
 #[derive(Debug, Clone, Copy)]
 pub struct AdmissionRequest<'c> {
-    pub client: &'c Arc<Client>,
+    pub connection: &'c Connection,
     /// The length of the request.
     pub bytes: usize,
     pub deadline: Option<Instant>,
@@ -63,9 +64,16 @@ impl Rates {
         self.clients.exempt(&settings.exempt);
     }
 
+    /// Counts calls without a user and a certificate, by their address.
     pub fn connect(&self, address: SocketAddr) -> Connection {
+        self.connect_as(ClientName::Address(address.ip().into()), address)
+    }
+
+    /// Counts calls from `address` as those of the client `name`.
+    pub fn connect_as(&self, name: ClientName, address: SocketAddr) -> Connection {
         let rules = self.rules.load();
-        self.clients.connect(address, |number| rules.every().for_each(|rate| rate.forget(number)))
+        let forget = |number: usize| rules.every().for_each(|rate| rate.forget(number));
+        self.clients.connect_as(name, address, forget)
     }
 
     /// How long the settings let a call wait.
@@ -82,7 +90,7 @@ impl Rates {
         call_type: impl Fn() -> usize,
         delayed: impl FnOnce(),
     ) -> Result<Admission, TooMany> {
-        let AdmissionRequest { client, bytes, deadline, received_us } = request;
+        let AdmissionRequest { connection, bytes, deadline, received_us } = request;
         let received = limiter::at(received_us);
         // Taken when a rule delays the call, and kept until it is admitted. Without memory the call
         // must not wait.
@@ -91,11 +99,11 @@ impl Rates {
         loop {
             let (admission, reservation) = {
                 let rules = self.rules.load();
-                rules.decide(client, &call_type, bytes, now, |wait| {
+                rules.decide(connection, &call_type, bytes, now, |wait| {
                     let has_waited = now.saturating_sub(received);
                     let may_wait = wait <= rules.max_wait(has_waited, deadline);
                     if may_wait && memory.is_none() {
-                        memory = self.waiting.take(client, bytes);
+                        memory = self.waiting.take(&connection.client, bytes);
                     }
                     may_wait && memory.is_some()
                 })?
@@ -106,7 +114,7 @@ impl Rates {
                 }
                 return Ok(admission);
             };
-            if self.wait_until_due(client, &call_type, &reservation).await {
+            if self.wait_until_due(connection, &call_type, &reservation).await {
                 delayed();
                 return Ok(admission);
             }
@@ -118,7 +126,7 @@ impl Rates {
     /// needs a new decision.
     async fn wait_until_due(
         &self,
-        client: &Client,
+        connection: &Connection,
         call_type: impl Fn() -> usize,
         reservation: &Reservation,
     ) -> bool {
@@ -127,16 +135,16 @@ impl Rates {
             if Instant::now() >= reservation.at {
                 return true;
             }
-            if !self.still_apply(client, call_type(), reservation) {
+            if !self.still_apply(connection, call_type(), reservation) {
                 return false;
             }
         }
     }
 
     /// Waits until a plain HTTP request may be answered.
-    pub async fn http(&self, client: &Arc<Client>) -> Result<(), TooMany> {
+    pub async fn http(&self, connection: &Connection) -> Result<(), TooMany> {
         let request = AdmissionRequest {
-            client,
+            connection,
             bytes: 0,
             deadline: None,
             received_us: clock::monotonic_us(),
@@ -145,9 +153,9 @@ impl Rates {
     }
 
     /// The reservation of a new watcher; `None`: it may start now. It is never refused.
-    pub fn watcher(&self, client: &Arc<Client>, call_type: usize) -> Option<Reservation> {
+    pub fn watcher(&self, connection: &Connection, call_type: usize) -> Option<Reservation> {
         let rules = self.rules.load();
-        let decided = rules.decide(client, || call_type, 0, limiter::now(), |_wait| true);
+        let decided = rules.decide(connection, || call_type, 0, limiter::now(), |_wait| true);
         decided.ok().and_then(|(_admission, reservation)| reservation)
     }
 
@@ -155,12 +163,11 @@ impl Rates {
     /// one.
     pub fn still_apply(
         &self,
-        client: &Client,
+        connection: &Connection,
         call_type: usize,
         reservation: &Reservation,
     ) -> bool {
-        !client.is_exempt.load(Ordering::Relaxed)
-            && self.rules.load().still_apply(call_type, reservation)
+        !connection.is_exempt() && self.rules.load().still_apply(call_type, reservation)
     }
 
     /// Takes memory for a request that waits for a permit.
@@ -198,7 +205,7 @@ impl Rates {
 mod tests {
     use std::net::Ipv4Addr;
 
-    use metastore_proto::config::{Settings, read_with};
+    use metastore_proto::config::{Exempt, Settings, read_with};
     use metastore_proto::rpcs::RPCS;
     use tokio::time::timeout;
 
@@ -209,13 +216,13 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     /// Rules, and a client.
-    fn rates(name: &str, rules: &str, wait: &str) -> (Rates, Arc<Client>) {
+    fn rates(name: &str, rules: &str, wait: &str) -> (Rates, Connection) {
         let lines = [(name, rules), ("METASTORE_RATE_LIMIT_WAIT", wait)];
         let lines = lines.map(|(name, text)| (name.to_owned(), text.to_owned()));
         let settings: Settings = read_with([], lines).unwrap().0;
         let rates = Rates::new(&settings.rates);
         let connection = rates.connect((Ipv4Addr::new(10, 0, 0, 1), 1).into());
-        (rates, Arc::clone(&connection.client))
+        (rates, connection)
     }
 
     fn call_type(method: &str) -> usize {
@@ -223,12 +230,16 @@ mod tests {
     }
 
     async fn admit(
-        (rates, client): &(Rates, Arc<Client>),
+        (rates, connection): &(Rates, Connection),
         method: &str,
         bytes: usize,
     ) -> Result<Admission, TooMany> {
-        let request =
-            AdmissionRequest { client, bytes, deadline: None, received_us: clock::monotonic_us() };
+        let request = AdmissionRequest {
+            connection,
+            bytes,
+            deadline: None,
+            received_us: clock::monotonic_us(),
+        };
         rates.admit(request, || call_type(method), || ()).await
     }
 
@@ -266,7 +277,7 @@ mod tests {
         for name in [REAL, TRIAL] {
             let setup = rates(name, "client:read=1MiB/1MiB", "0");
             let admission = admit(&setup, "Range", 10).await.unwrap();
-            admission.charge(&setup.1, 100 << 20);
+            admission.charge(&setup.1.client, 100 << 20);
             assert_eq!(admit(&setup, "Range", 10).await.is_err(), name == REAL);
             assert_eq!(refused(&setup.0), [1], "{name}");
         }
@@ -282,6 +293,30 @@ mod tests {
             }
             assert_eq!(refused(&setup.0), [0, 3], "{name}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_user_has_one_rate_at_all_addresses_and_exempt_calls_take_none_of_it() {
+        let (rates, anonymous) = rates(REAL, "client:all=1/1", "0");
+        rates.clients.exempt(&[Exempt::Network("10.0.0.9/32".parse().unwrap())]);
+        let calls = [
+            ("a", 9, true),
+            ("a", 1, true),
+            ("a", 2, false),
+            ("a", 9, true),
+            ("b", 1, true),
+            ("b", 1, false),
+        ];
+        let received_us = clock::monotonic_us();
+        for (user, last, passes) in calls {
+            let address = SocketAddr::from((Ipv4Addr::new(10, 0, 0, last), 1));
+            let connection = rates.connect_as(ClientName::User(user.into()), address);
+            let request =
+                AdmissionRequest { connection: &connection, bytes: 0, deadline: None, received_us };
+            let admitted = rates.admit(request, || call_type("Put"), || ()).await;
+            assert_eq!(admitted.is_ok(), passes, "{user} from {address}");
+        }
+        rates.http(&anonymous).await.expect("the users took nothing from their address");
     }
 
     #[test]

@@ -9,7 +9,7 @@ use metastore_proto::rpcs::{Class, RPCS};
 use tokio::time::Instant;
 
 use super::admission::{Admission, Reservation, TooMany};
-use super::clients::Client;
+use super::clients::Connection;
 use super::limiter::{Counts, Rate};
 
 /// The call type selects the rules for a call. The type of an RPC is its index in [`RPCS`]. Two
@@ -153,18 +153,19 @@ impl Rules {
     /// reservation if the call must wait.
     pub(super) fn decide(
         &self,
-        client: &Arc<Client>,
+        connection: &Connection,
         call_type: impl FnOnce() -> usize,
         bytes: usize,
         now: Duration,
         mut may_wait: impl FnMut(Duration) -> bool,
     ) -> Result<(Admission, Option<Reservation>), TooMany> {
-        if self.groups.is_empty() || client.is_exempt.load(Ordering::Relaxed) {
+        if self.groups.is_empty() || connection.is_exempt() {
             return Ok(Default::default());
         }
         let Some([limits, trial]) = self.groups.get(call_type()) else {
             return Ok(Default::default());
         };
+        let client = &connection.client;
         // If the trial rules refuse a call, they are not charged for its response: under enforced
         // rules the call would have no response.
         let tried = trial.take(client.number, now, &mut may_wait);

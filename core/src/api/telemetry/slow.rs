@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 use tonic::Code;
+use tracing::field::display;
 
 use super::log_throttle::LogThrottle;
 use super::record::CallRecord;
@@ -29,7 +30,9 @@ impl SlowCalls {
     /// Takes a call that has ended, and logs it: at most one in a second. Keys are never logged.
     pub(crate) fn take(&self, record: &Arc<CallRecord>, code: Code) {
         if let Some(unlogged) = self.throttle.allow(clock::monotonic_ms()) {
-            let client = record.connection.address;
+            let client = record.connection.shown_client();
+            let address = record.connection.has_identity().then_some(record.connection.address);
+            let address = address.map(display);
             let method = record.rpc.rpc.method;
             let took_ms = record.took_us() / 1000;
             let trace = record.trace.map(|ids| ids.to_string()).unwrap_or_default();
@@ -38,6 +41,7 @@ impl SlowCalls {
             tracing::warn!(
                 method,
                 %client,
+                address,
                 took_ms,
                 stages = stages(record),
                 waited_for = record.waited_for(),

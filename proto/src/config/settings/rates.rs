@@ -1,4 +1,5 @@
-//! Parses the rate limits of `METASTORE_RATE_LIMITS`: `Put=5000/10000,client:read=64MiB`.
+//! Parses the rate limits of `METASTORE_RATE_LIMITS`: `Put=5000/10000,client:read=64MiB`. Also
+//! parses the clients that are exempt from them.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -21,7 +22,7 @@ const BYTES_MIN: u64 = 1 << 10;
 const RULES_MAX: usize = 64;
 /// A list is checked up to 19 wrong items. With the count of the rest they are all reported.
 const ERRORS_MAX: usize = 19;
-/// No rule and no network has more bytes.
+/// No rule and no network has more bytes, and the name of an exempt client must not.
 const ITEM_MAX: usize = 200;
 /// The prefix of a per-client rule.
 const PER_CLIENT: &str = "client";
@@ -53,6 +54,17 @@ pub enum Unit {
     Calls,
     /// Bytes of requests and responses.
     Bytes,
+}
+
+/// Calls to which no rate limit applies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Exempt {
+    /// `user:NAME`: the calls of this user, whether a token or a CommonName names it.
+    User(String),
+    /// `cn:NAME`: the calls without a token under a certificate with this CommonName.
+    Certificate(String),
+    /// All calls from these addresses, also those with a user or a certificate.
+    Network(IpNet),
 }
 
 impl Limited {
@@ -137,7 +149,8 @@ fn each(field: &Field, errors: &mut Vec<ConfigError>, mut take: impl FnMut(&str)
     let mut items = field.text().split(',').map(str::trim).filter(|text| !text.is_empty());
     let refused = items.by_ref().filter_map(|item| {
         if item.len() > ITEM_MAX {
-            return Some(field.finding("an item is too long", "separate the items by commas"));
+            let remedy = format!("separate the items by commas; each may have {ITEM_MAX} bytes");
+            return Some(field.finding("an item is too long", remedy));
         }
         let refused = take(item).err()?;
         Some(field.finding(format!("{item:?}: {}", refused.reason), refused.remedy))
@@ -252,21 +265,37 @@ fn nearest(text: &str) -> String {
     }
 }
 
-/// The addresses and networks of a list, without those that are invalid. Each error is reported.
-pub(crate) fn networks(field: &Field, errors: &mut Vec<ConfigError>) -> Vec<IpNet> {
-    let mut networks = Vec::new();
-    each(field, errors, |text| network(text).map(|network| networks.push(network)));
-    networks
+/// The exempt clients of a list, without those that are invalid. Each error is reported.
+pub(crate) fn exempt(field: &Field, errors: &mut Vec<ConfigError>) -> Vec<Exempt> {
+    let mut clients = Vec::new();
+    each(field, errors, |text| exempt_client(text).map(|client| clients.push(client)));
+    clients
+}
+
+fn exempt_client(text: &str) -> Parsed<Exempt> {
+    match text.split_once(':').map(|(kind, name)| (kind, name.trim())) {
+        Some((kind @ ("user" | "cn"), "")) => {
+            Err(refusal("it has no name", format!("write the name, as in {kind}:backup")))
+        }
+        Some(("user", name)) => Ok(Exempt::User(name.to_owned())),
+        Some(("cn", name)) => Ok(Exempt::Certificate(name.to_owned())),
+        Some(_) | None => network(text).map(Exempt::Network),
+    }
 }
 
 fn network(text: &str) -> Parsed<IpNet> {
-    if text.starts_with("user:") || text.starts_with("cn:") {
-        return Err(refusal("there are no users yet", "write addresses, as in 10.0.0.0/8"));
-    }
     let address = text.parse::<IpAddr>().map(IpNet::from);
     text.parse().or(address).map_err(|_| {
-        let remedy = "write addresses and networks, as in 10.0.0.0/8,127.0.0.1";
-        refusal("neither an address nor a network", remedy)
+        // `CN=backup` is how openssl prints a subject.
+        let meant = text.split_once([':', '=']).and_then(|(kind, name)| {
+            let kind = kind.trim().to_lowercase();
+            matches!(kind.as_str(), "user" | "cn").then(|| format!("{kind}:{}", name.trim()))
+        });
+        let remedy = match meant {
+            Some(meant) => format!("did you mean {meant:?}?"),
+            None => "write for example user:backup,cn:apiserver,10.0.0.0/8,127.0.0.1".to_owned(),
+        };
+        refusal("not a user, a certificate, an address or a network", remedy)
     })
 }
 

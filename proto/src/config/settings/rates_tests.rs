@@ -67,28 +67,44 @@ fn a_transaction_that_reads_is_limited_as_a_read() {
 }
 
 #[test]
-fn exempt_clients_are_addresses() {
-    let Review { settings, errors, .. } =
-        read_as("METASTORE_RATE_LIMIT_EXEMPT", "10.0.0.0/8, 127.0.0.1,fd00::/8");
+fn exempt_clients_are_users_certificates_and_networks() {
+    let text = "10.0.0.0/8, 127.0.0.1,fd00::/8,user:alice@example.com, cn: system:node a";
+    let Review { settings, errors, .. } = read_as("METASTORE_RATE_LIMIT_EXEMPT", text);
     assert_eq!(errors, []);
-    let exempt = settings.rates.exempt;
-    assert_eq!(exempt.len(), 3);
-    assert!(exempt[0].contains(&"10.1.2.3".parse::<IpAddr>().unwrap()));
-    assert!(!exempt[1].contains(&"127.0.0.2".parse::<IpAddr>().unwrap()));
+    let of = |text: &str| Exempt::Network(text.parse().unwrap());
+    let expected = [
+        of("10.0.0.0/8"),
+        of("127.0.0.1/32"),
+        of("fd00::/8"),
+        Exempt::User("alice@example.com".to_owned()),
+        Exempt::Certificate("system:node a".to_owned()),
+    ];
+    assert_eq!(settings.rates.exempt, expected);
 }
 
 #[test]
-fn each_exempt_client_that_is_no_address_is_reported() {
-    let text = "user:a,cn:b,host,10.0.0.1,10.0.0.0/33";
+fn each_exempt_client_that_is_invalid_is_reported() {
+    let text = "user:,cn: ,host,10.0.0.1,10.0.0.0/33,CN=b,User:a";
     let found = read_as("METASTORE_RATE_LIMIT_EXEMPT", text).errors;
-    let reasons: Vec<_> = found.iter().map(|it| it.reason.as_str()).collect();
-    assert_eq!(
-        reasons,
-        [
-            r#""user:a": there are no users yet"#,
-            r#""cn:b": there are no users yet"#,
-            r#""host": neither an address nor a network"#,
-            r#""10.0.0.0/33": neither an address nor a network"#,
-        ]
-    );
+    let expected = [
+        (r#""user:": it has no name"#, "write the name, as in user:"),
+        (r#""cn:": it has no name"#, "write the name, as in cn:"),
+        (r#""host": not a user, a certificate, an address or a network"#, "write for example"),
+        (r#""10.0.0.0/33": not a user"#, "write for example"),
+        (r#""CN=b": not a user"#, r#"did you mean "cn:b"?"#),
+        (r#""User:a": not a user"#, r#"did you mean "user:a"?"#),
+    ];
+    assert_eq!(found.len(), expected.len(), "{found:#?}");
+    for (error, (reason, remedy)) in found.iter().zip(expected) {
+        assert!(error.reason.starts_with(reason) && error.remedy.starts_with(remedy), "{error:?}");
+    }
+}
+
+#[test]
+fn a_password_among_the_exempt_clients_is_not_shown() {
+    for text in ["user:a,http://b:hunter2@h", "http://b:hunter2,cn:c@h", "b:hunter2@h"] {
+        let found = read_as("METASTORE_RATE_LIMIT_EXEMPT", text).errors;
+        assert_eq!(found.len(), 1, "{text}");
+        assert!(!format!("{found:?}").contains("hunter2"), "{found:?}");
+    }
 }

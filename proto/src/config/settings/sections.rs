@@ -3,10 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ipnet::IpNet;
-
 use super::pod::PodSettings;
-use super::rates::{self, RateRule};
+use super::rates::{self, Exempt, RateRule};
 use super::sidecar::SidecarSettings;
 use super::traces::TraceSettings;
 use crate::config::effective::{Effective, Source};
@@ -149,7 +147,7 @@ pub struct RateSettings {
     /// How long a call waits for admission.
     pub wait: Duration,
     /// Clients that are exempt from all rules.
-    pub exempt: Vec<IpNet>,
+    pub exempt: Vec<Exempt>,
 }
 
 /// The durations above which core warns of slow work.
@@ -361,7 +359,7 @@ impl RateSettings {
             limits: rates::rules(&fields.rate_limits, errors),
             trial: rates::rules(&fields.rate_limits_trial, errors),
             wait: fields.rate_limit_wait.take(errors, parse::duration),
-            exempt: rates::networks(&fields.rate_limit_exempt, errors),
+            exempt: rates::exempt(&fields.rate_limit_exempt, errors),
         }
     }
 }

@@ -299,8 +299,9 @@ variables! {
     "How long a call over its limit waits for admission. A call that would wait longer is refused at \
     once; new watches wait as long as it takes."
 
-    rate_limit_exempt "METASTORE_RATE_LIMIT_EXEMPT" Core Networks = ""
-    "Clients that are exempt from all limits."
+    rate_limit_exempt "METASTORE_RATE_LIMIT_EXEMPT" Core Clients = ""
+    "Clients that are exempt from all rate limits: `user:NAME` (by token or by CommonName), `cn:NAME` \
+    (calls without a token under that certificate), and all calls from an address or a network."
 
     warning_unary_request_duration "METASTORE_WARNING_UNARY_REQUEST_DURATION" Core Duration = "300ms"
     "Core logs a call that takes longer, with the time that each stage took. 0: 300ms."

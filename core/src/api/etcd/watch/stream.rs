@@ -182,7 +182,7 @@ impl StreamReader {
         let CallRecord { connection, rpc, .. } = &*self.record;
         let rates = &self.worker.context.admission.rates;
         if let Some(reservation) = self.reservation.as_ref().filter(|it| it.at > Instant::now()) {
-            if !rates.still_apply(&connection.client, rpc.call_type, reservation) {
+            if !rates.still_apply(connection, rpc.call_type, reservation) {
                 self.reservation = None;
                 self.reservation = self.reserve();
             }
@@ -198,7 +198,7 @@ impl StreamReader {
 
     fn reserve(&self) -> Option<Reservation> {
         let CallRecord { connection, rpc, .. } = &*self.record;
-        self.worker.context.admission.rates.watcher(&connection.client, rpc.call_type)
+        self.worker.context.admission.rates.watcher(connection, rpc.call_type)
     }
 
     fn create(&self, request: pb::WatchCreateRequest) {

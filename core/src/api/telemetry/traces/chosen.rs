@@ -202,8 +202,10 @@ impl Traces {
 /// Logs a call that has ended. If it has a trace, a search for the id finds it.
 pub fn log(record: &CallRecord, code: Code) {
     if tracing::enabled!(tracing::Level::DEBUG) {
-        let (method, client) = (record.rpc.rpc.method, record.connection.address);
+        let (method, client) = (record.rpc.rpc.method, record.connection.shown_client());
+        let address = record.connection.has_identity().then_some(record.connection.address);
+        let address = address.map(display);
         let (took_us, trace) = (record.took_us(), record.trace.as_ref().map(display));
-        tracing::debug!(method, %client, took_us, ?code, trace, "a call has ended");
+        tracing::debug!(method, %client, address, took_us, ?code, trace, "a call has ended");
     }
 }

@@ -132,6 +132,9 @@ fn attributes(record: &CallRecord, is_slow: bool) -> Vec<KeyValue> {
         KeyValue::new("metastore.request_bytes", request_bytes),
         KeyValue::new("metastore.answer_bytes", response_bytes),
     ];
+    if record.connection.has_identity() {
+        attributes.push(KeyValue::new("metastore.client", record.connection.shown_client()));
+    }
     if service == KV {
         attributes.push(KeyValue::new("db.system.name", "etcd"));
         attributes.push(KeyValue::new("db.operation.name", method));

@@ -13,9 +13,9 @@ use tokio::time::sleep;
 
 use crate::Failure;
 use crate::measure::{Latencies, Stretch};
-use crate::options::Options;
+use crate::options::{Mix, Options};
 use crate::wire::Connection;
-use crate::work::{Mix, Work};
+use crate::work::Work;
 
 /// The pause after an error, so that a dead server does not get millions of requests.
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(5);
@@ -58,7 +58,7 @@ pub(crate) async fn run(mix: Mix, options: Options) -> Result<Value, Failure> {
     let mut workers = JoinSet::new();
     let mut connections = Vec::new();
     for _ in 0..options.connections {
-        connections.push(Connection::open_from(options.source, options.endpoint).await?);
+        connections.push(Connection::open(&options).await?);
     }
     let assigned = connections.iter().cycle().take(options.in_flight);
     for (seed, connection) in (options.seed << 32..).zip(assigned) {

@@ -26,7 +26,7 @@ pub(crate) async fn run(options: &Options) -> Result<Value, Failure> {
         range_end: keyspace.key(options.keys),
         ..RangeRequest::default()
     };
-    let (method, message) = (range_method(options.endpoint)?, encode(&request));
+    let (method, message) = (range_method(options)?, encode(&request));
     let all_bytes = usize::try_from(options.keys)? * options.value_bytes;
     let stretch = Stretch::begin(options.pid);
     let mut clients = JoinSet::new();
@@ -53,7 +53,7 @@ pub(crate) async fn run(options: &Options) -> Result<Value, Failure> {
 
 /// The length of the response.
 async fn list(options: &Options, method: &Method, message: Bytes) -> Result<usize, Failure> {
-    let connection = Connection::open_from(options.source, options.endpoint).await?;
+    let connection = Connection::open(options).await?;
     let mut bytes = 0;
     let slowly = async |chunk: Bytes| {
         bytes += chunk.len();

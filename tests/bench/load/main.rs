@@ -9,11 +9,14 @@
 
 mod closed_loop;
 mod crowd;
+mod flood;
 mod keyspace;
 mod measure;
 mod options;
 mod probe;
 mod steps;
+mod tls;
+mod users;
 mod watching;
 mod wire;
 mod work;
@@ -51,6 +54,10 @@ fn run(options: Options) -> Result<Value, Failure> {
             Operation::Watch => watching::fan_out(&options).await,
             Operation::Resume => watching::resume(&options).await,
             Operation::Crowd => crowd::run(&options).await,
+            Operation::Flood => flood::run(&options).await,
+            Operation::AddUser => users::add(&options).await,
+            Operation::EnableAuth => users::enable_auth(&options).await,
+            Operation::Token => users::token(&options).await,
             Operation::Probe => probe::run(&options).await,
             Operation::Revision => steps::revision(&options).await,
             Operation::Compact => steps::compact(&options).await,

@@ -2,10 +2,13 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::Failure;
-use crate::work::Mix;
+use http::HeaderValue;
+use rustls::ClientConfig;
+
+use crate::{Failure, tls};
 
 const USAGE: &str = "\
 usage: metastore-load OPERATION [--name value]...
@@ -19,13 +22,18 @@ usage: metastore-load OPERATION [--name value]...
   probe                                     HTTP/1.1 GET --path, a new connection each; --status is right
   delete                                    one call that deletes the first --keys keys
   revision | compact | first-read           one call; first-read repeats until it is answered
+  add-user                                  --user and its role, with --permissions over the keys
+  enable-auth | token                       one call; token logs in as --user
+  login                                     logs in as --user, closed loop
+  flood                                     wrong passwords for --user, or else for new names
 
   --source 127.0.0.1 (the client's address)
   --endpoint 127.0.0.1:2379   --pid PID (server to measure)   --connections 1   --in-flight 1
   --seconds 4   --warmup 1   --deadline 120 (seconds for all)  --seed 1
   --keys 100000   --prefix bench/   --key-bytes 32   --value-bytes 256
   --limit 1000 (keys of range and page)   --revision 0 (page, compact, resume)   --total 0
-  --streams 100   --watchers 10000   --events 10   --path /readiness   --status 200";
+  --streams 100   --watchers 10000   --events 10   --path /readiness   --status 200
+  --cacert FILE (turns TLS on)   --token TOKEN   --user NAME   --password TEXT   --permissions 0";
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Operation {
@@ -33,11 +41,40 @@ pub(crate) enum Operation {
     Watch,
     Resume,
     Crowd,
+    Flood,
+    AddUser,
+    EnableAuth,
+    Token,
     Probe,
     Revision,
     Compact,
     Delete,
     FirstRead,
+}
+
+/// What a load consists of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mix {
+    Put,
+    /// Linearizable.
+    Get,
+    SerializableGet,
+    /// `limit` neighbouring keys, without a limit in the request.
+    Range,
+    /// The first `limit` of (nearly) all keys, at `revision`.
+    Page,
+    /// All keys, without their values, in one response.
+    List,
+    /// A put under the condition that the key exists.
+    Txn,
+    /// 20 % put, 80 % get.
+    PutAndGet,
+    /// Puts in the order of the keys, `total` of them.
+    Fill,
+    /// HashKV of everything.
+    Hash,
+    /// Authenticate with the right password.
+    Login,
 }
 
 #[derive(Clone, Debug)]
@@ -64,6 +101,11 @@ pub(crate) struct Options {
     pub(crate) events: u64,
     pub(crate) path: String,
     pub(crate) status: u16,
+    pub(crate) tls: Option<Arc<ClientConfig>>,
+    pub(crate) token: Option<HeaderValue>,
+    pub(crate) user: String,
+    pub(crate) password: String,
+    pub(crate) permissions: u64,
 }
 
 pub(crate) fn read(mut arguments: impl Iterator<Item = String>) -> Result<Options, Failure> {
@@ -83,6 +125,9 @@ pub(crate) fn read(mut arguments: impl Iterator<Item = String>) -> Result<Option
     if takes_many && options.keys <= u64::from(options.limit) {
         return Err("keys: more than limit".into());
     }
+    if options.permissions > options.keys {
+        return Err("permissions: at most as many as keys".into());
+    }
     Ok(options)
 }
 
@@ -98,9 +143,14 @@ fn operation_named(name: &str) -> Result<Operation, Failure> {
         "txn" => Operation::Load(Mix::Txn),
         "mix" => Operation::Load(Mix::PutAndGet),
         "fill" => Operation::Load(Mix::Fill),
+        "login" => Operation::Load(Mix::Login),
         "watch" => Operation::Watch,
         "resume" => Operation::Resume,
         "crowd" => Operation::Crowd,
+        "flood" => Operation::Flood,
+        "add-user" => Operation::AddUser,
+        "enable-auth" => Operation::EnableAuth,
+        "token" => Operation::Token,
         "probe" => Operation::Probe,
         "revision" => Operation::Revision,
         "compact" => Operation::Compact,
@@ -135,6 +185,11 @@ impl Options {
             events: 10,
             path: "/readiness".into(),
             status: 200,
+            tls: None,
+            token: None,
+            user: String::new(),
+            password: String::new(),
+            permissions: 0,
         }
     }
 
@@ -161,6 +216,11 @@ impl Options {
             "--events" => self.events = value.parse()?,
             "--path" => self.path = value.into(),
             "--status" => self.status = value.parse()?,
+            "--cacert" => self.tls = Some(tls::trusting(value)?),
+            "--token" => self.token = Some(value.parse()?),
+            "--user" => self.user = value.into(),
+            "--password" => self.password = value.into(),
+            "--permissions" => self.permissions = value.parse()?,
             _ => return Err(USAGE.into()),
         }
         Ok(())

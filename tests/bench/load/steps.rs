@@ -26,8 +26,8 @@ pub(crate) async fn revision(options: &Options) -> Result<Value, Failure> {
 
 /// Compacts up to `--revision`, and how long the server took to say yes.
 pub(crate) async fn compact(options: &Options) -> Result<Value, Failure> {
-    let connection = Connection::open(options.endpoint).await?;
-    let method = Method::new(options.endpoint, "/etcdserverpb.KV/Compact")?;
+    let connection = Connection::open(options).await?;
+    let method = Method::new(options, "/etcdserverpb.KV/Compact")?;
     let request = CompactionRequest { revision: options.revision, ..CompactionRequest::default() };
     let stretch = Stretch::begin(options.pid);
     connection.call(&method, encode(&request)).await?;
@@ -36,8 +36,8 @@ pub(crate) async fn compact(options: &Options) -> Result<Value, Failure> {
 
 /// Deletes the first `--keys` keys at once, and how long that took.
 pub(crate) async fn delete(options: &Options) -> Result<Value, Failure> {
-    let connection = Connection::open(options.endpoint).await?;
-    let method = Method::new(options.endpoint, "/etcdserverpb.KV/DeleteRange")?;
+    let connection = Connection::open(options).await?;
+    let method = Method::new(options, "/etcdserverpb.KV/DeleteRange")?;
     let keyspace = Keyspace::new(options);
     let request = DeleteRangeRequest {
         key: keyspace.key(0),
@@ -64,8 +64,8 @@ pub(crate) async fn first_read(options: &Options) -> Result<Value, Failure> {
 }
 
 async fn read(options: &Options) -> Result<RangeResponse, Failure> {
-    let connection = Connection::open(options.endpoint).await?;
+    let connection = Connection::open(options).await?;
     let request = RangeRequest { key: Keyspace::new(options).key(0), ..RangeRequest::default() };
-    let method = range_method(options.endpoint)?;
+    let method = range_method(options)?;
     connection.call(&method, encode(&request)).await?.decode()
 }

@@ -64,14 +64,14 @@ fn create(key: Bytes, range_end: Bytes, start_revision: i64) -> Bytes {
 
 /// Streams that each watch every key. Another process writes.
 pub(crate) async fn fan_out(options: &Options) -> Result<Value, Failure> {
-    let method = Method::new(options.endpoint, "/etcdserverpb.Watch/Watch")?;
+    let method = Method::new(options, "/etcdserverpb.Watch/Watch")?;
     let keyspace = Keyspace::new(options);
     let everything = create(keyspace.key(0), keyspace.end(), 0);
     let events = Rc::new(Cell::new(0));
     let broken = Rc::new(Cell::new(0));
     let mut connections = Vec::new();
     for _ in 0..options.connections {
-        connections.push(Connection::open(options.endpoint).await?);
+        connections.push(Connection::open(options).await?);
     }
     let mut open = Vec::new();
     for connection in connections.iter().cycle().take(options.streams) {
@@ -109,8 +109,8 @@ async fn count(mut messages: Messages, events: &Cell<u64>) -> Result<(), Failure
 /// Watchers of one key each, on few streams of one connection, all from one old revision. Done when
 /// each has `--events` events; their number must be right.
 pub(crate) async fn resume(options: &Options) -> Result<Value, Failure> {
-    let method = Method::new(options.endpoint, "/etcdserverpb.Watch/Watch")?;
-    let connection = Connection::open(options.endpoint).await?;
+    let method = Method::new(options, "/etcdserverpb.Watch/Watch")?;
+    let connection = Connection::open(options).await?;
     let keyspace = Keyspace::new(options);
     let streams = u64::try_from(options.streams)?;
     let stretch = Rc::new(Stretch::begin(options.pid));

@@ -2,17 +2,24 @@
 //!
 //! A response is kept as the chunks that arrived. Its bytes are read only when it is decoded.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::error::Error;
+use std::fmt;
+use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use h2::client::SendRequest;
 use h2::{RecvStream, SendStream};
 use http::header::{CONTENT_TYPE, TE};
-use http::{HeaderMap, HeaderValue, Method as HttpMethod, Request, Uri};
+use http::{HeaderMap, HeaderName, HeaderValue, Method as HttpMethod, Request, Uri};
 use prost::Message;
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpSocket;
+use tokio_rustls::TlsConnector;
+use tonic::Code;
 
 use crate::Failure;
+use crate::options::Options;
 
 /// What the server may send before the load reads it.
 const STREAM_WINDOW: u32 = 1 << 20;
@@ -21,22 +28,29 @@ const CONNECTION_WINDOW: u32 = 8 << 20;
 /// Compressed or not, and the length.
 const PREFIX_BYTES: usize = 5;
 
+/// The metadata that etcd's clients send their token in.
+static TOKEN: HeaderName = HeaderName::from_static("token");
+
 /// A remote procedure at an endpoint.
 #[derive(Clone, Debug)]
 pub(crate) struct Method(Uri);
 
 impl Method {
-    pub(crate) fn new(endpoint: SocketAddr, path: &str) -> Result<Self, Failure> {
-        Ok(Self(format!("http://{endpoint}{path}").parse()?))
+    pub(crate) fn new(options: &Options, path: &str) -> Result<Self, Failure> {
+        let scheme = if options.tls.is_some() { "https" } else { "http" };
+        Ok(Self(format!("{scheme}://{}{path}", options.endpoint).parse()?))
     }
 
-    fn request(&self) -> Request<()> {
+    fn request(&self, token: Option<&HeaderValue>) -> Request<()> {
         let mut request = Request::new(());
         *request.method_mut() = HttpMethod::POST;
         *request.uri_mut() = self.0.clone();
         let headers = request.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         headers.insert(TE, HeaderValue::from_static("trailers"));
+        if let Some(token) = token {
+            headers.insert(&TOKEN, token.clone());
+        }
         request
     }
 }
@@ -77,27 +91,26 @@ impl Response {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Connection(SendRequest<Bytes>);
+pub(crate) struct Connection {
+    sender: SendRequest<Bytes>,
+    token: Option<HeaderValue>,
+}
 
 impl Connection {
-    pub(crate) async fn open(endpoint: SocketAddr) -> Result<Self, Failure> {
-        Self::open_from(Ipv4Addr::LOCALHOST, endpoint).await
-    }
-
-    /// A connection from another address of the machine: the server takes it for another client.
-    pub(crate) async fn open_from(source: Ipv4Addr, endpoint: SocketAddr) -> Result<Self, Failure> {
+    /// A connection from `--source`: the server takes each address for another client.
+    pub(crate) async fn open(options: &Options) -> Result<Self, Failure> {
         let socket = TcpSocket::new_v4()?;
-        socket.bind((source, 0).into())?;
-        let socket = socket.connect(endpoint).await?;
+        socket.bind((options.source, 0).into())?;
+        let socket = socket.connect(options.endpoint).await?;
         socket.set_nodelay(true)?;
-        let (sender, connection) = h2::client::Builder::new()
-            .initial_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW)
-            .handshake(socket)
-            .await?;
-        // If the connection fails, each call on it fails, which is reported there.
-        tokio::task::spawn_local(async { connection.await.ok() });
-        Ok(Self(sender))
+        let sender = match &options.tls {
+            Some(config) => {
+                let name = ServerName::from(options.endpoint.ip());
+                http2(TlsConnector::from(Arc::clone(config)).connect(name, socket).await?).await?
+            }
+            None => http2(socket).await?,
+        };
+        Ok(Self { sender, token: options.token.clone() })
     }
 
     pub(crate) async fn call(&self, method: &Method, message: Bytes) -> Result<Response, Failure> {
@@ -122,8 +135,9 @@ impl Connection {
         message: Bytes,
         mut take: impl AsyncFnMut(Bytes),
     ) -> Result<(), Failure> {
-        let mut sender = self.0.clone().ready().await?;
-        let (response, mut stream) = sender.send_request(method.request(), false)?;
+        let mut sender = self.sender.clone().ready().await?;
+        let (response, mut stream) =
+            sender.send_request(method.request(self.token.as_ref()), false)?;
         stream.send_data(message, true)?;
         let (head, mut body) = response.await?.into_parts();
         while let Some(chunk) = body.data().await {
@@ -142,8 +156,9 @@ impl Connection {
         method: &Method,
         first: Bytes,
     ) -> Result<(SendStream<Bytes>, Messages), Failure> {
-        let mut sender = self.0.clone().ready().await?;
-        let (response, mut requests) = sender.send_request(method.request(), false)?;
+        let mut sender = self.sender.clone().ready().await?;
+        let (response, mut requests) =
+            sender.send_request(method.request(self.token.as_ref()), false)?;
         requests.send_data(first, false)?;
         let body = response.await?.into_body();
         let messages = Messages { body, rest: BytesMut::new() };
@@ -151,15 +166,41 @@ impl Connection {
     }
 }
 
-fn status(trailers: &HeaderMap) -> Result<(), Failure> {
-    let text = |name| trailers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()));
-    match text("grpc-status") {
-        Some(code) if code == "0" => Ok(()),
-        Some(code) => {
-            Err(format!("status {code}: {}", text("grpc-message").unwrap_or_default()).into())
-        }
-        None => Err("no grpc-status".into()),
+async fn http2(
+    socket: impl AsyncRead + AsyncWrite + Unpin + 'static,
+) -> Result<SendRequest<Bytes>, Failure> {
+    let (sender, connection) = h2::client::Builder::new()
+        .initial_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .handshake(socket)
+        .await?;
+    // If the connection fails, each call on it fails, which is reported there.
+    tokio::task::spawn_local(async { connection.await.ok() });
+    Ok(sender)
+}
+
+/// A status other than OK that the server sent.
+#[derive(Debug)]
+pub(crate) struct Status {
+    pub(crate) code: Code,
+    message: String,
+}
+
+impl fmt::Display for Status {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "status {}: {}", i32::from(self.code), self.message)
     }
+}
+
+impl Error for Status {}
+
+fn status(trailers: &HeaderMap) -> Result<(), Failure> {
+    let code = Code::from_bytes(trailers.get("grpc-status").ok_or("no grpc-status")?.as_bytes());
+    if code == Code::Ok {
+        return Ok(());
+    }
+    let message = trailers.get("grpc-message").map(HeaderValue::as_bytes).unwrap_or_default();
+    Err(Status { code, message: String::from_utf8_lossy(message).into_owned() }.into())
 }
 
 /// The messages of a streamed response.

@@ -1,45 +1,22 @@
 //! The request of each kind of work, and how its response is checked.
 
-use std::net::SocketAddr;
 use std::rc::Rc;
 
 use bytes::Bytes;
 use metastore_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use metastore_proto::etcdserverpb::request_op::Request;
 use metastore_proto::etcdserverpb::{
-    Compare, HashKvRequest, HashKvResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
-    RequestOp, TxnRequest, TxnResponse,
+    AuthenticateResponse, Compare, HashKvRequest, HashKvResponse, PutRequest, PutResponse,
+    RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse,
 };
 use rand::Rng;
 use rand::rngs::SmallRng;
 
 use crate::Failure;
 use crate::keyspace::Keyspace;
-use crate::options::Options;
+use crate::options::{Mix, Options};
+use crate::users::{auth_method, login};
 use crate::wire::{Method, Response, encode};
-
-/// What a load consists of.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mix {
-    Put,
-    /// Linearizable.
-    Get,
-    SerializableGet,
-    /// `limit` neighbouring keys, without a limit in the request.
-    Range,
-    /// The first `limit` of (nearly) all keys, at `revision`.
-    Page,
-    /// All keys, without their values, in one response.
-    List,
-    /// A put under the condition that the key exists.
-    Txn,
-    /// 20 % put, 80 % get.
-    PutAndGet,
-    /// Puts in the order of the keys, `total` of them.
-    Fill,
-    /// HashKV of everything.
-    Hash,
-}
 
 #[derive(Clone, Copy, Debug)]
 enum Call {
@@ -47,6 +24,7 @@ enum Call {
     Range { keys: u64 },
     Txn,
     Hash,
+    Login,
 }
 
 /// A request ready to send, and how to check its response.
@@ -65,18 +43,20 @@ pub(crate) struct Work {
     range: Method,
     txn: Method,
     hash: Method,
+    authenticate: Method,
 }
 
 impl Work {
     pub(crate) fn new(mix: Mix, options: Rc<Options>) -> Result<Self, Failure> {
-        let method = |path| Method::new(options.endpoint, path);
+        let method = |path| Method::new(&options, path);
         Ok(Self {
             mix,
             keyspace: Keyspace::new(&options),
             put: method("/etcdserverpb.KV/Put")?,
-            range: range_method(options.endpoint)?,
+            range: range_method(&options)?,
             txn: method("/etcdserverpb.KV/Txn")?,
             hash: method("/etcdserverpb.Maintenance/HashKV")?,
+            authenticate: auth_method(&options, "Authenticate")?,
             options,
         })
     }
@@ -126,6 +106,11 @@ impl Work {
                 call: Call::Hash,
                 method: self.hash.clone(),
                 message: encode(&HashKvRequest::default()),
+            },
+            Mix::Login => Prepared {
+                call: Call::Login,
+                method: self.authenticate.clone(),
+                message: encode(&login(&self.options)),
             },
         }
     }
@@ -177,8 +162,8 @@ impl Work {
     }
 }
 
-pub(crate) fn range_method(endpoint: SocketAddr) -> Result<Method, Failure> {
-    Method::new(endpoint, "/etcdserverpb.KV/Range")
+pub(crate) fn range_method(options: &Options) -> Result<Method, Failure> {
+    Method::new(options, "/etcdserverpb.KV/Range")
 }
 
 impl Prepared {
@@ -201,6 +186,10 @@ impl Prepared {
             Call::Hash => {
                 let revision = response.decode::<HashKvResponse>()?.hash_revision;
                 expect("a hash has a revision", 1, i64::from(revision > 0))
+            }
+            Call::Login => {
+                let token = response.decode::<AuthenticateResponse>()?.token;
+                expect("a login has a token", 1, i64::from(!token.is_empty()))
             }
         }
     }

@@ -3,6 +3,7 @@ import json
 import os
 import pathlib
 import resource
+import shlex
 import shutil
 import signal
 import socket
@@ -85,7 +86,7 @@ def end_all():
 
 
 def load_words(port, work):
-    return [str(LOAD), *work.split(), "--endpoint", f"127.0.0.1:{port}"]
+    return [str(LOAD), *shlex.split(work), "--endpoint", f"127.0.0.1:{port}"]
 
 
 def load(port, work, pid=None):
@@ -115,28 +116,38 @@ def reported(process):
 
 
 class Server:
-    def __init__(self, name, directory, program=CORE, variables=None):
+    def __init__(self, name, directory, program=CORE, variables=None, certificates=None):
+        """`certificates`: a directory with ca.crt, server.crt and server.key, for TLS towards clients."""
         self.name, self.program, self.variables = name, program, variables or {}
         self.data, self.log = directory / name, directory / f"{name}.log"
         self.data.mkdir(mode=0o700)
         self.port, self.peer = free_port(), free_port()
+        self.certificates = certificates
+        self.trust = f" --cacert {shlex.quote(str(certificates / 'ca.crt'))}" if certificates else ""
         self.process = None
         self.start()
 
     def start(self):
         """Seconds from the start of the process to its first answer to a linearizable read."""
         client, peer = f"http://127.0.0.1:{self.port}", f"http://127.0.0.1:{self.peer}"
+        tls_flags, tls_variables = [], {}
+        if self.certificates:
+            client = f"https://127.0.0.1:{self.port}"
+            cert, key = str(self.certificates / "server.crt"), str(self.certificates / "server.key")
+            # On a TLS port that also serves HTTP, etcd passes gRPC through Go's slower HTTP server.
+            tls_flags = ["--cert-file", cert, "--key-file", key, "--listen-client-http-urls", f"https://127.0.0.1:{free_port()}"]
+            tls_variables = {"METASTORE_CERT_FILE": cert, "METASTORE_KEY_FILE": key}
         begin = time.monotonic()
         if self.name == "etcd":
             self.process = start([self.program, "--data-dir", self.data, "--listen-client-urls", client, "--advertise-client-urls", client,
                                   "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", f"default={peer}",
-                                  "--quota-backend-bytes", 8 << 30, "--log-level", "error"], self.log)
+                                  "--quota-backend-bytes", 8 << 30, "--log-level", "error", *tls_flags], self.log)
         else:
             self.process = start([self.program], self.log, {"METASTORE_DATA_DIR": str(self.data), "METASTORE_LISTEN_CLIENT_URLS": client,
                                                     "METASTORE_INITIAL_ADVERTISE_PEER_URLS": peer, "METASTORE_LOG_LEVEL": "error",
-                                                    **self.variables})
+                                                    **tls_variables, **self.variables})
         try:
-            load(self.port, f"first-read --deadline {START_LIMIT_S}")
+            load(self.port, f"first-read --deadline {START_LIMIT_S}{self.trust}")
         except Failed as failure:
             raise Failed(f"{self.name} does not serve: {failure}\n{self.log.read_text()[-2000:]}") from None
         return time.monotonic() - begin
@@ -154,7 +165,11 @@ class Server:
     def load(self, work):
         if self.process.poll() is not None:
             raise Failed(f"{self.name} ended with {self.process.returncode}\n{self.log.read_text()[-2000:]}")
-        return load(self.port, work, self.process.pid)
+        return load(self.port, work + self.trust, self.process.pid)
+
+    def start_load(self, work):
+        """`load` in the background; `reported` waits for it."""
+        return start_load(self.port, f"{work}{self.trust} --pid {self.process.pid}")
 
     def measure(self, work):
         """`load`, when the machine has nothing else to do; repeated if it got something else to do meanwhile."""

@@ -16,6 +16,13 @@ const ETCD: [&str; 6] = [
 const RAFT: &str = "metastore/raft/v1/command.proto";
 const PEER: &str = "metastore/peer/v1/peer.proto";
 const ADMIN: &str = "metastore/admin/v1/admin.proto";
+/// The messages with a password or a token. `src/secrets.rs` has their `Debug`.
+const WITH_SECRETS: [&str; 4] = [
+    ".etcdserverpb.AuthenticateRequest",
+    ".etcdserverpb.AuthenticateResponse",
+    ".etcdserverpb.AuthUserAddRequest",
+    ".etcdserverpb.AuthUserChangePasswordRequest",
+];
 
 fn main() -> Result<(), Box<dyn Error>> {
     for changed in ["build.rs", "etcd", "metastore"] {
@@ -37,6 +44,7 @@ fn generate(
 ) -> Result<(), Box<dyn Error>> {
     tonic_prost_build::configure()
         .bytes(".")
+        .skip_debug(WITH_SECRETS)
         .build_server(serve == Serve::Yes)
         .compile_fds(protox::compile(files, ["."])?)?;
     Ok(())

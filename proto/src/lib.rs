@@ -12,6 +12,7 @@ pub mod data_dir;
 pub mod free_space;
 pub mod http;
 pub mod rpcs;
+mod secrets;
 
 pub use generated::{
     admin, authpb, etcdserverpb, health, mvccpb, peer, replicated, v3electionpb, v3lockpb,

@@ -82,6 +82,9 @@ impl Settings {
                 fresh.with_peer_urls(own).member.advertise_peer_urls != *own
             }
             "METASTORE_INITIAL_CLUSTER_STATE" => false,
+            "METASTORE_ROOT_PASSWORD" | "METASTORE_ROOT_PASSWORD_FILE" => {
+                fresh.auth.root_password.is_some()
+            }
             FORCE => fresh.member.force_new_cluster,
             _ => true,
         }
@@ -91,9 +94,10 @@ impl Settings {
 /// A template that failed leaves a file without some lines, and without an error. [`FORCE`] is
 /// meant to be removed.
 fn lost((old, new): (&Effective, &Effective)) -> Option<Warning> {
-    // That variable is meant to be removed.
+    // A secret and that variable are meant to be removed.
     let is_lost = (old.source, new.source) == (Source::File, Source::Default)
         && old.text != new.text
+        && !new.variable.is_secret()
         && new.variable.name != "METASTORE_RECOVER_FROM";
     (is_lost && new.variable.name != FORCE).then(|| {
         let [was, is] = [old, new].map(|it| it.redacted().unwrap_or_else(|| "empty".to_owned()));

@@ -30,6 +30,7 @@ member are only warnings.
   [Below](#settings-of-etcd-that-metastore-does-not-have) are the settings that metastore does not have.
 * Variables that begin with `ETCD_` are not read. Each is a warning that names ours, or an error
   where it [could create an empty store](#settings-that-could-create-an-empty-store).
+  `ETCD_ROOT_PASSWORD` and `ETCD_ROOT_PASSWORD_FILE` are errors until one of ours is set.
 * Kubernetes sets variables such as `METASTORE_PORT` for a Service named `metastore`. They are ignored.
 * ↻: core and the sidecar reload the value without a restart. The sidecar reloads the file when
   it changes, and sends core its part. On SIGHUP each process reads the file itself. A
@@ -101,7 +102,7 @@ does not start with wrong settings.
 
 * `--explain` also prints every variable, its value, and where that comes from (`default`, `environment`
   or `file`), what each size and duration means, and how large the quota is if its variable is 0.
-  Values of unknown variables are not printed.
+  Values of unknown variables are not printed, and a secret is printed as `<hidden>`.
 * `--format json` prints one object: `valid`, `errors` and `warnings` (lists of `variable`, `value`,
   `reason`, `remedy`), `core` (its `state`: `absent`, `silent`, `answers`, or `unknown` if this user may
   not use its socket; and its own `warnings`), and with `--explain` the list `settings` (`variable`,
@@ -186,6 +187,7 @@ impl Kind {
     fn words(self) -> String {
         match self {
             Self::Text => "text".to_owned(),
+            Self::Secret => "secret text".to_owned(),
             Self::Path => "path".to_owned(),
             Self::Urls => "URLs, separated by commas".to_owned(),
             Self::Members => "name=URL pairs, separated by commas".to_owned(),
@@ -200,6 +202,7 @@ impl Kind {
             Self::Share => "percentage or size".to_owned(),
             Self::Duration => "duration".to_owned(),
             Self::Milliseconds => "duration, or milliseconds".to_owned(),
+            Self::Seconds => "duration, or seconds".to_owned(),
             Self::Count(what) => format!("number of {what}"),
             Self::Bool => "true or false".to_owned(),
             Self::Choice(names) => names.join(", "),

@@ -28,7 +28,7 @@ impl Source {
 }
 
 /// A variable with the effective text. Prints as a line, without passwords.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Effective {
     pub variable: &'static Variable,
     pub source: Source,
@@ -48,15 +48,25 @@ impl Effective {
         &self.text
     }
 
-    /// The value without the user and the password of a URL; `None` if it is empty.
+    /// The value without the user and the password of a URL; `None` if it is empty or a secret.
     pub fn redacted(&self) -> Option<String> {
+        self.shown().filter(|_| !self.variable.is_secret())
+    }
+
+    fn shown(&self) -> Option<String> {
         (!self.text.is_empty()).then(|| without_users(self.variable, &self.text))
     }
 }
 
 impl fmt::Display for Effective {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = harmless(&self.redacted().unwrap_or_default());
+        let text = harmless(&self.shown().unwrap_or_default());
         write!(f, "{}={text} ({})", self.variable.name, self.source.as_str())
+    }
+}
+
+impl fmt::Debug for Effective {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
     }
 }

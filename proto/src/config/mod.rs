@@ -28,6 +28,9 @@ pub use effective::{Effective, Source};
 pub use file::read_file;
 pub use finding::{ConfigError, Finding, Warning};
 pub use read::{Review, read, read_with, review};
+pub use settings::auth::{
+    AuthSettings, JwtSettings, PASSWORD_BYTES_MAX, RootPassword, Secret, SignMethod,
+};
 pub use settings::pod::PodSettings;
 pub use settings::rates::{Exempt, Limited, RateRule, Unit};
 pub use settings::sidecar::{CompactionSettings, DiskSettings, HealthSettings, SidecarSettings};

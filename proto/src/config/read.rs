@@ -175,7 +175,9 @@ impl Environment {
                     }
                     let text = text.as_deref().unwrap_or_default();
                     let unsafe_to_drop =
-                        unknown::other_store(name, text, |it| given.contains_key(it));
+                        unknown::other_store(name, text, |it| given.contains_key(it)).or_else(
+                            || unknown::unread_password(name, |it| given.contains_key(it)),
+                        );
                     match unsafe_to_drop.map_or_else(
                         || unknown::classify(name, text, has_peers),
                         Verdict::ConfigError,
@@ -212,7 +214,11 @@ fn has_peers(given: &AllGiven) -> bool {
 
 /// Adds a variable unless it is another program's, empty, or set already.
 fn add(given: &mut AllGiven, name: String, text: Option<String>, source: Source) {
-    let text = text.map(|text| text.trim().to_owned());
+    let text = text.map(|text| match Variable::find(&name) {
+        // The spaces belong to a password. The line break that `echo` leaves in a Secret does not.
+        Some(row) if row.is_secret() => text.trim_end_matches(['\r', '\n']).to_owned(),
+        _ => text.trim().to_owned(),
+    });
     if has_prefix(&name) && text.as_deref() != Some("") {
         given.entry(name).or_insert((text, source));
     }

@@ -13,6 +13,13 @@ pub struct Variable {
     pub sentence: &'static str,
 }
 
+impl Variable {
+    /// Whether its value must never be printed.
+    pub fn is_secret(&self) -> bool {
+        self.kind == Kind::Secret
+    }
+}
+
 /// The program that reads a variable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Process {
@@ -32,6 +39,8 @@ impl Process {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Text,
+    /// A text that is never printed, and whose spaces count.
+    Secret,
     Path,
     /// A comma-separated list of `http://host:port`.
     Urls,
@@ -55,6 +64,8 @@ pub enum Kind {
     Duration,
     /// A duration where a number without a unit means milliseconds, as in etcd.
     Milliseconds,
+    /// A duration where a number without a unit means seconds, as in etcd.
+    Seconds,
     /// A whole number. The text names what is counted, such as `revisions`.
     Count(&'static str),
     Bool,

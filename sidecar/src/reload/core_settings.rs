@@ -28,12 +28,13 @@ const RETRY: Duration = Duration::from_millis(100);
 pub type ForCore = Arc<[Setting]>;
 
 /// Extracts core's variables from the file's content. Ignores the sidecar's environment: core
-/// applies its own environment, which may set a different log level.
+/// applies its own environment, which may set a different log level. Leaves out secrets, which
+/// core reads only at its start.
 pub fn of_core(content: &str) -> ForCore {
     let only_the_file = [("METASTORE_ENV_FILE".into(), "the file".into())];
     let review = config::review(only_the_file, |_| Ok(content.to_owned()));
     let all = review.settings.effective.iter();
-    let given = all.filter(|it| it.source == Source::File);
+    let given = all.filter(|it| it.source == Source::File && !it.variable.is_secret());
     let of_core = given.filter(|it| it.variable.process.concerns(Process::Core));
     of_core
         .map(|it| Setting { name: it.variable.name.to_owned(), text: it.text().to_owned() })

@@ -53,7 +53,8 @@ fn reads_back(settings: &Settings) {
         assert!(line.starts_with(&format!("{name}=")), "a line is NAME=VALUE: {line}");
         assert!(line.ends_with(&format!(" ({source})")), "a line ends with its source: {line}");
         assert!(!line.contains(char::is_control), "a line steers the terminal: {line:?}");
-        let text = effective.redacted().unwrap_or_default();
+        let secret = effective.variable.is_secret().then(|| effective.text().to_owned());
+        let text = secret.or_else(|| effective.redacted()).unwrap_or_default();
         (OsString::from(name), OsString::from(text))
     });
     let again = config::read(variables.collect::<Vec<_>>(), |_| Ok(String::new()));

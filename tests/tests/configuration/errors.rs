@@ -112,6 +112,7 @@ fn a_right_environment_is_valid_and_explained() {
         ("METASTORE_ADVERTISE_CLIENT_URLS", "http://here.example:1"),
         ("METASTORE_SIDECAR_LISTEN", "127.0.0.1:0"),
         ("ETCD_AUTH_TOKEN", "hunter2"),
+        ("METASTORE_ROOT_PASSWORD", "hunter2"),
     ];
     let (code, printed) = validate(&["--explain"], &variables);
     assert_eq!(code, Some(0), "{printed}");
@@ -119,6 +120,7 @@ fn a_right_environment_is_valid_and_explained() {
         &format!("METASTORE_DATA_DIR={} (environment)", data.display()),
         "METASTORE_KEEP_REVISIONS=7 (file)",
         "METASTORE_MAX_TXN_OPS=128 (default)",
+        "METASTORE_ROOT_PASSWORD=<hidden> (environment)",
     ] {
         assert!(printed.lines().any(|it| it == line), "{line}: {printed}");
     }
@@ -127,6 +129,7 @@ fn a_right_environment_is_valid_and_explained() {
     let (code, printed) = validate_as_json(&["--explain"], &variables);
     assert_eq!((code, &printed["valid"]), (Some(0), &true.into()));
     assert_eq!(printed["core"]["state"], "absent");
+    assert!(!printed.to_string().contains("hunter2"), "{printed}");
     let settings = printed["settings"].as_array().unwrap();
     let kept = settings.iter().find(|it| it["variable"] == "METASTORE_KEEP_REVISIONS").unwrap();
     assert_eq!((&kept["value"], &kept["source"]), (&"7".into(), &"file".into()));

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::rules::ELECTION_TIMEOUT_MAX;
 use crate::config::finding::Warning;
-use crate::config::settings::traces;
 use crate::config::settings::{Settings, TXN_OPS_MAX};
+use crate::config::settings::{auth, traces};
 use crate::config::table::{Field, Fields};
 use crate::config::value::parse::{self, shown};
 use crate::config::value::urls;
@@ -57,7 +57,7 @@ const RULES: [Rule; 28] = [
 ];
 
 pub(crate) fn warnings(fields: &Fields, settings: &Settings) -> Vec<Warning> {
-    RULES.iter().filter_map(|rule| rule(fields, settings)).collect()
+    RULES.iter().filter_map(|rule| rule(fields, settings)).chain(auth::wrong_cost(fields)).collect()
 }
 
 fn even_number_of_members(fields: &Fields, settings: &Settings) -> Option<Warning> {

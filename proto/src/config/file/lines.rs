@@ -14,8 +14,8 @@ use crate::config::value::parse::{Refusal, refusal};
 use crate::config::value::urls;
 use crate::config::variable::Variable;
 
-/// What a file says.
-#[derive(Debug, Default)]
+/// What a file says. It has no `Debug`, because a value may be a secret.
+#[derive(Default)]
 pub(crate) struct Lines {
     /// The text of each variable with our prefix or etcd's, and the number of its last line.
     pub(crate) variables: BTreeMap<String, (usize, String)>,

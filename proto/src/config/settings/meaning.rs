@@ -20,6 +20,7 @@ impl Settings {
                 Share::Part(_) => None,
             },
             Kind::Duration => duration(parse::signed_duration(text).ok()?),
+            Kind::Seconds => duration(parse::seconds(text).ok()?),
             Kind::Milliseconds => duration(parse::milliseconds(text).ok()?),
             _ if effective.variable.name == "METASTORE_AUTO_COMPACTION_RETENTION" => {
                 self.retention(text)

@@ -1,5 +1,6 @@
 //! The parsed settings that the programs get.
 
+pub(super) mod auth;
 mod meaning;
 pub(super) mod pod;
 pub(super) mod rates;

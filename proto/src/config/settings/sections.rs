@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+
+use super::auth::AuthSettings;
 use super::pod::PodSettings;
 use super::rates::{self, Exempt, RateRule};
 use super::sidecar::SidecarSettings;
@@ -46,6 +48,7 @@ pub struct Settings {
     pub rates: RateSettings,
     pub warnings: WarningSettings,
     pub traces: TraceSettings,
+    pub auth: AuthSettings,
     pub watch: WatchSettings,
     pub metrics: MetricsDetail,
     pub log: LogSettings,
@@ -218,6 +221,7 @@ impl Settings {
             rates: RateSettings::parse(fields, errors),
             warnings: WarningSettings::parse(fields, errors),
             traces: TraceSettings::parse(fields, errors),
+            auth: AuthSettings::parse(fields, errors),
             watch: WatchSettings::parse(fields, errors),
             metrics: fields.metrics.take(errors, MetricsDetail::parse),
             log: LogSettings::parse(fields, errors),

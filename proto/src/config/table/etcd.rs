@@ -34,10 +34,6 @@ pub(crate) const SETTINGS: &[(Fate, &str)] = &[
          PEER_KEY_FILE PEER_TRUSTED_CA_FILE",
     ),
     (
-        Refused("passwords are not supported yet: every client could read and write all keys"),
-        "ROOT_PASSWORD ROOT_PASSWORD_FILE",
-    ),
-    (
         Missing("there is no discovery service", "list the members in METASTORE_INITIAL_CLUSTER"),
         "DISCOVERY DISCOVERY_ENDPOINTS DISCOVERY_SRV DISCOVERY_TOKEN",
     ),
@@ -91,8 +87,8 @@ pub(crate) const SETTINGS: &[(Fate, &str)] = &[
          TLS_MIN_VERSION",
     ),
     (
-        Ignored("users and passwords are not supported yet"),
-        "ALLOW_NONE_AUTHENTICATION AUTH_TOKEN AUTH_TOKEN_TTL BCRYPT_COST",
+        Ignored("auth is off until a root password is set or a client enables it"),
+        "ALLOW_NONE_AUTHENTICATION",
     ),
     (
         Ignored("core truncates its log by itself and takes no snapshots for that"),

@@ -4,6 +4,7 @@ use super::etcd::{self, Fate};
 use super::retired;
 use super::variables::{PREFIX, TABLE};
 use crate::config::finding::{ConfigError, Finding, Warning};
+use crate::config::shown::PASSWORD_NAME;
 use crate::config::value::parse;
 use crate::config::value::urls;
 use crate::config::variable::Variable;
@@ -59,7 +60,7 @@ pub(crate) fn classify(name: &str, text: &str, has_peers: bool) -> Verdict {
     let (reason, remedy) = match etcd::fate(setting) {
         Some(Fate::Ignored(reason)) => (reason, "remove it".to_owned()),
         Some(Fate::Moved(to, reason)) => (reason, format!("set {to} instead")),
-        Some(_) if parse::boolean(text) == Ok(false) && !setting.contains("PASSWORD") => {
+        Some(_) if parse::boolean(text) == Ok(false) => {
             ("this is off in any case", "remove it".to_owned())
         }
         Some(Fate::RefusedWithPeers(reason)) if !has_peers => (reason, "remove it".to_owned()),
@@ -97,6 +98,23 @@ pub(crate) fn other_store(
     let ours = format!("{PREFIX}{setting}");
     let reason = "variables of etcd are not read, so core could create an empty store of its own";
     (is_elsewhere && !is_set(&ours)).then(|| Finding::of_name(name, reason, format!("set {ours}")))
+}
+
+/// A variable that was to set the password of root, and is not read. Core would serve every client
+/// without a password, so this is an error until `is_set` holds for one of metastore's variables.
+pub(crate) fn unread_password(name: &str, is_set: impl Fn(&str) -> bool) -> Option<ConfigError> {
+    let setting = name.strip_prefix(ETCD_PREFIX).or_else(|| name.strip_prefix(PREFIX))?;
+    let rest = setting.strip_prefix(PASSWORD_NAME)?;
+    let ours = |end: &str| format!("{PREFIX}{PASSWORD_NAME}{end}");
+    if !matches!(rest, "" | "_FILE") {
+        // In a line that lacks its first `=`, the rest of the name is a part of the password.
+        let beginning = format!("{}…", name.strip_suffix(rest)?);
+        let remedy = format!("write {}=VALUE or {}=PATH", ours(""), ours("_FILE"));
+        return Some(Finding::of_name(beginning, "there is no such variable", remedy));
+    }
+    let reason = "variables of etcd are not read, so every client could read and write all keys";
+    (!is_set(&ours("")) && !is_set(&ours("_FILE")))
+        .then(|| Finding::of_name(name, reason, format!("set {}", ours(rest))))
 }
 
 /// Whether Kubernetes set the variable for a Service whose name begins with `metastore` or `etcd`.

@@ -109,14 +109,6 @@ fn both_prefixes_are_treated_alike() {
                 "error: TLS is not supported yet: clients would be served in plain text; {remove}"
             ),
         ),
-        (
-            "ROOT_PASSWORD",
-            "hunter2",
-            format!(
-                "error: passwords are not supported yet: every client could read and write all \
-                 keys; {remove}"
-            ),
-        ),
     ] {
         let (kind, rest) = outcome.split_once(' ').unwrap();
         for prefix in [PREFIX, ETCD_PREFIX] {
@@ -138,11 +130,6 @@ fn a_variable_of_etcd_is_a_warning_that_names_ours() {
     ] {
         assert_eq!(message(name, "hunter2"), format!("warning: {name}: {expected}"));
     }
-}
-
-#[test]
-fn a_password_is_not_off_because_of_its_text() {
-    assert!(message("ETCD_ROOT_PASSWORD", "no").starts_with("error: "));
 }
 
 #[test]

@@ -2,6 +2,8 @@
 //!
 //! Names after the prefix are etcd's flag names where etcd has the same setting.
 
+use std::fmt;
+
 use serde::Deserialize;
 
 use crate::config::finding::{ConfigError, Finding};
@@ -63,10 +65,16 @@ impl Variable {
 }
 
 /// A variable with the text that was given for it.
-#[derive(Debug)]
 pub(crate) struct Field {
     pub(crate) variable: Variable,
     text: Option<String>,
+}
+
+impl fmt::Debug for Field {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = self.text.as_deref().map(|text| without_users(&self.variable, text));
+        f.debug_struct("Field").field("variable", &self.variable).field("text", &text).finish()
+    }
 }
 
 impl Field {
@@ -111,9 +119,10 @@ impl Field {
 
     /// An error or a warning about this variable, with the effective value.
     pub(crate) fn finding(&self, reason: impl Into<String>, remedy: impl Into<String>) -> Finding {
+        let value = shortened(&without_users(&self.variable, self.text()));
         Finding {
             variable: self.variable.name.to_owned(),
-            value: Some(shortened(&without_users(&self.variable, self.text()))),
+            value: (!self.variable.is_secret()).then_some(value),
             reason: reason.into(),
             remedy: remedy.into(),
         }
@@ -132,7 +141,7 @@ macro_rules! variables {
 
         /// The struct that `envy` fills. The fields are strings, because with typed fields `envy`
         /// would stop at the first invalid value.
-        #[derive(Debug, Default, Deserialize)]
+        #[derive(Default, Deserialize)]
         pub(crate) struct Texts { $( $field: Option<String>, )+ }
 
         /// All variables with their texts.
@@ -303,6 +312,23 @@ variables! {
     "Clients that are exempt from all rate limits: `user:NAME` (by token or by CommonName), `cn:NAME` \
     (calls without a token under that certificate), and all calls from an address or a network."
 
+    auth_token "METASTORE_AUTH_TOKEN" Core Text = "simple"
+    "The kind of tokens that users get: `simple`, or `jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m`. \
+    The methods are HS, RS, PS and ES with 256, 384 or 512, and EdDSA. With `pub-key` alone, core only verifies tokens."
+
+    auth_token_ttl "METASTORE_AUTH_TOKEN_TTL" Core Seconds = "300"
+    "How long a simple token stays valid after its last use. 0: 300 seconds."
+
+    bcrypt_cost "METASTORE_BCRYPT_COST" Core Count("doublings") = "10"
+    "The cost of hashing a new password, from 4 to 31. Each step doubles the time of a login. Other numbers mean 10."
+
+    root_password "METASTORE_ROOT_PASSWORD" Core Secret = ""
+    "The password of the user root, of at most 72 bytes. A cluster that has never had users gets root and turns \
+    auth on before it serves its first client. Later the variable has no effect."
+
+    root_password_file "METASTORE_ROOT_PASSWORD_FILE" Core Path = ""
+    "A file with that password, in place of `METASTORE_ROOT_PASSWORD`."
+
     warning_unary_request_duration "METASTORE_WARNING_UNARY_REQUEST_DURATION" Core Duration = "300ms"
     "Core logs a call that takes longer, with the time that each stage took. 0: 300ms."
 
@@ -391,8 +417,8 @@ mod tests {
                 .unwrap();
             let debug = format!("{:?}", Fields::from(texts));
             let field = row.name.trim_start_matches(PREFIX).to_lowercase();
-            let expected =
-                format!("{field}: Field {{ variable: {row:?}, text: Some(\"a marker\") }}");
+            let text = without_users(row, "a marker");
+            let expected = format!("{field}: Field {{ variable: {row:?}, text: Some({text:?}) }}");
             assert!(debug.contains(&expected), "{field}");
         }
     }

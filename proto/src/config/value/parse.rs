@@ -93,6 +93,14 @@ pub(crate) fn milliseconds(text: &str) -> Parsed<Duration> {
     }
 }
 
+/// A duration; a number without a unit is seconds, and then at most a hundred years count.
+pub(crate) fn seconds(text: &str) -> Parsed<Duration> {
+    match whole_number(text) {
+        Some(number) => Ok(Duration::from_secs(number).min(LONGEST)),
+        None => duration(text),
+    }
+}
+
 /// Any duration that etcd takes. A negative one means 0, and more than a hundred years mean a
 /// hundred.
 pub(crate) fn signed_duration(text: &str) -> Parsed<Duration> {

@@ -1,0 +1,271 @@
+//! The threads `bcrypt`, and the queue before them.
+//!
+//! Each address has a lane of its own, and new passwords have one more. The lanes take turns, so a
+//! flood fills only its own lane. After a wrong password its lane pauses, so a flood from one
+//! address gets only a part of one thread.
+
+use std::collections::VecDeque;
+use std::num::NonZero;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use parking_lot::{Condvar, Mutex};
+use rustix::process::setpriority_process;
+use tokio::sync::oneshot;
+use tracing::warn;
+
+use crate::api::limits::{Address, TooMany};
+
+/// Beside a busy thread, a hash gets a tenth of the processor. With the lowest priority a login
+/// would take seconds on a busy member.
+const NICE: i32 = 10;
+const THREADS_MAX: usize = 4;
+const LANE_JOBS_MAX: usize = 128;
+const JOBS_MAX: usize = 1024;
+/// The pause after a wrong password, as a multiple of the time that its hash took.
+const PAUSE_FACTOR: u32 = 4;
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// How long a call waits for its hash.
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);
+pub(super) const BUSY: TooMany = TooMany { again_after: Duration::from_secs(1) };
+
+/// What a hash is computed for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Source {
+    NewPassword,
+    Login(Address),
+}
+
+/// Returns the hash that belongs to a password, or `None` if the password is wrong.
+type Work = Box<dyn FnOnce() -> Option<Bytes> + Send>;
+
+struct Job {
+    work: Work,
+    reply: oneshot::Sender<Option<Bytes>>,
+}
+
+struct Lane {
+    source: Source,
+    jobs: VecDeque<Job>,
+    paused_until: Option<Instant>,
+}
+
+#[derive(Default)]
+struct Queue {
+    /// In the order of their turns.
+    lanes: VecDeque<Lane>,
+    threads: usize,
+    is_closed: bool,
+}
+
+impl Queue {
+    /// Takes the lane out of the order, or makes one.
+    fn remove(&mut self, source: Source) -> Lane {
+        let at = self.lanes.iter().position(|lane| lane.source == source);
+        let known = at.and_then(|at| self.lanes.remove(at));
+        known.unwrap_or(Lane { source, jobs: VecDeque::new(), paused_until: None })
+    }
+
+    /// If the whole queue is full, the longest lane loses its newest job.
+    fn push(&mut self, source: Source, job: Job) -> Result<(), TooMany> {
+        let own = self.lanes.iter_mut().find(|lane| lane.source == source);
+        let waiting = own.map_or(0, |lane| {
+            lane.jobs.retain(|job| !job.reply.is_closed());
+            lane.jobs.len()
+        });
+        if waiting >= LANE_JOBS_MAX {
+            return Err(BUSY);
+        }
+        if self.lanes.iter().map(|lane| lane.jobs.len()).sum::<usize>() >= JOBS_MAX {
+            let longest = self.lanes.iter_mut().max_by_key(|lane| lane.jobs.len());
+            longest.filter(|lane| lane.jobs.len() > waiting + 1).ok_or(BUSY)?.jobs.pop_back();
+        }
+        match self.lanes.iter_mut().find(|lane| lane.source == source) {
+            Some(lane) => lane.jobs.push_back(job),
+            None => self.lanes.push_back(Lane { source, jobs: [job].into(), paused_until: None }),
+        }
+        Ok(())
+    }
+
+    /// The next job whose caller still waits.
+    fn pop(&mut self, now: Instant) -> Option<(Source, Job)> {
+        self.lanes.retain_mut(|lane| {
+            lane.jobs.retain(|job| !job.reply.is_closed());
+            lane.paused_until = lane.paused_until.filter(|until| *until > now);
+            !lane.jobs.is_empty() || lane.paused_until.is_some()
+        });
+        let source = self.lanes.iter().find(|lane| lane.paused_until.is_none())?.source;
+        let mut lane = self.remove(source);
+        let job = lane.jobs.pop_front();
+        self.lanes.push_back(lane);
+        job.map(|job| (source, job))
+    }
+
+    fn pause(&mut self, source: Source, until: Instant) {
+        let lane = self.remove(source);
+        self.lanes.push_back(Lane { paused_until: Some(until), ..lane });
+    }
+}
+
+#[derive(Default)]
+struct Shared {
+    queue: Mutex<Queue>,
+    changed: Condvar,
+}
+
+impl Shared {
+    fn serve(&self) {
+        // On Linux this affects only the calling thread. On failure the priority stays as it is.
+        let _same_priority = setpriority_process(None, NICE);
+        while let Some((source, Job { work, reply })) = self.next() {
+            let began = Instant::now();
+            let hash = work();
+            if hash.is_none() {
+                let pause = (began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
+                self.queue.lock().pause(source, Instant::now() + pause);
+            }
+            let _caller_is_gone = reply.send(hash);
+        }
+    }
+
+    /// Waits for a job. `None`: the thread must end.
+    fn next(&self) -> Option<(Source, Job)> {
+        let mut queue = self.queue.lock();
+        while !queue.is_closed {
+            if let Some(next) = queue.pop(Instant::now()) {
+                return Some(next);
+            }
+            let resumes = queue.lanes.iter().filter_map(|lane| lane.paused_until).min();
+            match resumes {
+                Some(at) => _ = self.changed.wait_until(&mut queue, at),
+                None => self.changed.wait(&mut queue),
+            }
+        }
+        None
+    }
+}
+
+/// The threads start with the first job, and end when this is dropped.
+#[derive(Default)]
+pub(super) struct Hashers(Arc<Shared>);
+
+impl Hashers {
+    /// Runs `work` on one of the threads, unless the future is dropped before its turn.
+    pub(super) async fn run(
+        &self,
+        source: Source,
+        work: impl FnOnce() -> Option<Bytes> + Send + 'static,
+    ) -> Result<Option<Bytes>, TooMany> {
+        let (reply, replied) = oneshot::channel();
+        self.submit(source, Job { work: Box::new(work), reply })?;
+        tokio::time::timeout(WAIT_MAX, replied).await.ok().and_then(Result::ok).ok_or(BUSY)
+    }
+
+    fn submit(&self, source: Source, job: Job) -> Result<(), TooMany> {
+        let mut queue = self.0.queue.lock();
+        if queue.threads == 0 {
+            queue.threads = self.start_threads();
+        }
+        if queue.threads == 0 {
+            return Err(BUSY);
+        }
+        queue.push(source, job)?;
+        self.0.changed.notify_one();
+        Ok(())
+    }
+
+    /// Starts a thread for every second processor, and returns how many run.
+    fn start_threads(&self) -> usize {
+        let processors = thread::available_parallelism().map_or(1, NonZero::get);
+        let mut started = 0;
+        for _ in 0..(processors / 2).clamp(1, THREADS_MAX) {
+            let shared = Arc::clone(&self.0);
+            match thread::Builder::new().name("bcrypt".to_owned()).spawn(move || shared.serve()) {
+                Ok(_) => started += 1,
+                Err(error) => warn!(%error, "a thread that hashes passwords cannot be started"),
+            }
+        }
+        started
+    }
+}
+
+impl Drop for Hashers {
+    fn drop(&mut self) {
+        self.0.queue.lock().is_closed = true;
+        self.0.changed.notify_all();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{IpAddr, Ipv4Addr};
+
+    use super::*;
+
+    type Replied = oneshot::Receiver<Option<Bytes>>;
+
+    fn login(address: u32) -> Source {
+        Source::Login(IpAddr::V4(Ipv4Addr::from_bits(address)).into())
+    }
+
+    fn push(queue: &mut Queue, source: Source) -> Option<Replied> {
+        let (reply, replied) = oneshot::channel();
+        queue.push(source, Job { work: Box::new(|| None), reply }).ok().map(|()| replied)
+    }
+
+    fn flood(queue: &mut Queue, source: Source) -> Vec<Replied> {
+        std::iter::from_fn(|| push(queue, source)).collect()
+    }
+
+    fn next(queue: &mut Queue, now: Instant) -> Option<Source> {
+        queue.pop(now).map(|(source, _)| source)
+    }
+
+    #[test]
+    fn a_flood_fills_only_its_own_lane_and_takes_one_turn() {
+        let (mut queue, now) = (Queue::default(), Instant::now());
+        let waiting = flood(&mut queue, login(1));
+        assert_eq!(waiting.len(), LANE_JOBS_MAX);
+        let _others = [login(2), Source::NewPassword].map(|it| push(&mut queue, it).unwrap());
+        for expected in [login(1), login(2), Source::NewPassword, login(1), login(1)] {
+            assert_eq!(next(&mut queue, now), Some(expected));
+        }
+    }
+
+    #[test]
+    fn a_full_queue_makes_room_for_a_short_lane() {
+        let mut queue = Queue::default();
+        let _waiting: Vec<_> = (0..20).map(|address| flood(&mut queue, login(address))).collect();
+        assert!(push(&mut queue, Source::NewPassword).is_some());
+        assert_eq!(queue.lanes.iter().map(|lane| lane.jobs.len()).sum::<usize>(), JOBS_MAX);
+    }
+
+    #[test]
+    fn a_cancelled_call_costs_no_hash_and_no_place() {
+        let mut queue = Queue::default();
+        drop(flood(&mut queue, login(1)));
+        assert_eq!(flood(&mut queue, login(1)).len(), LANE_JOBS_MAX);
+        assert_eq!(next(&mut queue, Instant::now()), None);
+        assert!(queue.lanes.is_empty());
+    }
+
+    #[test]
+    fn a_pause_holds_back_only_its_own_lane() {
+        let (mut queue, now) = (Queue::default(), Instant::now());
+        queue.pause(login(1), now + PAUSE_MAX);
+        let _waiting = [login(1), login(2)].map(|it| push(&mut queue, it).unwrap());
+        assert_eq!(next(&mut queue, now), Some(login(2)));
+        assert_eq!(next(&mut queue, now), None);
+        assert_eq!(next(&mut queue, now + PAUSE_MAX), Some(login(1)));
+    }
+
+    #[tokio::test]
+    async fn the_threads_start_with_the_first_job_and_do_the_work() {
+        let hashers = Hashers::default();
+        assert_eq!(hashers.0.queue.lock().threads, 0);
+        let name = || thread::current().name().map(|it| Bytes::from(it.to_owned()));
+        assert_eq!(hashers.run(login(1), name).await, Ok(Some(Bytes::from("bcrypt"))));
+    }
+}

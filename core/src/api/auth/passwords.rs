@@ -1,0 +1,260 @@
+//! Hashes new passwords, and checks those of logins.
+//!
+//! The logins of one user from one address take turns. In its turn a login waits for the throttle,
+//! and only then is looked up among the recent right logins. If it is not there, it counts as a
+//! failure until its hash proves it right. So neither parallel guesses nor cancelled ones get round
+//! the throttle, and equal right logins cost one hash together.
+
+use std::collections::{HashMap, HashSet};
+use std::fmt;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use aws_lc_rs::hmac;
+use bcrypt::{HashParts, Version};
+use bytes::Bytes;
+use metastore_proto::config::PASSWORD_BYTES_MAX;
+use parking_lot::Mutex;
+
+use super::hashers::{BUSY, Hashers, Source, WAIT_MAX};
+use super::throttle::{Caller, Throttle};
+use crate::api::limits::{Address, TooMany};
+
+const COST_MIN: u32 = 4;
+const COST_MAX: u32 = 31;
+/// A stored hash above this cost, and above the configured one, matches no password. A client may
+/// store any hash, and one of cost 31 would hold a thread for days.
+const FOREIGN_COST_MAX: u32 = 16;
+/// A login that the throttle would delay for longer is refused.
+const DELAY_MAX: Duration = Duration::from_secs(3);
+/// How many logins of one user from one address may wait for their turn.
+const WAITING_MAX: usize = 4096;
+/// At least this many of the latest right logins are remembered, and at most twice as many.
+const REMEMBERED: usize = 8192;
+
+/// An attempt to log in. It has no `Debug`, because it has a password.
+pub struct Login {
+    pub user: String,
+    pub address: Address,
+    pub password: String,
+    /// What is stored for the user, which may be anything. `None`: there is no such user.
+    pub hash: Option<Bytes>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PasswordError {
+    /// A new password has more than the 72 bytes that bcrypt takes.
+    TooLong,
+    TooMany(TooMany),
+}
+
+/// Whether the bytes have the form of a bcrypt hash.
+pub fn is_hash(bytes: &[u8]) -> bool {
+    parsed(bytes).is_some()
+}
+
+/// The text of a hash, and its cost.
+fn parsed(bytes: &[u8]) -> Option<(&str, u32)> {
+    let text = str::from_utf8(bytes).ok()?;
+    let cost = text.parse::<HashParts>().ok()?.get_cost();
+    (COST_MIN..=COST_MAX).contains(&cost).then_some((text, cost))
+}
+
+pub struct Passwords {
+    cost: u32,
+    /// Random, and never leaves the process.
+    key: hmac::Key,
+    hashers: Hashers,
+    turns: Turns,
+    throttle: Mutex<Throttle>,
+    right_logins: Arc<Mutex<RightLogins>>,
+}
+
+impl fmt::Debug for Passwords {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Passwords").field("cost", &self.cost).finish_non_exhaustive()
+    }
+}
+
+/// What the throttle and the recent right logins say about a login.
+enum Step {
+    Wait(Duration),
+    Accept,
+    Hash,
+}
+
+impl Passwords {
+    /// `cost` is that of new hashes. Starts no thread.
+    pub fn new(cost: u32) -> Self {
+        Self {
+            cost: cost.clamp(COST_MIN, COST_MAX),
+            key: hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>()),
+            hashers: Hashers::default(),
+            turns: Turns::default(),
+            throttle: Mutex::default(),
+            right_logins: Arc::default(),
+        }
+    }
+
+    /// The hash of a new password, with a new salt. It begins with `$2a$`, as etcd's do.
+    pub async fn hash(&self, password: String) -> Result<Bytes, PasswordError> {
+        if password.len() > PASSWORD_BYTES_MAX {
+            return Err(PasswordError::TooLong);
+        }
+        let cost = self.cost;
+        let hash = self.hashers.run(Source::NewPassword, move || new_hash(&password, cost)).await;
+        hash.and_then(|hash| hash.ok_or(BUSY)).map_err(PasswordError::TooMany)
+    }
+
+    /// Whether the password is right. An unknown user takes as long as a wrong password.
+    pub async fn verify(&self, login: Login) -> Result<bool, PasswordError> {
+        self.check(login).await.map_err(PasswordError::TooMany)
+    }
+
+    async fn check(&self, login: Login) -> Result<bool, TooMany> {
+        let deadline = Instant::now() + DELAY_MAX;
+        let Login { user, address, password, hash } = login;
+        let caller = Caller { user: self.digest(&[user.as_bytes()]), address };
+        // bcrypt would ignore the end of a long password, and accept it.
+        let (password, hash) = match password.len() {
+            0..=PASSWORD_BYTES_MAX => (password, hash.unwrap_or_default()),
+            _ => (String::new(), Bytes::new()),
+        };
+        let digest = self.digest(&[user.as_bytes(), hash.as_ref(), password.as_bytes()]);
+        let place = self.turns.enter(caller)?;
+        let _turn = tokio::time::timeout(WAIT_MAX, place.turn.lock()).await.map_err(|_| BUSY)?;
+        loop {
+            let now = Instant::now();
+            match self.step(caller, digest, now) {
+                Step::Wait(delay) if now + delay > deadline => {
+                    return Err(TooMany { again_after: delay });
+                }
+                Step::Wait(delay) => tokio::time::sleep(delay).await,
+                Step::Accept => return Ok(true),
+                Step::Hash => break,
+            }
+        }
+        let (cost, right_logins) = (self.cost, Arc::clone(&self.right_logins));
+        // The thread remembers the login, so a client that gave up finds it at its next attempt.
+        let work = move || {
+            is_match(&password, &hash, cost).then(|| {
+                right_logins.lock().insert(digest);
+                hash.clone()
+            })
+        };
+        let is_right = self.hashers.run(Source::Login(address), work).await?.is_some();
+        if is_right {
+            self.throttle.lock().refund(caller, Instant::now());
+        }
+        Ok(is_right)
+    }
+
+    /// Charges before the hash: a guesser learns enough from not being accepted at once.
+    fn step(&self, caller: Caller, digest: u128, now: Instant) -> Step {
+        let mut throttle = self.throttle.lock();
+        let delay = throttle.delay(caller, now);
+        if !delay.is_zero() {
+            return Step::Wait(delay);
+        }
+        if self.right_logins.lock().touch(digest) {
+            return Step::Accept;
+        }
+        throttle.charge(caller, now);
+        Step::Hash
+    }
+
+    /// 128 bits of the MAC of the parts. Their lengths keep the parts apart.
+    fn digest(&self, parts: &[&[u8]]) -> u128 {
+        let mut mac = hmac::Context::with_key(&self.key);
+        for part in parts {
+            mac.update(&part.len().to_le_bytes());
+            mac.update(part);
+        }
+        mac.sign().as_ref().iter().take(16).fold(0, |sum, byte| (sum << 8) | u128::from(*byte))
+    }
+}
+
+fn new_hash(password: &str, cost: u32) -> Option<Bytes> {
+    let parts = bcrypt::hash_with_salt(password, cost, rand::random()).ok()?;
+    Some(parts.format_for_version(Version::TwoA).into())
+}
+
+/// A refusal takes at least the time of one hash of `cost`, whatever is stored.
+fn is_match(password: &str, stored: &[u8], cost: u32) -> bool {
+    let spend = |cost| _ = std::hint::black_box(new_hash(password, cost));
+    let usable = parsed(stored).filter(|(_, own)| *own <= cost.max(FOREIGN_COST_MAX));
+    let Some((hash, own_cost)) = usable else {
+        spend(cost);
+        return false;
+    };
+    let is_right = bcrypt::verify(password, hash).unwrap_or(false);
+    if !is_right {
+        // Each cost takes twice the time of the one before, so these add up to what is missing.
+        (own_cost..cost).for_each(spend);
+    }
+    is_right
+}
+
+/// The digests of recent right logins. The stored hash is a part of each, so a new password makes
+/// the old digest useless.
+#[derive(Default)]
+struct RightLogins {
+    newer: HashSet<u128>,
+    older: HashSet<u128>,
+}
+
+impl RightLogins {
+    fn insert(&mut self, digest: u128) {
+        if self.newer.len() >= REMEMBERED {
+            self.older = std::mem::take(&mut self.newer);
+        }
+        self.newer.insert(digest);
+    }
+
+    /// Whether the login is known. Keeps it for longer if so.
+    fn touch(&mut self, digest: u128) -> bool {
+        if self.older.remove(&digest) {
+            self.insert(digest);
+        }
+        self.newer.contains(&digest)
+    }
+}
+
+type Turn = Arc<tokio::sync::Mutex<()>>;
+
+/// The turn of each caller that has logins in flight, and their number.
+#[derive(Default)]
+struct Turns(Mutex<HashMap<Caller, (Turn, usize)>>);
+
+/// One login's place among those of its caller.
+struct Place<'t> {
+    turns: &'t Turns,
+    caller: Caller,
+    turn: Turn,
+}
+
+impl Turns {
+    fn enter(&self, caller: Caller) -> Result<Place<'_>, TooMany> {
+        let mut turns = self.0.lock();
+        let (turn, logins) = turns.entry(caller).or_default();
+        if *logins >= WAITING_MAX {
+            return Err(BUSY);
+        }
+        *logins += 1;
+        Ok(Place { turns: self, caller, turn: Arc::clone(turn) })
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        let mut turns = self.turns.0.lock();
+        match turns.get_mut(&self.caller) {
+            Some((_, logins)) if *logins > 1 => *logins -= 1,
+            _ => _ = turns.remove(&self.caller),
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "passwords_tests.rs"]
+mod tests;

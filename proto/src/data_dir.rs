@@ -16,13 +16,16 @@ pub const JOINING: &str = "JOINING";
 /// The directory with links to files of the store that are being sent or verified. A start removes
 /// it.
 pub const CHECKPOINTS: &str = "checkpoint";
+/// The directory with the certificates that core makes itself. It has etcd's name.
+pub const SELF_SIGNED: &str = "fixtures";
 /// Entries that are not the data of another program: core's own files, and `lost+found`.
-const HARMLESS: [&str; 19] = [
+const HARMLESS: [&str; 20] = [
     IDENTITY,
     CREATING,
     CHECKPOINTS,
     "DUPLICATE",
     "FORCED",
+    SELF_SIGNED,
     "incoming",
     JOINING,
     "LOCK",

@@ -155,11 +155,7 @@ fn markdown_row_of_etcd((fate, names): &(Fate, &str)) -> String {
     let reason = match fate {
         Fate::Ignored(reason) => (*reason).to_owned(),
         Fate::Moved(to, reason) => format!("set `{to}` instead: {reason}"),
-        Fate::Refused(reason) => format!("**error**: {reason}"),
         Fate::Missing(reason, remedy) => format!("**error**: {reason}; {remedy}"),
-        Fate::RefusedWithPeers(reason) => {
-            format!("**error** if `METASTORE_INITIAL_CLUSTER` lists other members: {reason}")
-        }
     };
     format!("| `{}` | {reason} |\n", names.replace(' ', "`, `"))
 }

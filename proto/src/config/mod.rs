@@ -34,6 +34,7 @@ pub use settings::auth::{
 pub use settings::pod::PodSettings;
 pub use settings::rates::{Exempt, Limited, RateRule, Unit};
 pub use settings::sidecar::{CompactionSettings, DiskSettings, HealthSettings, SidecarSettings};
+pub use settings::tls::{PortTlsSettings, TlsFile, TlsSettings};
 pub use settings::traces::TraceSettings;
 pub use settings::{
     AdminSettings, DEFAULT_QUOTA, LimitSettings, ListenSettings, LogSettings, MemberSettings,
@@ -41,6 +42,7 @@ pub use settings::{
 };
 pub use shown::{harmless, harmless_json};
 pub use table::TABLE;
+pub use value::ciphers::{CipherSuite, TlsVersion};
 pub use value::{
     ClusterState, CompactionMode, ListedMember, ListenHost, ListenUrl, LogFormat, LogLevel,
     MetricsDetail, ReadinessMode, Share,

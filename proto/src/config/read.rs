@@ -174,14 +174,13 @@ impl Environment {
                         continue;
                     }
                     let text = text.as_deref().unwrap_or_default();
-                    let unsafe_to_drop =
-                        unknown::other_store(name, text, |it| given.contains_key(it)).or_else(
-                            || unknown::unread_password(name, |it| given.contains_key(it)),
-                        );
-                    match unsafe_to_drop.map_or_else(
-                        || unknown::classify(name, text, has_peers),
-                        Verdict::ConfigError,
-                    ) {
+                    let is_set = |name: &str| given.contains_key(name);
+                    let unsafe_to_drop = unknown::other_store(name, text, is_set)
+                        .or_else(|| unknown::unread_password(name, is_set))
+                        .or_else(|| unknown::unread_tls(name, text, has_peers, is_set));
+                    match unsafe_to_drop
+                        .map_or_else(|| unknown::classify(name, text), Verdict::ConfigError)
+                    {
                         Verdict::Silence => {}
                         Verdict::Warning(warning) => findings.warning(warning),
                         Verdict::ConfigError(error) => findings.error(|| error),

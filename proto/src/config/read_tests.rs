@@ -85,7 +85,7 @@ fn every_error_is_reported_at_once() {
         ("METASTORE_AUTO_COMPACT", "maybe"),
         ("METASTORE_LOG_LEVEL", "loud"),
         ("METASTORE_ELECTION_TIMOUT", "5s"),
-        ("METASTORE_LISTEN_CLIENT_URLS", "https://0.0.0.0:2379"),
+        ("METASTORE_LISTEN_CLIENT_URLS", "http://store:2379"),
         ("METASTORE_OBSERVE_INTERVAL", "2s"),
     ]);
     assert_eq!(
@@ -93,8 +93,8 @@ fn every_error_is_reported_at_once() {
         [
             "METASTORE_ELECTION_TIMOUT: there is no such variable; \
              did you mean METASTORE_ELECTION_TIMEOUT?",
-            "METASTORE_LISTEN_CLIENT_URLS=\"https://0.0.0.0:2379\": \
-             TLS is not supported yet; write http://host:port",
+            "METASTORE_LISTEN_CLIENT_URLS=\"http://store:2379\": \
+             core cannot listen on a host name; write an IP address or localhost",
             "METASTORE_ELECTION_TIMEOUT=\"soon\": \
              not a duration; write a number with a unit (ms, s, m, h, d), for example 500ms",
             "METASTORE_LOG_LEVEL=\"loud\": \
@@ -149,31 +149,8 @@ fn a_value_that_is_not_utf8_is_an_error_where_it_is_ours() {
 
 #[test]
 fn an_ignored_variable_is_a_warning_with_the_reason() {
-    let reported = warnings(&[("METASTORE_PEER_KEY_FILE", "/key")]);
-    assert_eq!(
-        reported,
-        ["METASTORE_PEER_KEY_FILE: TLS between members is not supported yet; remove it"]
-    );
-}
-
-/// A member that is alone sends no data to others.
-#[test]
-fn tls_between_members_is_refused_if_there_are_others() {
-    let name = ("METASTORE_NAME", "a");
-    let peer_auth = ("METASTORE_PEER_CLIENT_CERT_AUTH", "true");
-    let alone = ("METASTORE_INITIAL_CLUSTER", "a=http://localhost:1");
-    assert_eq!(warnings(&[name, alone, peer_auth]).len(), 1);
-    let list = "a=http://localhost:1,b=http://localhost:2,c=http://localhost:3";
-    let among_others = ("METASTORE_INITIAL_CLUSTER", list);
-    assert_eq!(
-        errors(&[name, among_others, peer_auth]),
-        [
-            "METASTORE_PEER_CLIENT_CERT_AUTH: TLS between members is not supported yet; remove it if that \
-          is acceptable, and restrict access to the ports"
-        ]
-    );
-    let switched_off = ("METASTORE_PEER_CLIENT_CERT_AUTH", "false");
-    assert_eq!(warnings(&[name, among_others, switched_off]).len(), 1);
+    let reported = warnings(&[("METASTORE_WAL_DIR", "/wal")]);
+    assert_eq!(reported, ["METASTORE_WAL_DIR: the log is in the data directory; remove it"]);
 }
 
 #[test]

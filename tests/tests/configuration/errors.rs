@@ -16,7 +16,7 @@ const TWELVE: [(&str, &str); 12] = [
     ("METASTORE_KEEP_REVISION", "5"),
     ("METASTORE_LOG_LEVEL", "loud"),
     ("METASTORE_ELECTION_TIMEOUT", "499"),
-    ("METASTORE_CLIENT_CERT_AUTH", "true"),
+    ("METASTORE_TLS_MIN_VERSION", "TLS1.0"),
     ("METASTORE_ADVERTISE_CLIENT_URLS", "here:2379"),
     ("METASTORE_LISTEN_CLIENT_URLS", "http://localhost:2379,http://127.0.0.1:2379"),
     ("METASTORE_INITIAL_CLUSTER", "other=http://localhost:2380"),

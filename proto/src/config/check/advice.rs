@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::rules::ELECTION_TIMEOUT_MAX;
+use super::tls;
 use crate::config::finding::Warning;
 use crate::config::settings::{Settings, TXN_OPS_MAX};
 use crate::config::settings::{auth, traces};
@@ -25,7 +26,7 @@ const YEAR: Duration = Duration::from_secs(8760 * 3600);
 /// A check that gives at most one warning.
 type Rule = fn(&Fields, &Settings) -> Option<Warning>;
 
-const RULES: [Rule; 28] = [
+const RULES: [Rule; 27] = [
     even_number_of_members,
     local_among_others,
     advertises_any_address,
@@ -33,7 +34,6 @@ const RULES: [Rule; 28] = [
     advertises_itself_only,
     public_without_tls,
     peers_without_tls,
-    tls_without_peers,
     few_heartbeats,
     large_requests,
     large_transactions,
@@ -57,7 +57,8 @@ const RULES: [Rule; 28] = [
 ];
 
 pub(crate) fn warnings(fields: &Fields, settings: &Settings) -> Vec<Warning> {
-    RULES.iter().filter_map(|rule| rule(fields, settings)).chain(auth::wrong_cost(fields)).collect()
+    let ruled = RULES.iter().filter_map(|rule| rule(fields, settings));
+    ruled.chain(auth::wrong_cost(fields)).chain(tls::warnings(fields, settings)).collect()
 }
 
 fn even_number_of_members(fields: &Fields, settings: &Settings) -> Option<Warning> {
@@ -115,8 +116,12 @@ fn is_public(url: &ListenUrl) -> bool {
     matches!(url.host, ListenHost::Ip(ip) if !ip.is_loopback())
 }
 
+fn is_public_and_plain(url: &ListenUrl) -> bool {
+    is_public(url) && !url.has_tls()
+}
+
 fn public_without_tls(fields: &Fields, settings: &Settings) -> Option<Warning> {
-    settings.listen.client_urls.iter().any(is_public).then(|| {
+    settings.listen.client_urls.iter().any(is_public_and_plain).then(|| {
         let reason =
             "core serves other hosts without TLS: the network can read and change requests";
         let remedy = "restrict access to the port (a NetworkPolicy or a firewall), or listen on \
@@ -126,23 +131,13 @@ fn public_without_tls(fields: &Fields, settings: &Settings) -> Option<Warning> {
 }
 
 fn peers_without_tls(fields: &Fields, settings: &Settings) -> Option<Warning> {
-    let is_open =
-        settings.member.cluster.len() > 1 && settings.listen.peer_urls.iter().any(is_public);
+    let is_open = settings.member.cluster.len() > 1
+        && settings.listen.peer_urls.iter().any(is_public_and_plain);
     is_open.then(|| {
         let reason = "core serves other members without TLS: a host that reaches the port can read and change all \
                       data";
         let remedy = "let only the members reach the port (a NetworkPolicy or a firewall)";
         fields.listen_peer_urls.finding(reason, remedy)
-    })
-}
-
-/// If there are other members, `rules.rs` refuses such a URL.
-fn tls_without_peers(fields: &Fields, settings: &Settings) -> Option<Warning> {
-    let is_alone = !settings.expects_peers();
-    let has_tls = settings.listen.peer_urls.iter().any(ListenUrl::has_tls);
-    (is_alone && has_tls).then(|| {
-        let reason = "core listens there only when there are other members, and then without TLS";
-        fields.listen_peer_urls.finding(reason, "write http://host:port")
     })
 }
 

@@ -55,11 +55,6 @@ const WARNED: &[(Vars<'static>, &str, &str)] = &[
         "others cannot connect to http://0.0.0.0:2380: it means every address",
     ),
     (
-        &[("METASTORE_LISTEN_PEER_URLS", "https://0.0.0.0:2380")],
-        "METASTORE_LISTEN_PEER_URLS",
-        "only when there are other members, and then without TLS",
-    ),
-    (
         &[("METASTORE_ELECTION_TIMEOUT", "999ms")],
         "METASTORE_ELECTION_TIMEOUT",
         "elect a new leader",

@@ -5,3 +5,4 @@ pub(super) mod advice;
 pub(super) mod rules;
 pub(super) mod stores;
 pub(super) mod suspects;
+mod tls;

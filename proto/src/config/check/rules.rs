@@ -4,11 +4,12 @@
 //! A rule is skipped if one of its variables is invalid by itself: its value is only the default
 //! then.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
+use super::tls;
 use crate::config::finding::ConfigError;
 use crate::config::settings::Settings;
 use crate::config::table::{Field, Fields};
@@ -25,11 +26,13 @@ type Rule = fn(&Fields, &Settings) -> Vec<ConfigError>;
 /// The errors that concern several variables. `known` names the variables that are invalid.
 pub(crate) fn errors(f: &Fields, settings: &Settings, known: &[String]) -> Vec<ConfigError> {
     // The variables that a rule uses, and the rule.
-    let rules: [(&[&Field], Rule); 9] = [
+    let rules: [(&[&Field], Rule); 11] = [
         (&[&f.initial_cluster, &f.name, &f.initial_advertise_peer_urls], initial_cluster),
         (&[&f.admin_socket, &f.data_dir], socket_path),
         (&[&f.initial_cluster, &f.initial_advertise_peer_urls], advertised_peers),
-        (&[&f.initial_cluster, &f.listen_peer_urls], tls_for_peers),
+        (&[&f.listen_client_urls, &f.auto_tls, &f.client_cert_auth], tls::client_errors),
+        (&[&f.listen_peer_urls, &f.peer_auto_tls, &f.peer_client_cert_auth], tls::peer_errors),
+        (&[&f.cipher_suites, &f.tls_min_version, &f.tls_max_version], tls::protocol_errors),
         (
             &[&f.listen_client_urls, &f.sidecar_listen, &f.listen_peer_urls, &f.initial_cluster],
             one_listener_a_port,
@@ -102,17 +105,6 @@ fn advertised_peers(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     unreachable.map(|reason| field.finding(reason, remedy)).into_iter().collect()
 }
 
-/// If there are no other members, `advice.rs` warns of such a URL.
-fn tls_for_peers(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
-    let has_peers = settings.expects_peers();
-    let has_tls = settings.listen.peer_urls.iter().any(ListenUrl::has_tls);
-    when(has_peers && has_tls, || no_tls_between_members(&fields.listen_peer_urls))
-}
-
-fn no_tls_between_members(field: &Field) -> ConfigError {
-    field.finding("TLS between members is not supported yet", "write http://host:port")
-}
-
 /// An address to listen on, and the variable that names it.
 struct Listener<'f> {
     field: &'f Field,
@@ -129,7 +121,13 @@ impl<'f> Listener<'f> {
 
 fn one_listener_a_port(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let listen = &settings.listen;
-    let clients = listen.client_urls.iter();
+    // `http` and `https` with the same host and port are one listener.
+    let is_shared = |url: &ListenUrl| {
+        let is_plain_twin =
+            |it: &ListenUrl| !it.has_tls() && (it.host, it.port) == (url.host, url.port);
+        url.has_tls() && listen.client_urls.iter().any(is_plain_twin)
+    };
+    let clients = listen.client_urls.iter().filter(|url| !is_shared(url));
     let mut urls: Vec<_> =
         clients.map(|url| Listener::all(&fields.listen_client_urls, url)).collect();
     let address = settings.sidecar.listen;
@@ -205,16 +203,15 @@ fn initial_cluster(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
         return vec![field.finding(refusal.reason, refusal.remedy)];
     }
     let (me, cluster) = (&settings.member, &settings.member.cluster);
-    let mut seen = BTreeSet::new();
-    let duplicate =
-        cluster.iter().flat_map(|member| &member.peer_urls).find(|url| !seen.insert(*url));
+    let mut owners = BTreeMap::new();
+    let duplicate = cluster.iter().find_map(|member| {
+        let is_taken = |url| *owners.entry(url).or_insert(&member.name) != &member.name;
+        let at = member.peer_urls.iter().map(|url| urls::authority(url)).position(is_taken)?;
+        member.peer_urls.get(at)
+    });
     if let Some(url) = duplicate {
         let reason = format!("two members have the URL {url}");
         return vec![field.finding(reason, "write for each member the URL at which it is reached")];
-    }
-    let mut peer_urls = cluster.iter().flat_map(|member| &member.peer_urls);
-    if cluster.len() > 1 && peer_urls.any(|url| url.starts_with("https://")) {
-        return vec![no_tls_between_members(field)];
     }
     if let Some(error) = shared_name(fields, settings) {
         return vec![error];

@@ -72,20 +72,10 @@ const BROKEN: &[(Vars<'static>, &str, &str, &str)] = &[
         "default=http://localhost:2380",
     ),
     (
-        &[("METASTORE_NAME", "a"), ("METASTORE_INITIAL_CLUSTER", "a=http://h:1,b=https://i:1")],
+        &[("METASTORE_NAME", "a"), ("METASTORE_INITIAL_CLUSTER", "a=http://h:1,b=https://h:1")],
         "METASTORE_INITIAL_CLUSTER",
-        "TLS between members is not supported yet",
-        "a=http://h:1,b=http://i:1",
-    ),
-    (
-        &[
-            ("METASTORE_NAME", "a"),
-            ("METASTORE_INITIAL_CLUSTER", "a=http://h:1,b=http://i:1"),
-            ("METASTORE_LISTEN_PEER_URLS", "https://0.0.0.0:1"),
-        ],
-        "METASTORE_LISTEN_PEER_URLS",
-        "TLS between members is not supported yet",
-        "http://0.0.0.0:1",
+        "two members have the URL https://h:1",
+        "a=http://h:1,b=https://i:1",
     ),
 ];
 

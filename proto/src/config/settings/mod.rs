@@ -6,6 +6,7 @@ pub(super) mod pod;
 pub(super) mod rates;
 mod sections;
 pub(super) mod sidecar;
+pub(super) mod tls;
 pub(super) mod traces;
 
 pub(crate) use sections::TXN_OPS_MAX;

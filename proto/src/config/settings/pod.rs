@@ -85,10 +85,11 @@ impl PodSettings {
         format!("{}{}{}", self.url.0, self.name_of(ordinal), self.url.1)
     }
 
-    /// The pod that has one of these peer URLs. `None`: a member outside the StatefulSet.
+    /// The pod that has one of these peer URLs, with either scheme. `None`: a member outside the
+    /// StatefulSet.
     pub fn ordinal_at(&self, peer_urls: &[String]) -> Option<u32> {
-        let (before, after) = &self.url;
-        let at = |url: &String| self.ordinal_of(url.strip_prefix(before)?.strip_suffix(after)?);
+        let (_scheme, after) = &self.url;
+        let at = |url: &String| self.ordinal_of(urls::authority(url).strip_suffix(after)?);
         peer_urls.iter().find_map(at)
     }
 
@@ -109,8 +110,8 @@ impl PodSettings {
 /// The parts of a pod's only peer URL before and after its name, which is the host's first label.
 fn around(name: &str, peer_urls: &[String]) -> Option<(String, String)> {
     let [url] = peer_urls else { return None };
-    let after = url.strip_prefix("http://")?.strip_prefix(name)?;
-    after.starts_with(['.', ':']).then(|| ("http://".to_owned(), after.to_owned()))
+    let after = urls::authority(url).strip_prefix(name)?;
+    after.starts_with(['.', ':']).then(|| (format!("{}://", urls::scheme(url)), after.to_owned()))
 }
 
 #[cfg(test)]
@@ -143,6 +144,14 @@ mod tests {
         for other in ["a-1-2.a-1-headless.other:2380", "a-1-02.a-1-headless.ns:2380", "a-1:2380"] {
             assert_eq!(pod.ordinal_at(&[format!("http://{other}")]), None, "{other}");
         }
+    }
+
+    #[test]
+    fn siblings_are_called_by_the_advertised_scheme_and_known_by_either() {
+        let pod =
+            pod(&[(URL, "https://a-1-2.a:2380"), ("METASTORE_PEER_AUTO_TLS", "true")]).unwrap();
+        assert_eq!(pod.url_of(0), "https://a-1-0.a:2380");
+        assert_eq!(pod.ordinal_at(&["http://a-1-1.a:2380".to_owned()]), Some(1));
     }
 
     #[test]

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-
 use super::auth::AuthSettings;
 use super::pod::PodSettings;
 use super::rates::{self, Exempt, RateRule};
 use super::sidecar::SidecarSettings;
+use super::tls::TlsSettings;
 use super::traces::TraceSettings;
 use crate::config::effective::{Effective, Source};
 use crate::config::finding::{ConfigError, Finding};
@@ -42,6 +42,7 @@ pub struct Settings {
     /// `None` outside a StatefulSet.
     pub pod: Option<PodSettings>,
     pub listen: ListenSettings,
+    pub tls: TlsSettings,
     pub raft: RaftSettings,
     pub store: StoreSettings,
     pub limits: LimitSettings,
@@ -186,6 +187,17 @@ impl Settings {
         self.member.cluster.len() > 1 || self.pod.is_some()
     }
 
+    /// Whether only callers with a verified certificate reach the peer port.
+    pub fn peers_are_authenticated(&self) -> bool {
+        self.tls.peer.is_authenticated()
+    }
+
+    /// Whether this member listens for other members with TLS, or a listed member does.
+    pub fn needs_peer_tls(&self) -> bool {
+        let mut listed = self.member.cluster.iter().flat_map(|member| &member.peer_urls);
+        self.tls.peer.serves_tls || listed.any(|url| url.starts_with("https://"))
+    }
+
     /// A finding about a variable of the table, with the effective value.
     pub fn finding(
         &self,
@@ -213,6 +225,7 @@ impl Settings {
         }
         let settings = Self {
             pod: PodSettings::parse(fields, &member.name, &member.advertise_peer_urls, errors),
+            tls: TlsSettings::parse(fields, &listen.client_urls, &listen.peer_urls, errors),
             member,
             listen,
             raft: RaftSettings::parse(fields, errors),
@@ -273,6 +286,7 @@ impl MemberSettings {
             .take_optional(errors, urls::advertised_urls)
             .or_else(|| mine.map(|member| member.peer_urls.clone()))
             .unwrap_or_else(|| vec![PEER_URL.to_owned()]);
+        let listed = urls::moved_to_tls(listed, &name, &advertise_peer_urls);
         let me = || ListedMember { name: name.clone(), peer_urls: advertise_peer_urls.clone() };
         let told = fields
             .advertise_client_urls
@@ -301,7 +315,7 @@ impl ListenSettings {
             client_urls: fields.listen_client_urls.take(errors, urls::listen_urls),
             peer_urls: fields
                 .listen_peer_urls
-                .take_optional(errors, urls::peer_listen_urls)
+                .take_optional(errors, urls::listen_urls)
                 .unwrap_or_default(),
             serving_threads: fields.serving_threads.take(errors, parse::count(0..=1024)),
             max_concurrent_streams: match fields

@@ -2,7 +2,7 @@
 //! metastore has are in `variables.rs`. Names are those of etcd 3.7.1 and of Bitnami's image,
 //! without their prefix.
 
-use Fate::{Ignored, Missing, Moved, Refused, RefusedWithPeers};
+use Fate::{Ignored, Missing, Moved};
 
 /// How metastore treats a setting of etcd that it does not have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,28 +11,13 @@ pub(crate) enum Fate {
     Ignored(&'static str),
     /// A warning: the named metastore variable replaces the setting.
     Moved(&'static str, &'static str),
-    /// Ignoring the setting would be unsafe, for this reason. An error, unless its value turns it
-    /// off.
-    Refused(&'static str),
-    /// Like `Refused`, with advice on what to do instead.
+    /// Ignoring the setting would be unsafe: the reason, and what to do instead. An error, unless
+    /// its value turns it off.
     Missing(&'static str, &'static str),
-    /// `Refused` if there are other members. It has no effect on a member that is alone: a warning.
-    RefusedWithPeers(&'static str),
 }
 
 /// Each treatment, with the names of its settings, separated by spaces.
 pub(crate) const SETTINGS: &[(Fate, &str)] = &[
-    (
-        Refused("TLS is not supported yet: clients would be served in plain text"),
-        "AUTO_TLS CERT_FILE CLIENT_CERT_ALLOWED_HOSTNAME CLIENT_CERT_AUTH CLIENT_CERT_FILE \
-         CLIENT_CRL_FILE CLIENT_KEY_FILE KEY_FILE TRUSTED_CA_FILE",
-    ),
-    (
-        RefusedWithPeers("TLS between members is not supported yet"),
-        "PEER_AUTO_TLS PEER_CERT_ALLOWED_CN PEER_CERT_ALLOWED_HOSTNAME PEER_CERT_FILE \
-         PEER_CLIENT_CERT_AUTH PEER_CLIENT_CERT_FILE PEER_CLIENT_KEY_FILE PEER_CRL_FILE \
-         PEER_KEY_FILE PEER_TRUSTED_CA_FILE",
-    ),
     (
         Missing("there is no discovery service", "list the members in METASTORE_INITIAL_CLUSTER"),
         "DISCOVERY DISCOVERY_ENDPOINTS DISCOVERY_SRV DISCOVERY_TOKEN",
@@ -80,11 +65,6 @@ pub(crate) const SETTINGS: &[(Fate, &str)] = &[
          DISCOVERY_INSECURE_SKIP_TLS_VERIFY DISCOVERY_INSECURE_TRANSPORT DISCOVERY_KEEPALIVE_TIME \
          DISCOVERY_KEEPALIVE_TIMEOUT DISCOVERY_KEY DISCOVERY_PASSWORD DISCOVERY_PROXY \
          DISCOVERY_REQUEST_TIMEOUT DISCOVERY_SRV_NAME DISCOVERY_USER",
-    ),
-    (
-        Ignored("TLS is not supported yet"),
-        "CIPHER_SUITES PEER_SKIP_CLIENT_SAN_VERIFICATION SELF_SIGNED_CERT_VALIDITY TLS_MAX_VERSION \
-         TLS_MIN_VERSION",
     ),
     (
         Ignored("auth is off until a root password is set or a client enables it"),

@@ -124,21 +124,8 @@ const FLAGS: &[(&str, &str, &str)] = &[
 
 /// What cannot work yet, or would be unsafe to drop in silence. Each is an error with the other
 /// value.
-const REFUSED: &[&str] = &[
-    "auto-tls",
-    "cert-file",
-    "client-cert-allowed-hostname",
-    "client-cert-auth",
-    "client-cert-file",
-    "client-crl-file",
-    "client-key-file",
-    "discovery-endpoints",
-    "discovery-srv",
-    "discovery-token",
-    "initial-cluster",
-    "key-file",
-    "trusted-ca-file",
-];
+const REFUSED: &[&str] =
+    &["discovery-endpoints", "discovery-srv", "discovery-token", "initial-cluster"];
 
 /// The numbers of errors, and of warnings about this variable itself.
 fn tried(name: &str, text: &str) -> (usize, usize) {

@@ -30,8 +30,8 @@ pub(crate) enum Verdict {
 }
 
 /// Decides whether a variable that is not in the table is an error, a warning, or ignored. No
-/// message contains the value, which may be a secret. `has_peers`: there are other members.
-pub(crate) fn classify(name: &str, text: &str, has_peers: bool) -> Verdict {
+/// message contains the value, which may be a secret.
+pub(crate) fn classify(name: &str, text: &str) -> Verdict {
     let unknown = "there is no such variable";
     if name.chars().count() > NAME_MAX {
         let beginning: String = name.chars().take(NAME_MAX).collect();
@@ -62,11 +62,6 @@ pub(crate) fn classify(name: &str, text: &str, has_peers: bool) -> Verdict {
         Some(Fate::Moved(to, reason)) => (reason, format!("set {to} instead")),
         Some(_) if parse::boolean(text) == Ok(false) => {
             ("this is off in any case", "remove it".to_owned())
-        }
-        Some(Fate::RefusedWithPeers(reason)) if !has_peers => (reason, "remove it".to_owned()),
-        Some(Fate::Refused(reason) | Fate::RefusedWithPeers(reason)) => {
-            let remedy = "remove it if that is acceptable, and restrict access to the ports";
-            return Verdict::ConfigError(Finding::of_name(name, reason, remedy));
         }
         Some(Fate::Missing(reason, remedy)) => {
             return Verdict::ConfigError(Finding::of_name(name, reason, remedy));
@@ -115,6 +110,26 @@ pub(crate) fn unread_password(name: &str, is_set: impl Fn(&str) -> bool) -> Opti
     let reason = "variables of etcd are not read, so every client could read and write all keys";
     (!is_set(&ours("")) && !is_set(&ours("_FILE")))
         .then(|| Finding::of_name(name, reason, format!("set {}", ours(rest))))
+}
+
+/// A variable of etcd that was to protect a port, and is not read. This is an error until `is_set`
+/// holds for metastore's variable. Without `has_peers` the peer port is closed.
+pub(crate) fn unread_tls(
+    name: &str,
+    text: &str,
+    has_peers: bool,
+    is_set: impl Fn(&str) -> bool,
+) -> Option<ConfigError> {
+    const GUARDS: [&str; 6] =
+        ["AUTO_TLS", "CERT_FILE", "KEY_FILE", "TRUSTED_CA_FILE", "CERT_AUTH", "CRL_FILE"];
+    let setting = name.strip_prefix(ETCD_PREFIX)?;
+    let ours = Variable::find(&format!("{PREFIX}{setting}"))?.name;
+    let guards =
+        GUARDS.iter().any(|end| setting.ends_with(end)) || setting.contains("CERT_ALLOWED");
+    let is_on = parse::boolean(text) != Ok(false) && (has_peers || !setting.starts_with("PEER_"));
+    let reason = "variables of etcd are not read, so the port would lack this protection";
+    (guards && is_on && !is_set(ours))
+        .then(|| Finding::of_name(name, reason, format!("set {ours}")))
 }
 
 /// Whether Kubernetes set the variable for a Service whose name begins with `metastore` or `etcd`.

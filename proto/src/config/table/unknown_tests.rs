@@ -1,7 +1,7 @@
 use super::*;
 
 fn message(name: &str, text: &str) -> String {
-    match classify(name, text, false) {
+    match classify(name, text) {
         Verdict::Silence => String::new(),
         Verdict::Warning(found) => format!("warning: {found}"),
         Verdict::ConfigError(found) => format!("error: {found}"),
@@ -34,18 +34,18 @@ fn links_to_services_are_no_error() {
     let longest = format!("metastore-{}", "s".repeat(LABEL_MAX - "metastore-".len()));
     for service in ["metastore", "metastore-headless", "metastore-0", "etcd", &longest] {
         for (name, text) in links_of(service) {
-            assert_eq!(classify(&name, &text, false), Verdict::Silence, "{name}={text}");
+            assert_eq!(classify(&name, &text), Verdict::Silence, "{name}={text}");
         }
     }
     let service = longest.to_uppercase().replace('-', "_");
     let longest = format!("{service}_SERVICE_PORT_{}", "P".repeat(LABEL_MAX));
-    assert_eq!((longest.len(), classify(&longest, "2379", false)), (140, Verdict::Silence));
+    assert_eq!((longest.len(), classify(&longest, "2379")), (140, Verdict::Silence));
 }
 
 #[test]
 fn a_name_that_is_too_long_for_kubernetes_is_cut() {
     let name = format!("METASTORE_SERVICE_PORT_{}", "P".repeat(NAME_MAX));
-    let Verdict::ConfigError(error) = classify(&name, "", false) else { panic!("{name}") };
+    let Verdict::ConfigError(error) = classify(&name, "") else { panic!("{name}") };
     assert_eq!(error.variable.chars().count(), NAME_MAX + 1);
     assert!(error.variable.ends_with("P…") && error.remedy == "remove it");
 }
@@ -71,7 +71,7 @@ fn what_only_resembles_a_service_link_is_unknown() {
         ("METASTORE_PORT_2379", "1"),
         ("METASTORE_SERVICE", "1"),
     ] {
-        assert!(matches!(classify(name, text, false), Verdict::ConfigError(_)), "{name}");
+        assert!(matches!(classify(name, text), Verdict::ConfigError(_)), "{name}");
     }
 }
 
@@ -91,7 +91,6 @@ fn a_misspelt_name_gets_a_suggestion_if_it_resembles_any() {
 
 #[test]
 fn both_prefixes_are_treated_alike() {
-    let remove = "remove it if that is acceptable, and restrict access to the ports";
     for (setting, text, outcome) in [
         ("WAL_DIR", "/wal", "warning: the log is in the data directory; remove it".to_owned()),
         (
@@ -101,14 +100,7 @@ fn both_prefixes_are_treated_alike() {
              instead"
                 .to_owned(),
         ),
-        ("AUTO_TLS", "false", "warning: this is off in any case; remove it".to_owned()),
-        (
-            "AUTO_TLS",
-            "true",
-            format!(
-                "error: TLS is not supported yet: clients would be served in plain text; {remove}"
-            ),
-        ),
+        ("DISCOVERY", "false", "warning: this is off in any case; remove it".to_owned()),
     ] {
         let (kind, rest) = outcome.split_once(' ').unwrap();
         for prefix in [PREFIX, ETCD_PREFIX] {
@@ -139,5 +131,20 @@ fn the_cluster_of_etcd_is_an_error_until_ours_is_set() {
         let (name, ours) = (format!("{ETCD_PREFIX}{setting}"), format!("{PREFIX}{setting}"));
         assert_eq!(other_store(&name, text, |_| false).unwrap().remedy, format!("set {ours}"));
         assert_eq!(other_store(&name, text, |name| name == ours), None);
+    }
+}
+
+#[test]
+fn a_port_never_loses_the_protection_of_an_unread_variable_in_silence() {
+    for (name, text, has_peers, is_set, is_error) in [
+        ("ETCD_CERT_FILE", "/tls.crt", false, false, true),
+        ("ETCD_CERT_FILE", "/tls.crt", false, true, false),
+        ("ETCD_CLIENT_CERT_AUTH", "true", false, false, true),
+        ("ETCD_CLIENT_CERT_AUTH", "false", false, false, false),
+        ("ETCD_PEER_CERT_ALLOWED_CN", "peer", true, false, true),
+        ("ETCD_PEER_CERT_ALLOWED_CN", "peer", false, false, false),
+        ("ETCD_TLS_MIN_VERSION", "TLS1.3", true, false, false),
+    ] {
+        assert_eq!(unread_tls(name, text, has_peers, |_| is_set).is_some(), is_error, "{name}");
     }
 }

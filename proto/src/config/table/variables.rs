@@ -194,10 +194,10 @@ variables! {
 
     listen_client_urls "METASTORE_LISTEN_CLIENT_URLS" Core Urls = "http://localhost:2379"
     "Where core serves clients, over gRPC and HTTP: IP addresses, or `localhost`, which means both \
-    127.0.0.1 and ::1."
+    127.0.0.1 and ::1. `https://` serves TLS, and may share its host and port with `http://`."
 
     advertise_client_urls "METASTORE_ADVERTISE_CLIENT_URLS" Core Urls = ""
-    "The URLs that core tells its clients to use; `https` if a proxy with TLS is in front. Empty: the \
+    "The URLs that core tells its clients to use. Empty: the \
     listen URLs. If one of them means every address, core tells each client the address that it used."
 
     listen_peer_urls "METASTORE_LISTEN_PEER_URLS" Core Urls = ""
@@ -222,6 +222,83 @@ variables! {
     force_new_cluster "METASTORE_FORCE_NEW_CLUSTER" Core Bool = "false"
     "For one start, when a majority of the members is lost for good: this member becomes the only one, with the data \
     that it has. Read docs/operations/recovery.md#when-a-majority-is-lost first, and remove the variable afterwards."
+
+    cert_file "METASTORE_CERT_FILE" Core Path = ""
+    "The certificate for `https://` client URLs, in PEM, followed by its intermediate CAs. Core reads all \
+    files of TLS again when they change."
+
+    key_file "METASTORE_KEY_FILE" Core Path = ""
+    "The private key of METASTORE_CERT_FILE, in PEM (PKCS#1, SEC1 or PKCS#8), not encrypted."
+
+    client_cert_file "METASTORE_CLIENT_CERT_FILE" Core Path = ""
+    "Without effect: etcd calls its own client port with this certificate, and core makes no such call."
+
+    client_key_file "METASTORE_CLIENT_KEY_FILE" Core Path = ""
+    "Without effect, like METASTORE_CLIENT_CERT_FILE."
+
+    trusted_ca_file "METASTORE_TRUSTED_CA_FILE" Core Path = ""
+    "The CAs of clients, in PEM. If it is set, each client of an `https://` URL must show a certificate."
+
+    client_cert_auth "METASTORE_CLIENT_CERT_AUTH" Core Bool = "false"
+    "Whether the CommonName of a client's certificate is its user. It needs METASTORE_TRUSTED_CA_FILE."
+
+    client_crl_file "METASTORE_CLIENT_CRL_FILE" Core Path = ""
+    "Revoked certificates of clients: one list in DER, or several in PEM. Their open connections end, too."
+
+    client_cert_allowed_hostname "METASTORE_CLIENT_CERT_ALLOWED_HOSTNAME" Core Text = ""
+    "Host names or IP addresses, separated by commas. A client's certificate must be valid for one. Empty: any."
+
+    auto_tls "METASTORE_AUTO_TLS" Core Bool = "false"
+    "Whether core makes a self-signed certificate for clients, in the data directory. Clients cannot verify it."
+
+    peer_cert_file "METASTORE_PEER_CERT_FILE" Core Path = ""
+    "The certificate for `https://` peer URLs, in PEM, followed by its intermediate CAs. Core also shows it \
+    when it calls other members."
+
+    peer_key_file "METASTORE_PEER_KEY_FILE" Core Path = ""
+    "The private key of METASTORE_PEER_CERT_FILE."
+
+    peer_client_cert_file "METASTORE_PEER_CLIENT_CERT_FILE" Core Path = ""
+    "The certificate that core shows when it calls other members. Empty: METASTORE_PEER_CERT_FILE."
+
+    peer_client_key_file "METASTORE_PEER_CLIENT_KEY_FILE" Core Path = ""
+    "The private key of METASTORE_PEER_CLIENT_CERT_FILE."
+
+    peer_trusted_ca_file "METASTORE_PEER_TRUSTED_CA_FILE" Core Path = ""
+    "The CAs of members, in PEM. If it is set, each caller of an `https://` peer URL must show a certificate. \
+    Empty: any caller is let in, and the system's CAs verify the members that core calls."
+
+    peer_client_cert_auth "METASTORE_PEER_CLIENT_CERT_AUTH" Core Bool = "false"
+    "Whether core refuses to use TLS between members without METASTORE_PEER_TRUSTED_CA_FILE."
+
+    peer_crl_file "METASTORE_PEER_CRL_FILE" Core Path = ""
+    "Revoked certificates of members: one list in DER, or several in PEM. Their open connections end, too."
+
+    peer_cert_allowed_cn "METASTORE_PEER_CERT_ALLOWED_CN" Core Text = ""
+    "CommonNames, separated by commas. A member's certificate must have one. Empty: any."
+
+    peer_cert_allowed_hostname "METASTORE_PEER_CERT_ALLOWED_HOSTNAME" Core Text = ""
+    "Host names or IP addresses, separated by commas. A member's certificate must be valid for one. Empty: any."
+
+    peer_skip_client_san_verification "METASTORE_PEER_SKIP_CLIENT_SAN_VERIFICATION" Core Bool = "false"
+    "Whether a member may call from an address that its certificate does not name, as behind NAT or a proxy."
+
+    peer_auto_tls "METASTORE_PEER_AUTO_TLS" Core Bool = "false"
+    "Whether core makes a self-signed certificate for other members, and verifies none of theirs. That \
+    encrypts, and keeps no stranger out."
+
+    self_signed_cert_validity "METASTORE_SELF_SIGNED_CERT_VALIDITY" Core Count("years") = "1"
+    "How long a certificate that core makes itself is valid. Core renews it 14 days before its end."
+
+    cipher_suites "METASTORE_CIPHER_SUITES" Core Text = ""
+    "The cipher suites of TLS 1.2 on both ports, by Go's names, separated by commas. Empty: ECDHE with \
+    AES-GCM or ChaCha20, which are all that core has."
+
+    tls_min_version "METASTORE_TLS_MIN_VERSION" Core Text = "TLS1.2"
+    "The oldest version of TLS on both ports: `TLS1.2` or `TLS1.3`."
+
+    tls_max_version "METASTORE_TLS_MAX_VERSION" Core Text = ""
+    "The newest version of TLS on both ports: `TLS1.2` or `TLS1.3`. Empty: the newest that core has."
 
     stateful_set "METASTORE_STATEFUL_SET" Both Text = ""
     "The Kubernetes StatefulSet of this pod. Its pods are the members, in place of METASTORE_INITIAL_CLUSTER: \

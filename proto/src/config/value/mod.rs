@@ -1,5 +1,6 @@
 //! From text to values: numbers, sizes, durations and URLs.
 
+pub(super) mod ciphers;
 pub(super) mod parse;
 mod types;
 pub(super) mod urls;

@@ -7,7 +7,7 @@ use super::parse::{self, Parsed, refusal};
 /// An address to listen on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenUrl {
-    /// Normalised: `http://host:port`. Only a peer URL of a member that is alone may have `https`.
+    /// Normalised: `http://host:port`, or with `https`.
     pub text: String,
     pub host: ListenHost,
     /// 0: the system chooses.
@@ -23,7 +23,7 @@ pub enum ListenHost {
 
 impl ListenUrl {
     /// Whether TLS is asked for.
-    pub(crate) fn has_tls(&self) -> bool {
+    pub fn has_tls(&self) -> bool {
         self.text.starts_with("https://")
     }
 

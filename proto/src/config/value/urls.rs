@@ -19,25 +19,10 @@ pub(crate) fn urls(text: &str) -> Parsed<Vec<Url>> {
     each(text, url)
 }
 
-/// URLs to listen on for clients, each once.
+/// URLs to listen on, each once.
 pub(crate) fn listen_urls(text: &str) -> Parsed<Vec<ListenUrl>> {
-    each_once(text, |text| match url(text) {
-        Ok(url) if url.text.starts_with("https") => {
-            Err(refusal("TLS is not supported yet", "write http://host:port"))
-        }
-        Ok(_) | Err(_) => listen_url(text),
-    })
-}
-
-/// URLs to listen on for other members, each once. If there are others, `check/rules.rs` refuses
-/// `https`.
-pub(crate) fn peer_listen_urls(text: &str) -> Parsed<Vec<ListenUrl>> {
-    each_once(text, listen_url)
-}
-
-fn each_once(text: &str, parse: impl Fn(&str) -> Parsed<ListenUrl>) -> Parsed<Vec<ListenUrl>> {
     let mut urls: Vec<ListenUrl> = Vec::new();
-    for url in each(text, parse)? {
+    for url in each(text, listen_url)? {
         if !urls.contains(&url) {
             urls.push(url);
         }
@@ -84,6 +69,33 @@ pub(crate) fn cluster(text: &str) -> Parsed<Vec<ListedMember>> {
     Ok(urls.into_iter().map(member).collect())
 }
 
+pub(crate) fn scheme(url: &str) -> &'static str {
+    if url.starts_with("https:") { "https" } else { "http" }
+}
+
+/// `host:port`: the same for `http` and `https`.
+pub(crate) fn authority(url: &str) -> &str {
+    url.split_once("://").map_or(url, |(_, authority)| authority)
+}
+
+/// The list with `https` for all, if this member advertises with `https` what the list has with
+/// `http`: the list is then older than the change to TLS, in which all listen with TLS first.
+pub(crate) fn moved_to_tls(
+    listed: Vec<ListedMember>,
+    name: &str,
+    advertised: &[String],
+) -> Vec<ListedMember> {
+    let with_tls = |member: &ListedMember| {
+        let urls = member.peer_urls.iter().map(|url| format!("https://{}", authority(url)));
+        let peer_urls = urls.collect::<BTreeSet<_>>().into_iter().collect();
+        ListedMember { name: member.name.clone(), peer_urls }
+    };
+    let has_moved = |it: &ListedMember| {
+        it.name == name && it.peer_urls != advertised && with_tls(it).peer_urls == advertised
+    };
+    if listed.iter().any(has_moved) { listed.iter().map(with_tls).collect() } else { listed }
+}
+
 /// The listen URLs for the advertised peer URLs. An IP address and `localhost` are kept. Any other
 /// host name becomes `[::]`: it may resolve to any address of the host, and a pod's address
 /// changes.
@@ -98,7 +110,7 @@ pub(crate) fn listened_for_peers(advertised: &[String]) -> Vec<ListenUrl> {
             }
             Err(_) => (ListenHost::Ip(Ipv6Addr::UNSPECIFIED.into()), "[::]".to_owned()),
         };
-        let text = format!("http://{name}:{}", url.port);
+        let text = format!("{}://{name}:{}", scheme(&url.text), url.port);
         if !listened.iter().any(|other| other.text == text) {
             listened.push(ListenUrl { text, host, port: url.port });
         }
@@ -130,8 +142,7 @@ pub(crate) fn without_wildcards(listened: Vec<String>, peer_urls: &[String]) -> 
     };
     let replaced = |text: String| match url(&text) {
         Ok(url) if url.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified()) => {
-            let scheme = if url.text.starts_with("https:") { "https" } else { "http" };
-            format!("{scheme}://{host}:{}", url.port)
+            format!("{}://{host}:{}", scheme(&url.text), url.port)
         }
         _ => text,
     };

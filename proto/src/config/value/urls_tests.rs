@@ -32,11 +32,10 @@ fn a_url_that_is_not_a_host_and_a_port_is_refused() {
 }
 
 #[test]
-fn a_proxy_may_have_tls_and_core_may_not() {
+fn core_listens_on_tcp_with_or_without_tls() {
     assert_eq!(advertised_urls("HTTPS://a:2/,http://a:1").unwrap(), ["http://a:1", "https://a:2"]);
-    let refused = listen_urls("http://127.0.0.1:1,https://127.0.0.1:2").unwrap_err();
-    assert_eq!(refused.reason, "TLS is not supported yet");
-    assert!(listen_urls("https://store.example:2").unwrap_err().reason.starts_with("TLS is not"));
+    let both = listen_urls("http://127.0.0.1:1,https://127.0.0.1:1").unwrap();
+    assert_eq!(both.iter().map(|url| url.has_tls()).collect::<Vec<_>>(), [false, true]);
     let refused = listen_urls("unix:///run/etcd.sock").unwrap_err();
     assert!(refused.reason.starts_with("core listens on TCP only"), "{refused:?}");
 }

@@ -6,6 +6,7 @@
 //! - [`store`]: the rows on the disk.
 //! - [`raft`]: consensus, and its log.
 //! - [`replica`]: one member at work: applies what consensus has committed.
+//! - [`tls`]: certificates, and the connections of both ports.
 //! - [`api`]: decodes and checks requests, and encodes responses.
 //!
 //! [`server`] puts them together and starts the threads. Before that, [`format1`] migrates old
@@ -20,3 +21,4 @@ pub mod raft;
 pub mod replica;
 pub mod server;
 pub mod store;
+pub mod tls;

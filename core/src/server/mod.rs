@@ -10,6 +10,8 @@
 //! | `log-retire` | `raft/log/files/retirer.rs` | removes old files of the log |
 //! | `admin` | `admin.rs` | serves the admin socket, also while the store is being opened |
 //! | `peers` | `peers.rs` | serves the port for other members, and keeps a connection to each |
+//! | `tls-client`, `tls-peer` | `net/tls.rs`, `net/handshake.rs` | accept the connections of a port with TLS, and make its handshakes |
+//! | `reload-client`, `reload-peer` | `net/tls.rs` | read the TLS files of a port again, and end the connections that they refuse |
 //! | `upkeep` | `maintenance/upkeep.rs`, `maintenance/flushes.rs` | each second: measures the disk, flushes the store, allows log truncation |
 //! | `reclaim` | `maintenance/reclaim.rs` | frees the disk space of compacted history |
 //! | `traces` | `traces.rs` | sends traces to a collector |
@@ -25,6 +27,7 @@
 //! |---|---|---|
 //! | binds the client port, without listening | `net/listener.rs` | 69 if the port stays taken for 2 s |
 //! | takes the data directory | `store/directory.rs` | 69 if it is in use, 65 if it is another program's |
+//! | reads the TLS files | `net/tls.rs` | 74 |
 //! | starts the admin socket: from here on the sidecar can call core | `admin.rs` | 69 |
 //! | migrates data of storage format 1 | `format1/steps.rs` | 65 if the data is damaged, 74 without the space |
 //! | with other members: binds the peer port, and serves it | `peers.rs` | 69 if the port stays taken for 2 s |

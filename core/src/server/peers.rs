@@ -5,20 +5,22 @@ use std::time::Duration;
 
 use metastore_proto::config::Settings;
 use metastore_proto::peer::Introduction;
-use socket2::Socket;
 use tokio::net::TcpListener;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
 
 use super::cluster::{block_check, hash_check, resync};
-use super::net::listener;
+use super::net::handshake::Handshakes;
+use super::net::listener::{self, Bound};
 use super::threads::spawn_serving;
 use crate::api::Worker;
 use crate::api::peer::{LimitedService, PeerService, keep_link};
 use crate::api::transport::{CallerStream, PendingConnections, WINDOW};
 use crate::domain::Fault;
+use crate::tls::{self, Connection, Side, Socket};
 
 /// How often the thread checks whether the list of members has changed.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -27,7 +29,9 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Threads for work that blocks, such as a hash of all keys.
 const POOL: usize = 4;
 /// Accepted connections that may wait.
-const QUEUE: usize = 16;
+const QUEUE: usize = 64;
+/// Connections in each stage of a TLS handshake.
+const HANDSHAKES_MAX: usize = 64;
 /// How often an idle caller is pinged, and for how long it may not answer: it may be waiting for
 /// its disk.
 const PING: Duration = Duration::from_secs(10);
@@ -50,7 +54,7 @@ impl PeerThread {
 
 /// Starts the thread. `sockets` are bound already if there are other members; otherwise the port is
 /// taken when the first one is added.
-pub(super) fn start(settings: &Settings, sockets: Vec<Socket>) -> Result<PeerThread, Fault> {
+pub(super) fn start(settings: &Settings, sockets: Vec<Bound>) -> Result<PeerThread, Fault> {
     let service = PeerService::default();
     let (worker, connected) = oneshot::channel::<Arc<Worker>>();
     let (served, settings) = (service.clone(), settings.clone());
@@ -101,10 +105,14 @@ async fn bind_late(service: &PeerService, settings: &Settings) {
         match listener::bind(&settings.listen.peer_urls, "METASTORE_LISTEN_PEER_URLS") {
             Ok(sockets) => {
                 tokio::spawn(serve(service.clone(), sockets));
-                tracing::warn!(
-                    "core listens for other members now, without TLS: let only the members reach the port (a \
-                     NetworkPolicy or a firewall)"
-                );
+                if settings.tls.peer.serves_plain {
+                    tracing::warn!(
+                        "core listens for other members now, without TLS: let only the members reach the \
+                         port (a NetworkPolicy or a firewall)"
+                    );
+                } else {
+                    tracing::info!("core listens for other members now");
+                }
                 return;
             }
             Err(fault) => {
@@ -115,13 +123,25 @@ async fn bind_late(service: &PeerService, settings: &Settings) {
     }
 }
 
-async fn serve(service: PeerService, sockets: Vec<Socket>) {
+async fn serve(service: PeerService, sockets: Vec<Bound>) {
     let (sender, accepted) = mpsc::channel(QUEUE);
     let pending = Arc::<PendingConnections>::default();
-    for socket in sockets {
-        let (sender, pending) = (sender.clone(), Arc::clone(&pending));
+    let port = tls::port(Side::Peer).filter(|port| port.can_serve());
+    let handshakes = port.map(|port| Arc::new(Handshakes::new(Arc::clone(port), HANDSHAKES_MAX)));
+    for Bound { socket, has_plain, has_tls, .. } in sockets {
+        let handshakes = handshakes.clone().filter(|_| has_tls);
+        if handshakes.is_none() && !has_plain {
+            tracing::error!(
+                "other members cannot connect: https:// needs METASTORE_PEER_CERT_FILE"
+            );
+            continue;
+        }
+        let runtime =
+            handshakes.as_ref().map_or_else(Handle::current, |it| it.port.runtime.clone());
+        let _entered = runtime.enter();
+        let intake = Intake { pending: Arc::clone(&pending), sender: sender.clone() };
         match listener::begin(socket) {
-            Ok(listener) => drop(tokio::spawn(accept(listener, pending, sender))),
+            Ok(listener) => drop(runtime.spawn(accept(listener, intake, handshakes, has_plain))),
             Err(error) => tracing::error!(%error, "cannot listen for other members"),
         }
     }
@@ -137,17 +157,47 @@ async fn serve(service: PeerService, sockets: Vec<Socket>) {
     }
 }
 
-async fn accept(
-    listener: TcpListener,
+/// The way from the sockets to the service.
+#[derive(Clone)]
+struct Intake {
     pending: Arc<PendingConnections>,
     sender: mpsc::Sender<std::io::Result<CallerStream>>,
+}
+
+impl Intake {
+    async fn take(&self, connection: Connection) {
+        // This fails only when the service has ended. The connection is then closed.
+        drop(self.sender.send(Ok(self.pending.accept(connection))).await);
+    }
+
+    /// With a full queue the connection is closed, because this task has left every other bound.
+    async fn take_with_tls(self, handshakes: Arc<Handshakes>, socket: Socket, has_plain: bool) {
+        if let Some((connection, _is_http2)) = handshakes.take(socket, has_plain).await
+            && let Ok(place) = self.sender.try_reserve()
+        {
+            place.send(Ok(self.pending.accept(connection)));
+        }
+    }
+}
+
+/// `handshakes` is `None` for a socket that serves only plain text.
+async fn accept(
+    listener: TcpListener,
+    intake: Intake,
+    handshakes: Option<Arc<Handshakes>>,
+    has_plain: bool,
 ) {
     loop {
         match listener.accept().await {
-            Ok((stream, _peer)) => {
+            Ok((stream, address)) => {
                 drop(stream.set_nodelay(true));
-                if sender.send(Ok(pending.accept(stream))).await.is_err() {
-                    return;
+                let socket = Socket::new(stream, address);
+                if let Some(handshakes) = handshakes.clone() {
+                    tokio::spawn(intake.clone().take_with_tls(handshakes, socket, has_plain));
+                    // Handshakes under way come first.
+                    tokio::task::yield_now().await;
+                } else {
+                    intake.take(Connection::plain(socket)).await;
                 }
             }
             Err(error) => {

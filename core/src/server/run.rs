@@ -14,7 +14,7 @@ use super::cluster::leaving::{self, End};
 use super::cluster::publishing::prepare_to_serve;
 use super::cluster::{duplicate, force, repair, resync};
 use super::net::listener::Acceptor;
-use super::net::{listener, serving};
+use super::net::{listener, serving, tls};
 use super::open::{Opened, free_ballast};
 use super::pod::{discovery, leave, recover, rejoin};
 use super::running::Running;
@@ -71,6 +71,7 @@ async fn serve(
     let sockets = bind(&settings.listen.client_urls, "METASTORE_LISTEN_CLIENT_URLS").await?;
     let directory = take_with_retry(|| Directory::take(&settings.member.data_dir)).await?;
     let directory = Arc::new(directory);
+    tls::start(settings)?;
     let (faults, mut faulted) = mpsc::channel(FAULTS);
     let admin = admin::start(settings, Arc::clone(&status))?;
     let ballast = Arc::new(Ballast::new(directory.path(), settings.store.ballast_bytes));

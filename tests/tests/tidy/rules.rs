@@ -32,6 +32,7 @@ pub(crate) const LAYERS: &[Layer] = &[
         ],
     },
     Layer { name: "disk", may_name: &["domain"], banned: &[] },
+    Layer { name: "tls", may_name: &["domain"], banned: &[] },
     Layer { name: "store", may_name: &["disk", "domain"], banned: &[] },
     Layer { name: "raft", may_name: &["disk", "domain"], banned: &[] },
     Layer {
@@ -45,7 +46,7 @@ pub(crate) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "api",
-        may_name: &["replica", "disk", "domain"],
+        may_name: &["replica", "tls", "disk", "domain"],
         banned: &[("rocksdb", "the API translates and stores nothing")],
     },
 ];

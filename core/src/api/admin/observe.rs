@@ -8,6 +8,7 @@ use metastore_proto::admin as pb;
 use crate::clock;
 use crate::domain::alarm::{Alarm, AlarmCause, AlarmKind};
 use crate::replica::{MemberStatus, Operation, Phase, Role};
+use crate::tls::{self, Side};
 
 /// Identifies this process. Known before the store is open.
 #[derive(Debug, Clone)]
@@ -54,6 +55,7 @@ pub fn observe(
             resident_bytes: resident_bytes(),
             limit_bytes: status.memory_limit(),
         }),
+        tls_ports: Side::ALL.into_iter().filter_map(tls_port).collect(),
         // `service.rs` adds the rest when the store is open.
         rate_rules: Vec::new(),
         clients: Vec::new(),
@@ -61,6 +63,20 @@ pub fn observe(
         requests: None,
         data_dir: String::new(),
     }
+}
+
+fn tls_port(side: Side) -> Option<pb::TlsPort> {
+    let (port, now) = (tls::port(side)?, clock::unix_ms() / 1000);
+    let expiry = |tls::Expiry { file, unix_seconds }| pb::TlsExpiry {
+        file,
+        unix_seconds,
+        left_seconds: unix_seconds - now,
+    };
+    Some(pb::TlsPort {
+        name: side.name().to_owned(),
+        reload_failure: port.reload_failure().unwrap_or_default(),
+        expiries: port.expiries().into_iter().map(expiry).collect(),
+    })
 }
 
 /// Memory of the process that is not a copy of a file: the kernel cannot take it back. 0: not

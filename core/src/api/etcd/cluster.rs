@@ -131,12 +131,13 @@ async fn change(call: &Call, request: MembersRequest) -> Result<u64, Status> {
     Ok(id)
 }
 
-/// Returns the peer URLs of a request if there are any, and each has the form `http://HOST:PORT`.
+/// Returns the peer URLs of a request if there are any, and each is `http[s]://HOST:PORT`.
 fn checked(urls: Vec<String>) -> Result<Vec<String>, Status> {
     // As in etcd, nothing may follow the port, not even a slash.
     let is_url = |text: &String| {
         let authority = text.parse::<Uri>().ok().and_then(|url| url.into_parts().authority);
-        authority.is_some_and(|it| it.port().is_some() && *text == format!("http://{it}"))
+        let rest = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://"));
+        authority.is_some_and(|it| it.port().is_some() && rest == Some(it.as_str()))
     };
     if urls.is_empty() || !urls.iter().all(is_url) {
         return Err(status::BAD_MEMBER_URLS.into());
@@ -161,7 +162,8 @@ fn replacement(url: &str, used: &Authority) -> Option<String> {
     let (host, port) = (url.host()?.trim_matches(['[', ']']), url.port_u16()?);
     let is_any = host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
     let port_used = used.port_u16().unwrap_or(port);
-    (is_any || port == 0).then(|| format!("http://{}:{port_used}", used.host()))
+    let scheme = url.scheme_str()?;
+    (is_any || port == 0).then(|| format!("{scheme}://{}:{port_used}", used.host()))
 }
 
 #[cfg(test)]
@@ -172,6 +174,7 @@ mod tests {
     fn a_url_that_means_every_address_is_the_one_that_the_client_used() {
         for (listened, used, listed) in [
             ("http://0.0.0.0:2379", "store:12379", "http://store:12379"),
+            ("https://0.0.0.0:2379", "store:12379", "https://store:12379"),
             ("http://0.0.0.0:2379", "store", "http://store:2379"),
             ("http://[::]:2379", "[fd00::1]:2379", "http://[fd00::1]:2379"),
             ("http://127.0.0.1:0", "127.0.0.1:4711", "http://127.0.0.1:4711"),

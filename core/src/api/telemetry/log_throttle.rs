@@ -7,7 +7,7 @@ const INTERVAL_MS: i64 = 1000;
 
 /// When the next line may be written, and how many events had none since the last.
 #[derive(Debug, Default)]
-pub(super) struct LogThrottle {
+pub(crate) struct LogThrottle {
     next_ms: AtomicI64,
     unlogged: AtomicU64,
 }
@@ -15,7 +15,7 @@ pub(super) struct LogThrottle {
 impl LogThrottle {
     /// If the next line is due, returns how many lines were suppressed since the last one.
     /// Otherwise counts this line as suppressed.
-    pub(super) fn allow(&self, now_ms: i64) -> Option<u64> {
+    pub(crate) fn allow(&self, now_ms: i64) -> Option<u64> {
         let next = self.next_ms.load(Ordering::Relaxed);
         let later = now_ms + INTERVAL_MS;
         let (order, is_due) = (Ordering::Relaxed, now_ms >= next);

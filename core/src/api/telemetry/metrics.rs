@@ -1,8 +1,8 @@
 //! Core's metrics, with name, labels and help. Where the meaning is etcd's, the name is etcd's;
 //! docs/reference/metrics.md lists those that are missing.
 //!
-//! Five groups have their own files: `rpc_metrics.rs` (what every RPC has), `durations.rs`,
-//! `process_metrics.rs`, `peer_metrics.rs` and `traces/counts.rs`.
+//! Six groups have their own files: `rpc_metrics.rs` (what every RPC has), `durations.rs`,
+//! `process_metrics.rs`, `peer_metrics.rs`, `tls_metrics.rs` and `traces/counts.rs`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,6 +19,7 @@ use super::process_metrics::ProcessMetrics;
 use super::record::{CallRecord, Stage};
 use super::register::{Register, Registered};
 use super::rpc_metrics::RpcMetrics;
+use super::tls_metrics::TlsMetrics;
 use super::traces::SpanCounts;
 use crate::api::limits::{Rates, RuleUse};
 use crate::api::version;
@@ -91,6 +92,7 @@ impl Metrics {
     pub fn new(is_extensive: bool, member_id: u64) -> Registered<Arc<Self>> {
         let register = Register::default();
         register.0.register(Box::new(ProcessMetrics::new()?))?;
+        register.0.register(Box::new(TlsMetrics::new()?))?;
         let (own, id) = (env!("CARGO_PKG_VERSION"), format!("{member_id:x}"));
         let text = |name, help, label, text| register.text(name, help, label, text);
         text("metastore_build_info", "Version of this program.", "version", own)?;

@@ -2,7 +2,7 @@
 
 pub(super) mod abuse;
 pub mod durations;
-mod log_throttle;
+pub(crate) mod log_throttle;
 pub mod metrics;
 mod peer_metrics;
 mod process_metrics;
@@ -10,5 +10,6 @@ pub mod record;
 mod register;
 pub mod rpc_metrics;
 pub(super) mod slow;
+mod tls_metrics;
 mod trace_ids;
 pub mod traces;

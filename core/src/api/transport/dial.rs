@@ -19,6 +19,7 @@ use tonic::{Response, Status};
 
 use super::names;
 use super::protocol::WINDOW;
+use crate::tls::{self, Connection, Side, Socket};
 
 /// The error for a host that answers, and has no process at the port.
 pub const REFUSED: &str = "connection refused";
@@ -34,15 +35,17 @@ const RESPONSE_BYTES_MAX: usize = 8 << 20;
 
 /// Connects to the member at `url`. The error says why that has failed, without the URL.
 pub async fn dial(url: &str) -> Result<PeersClient<Channel>, String> {
+    // tonic would make a handshake of its own for `https`, with credentials that never change.
+    let connector = Connector { has_tls: url.starts_with("https://") };
     // A host that crashes does not close its connections: pings notice that.
-    let endpoint = Endpoint::from_shared(url.to_owned())
+    let endpoint = Endpoint::from_shared(url.replacen("https://", "http://", 1))
         .map_err(|error| cause::root(&error).to_string())?
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(WINDOW)
         .http2_keep_alive_interval(PING)
         .keep_alive_timeout(PING)
         .keep_alive_while_idle(true);
-    let channel = endpoint.connect_with_connector(Connector).await;
+    let channel = endpoint.connect_with_connector(connector).await;
     let channel = channel.map_err(|error| cause::root(&error).to_string())?;
     Ok(PeersClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX))
 }
@@ -76,11 +79,13 @@ pub(crate) fn with_cause(status: Status) -> Status {
     }
 }
 
-/// Opens the TCP connections of a channel, also when it connects again.
-struct Connector;
+/// Opens the connections of a channel, also when it connects again.
+struct Connector {
+    has_tls: bool,
+}
 
 impl Service<Uri> for Connector {
-    type Response = TokioIo<TcpStream>;
+    type Response = TokioIo<Connection>;
     type Error = String;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, String>> + Send>>;
 
@@ -89,11 +94,24 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        Box::pin(async move { open(&uri).await.map(TokioIo::new) })
+        let has_tls = self.has_tls;
+        Box::pin(async move { connect(&uri, has_tls).await.map(TokioIo::new) })
     }
 }
 
-async fn open(uri: &Uri) -> Result<TcpStream, String> {
+async fn connect(uri: &Uri, has_tls: bool) -> Result<Connection, String> {
+    let socket = open(uri).await?;
+    if !has_tls {
+        return Ok(Connection::plain(socket));
+    }
+    let port = tls::port(Side::Peer).ok_or(
+        "the URL has https://, and this member has no files for TLS between members; set \
+         METASTORE_PEER_CERT_FILE, METASTORE_PEER_KEY_FILE and METASTORE_PEER_TRUSTED_CA_FILE",
+    )?;
+    port.connect(uri.host().unwrap_or_default(), socket).await
+}
+
+async fn open(uri: &Uri) -> Result<Socket, String> {
     let (host, port) = (uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(80));
     let name = names::resolve(&format!("{host}:{port}")).await?;
     let mut why = String::new();
@@ -102,7 +120,7 @@ async fn open(uri: &Uri) -> Result<TcpStream, String> {
             Ok(Ok(stream)) => {
                 // This fails only for a connection that has ended, which its first use notices.
                 drop(stream.set_nodelay(true));
-                return Ok(stream);
+                return Ok(Socket::new(stream, address));
             }
             Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => REFUSED.to_owned(),
             Ok(Err(error)) => error.to_string(),

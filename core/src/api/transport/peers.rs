@@ -14,7 +14,7 @@ use tonic::transport::Channel;
 
 use super::outbox::Outbox;
 use crate::clock;
-use crate::domain::cluster::member::Member;
+use crate::domain::cluster::member::{Member, is_same_place};
 
 /// Members that may connect before this one knows them.
 const EARLY_MAX: usize = 8;
@@ -224,7 +224,9 @@ impl Peers {
         for (id, urls) in of_settings.chain(early.iter().map(|(id, urls)| (*id, urls))) {
             let known = reached.entry(id).or_default();
             for url in urls {
-                if !known.contains(url) {
+                // A stale setting must not make plain text the fallback of TLS.
+                let has_tls = |it: &String| it.starts_with("https:") && is_same_place(it, url);
+                if !known.contains(url) && !known.iter().any(has_tls) {
                     known.push(url.clone());
                 }
             }
@@ -296,6 +298,13 @@ mod tests {
         let listed = ListedMember { name: "2".to_owned(), peer_urls: url("new") };
         let reached = followed(&Peers::default(), &[member(2, url("old"))], &[listed]);
         assert_eq!(reached, [["old", "new"]]);
+    }
+
+    #[test]
+    fn a_member_with_tls_is_not_called_in_plain_text() {
+        let listed = ListedMember { name: "2".to_owned(), peer_urls: url("http://b:1") };
+        let reached = followed(&Peers::default(), &[member(2, url("https://b:1"))], &[listed]);
+        assert_eq!(reached, [["https://b:1"]]);
     }
 
     #[test]

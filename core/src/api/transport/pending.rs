@@ -13,8 +13,9 @@ use std::task::{Context, Poll, Waker, ready};
 
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tonic::transport::server::Connected;
+
+use crate::tls::Connection;
 
 const PENDING_MAX: usize = 64;
 /// Enough for an `Introduction`, a request to join, or a `Hello` with the packets behind it in the
@@ -47,7 +48,7 @@ pub struct Handshaken(Arc<Caller>);
 
 impl PendingConnections {
     /// A program has connected.
-    pub fn accept(self: &Arc<Self>, stream: TcpStream) -> CallerStream {
+    pub fn accept(self: &Arc<Self>, stream: Connection) -> CallerStream {
         let state = State { left: None, is_closed: false, reader: None };
         let caller = Arc::new(Caller { state: Mutex::new(state), pending: Arc::clone(self) });
         self.add(&caller);
@@ -119,7 +120,7 @@ impl Drop for Handshaken {
 /// A connection that reads only what its caller may send.
 #[derive(Debug)]
 pub struct CallerStream {
-    stream: TcpStream,
+    stream: Connection,
     caller: Arc<Caller>,
 }
 
@@ -187,17 +188,19 @@ impl AsyncWrite for CallerStream {
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpStream};
     use tokio::time::{Duration, timeout};
 
     use super::*;
+    use crate::tls::Socket;
 
     async fn connected(
         listener: &TcpListener,
         pending: &Arc<PendingConnections>,
     ) -> (TcpStream, CallerStream) {
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        (client, pending.accept(listener.accept().await.unwrap().0))
+        let (stream, address) = listener.accept().await.unwrap();
+        (client, pending.accept(Connection::plain(Socket::new(stream, address))))
     }
 
     #[tokio::test]

@@ -25,6 +25,12 @@ impl Member {
 
     /// Whether other members reach it at one of these URLs.
     pub fn is_at(&self, peer_urls: &[String]) -> bool {
-        self.peer_urls.iter().any(|url| peer_urls.contains(url))
+        self.peer_urls.iter().any(|url| peer_urls.iter().any(|other| is_same_place(url, other)))
     }
+}
+
+/// Whether two URLs have the same host and port. A member keeps them when it changes to TLS.
+pub fn is_same_place<'u>(one: &'u str, other: &'u str) -> bool {
+    let place = |url: &'u str| url.split_once("://").map_or(url, |(_scheme, place)| place);
+    place(one) == place(other)
 }

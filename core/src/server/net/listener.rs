@@ -9,11 +9,14 @@ use std::time::Duration;
 use metastore_proto::config::ListenUrl;
 use socket2::{Domain, Socket, TcpKeepalive, Type};
 use tokio::net::TcpListener;
+use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, JoinSet};
 
+use super::handshake::Handshakes;
 use super::serving::{Open, ServingThreads};
 use crate::domain::Fault;
 use crate::replica::MemberStatus;
+use crate::tls::{self, Connection, Side};
 
 /// Connections that may wait in the kernel to be accepted. Further clients have to retry.
 const BACKLOG: i32 = 1024;
@@ -22,16 +25,31 @@ const RETRY: Duration = Duration::from_millis(50);
 /// The connection of a client that has acknowledged nothing for this time is closed: the client has
 /// lost its power or its network. TCP sends probes from half of this time on.
 const GONE: Duration = Duration::from_secs(120);
+/// Connections in each stage of a TLS handshake, if core may open enough files.
+const HANDSHAKES_MAX: usize = 1024;
+
+/// A socket, and what the URLs with its address ask for.
+pub(crate) struct Bound {
+    pub socket: Socket,
+    address: SocketAddr,
+    pub has_plain: bool,
+    pub has_tls: bool,
+}
 
 /// Binds all URLs. `variable` is the setting that has them.
-pub(crate) fn bind(urls: &[ListenUrl], variable: &str) -> Result<Vec<Socket>, Fault> {
-    let mut bound = Vec::new();
+pub(crate) fn bind(urls: &[ListenUrl], variable: &str) -> Result<Vec<Bound>, Fault> {
+    let mut bound: Vec<Bound> = Vec::new();
     for url in urls {
         let mut failed = None;
-        let before = bound.len();
+        let (has_plain, has_tls) = (!url.has_tls(), url.has_tls());
         for address in url.addresses() {
+            if let Some(shared) = bound.iter_mut().find(|it| it.address == address) {
+                shared.has_plain |= has_plain;
+                shared.has_tls |= has_tls;
+                continue;
+            }
             match bind_one(address) {
-                Ok(socket) => bound.push(socket),
+                Ok(socket) => bound.push(Bound { socket, address, has_plain, has_tls }),
                 Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
                     return Err(Fault::taken(format!(
                         "{}: another process listens on {address}; stop it, or set {variable} to \
@@ -43,7 +61,8 @@ pub(crate) fn bind(urls: &[ListenUrl], variable: &str) -> Result<Vec<Socket>, Fa
             }
         }
         // One of localhost's two addresses may not exist on this machine.
-        if let (Some((address, error)), true) = (failed, bound.len() == before) {
+        let is_bound = bound.iter().any(|it| url.addresses().contains(&it.address));
+        if let (Some((address, error)), false) = (failed, is_bound) {
             let why = match error.kind() {
                 std::io::ErrorKind::PermissionDenied => {
                     format!("core is not allowed to listen on port {}", address.port())
@@ -88,13 +107,21 @@ impl Acceptor {
 }
 
 pub(crate) fn listen(
-    sockets: Vec<Socket>,
+    sockets: Vec<Bound>,
     threads: &ServingThreads,
     status: &Arc<MemberStatus>,
     connections_max: usize,
 ) -> Result<Acceptor, Fault> {
     let mut tasks = Vec::new();
-    for socket in sockets {
+    // Unfinished handshakes take at most half of the connections.
+    let stage_max = HANDSHAKES_MAX.min(connections_max / 4);
+    let handshakes =
+        tls::port(Side::Client).map(|port| Arc::new(Handshakes::new(Arc::clone(port), stage_max)));
+    for Bound { socket, has_plain, has_tls, .. } in sockets {
+        let handshakes = handshakes.clone().filter(|_| has_tls);
+        let runtime =
+            handshakes.as_ref().map_or_else(Handle::current, |it| it.port.runtime.clone());
+        let _entered = runtime.enter();
         let listener = begin(socket).map_err(|error| match error.kind() {
             std::io::ErrorKind::AddrInUse => Fault::taken(
                 "another process listens on the client port; stop it, or set \
@@ -102,8 +129,8 @@ pub(crate) fn listen(
             ),
             _ => Fault::taken(format!("cannot listen for clients: {error}")),
         })?;
-        let (threads, status) = (threads.clone(), Arc::clone(status));
-        tasks.push(tokio::spawn(accept(listener, threads, status, connections_max)));
+        let intake = Arc::new(Intake { threads: threads.clone(), handshakes, has_plain });
+        tasks.push(runtime.spawn(accept(listener, intake, Arc::clone(status), connections_max)));
     }
     Ok(Acceptor { tasks })
 }
@@ -114,16 +141,40 @@ pub(crate) fn begin(socket: Socket) -> std::io::Result<TcpListener> {
     TcpListener::from_std(StdListener::from(socket))
 }
 
+/// The way from one socket to the serving threads.
+struct Intake {
+    threads: ServingThreads,
+    /// `None`: the socket serves only plain text.
+    handshakes: Option<Arc<Handshakes>>,
+    has_plain: bool,
+}
+
+impl Intake {
+    /// `None`: the connection has ended before its first request.
+    async fn take(self: Arc<Self>, socket: tls::Socket, open: Open) -> Option<()> {
+        let (connection, is_http2) = if let Some(handshakes) = &self.handshakes {
+            handshakes.take(socket, self.has_plain).await?
+        } else {
+            let mut connection = Connection::plain(socket);
+            let is_http2 = connection.is_http2().await.ok()?;
+            connection.detach().ok()?;
+            (connection, is_http2)
+        };
+        self.threads.take(connection, is_http2, open).await;
+        Some(())
+    }
+}
+
 /// Gives each connection to a serving thread. While `connections_max` are open, others wait to be
 /// accepted: the store needs the remaining file descriptors.
 async fn accept(
     listener: TcpListener,
-    threads: ServingThreads,
+    intake: Arc<Intake>,
     status: Arc<MemberStatus>,
     connections_max: usize,
 ) {
     let mut has_warned = false;
-    // Connections without a first byte. They are closed when core stops, because this is dropped.
+    // Connections without a request. They are closed when core stops, because this is dropped.
     let mut silent = JoinSet::new();
     loop {
         while silent.try_join_next().is_some() {}
@@ -137,8 +188,8 @@ async fn accept(
             tokio::time::sleep(RETRY).await;
             continue;
         }
-        let stream = match listener.accept().await {
-            Ok((stream, _peer)) => stream,
+        let (stream, address) = match listener.accept().await {
+            Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");
                 tokio::time::sleep(RETRY).await;
@@ -146,7 +197,12 @@ async fn accept(
             }
         };
         drop(stream.set_nodelay(true));
-        silent.spawn(threads.clone().take(stream, Open::count(&status.connections)));
+        let (socket, open) = (tls::Socket::new(stream, address), Open::count(&status.connections));
+        silent.spawn(Arc::clone(&intake).take(socket, open));
+        if intake.handshakes.is_some() {
+            // Handshakes under way come first: a crowd waits in the kernel, and displaces none.
+            tokio::task::yield_now().await;
+        }
     }
 }
 

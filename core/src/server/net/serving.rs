@@ -2,7 +2,6 @@
 //! it ends.
 
 use std::error::Error;
-use std::net::TcpStream as StdStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -10,7 +9,6 @@ use std::time::Duration;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -20,6 +18,7 @@ use crate::domain::Fault;
 use crate::replica::Outputs;
 use crate::replica::write::proposer::{THREADS_MAX, thread_of};
 use crate::server::threads::spawn_serving;
+use crate::tls::Connection;
 
 /// Accepted connections that may wait for a thread. With more, core accepts no other until one is
 /// taken.
@@ -86,7 +85,7 @@ struct Serving {
 
 /// An accepted connection, and the counters of open connections.
 struct Accepted {
-    stream: StdStream,
+    stream: Connection,
     counted: [Open; 2],
 }
 
@@ -107,21 +106,15 @@ impl Drop for Open {
 }
 
 impl ServingThreads {
-    /// Hands a connection to a thread, chosen by its first byte. "P" (HTTP/2 begins with "PRI")
-    /// goes to the gRPC thread with the fewest connections. All else goes to the thread `http`, so
-    /// that probes and metrics do not wait behind thousands of gRPC calls.
-    pub(crate) async fn take(self, stream: TcpStream, open: Open) {
-        let mut first = [0];
-        // Without a first byte the client has disconnected, and the connection is dropped.
-        if let Ok(1) = stream.peek(&mut first).await
-            && let Ok(stream) = stream.into_std()
-        {
-            let least = self.grpc.iter().min_by_key(|it| it.connections.load(Ordering::Relaxed));
-            let thread = least.filter(|_| first == *b"P").unwrap_or(&self.http);
-            let counted = [open, Open::count(&thread.connections)];
-            // Sending fails only if the thread has ended. The connection is then closed.
-            drop(thread.sender.send(Accepted { stream, counted }).await);
-        }
+    /// Hands a detached connection to a thread. HTTP/2 goes to the gRPC thread with the fewest
+    /// connections. All else goes to the thread `http`, so that probes and metrics do not wait
+    /// behind thousands of gRPC calls.
+    pub(crate) async fn take(&self, stream: Connection, is_http2: bool, open: Open) {
+        let least = self.grpc.iter().min_by_key(|it| it.connections.load(Ordering::Relaxed));
+        let thread = least.filter(|_| is_http2).unwrap_or(&self.http);
+        let counted = [open, Open::count(&thread.connections)];
+        // Sending fails only if the thread has ended. The connection is then closed.
+        drop(thread.sender.send(Accepted { stream, counted }).await);
     }
 }
 
@@ -244,39 +237,35 @@ async fn notify_progress(worker: Arc<Worker>, interval: Duration) {
 
 async fn connection(worker: Arc<Worker>, accepted: Accepted, mut stopping: watch::Receiver<bool>) {
     let Accepted { stream, counted: _counted } = accepted;
-    // Without an address the client has already disconnected.
-    if let Ok(client) = stream.peer_addr()
-        && let Ok(stream) = TcpStream::from_std(stream)
-    {
-        let builder = protocol(worker.context.settings().listen.max_concurrent_streams);
-        let connection = Arc::new(worker.context.admission.rates.connect(client));
-        let service = service_fn(|request| {
-            router::serve(Arc::clone(&worker), Arc::clone(&connection), request)
-        });
-        let serving = builder.serve_connection(TokioIo::new(yielding(stream)), service);
-        tokio::pin!(serving);
-        let goes_away = async {
-            tokio::select! {
-                () = async { drop(stopping.wait_for(|it| *it).await) } => {}
-                () = worker.context.sheds_connection() => {}
-            }
-        };
+    let (client, common_name) = (stream.address(), stream.common_name());
+    tracing::debug!(%client, ?common_name, "a client has connected");
+    let builder = protocol(worker.context.settings().listen.max_concurrent_streams);
+    let connection = Arc::new(worker.context.admission.rates.connect(client));
+    let service =
+        service_fn(|request| router::serve(Arc::clone(&worker), Arc::clone(&connection), request));
+    let serving = builder.serve_connection(TokioIo::new(yielding(stream)), service);
+    tokio::pin!(serving);
+    let goes_away = async {
         tokio::select! {
-            ended = serving.as_mut() => {
-                if let Err(error) = ended && is_misuse(&*error) {
-                    worker.context.telemetry.abuse.log(client, "its connection broke a limit of HTTP/2");
-                }
+            () = async { drop(stopping.wait_for(|it| *it).await) } => {}
+            () = worker.context.sheds_connection() => {}
+        }
+    };
+    tokio::select! {
+        ended = serving.as_mut() => {
+            if let Err(error) = ended && is_misuse(&*error) {
+                worker.context.telemetry.abuse.log(client, "its connection broke a limit of HTTP/2");
             }
-            () = goes_away => {
-                let since = tokio::time::Instant::now();
-                serving.as_mut().graceful_shutdown();
-                drop(serving.as_mut().await);
-                // While the client reads its last responses it may still send. If the connection
-                // were closed now, it would be reset, and the client would lose what it has not
-                // read.
-                if since.elapsed() > ROUND {
-                    tokio::time::sleep(LINGER).await;
-                }
+        }
+        () = goes_away => {
+            let since = tokio::time::Instant::now();
+            serving.as_mut().graceful_shutdown();
+            drop(serving.as_mut().await);
+            // While the client reads its last responses it may still send. If the connection
+            // were closed now, it would be reset, and the client would lose what it has not
+            // read.
+            if since.elapsed() > ROUND {
+                tokio::time::sleep(LINGER).await;
             }
         }
     }

@@ -8,22 +8,21 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, join};
-use tokio::net::TcpStream;
-use tokio::net::tcp::OwnedReadHalf;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::coop;
+
+use crate::tls::Connection;
 
 /// tokio's cooperative budget gives a task 128 steps before the task must yield. A read takes 32 of
 /// them, so the task yields after 4 reads of about 8 KiB: some hundred small requests, which take a
 /// few milliseconds.
 const STEPS: usize = 32;
 
-pub(super) fn yielding(stream: TcpStream) -> impl AsyncRead + AsyncWrite + Unpin {
-    let (read, write) = stream.into_split();
-    join(Yielding(read), write)
+pub(super) fn yielding(stream: Connection) -> impl AsyncRead + AsyncWrite + Unpin {
+    Yielding(stream)
 }
 
-struct Yielding(OwnedReadHalf);
+struct Yielding(Connection);
 
 impl AsyncRead for Yielding {
     fn poll_read(
@@ -39,5 +38,35 @@ impl AsyncRead for Yielding {
             }
         }
         Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Yielding {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffers: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write_vectored(cx, buffers)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.0.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(cx)
     }
 }

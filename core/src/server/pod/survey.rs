@@ -8,6 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::api::transport::{UNRESOLVED, handshake, is_unknown_name};
+use crate::domain::cluster::member::is_same_place;
 use crate::domain::cluster::siblings::{Sibling, Siblings};
 
 /// Seven pods may vote, and a StatefulSet that is scaled too far may give two more a turn.
@@ -35,7 +36,7 @@ pub(super) async fn survey(pod: &PodSettings, limit: Duration) -> Siblings {
     siblings
 }
 
-fn sibling(name: &str, url: &String, response: Result<Introduction, String>) -> Sibling {
+fn sibling(name: &str, url: &str, response: Result<Introduction, String>) -> Sibling {
     let response = match response {
         Ok(response) => response,
         Err(why) if is_unknown_name(&why) => return Sibling::Absent,
@@ -45,7 +46,9 @@ fn sibling(name: &str, url: &String, response: Result<Introduction, String>) -> 
     let Introduction { cluster_id, is_leader, agreed, peer_urls, .. } = response;
     if response.volume == 0 {
         Sibling::Starting
-    } else if response.name != name || !(peer_urls.is_empty() || peer_urls.contains(url)) {
+    } else if response.name != name
+        || !(peer_urls.is_empty() || peer_urls.iter().any(|it| is_same_place(it, url)))
+    {
         Sibling::Unreachable("another pod has its last known address".to_owned())
     } else if cluster_id == 0 {
         Sibling::Empty

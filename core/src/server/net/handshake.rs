@@ -1,0 +1,197 @@
+//! Takes the connections of a socket with TLS from their first byte to their first request.
+//!
+//! A connection passes two stages: until its whole hello has come, and from there on. Each stage
+//! has a bound, and one more connection closes the oldest. An honest caller is through within a few
+//! round trips, so those that stall cannot keep it out.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rustls::server::Acceptor;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
+
+use crate::api::telemetry::log_throttle::LogThrottle;
+use crate::clock;
+use crate::tls::{self, Connection, Port, Socket};
+
+/// The first byte of a TLS handshake.
+const HANDSHAKE: u8 = 0x16;
+/// Read as a frame of HTTP/2 this is no SETTINGS, so a client of gRPC sends no request.
+const USE_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\n\
+    Connection: close\r\nContent-Length: 45\r\n\r\nThis port serves only TLS: use https:// URLs\n";
+/// What a refused caller may still send, and for how long, before the socket is closed.
+const LINGER_BYTES: u64 = 64 << 10;
+const LINGER: Duration = Duration::from_secs(1);
+
+pub(crate) struct Handshakes {
+    pub port: Arc<Port>,
+    before_hello: Stage,
+    after_hello: Stage,
+    log: LogThrottle,
+}
+
+enum Opening {
+    Plain(Socket),
+    Tls(Box<StartHandshake<Socket>>),
+}
+
+impl Handshakes {
+    /// `stage_max`: connections in each of the two stages.
+    pub(crate) fn new(port: Arc<Port>, stage_max: usize) -> Self {
+        let stage = || Stage { max: stage_max.max(1), waiting: Mutex::default() };
+        Self { port, before_hello: stage(), after_hello: stage(), log: LogThrottle::default() }
+    }
+
+    /// The connection, ready to move to another thread, and whether it speaks HTTP/2. `None`: it
+    /// has ended.
+    pub(crate) async fn take(
+        &self,
+        socket: Socket,
+        allows_plain: bool,
+    ) -> Option<(Connection, bool)> {
+        let (address, until) = (socket.address(), Instant::now() + Port::HANDSHAKE_TIMEOUT);
+        let fail = |error: &io::Error| self.fail(address, error);
+        let opening = self.before_hello.pass(until, open(socket, allows_plain, &fail)).await;
+        let opening = opening.inspect_err(fail).ok()??;
+        let mut is_secured = false;
+        let rest = async {
+            let mut connection = match opening {
+                Opening::Plain(socket) => Connection::plain(socket),
+                Opening::Tls(hello) => match self.port.accept(*hello).await {
+                    Ok(connection) => connection,
+                    Err((error, socket)) => {
+                        fail(&error);
+                        linger(socket?).await;
+                        return None;
+                    }
+                },
+            };
+            is_secured = true;
+            let is_http2 = connection.is_http2().await.ok()?;
+            connection.detach().ok()?;
+            Some((connection, is_http2))
+        };
+        let taken = self.after_hello.pass(until, rest).await;
+        // A caller that has finished its handshake and sends no request has not failed in it.
+        taken.inspect_err(|error| _ = (!is_secured).then(|| fail(error))).ok()?
+    }
+
+    fn fail(&self, address: std::net::SocketAddr, error: &io::Error) {
+        self.port.handshake_failures.fetch_add(1, Ordering::Relaxed);
+        if let Some(unlogged) = self.log.allow(clock::monotonic_ms()) {
+            let (port, reason) = (self.port.side.name(), tls::reason(error));
+            tracing::warn!(port, %address, reason, unlogged, "a TLS handshake has failed");
+        }
+    }
+}
+
+/// Reads the caller's hello. A caller that leaves without a byte has not failed: kube-apiserver and
+/// load balancers test the port that way.
+async fn open(
+    mut socket: Socket,
+    allows_plain: bool,
+    fail: &impl Fn(&io::Error),
+) -> Option<Opening> {
+    let mut first = [0];
+    if socket.stream().ok()?.peek(&mut first).await.ok()? == 0 {
+        return None;
+    }
+    if first == [HANDSHAKE] {
+        let hello = LazyConfigAcceptor::new(Acceptor::default(), socket).await;
+        return hello.inspect_err(fail).ok().map(|hello| Opening::Tls(Box::new(hello)));
+    }
+    if allows_plain {
+        return Some(Opening::Plain(socket));
+    }
+    fail(&io::Error::other("it sends plain text to a port that serves only TLS"));
+    socket.write_all(USE_TLS).await.ok()?;
+    linger(socket).await;
+    None
+}
+
+/// Closing a socket with unread bytes resets it, and the caller may lose the reason that was sent.
+async fn linger(mut socket: Socket) {
+    let drain = async {
+        socket.shutdown().await?;
+        tokio::io::copy(&mut socket.take(LINGER_BYTES), &mut tokio::io::sink()).await
+    };
+    drop(timeout(LINGER, drain).await);
+}
+
+struct Stage {
+    max: usize,
+    waiting: Mutex<Waiting>,
+}
+
+#[derive(Default)]
+struct Waiting {
+    entered: u64,
+    /// The oldest first. Dropping a sender closes its connection.
+    places: BTreeMap<u64, oneshot::Sender<()>>,
+}
+
+/// Frees a place in a stage when it is dropped.
+struct Place<'s>(&'s Stage, u64);
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        self.0.waiting.lock().places.remove(&self.1);
+    }
+}
+
+impl Stage {
+    fn enter(&self, sender: oneshot::Sender<()>) -> Place<'_> {
+        let mut waiting = self.waiting.lock();
+        if waiting.places.len() >= self.max {
+            waiting.places.pop_first();
+        }
+        waiting.entered += 1;
+        let number = waiting.entered;
+        waiting.places.insert(number, sender);
+        Place(self, number)
+    }
+
+    /// Does the work, unless the time is over or newer connections need the place.
+    async fn pass<T>(&self, until: Instant, work: impl Future<Output = T>) -> io::Result<T> {
+        let (sender, displaced) = oneshot::channel();
+        let _place = self.enter(sender);
+        tokio::select! {
+            biased;
+            done = timeout_at(until, work) => done.map_err(|_late| {
+                io::Error::new(ErrorKind::TimedOut, "it has not finished its handshake within 10 s")
+            }),
+            _ = displaced => Err(io::Error::other("it was the oldest of too many handshakes")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use super::*;
+
+    #[test]
+    fn the_sentence_for_plain_text_has_its_length() {
+        let (head, body) = str::from_utf8(USE_TLS).unwrap().split_once("\r\n\r\n").unwrap();
+        assert!(head.ends_with(&format!("Content-Length: {}", body.len())));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_newer_connection_displaces_the_oldest_and_the_others_time_out() {
+        let stage = Stage { max: 2, waiting: Mutex::default() };
+        let until = Instant::now() + Port::HANDSHAKE_TIMEOUT;
+        let silent = || stage.pass(until, pending::<()>());
+        let (oldest, older, honest) = tokio::join!(silent(), silent(), stage.pass(until, async {}));
+        assert_eq!(oldest.unwrap_err().kind(), ErrorKind::Other);
+        assert_eq!(older.unwrap_err().kind(), ErrorKind::TimedOut);
+        assert!(honest.is_ok() && stage.waiting.lock().places.is_empty());
+    }
+}

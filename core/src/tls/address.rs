@@ -1,0 +1,120 @@
+//! Checks that a member calls from an address that its certificate names, as etcd does. Only
+//! verified certificates come here, so a stranger causes no look-up.
+
+use std::collections::HashSet;
+use std::ffi::CStr;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use socket2::SockAddr;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use super::certificate::Names;
+
+/// Checks that ask the name server at the same time. Others wait, until their timeout.
+const LOOKUPS_MAX: usize = 4;
+/// Names that one check looks up.
+const HOSTS_MAX: usize = 32;
+const TIMEOUT: Duration = Duration::from_secs(8);
+/// A caller that has passed before is let in if the name server takes longer than this.
+const KNOWN_TIMEOUT: Duration = Duration::from_millis(200);
+/// With more, all are forgotten.
+const KNOWN_MAX: usize = 64;
+
+#[derive(Debug)]
+pub(super) struct AddressCheck {
+    /// The hosts of the members in the settings. A wildcard cannot be looked up, but they can.
+    members: Vec<String>,
+    lookups: Arc<Semaphore>,
+    known: Arc<Mutex<HashSet<(IpAddr, Names)>>>,
+}
+
+impl AddressCheck {
+    pub(super) fn new(members: Vec<String>) -> Self {
+        Self { members, lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)), known: Arc::default() }
+    }
+
+    /// As in etcd, a certificate without any host name or address passes.
+    pub(super) async fn check(&self, names: &Names, address: IpAddr) -> Result<(), String> {
+        let address = address.to_canonical();
+        if names.addresses.contains(&address)
+            || names.addresses.is_empty() && names.hosts.is_empty()
+        {
+            return Ok(());
+        }
+        let caller = (address, names.clone());
+        let is_known = self.known.lock().contains(&caller);
+        let limit = if is_known { KNOWN_TIMEOUT } else { TIMEOUT };
+        if !names.hosts.is_empty() && timeout(limit, self.look_up(caller)).await.unwrap_or(is_known)
+        {
+            return Ok(());
+        }
+        Err(format!(
+            "its certificate names neither the address {address} nor a host that resolves to it; \
+             add one, or set METASTORE_PEER_SKIP_CLIENT_SAN_VERIFICATION"
+        ))
+    }
+
+    async fn look_up(&self, caller: (IpAddr, Names)) -> bool {
+        let Ok(permit) = Arc::clone(&self.lookups).acquire_owned().await else { return false };
+        let (members, known) = (self.members.clone(), Arc::clone(&self.known));
+        // A look-up cannot be cancelled: it keeps its permit, and its result serves the next call.
+        let work = move || {
+            let (_permit, is_named) = (permit, is_named(caller.0, &caller.1, &members));
+            let mut known = known.lock();
+            if known.len() >= KNOWN_MAX {
+                known.clear();
+            }
+            if is_named {
+                known.insert(caller)
+            } else {
+                known.remove(&caller)
+            };
+            is_named
+        };
+        spawn_blocking(work).await.unwrap_or(false)
+    }
+}
+
+fn is_named(address: IpAddr, names: &Names, members: &[String]) -> bool {
+    let is_below_wildcard = |host: &str| {
+        names
+            .hosts
+            .iter()
+            .any(|it| it.starts_with("*.") && host.ends_with(it.trim_start_matches('*')))
+    };
+    let resolves = |host: &String| {
+        let found = (host.as_str(), 0).to_socket_addrs();
+        found.is_ok_and(|mut all| all.any(|it| it.ip().to_canonical() == address))
+    };
+    let exact = names.hosts.iter().filter(|host| !host.starts_with('*'));
+    let covered = members.iter().filter(|host| is_below_wildcard(host));
+    host_of(address).is_some_and(|host| names.hosts.contains(&host) || is_below_wildcard(&host))
+        || covered.chain(exact).take(HOSTS_MAX).any(resolves)
+}
+
+/// The reverse look-up, in lower case.
+#[expect(unsafe_code, reason = "the standard library has no reverse look-up")]
+fn host_of(address: IpAddr) -> Option<String> {
+    const HOST_BYTES: libc::socklen_t = 1025;
+    let address = SockAddr::from(SocketAddr::new(address, 0));
+    let mut host = [0_u8; HOST_BYTES as usize];
+    // SAFETY: both pointers are valid for the lengths beside them, and no service is asked for.
+    let code = unsafe {
+        libc::getnameinfo(
+            address.as_ptr().cast(),
+            address.len(),
+            host.as_mut_ptr().cast(),
+            HOST_BYTES,
+            std::ptr::null_mut(),
+            0,
+            libc::NI_NAMEREQD,
+        )
+    };
+    let host = CStr::from_bytes_until_nul(&host).ok().filter(|_| code == 0)?.to_str().ok()?;
+    Some(host.trim_end_matches('.').to_ascii_lowercase())
+}

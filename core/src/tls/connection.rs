@@ -1,0 +1,233 @@
+//! The one kind of connection of both ports: with or without TLS, accepted or dialled.
+
+use std::io::{self, ErrorKind, IoSlice};
+use std::net::{SocketAddr, TcpStream as StdStream};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
+
+use futures_util::task::AtomicWaker;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsStream;
+
+use super::certificate::Role;
+
+/// Enough of HTTP/2's preface to tell it from every method of HTTP/1.
+const PREFACE: &[u8] = b"PRI";
+
+/// A TCP socket that can move to the runtime of another thread, also from below TLS.
+#[derive(Debug)]
+pub struct Socket {
+    attached: Option<TcpStream>,
+    /// Joins the runtime of the thread that uses it next.
+    detached: Option<StdStream>,
+    address: SocketAddr,
+}
+
+impl Socket {
+    /// `address` is that of the other side.
+    pub fn new(stream: TcpStream, address: SocketAddr) -> Self {
+        Self { attached: Some(stream), detached: None, address }
+    }
+
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    pub fn stream(&mut self) -> io::Result<&mut TcpStream> {
+        if let Some(stream) = self.detached.take() {
+            self.attached = Some(TcpStream::from_std(stream)?);
+        }
+        self.attached.as_mut().ok_or_else(|| ErrorKind::NotConnected.into())
+    }
+
+    pub(super) fn detach(&mut self) -> io::Result<()> {
+        if let Some(stream) = self.attached.take() {
+            self.detached = Some(stream.into_std()?);
+        }
+        Ok(())
+    }
+}
+
+/// The verified certificates of the other side. Its port verifies them again after each reload.
+#[derive(Debug)]
+pub(super) struct Verified {
+    pub chain: Vec<CertificateDer<'static>>,
+    pub role: Role,
+    pub at: UnixTime,
+    pub address: SocketAddr,
+    pub is_refused: AtomicBool,
+    /// One task drives both directions of a connection.
+    pub task: AtomicWaker,
+}
+
+impl Verified {
+    /// Fails all further reads and writes.
+    pub(super) fn refuse(&self) {
+        self.is_refused.store(true, Ordering::Release);
+        self.task.wake();
+    }
+}
+
+#[derive(Debug)]
+enum Stream {
+    Plain(Socket),
+    Tls(Box<TlsStream<Socket>>),
+}
+
+pub struct Connection {
+    stream: Stream,
+    /// What [`Self::is_http2`] has read, and the next read returns.
+    unread: Vec<u8>,
+    pub(super) verified: Option<Arc<Verified>>,
+    pub(super) common_name: Option<Arc<str>>,
+}
+
+impl std::fmt::Debug for Connection {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Connection").field("address", &self.address()).finish_non_exhaustive()
+    }
+}
+
+impl Connection {
+    pub fn plain(socket: Socket) -> Self {
+        Self::of(Stream::Plain(socket))
+    }
+
+    pub(super) fn tls(stream: TlsStream<Socket>) -> Self {
+        Self::of(Stream::Tls(Box::new(stream)))
+    }
+
+    fn of(stream: Stream) -> Self {
+        Self { stream, unread: Vec::new(), verified: None, common_name: None }
+    }
+
+    /// The address of the other side.
+    pub fn address(&self) -> SocketAddr {
+        match &self.stream {
+            Stream::Plain(socket) => socket.address,
+            Stream::Tls(stream) => stream.get_ref().0.address,
+        }
+    }
+
+    /// The CommonName of the caller's verified certificate, possibly empty. `None` unless the
+    /// port's `client_cert_auth` is on.
+    pub fn common_name(&self) -> Option<Arc<str>> {
+        self.common_name.clone()
+    }
+
+    /// Waits for the first bytes of the caller, and leaves them to be read.
+    pub async fn is_http2(&mut self) -> io::Result<bool> {
+        let mut first = Vec::with_capacity(PREFACE.len());
+        while first.len() < PREFACE.len() && PREFACE.starts_with(&first) {
+            let missing = (PREFACE.len() - first.len()) as u64;
+            if (&mut *self).take(missing).read_buf(&mut first).await? == 0 {
+                return Err(ErrorKind::UnexpectedEof.into());
+            }
+        }
+        self.unread = first;
+        Ok(self.unread == PREFACE)
+    }
+
+    /// Leaves the runtime of this thread. The thread that reads or writes next takes it over.
+    pub fn detach(&mut self) -> io::Result<()> {
+        match &mut self.stream {
+            Stream::Plain(socket) => socket.detach(),
+            Stream::Tls(stream) => stream.get_mut().0.detach(),
+        }
+    }
+
+    fn io(&mut self, context: &Context<'_>) -> io::Result<Pin<&mut dyn Io>> {
+        if let Some(verified) = &self.verified {
+            verified.task.register(context.waker());
+            if verified.is_refused.load(Ordering::Acquire) {
+                let reason = "the certificate of the other side is no longer trusted";
+                return Err(io::Error::new(ErrorKind::ConnectionAborted, reason));
+            }
+        }
+        Ok(match &mut self.stream {
+            Stream::Plain(socket) => Pin::new(socket.stream()?),
+            Stream::Tls(stream) => Pin::new(&mut **stream),
+        })
+    }
+}
+
+trait Io: AsyncRead + AsyncWrite + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> Io for T {}
+
+impl AsyncRead for Socket {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(self.stream()?).poll_read(context, buffer)
+    }
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.unread.is_empty() {
+            return self.io(context)?.poll_read(context, buffer);
+        }
+        let count = self.unread.len().min(buffer.remaining());
+        buffer.put_slice(self.unread.drain(..count).as_slice());
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// Implements `AsyncWrite` by passing each call on to `$inner`.
+macro_rules! write_to {
+    ($type:ty, |$this:ident, $context:ident| $inner:expr) => {
+        impl AsyncWrite for $type {
+            fn poll_write(
+                self: Pin<&mut Self>,
+                $context: &mut Context<'_>,
+                bytes: &[u8],
+            ) -> Poll<io::Result<usize>> {
+                let $this = self.get_mut();
+                $inner.poll_write($context, bytes)
+            }
+
+            fn poll_write_vectored(
+                self: Pin<&mut Self>,
+                $context: &mut Context<'_>,
+                buffers: &[IoSlice<'_>],
+            ) -> Poll<io::Result<usize>> {
+                let $this = self.get_mut();
+                $inner.poll_write_vectored($context, buffers)
+            }
+
+            fn is_write_vectored(&self) -> bool {
+                true
+            }
+
+            fn poll_flush(
+                self: Pin<&mut Self>,
+                $context: &mut Context<'_>,
+            ) -> Poll<io::Result<()>> {
+                let $this = self.get_mut();
+                $inner.poll_flush($context)
+            }
+
+            fn poll_shutdown(
+                self: Pin<&mut Self>,
+                $context: &mut Context<'_>,
+            ) -> Poll<io::Result<()>> {
+                let $this = self.get_mut();
+                $inner.poll_shutdown($context)
+            }
+        }
+    };
+}
+
+write_to!(Socket, |socket, context| Pin::new(socket.stream()?));
+write_to!(Connection, |connection, context| connection.io(context)?);

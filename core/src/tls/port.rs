@@ -1,0 +1,183 @@
+//! TLS on one port: the credentials in use, handshakes with them, and the connections whose
+//! certificates must stay trusted.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use futures_util::task::AtomicWaker;
+use parking_lot::Mutex;
+use rustls::pki_types::{ServerName, UnixTime};
+use tokio::runtime::Handle;
+use tokio::time::timeout;
+use tokio_rustls::{StartHandshake, TlsConnector, TlsStream};
+
+use super::address::AddressCheck;
+use super::certificate::{Names, Role, parse};
+use super::connection::{Connection, Socket, Verified};
+use super::credentials::{Credentials, Expiry};
+use super::verifier::{reason, refusal_in_words};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Side {
+    Client,
+    Peer,
+}
+
+impl Side {
+    pub const ALL: [Self; 2] = [Self::Client, Self::Peer];
+
+    /// As in metrics and logs.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Client => "client",
+            Self::Peer => "peer",
+        }
+    }
+}
+
+#[derive(Debug)]
+pub struct Port {
+    pub side: Side,
+    /// Of the thread that makes the handshakes of this port.
+    pub runtime: Handle,
+    pub handshake_failures: AtomicU64,
+    pub(super) credentials: ArcSwap<Credentials>,
+    pub(super) reload_failure: Mutex<Option<String>>,
+    /// The CommonName of a caller is its user.
+    pub(super) names_users: bool,
+    pub(super) addresses: Option<AddressCheck>,
+    /// At most twice as many as there were open connections at one time.
+    pub(super) verified: Mutex<Vec<Weak<Verified>>>,
+}
+
+impl Port {
+    pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+    pub fn expiries(&self) -> Vec<Expiry> {
+        self.credentials.load().expiries.clone()
+    }
+
+    /// Why the files on the disk are not in use, if they are not.
+    pub fn reload_failure(&self) -> Option<String> {
+        self.reload_failure.lock().clone()
+    }
+
+    pub fn can_serve(&self) -> bool {
+        self.credentials.load().server.is_some()
+    }
+
+    /// Answers a caller's hello. An error comes with the socket if an alert was sent on it.
+    pub async fn accept(
+        &self,
+        hello: StartHandshake<Socket>,
+    ) -> Result<Connection, (io::Error, Option<Socket>)> {
+        let credentials = self.credentials.load_full();
+        let refused = |why: String| (io::Error::other(why), None);
+        let config = credentials.server.clone();
+        let config = config.ok_or_else(|| refused("core has no certificate".to_owned()))?;
+        let stream = hello.into_stream(config).into_fallible().await;
+        let stream = stream.map_err(|(error, socket)| (error, Some(socket)))?;
+        let mut connection = self.watch(stream.into(), Role::Client, &credentials);
+        let leaf = connection.verified.as_ref().and_then(|it| it.chain.first());
+        if let Some(names) = leaf.and_then(|der| parse(der).ok()).map(|it| Names::of(&it)) {
+            if let Some(addresses) = &self.addresses {
+                addresses.check(&names, connection.address().ip()).await.map_err(refused)?;
+            }
+            connection.common_name = self.names_users.then(|| names.common_name.into());
+        }
+        Ok(connection)
+    }
+
+    /// Makes the handshake with the member `host`, on the thread of this port.
+    pub async fn connect(
+        self: &Arc<Self>,
+        host: &str,
+        mut socket: Socket,
+    ) -> Result<Connection, String> {
+        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
+            .map_err(|_| "no certificate can be valid for the host of the URL".to_owned())?;
+        socket.detach().map_err(|error| error.to_string())?;
+        let port = Arc::clone(self);
+        let handshake = async move {
+            let credentials = port.credentials.load_full();
+            let connector = TlsConnector::from(Arc::clone(&credentials.client));
+            let stream =
+                timeout(Self::HANDSHAKE_TIMEOUT, connector.connect(name, socket)).await??;
+            let mut connection = port.watch(stream.into(), Role::Server, &credentials);
+            connection.detach().map(|()| connection)
+        };
+        let ended = self.runtime.spawn(handshake).await.map_err(|error| error.to_string())?;
+        ended.map_err(|error| format!("the TLS handshake has failed: {}", reason(&error)))
+    }
+
+    /// Keeps the certificates of the other side, if `used` has verified them.
+    fn watch(&self, stream: TlsStream<Socket>, role: Role, used: &Arc<Credentials>) -> Connection {
+        let (socket, state) = stream.get_ref();
+        let chain = state.peer_certificates().filter(|_| used.trust.is_some());
+        let verified = chain.map(|chain| {
+            Arc::new(Verified {
+                chain: chain.to_vec(),
+                role,
+                at: UnixTime::now(),
+                address: socket.address(),
+                is_refused: AtomicBool::new(false),
+                task: AtomicWaker::new(),
+            })
+        });
+        if let Some(verified) = &verified {
+            let mut all = self.verified.lock();
+            if all.len() == all.capacity() {
+                all.retain(|it| it.strong_count() > 0);
+                let open = all.len();
+                all.reserve(open);
+            }
+            all.push(Arc::downgrade(verified));
+            drop(all);
+            // A reload during the handshake has not seen this connection.
+            if !Arc::ptr_eq(&self.credentials.load(), used) {
+                self.end_untrusted(std::slice::from_ref(verified));
+            }
+        }
+        let mut connection = Connection::tls(stream);
+        connection.verified = verified;
+        connection
+    }
+
+    /// Uses these credentials from now on, and ends the connections that they refuse.
+    pub(super) fn replace(&self, credentials: Credentials) {
+        self.credentials.store(Arc::new(credentials));
+        let open: Vec<_> = self.verified.lock().iter().filter_map(Weak::upgrade).collect();
+        self.end_untrusted(&open);
+    }
+
+    fn end_untrusted(&self, connections: &[Arc<Verified>]) {
+        let Some(trust) = self.credentials.load().trust.clone() else { return };
+        let mut by_chain: HashMap<_, Vec<_>> = HashMap::new();
+        for it in connections {
+            by_chain.entry((it.role, &it.chain)).or_default().push(it);
+        }
+        for ((role, chain), same) in by_chain {
+            let (Some((leaf, rest)), Some(first)) = (chain.split_first(), same.first()) else {
+                continue;
+            };
+            // A certificate that has expired since its handshake ends no connection. A CA that was
+            // issued again with the same key was not valid then, and is now.
+            let verify = |at| trust.verify(leaf, rest, role, at);
+            if let Err(refusal) = verify(UnixTime::now()).or_else(|_| verify(first.at)) {
+                tracing::warn!(
+                    port = self.side.name(),
+                    address = %first.address,
+                    common_name = ?parse(leaf).map(|it| Names::of(&it).common_name).unwrap_or_default(),
+                    connections = same.len(),
+                    reason = refusal_in_words(&refusal),
+                    "core ends connections whose certificate is no longer trusted"
+                );
+                same.iter().for_each(|it| it.refuse());
+            }
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Reads the files of a port at the start, and again while core runs.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use metastore_proto::config::{PortTlsSettings, Settings, TlsFile, TlsSettings};
+use metastore_proto::data_dir::SELF_SIGNED;
+use parking_lot::Mutex;
+use rustls::pki_types::UnixTime;
+use tokio::runtime::Handle;
+
+use super::address::AddressCheck;
+use super::credentials::{Credentials, Files};
+use super::port::{Port, Side};
+use super::self_signed::SelfSigned;
+
+/// The pods of a StatefulSet that may be members, or about to join.
+const ORDINALS: u32 = 9;
+
+pub struct Reloader {
+    pub port: Arc<Port>,
+    files: PortTlsSettings,
+    settings: TlsSettings,
+    self_signed: Option<SelfSigned>,
+    used: Files,
+    /// What the last poll has read, if that differs from `used`.
+    seen: Option<Result<Files, String>>,
+}
+
+impl Reloader {
+    /// How often to call [`Self::poll`].
+    pub const INTERVAL: Duration = Duration::from_secs(2);
+
+    /// Reads the files for the first time. An expired certificate is no error here: the member
+    /// still serves its other port, and the clients that do not verify.
+    pub fn open(side: Side, settings: &Settings, runtime: Handle) -> Result<Self, String> {
+        let mut files = match side {
+            Side::Client => settings.tls.client.clone(),
+            Side::Peer => settings.tls.peer.clone(),
+        };
+        let self_signed = files.auto_tls.then(|| self_signed(side, settings));
+        if let Some(own) = &self_signed {
+            own.renew(UnixTime::now())?;
+            (files.cert_file, files.key_file) = (Some(own.cert.clone()), Some(own.key.clone()));
+        }
+        let used = Files::read(&files)?;
+        let credentials = Credentials::new(&used, &files, &settings.tls, side == Side::Peer)?;
+        let port = Arc::new(Port {
+            side,
+            runtime,
+            handshake_failures: AtomicU64::new(0),
+            credentials: ArcSwap::from_pointee(credentials),
+            reload_failure: Mutex::default(),
+            names_users: files.client_cert_auth,
+            addresses: files.checks_address.then(|| AddressCheck::new(member_hosts(settings))),
+            verified: Mutex::default(),
+        });
+        Ok(Self { port, files, settings: settings.tls.clone(), self_signed, used, seen: None })
+    }
+
+    /// Takes the files if they have changed, and were the same at the last poll: a bundle that is
+    /// still being written may look whole, and lack the CA of open connections. Blocks.
+    pub fn poll(&mut self) {
+        let now = UnixTime::now();
+        let renewed = self.self_signed.as_ref().map_or(Ok(()), |own| own.renew(now));
+        let read = renewed.and_then(|()| Files::read(&self.files));
+        let last = self.seen.take();
+        if read.as_ref() == Ok(&self.used) {
+            return self.report(None);
+        }
+        if last.as_ref() != Some(&read) {
+            self.seen = Some(read);
+            return;
+        }
+        let taken = read.and_then(|files| self.take(files, now));
+        self.seen = last.filter(|_| taken.is_err());
+        self.report(taken.err());
+    }
+
+    fn take(&mut self, files: Files, now: UnixTime) -> Result<(), String> {
+        let side = self.port.side;
+        let credentials =
+            Credentials::new(&files, &self.files, &self.settings, side == Side::Peer)?;
+        files.check_new_leaves(&self.used, now)?;
+        tracing::info!(port = side.name(), "core uses the changed TLS files");
+        self.port.replace(credentials);
+        self.used = files;
+        Ok(())
+    }
+
+    fn report(&self, failure: Option<String>) {
+        let before = std::mem::replace(&mut *self.port.reload_failure.lock(), failure.clone());
+        if let Some(reason) = failure.filter(|it| before.as_ref() != Some(it)) {
+            let port = self.port.side.name();
+            tracing::warn!(
+                port,
+                reason,
+                "the TLS files cannot be used: the old ones stay in effect"
+            );
+        }
+    }
+}
+
+fn self_signed(side: Side, settings: &Settings) -> SelfSigned {
+    let (member, listen) = (&settings.member, &settings.listen);
+    let (variables, advertised, listened) = match side {
+        Side::Client => (
+            ["METASTORE_CERT_FILE", "METASTORE_KEY_FILE"],
+            &member.advertise_client_urls,
+            &listen.client_urls,
+        ),
+        Side::Peer => (
+            ["METASTORE_PEER_CERT_FILE", "METASTORE_PEER_KEY_FILE"],
+            &member.advertise_peer_urls,
+            &listen.peer_urls,
+        ),
+    };
+    let urls = advertised.iter().chain(listened.iter().map(|url| &url.text));
+    let named =
+        urls.filter_map(|url| host(url)).filter(|it| !["0.0.0.0", "::"].contains(&it.as_str()));
+    let mut hosts: Vec<_> =
+        named.chain(["localhost", "127.0.0.1", "::1"].map(String::from)).collect();
+    hosts.sort();
+    hosts.dedup();
+    let directory = member.data_dir.join(SELF_SIGNED).join(side.name());
+    let [cert, key] = variables;
+    SelfSigned {
+        cert: TlsFile { variable: cert, path: directory.join("cert.pem") },
+        key: TlsFile { variable: key, path: directory.join("key.pem") },
+        hosts,
+        years: settings.tls.self_signed_cert_validity,
+    }
+}
+
+fn member_hosts(settings: &Settings) -> Vec<String> {
+    let pods = settings.pod.as_ref().map(|pod| pod.first_members(ORDINALS));
+    let members = pods.as_ref().unwrap_or(&settings.member.cluster);
+    members.iter().flat_map(|member| &member.peer_urls).filter_map(|url| host(url)).collect()
+}
+
+/// In lower case, and without brackets.
+fn host(url: &str) -> Option<String> {
+    let (host, _port) = url.split_once("://")?.1.rsplit_once(':')?;
+    Some(host.trim_matches(['[', ']']).to_ascii_lowercase())
+}

@@ -1,0 +1,83 @@
+//! The certificate that core makes itself, with METASTORE_AUTO_TLS or METASTORE_PEER_AUTO_TLS.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::Path;
+use std::time::Duration;
+
+use metastore_proto::config::TlsFile;
+use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair, PublicKeyData};
+use rustls::pki_types::UnixTime;
+
+use super::certificate::parse;
+use super::files::{BYTES_MAX, Contents};
+
+const DAY: u64 = 86_400;
+/// The sidecar warns from 14 days before the end. One hour earlier the certificate is renewed.
+const RENEW_BEFORE: u64 = 14 * DAY + 3600;
+
+#[derive(Debug)]
+pub(super) struct SelfSigned {
+    pub cert: TlsFile,
+    pub key: TlsFile,
+    pub hosts: Vec<String>,
+    pub years: u32,
+}
+
+impl SelfSigned {
+    /// Makes a new pair, unless the files have one that lasts.
+    pub(super) fn renew(&self, now: UnixTime) -> Result<(), String> {
+        let until = (now.as_secs() + RENEW_BEFORE).cast_signed();
+        if self.end().is_some_and(|end| end > until) {
+            return Ok(());
+        }
+        let path = &self.cert.path;
+        self.make(now).map_err(|error| {
+            format!("cannot write the self-signed certificate {path:?}: {error}; check the disk")
+        })?;
+        tracing::info!(?path, "core has made a self-signed certificate");
+        Ok(())
+    }
+
+    /// `None` if the files are no pair, as after a crash between their writes.
+    fn end(&self) -> Option<i64> {
+        let chain = Contents::read(&self.cert, BYTES_MAX).ok()?.certificates().ok()?;
+        let key =
+            KeyPair::try_from(&Contents::read(&self.key, BYTES_MAX).ok()?.key().ok()?).ok()?;
+        let leaf = parse(chain.first()?).ok()?;
+        let is_pair = leaf.public_key().raw == key.subject_public_key_info();
+        is_pair.then(|| leaf.validity().not_after.timestamp())
+    }
+
+    fn make(&self, now: UnixTime) -> io::Result<()> {
+        let mut params = CertificateParams::new(self.hosts.clone()).map_err(io::Error::other)?;
+        let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(now.as_secs());
+        // The clock of a client may be behind.
+        params.not_before = now - Duration::from_secs(3600);
+        params.not_after = now + Duration::from_secs(u64::from(self.years) * 365 * DAY);
+        params.distinguished_name.push(DnType::CommonName, "metastore");
+        params.extended_key_usages =
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        let key = KeyPair::generate().map_err(io::Error::other)?;
+        let certificate = params.self_signed(&key).map_err(io::Error::other)?;
+        write(&self.key.path, &key.serialize_pem())?;
+        write(&self.cert.path, &certificate.pem())
+    }
+}
+
+/// Replaces the file by one that only core's user may read.
+fn write(path: &Path, text: &str) -> io::Result<()> {
+    if let Some(directory) = path.parent() {
+        DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    }
+    let part = path.with_extension("part");
+    match fs::remove_file(&part) {
+        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&part)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    fs::rename(part, path)
+}

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use metastore_proto::admin::{ClusterMember, ObserveResponse};
+use metastore_proto::admin::{ClusterMember, ObserveResponse, TlsExpiry, TlsPort};
 
 use super::response::{lag, memory};
 use super::trend::LAG_MAX;
@@ -16,6 +16,8 @@ const READ_OLD: Duration = Duration::from_secs(10);
 const SILENCE_LONG: Duration = Duration::from_secs(10);
 /// Shorter operations are normal.
 const OPERATION_LONG: Duration = Duration::from_secs(30);
+/// Time to renew a certificate, also across holidays.
+pub const EXPIRY_NEAR_SECONDS: i64 = 14 * 86_400;
 
 /// One sentence for each finding in a response of core, and core's own warnings.
 pub fn warnings(response: &ObserveResponse) -> Vec<String> {
@@ -26,6 +28,7 @@ pub fn warnings(response: &ObserveResponse) -> Vec<String> {
     }
     found.extend(response.consensus.iter().flat_map(|consensus| of_members(&consensus.members)));
     found.extend(of_limits(response));
+    found.extend(response.tls_ports.iter().flat_map(of_tls));
     let sync = response.disk.map(|disk| Duration::from_micros(disk.last_sync_us));
     if let Some(sync) = sync.filter(|sync| *sync > SYNC_SLOW) {
         found.push(format!("the newest sync of the raft log took {sync:.1?}"));
@@ -50,6 +53,27 @@ pub fn warnings(response: &ObserveResponse) -> Vec<String> {
         }
     }
     found
+}
+
+fn of_tls(port: &TlsPort) -> impl Iterator<Item = String> {
+    let TlsPort { name, reload_failure, expiries } = port;
+    let failure = (!reload_failure.is_empty()).then(|| {
+        format!(
+            "the {name} port still uses its old TLS files, and not the new ones: {reload_failure}"
+        )
+    });
+    let near = expiries.iter().filter(|it| it.left_seconds <= EXPIRY_NEAR_SECONDS);
+    failure.into_iter().chain(near.map(of_expiry))
+}
+
+/// Counts in days, so that the sentence, which is also logged, seldom changes.
+fn of_expiry(expiry: &TlsExpiry) -> String {
+    let what = if expiry.file.contains("crl") { "a revocation list" } else { "a certificate" };
+    let when = match u64::try_from(expiry.left_seconds) {
+        Ok(left) => format!("expires within {}", words::counted(left / 86_400 + 1, "day", "days")),
+        Err(_) => "has expired".to_owned(),
+    };
+    format!("{what} in METASTORE_{} {when}: renew it", expiry.file.to_ascii_uppercase())
 }
 
 /// Warns of the rate limits that have refused calls, for five minutes after the last refusal. Core
@@ -165,6 +189,25 @@ mod tests {
                         down, or raise the limit";
         assert_eq!(warnings(&ObserveResponse { clients, ..old.clone() }), [expected]);
         assert_eq!(warnings(&ObserveResponse { requests, ..old }), [expected]);
+    }
+
+    #[test]
+    fn a_certificate_is_a_warning_from_14_days_before_its_end() {
+        let with = |left_seconds, reload_failure: &str| {
+            let file = "peer_cert_file".to_owned();
+            let port = TlsPort {
+                name: "peer".to_owned(),
+                reload_failure: reload_failure.to_owned(),
+                expiries: vec![TlsExpiry { file, unix_seconds: 0, left_seconds }],
+            };
+            warnings(&ObserveResponse { tls_ports: vec![port], ..serving() })
+        };
+        let sentence =
+            |when| [format!("a certificate in METASTORE_PEER_CERT_FILE {when}: renew it")];
+        assert_eq!(with(EXPIRY_NEAR_SECONDS + 1, ""), [""; 0]);
+        assert_eq!(with(EXPIRY_NEAR_SECONDS - 1, ""), sentence("expires within 14 days"));
+        assert_eq!(with(-1, ""), sentence("has expired"));
+        assert!(with(i64::MAX, "it is empty")[0].ends_with("the new ones: it is empty"));
     }
 
     #[test]

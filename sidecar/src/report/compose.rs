@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use super::checks::meaning;
 use super::history::{CoreSample, INTERVAL, LastHour, SAMPLES, Sample};
 use super::model::{
-    Alarm, Check, Compaction, Core, Database, Disk, Heard, History, Hour, LongOperation, Member,
-    Memory, Probe, Quorum, Reading, Report, Run, Sidecar, Space, Status, Work,
+    Alarm, Check, Compaction, Core, Database, Disk, Expiry, Heard, History, Hour, LongOperation,
+    Member, Memory, Probe, Quorum, Reading, Report, Run, Sidecar, Space, Status, TlsPort, Work,
 };
 use super::traffic::{client, cluster, limit, requests, slow_call};
 use crate::compaction::state::{self, CompactionState};
@@ -65,6 +65,7 @@ pub fn compose(facts: &Facts<'_>) -> Report {
         limits: all(response, |response| response.rate_rules.iter().map(limit).collect()),
         clients: all(response, |response| response.clients.iter().map(client).collect()),
         slow_calls: all(response, |response| response.slow_calls.iter().map(slow_call).collect()),
+        tls: all(response, |response| response.tls_ports.iter().map(tls_port).collect()),
         alarms: all(response, |response| alarms(facts, response)),
         warnings: advice_last(facts.warnings),
         sidecar: Sidecar {
@@ -94,6 +95,23 @@ fn advice_last(warnings: &[String]) -> Vec<String> {
     let mut sorted = warnings.to_vec();
     sorted.sort_by_key(is_advice);
     sorted
+}
+
+fn tls_port(port: &pb::TlsPort) -> TlsPort {
+    // The end of the year 9999, and of RFC 3339.
+    const LAST: u64 = 253_402_300_799;
+    let expiry = |it: &pb::TlsExpiry| Expiry {
+        file: it.file.clone(),
+        at: rfc3339(
+            SystemTime::UNIX_EPOCH + Duration::from_secs(unsigned(it.unix_seconds).min(LAST)),
+        ),
+        left_seconds: it.left_seconds,
+    };
+    TlsPort {
+        port: port.name.clone(),
+        reload_failure: Some(port.reload_failure.clone()).filter(|it| !it.is_empty()),
+        expiries: port.expiries.iter().map(expiry).collect(),
+    }
 }
 
 fn ms(time: Duration) -> u64 {

@@ -47,11 +47,34 @@ pub struct Report {
     /// The newest first.
     #[serde(default)]
     pub slow_calls: Vec<SlowCall>,
+    /// The ports that have TLS.
+    #[serde(default)]
+    pub tls: Vec<TlsPort>,
     pub alarms: Vec<Alarm>,
     /// Findings for which no probe fails, one sentence each. Advice on settings comes last.
     pub warnings: Vec<String>,
     pub sidecar: Sidecar,
     pub last_hour: Hour,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TlsPort {
+    /// client or peer.
+    pub port: String,
+    /// Why the files on the disk are not in use; `null` if they are.
+    pub reload_failure: Option<String>,
+    pub expiries: Vec<Expiry>,
+}
+
+/// The earliest end of a certificate, or next update of a revocation list, in a file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Expiry {
+    /// The variable in lower case, without the prefix.
+    pub file: String,
+    /// RFC 3339.
+    pub at: String,
+    /// Negative when it is over.
+    pub left_seconds: i64,
 }
 
 /// The voting members, as this member sees them.

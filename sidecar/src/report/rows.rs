@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use super::model::{
-    Compaction, Database, Disk, Heard, Member, Memory, Reading, Report, RequestRate, Requests,
-    Space, Status, Work,
+    Compaction, Database, Disk, Expiry, Heard, Member, Memory, Reading, Report, RequestRate,
+    Requests, Space, Status, TlsPort, Work,
 };
 use crate::health::response::is_short;
-use crate::words::{bytes, count, counted, duration, id, microseconds, milliseconds};
+use crate::health::warnings::EXPIRY_NEAR_SECONDS;
+use crate::words::{bytes, count, counted, duration, id, microseconds, milliseconds, moment};
 
 /// The severity of a text, shown as a colour. The text must be clear without the colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +95,7 @@ pub fn sections(report: &Report) -> Vec<Section> {
         section("storage", "Storage", storage(report)),
         section("requests", "Requests", report.requests.as_ref().map(requests).unwrap_or_default()),
         section("work", "Work", report.work.as_ref().map(work).unwrap_or_default()),
+        section("tls", "TLS", report.tls.iter().flat_map(tls).collect()),
         section("processes", "Processes", processes(report)),
     ];
     all.into_iter().filter(|section| !section.rows.is_empty()).collect()
@@ -297,6 +299,33 @@ fn work(work: &Work) -> Vec<Row> {
         rows.push(row("operation", &long.name, format!("for {}", milliseconds(long.age_ms))));
     }
     rows
+}
+
+fn tls(port: &TlsPort) -> Vec<Row> {
+    let label = if port.port == "peer" { "peer files" } else { "client files" };
+    let failure = port.reload_failure.iter();
+    let failure = failure.map(|why| row(label, "the old ones are in use", why).at(Level::Warn));
+    port.expiries.iter().map(expiry).chain(failure).collect()
+}
+
+fn expiry(expiry: &Expiry) -> Row {
+    let label = match expiry.file.as_str() {
+        "cert_file" => "certificate",
+        "trusted_ca_file" => "client CAs",
+        "client_crl_file" => "client CRL",
+        "peer_cert_file" => "peer cert",
+        "peer_client_cert_file" => "peer call cert",
+        "peer_trusted_ca_file" => "peer CAs",
+        "peer_crl_file" => "peer CRL",
+        _ => "file",
+    };
+    let time = duration(Duration::from_secs(expiry.left_seconds.unsigned_abs()));
+    let (value, level) = match expiry.left_seconds {
+        ..0 => (format!("expired {time} ago"), Level::Bad),
+        0..=EXPIRY_NEAR_SECONDS => (format!("expires in {time}"), Level::Warn),
+        _ => (format!("expires in {time}"), Level::Plain),
+    };
+    row(label, value, format!("{}, {}", moment(&expiry.at), expiry.file)).at(level)
 }
 
 fn processes(report: &Report) -> Vec<Row> {

@@ -14,6 +14,7 @@ const ETCD: [&str; 6] = [
     "etcd/health.proto",
 ];
 const RAFT: &str = "metastore/raft/v1/command.proto";
+const STORE: &str = "metastore/store/v1/auth.proto";
 const PEER: &str = "metastore/peer/v1/peer.proto";
 const ADMIN: &str = "metastore/admin/v1/admin.proto";
 /// The messages with a password or a token. `src/secrets.rs` has their `Debug`.
@@ -28,7 +29,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     for changed in ["build.rs", "etcd", "metastore"] {
         println!("cargo:rerun-if-changed={changed}");
     }
-    generate(ETCD.into_iter().chain([RAFT]), Serve::No)?;
+    generate(ETCD.into_iter().chain([RAFT, STORE]), Serve::No)?;
     generate([ADMIN, PEER], Serve::Yes)
 }
 

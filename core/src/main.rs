@@ -5,7 +5,7 @@ mod cli;
 use std::process::ExitCode;
 
 use crate::cli::arguments::{self, Command};
-use crate::cli::{prestop, probe, serve};
+use crate::cli::{prestop, probe, root_password, serve};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -15,6 +15,7 @@ fn main() -> ExitCode {
         Ok(None) => serve::execute(),
         Ok(Some(Command::Probe { probe })) => probe::execute(probe),
         Ok(Some(Command::Prestop { seconds, .. })) => prestop::execute(seconds.as_deref()),
+        Ok(Some(Command::RootPassword { file })) => root_password::execute(file.as_deref()),
         Err(error) => arguments::report(&error),
     }
 }

@@ -15,7 +15,7 @@ pub mod rpcs;
 mod secrets;
 
 pub use generated::{
-    admin, authpb, etcdserverpb, health, mvccpb, peer, replicated, v3electionpb, v3lockpb,
+    admin, authpb, etcdserverpb, health, mvccpb, peer, replicated, stored, v3electionpb, v3lockpb,
 };
 
 // The modules are siblings because generated code names other packages as `super::mvccpb`.
@@ -62,5 +62,9 @@ mod generated {
     /// What a raft log entry holds (`metastore/raft/v1/command.proto`).
     pub mod replicated {
         tonic::include_proto!("metastore.raft.v1");
+    }
+    /// The stored rows of users, roles and tokens (`metastore/store/v1/auth.proto`).
+    pub mod stored {
+        tonic::include_proto!("metastore.store.v1");
     }
 }

@@ -10,6 +10,22 @@ pub struct Rpc {
     /// The class by which rate limits select the RPC. A transaction that only reads is a read,
     /// although the table says `Write`.
     pub class: Class,
+    pub right: Right,
+}
+
+/// What a caller needs while auth is on. Core checks it before the handler runs; where the right
+/// depends on the request, the handler checks it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Right {
+    /// Nothing.
+    Open,
+    /// Any user. To raise or clear an alarm takes the role root.
+    User,
+    /// Permissions for the keys that the request reads or writes.
+    Keys,
+    /// The role root, unless the request is about the caller's own user or role.
+    RootOrSelf,
+    Root,
 }
 
 /// A group of RPCs that one rate limit can cover.
@@ -68,8 +84,14 @@ impl Rpc {
     }
 }
 
-const fn rpc(service: &'static str, method: &'static str, kind: Kind, class: Class) -> Rpc {
-    Rpc { service, method, kind, class }
+const fn rpc(
+    service: &'static str,
+    method: &'static str,
+    kind: Kind,
+    class: Class,
+    right: Right,
+) -> Rpc {
+    Rpc { service, method, kind, class, right }
 }
 
 pub const KV: &str = "etcdserverpb.KV";
@@ -84,55 +106,55 @@ pub const HEALTH: &str = "grpc.health.v1.Health";
 
 /// The busiest first: the table is searched from the front.
 pub static RPCS: &[Rpc] = &[
-    rpc(KV, "Range", Kind::Unary, Class::Read),
-    rpc(KV, "Put", Kind::Unary, Class::Write),
-    rpc(KV, "Txn", Kind::Unary, Class::Write),
-    rpc(KV, "DeleteRange", Kind::Unary, Class::Write),
-    rpc(KV, "Compact", Kind::Unary, Class::Free),
-    rpc(KV, "RangeStream", Kind::ServerStream, Class::Read),
-    rpc(WATCH, "Watch", Kind::BidiStream, Class::Watch),
-    rpc(LEASE, "LeaseGrant", Kind::Unary, Class::Lease),
-    rpc(LEASE, "LeaseRevoke", Kind::Unary, Class::Free),
-    rpc(LEASE, "LeaseKeepAlive", Kind::BidiStream, Class::Free),
-    rpc(LEASE, "LeaseTimeToLive", Kind::Unary, Class::Lease),
-    rpc(LEASE, "LeaseLeases", Kind::Unary, Class::Lease),
-    rpc(CLUSTER, "MemberList", Kind::Unary, Class::Read),
-    rpc(CLUSTER, "MemberAdd", Kind::Unary, Class::Write),
-    rpc(CLUSTER, "MemberRemove", Kind::Unary, Class::Write),
-    rpc(CLUSTER, "MemberUpdate", Kind::Unary, Class::Write),
-    rpc(CLUSTER, "MemberPromote", Kind::Unary, Class::Write),
-    rpc(MAINTENANCE, "Status", Kind::Unary, Class::Read),
-    rpc(MAINTENANCE, "Alarm", Kind::Unary, Class::Free),
-    rpc(MAINTENANCE, "Defragment", Kind::Unary, Class::Read),
-    rpc(MAINTENANCE, "Hash", Kind::Unary, Class::Read),
-    rpc(MAINTENANCE, "HashKV", Kind::Unary, Class::Read),
-    rpc(MAINTENANCE, "Snapshot", Kind::ServerStream, Class::Read),
-    rpc(MAINTENANCE, "MoveLeader", Kind::Unary, Class::Write),
-    rpc(MAINTENANCE, "Downgrade", Kind::Unary, Class::Write),
-    rpc(HEALTH, "Check", Kind::Unary, Class::Free),
-    rpc(HEALTH, "Watch", Kind::ServerStream, Class::Free),
-    rpc(AUTH, "AuthEnable", Kind::Unary, Class::Auth),
-    rpc(AUTH, "AuthDisable", Kind::Unary, Class::Auth),
-    rpc(AUTH, "AuthStatus", Kind::Unary, Class::Auth),
-    rpc(AUTH, "Authenticate", Kind::Unary, Class::Auth),
-    rpc(AUTH, "UserAdd", Kind::Unary, Class::Auth),
-    rpc(AUTH, "UserGet", Kind::Unary, Class::Auth),
-    rpc(AUTH, "UserList", Kind::Unary, Class::Auth),
-    rpc(AUTH, "UserDelete", Kind::Unary, Class::Auth),
-    rpc(AUTH, "UserChangePassword", Kind::Unary, Class::Auth),
-    rpc(AUTH, "UserGrantRole", Kind::Unary, Class::Auth),
-    rpc(AUTH, "UserRevokeRole", Kind::Unary, Class::Auth),
-    rpc(AUTH, "RoleAdd", Kind::Unary, Class::Auth),
-    rpc(AUTH, "RoleGet", Kind::Unary, Class::Auth),
-    rpc(AUTH, "RoleList", Kind::Unary, Class::Auth),
-    rpc(AUTH, "RoleDelete", Kind::Unary, Class::Auth),
-    rpc(AUTH, "RoleGrantPermission", Kind::Unary, Class::Auth),
-    rpc(AUTH, "RoleRevokePermission", Kind::Unary, Class::Auth),
-    rpc(LOCK, "Lock", Kind::Unary, Class::Write),
-    rpc(LOCK, "Unlock", Kind::Unary, Class::Write),
-    rpc(ELECTION, "Campaign", Kind::Unary, Class::Write),
-    rpc(ELECTION, "Proclaim", Kind::Unary, Class::Write),
-    rpc(ELECTION, "Leader", Kind::Unary, Class::Read),
-    rpc(ELECTION, "Observe", Kind::ServerStream, Class::Read),
-    rpc(ELECTION, "Resign", Kind::Unary, Class::Write),
+    rpc(KV, "Range", Kind::Unary, Class::Read, Right::Keys),
+    rpc(KV, "Put", Kind::Unary, Class::Write, Right::Keys),
+    rpc(KV, "Txn", Kind::Unary, Class::Write, Right::Keys),
+    rpc(KV, "DeleteRange", Kind::Unary, Class::Write, Right::Keys),
+    rpc(KV, "Compact", Kind::Unary, Class::Free, Right::Root),
+    rpc(KV, "RangeStream", Kind::ServerStream, Class::Read, Right::Keys),
+    rpc(WATCH, "Watch", Kind::BidiStream, Class::Watch, Right::Keys),
+    rpc(LEASE, "LeaseGrant", Kind::Unary, Class::Lease, Right::User),
+    rpc(LEASE, "LeaseRevoke", Kind::Unary, Class::Free, Right::Keys),
+    rpc(LEASE, "LeaseKeepAlive", Kind::BidiStream, Class::Free, Right::Keys),
+    rpc(LEASE, "LeaseTimeToLive", Kind::Unary, Class::Lease, Right::Keys),
+    rpc(LEASE, "LeaseLeases", Kind::Unary, Class::Lease, Right::Keys),
+    rpc(CLUSTER, "MemberList", Kind::Unary, Class::Read, Right::User),
+    rpc(CLUSTER, "MemberAdd", Kind::Unary, Class::Write, Right::Root),
+    rpc(CLUSTER, "MemberRemove", Kind::Unary, Class::Write, Right::Root),
+    rpc(CLUSTER, "MemberUpdate", Kind::Unary, Class::Write, Right::Root),
+    rpc(CLUSTER, "MemberPromote", Kind::Unary, Class::Write, Right::Root),
+    rpc(MAINTENANCE, "Status", Kind::Unary, Class::Read, Right::User),
+    rpc(MAINTENANCE, "Alarm", Kind::Unary, Class::Free, Right::User),
+    rpc(MAINTENANCE, "Defragment", Kind::Unary, Class::Read, Right::Root),
+    rpc(MAINTENANCE, "Hash", Kind::Unary, Class::Read, Right::Root),
+    rpc(MAINTENANCE, "HashKV", Kind::Unary, Class::Read, Right::Root),
+    rpc(MAINTENANCE, "Snapshot", Kind::ServerStream, Class::Read, Right::Root),
+    rpc(MAINTENANCE, "MoveLeader", Kind::Unary, Class::Write, Right::Root),
+    rpc(MAINTENANCE, "Downgrade", Kind::Unary, Class::Write, Right::Root),
+    rpc(HEALTH, "Check", Kind::Unary, Class::Free, Right::Open),
+    rpc(HEALTH, "Watch", Kind::ServerStream, Class::Free, Right::Open),
+    rpc(AUTH, "AuthEnable", Kind::Unary, Class::Auth, Right::Root),
+    rpc(AUTH, "AuthDisable", Kind::Unary, Class::Auth, Right::Root),
+    rpc(AUTH, "AuthStatus", Kind::Unary, Class::Auth, Right::Open),
+    rpc(AUTH, "Authenticate", Kind::Unary, Class::Auth, Right::Open),
+    rpc(AUTH, "UserAdd", Kind::Unary, Class::Auth, Right::Root),
+    rpc(AUTH, "UserGet", Kind::Unary, Class::Auth, Right::RootOrSelf),
+    rpc(AUTH, "UserList", Kind::Unary, Class::Auth, Right::Root),
+    rpc(AUTH, "UserDelete", Kind::Unary, Class::Auth, Right::Root),
+    rpc(AUTH, "UserChangePassword", Kind::Unary, Class::Auth, Right::Root),
+    rpc(AUTH, "UserGrantRole", Kind::Unary, Class::Auth, Right::Root),
+    rpc(AUTH, "UserRevokeRole", Kind::Unary, Class::Auth, Right::Root),
+    rpc(AUTH, "RoleAdd", Kind::Unary, Class::Auth, Right::Root),
+    rpc(AUTH, "RoleGet", Kind::Unary, Class::Auth, Right::RootOrSelf),
+    rpc(AUTH, "RoleList", Kind::Unary, Class::Auth, Right::Root),
+    rpc(AUTH, "RoleDelete", Kind::Unary, Class::Auth, Right::Root),
+    rpc(AUTH, "RoleGrantPermission", Kind::Unary, Class::Auth, Right::Root),
+    rpc(AUTH, "RoleRevokePermission", Kind::Unary, Class::Auth, Right::Root),
+    rpc(LOCK, "Lock", Kind::Unary, Class::Write, Right::Keys),
+    rpc(LOCK, "Unlock", Kind::Unary, Class::Write, Right::Keys),
+    rpc(ELECTION, "Campaign", Kind::Unary, Class::Write, Right::Keys),
+    rpc(ELECTION, "Proclaim", Kind::Unary, Class::Write, Right::Keys),
+    rpc(ELECTION, "Leader", Kind::Unary, Class::Read, Right::Keys),
+    rpc(ELECTION, "Observe", Kind::ServerStream, Class::Read, Right::Keys),
+    rpc(ELECTION, "Resign", Kind::Unary, Class::Write, Right::Keys),
 ];

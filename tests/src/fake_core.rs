@@ -255,6 +255,13 @@ impl Admin for Service {
         Err(Status::unimplemented("this fake is no pod"))
     }
 
+    async fn set_root_password(
+        &self,
+        _request: Request<pb::SetRootPasswordRequest>,
+    ) -> Result<Response<pb::SetRootPasswordResponse>, Status> {
+        Err(Status::unimplemented("the sidecar sets no password"))
+    }
+
     async fn drain(
         &self,
         _request: Request<pb::DrainRequest>,

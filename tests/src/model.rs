@@ -134,6 +134,7 @@ impl Model {
             }
             Command::ClearAlarm { member, kind, cause } => Ok(self.clear(*member, *kind, *cause)),
             Command::PublishMember { .. } => Ok(ClientResponse::PublishMember),
+            Command::Auth(_) | Command::Tokens(_) => Ok(ClientResponse::Auth),
             // The model has no members, and does not check the response to a membership change. An
             // id is removed once.
             Command::ChangeMember(change) => {

@@ -6,6 +6,7 @@
 //! command does to the keys is decided in `domain`, not here.
 
 pub mod admin;
+pub mod auth;
 pub mod etcd;
 pub mod grpc;
 pub mod http;

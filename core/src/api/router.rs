@@ -2,7 +2,6 @@
 //! plain HTTP.
 
 use std::convert::Infallible;
-use std::future::ready;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -13,38 +12,39 @@ use metastore_proto::rpcs::{AUTH, CLUSTER, HEALTH, KV, LEASE, MAINTENANCE, Rpc, 
 use tonic::Status;
 use tonic::body::Body;
 
-use super::etcd::{auth, cluster, health, kv, lease, maintenance, range_stream, watch};
+use super::auth::Remote;
+use super::etcd::auth::{changes, login, reads};
+use super::etcd::{cluster, health, kv, lease, maintenance, range_stream, watch};
 use super::grpc::counted::{Counted, CountedBody};
 use super::grpc::request_body::RequestBody;
 use super::grpc::rpc;
 use super::http as plain;
-use super::limits::Connection;
 use super::status;
-use super::telemetry::record::CallRecord;
-use super::worker::call::{Call, deadline};
+use super::worker::call::Call;
 use super::worker::state::Worker;
 use crate::replica::Unfit;
 
 /// Serves one request on the client port.
 pub async fn serve(
     worker: Arc<Worker>,
-    connection: Arc<Connection>,
+    remote: Arc<Remote>,
     request: Request<Incoming>,
 ) -> Result<Response<CountedBody>, Infallible> {
     let (head, incoming) = request.into_parts();
     if !is_grpc(&head) {
-        let response = Box::pin(plain::serve(&worker, &connection, &head)).await;
+        let response = Box::pin(plain::serve(&worker, &remote.connection, &head)).await;
         return Ok(response.map(CountedBody::from));
     }
-    let body = RequestBody::new(&worker, &connection, incoming);
-    let telemetry = &worker.context.telemetry;
-    let Some(rpc) = telemetry.metrics.find(head.uri.path()) else {
+    let mut body = RequestBody::new(&worker, &remote.connection, incoming);
+    let Some(rpc) = worker.context.telemetry.metrics.find(head.uri.path()) else {
         let text = format!("unknown method {}", head.uri.path());
         return Ok(Status::unimplemented(text).into_http());
     };
-    let trace = telemetry.traces.ids(&head.headers, rpc.rpc);
-    let record = CallRecord::new(rpc, connection, deadline(&head.headers), trace);
-    let call = Call { worker, record: Arc::new(record), metadata: head };
+    let call = match Call::new(worker, remote, rpc, head) {
+        Ok(call) => call,
+        Err(fault) => return Ok(fault.into_http()),
+    };
+    body.charge_to(&call.record.connection);
     let counted = Counted::start(&call);
     let context = &call.worker.context;
     let member = &context.replica.status;
@@ -117,10 +117,25 @@ fn dispatch(call: Call, body: RequestBody) -> ResponseFuture {
         (MAINTENANCE, "Defragment") => Box::pin(rpc::unary(call, body, maintenance::defragment)),
         (MAINTENANCE, "Hash") => Box::pin(rpc::unary(call, body, maintenance::hash)),
         (MAINTENANCE, "HashKV") => Box::pin(rpc::unary(call, body, maintenance::hash_kv)),
-        (AUTH, "AuthStatus") => Box::pin(rpc::unary(call, body, auth::status)),
-        (AUTH, "Authenticate") => Box::pin(rpc::unary(call, body, auth::authenticate)),
+        (AUTH, "Authenticate") => Box::pin(rpc::unary(call, body, login::authenticate)),
+        (AUTH, "AuthStatus") => Box::pin(rpc::unary(call, body, reads::status)),
+        (AUTH, "UserGet") => Box::pin(rpc::unary(call, body, reads::user)),
+        (AUTH, "UserList") => Box::pin(rpc::unary(call, body, reads::users)),
+        (AUTH, "RoleGet") => Box::pin(rpc::unary(call, body, reads::role)),
+        (AUTH, "RoleList") => Box::pin(rpc::unary(call, body, reads::roles)),
+        (AUTH, "AuthEnable") => Box::pin(rpc::unary(call, body, changes::enable)),
+        (AUTH, "AuthDisable") => Box::pin(rpc::unary(call, body, changes::disable)),
+        (AUTH, "UserAdd") => Box::pin(rpc::unary(call, body, changes::add_user)),
+        (AUTH, "UserDelete") => Box::pin(rpc::unary(call, body, changes::delete_user)),
+        (AUTH, "UserChangePassword") => Box::pin(rpc::unary(call, body, changes::set_password)),
+        (AUTH, "UserGrantRole") => Box::pin(rpc::unary(call, body, changes::grant_role)),
+        (AUTH, "UserRevokeRole") => Box::pin(rpc::unary(call, body, changes::revoke_role)),
+        (AUTH, "RoleAdd") => Box::pin(rpc::unary(call, body, changes::add_role)),
+        (AUTH, "RoleDelete") => Box::pin(rpc::unary(call, body, changes::delete_role)),
+        (AUTH, "RoleGrantPermission") => Box::pin(rpc::unary(call, body, changes::grant)),
+        (AUTH, "RoleRevokePermission") => Box::pin(rpc::unary(call, body, changes::revoke)),
         (HEALTH, "Check") => Box::pin(rpc::unary(call, body, health::check)),
         (HEALTH, "Watch") => Box::pin(rpc::server_stream(call, body, health::watch)),
-        (_, method) => Box::pin(ready(status::not_served(method).into_http())),
+        _ => Box::pin(rpc::unserved(call)),
     }
 }

@@ -7,7 +7,9 @@ use std::time::Duration;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
+use crate::api::auth::passwords::PasswordError;
 use crate::api::limits::TooMany;
+use crate::domain::rejection::AuthError;
 use crate::domain::{Fault, Rejection};
 use crate::replica::{Unavailable, Unfit, Unreadable};
 
@@ -83,8 +85,16 @@ pub const TOO_MUCH_UNFINISHED: StaticStatus = fixed(
     "metastore: requests that have not fully arrived take more than 64 MiB, and this is the oldest; \
      send it again",
 );
-pub const AUTH_NOT_ENABLED: StaticStatus =
-    fixed(Code::FailedPrecondition, "etcdserver: authentication is not enabled");
+pub const PERMISSION_NOT_GIVEN: StaticStatus =
+    fixed(Code::InvalidArgument, "etcdserver: permission not given");
+pub const PASSWORD_TOO_LONG: StaticStatus =
+    fixed(Code::Unknown, "bcrypt: password length exceeds 72 bytes");
+pub const NOT_A_HASH: StaticStatus = fixed(
+    Code::InvalidArgument,
+    "metastore: hashedPassword is not a bcrypt hash in base64; give one, or a password",
+);
+pub const VERIFY_ONLY: StaticStatus =
+    fixed(Code::Unknown, "auth: token signing attempted with verify-only key");
 
 pub const MEMBER_EXISTS: StaticStatus =
     fixed(Code::FailedPrecondition, "etcdserver: member ID already exist");
@@ -141,8 +151,58 @@ pub fn rejected(rejection: Rejection) -> Status {
         Rejection::TooManyLearners => TOO_MANY_LEARNERS,
         Rejection::TooManyVoters => TOO_MANY_VOTERS,
         Rejection::LastVoter => TOO_FEW_STARTED,
+        Rejection::Auth(error) => auth(error),
     };
     known.into()
+}
+
+/// The error for a caller without a right, or for a change of users or roles that is refused.
+pub fn auth(error: AuthError) -> StaticStatus {
+    let invalid = |text| fixed(Code::InvalidArgument, text);
+    let failed = |text| fixed(Code::FailedPrecondition, text);
+    match error {
+        AuthError::UserEmpty => invalid("etcdserver: user name is empty"),
+        AuthError::InvalidToken => fixed(Code::Unauthenticated, "etcdserver: invalid auth token"),
+        AuthError::OldRevision => invalid("etcdserver: revision of auth store is old"),
+        AuthError::Denied => fixed(Code::PermissionDenied, "etcdserver: permission denied"),
+        AuthError::LoginFailed => {
+            invalid("etcdserver: authentication failed, invalid user ID or password")
+        }
+        AuthError::NoPassword => fixed(
+            Code::Unknown,
+            "auth: authentication failed, password was given for no password user",
+        ),
+        AuthError::NotEnabled => failed("etcdserver: authentication is not enabled"),
+        AuthError::UserExists => failed("etcdserver: user name already exists"),
+        AuthError::UserNotFound => failed("etcdserver: user name not found"),
+        AuthError::RoleEmpty => invalid("etcdserver: role name is empty"),
+        AuthError::RoleExists => failed("etcdserver: role name already exists"),
+        AuthError::RoleNotFound => failed("etcdserver: role name not found"),
+        AuthError::RoleNotGranted => failed("etcdserver: role is not granted to the user"),
+        AuthError::PermissionNotGranted => {
+            failed("etcdserver: permission is not granted to the role")
+        }
+        AuthError::NoRootUser => failed("etcdserver: root user does not exist"),
+        AuthError::NoRootRole => failed("etcdserver: root user does not have root role"),
+        AuthError::Invalid => invalid("etcdserver: invalid auth management"),
+        AuthError::TooLarge => fixed(
+            Code::ResourceExhausted,
+            "metastore: users, roles and their permissions would take more than 64 MiB; remove some",
+        ),
+    }
+}
+
+/// The `cancel_reason` of a watcher without a right. etcd's Go client matches this text.
+pub fn cancel_reason(error: AuthError) -> String {
+    let StaticStatus { code, text } = auth(error);
+    format!("rpc error: code = {code:?} desc = {text}")
+}
+
+pub fn password(error: PasswordError) -> Status {
+    match error {
+        PasswordError::TooLong => PASSWORD_TOO_LONG.into(),
+        PasswordError::TooMany(refused) => too_many(refused),
+    }
 }
 
 /// The error for a request that this member cannot serve now. `TimedOut` has a text after which

@@ -1,5 +1,4 @@
-//! Calls a running core: the commands `probe` and `prestop` read its settings and make one
-//! call to its admin socket.
+//! Calls a running core: a command reads its settings, and makes one call to its admin socket.
 
 use std::future::Future;
 use std::path::Path;

@@ -1,6 +1,7 @@
 //! The command line. The doc comments of its types are the text of `--help`.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
@@ -34,6 +35,12 @@ pub(crate) enum Command {
         seconds: Option<OsString>,
         #[arg(hide = true)]
         ignored: Vec<OsString>,
+    },
+    /// Give the user root a new password, which is read from standard input
+    RootPassword {
+        /// Read the password from this file
+        #[arg(long)]
+        file: Option<PathBuf>,
     },
 }
 

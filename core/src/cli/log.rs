@@ -20,7 +20,10 @@ pub(crate) fn set_level(level: LogLevel) {
 }
 
 fn filter(level: LogLevel) -> EnvFilter {
-    EnvFilter::new(format!("{},h2=warn,hyper=warn,tonic=warn,tower=warn", level.as_str()))
+    EnvFilter::new(format!(
+        "{},audit=info,h2=warn,hyper=warn,tonic=warn,tower=warn",
+        level.as_str()
+    ))
 }
 
 pub(crate) fn init(log: &LogSettings) {

@@ -4,6 +4,7 @@
 pub(crate) mod arguments;
 pub(crate) mod prestop;
 pub(crate) mod probe;
+pub(crate) mod root_password;
 pub(crate) mod serve;
 
 mod admin_call;

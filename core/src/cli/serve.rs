@@ -3,6 +3,7 @@
 
 use std::process::ExitCode;
 
+use metastore_core::api::auth::Secrets;
 use metastore_core::api::worker::context::{Hooks, Reading, Variables};
 use metastore_proto::config::{self, ConfigError, LogFormat, Review, Settings, Warning};
 
@@ -15,10 +16,13 @@ pub(crate) fn execute() -> ExitCode {
         config::review(std::env::vars_os(), config::read_file);
     log::init(&settings.log);
     errors.extend(config::wrong_store(&settings));
-    if !errors.is_empty() {
-        return refuse_settings(settings.log.format, &errors);
+    match Secrets::load(&settings) {
+        Ok(secrets) if errors.is_empty() => run(&settings, &secrets, &warnings),
+        loaded => {
+            errors.extend(loaded.err().into_iter().flatten());
+            refuse_settings(settings.log.format, &errors)
+        }
     }
-    run(&settings, &warnings)
 }
 
 /// Reports the errors in the format of the log: a reader of JSON logs cannot parse plain lines.
@@ -42,12 +46,12 @@ fn abort_on_panic() {
     }));
 }
 
-fn run(settings: &Settings, warnings: &[Warning]) -> ! {
+fn run(settings: &Settings, secrets: &Secrets, warnings: &[Warning]) -> ! {
     abort_on_panic();
     start_log::hold(settings);
     let replayed = |revision| start_log::announce(Some(revision));
     let hooks = Hooks { read: read_again, log_level: log::set_level, replayed };
-    let ended = metastore_core::server::run(settings, warnings, hooks);
+    let ended = metastore_core::server::run(settings, secrets, warnings, hooks);
     start_log::announce(None);
     let code = match ended {
         Ok(()) => 0,

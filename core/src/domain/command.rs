@@ -48,6 +48,8 @@ pub enum Command {
         client_urls: Vec<String>,
     },
     ChangeMember(MemberChange),
+    Auth(AuthChange),
+    Tokens(TokenChange),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -148,6 +150,135 @@ pub enum Operand {
     Unknown,
 }
 
+/// A change of users or roles.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum AuthChange {
+    Enable,
+    Disable,
+    /// Adds the user root with the role root, and turns auth on. Does nothing if that user exists.
+    AddRoot {
+        password: PasswordHash,
+    },
+    /// Gives root a password, also if it has had none.
+    ResetRoot {
+        password: PasswordHash,
+    },
+    AddUser {
+        name: String,
+        password: Option<PasswordHash>,
+    },
+    DeleteUser {
+        name: String,
+    },
+    SetPassword {
+        name: String,
+        password: PasswordHash,
+    },
+    GrantRole {
+        user: String,
+        role: String,
+    },
+    RevokeRole {
+        user: String,
+        role: String,
+    },
+    AddRole {
+        name: String,
+    },
+    DeleteRole {
+        name: String,
+    },
+    Grant {
+        role: String,
+        permission: Permission,
+    },
+    Revoke {
+        role: String,
+        range: KeyRange,
+    },
+}
+
+/// A change of the simple tokens. Only members propose it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TokenChange {
+    /// The password of `user` was right at the auth revision `issued_at`.
+    Issue { hash: TokenHash, user: String, issued_at: u64 },
+    /// These tokens are in use.
+    Renew(Vec<TokenHash>),
+    /// Time has passed. Tokens that were not used for more than `keep_ms` end.
+    Tick { elapsed_ms: i64, keep_ms: i64 },
+}
+
+/// The SHA-256 of a simple token.
+pub type TokenHash = [u8; 32];
+
+/// A bcrypt hash.
+#[derive(Clone, PartialEq, Eq)]
+pub struct PasswordHash(pub Bytes);
+
+impl std::fmt::Debug for PasswordHash {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("PasswordHash")
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Permission {
+    pub access: Access,
+    pub range: KeyRange,
+}
+
+/// The numbers are etcd's `Permission.Type`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Access {
+    Read = 0,
+    Write = 1,
+    ReadWrite = 2,
+}
+
+impl Access {
+    pub fn from_wire(number: i32) -> Option<Self> {
+        [Self::Read, Self::Write, Self::ReadWrite].into_iter().find(|it| *it as i32 == number)
+    }
+
+    pub fn reads(self) -> bool {
+        self != Self::Write
+    }
+
+    pub fn writes(self) -> bool {
+        self != Self::Read
+    }
+}
+
+impl AuthChange {
+    pub fn may_end_tokens(&self) -> bool {
+        matches!(
+            self,
+            Self::Disable
+                | Self::ResetRoot { .. }
+                | Self::DeleteUser { .. }
+                | Self::SetPassword { .. }
+        )
+    }
+
+    /// The bytes of its names and keys.
+    fn text_len(&self) -> u64 {
+        match self {
+            Self::Enable | Self::Disable | Self::AddRoot { .. } | Self::ResetRoot { .. } => 0,
+            Self::AddUser { name, .. }
+            | Self::DeleteUser { name }
+            | Self::SetPassword { name, .. }
+            | Self::AddRole { name }
+            | Self::DeleteRole { name } => name.len() as u64,
+            Self::GrantRole { user, role } | Self::RevokeRole { user, role } => {
+                (user.len() + role.len()) as u64
+            }
+            Self::Grant { role, permission: Permission { range, .. } }
+            | Self::Revoke { role, range } => role.len() as u64 + range_bytes(range),
+        }
+    }
+}
+
 impl Range {
     /// All of `range` at the newest revision.
     pub fn of(range: KeyRange) -> Self {
@@ -185,7 +316,9 @@ impl Command {
             | Self::RaiseAlarm { .. }
             | Self::ClearAlarm { .. }
             | Self::PublishMember { .. }
-            | Self::ChangeMember(_) => false,
+            | Self::ChangeMember(_)
+            | Self::Auth(_)
+            | Self::Tokens(_) => false,
         }
     }
 
@@ -205,7 +338,9 @@ impl Command {
             | Self::LeaseCheckpoint(_)
             | Self::RaiseAlarm { .. }
             | Self::ClearAlarm { .. }
-            | Self::PublishMember { .. } => false,
+            | Self::PublishMember { .. }
+            | Self::Auth(_)
+            | Self::Tokens(_) => false,
         }
     }
 
@@ -221,7 +356,9 @@ impl Command {
             | Self::RaiseAlarm { .. }
             | Self::ClearAlarm { .. }
             | Self::PublishMember { .. }
-            | Self::ChangeMember(_) => false,
+            | Self::ChangeMember(_)
+            | Self::Auth(_)
+            | Self::Tokens(_) => false,
         }
     }
 
@@ -238,6 +375,10 @@ impl Command {
             Self::Put(put) => put.charged_bytes(),
             Self::DeleteRange(delete) => range_bytes(&delete.range),
             Self::Txn(txn) => txn.entry_bytes(),
+            Self::Auth(change) => OPERATION_BYTES + change.text_len(),
+            Self::Tokens(TokenChange::Renew(hashes)) => {
+                OPERATION_BYTES + size_of_val(hashes.as_slice()) as u64
+            }
             _ => OPERATION_BYTES,
         }
     }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::alarm::{Alarm, Alarms};
+use super::auth::Row;
 use super::cluster::member::Member;
 use super::command::Range;
 use super::{Fault, KeyValue, Rejection, Revision, Version};
@@ -49,6 +50,7 @@ pub enum Response {
     Alarms(Vec<Alarm>),
     PublishMember,
     ChangeMember,
+    Auth,
 }
 
 /// What a delete removed.
@@ -214,6 +216,8 @@ pub enum Mutation {
     Unmark {
         unix_ms: i64,
     },
+    /// Boxed, so that it does not make every mutation larger.
+    Auth(Box<Row>),
 }
 
 impl Mutation {
@@ -239,7 +243,8 @@ impl Mutation {
             | Self::SetMember(_)
             | Self::RemoveMember { .. }
             | Self::Mark { .. }
-            | Self::Unmark { .. } => false,
+            | Self::Unmark { .. }
+            | Self::Auth(_) => false,
         }
     }
 
@@ -254,6 +259,7 @@ impl Mutation {
             | Self::LogBirth { key, .. }
             | Self::Attach { key, .. }
             | Self::Detach { key, .. } => key.len(),
+            Self::Auth(row) => row.weight(),
             Self::RemoveLiveRange { .. }
             | Self::DetachUntil { .. }
             | Self::SetLease { .. }

@@ -7,6 +7,7 @@
 //! A command starts in `machine/state_machine.rs`.
 
 pub mod alarm;
+pub mod auth;
 pub mod cluster;
 pub mod command;
 pub mod effects;

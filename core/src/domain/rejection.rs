@@ -33,4 +33,48 @@ pub enum Rejection {
     TooManyVoters,
     #[error("the only voter cannot be removed")]
     LastVoter,
+    #[error(transparent)]
+    Auth(#[from] AuthError),
+}
+
+/// Why a caller may not make a request, or why users and roles cannot change as asked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
+pub enum AuthError {
+    /// Also the answer to a call without an identity.
+    #[error("user name is empty")]
+    UserEmpty,
+    #[error("invalid auth token")]
+    InvalidToken,
+    #[error("the token is older than its user's password")]
+    OldRevision,
+    #[error("permission denied")]
+    Denied,
+    #[error("unknown user, or wrong password")]
+    LoginFailed,
+    #[error("the user has no password")]
+    NoPassword,
+    #[error("authentication is not enabled")]
+    NotEnabled,
+    #[error("user name already exists")]
+    UserExists,
+    #[error("user name not found")]
+    UserNotFound,
+    #[error("role name is empty")]
+    RoleEmpty,
+    #[error("role name already exists")]
+    RoleExists,
+    #[error("role name not found")]
+    RoleNotFound,
+    #[error("role is not granted to the user")]
+    RoleNotGranted,
+    #[error("permission is not granted to the role")]
+    PermissionNotGranted,
+    #[error("root user does not exist")]
+    NoRootUser,
+    #[error("root user does not have root role")]
+    NoRootRole,
+    #[error("invalid auth management")]
+    Invalid,
+    #[error("users and roles would take too much memory")]
+    TooLarge,
 }

@@ -6,6 +6,7 @@ use std::ops::{Bound, ControlFlow};
 use bytes::Bytes;
 
 use super::effects::{Mutation, Spill};
+use super::kv::key::successor;
 use super::kv::version::APART_BYTES;
 use super::mvcc::DeadTotals;
 use super::{Fault, KeyRange, Revision, RowRef, Version};
@@ -95,8 +96,9 @@ pub trait Timeline {
 
 /// Pending writes over a view: a later command of a batch sees what an earlier one did.
 ///
-/// Only live versions are covered. Reads of the event log and of a lease's keys go to the base, so
-/// `replica/step/apply.rs` writes a batch before it decides a command that needs them.
+/// Only live versions and [`Self::first_lease_key`] are covered. Other reads of a lease's keys, and
+/// those of the event log, go to the base. So `replica/step/apply.rs` writes a batch before it
+/// decides a command that needs them.
 pub struct Overlay<'v, V> {
     base: &'v V,
     spill: Option<&'v dyn Spill>,
@@ -108,6 +110,8 @@ pub struct Overlay<'v, V> {
     /// Disjoint ranges of deleted keys, by first and last key. An entry in `live` is newer and
     /// takes precedence.
     removed: Vec<(Bytes, Bytes)>,
+    /// Keys that were attached to a lease (true), or detached from it.
+    attached: BTreeMap<(i64, Bytes), bool>,
 }
 
 impl<V> std::fmt::Debug for Overlay<'_, V> {
@@ -125,6 +129,7 @@ impl<'v, V: View> Overlay<'v, V> {
             values: BTreeMap::new(),
             apart_bytes: APART_BYTES,
             removed: Vec::new(),
+            attached: BTreeMap::new(),
         }
     }
 
@@ -159,6 +164,13 @@ impl<'v, V: View> Overlay<'v, V> {
                 self.live.insert(key.clone(), None);
             }
             Mutation::RemoveLiveRange { first, last } => self.remove(first.clone(), last.clone()),
+            // A command that may spill has no command after it in its batch.
+            Mutation::Attach { lease, key } | Mutation::Detach { lease, key }
+                if self.spill.is_none() =>
+            {
+                let is_attached = matches!(mutation, Mutation::Attach { .. });
+                self.attached.insert((*lease, key.clone()), is_attached);
+            }
             Mutation::LogEvent(_)
             | Mutation::LogBirth { .. }
             | Mutation::Attach { .. }
@@ -172,7 +184,24 @@ impl<'v, V: View> Overlay<'v, V> {
             | Mutation::SetMember(_)
             | Mutation::RemoveMember { .. }
             | Mutation::Mark { .. }
-            | Mutation::Unmark { .. } => {}
+            | Mutation::Unmark { .. }
+            | Mutation::Auth(_) => {}
+        }
+    }
+
+    /// The first key of a lease from `from` on, with the pending writes.
+    pub fn first_lease_key(&self, lease: i64, from: &[u8]) -> Result<Option<Bytes>, Fault> {
+        let mut from = Bytes::copy_from_slice(from);
+        let changes = self.attached.range((lease, from.clone())..);
+        let mut changes = changes.take_while(|((id, _), _)| *id == lease);
+        let pending = changes.find(|(_, is_attached)| **is_attached).map(|((_, key), _)| key);
+        loop {
+            match self.base.lease_keys(lease, &from, 1)?.0.pop() {
+                Some(key) if self.attached.contains_key(&(lease, key.clone())) => {
+                    from = successor(&key);
+                }
+                stored => return Ok(stored.into_iter().chain(pending.cloned()).min()),
+            }
         }
     }
 

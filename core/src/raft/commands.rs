@@ -2,13 +2,14 @@
 
 use metastore_proto::replicated as wire;
 
+use super::auth_commands as auth;
 use crate::domain::KeyRange;
 use crate::domain::alarm::{AlarmCause, AlarmKind};
 use crate::domain::cluster::member::Member;
 use crate::domain::cluster::membership::MemberChange;
 use crate::domain::command::{
     Command, Compare, DeleteRange, Operand, Operation, Put, Range, Relation, Sort, SortTarget,
-    TXN_DEPTH_MAX, Txn,
+    TXN_DEPTH_MAX, TokenChange, Txn,
 };
 
 pub(super) fn to_wire(command: &Command) -> wire::envelope::Command {
@@ -42,6 +43,8 @@ pub(super) fn to_wire(command: &Command) -> wire::envelope::Command {
             cause: *cause as u32,
         }),
         Command::ChangeMember(change) => Wire::ChangeMember(member_change_to_wire(change)),
+        Command::Auth(change) => Wire::ChangeAuth(auth::change_to_wire(change)),
+        Command::Tokens(change) => auth::tokens_to_wire(change),
         Command::PublishMember { id, name, client_urls } => {
             Wire::PublishMember(wire::PublishMember {
                 id: *id,
@@ -66,6 +69,12 @@ pub(super) fn from_wire(command: wire::envelope::Command) -> Option<Command> {
             Command::LeaseCheckpoint(it.leases.iter().map(|it| (it.id, it.left)).collect())
         }
         Wire::Alarm(alarm) => alarm_from_wire(&alarm)?,
+        Wire::ChangeAuth(it) => Command::Auth(auth::change_from_wire(it)?),
+        Wire::IssueToken(it) => Command::Tokens(auth::issue_from_wire(it)?),
+        Wire::RenewTokens(it) => Command::Tokens(auth::renewal_from_wire(&it)?),
+        Wire::AgeTokens(wire::AgeTokens { elapsed_ms, keep_ms }) => {
+            Command::Tokens(TokenChange::Tick { elapsed_ms, keep_ms })
+        }
         Wire::PublishMember(it) => {
             Command::PublishMember { id: it.id, name: it.name, client_urls: it.client_urls }
         }

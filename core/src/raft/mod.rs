@@ -44,6 +44,7 @@
 //! * The library never sends a snapshot here. [`Driver::take_behind`] names the members that need
 //!   one, and they fetch it from the leader with an RPC of their own (`server/cluster/resync.rs`).
 
+mod auth_commands;
 mod commands;
 mod driver;
 mod election;

@@ -12,6 +12,7 @@ use super::log::EntryData;
 use super::members::{self, Change};
 use super::proposal::{Proposal, ProposalId, TraceContext};
 use crate::disk::faults::{damaged, newer};
+use crate::domain::auth::Caller;
 use crate::domain::cluster::member::Member;
 use crate::domain::cluster::membership::MemberChange;
 use crate::domain::{Command, Fault};
@@ -20,14 +21,17 @@ const FORMAT: u32 = 1;
 
 /// The bytes of a log entry.
 pub fn encode(proposal: &Proposal) -> Vec<u8> {
+    let client = proposal.caller.as_client();
+    let (user, auth_revision) = client.unwrap_or_default();
     let envelope = wire::Envelope {
         format: FORMAT,
         member: proposal.id.member,
         boot: proposal.id.boot,
         counter: proposal.id.counter,
         proposed_at: proposal.proposed_at,
-        user: String::new(),
-        auth_revision: 0,
+        user: user.to_owned(),
+        auth_revision,
+        is_internal: client.is_none(),
         trace: proposal.trace.map_or_else(Bytes::new, |trace| Bytes::copy_from_slice(&trace.0)),
         command: Some(commands::to_wire(&proposal.command)),
     };
@@ -77,6 +81,10 @@ pub fn decode(payload: Bytes) -> Result<Proposal, Fault> {
         id: ProposalId { member: envelope.member, boot: envelope.boot, counter: envelope.counter },
         proposed_at: envelope.proposed_at,
         trace: envelope.trace.as_ref().try_into().ok().map(TraceContext),
+        caller: match envelope.is_internal {
+            true => Caller::Member,
+            false => Caller::client(&envelope.user, envelope.auth_revision),
+        },
         command: command.ok_or_else(|| newer("an entry of the raft log has an unknown command"))?,
     })
 }

@@ -5,7 +5,7 @@ use crate::domain::KeyRange;
 use crate::domain::alarm::{AlarmCause, AlarmKind};
 use crate::domain::command::{
     Compare, DeleteRange, Operand, Operation, Put, Range, Relation, Sort, SortTarget,
-    TXN_DEPTH_MAX, Txn,
+    TXN_DEPTH_MAX, TokenChange, Txn,
 };
 
 fn bytes() -> impl Strategy<Value = Bytes> {
@@ -95,6 +95,35 @@ fn txn_of(inner: impl Strategy<Value = Operation> + Clone) -> impl Strategy<Valu
         .prop_map(|(compare, success, failure)| Txn { compare, success, failure })
 }
 
+fn auth_command() -> impl Strategy<Value = Command> {
+    use wire::envelope::Command as Wire;
+    let change = (1u32..14, any::<[String; 2]>(), [bytes(), bytes(), bytes()], 0..3).prop_map(
+        |(kind, [user, role], [password, key, range_end], access)| {
+            let password = (kind != 5 || access > 0).then_some(password);
+            Wire::ChangeAuth(wire::ChangeAuth {
+                kind,
+                user,
+                role,
+                password,
+                access,
+                key,
+                range_end,
+            })
+        },
+    );
+    let tokens = prop_oneof![
+        (any::<[u8; 32]>(), ".+", 1..u64::MAX)
+            .prop_map(|(hash, user, issued_at)| TokenChange::Issue { hash, user, issued_at }),
+        any::<Vec<[u8; 32]>>().prop_map(TokenChange::Renew),
+        any::<[i64; 2]>()
+            .prop_map(|[elapsed_ms, keep_ms]| TokenChange::Tick { elapsed_ms, keep_ms }),
+    ];
+    prop_oneof![
+        change.prop_map(|change| commands::from_wire(change).unwrap()),
+        tokens.prop_map(Command::Tokens),
+    ]
+}
+
 fn command() -> impl Strategy<Value = Command> {
     prop_oneof![
         put().prop_map(Command::Put),
@@ -124,6 +153,7 @@ fn command() -> impl Strategy<Value = Command> {
             };
             commands::from_wire(wire::envelope::Command::ChangeMember(change)).unwrap()
         }),
+        auth_command(),
         any::<(u64, String)>().prop_map(|(id, name)| Command::PublishMember {
             id,
             client_urls: vec![name.clone()],
@@ -136,11 +166,12 @@ proptest! {
     #[test]
     fn a_proposal_survives_the_round_trip(
         command in command(), member: u64, boot: u64, counter: u64, proposed_at: i64,
-        trace: Option<[u8; 25]>,
+        trace: Option<[u8; 25]>, client: Option<(String, u64)>,
     ) {
+        let caller = client.map_or(Caller::Member, |(user, at)| Caller::client(&user, at));
         let trace = trace.map(TraceContext);
         let id = ProposalId { member, boot, counter };
-        let proposal = Proposal { id, proposed_at, trace, command };
+        let proposal = Proposal { id, proposed_at, trace, caller, command };
         prop_assert_eq!(decode(encode(&proposal).into()).unwrap(), proposal.clone());
         let stamped = stamp(&encode(&proposal).into(), counter as i64);
         let proposal = Proposal { proposed_at: counter as i64, ..proposal };
@@ -165,7 +196,7 @@ fn the_deepest_transaction_survives_the_round_trip() {
     }
     let command = Command::Txn(txn);
     let id = ProposalId::default();
-    let proposal = Proposal { id, proposed_at: 0, trace: None, command };
+    let proposal = Proposal { id, proposed_at: 0, trace: None, caller: Caller::Anonymous, command };
     assert_eq!(decode(encode(&proposal).into()).unwrap(), proposal);
 }
 
@@ -175,6 +206,7 @@ fn what_would_stop_every_member_is_refused() {
         id: ProposalId { member: 1, boot: 2, counter: 3 },
         proposed_at: 4,
         trace: None,
+        caller: Caller::Anonymous,
         command,
     };
     let put = entry(&proposal(Command::Compact { revision: 3 }));

@@ -1,6 +1,7 @@
 //! The content of a log entry.
 
 use crate::domain::Command;
+use crate::domain::auth::Caller;
 
 /// Names a proposal. The member that proposed it finds the waiting client by this id when the entry
 /// is committed; other members, and the same member after a restart, answer no client.
@@ -25,5 +26,7 @@ pub struct Proposal {
     pub proposed_at: i64,
     /// Set only if the request is traced. It never affects the result of the command.
     pub trace: Option<TraceContext>,
+    /// Its rights are checked when the command is applied.
+    pub caller: Caller,
     pub command: Command,
 }

@@ -44,4 +44,5 @@ pub use write::store_writer::PartSizes;
 
 pub use crate::raft::{Follower, Role, TraceContext};
 pub use crate::store::Kept;
+pub use crate::store::columns::{LEVEL, LEVEL_AUTH, LEVEL_FIRST};
 pub use crate::store::snapshot::Checkpoint;

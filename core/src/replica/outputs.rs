@@ -26,6 +26,8 @@ pub struct Outputs {
     pub replicated: Vec<Replicated>,
     /// The highest revision that was compacted.
     pub compacted: Option<i64>,
+    /// Users or roles have changed, so watchers may have lost their rights.
+    pub changed_rights: bool,
     /// Packets to send, by the id of the receiving member.
     pub packets: BTreeMap<u64, Packet>,
     /// Members whose packets are not accepted: their connections are to be closed.

@@ -37,6 +37,7 @@
 //! | starts the threads | `running.rs` | 71 |
 //! | applies the entries of the log whose changes were not flushed | `consensus.rs` | as for any fault |
 //! | waits for a leader, and proposes the member's name and URLs, if they are new | `cluster/publishing.rs` | 74 |
+//! | with METASTORE_ROOT_PASSWORD and without the user root: adds it, and turns auth on | `cluster/root.rs` | waits |
 //! | listens for clients | `net/listener.rs` | 69 |
 //!
 //! # A stop

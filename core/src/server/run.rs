@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::cluster::bootstrap::{self, Start};
 use super::cluster::leaving::{self, End};
 use super::cluster::publishing::prepare_to_serve;
-use super::cluster::{duplicate, force, repair, resync};
+use super::cluster::{duplicate, force, repair, resync, root};
 use super::net::listener::Acceptor;
 use super::net::{listener, serving, tls};
 use super::open::{Opened, free_ballast};
@@ -22,6 +22,7 @@ use super::signals::{Hangups, Signals};
 use super::{admin, limits, open, peers, threads};
 use crate::api::Worker;
 use crate::api::admin::observe::Process;
+use crate::api::auth::Secrets;
 use crate::api::worker::context::Hooks;
 use crate::disk::ballast::Ballast;
 use crate::disk::write_probe;
@@ -38,11 +39,16 @@ const TAKEN_RETRY: Duration = Duration::from_millis(50);
 const FAULTS: usize = 4;
 
 /// Runs the member until a signal or a fault stops it. `warnings` are those about the settings.
-pub fn run(settings: &Settings, warnings: &[Finding], hooks: Hooks) -> Result<(), Fault> {
+pub fn run(
+    settings: &Settings,
+    secrets: &Secrets,
+    warnings: &[Finding],
+    hooks: Hooks,
+) -> Result<(), Fault> {
     let runtime = threads::runtime(1)?;
     let outcome = runtime.block_on(async {
         let mut stop = Signals::new()?;
-        let end = serve(settings, warnings, hooks, &mut stop).await?;
+        let end = serve(settings, secrets, warnings, hooks, &mut stop).await?;
         let is_stopped = end == End::Stopped || stop.came_before_restart().await;
         Ok::<_, Fault>(if is_stopped { End::Stopped } else { end })
     });
@@ -56,6 +62,7 @@ pub fn run(settings: &Settings, warnings: &[Finding], hooks: Hooks) -> Result<()
 
 async fn serve(
     settings: &Settings,
+    secrets: &Secrets,
     warnings: &[Finding],
     hooks: Hooks,
     stop: &mut Signals,
@@ -102,7 +109,7 @@ async fn serve(
     };
     admin.service.set_identity(process(settings, &opened));
     status.set_phase(Phase::Replaying);
-    let running = match Running::start(settings, hooks, opened, status, faults) {
+    let running = match Running::start(settings, secrets, hooks, opened, status, faults) {
         Ok(running) => running,
         Err(fault) => return failed(fault),
     };
@@ -137,6 +144,7 @@ fn spawn_tasks(
     tokio::spawn(force::renew_when_unset(settings.clone(), Arc::clone(directory), context.hooks));
     tokio::spawn(follow_hangups(hangups, Arc::clone(worker)));
     tokio::spawn(Arc::clone(worker).follow_quota());
+    tokio::spawn(Arc::clone(worker).keep_tokens());
     tokio::spawn(Arc::clone(context).watch_for_leader());
     tokio::spawn(Arc::clone(context).count_seconds());
     let (aside, status) = (Aside::of(directory.path()), Arc::clone(&context.replica.status));
@@ -163,12 +171,20 @@ async fn prepare_and_serve(
     faulted: &mut mpsc::Receiver<Fault>,
 ) -> Result<End, Fault> {
     let worker = &running.workers.admin;
+    let prepared = async {
+        let status = &worker.context.replica.status;
+        prepare_to_serve(running, settings, worker, status, directory).await?;
+        if let Some(password) = running.root_password.clone() {
+            root::ensure(worker, password).await;
+        }
+        Ok::<(), Fault>(())
+    };
     tokio::select! {
         fault = faulted.recv() => Err(or_silent(fault)),
         () = stop.recv() => Ok(End::Stopped),
         fault = leaving::when_removed(&worker.context) => Err(fault),
-        published = prepare_to_serve(running, settings, worker, &worker.context.replica.status, directory) => {
-            published?;
+        prepared = prepared => {
+            prepared?;
             until_end(running, settings, listen()?, stop, faulted).await
         }
     }

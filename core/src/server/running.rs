@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicI64;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use metastore_proto::config::{MetricsDetail, Settings};
+use metastore_proto::config::{MetricsDetail, Secret, Settings};
 use tokio::sync::{mpsc, watch};
 
 use super::consensus::{self, Consensus};
@@ -14,6 +14,7 @@ use super::maintenance::upkeep::{self, Upkeep};
 use super::net::serving;
 use super::open::Opened;
 use super::traces;
+use crate::api::auth::Secrets;
 use crate::api::telemetry::metrics::Metrics;
 use crate::api::telemetry::traces::{Exporter, Traces};
 use crate::api::worker::context::Hooks;
@@ -26,6 +27,7 @@ pub(super) struct Running {
     pub workers: serving::Workers,
     /// Becomes true when the log is replayed.
     pub is_recovered: watch::Receiver<bool>,
+    pub root_password: Option<Secret>,
     inbox: Arc<Inbox>,
     upkeep: Arc<Upkeep>,
     consensus: JoinHandle<()>,
@@ -35,6 +37,7 @@ pub(super) struct Running {
 impl Running {
     pub(super) fn start(
         settings: &Settings,
+        secrets: &Secrets,
         hooks: Hooks,
         opened: Opened,
         status: &Arc<MemberStatus>,
@@ -64,6 +67,7 @@ impl Running {
             settings: settings.clone(),
             hooks,
             replica: handles,
+            auth: Arc::clone(&secrets.authenticator),
             metrics,
             traces,
         }));
@@ -83,7 +87,8 @@ impl Running {
             recovered,
             faults,
         })?;
-        Ok(Self { workers, is_recovered, inbox, upkeep, consensus, store })
+        let root_password = secrets.root_password.clone();
+        Ok(Self { workers, is_recovered, root_password, inbox, upkeep, consensus, store })
     }
 
     /// Waits for the requests under way, at most for `grace`, and for `without_clients`. Then

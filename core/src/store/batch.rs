@@ -4,9 +4,11 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use super::auth;
 use super::codec::{self, encode_number, encode_position};
-use super::columns::{Column, META_ALARMS};
+use super::columns::{Column, LEVEL_AUTH, META_ALARMS, META_LEVEL};
 use crate::domain::Mutation;
+use crate::domain::auth::Row;
 use crate::domain::effects::LoggedEvent;
 use crate::domain::kv::key::successor;
 
@@ -187,6 +189,18 @@ impl Batch {
             Mutation::Unmark { unix_ms } => {
                 self.delete(Column::Marks, &[&encode_number(*unix_ms)]);
             }
+            Mutation::Auth(row) => self.add_auth(row),
+        }
+    }
+
+    /// The first change of users or roles raises the feature level.
+    fn add_auth(&mut self, row: &Row) {
+        if matches!(row, Row::Switch(_)) {
+            self.put(Column::Meta, &[META_LEVEL], &[&LEVEL_AUTH.to_be_bytes()]);
+        }
+        match auth::encode(row) {
+            (key, Some(value)) => self.put(Column::Meta, &key, &[&value]),
+            (key, None) => self.delete(Column::Meta, &key),
         }
     }
 

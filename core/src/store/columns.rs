@@ -24,7 +24,7 @@
 //! | `lease_keys` | lease id (8), user key | nothing |
 //! | `members` | member id (8) | JSON; empty for a member that was removed |
 //! | `counts` | first key of a chunk of neighbouring keys | live keys in the chunk (8) |
-//! | `meta` | a name below | see `state.rs` and `codec.rs` |
+//! | `meta` | a name below | see `state.rs`, `codec.rs` and `auth.rs` |
 //! | `values` | position of the change that wrote the value | value |
 //! | `garbage` | position of a row in `values` | position of the change that ended its version |
 
@@ -108,11 +108,15 @@ pub const META_LINEAGE: &[u8] = b"lineage";
 pub const META_ALARMS: &[u8] = b"alarms";
 /// `meta`: [`FORMAT`], 4 bytes.
 pub const META_FORMAT: &[u8] = b"format";
-/// `meta`: [`LEVEL`], 4 bytes. A missing row means level 1.
+/// `meta`: the feature level of the cluster, 4 bytes. A missing row means level 1.
 pub const META_LEVEL: &[u8] = b"level";
 
-/// The version of the rules by which a cluster applies commands. All members must get the same
-/// result, even during a rolling upgrade. So a new command or a changed rule needs a new level,
-/// which the cluster may adopt only when every member supports it. Core refuses data of an unknown
-/// level.
-pub const LEVEL: u32 = 1;
+/// The feature level of a new cluster.
+pub const LEVEL_FIRST: u32 = 1;
+/// The level of a cluster that has had users or roles.
+pub const LEVEL_AUTH: u32 = 2;
+/// The highest level that this program knows. A level is the version of the rules by which a
+/// cluster applies commands. All members must get the same result, even during a rolling upgrade.
+/// So a new command or a changed rule needs a new level, which the cluster may adopt only when
+/// every member supports it. Core refuses data of an unknown level.
+pub const LEVEL: u32 = LEVEL_AUTH;

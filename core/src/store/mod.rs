@@ -61,6 +61,9 @@
 //! of keys on it, and `snapshot/` copies a whole store. `directory.rs` guards the data directory.
 
 pub mod aside;
+mod auth;
+#[cfg(test)]
+mod auth_tests;
 pub mod batch;
 pub mod codec;
 pub mod columns;

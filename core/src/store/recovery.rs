@@ -5,10 +5,11 @@ use bytes::Bytes;
 use super::batch::Batch;
 use super::codec::{self, decode_number};
 use super::columns::{
-    Column, FORMAT, LEVEL, META_ALARMS, META_CONFIGURATION, META_FORMAT, META_LEVEL, META_LINEAGE,
-    META_STATE,
+    Column, FORMAT, LEVEL, LEVEL_FIRST, META_ALARMS, META_CONFIGURATION, META_FORMAT, META_LEVEL,
+    META_LINEAGE, META_STATE,
 };
 use super::engine::{Cursor, Reads};
+use super::read::users;
 use super::state::{Applied, StateRow};
 use super::store::Store;
 use crate::disk::faults::{damaged, newer};
@@ -55,7 +56,7 @@ impl Store {
     /// of keys, not with that of keys.
     pub fn recover(&self) -> Result<Recovered, Fault> {
         let reads = self.engine().newest();
-        check_version(reads)?;
+        let level = check_version(reads)?;
         let state = StateRow::read(reads)?;
         let machine = Machine {
             revision: state.revision,
@@ -65,6 +66,7 @@ impl Store {
             alarms: alarms(reads)?,
             membership: membership(reads)?,
             marks: Marks::restore(read_all(reads, Column::Marks, two_numbers)?),
+            auth: users::recover(reads, level)?,
         };
         self.counts().load(reads)?;
         let applied = Applied { index: state.applied_index, term: state.applied_term };
@@ -77,13 +79,14 @@ impl Store {
     /// and the level.
     pub fn initialise(&self, batch: &mut Batch) -> Result<(), Fault> {
         batch.put(Column::Meta, &[META_FORMAT], &[&FORMAT.to_be_bytes()]);
-        batch.put(Column::Meta, &[META_LEVEL], &[&LEVEL.to_be_bytes()]);
+        batch.put(Column::Meta, &[META_LEVEL], &[&LEVEL_FIRST.to_be_bytes()]);
         self.engine().write(batch)?;
         self.engine().flush()
     }
 }
 
-fn check_version(reads: &dyn Reads) -> Result<(), Fault> {
+/// Returns the feature level.
+fn check_version(reads: &dyn Reads) -> Result<u32, Fault> {
     let number = |name| match reads.get(Column::Meta, name)? {
         Some(row) => {
             let found = row.as_ref().try_into().map(u32::from_be_bytes);
@@ -99,13 +102,13 @@ fn check_version(reads: &dyn Reads) -> Result<(), Fault> {
             "the data has format {format}, and this version reads {FORMAT}"
         )));
     }
-    let level = number(META_LEVEL)?.unwrap_or(1);
+    let level = number(META_LEVEL)?.unwrap_or(LEVEL_FIRST);
     if level > LEVEL {
         return Err(newer(format!(
             "the cluster works at level {level}, and this version knows {LEVEL}"
         )));
     }
-    Ok(())
+    Ok(level)
 }
 
 /// A member that was removed has an empty row.

@@ -91,6 +91,13 @@ impl Admin for Core {
         Err(Status::unimplemented("this fake is no pod"))
     }
 
+    async fn set_root_password(
+        &self,
+        _request: Request<metastore_proto::admin::SetRootPasswordRequest>,
+    ) -> Result<Response<metastore_proto::admin::SetRootPasswordResponse>, Status> {
+        Err(Status::unimplemented("the sidecar sets no password"))
+    }
+
     async fn drain(&self, _: Request<DrainRequest>) -> Result<Response<DrainResponse>, Status> {
         Err(Status::unimplemented("the tests do not drain"))
     }

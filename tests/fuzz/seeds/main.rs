@@ -15,6 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use metastore_core::api::etcd::convert;
+use metastore_core::domain::auth::Caller;
 use metastore_core::domain::alarm::{AlarmCause, AlarmKind};
 use metastore_core::domain::command::Command;
 use metastore_core::domain::{Machine, Overlay, Revision, Version};
@@ -83,7 +84,7 @@ fn commands() -> Vec<Command> {
 
 fn entry(command: Command) -> Vec<u8> {
     let id = ProposalId { member: 1, boot: 2, counter: 3 };
-    payload::encode(&Proposal { id, proposed_at: 1_700_000_000_000, trace: None, command })
+    payload::encode(&Proposal { id, proposed_at: 1_700_000_000_000, trace: None, caller: Caller::Anonymous, command })
 }
 
 /// A store that has applied the commands.
@@ -97,7 +98,7 @@ fn store(commands: &[Command]) -> Store {
         let rows = store.newest();
         let mut overlay = Overlay::new(&rows);
         let now = index as i64 * 20_000;
-        let effects = machine.apply(&mut overlay, now, command.clone()).expect("valid rows");
+        let effects = machine.apply(&mut overlay, now, &Caller::Member, command.clone()).expect("valid rows");
         let applied = Applied { index, term: 1 };
         metastore_fuzz::write(&store, &effects.mutations, &machine, applied).expect("valid rows");
     }

@@ -10,6 +10,7 @@ use std::fmt::Debug;
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use metastore_core::api::etcd::{check, convert};
+use metastore_core::domain::auth::Caller;
 use metastore_core::domain::command::{Command, Operation, Range, Txn};
 use metastore_core::raft::{Proposal, ProposalId, payload};
 use metastore_proto::etcdserverpb as pb;
@@ -99,7 +100,7 @@ fn reading(range: Range) -> Txn {
 }
 
 fn comes_back(command: Command) {
-    let proposal = Proposal { id: ProposalId::default(), proposed_at: 0, trace: None, command };
+    let proposal = Proposal { id: ProposalId::default(), proposed_at: 0, trace: None, caller: Caller::Anonymous, command };
     let decoded = payload::decode(payload::encode(&proposal).into()).expect("it is in the log");
     assert_eq!(decoded, proposal);
 }

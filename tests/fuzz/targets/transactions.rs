@@ -11,6 +11,7 @@ use libfuzzer_sys::fuzz_target;
 use metastore_core::api::etcd::builder::ResponseBuilder;
 use metastore_core::api::etcd::{check, convert, responses};
 use metastore_core::api::limits::{Budget, Clients, Held};
+use metastore_core::domain::auth::Caller;
 use metastore_core::domain::command::Command;
 use metastore_core::domain::effects::Response;
 use metastore_core::domain::{At, Fault, KeyRange, Machine, Overlay, Timeline};
@@ -56,7 +57,7 @@ fn apply(
     let rows = store.newest();
     let mut overlay = Overlay::new(&rows).with_values_apart(APART_BYTES);
     let now = applied.index as i64 * 1_000;
-    let effects = machine.apply(&mut overlay, now, command)?;
+    let effects = machine.apply(&mut overlay, now, &Caller::Member, command)?;
     if effects.outcome.is_err() {
         assert!(effects.mutations.is_empty() && effects.events.is_empty());
         assert_eq!(*machine, before, "a refused transaction changed something");

@@ -48,6 +48,7 @@ pub enum ClientResponse {
     Alarms(Vec<Alarm>),
     PublishMember,
     ChangeMember,
+    Auth,
 }
 
 pub fn kv(kv: &KeyValue) -> Kv {
@@ -93,6 +94,7 @@ impl ClientResponse {
             Response::Alarms(alarms) => Self::Alarms(alarms.clone()),
             Response::PublishMember => Self::PublishMember,
             Response::ChangeMember => Self::ChangeMember,
+            Response::Auth => Self::Auth,
         })
     }
 

@@ -70,7 +70,8 @@ impl World {
     pub(crate) fn begin_watch(&mut self, spec: Spec, start: i64) -> Verdict {
         let Some(member) = &mut self.member else { return Ok(()) };
         let next = if start == 0 { member.hub.revision() + 1 } else { start };
-        let WatcherId(id) = member.hub.watch(spec.clone(), next);
+        let WatcherId(id) =
+            member.hub.watch(spec.clone(), next, metastore_core::domain::auth::Caller::Member);
         self.trace.line(format!("watch {id} from {start}: {spec:?}"));
         self.streams.insert(id, Stream::new(spec, next));
         Ok(())
@@ -104,7 +105,11 @@ impl World {
             let stream = self.streams.remove(&id);
             let mut stream = stream.ok_or_else(|| Finding(format!("there is no watcher {id}")))?;
             stream.compacted(compacted, &self.history.model)?;
-            let WatcherId(again) = member.hub.watch(stream.spec.clone(), stream.next);
+            let WatcherId(again) = member.hub.watch(
+                stream.spec.clone(),
+                stream.next,
+                metastore_core::domain::auth::Caller::Member,
+            );
             self.trace.line(format!("watch {id} is compacted, {again} follows"));
             self.streams.insert(again, stream);
         }

@@ -352,7 +352,19 @@ impl World {
     fn resume_streams(&mut self) {
         let Some(member) = &mut self.member else { return };
         let streams = std::mem::take(&mut self.streams).into_values();
-        let again = |stream: Stream| (member.hub.watch(stream.spec.clone(), stream.next).0, stream);
+        let again = |stream: Stream| {
+            (
+                member
+                    .hub
+                    .watch(
+                        stream.spec.clone(),
+                        stream.next,
+                        metastore_core::domain::auth::Caller::Member,
+                    )
+                    .0,
+                stream,
+            )
+        };
         self.streams = streams.map(again).collect();
     }
 }

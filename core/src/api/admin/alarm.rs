@@ -47,7 +47,7 @@ impl Alarms {
             true => Command::RaiseAlarm { member, kind, cause },
             false => Command::ClearAlarm { member, kind, cause },
         };
-        worker.propose(None, command).await?;
+        worker.propose(command).await?;
         Ok(pb::AlarmResponse { alarms: status.alarms().into_iter().map(observe::alarm).collect() })
     }
 

@@ -7,6 +7,7 @@ use metastore_proto::peer::MembersRequest;
 use metastore_proto::peer::members_request::Kind;
 use tonic::Status;
 
+use crate::api::auth::audit::Actor;
 use crate::api::leader::members;
 use crate::api::worker::context::Context;
 use crate::api::worker::state::Worker;
@@ -54,5 +55,6 @@ fn pods(context: &Context) -> Vec<pb::PodMember> {
 
 pub(super) async fn remove(worker: &Worker, id: u64) -> Result<pb::RemoveMemberResponse, Status> {
     let request = MembersRequest { kind: Kind::Remove.into(), id, ..MembersRequest::default() };
-    members::change(worker, request).await.map(|_| pb::RemoveMemberResponse {})
+    let line = Actor::local("RemoveMember").changes(members::subject(&request));
+    line.ended(members::change(worker, request).await).map(|_| pb::RemoveMemberResponse {})
 }

@@ -13,9 +13,12 @@ use super::members::{members, wrong_peer_url};
 use super::observe::{Process, observe};
 use super::requests::Requests;
 use super::scale;
+use crate::api::auth::passwords;
+use crate::api::status;
 use crate::api::worker::state::Worker;
 use crate::clock;
 use crate::domain::Command;
+use crate::domain::command::{AuthChange, PasswordHash};
 use crate::replica::{MemberStatus, Phase};
 
 /// Answers `observe` from the start of the process. Methods that need the store are refused until
@@ -86,6 +89,7 @@ impl Admin for AdminService {
         if let Some(context) = context {
             clients::add(context, &mut report);
             report.warnings.extend(wrong_peer_url(context));
+            report.warnings.extend(context.open_peer_port().map(str::to_owned));
             let data_dir = context.settings().member.absolute_data_dir();
             report.data_dir = data_dir.to_string_lossy().into_owned();
             report.requests = Some(self.requests.report(&context.telemetry.metrics, now_ms));
@@ -102,7 +106,7 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::CompactResponse>, Status> {
         let pb::CompactRequest { revision, physical } = request.into_inner();
         let worker = self.worker()?;
-        worker.propose(None, Command::Compact { revision }).await?;
+        worker.propose(Command::Compact { revision }).await?;
         if physical && !worker.context.replica.reclaim.wait(revision).await {
             return Err(Status::unavailable("metastore: core is stopping; try again later"));
         }
@@ -166,6 +170,19 @@ impl Admin for AdminService {
         request: Request<pb::RemoveMemberRequest>,
     ) -> Result<Response<pb::RemoveMemberResponse>, Status> {
         scale::remove(self.worker()?, request.get_ref().id).await.map(Response::new)
+    }
+
+    async fn set_root_password(
+        &self,
+        request: Request<pb::SetRootPasswordRequest>,
+    ) -> Result<Response<pb::SetRootPasswordResponse>, Status> {
+        let hash = request.into_inner().hash;
+        if !passwords::is_hash(&hash) {
+            return Err(status::NOT_A_HASH.into());
+        }
+        let change = AuthChange::ResetRoot { password: PasswordHash(hash) };
+        self.worker()?.change_auth("SetRootPassword", change).await?;
+        Ok(Response::new(pb::SetRootPasswordResponse {}))
     }
 
     async fn drain(

@@ -7,7 +7,7 @@ use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use metastore_proto::config::{JwtSettings, SignMethod};
+use metastore_proto::config::{ConfigError, JwtSettings, SignMethod};
 use serde_json::{Map, Value, json};
 
 use super::jwt_keys::Keys;
@@ -39,10 +39,14 @@ impl fmt::Debug for Jwt {
 }
 
 impl Jwt {
-    /// Reads the keys. The error names the variable, and says what to do.
-    pub fn load(settings: &JwtSettings) -> Result<Self, String> {
-        let keys =
-            Keys::load(settings).map_err(|error| format!("METASTORE_AUTH_TOKEN: {error}"))?;
+    /// Reads the keys.
+    pub fn load(settings: &JwtSettings) -> Result<Self, ConfigError> {
+        let keys = Keys::load(settings).map_err(|error| {
+            let (reason, remedy) = error.rsplit_once("; ").unwrap_or((&error, "correct the keys"));
+            let [variable, reason, remedy] =
+                ["METASTORE_AUTH_TOKEN", reason, remedy].map(str::to_owned);
+            ConfigError { variable, value: None, reason, remedy }
+        })?;
         let ttl_s = i64::try_from(settings.ttl.as_secs()).unwrap_or(i64::MAX);
         Ok(Self { method: settings.sign_method, ttl_s, keys })
     }

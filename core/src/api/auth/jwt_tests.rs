@@ -38,6 +38,7 @@ fn load(method: SignMethod, private: Option<&str>, public: Option<&str>) -> Resu
         pub_key: public.map(|it| write("public", it)),
         ttl: Duration::from_secs(300),
     })
+    .map_err(|error| error.to_string())
 }
 
 fn with_secret() -> Jwt {

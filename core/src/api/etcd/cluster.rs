@@ -11,10 +11,11 @@ use metastore_proto::peer::members_request::Kind;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
-use crate::api::leader::members;
+use crate::api::leader::{client, members};
 use crate::api::status;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
+use crate::domain::auth::Need;
 
 pub async fn member_list(
     call: Call,
@@ -109,9 +110,11 @@ fn members_request(
 
 /// Has the leader make the change, and waits until this member has applied it. Returns the id of
 /// the member.
-async fn change(call: &Call, request: MembersRequest) -> Result<u64, Status> {
+async fn change(call: &Call, mut request: MembersRequest) -> Result<u64, Status> {
+    request.client = client::to_wire(&call.authorize_write(&Need::Root).await?);
+    let line = call.actor().changes(members::subject(&request));
     let (kind, requested_id) = (request.kind(), request.id);
-    let id = members::change(&call.worker, request).await?.id;
+    let id = line.ended(members::change(&call.worker, request).await)?.id;
     let until = Instant::now() + call.worker.context.request_timeout();
     let status = &call.worker.context.replica.status;
     let is_there = |id| status.members().iter().any(|member| member.id == id);

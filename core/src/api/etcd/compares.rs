@@ -23,6 +23,8 @@ pub async fn check_cost(call: &Call, txn: &Txn) -> Result<(), Status> {
     if long.len() < COUNTED_MIN && long.iter().all(|compare| compare.range.as_single().is_some()) {
         return Ok(());
     }
+    // The count takes time, and its refusal tells how many keys there are.
+    call.authorize(txn).await?;
     let context = &call.worker.context;
     let reader = context.replica.reader.clone();
     let counting = move || Ok(reader.rows_compared(&long, KEYS_MAX)?);

@@ -18,7 +18,8 @@ use crate::api::telemetry::record::Stage;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
 use crate::api::worker::header;
-use crate::domain::command::{Command, Range, Txn};
+use crate::domain::auth::Need;
+use crate::domain::command::{Access, Command, Range, Txn};
 use crate::domain::effects::{Response, TxnResponse};
 use crate::domain::mvcc::range::put_framed;
 use crate::domain::{KeyValue, Version};
@@ -42,13 +43,18 @@ pub async fn range(call: Call, request: pb::RangeRequest) -> Result<EncodedRespo
         }
         call.linearize().await?;
     }
-    context.telemetry.metrics.ranges.inc();
     let query = convert::range(request);
+    let range = query.range.clone();
+    let need = Need::Range(Access::Read, &range);
+    call.authorize(&need).await?;
+    context.telemetry.metrics.ranges.inc();
     let one = if is_get(&query) { get(&call, &query)? } else { None };
     let response = match one {
         Some(response) => response,
         None => list(&call, query).await?,
     };
+    // The read may have seen keys that were written after a revocation.
+    call.authorize(&need).await?;
     call.record.pass(Stage::Read);
     timer.succeeded();
     Ok(response)
@@ -203,15 +209,18 @@ async fn read_txn(
     if !is_serializable {
         call.linearize().await?;
     }
+    call.authorize(&txn).await?;
     let context = &call.worker.context;
     let timer = context.telemetry.metrics.durations.start(Request::ReadonlyTxn);
-    let reader = context.replica.reader.clone();
+    let (reader, checked) = (context.replica.reader.clone(), txn.clone());
     let response = if txn.compares_few_keys() {
         reader.txn(txn).map_err(|error| status::unreadable(&error))?
     } else {
         let pool = &context.admission.read_pools.txns;
         pool.read(call.record.deadline, move || reader.txn(txn)).await?
     };
+    // As in `range`.
+    call.authorize(&checked).await?;
     call.record.pass(Stage::Read);
     timer.succeeded();
     Ok(response)

@@ -17,9 +17,11 @@ use crate::api::wire::response::EncodedResponse;
 use crate::api::wire::response_body::ResponseStream;
 use crate::api::worker::call::Call;
 use crate::api::worker::header;
-use crate::api::worker::state::Worker;
-use crate::domain::Command;
+use crate::domain::auth::{Need, Needs};
+use crate::domain::command::Access;
 use crate::domain::effects::Response;
+use crate::domain::{Command, Rejection};
+use crate::replica::Unreadable;
 
 /// The longest time to live, in seconds.
 const TTL_MAX: i64 = 9_000_000_000;
@@ -59,11 +61,11 @@ pub async fn keep_alive(
     call: Call,
     requests: Messages<pb::LeaseKeepAliveRequest>,
 ) -> Result<ResponseStream, Status> {
-    let (needs_leader, worker) = (call.needs_leader(), call.worker);
-    let context = Arc::clone(&worker.context);
+    let (needs_leader, context) = (call.needs_leader(), Arc::clone(&call.worker.context));
+    let call = Arc::new(call);
     let responses = requests.then(move |request| {
-        let worker = Arc::clone(&worker);
-        async move { renew(&worker, request?.id).await }
+        let call = Arc::clone(&call);
+        async move { renew(&call, request?.id).await }
     });
     let dismissal = tokio_stream::once(()).then(move |()| {
         let context = Arc::clone(&context);
@@ -74,10 +76,14 @@ pub async fn keep_alive(
     Ok(Box::pin(responses.merge(dismissal).map_while(identity)))
 }
 
-async fn renew(worker: &Worker, id: i64) -> Result<EncodedResponse, Status> {
+async fn renew(call: &Call, id: i64) -> Result<EncodedResponse, Status> {
+    let caller = call.authorize_write(&Need::Lease(Access::Write, id)).await?;
+    // Each renewal is a use of the stream's token.
+    drop(call.hold_token());
+    let worker = &call.worker;
     // Made first, so that its revision is not newer than the renewal.
     let header = Some(header::now(&worker.context));
-    let renewed = leases::ask(worker, id, true).await?;
+    let renewed = leases::ask(worker, &caller, id, true).await?;
     if renewed.is_some() {
         worker.context.telemetry.metrics.leases_renewed.inc();
     }
@@ -94,7 +100,9 @@ pub async fn time_to_live(
     call.linearize().await?;
     let context = &call.worker.context;
     let id = request.id;
-    let found = leases::ask(&call.worker, id, false).await?;
+    let need = if request.keys { Need::Lease(Access::Read, id) } else { Need::User };
+    let caller = call.authorize(&need).await?;
+    let found = leases::ask(&call.worker, &caller, id, false).await?;
     let header = Some(header::now(context));
     let Some((granted_ttl, ttl)) = found else {
         let gone = pb::LeaseTimeToLiveResponse {
@@ -115,14 +123,36 @@ pub async fn time_to_live(
     let is_short = lease_keys::are_few(&reader, id).map_err(|it| status::fault(&it))?;
     let memory = context.admission.response_memory.share(&call.record.connection.client);
     let read = move || Ok(lease_keys::append(response, reader, id, memory)?);
-    context.admission.read_pools.lists.read_here_if(is_short, call.record.deadline, read).await
+    let pool = &context.admission.read_pools.lists;
+    let response = pool.read_here_if(is_short, call.record.deadline, read).await?;
+    // A key may have been attached since the first check.
+    call.authorize(&need).await.map(|_caller| response)
+}
+
+/// The list of all leases. As in etcd it is not filtered, so it needs read on all their keys.
+struct AllLeases(Vec<i64>);
+
+impl Needs for AllLeases {
+    fn needs<'r>(&'r self, all: &mut Vec<Need<'r>>) {
+        all.extend(self.0.iter().map(|id| Need::Lease(Access::Read, *id)));
+    }
 }
 
 pub async fn leases(
     call: Call,
     _request: pb::LeaseLeasesRequest,
 ) -> Result<EncodedResponse, Status> {
-    let ids = call.worker.context.replica.leases.by_deadline();
+    let (caller, context) = (call.authorize(&Need::User).await?, &call.worker.context);
+    let (all, reader) =
+        (AllLeases(context.replica.leases.by_deadline()), context.replica.reader.clone());
+    let check = move || match reader.check_rights(&caller, &all) {
+        Err(Unreadable::Rejected(Rejection::Auth(error))) => Ok(Err(error)),
+        checked => checked.map(|()| Ok(all.0)),
+    };
+    let (pool, is_short) =
+        (&context.admission.read_pools.lists, !context.replica.status.auth().is_enabled());
+    let ids = pool.read_here_if(is_short, call.record.deadline, check).await?;
+    let ids = ids.map_err(|error| call.refuse(error))?;
     let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();
     let header = Some(header::now(&call.worker.context));
     Ok(EncodedResponse::of(&pb::LeaseLeasesResponse { header, leases }))

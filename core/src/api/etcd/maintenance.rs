@@ -14,6 +14,7 @@ use crate::api::worker::header;
 use crate::api::{status, version};
 use crate::domain::Command;
 use crate::domain::alarm::{Alarm, AlarmCause, AlarmKind, Alarms};
+use crate::domain::auth::Need;
 use crate::domain::effects::Response;
 use crate::replica::{Role, Unfit};
 
@@ -71,7 +72,7 @@ pub async fn alarm(call: Call, request: pb::AlarmRequest) -> Result<EncodedRespo
             propose(&call, Command::ClearAlarm { member, kind, cause }).await?
         }
         // As in etcd, an unknown action or alarm does nothing.
-        _ => Vec::new(),
+        _ => call.authorize(&Need::Root).await.map(|_caller| Vec::new())?,
     };
     Ok(EncodedResponse::of(&pb::AlarmResponse {
         header: Some(header::now(&worker.context)),

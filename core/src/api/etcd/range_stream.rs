@@ -18,7 +18,7 @@ use super::builder::ResponseBuilder;
 use super::convert::RANGE_KVS_TAG;
 use super::responses;
 use super::{check, convert};
-use crate::api::limits::{Client, Share};
+use crate::api::limits::Share;
 use crate::api::status;
 use crate::api::wire::response::{COUNTED_MAX, EncodedResponse};
 use crate::api::wire::response_body::ResponseStream;
@@ -26,7 +26,9 @@ use crate::api::worker::call::Call;
 use crate::api::worker::context::Context;
 use crate::api::worker::header;
 use crate::api::worker::read_pools::on_pool;
-use crate::domain::command::SortTarget;
+use crate::domain::KeyRange;
+use crate::domain::auth::Need;
+use crate::domain::command::{Access, SortTarget};
 use crate::replica::{Listing, Slices, Unreadable};
 
 /// Messages that are read before the client takes them. Then reading waits for the client.
@@ -48,24 +50,26 @@ pub async fn range_stream(call: Call, request: pb::RangeRequest) -> Result<Respo
     if query.is_filtered() {
         return Err(Status::unimplemented("RangeStream does not support revision filters"));
     }
+    let range = query.range.clone();
+    call.authorize(&Need::Range(Access::Read, &range)).await?;
     let rows = call.worker.context.replica.reader.list(query);
     let (sender, receiver) = mpsc::channel(QUEUE);
-    let client = Arc::clone(&call.record.connection.client);
-    tokio::spawn(stream(Arc::clone(&call.worker.context), client, rows, sender));
+    tokio::spawn(stream(call, range, rows, sender));
     Ok(Box::pin(ReceiverStream::new(receiver)))
 }
 
-/// Reads the next message whenever the queue has space for it.
+/// Reads the next message whenever the queue has space for it, while the caller has the right.
 async fn stream(
-    context: Arc<Context>,
-    client: Arc<Client>,
+    call: Call,
+    range: KeyRange,
     mut rows: Listing,
     sender: mpsc::Sender<Result<EncodedResponse, Status>>,
 ) {
+    let (context, client) = (&call.worker.context, &call.record.connection.client);
     // Reserving fails when the client has cancelled the call.
     while let Ok(slot) = sender.reserve().await {
-        let (reading, mut left) = (Arc::clone(&context), rows);
-        let mut memory = context.admission.response_memory.share(&client);
+        let (reading, mut left) = (Arc::clone(context), rows);
+        let mut memory = context.admission.response_memory.share(client);
         let needed = context.settings().limits.max_request_bytes.min(COUNTED_MAX);
         let got = tokio::select! {
             got = memory.wait_for(needed) => got,
@@ -78,7 +82,11 @@ async fn stream(
             let response = message(&reading, memory, &mut left)?;
             Ok((response, left))
         });
-        match read.await {
+        let checked = async {
+            let read = read.await?;
+            call.authorize(&Need::Range(Access::Read, &range)).await.map(|_caller| read)
+        };
+        match checked.await {
             Ok((response, left)) => {
                 let is_last = !left.has_more();
                 rows = left;

@@ -50,6 +50,14 @@ impl RequestBody {
         Self { framing, rest: Some(rest), is_due: false }
     }
 
+    /// Counts the bytes for the client of `connection`.
+    pub fn charge_to(&mut self, connection: &Arc<Connection>) {
+        if let Some(rest) = self.rest.as_mut().filter(|it| !Arc::ptr_eq(&it.connection, connection))
+        {
+            rest.connection = Arc::clone(connection);
+        }
+    }
+
     /// The message of a call that has one.
     pub async fn only_message(mut self) -> Result<Bytes, Status> {
         self.is_due = true;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use http::{HeaderName, HeaderValue, Response, header};
+use metastore_proto::rpcs::Right;
 use tonic::Status;
 use tonic::body::Body;
 
@@ -17,6 +18,7 @@ use crate::api::wire::response::EncodedResponse;
 use crate::api::wire::response_body::{ResponseBody, ResponseStream, StreamBody};
 use crate::api::worker::call::Call;
 use crate::clock;
+use crate::domain::auth::Need;
 
 static ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
@@ -65,6 +67,7 @@ where
     let record = Arc::clone(&call.record);
     let responding = async {
         is_uncompressed(&call)?;
+        call.authorize_rpc().await?;
         let rpc = call.record.rpc;
         let responses = handler(call, Messages::of(body, rpc)).await?;
         // Rate limits must not slow down a watch or keep-alive stream, so its bytes are not
@@ -73,6 +76,13 @@ where
         Ok(StreamBody::new(responses, Box::new(move |bytes| sent(&record, &admission, bytes))))
     };
     responding.await.map_or_else(Status::into_http, |body| served(Body::new(body)))
+}
+
+/// An RPC without a handler.
+pub async fn unserved(call: Call) -> Response<Body> {
+    let need = if call.record.rpc.rpc.right == Right::Root { Need::Root } else { Need::User };
+    let refused = call.authorize(&need).await.err();
+    refused.unwrap_or_else(|| status::not_served(call.record.rpc.rpc.method)).into_http()
 }
 
 /// Counts a message that goes out: in the metrics, for the client, and against its limits.
@@ -90,8 +100,8 @@ fn served(body: Body) -> Response<Body> {
     response
 }
 
-/// Reads the request, waits for the rate limits, and only then decodes it: a decoded message takes
-/// more memory.
+/// Reads the request, waits for the rate limits, checks the right of the RPC, and only then decodes
+/// the request: a decoded message takes more memory.
 async fn only_message<M: FromWire>(
     call: &Call,
     body: RequestBody,
@@ -109,6 +119,7 @@ async fn only_message<M: FromWire>(
     let rates = &call.worker.context.admission.rates;
     let admission = rates.admit(request, call_type, || record.pass(Stage::Admitted)).await;
     let admission = admission.map_err(status::too_many)?;
+    call.authorize_rpc().await?;
     Ok((M::from_wire(bytes)?, admission))
 }
 

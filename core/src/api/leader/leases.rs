@@ -5,20 +5,31 @@ use std::time::Duration;
 
 use metastore_proto::peer::LeaseRequest;
 use tokio::time::{Instant, sleep, timeout_at};
-use tonic::Status;
+use tonic::{Code, Status};
 
+use super::client;
 use crate::api::status;
 use crate::api::worker::state::Worker;
 use crate::clock;
-use crate::domain::Command;
+use crate::domain::auth::{Caller, Need};
+use crate::domain::command::Access;
 use crate::domain::lease::expiry::Checkpointed;
+use crate::domain::{Command, Rejection};
+use crate::replica::Unreadable;
 
 /// The pause before a member asks again, while there is no leader.
 const RETRY: Duration = Duration::from_millis(50);
+/// The codes with which the leader refuses a caller.
+const REFUSALS: [Code; 3] = [Code::PermissionDenied, Code::Unauthenticated, Code::InvalidArgument];
 
 /// The granted and the remaining seconds of a lease; `None`: there is no such lease. With `renew`,
-/// the lease gets its full time again.
-pub async fn ask(worker: &Worker, id: i64, renew: bool) -> Result<Option<(i64, i64)>, Status> {
+/// the lease gets its full time again. The rights of `caller` must have been checked here.
+pub async fn ask(
+    worker: &Worker,
+    caller: &Caller,
+    id: i64,
+    renew: bool,
+) -> Result<Option<(i64, i64)>, Status> {
     let context = &worker.context;
     let until = Instant::now() + context.request_timeout();
     loop {
@@ -32,10 +43,14 @@ pub async fn ask(worker: &Worker, id: i64, renew: bool) -> Result<Option<(i64, i
         if let Some(mut leader) = context.peers.client(context.replica.status.leader()) {
             // A leader that is gone does not answer, and a new one is elected soon.
             let limit = until.min(Instant::now() + context.settings().raft.election_timeout);
-            let result = timeout_at(limit, leader.lease(LeaseRequest { id, renew })).await;
-            if let Ok(Ok(response)) = result {
-                let response = response.into_inner();
-                return Ok((response.granted > 0).then_some((response.granted, response.left)));
+            let request = LeaseRequest { id, renew, client: client::to_wire(caller) };
+            match timeout_at(limit, leader.lease(request)).await {
+                Ok(Ok(response)) => {
+                    let response = response.into_inner();
+                    return Ok((response.granted > 0).then_some((response.granted, response.left)));
+                }
+                Ok(Err(refused)) if REFUSALS.contains(&refused.code()) => return Err(refused),
+                _ => {}
             }
         }
         if Instant::now() > until {
@@ -45,8 +60,26 @@ pub async fn ask(worker: &Worker, id: i64, renew: bool) -> Result<Option<(i64, i
     }
 }
 
+/// Answers another member, which may not have applied a revocation yet. This member must lead.
+pub async fn answer(worker: &Worker, request: LeaseRequest) -> Result<Option<(i64, i64)>, Status> {
+    let LeaseRequest { id, renew, client } = request;
+    let (context, caller) = (&worker.context, client::from_wire(client.as_ref()));
+    let need = if renew { Need::Lease(Access::Write, id) } else { Need::User };
+    let check = || context.replica.reader.check_rights(&caller, &need);
+    if check().is_err() {
+        worker.linearize().await?;
+        check().map_err(|error| match error {
+            Unreadable::Rejected(Rejection::Auth(error)) => {
+                status::auth(context.auth.explain(error)).into()
+            }
+            error => status::unreadable(&error),
+        })?;
+    }
+    ask_here(worker, id, renew).await
+}
+
 /// Answers from the leases of this member, which must lead.
-pub async fn ask_here(worker: &Worker, id: i64, renew: bool) -> Result<Option<(i64, i64)>, Status> {
+async fn ask_here(worker: &Worker, id: i64, renew: bool) -> Result<Option<(i64, i64)>, Status> {
     if let Some(found) = renew_or_read(worker, id, renew).await? {
         return Ok(Some(found));
     }
@@ -71,7 +104,7 @@ async fn renew_or_read(
         match leases.renew(id, clock::monotonic_ms()) {
             Ok(renewed) => return Ok(renewed.map(|ttl| (ttl, ttl))),
             Err(Checkpointed) => {
-                worker.propose(None, Command::LeaseCheckpoint(vec![(id, 0)])).await?;
+                worker.propose(Command::LeaseCheckpoint(vec![(id, 0)])).await?;
                 if !leases.may_renew(clock::monotonic_ms()) {
                     return Err(status::NO_LEADER.into());
                 }

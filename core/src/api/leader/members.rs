@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Status};
 
+use super::client;
 use crate::api::status;
 use crate::api::transport::{RESPONSE_TIMEOUT, call_with_timeout, handshake};
 use crate::api::worker::context::Context;
@@ -73,6 +74,13 @@ pub async fn change(
     }
 }
 
+/// What a request is about, for its audit line.
+pub fn subject(request: &MembersRequest) -> String {
+    let urls = request.peer_urls.iter().take(URLS_MAX).map(|url| format!("at {url:.256}"));
+    let id = (request.id != 0).then(|| format!("{:x}", request.id));
+    ["member".to_owned()].into_iter().chain(id).chain(urls).collect::<Vec<_>>().join(" ")
+}
+
 /// Whether the error means that the change is made already: the member is gone, or is a voter.
 fn means_already_done(refused: &Status, kind: Kind) -> bool {
     match kind {
@@ -116,7 +124,9 @@ pub async fn change_as_leader(
         }
     }
     for change in changes {
-        worker.propose(None, Command::ChangeMember(change)).await?;
+        let caller = client::from_wire(request.client.as_ref());
+        let (result, _) = worker.propose_for(None, caller, Command::ChangeMember(change)).await?;
+        result.map_err(status::rejected)?;
     }
     Ok(members_response(context, id))
 }

@@ -33,7 +33,7 @@ use crate::api::worker::context::Context;
 use crate::api::worker::state::Worker;
 use crate::clock;
 use crate::replica::inbox::packet_bytes;
-use crate::replica::{Input, Role};
+use crate::replica::{Input, LEVEL, Role};
 
 /// How often a call checks whether the consensus thread has taken the queued packets, or whether
 /// the caller's `Peer` exists.
@@ -302,9 +302,11 @@ fn check_sender(context: &Context, request: &pb::FilesRequest) -> Result<(), Sta
 pub async fn hash_at(context: &Context, revision: i64) -> Result<pb::HashResponse, Status> {
     let replica = &context.replica;
     let (reader, origin) = (replica.reader.clone(), replica.status.integrity.origin());
-    let hashing = context.admission.read_pools.hashes.read(None, move || reader.hash_kv(revision));
-    let (hashed, _) = hashing.await?;
-    Ok(pb::HashResponse { revision, compacted: hashed.compacted, hash: hashed.hash, origin })
+    let hash = move || Ok((reader.hash_kv(revision)?.0, reader.auth_digest()?));
+    let (hashed, (auth_changes, auth_hash)) =
+        context.admission.read_pools.hashes.read(None, hash).await?;
+    let (compacted, hash) = (hashed.compacted, hashed.hash);
+    Ok(pb::HashResponse { revision, compacted, hash, auth_changes, auth_hash, origin })
 }
 
 #[tonic::async_trait]
@@ -393,6 +395,7 @@ impl Peers for PeerService {
         request: Request<pb::Introduction>,
     ) -> Result<Response<pb::Introduction>, Status> {
         let mut response = self.shared.introduction.lock().clone();
+        response.level = LEVEL;
         if let Some(context) = self.shared.worker.get().map(|worker| &worker.context) {
             let replica = &context.replica;
             (response.member_id, response.boot) =
@@ -436,12 +439,11 @@ impl Peers for PeerService {
         request: Request<pb::LeaseRequest>,
     ) -> Result<Response<pb::LeaseResponse>, Status> {
         check_handshake(&request)?;
-        let pb::LeaseRequest { id, renew } = request.into_inner();
         let worker = self.worker()?;
         if !worker.context.replica.leases.may_renew(clock::monotonic_ms()) {
             return Err(Status::failed_precondition("this member does not lead"));
         }
-        let found = leases::ask_here(worker, id, renew).await?;
+        let found = leases::answer(worker, request.into_inner()).await?;
         let (granted, left) = found.unwrap_or_default();
         Ok(Response::new(pb::LeaseResponse { granted, left }))
     }

@@ -26,6 +26,7 @@ pub enum Request {
     LeaseCheckpoint,
     Alarm,
     ClusterMemberAttrSet,
+    Auth,
 }
 
 impl From<&Command> for Request {
@@ -40,6 +41,7 @@ impl From<&Command> for Request {
             Command::LeaseCheckpoint(_) => Self::LeaseCheckpoint,
             Command::RaiseAlarm { .. } | Command::ClearAlarm { .. } => Self::Alarm,
             Command::PublishMember { .. } | Command::ChangeMember(_) => Self::ClusterMemberAttrSet,
+            Command::Auth(_) | Command::Tokens(_) => Self::Auth,
         }
     }
 }
@@ -50,7 +52,7 @@ pub struct Durations {
     all: HistogramVec,
     /// For each [`Request`], a histogram of failures and one of successes, each made at its first
     /// use.
-    of_request: [[OnceLock<Histogram>; 2]; 11],
+    of_request: [[OnceLock<Histogram>; 2]; 12],
     slow: IntCounter,
     /// A read, or the application of a group of writes, is slow if it takes longer, in
     /// microseconds.

@@ -42,6 +42,7 @@ pub struct Metrics {
     pub read_indexes_slow: IntCounter,
     pub leases_renewed: IntCounter,
     pub received_bytes: IntCounter,
+    pub auth_refusals: IntCounterVec,
     pub log_sync: Histogram,
     pub store_write: Histogram,
     health_success: IntCounter,
@@ -84,6 +85,7 @@ struct Gauges {
     was_different: IntGauge,
     is_damaged: IntGauge,
     set_aside_at: IntGauge,
+    auth: AuthGauges,
 }
 
 impl Metrics {
@@ -149,6 +151,7 @@ impl Metrics {
                 "Checks that were requested, by their result.",
                 &["type", "name", "status"],
             )?,
+            auth_refusals: auth_refusals(&register)?,
             rate_limits: rate_limits(&register)?,
             peers: PeerMetrics::new(&register, &id)?,
             spans: SpanCounts::new(&register)?,
@@ -226,6 +229,11 @@ impl Metrics {
     }
 }
 
+fn auth_refusals(register: &Register) -> Registered<IntCounterVec> {
+    let help = "Calls, logins and watchers that were refused for their identity or their rights.";
+    register.counters("metastore_auth_refusals_total", help, &["reason"])
+}
+
 fn rate_limits(register: &Register) -> Registered<IntCounterVec> {
     register.counters(
         "metastore_rate_limit_calls_total",
@@ -297,6 +305,7 @@ impl Gauges {
                 "etcd_debugging_mvcc_slow_watcher_total",
                 "Watchers that lag behind the newest revision.",
             )?,
+            auth: AuthGauges::new(register)?,
             physical: gauge("metastore_physical_bytes", "Bytes of the store's files.")?,
             connections: gauge("metastore_connections", "Open client connections.")?,
             set_aside_at: gauge(
@@ -344,7 +353,33 @@ impl Gauges {
         self.slow_watchers.set(count(status.lagging_watchers.load(Ordering::Relaxed)));
         self.connections.set(count(status.connections.load(Ordering::Relaxed)));
         self.set_aside_at.set(status.scale.get().set_aside_at.unwrap_or(0).cast_signed());
+        self.auth.update(status);
         self.was_different.set(i64::from(status.was_different()));
         self.is_damaged.set(i64::from(status.integrity.is_damaged()));
+    }
+}
+
+#[derive(Debug)]
+struct AuthGauges {
+    is_enabled: IntGauge,
+    revision: IntGauge,
+    tokens: IntGauge,
+}
+
+impl AuthGauges {
+    fn new(register: &Register) -> Registered<Self> {
+        let gauge = |name, help| register.gauge(name, help);
+        Ok(Self {
+            is_enabled: gauge("metastore_auth_enabled", "1 if every client needs a user.")?,
+            revision: gauge("etcd_debugging_auth_revision", "Revision of users and roles.")?,
+            tokens: gauge("metastore_auth_tokens", "Valid simple tokens.")?,
+        })
+    }
+
+    fn update(&self, status: &MemberStatus) {
+        let switch = status.auth().switch();
+        self.is_enabled.set(switch.is_enabled.into());
+        self.revision.set(switch.revision.cast_signed());
+        self.tokens.set(status.tokens().try_into().unwrap_or(i64::MAX));
     }
 }

@@ -1,7 +1,7 @@
 //! The other members of the cluster, and how they are reached.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
@@ -15,6 +15,7 @@ use tonic::transport::Channel;
 use super::outbox::Outbox;
 use crate::clock;
 use crate::domain::cluster::member::{Member, is_same_place};
+use crate::replica::LEVEL_FIRST;
 
 /// Members that may connect before this one knows them.
 const EARLY_MAX: usize = 8;
@@ -33,7 +34,8 @@ pub struct Peer {
     heard_at: AtomicI64,
     /// When it last answered a single call. That does not tell whether it takes part in consensus.
     responded_at: AtomicI64,
-    /// These three are from its last response to `Meet`.
+    /// These four are from its last response to `Meet`.
+    level: AtomicU32,
     boot: AtomicU64,
     origin: AtomicU64,
     is_damaged: AtomicBool,
@@ -96,12 +98,18 @@ impl Peer {
         self.origin.load(Ordering::Relaxed)
     }
 
+    /// The highest feature level that its program knows; `None`: it has not answered yet.
+    pub fn level(&self) -> Option<u32> {
+        Some(self.level.load(Ordering::Relaxed)).filter(|level| *level > 0)
+    }
+
     /// The process that the link has reached; 0: not known.
     pub(crate) fn boot(&self) -> u64 {
         self.boot.load(Ordering::Relaxed)
     }
 
     pub(crate) fn record_introduction(&self, introduction: &Introduction) {
+        self.level.store(introduction.level.max(LEVEL_FIRST), Ordering::Relaxed);
         self.boot.store(introduction.boot, Ordering::Relaxed);
         self.origin.store(introduction.origin, Ordering::Relaxed);
         self.is_damaged.store(introduction.is_damaged, Ordering::Relaxed);
@@ -242,6 +250,7 @@ impl Peers {
                     client: Mutex::default(),
                     heard_at: AtomicI64::new(0),
                     responded_at: AtomicI64::new(0),
+                    level: AtomicU32::new(0),
                     boot: AtomicU64::new(0),
                     origin: AtomicU64::new(0),
                     is_damaged: AtomicBool::new(false),

@@ -1,24 +1,34 @@
-//! What a handler knows of its call besides the message.
+//! What a handler knows of its call besides the message, and the check of the caller's rights.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue};
+use metastore_proto::rpcs::Right;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::Status;
 
+use super::context::Context;
 use super::state::Worker;
+use crate::api::auth::audit::{self, Actor};
+use crate::api::auth::{Credentials, Remote};
+use crate::api::limits::Connection;
+use crate::api::status;
 use crate::api::telemetry::record::{CallRecord, Stage};
-use crate::domain::Command;
+use crate::api::telemetry::rpc_metrics::RpcMetrics;
+use crate::domain::auth::{Caller, Need, Needs};
 use crate::domain::effects::Response;
+use crate::domain::rejection::AuthError;
+use crate::domain::{Command, Rejection};
+use crate::replica::Unreadable;
 
 static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 /// Metadata by which etcd's clients ask for an error when the member knows no leader.
 static HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 
 /// One call of an RPC.
-#[derive(Debug)]
 pub struct Call {
     /// The worker of the client's connection.
     pub worker: Arc<Worker>,
@@ -27,13 +37,137 @@ pub struct Call {
     pub record: Arc<CallRecord>,
     /// gRPC's metadata are the headers; `:authority` is in the URI.
     pub metadata: Parts,
+    remote: Arc<Remote>,
+    credentials: Mutex<Credentials>,
+}
+
+/// Without the metadata, which has the token.
+impl std::fmt::Debug for Call {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Call").field("record", &self.record).finish_non_exhaustive()
+    }
 }
 
 impl Call {
-    /// Replicates a command and waits until it is applied. Returns its response, and the newest
-    /// revision at that moment.
+    pub fn new(
+        worker: Arc<Worker>,
+        remote: Arc<Remote>,
+        rpc: &'static RpcMetrics,
+        metadata: Parts,
+    ) -> Result<Self, Status> {
+        let (context, headers) = (&worker.context, &metadata.headers);
+        let (credentials, connection) = identify(context, &remote, headers)?;
+        let trace = context.telemetry.traces.ids(headers, rpc.rpc);
+        let record = Arc::new(CallRecord::new(rpc, connection, deadline(headers), trace));
+        Ok(Self { worker, record, metadata, remote, credentials: Mutex::new(credentials) })
+    }
+
+    /// Checks the right that the table of RPCs names, unless it depends on the request.
+    pub async fn authorize_rpc(&self) -> Result<(), Status> {
+        let need = match self.record.rpc.rpc.right {
+            Right::Open | Right::Keys | Right::RootOrSelf => return Ok(()),
+            Right::User => Need::User,
+            Right::Root => Need::Root,
+        };
+        self.authorize(&need).await.map(drop)
+    }
+
+    /// Returns the caller if it may make this request. A refusal gets an audit line.
+    pub async fn authorize(&self, request: &(impl Needs + Sync)) -> Result<Caller, Status> {
+        self.check_twice(request).await?.map_err(|error| self.refuse(error))
+    }
+
+    /// Checks the rights, and after a refusal once more with the newest state: the token or the
+    /// permission may come from another member, and not be applied here yet.
+    pub async fn check_twice(
+        &self,
+        request: &(impl Needs + Sync),
+    ) -> Result<Result<Caller, AuthError>, Status> {
+        let error = match self.check(request)? {
+            Err(error) => error,
+            allowed => return Ok(allowed),
+        };
+        // Boxed, so that it does not make the future of every call larger.
+        Box::pin(self.worker.catch_up()).await?;
+        // A stream keeps an identity that is valid, although its JWT may have expired.
+        if error != AuthError::Denied {
+            self.identify_again()?;
+        }
+        self.check(request)
+    }
+
+    /// Checks the rights against what this member has applied. The inner error is the refusal.
+    pub fn check(&self, request: &impl Needs) -> Result<Result<Caller, AuthError>, Status> {
+        let replica = &self.worker.context.replica;
+        let caller = match self.caller() {
+            Some(caller) => caller,
+            None if replica.status.auth().is_enabled() => return Ok(Err(AuthError::InvalidToken)),
+            None => Caller::Anonymous,
+        };
+        match replica.reader.check_rights(&caller, request) {
+            Ok(()) => Ok(Ok(caller)),
+            Err(Unreadable::Rejected(Rejection::Auth(error))) => Ok(Err(error)),
+            Err(error) => Err(status::unreadable(&error)),
+        }
+    }
+
+    /// `None`: the token is invalid.
+    pub fn caller(&self) -> Option<Caller> {
+        self.credentials.lock().caller.clone()
+    }
+
+    /// Looks at the token again, which this member may have applied meanwhile.
+    pub fn identify_again(&self) -> Result<(), Status> {
+        let identified = identify(&self.worker.context, &self.remote, &self.metadata.headers)?;
+        *self.credentials.lock() = identified.0;
+        Ok(())
+    }
+
+    /// Keeps the call's simple token from expiring, for as long as the result lives.
+    pub fn hold_token(&self) -> Option<Arc<()>> {
+        let hash = self.credentials.lock().token?;
+        Some(self.worker.context.auth.in_use.note(hash))
+    }
+
+    /// The caller and the RPC, for an audit line.
+    pub fn actor(&self) -> Actor {
+        self.actor_named(audit::user(self.caller().as_ref()))
+    }
+
+    pub fn actor_named(&self, user: &str) -> Actor {
+        Actor::client(user, self.record.connection.address, self.record.rpc.rpc.method)
+    }
+
+    /// Logs and counts a refusal.
+    pub fn refuse(&self, error: AuthError) -> Status {
+        status::auth(self.worker.context.refuse(self.actor(), error)).into()
+    }
+
+    /// The caller of a write. If auth is off here and the call has a token, auth may be on at the
+    /// other members already, and they would refuse a write without its user.
+    pub async fn authorize_write(&self, request: &(impl Needs + Sync)) -> Result<Caller, Status> {
+        if self.credentials.lock().has_unread_token {
+            Box::pin(self.worker.catch_up()).await?;
+            self.identify_again()?;
+        }
+        self.authorize(request).await
+    }
+
+    /// Checks the caller's rights, replicates a command and waits until it is applied. Returns its
+    /// response, and the newest revision at that moment.
     pub async fn propose(&self, command: Command) -> Result<(Response, i64), Status> {
-        self.worker.propose(Some(&self.record), command).await
+        let caller = self.authorize_write(&command).await?;
+        let is_about_users = matches!(command, Command::Auth(_));
+        let (result, revision) =
+            self.worker.propose_for(Some(&self.record), caller, command).await?;
+        let response = result.map_err(|rejection| match rejection {
+            Rejection::Auth(error @ (AuthError::Denied | AuthError::OldRevision)) => {
+                self.refuse(error)
+            }
+            Rejection::Auth(error) if !is_about_users => self.refuse(error),
+            rejection => status::rejected(rejection),
+        })?;
+        Ok((response, revision))
     }
 
     /// Waits until the store has every write that was acknowledged before this call.
@@ -49,8 +183,17 @@ impl Call {
     }
 }
 
+fn identify(
+    context: &Context,
+    remote: &Remote,
+    metadata: &HeaderMap,
+) -> Result<(Credentials, Arc<Connection>), Status> {
+    let parts = (&*context.auth, &context.replica.reader, &context.admission.rates);
+    remote.identify(metadata, parts).map_err(|fault| status::fault(&fault))
+}
+
 /// When the client stops waiting for the response.
-pub(crate) fn deadline(metadata: &HeaderMap) -> Option<Instant> {
+fn deadline(metadata: &HeaderMap) -> Option<Instant> {
     let timeout = metadata.get(&TIMEOUT).and_then(timeout)?;
     Instant::now().checked_add(timeout)
 }

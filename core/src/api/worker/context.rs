@@ -15,6 +15,8 @@ use tonic::{Code, Status};
 
 use super::read_pools::ReadPools;
 use super::read_rounds::ReadRounds;
+use crate::api::auth::Authenticator;
+use crate::api::auth::audit::{self, Actor, Refusals};
 use crate::api::limits::{Budget, Busiest, Held, Permits, Rates};
 use crate::api::status;
 use crate::api::telemetry::abuse::Abuse;
@@ -26,6 +28,7 @@ use crate::api::transport::{Peer, Peers};
 use crate::api::wire::partial_requests::PartialRequests;
 use crate::clock;
 use crate::domain::cluster::member::Member;
+use crate::domain::rejection::AuthError;
 use crate::replica::{Inbox, LeaseKeeper, MemberStatus, Proposer, Quota, Reader, Role, Unfit};
 
 /// Memory for responses that wait for their clients.
@@ -40,6 +43,7 @@ pub struct Context {
     pub identity: Identity,
     settings: ArcSwap<Settings>,
     pub replica: ReplicaHandles,
+    pub auth: Arc<Authenticator>,
     pub admission: AdmissionControl,
     pub telemetry: Telemetry,
     pub peers: Peers,
@@ -83,6 +87,7 @@ pub struct AdmissionControl {
 pub struct Telemetry {
     pub metrics: Arc<Metrics>,
     pub abuse: Abuse,
+    pub refusals: Refusals,
     pub slow: SlowCalls,
     pub traces: Traces,
 }
@@ -110,13 +115,14 @@ pub struct Parts {
     pub settings: Settings,
     pub hooks: Hooks,
     pub replica: ReplicaHandles,
+    pub auth: Arc<Authenticator>,
     pub metrics: Arc<Metrics>,
     pub traces: Traces,
 }
 
 impl Context {
     pub fn new(parts: Parts) -> Self {
-        let Parts { identity, settings, hooks, replica, metrics, traces } = parts;
+        let Parts { identity, settings, hooks, replica, auth, metrics, traces } = parts;
         metrics.durations.set_slow(settings.warnings.apply_duration);
         let admission = AdmissionControl {
             read_pools: ReadPools::default(),
@@ -126,11 +132,12 @@ impl Context {
             permits: Arc::default(),
             busiest: Busiest::default(),
         };
-        let telemetry =
-            Telemetry { metrics, abuse: Abuse::default(), slow: SlowCalls::default(), traces };
+        let (abuse, refusals, slow) = Default::default();
+        let telemetry = Telemetry { metrics, abuse, refusals, slow, traces };
         Self {
             identity,
             replica,
+            auth,
             admission,
             telemetry,
             peers: Peers::default(),
@@ -226,11 +233,46 @@ impl Context {
         }
     }
 
+    /// Logs and counts a refusal for a caller's identity or rights. Returns the error to send.
+    pub fn refuse(&self, actor: Actor, error: AuthError) -> AuthError {
+        let error = self.auth.explain(error);
+        let reason = match error {
+            AuthError::UserEmpty => "no_user",
+            AuthError::InvalidToken | AuthError::OldRevision => "invalid_token",
+            AuthError::LoginFailed | AuthError::NoPassword => "login_failed",
+            _ => "permission_denied",
+        };
+        self.telemetry.metrics.auth_refusals.with_label_values(&[reason]).inc();
+        self.telemetry.refusals.note(actor, status::auth(error).text);
+        error
+    }
+
+    /// A warning if users guard the client port, and nothing guards the peer port: a caller there
+    /// can join as a member, and gets all data.
+    pub fn open_peer_port(&self) -> Option<&'static str> {
+        let (status, settings) = (&self.replica.status, self.settings());
+        let listens = settings.expects_peers() || status.members().len() > 1;
+        (status.auth().is_enabled() && listens && !settings.peers_are_authenticated()).then_some(
+            "auth is on, but the peer port asks for no certificate, so every program that reaches \
+             it can read and change all keys; use https:// in METASTORE_LISTEN_PEER_URLS, with \
+             METASTORE_PEER_TRUSTED_CA_FILE",
+        )
+    }
+
     /// Updates the statistics of clients once a second. Never returns.
     pub async fn count_seconds(self: Arc<Self>) {
         let AdmissionControl { rates, permits, busiest, .. } = &self.admission;
-        loop {
+        let mut was_open = false;
+        for second in 1_u64.. {
             sleep(Duration::from_secs(1)).await;
+            if second.is_multiple_of(audit::SUMMARY_SECONDS) {
+                self.telemetry.refusals.summarize();
+            }
+            let warning = self.open_peer_port();
+            if let (false, Some(warning)) = (was_open, warning) {
+                tracing::warn!("{warning}");
+            }
+            was_open = warning.is_some();
             rates.tidy();
             permits.count_second();
             busiest.sample(rates);

@@ -9,5 +9,6 @@ pub mod read_pools;
 pub(super) mod read_rounds;
 mod settings;
 pub mod state;
+pub mod users;
 pub mod waiting;
 pub(super) mod watchers;

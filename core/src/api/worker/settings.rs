@@ -83,7 +83,7 @@ impl Worker {
 
     async fn clear_quota_alarm(&self) {
         let Some(command) = self.context.replica.quota.alarm_to_clear() else { return };
-        if let Err(status) = self.propose(None, command).await {
+        if let Err(status) = self.propose(command).await {
             tracing::warn!(
                 error = status.message(),
                 "the alarm NOSPACE stays raised; run `etcdctl alarm disarm`"

@@ -21,6 +21,7 @@ use crate::api::telemetry::durations::Request;
 use crate::api::telemetry::record::{CallRecord, Stage};
 use crate::clock;
 use crate::domain::alarm::{AlarmCause, Alarms};
+use crate::domain::auth::Caller;
 use crate::domain::effects::Response;
 use crate::domain::{Command, Rejection};
 use crate::replica::{Input, MemberStatus, Outcome, ProposalOutcome, Unavailable, Unfit};
@@ -71,6 +72,7 @@ impl Worker {
             for batch in &mail.batches {
                 self.watching.deliver(batch);
             }
+            self.watching.end_revoked();
             for ProposalOutcome { counter, outcome } in mail.outcomes {
                 self.proposals.complete(counter, outcome);
             }
@@ -80,16 +82,22 @@ impl Worker {
         }
     }
 
-    /// Replicates a command and waits until it is applied. Returns its response, and the newest
-    /// revision at that moment. A command for which there is no space is refused here, so that it
-    /// takes no space in the raft log.
-    ///
-    /// If `call` is `None`, the member itself proposes the command, and does not wait for a permit.
-    pub async fn propose(
+    /// Replicates a command of the member itself, and waits until it is applied. Returns its
+    /// response, and the newest revision at that moment.
+    pub async fn propose(&self, command: Command) -> Result<(Response, i64), Status> {
+        let (result, revision) = self.propose_for(None, Caller::Member, command).await?;
+        Ok((result.map_err(status::rejected)?, revision))
+    }
+
+    /// Replicates a command that is applied only if `caller` then has the right. A command for
+    /// which there is no space is refused here, so that it takes no space in the raft log. Only a
+    /// `call` waits for a permit.
+    pub async fn propose_for(
         &self,
         call: Option<&CallRecord>,
+        caller: Caller,
         command: Command,
-    ) -> Result<(Response, i64), Status> {
+    ) -> Result<(Result<Response, Rejection>, i64), Status> {
         let ReplicaHandles { status, quota, .. } = &self.context.replica;
         if status.has_alarms() && command.grows() {
             Alarms::new(status.alarms()).refuse_growth().map_err(status::rejected)?;
@@ -102,15 +110,14 @@ impl Worker {
             return Err(status::rejected(Rejection::NoSpace));
         }
         let needed = self.bytes_for_deletes(&command).await?;
-        let (result, revision) = self.replicate(call, command, needed).await?;
-        Ok((result.map_err(status::rejected)?, revision))
+        self.replicate(call, caller, command, needed).await
     }
 
     /// The first refused request proposes the alarm NOSPACE, and returns its error after that.
     async fn raise_no_space(&self, cause: AlarmCause) {
         if let Some((command, _proposing)) = self.context.replica.quota.alarm_to_raise(cause) {
             // If this fails, the next refused request tries again.
-            let _tried = self.replicate(None, command, 0).await;
+            let _tried = self.replicate(None, Caller::Member, command, 0).await;
         }
     }
 
@@ -148,6 +155,7 @@ impl Worker {
     async fn replicate(
         &self,
         call: Option<&CallRecord>,
+        caller: Caller,
         command: Command,
         needed: u64,
     ) -> Result<(Result<Response, Rejection>, i64), Status> {
@@ -166,6 +174,7 @@ impl Worker {
         let leaders = replica.status.leader_changes();
         let timer = metrics.durations.start(Request::from(&command));
         let mut proposal = replica.proposer.proposal(ticket.counter, command);
+        proposal.caller = caller;
         if let Some(call) = call {
             proposal.trace = call.trace.filter(|trace| trace.is_sampled).map(|it| it.context());
             call.pass(Stage::Proposed);
@@ -250,6 +259,16 @@ impl Worker {
         let permit = permits.acquire(client, bytes, true, max_wait).await;
         call.pass(if permit.is_some() { Stage::Admitted } else { Stage::NoOutcome });
         permit.ok_or_else(|| status::unavailable(Unavailable::TimedOut))
+    }
+
+    /// Like [`Self::linearize`], but a member that cannot ask a leader goes on with what it has.
+    pub async fn catch_up(&self) -> Result<(), Status> {
+        let status = &self.context.replica.status;
+        if status.leader() == 0 || status.unfit().is_some() {
+            Ok(())
+        } else {
+            self.linearize().await
+        }
     }
 
     /// Waits until the store has every write that was acknowledged before this call.

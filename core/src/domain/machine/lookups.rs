@@ -21,7 +21,9 @@ pub fn keys(command: &Command, take: &mut dyn FnMut(&Bytes)) {
         | Command::RaiseAlarm { .. }
         | Command::ClearAlarm { .. }
         | Command::PublishMember { .. }
-        | Command::ChangeMember(_) => {}
+        | Command::ChangeMember(_)
+        | Command::Auth(_)
+        | Command::Tokens(_) => {}
     }
 }
 

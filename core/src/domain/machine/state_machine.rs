@@ -2,11 +2,13 @@
 
 use super::marks::Marks;
 use crate::domain::alarm::{Alarm, Alarms};
+use crate::domain::auth::{Auth, Caller, Row};
 use crate::domain::cluster::membership::{MemberChange, Membership};
 use crate::domain::command::Command;
 use crate::domain::effects::{Effects, Mutation, Response};
 use crate::domain::lease::Leases;
 use crate::domain::mvcc::{self, Change, Totals, Writer};
+use crate::domain::rejection::AuthError;
 use crate::domain::{Fault, Overlay, Rejection, Revision, View, txn};
 
 /// The replicated state that is small enough to keep in memory. The rest is behind [`View`].
@@ -22,6 +24,7 @@ pub struct Machine {
     pub alarms: Alarms,
     pub membership: Membership,
     pub marks: Marks,
+    pub auth: Auth,
 }
 
 impl Default for Machine {
@@ -34,6 +37,7 @@ impl Default for Machine {
             alarms: Alarms::default(),
             membership: Membership::default(),
             marks: Marks::default(),
+            auth: Auth::default(),
         }
     }
 }
@@ -47,10 +51,14 @@ impl Machine {
         &mut self,
         overlay: &mut Overlay<'_, V>,
         proposed_at: i64,
+        caller: &Caller,
         command: Command,
     ) -> Result<Effects, Fault> {
         let mut change = Change::default();
-        let outcome = match self.check_alarms(&command) {
+        // The rights may have changed since the command was proposed.
+        let first_key = |lease, from: &[u8]| overlay.first_lease_key(lease, from);
+        let allowed = self.auth.tables.check(caller, &command, &first_key)?;
+        let outcome = match allowed.map_err(Rejection::Auth).and(self.check_alarms(&command)) {
             Ok(()) => self.decide(overlay, command, &mut change)?,
             Err(rejection) => Err(rejection),
         };
@@ -78,7 +86,9 @@ impl Machine {
             | Command::RaiseAlarm { .. }
             | Command::ClearAlarm { .. }
             | Command::PublishMember { .. }
-            | Command::ChangeMember(_) => Ok(()),
+            | Command::ChangeMember(_)
+            | Command::Auth(_)
+            | Command::Tokens(_) => Ok(()),
         }
     }
 
@@ -130,6 +140,8 @@ impl Machine {
                 Ok(self.publish(id, name, client_urls, change))
             }
             Command::ChangeMember(it) => self.change_member(it, change),
+            Command::Auth(it) => store(self.auth.change(it), change),
+            Command::Tokens(it) => store(self.auth.change_tokens(it), change),
         })
     }
 
@@ -230,4 +242,9 @@ impl Machine {
         });
         Ok(Ok(Response::LeaseRevoke))
     }
+}
+
+fn store(rows: Result<Vec<Row>, AuthError>, change: &mut Change) -> Result<Response, Rejection> {
+    change.mutations.extend(rows?.into_iter().map(|row| Mutation::Auth(Box::new(row))));
+    Ok(Response::Auth)
 }

@@ -91,8 +91,8 @@ impl Checksums {
     }
 }
 
-/// The checksum of a new version or of an event. Every other mutation gives 0, so leases, alarms
-/// and members are not compared.
+/// The checksum of a new version, an event, a user, a role or a token. Every other mutation gives
+/// 0, so leases, alarms and members are not compared.
 fn checksum(mutation: &Mutation) -> u32 {
     let of_key = |kind: u8, at: Revision, key: &[u8]| {
         let [main, sub] = [at.main, at.sub].map(i64::to_be_bytes);
@@ -109,6 +109,11 @@ fn checksum(mutation: &Mutation) -> u32 {
             let dead = [event.dead_rows, event.dead_bytes].map(i64::to_be_bytes).concat();
             let ended = event.ended.as_ref().map_or(&[][..], |version| &version.fields);
             crc32c::crc32c_append(crc32c::crc32c_append(sum, &dead), ended)
+        }
+        Mutation::Auth(row) => {
+            let mut sum = 0;
+            row.feed(&mut |field| sum = crc32c::crc32c_append(sum, field));
+            sum
         }
         _ => 0,
     }

@@ -5,13 +5,19 @@
 //! watcher is behind, for example because its client reads slowly. It has only the revision that it
 //! needs next, so it takes no memory for events. All lagging watchers of a thread are served by one
 //! scan of the event log.
+//!
+//! A change of rights is published before the events that follow it. The hub checks the rights of
+//! its watchers before it looks at events, so a watcher gets none from after its revocation.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use super::event_log::{Pass, Wanted};
 use super::reader::{Reader, Unreadable};
+use crate::domain::auth::{Caller, Need};
+use crate::domain::command::Access;
 use crate::domain::effects::Event;
+use crate::domain::rejection::AuthError;
 use crate::domain::watch::{GroupId, Registry, Spec, WatcherId};
 use crate::domain::{Fault, Rejection, Version};
 use crate::replica::outputs::EventBatch;
@@ -66,6 +72,7 @@ struct Share {
 #[derive(Debug)]
 struct Watcher {
     spec: Spec,
+    caller: Caller,
     /// The next revision that it needs; `None` if it is live.
     next: Option<i64>,
 }
@@ -82,6 +89,9 @@ pub struct WatchHub {
     revision: i64,
     next_id: u64,
     found: Vec<GroupId>,
+    /// The number of changes of users and roles with which all watchers were checked.
+    checked_changes: u64,
+    revoked: Vec<(WatcherId, AuthError)>,
 }
 
 impl WatchHub {
@@ -97,6 +107,8 @@ impl WatchHub {
             revision,
             next_id: 0,
             found: Vec::new(),
+            checked_changes: 0,
+            revoked: Vec::new(),
         }
     }
 
@@ -108,14 +120,14 @@ impl WatchHub {
     /// Adds a watcher from revision `start` on. It is live at once if that is the hub's next
     /// revision. With an older or a later start it lags. So does a watcher "from now on" while
     /// events for this thread wait, because its start is counted from the member's visible
-    /// revision.
-    pub fn watch(&mut self, spec: Spec, start: i64) -> WatcherId {
+    /// revision. The right of `caller` must have been checked just before, on this thread.
+    pub fn watch(&mut self, spec: Spec, start: i64, caller: Caller) -> WatcherId {
         self.next_id += 1;
         let id = WatcherId(self.next_id);
         let next = (start != self.revision + 1).then_some(start);
         self.registry(next.is_some()).add(&spec, id);
         self.lagging_count += usize::from(next.is_some());
-        self.watchers.insert(id, Watcher { spec, next });
+        self.watchers.insert(id, Watcher { spec, caller, next });
         self.add_to_gauges(1, i64::from(next.is_some()));
         id
     }
@@ -127,6 +139,30 @@ impl WatchHub {
             self.lagging_count -= usize::from(lags);
             self.add_to_gauges(-1, -i64::from(lags));
         }
+    }
+
+    /// The watchers that have lost their rights since the last call. The hub has removed them.
+    pub fn take_revoked(&mut self) -> Vec<(WatcherId, AuthError)> {
+        self.follow_rights();
+        std::mem::take(&mut self.revoked)
+    }
+
+    fn follow_rights(&mut self) {
+        let tables = self.status.auth();
+        let changes = tables.switch().changes;
+        if std::mem::replace(&mut self.checked_changes, changes) == changes {
+            return;
+        }
+        let refusal = |(id, watcher): (&WatcherId, &Watcher)| {
+            let need = Need::Range(Access::Read, &watcher.spec.range);
+            // A range needs no lease, so nothing is read, and there is no fault.
+            let checked = tables.check(&watcher.caller, &need, &|_lease, _from| Ok(None));
+            Some((*id, checked.unwrap_or(Err(AuthError::Denied)).err()?))
+        };
+        let mut revoked: Vec<_> = self.watchers.iter().filter_map(refusal).collect();
+        revoked.sort_by_key(|(id, _)| id.0);
+        revoked.iter().for_each(|(id, _)| self.cancel(*id));
+        self.revoked.append(&mut revoked);
     }
 
     /// Whether the watcher has everything up to [`Self::revision`].
@@ -164,6 +200,7 @@ impl WatchHub {
 
     /// Finds the live watchers of new events, by their ranges and filters.
     pub fn live_deliveries<'b>(&mut self, batch: &'b EventBatch) -> Vec<Delivery<'b>> {
+        self.follow_rights();
         if batch.revision <= self.revision {
             return Vec::new();
         }
@@ -208,6 +245,7 @@ impl WatchHub {
         reader: &Reader,
         ready: &dyn Fn(WatcherId) -> bool,
     ) -> Result<CaughtUp, Fault> {
+        self.follow_rights();
         let mut candidates = self.candidates(ready);
         let mut caught = CaughtUp::default();
         let Some(from) = candidates.iter().map(|(_, next)| *next).min() else {

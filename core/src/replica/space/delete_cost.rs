@@ -34,7 +34,9 @@ pub(super) fn of_command(
         | Command::RaiseAlarm { .. }
         | Command::ClearAlarm { .. }
         | Command::PublishMember { .. }
-        | Command::ChangeMember(_) => Ok(Some(0)),
+        | Command::ChangeMember(_)
+        | Command::Auth(_)
+        | Command::Tokens(_) => Ok(Some(0)),
     }
 }
 

@@ -1,13 +1,16 @@
-//! What is stored: numbers of keys and bytes, alarms, members and time marks.
+//! What is stored: numbers of keys and bytes, alarms, members, users and time marks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use arc_swap::Guard;
+
 use super::MemberStatus;
 use super::numbers::Contents;
 use crate::domain::Machine;
 use crate::domain::alarm::{Alarm, AlarmKind};
+use crate::domain::auth::{Auth, Tables};
 use crate::domain::cluster::member::Member;
 
 /// The size of a store without keys, as clients see it.
@@ -70,6 +73,23 @@ impl MemberStatus {
     /// Time marks, oldest first: the steady time, and the newest revision then.
     pub fn marks(&self) -> Arc<Vec<(i64, i64)>> {
         Arc::clone(&self.contents.lists.lock().marks)
+    }
+
+    /// Users and roles. They are never older than the keys that can be read.
+    pub fn auth(&self) -> Guard<Arc<Tables>> {
+        self.contents.auth.load()
+    }
+
+    /// The number of simple tokens.
+    pub fn tokens(&self) -> usize {
+        self.contents.tokens.load(Ordering::Relaxed)
+    }
+
+    pub(in crate::replica) fn set_auth(&self, auth: &Auth) {
+        if !Arc::ptr_eq(&self.auth(), &auth.tables) {
+            self.contents.auth.store(Arc::clone(&auth.tables));
+        }
+        self.contents.tokens.store(auth.tokens.count(), Ordering::Relaxed);
     }
 
     /// Publishes the totals, alarms, members and time marks of the state machine.

@@ -5,10 +5,12 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
+use arc_swap::ArcSwap;
 use metastore_proto::peer::Progress;
 use parking_lot::Mutex;
 
 use crate::domain::alarm::Alarm;
+use crate::domain::auth::Tables;
 use crate::domain::cluster::member::Member;
 use crate::domain::vacancy::Vacancy;
 use crate::raft::Follower;
@@ -79,6 +81,8 @@ pub(super) struct Contents {
     pub(super) compacted_bytes: AtomicI64,
     pub(super) has_alarms: AtomicBool,
     pub(super) lists: Mutex<Lists>,
+    pub(super) auth: ArcSwap<Tables>,
+    pub(super) tokens: AtomicUsize,
 }
 
 /// Lists that change rarely.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::replica::Replica;
+use crate::domain::auth::Row;
 use crate::domain::machine::lookups;
 use crate::domain::{Effects, Fault, Mutation, Overlay};
 use crate::raft::{Committed, Members, Proposal, ProposalId, TraceContext, payload};
@@ -129,8 +130,8 @@ impl Replica {
         let mut decided = Vec::with_capacity(left.len());
         let mut bytes = 0;
         for Decoded { position, proposal } in left.by_ref() {
-            if let Some(Proposal { id, proposed_at, trace, command }) = proposal {
-                let effects = machine.apply(&mut pending, proposed_at, command)?;
+            if let Some(Proposal { id, proposed_at, trace, caller, command }) = proposal {
+                let effects = machine.apply(&mut pending, proposed_at, &caller, command)?;
                 for mutation in &effects.mutations {
                     parts.0.borrow_mut().add(mutation)?;
                     bytes += mutation.weight();
@@ -166,6 +167,8 @@ impl Replica {
             self.driver.sync_commit(self.applied.index)?;
             self.writer.set_configuration(members);
         }
+        // Before the write: a reader that sees these rows must see the rights that hold for them.
+        self.status.set_auth(&self.machine.auth);
         self.writer.write(&self.machine, self.applied)?;
         if let Some(members) = &members {
             // Must follow the write: after a crash the raft library starts with the stored members.
@@ -232,6 +235,7 @@ impl Replica {
                 self.time.set_to_mark(*unix_ms);
                 self.set_time();
             }
+            Mutation::Auth(row) => outputs.changed_rights |= matches!(**row, Row::Switch(_)),
             Mutation::SetLive { .. }
             | Mutation::SetValue { .. }
             | Mutation::RemoveLive { .. }

@@ -486,6 +486,7 @@ impl Replica {
     fn publish(&self, raft_status: &RaftStatus) {
         self.status.set_raft_status(raft_status, self.applied, self.leads());
         self.status.set_behind(self.behind.is_confirmed(self.now_ms));
+        self.status.set_auth(&self.machine.auth);
         self.status.set_machine(&self.machine);
         self.status.set_log_end(self.driver.last_term(), self.driver.last_index());
         let leads = self.leads_in() == Some(raft_status.term) && raft_status.role == Role::Leader;

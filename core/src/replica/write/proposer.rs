@@ -2,6 +2,7 @@
 //! names the thread that waits for the outcome.
 
 use crate::domain::Command;
+use crate::domain::auth::Caller;
 use crate::raft::{Proposal, ProposalId};
 
 /// The lowest bits of a proposal's number name the serving thread that waits for the outcome.
@@ -21,10 +22,10 @@ pub struct Proposer {
 }
 
 impl Proposer {
-    /// Makes a proposal without a time. The replica sets `proposed_at` later.
+    /// Makes a proposal of the member itself, without a time. The replica sets `proposed_at` later.
     pub fn proposal(self, counter: u64, command: Command) -> Proposal {
         let id = ProposalId { member: self.member, boot: self.boot, counter };
-        Proposal { id, proposed_at: 0, trace: None, command }
+        Proposal { id, proposed_at: 0, trace: None, caller: Caller::Member, command }
     }
 }
 

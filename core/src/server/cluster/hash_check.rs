@@ -141,22 +141,29 @@ async fn confirm(context: &Context, hashes: &BTreeMap<u64, Vote>) {
     }
 }
 
-/// The hash of this member, and of each other one that answers in time and has compacted as much.
+/// The hash of this member, and of each other one that answers in time and has applied the same
+/// compactions and changes of users.
 async fn hashes(worker: &Arc<Worker>) -> Result<BTreeMap<u64, Vote>, Status> {
     let (context, began) = (&worker.context, Instant::now());
     let own = hash_at(context, context.replica.status.visible_revision()).await?;
     let limit = HASH_WITHIN + SLOWER_MAX * began.elapsed();
-    let vote = |response: HashResponse| Vote { sum: response.hash.into(), origin: response.origin };
+    let vote = |response: HashResponse| {
+        let sum = u64::from(response.auth_hash) << 32 | u64::from(response.hash);
+        Vote { sum, origin: response.origin }
+    };
     let mut hashes = BTreeMap::from([(context.identity.member_id, vote(own))]);
     for member in context.replica.status.members().iter() {
         let Some(mut client) = context.peers.client(member.id) else { continue };
         let request = HashRequest { revision: own.revision, confirmed_origin: 0 };
         // A member whose disk hangs never answers, but its connection stays alive.
         match call_with_timeout(limit, client.hash(request)).await {
-            Ok(response) if response.compacted == own.compacted => {
+            Ok(response)
+                if (response.compacted, response.auth_changes)
+                    == (own.compacted, own.auth_changes) =>
+            {
                 hashes.insert(member.id, vote(response));
             }
-            Ok(_compacted_meanwhile) => {}
+            Ok(_changed_meanwhile) => {}
             Err(status) => tracing::warn!(
                 member = member.name,
                 error = status.message(),

@@ -13,4 +13,5 @@ pub(super) mod leaving;
 pub(super) mod publishing;
 pub(super) mod repair;
 pub(super) mod resync;
+pub(super) mod root;
 mod transfer;

@@ -73,12 +73,12 @@ pub(crate) async fn prepare_to_serve(
     let peer_urls = settings.member.advertise_peer_urls.clone();
     if settings.pod.is_some() && !status.members().iter().all(|it| it.peer_urls == peer_urls) {
         let update = Command::ChangeMember(MemberChange::Update { id, peer_urls });
-        if let Err(refused) = worker.propose(None, update).await {
+        if let Err(refused) = worker.propose(update).await {
             tracing::warn!(error = refused.message(), "cannot publish the peer URL of this pod");
         }
     }
     let Some(command) = command else { return Ok(()) };
-    let published = worker.propose(None, command).await;
+    let published = worker.propose(command).await;
     published.map(drop).map_err(|status| {
         Fault::unusable(format!(
             "cannot publish this member's name and client URLs: {}; start core again",
@@ -96,7 +96,7 @@ async fn publish_when_led(worker: Arc<Worker>, command: Option<Command>) {
         pause = (pause + POLL_INTERVAL).min(PUBLISH_RETRY);
     }
     while let Some(command) = command.clone()
-        && let Err(status) = worker.propose(None, command).await
+        && let Err(status) = worker.propose(command).await
     {
         tracing::debug!(error = status.message(), "the member's client URLs are not published yet");
         sleep(PUBLISH_RETRY).await;
@@ -140,7 +140,7 @@ async fn publish_peer_urls(
     let update = MemberChange::Update { id, peer_urls: peer_urls.clone() };
     let mut has_warned = false;
     while !is_listed() {
-        let outcome = worker.propose(None, Command::ChangeMember(update.clone())).await;
+        let outcome = worker.propose(Command::ChangeMember(update.clone())).await;
         let is_taken =
             outcome.is_err_and(|status| status.message() == status::PEER_URL_EXISTS.text);
         if is_taken && !std::mem::replace(&mut has_warned, true) {

@@ -13,6 +13,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::yielding::yielding;
+use crate::api::auth::Remote;
 use crate::api::{Context, Mailbox, Worker, router};
 use crate::domain::Fault;
 use crate::replica::Outputs;
@@ -240,9 +241,9 @@ async fn connection(worker: Arc<Worker>, accepted: Accepted, mut stopping: watch
     let (client, common_name) = (stream.address(), stream.common_name());
     tracing::debug!(%client, ?common_name, "a client has connected");
     let builder = protocol(worker.context.settings().listen.max_concurrent_streams);
-    let connection = Arc::new(worker.context.admission.rates.connect(client));
+    let remote = Arc::new(Remote::new(&worker.context.admission.rates, client, common_name));
     let service =
-        service_fn(|request| router::serve(Arc::clone(&worker), Arc::clone(&connection), request));
+        service_fn(|request| router::serve(Arc::clone(&worker), Arc::clone(&remote), request));
     let serving = builder.serve_connection(TokioIo::new(yielding(stream)), service);
     tokio::pin!(serving);
     let goes_away = async {
@@ -318,12 +319,15 @@ pub(crate) fn deliver(context: &Context, mailboxes: &Mailboxes, outputs: &mut Ou
     }
     let all = mailboxes.all.iter().zip(outcomes).zip(rounds).enumerate();
     for (number, ((mailbox, outcomes), round)) in all {
-        let events = if number < mailboxes.grpc { outputs.events.as_slice() } else { &[] };
-        if !(outcomes.is_empty() && round.is_none() && events.is_empty()) {
+        let has_watchers = number < mailboxes.grpc;
+        let events = if has_watchers { outputs.events.as_slice() } else { &[] };
+        let has_mail = !(outcomes.is_empty() && round.is_none() && events.is_empty());
+        if has_mail || has_watchers && outputs.changed_rights {
             mailbox.deliver(outcomes, round, events);
         }
     }
     outputs.events.clear();
+    outputs.changed_rights = false;
 }
 
 #[cfg(test)]

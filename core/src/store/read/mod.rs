@@ -9,3 +9,4 @@ pub mod hash;
 mod past;
 pub mod prefetch;
 pub mod rows;
+pub mod users;

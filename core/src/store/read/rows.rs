@@ -240,7 +240,10 @@ impl View for Rows<'_> {
         let lease = codec::encode_number(lease);
         let (mut keys, mut bytes) = (Vec::new(), 0);
         let start = [&lease[..], from].concat();
-        let mut cursor = self.reads.cursor(Column::LeaseKeys, &start, None)?;
+        // Without an end, RocksDB would step over the deleted keys of all later leases.
+        let end = u64::from_be_bytes(lease).checked_add(1).map(u64::to_be_bytes);
+        let end = end.as_ref().map(|end| &end[..]);
+        let mut cursor = self.reads.cursor(Column::LeaseKeys, &start, end)?;
         while let Some(key) = cursor.row().and_then(|(key, _)| key.strip_prefix(&lease)) {
             if keys.len() == most || bytes > KEY_BYTES_MAX {
                 return Ok((keys, true));

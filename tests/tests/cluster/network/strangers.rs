@@ -93,7 +93,11 @@ async fn a_caller_without_a_handshake_gets_little() {
             .hash(pb::HashRequest { revision: i64::MAX, ..Default::default() })
             .await
             .unwrap_err();
-        connect(&url).await.lease(pb::LeaseRequest { id: 7, renew: true }).await.unwrap_err();
+        connect(&url)
+            .await
+            .lease(pb::LeaseRequest { id: 7, renew: true, client: None })
+            .await
+            .unwrap_err();
     }
     for (core, before) in members.cores.iter().zip(peaks) {
         let grown = core.peak_bytes().saturating_sub(before) >> 20;

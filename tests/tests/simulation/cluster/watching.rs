@@ -21,7 +21,10 @@ impl Watching {
         let next =
             self.stream.as_ref().map_or(member.hub.revision() + 1, |(_, stream)| stream.next);
         let stream = Stream::new(everything(), next);
-        self.stream = Some((member.hub.watch(everything(), next), stream));
+        self.stream = Some((
+            member.hub.watch(everything(), next, metastore_core::domain::auth::Caller::Member),
+            stream,
+        ));
     }
 
     /// The member has published events.

@@ -26,7 +26,10 @@ use crate::api::worker::call::Call;
 use crate::api::worker::header;
 use crate::api::worker::state::Worker;
 use crate::api::worker::watchers::outbox::{Drain, Outbox};
-use crate::api::worker::watchers::watching::Request;
+use crate::api::worker::watchers::watching::{Holder, Request};
+use crate::domain::KeyRange;
+use crate::domain::auth::{Caller, Need};
+use crate::domain::command::Access;
 use crate::domain::watch::{Spec, WatcherId};
 
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
@@ -39,14 +42,16 @@ pub async fn watch(
     requests: Messages<pb::WatchRequest>,
 ) -> Result<ResponseStream, Status> {
     let needs_leader = call.needs_leader();
-    let worker = call.worker;
+    let worker = Arc::clone(&call.worker);
     let outbox = Arc::new(Outbox::default());
     worker.context.replica.status.watch_streams.fetch_add(1, Ordering::Relaxed);
     worker.watching.opened(&outbox);
     let ids = Arc::new(Mutex::new(Ids::default()));
     let stream_reader = StreamReader {
         worker: Arc::clone(&worker),
-        record: call.record,
+        token: call.hold_token(),
+        call,
+        holder: None,
         outbox: Arc::clone(&outbox),
         ids: Arc::clone(&ids),
         delayed: DelayedCreates::default(),
@@ -77,7 +82,11 @@ struct Ids {
 
 struct StreamReader {
     worker: Arc<Worker>,
-    record: Arc<CallRecord>,
+    call: Call,
+    /// Keeps the token of the stream from expiring.
+    token: Option<Arc<()>>,
+    /// Made for the first watcher, when the caller is known.
+    holder: Option<Arc<Holder>>,
     outbox: Arc<Outbox>,
     ids: Arc<Mutex<Ids>>,
     /// New watchers that a rate limit delays. The stream is read meanwhile: no limit applies to its
@@ -132,7 +141,7 @@ impl StreamReader {
                 }
                 request = requests.next(), if is_open && self.delayed.has_space() => {
                     match request {
-                        Some(Ok(request)) => self.take(request),
+                        Some(Ok(request)) => self.take(request).await,
                         None => is_open = false,
                         Some(Err(status)) => {
                             self.outbox.end(Some(status));
@@ -144,9 +153,16 @@ impl StreamReader {
         }
     }
 
-    fn take(&mut self, request: pb::WatchRequest) {
+    async fn take(&mut self, request: pb::WatchRequest) {
         match request.request_union {
-            Some(RequestUnion::CreateRequest(create)) => self.create_or_delay(create),
+            Some(RequestUnion::CreateRequest(create)) => {
+                // Waits for a token or a permission that is not applied here yet. `create` decides.
+                let range = convert::watch_range(&create);
+                match self.call.check_twice(&Need::Range(Access::Read, &range)).await {
+                    Ok(_checked) => self.create_or_delay(create),
+                    Err(unavailable) => self.outbox.end(Some(unavailable)),
+                }
+            }
             Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id),
             Some(RequestUnion::ProgressRequest(_)) => self.request_progress(),
             None => {}
@@ -179,7 +195,7 @@ impl StreamReader {
 
     /// Creates the first watcher in the queue if its reservation is due.
     fn create_first(&mut self) {
-        let CallRecord { connection, rpc, .. } = &*self.record;
+        let CallRecord { connection, rpc, .. } = &*self.call.record;
         let rates = &self.worker.context.admission.rates;
         if let Some(reservation) = self.reservation.as_ref().filter(|it| it.at > Instant::now()) {
             if !rates.still_apply(connection, rpc.call_type, reservation) {
@@ -197,18 +213,38 @@ impl StreamReader {
     }
 
     fn reserve(&self) -> Option<Reservation> {
-        let CallRecord { connection, rpc, .. } = &*self.record;
+        let CallRecord { connection, rpc, .. } = &*self.call.record;
         self.worker.context.admission.rates.watcher(connection, rpc.call_type)
     }
 
-    fn create(&self, request: pb::WatchCreateRequest) {
-        let context = &self.worker.context;
+    /// The caller and the holder of a new watcher. `None`: the client was told that it has no
+    /// right.
+    fn authorize(&mut self, range: &KeyRange, revision: i64) -> Option<(Caller, Arc<Holder>)> {
+        let call = &self.call;
+        match call.check(&Need::Range(Access::Read, range)) {
+            Ok(Ok(caller)) => {
+                self.token = self.token.take().or_else(|| call.hold_token());
+                let is_go_client = call.metadata.headers.contains_key("client-api-version");
+                let new = || Arc::new(Holder { actor: call.actor(), is_go_client });
+                return Some((caller, Arc::clone(self.holder.get_or_insert_with(new))));
+            }
+            Ok(Err(error)) => {
+                let error = self.worker.context.refuse(call.actor(), error);
+                self.refuse(revision, &status::cancel_reason(error));
+            }
+            Err(fault) => self.outbox.end(Some(fault)),
+        }
+        None
+    }
+
+    fn create(&mut self, request: pb::WatchCreateRequest) {
         // The newest visible revision. A watcher without a start revision begins after it.
-        let revision = context.replica.status.visible_revision();
+        let revision = self.worker.context.replica.status.visible_revision();
         if request.start_revision < 0 {
             return self.refuse(revision, status::COMPACTED.text);
         }
         let range = convert::watch_range(&request);
+        let Some((caller, holder)) = self.authorize(&range, revision) else { return };
         if range.is_empty() {
             return self.refuse(revision, EMPTY_RANGE);
         }
@@ -218,7 +254,7 @@ impl StreamReader {
             return self.refuse(revision, DUPLICATE_ID);
         };
         self.outbox.push(EncodedResponse::of(&pb::WatchResponse {
-            header: Some(header::at(context, revision)),
+            header: Some(header::at(&self.worker.context, revision)),
             watch_id,
             created: true,
             ..pb::WatchResponse::default()
@@ -234,6 +270,8 @@ impl StreamReader {
                     skip_deletes: filters(FilterType::Nodelete),
                     prev_kv: request.prev_kv,
                 },
+                caller,
+                holder,
                 start,
                 watch_id,
                 fragments: request.fragment,

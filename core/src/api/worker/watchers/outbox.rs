@@ -47,6 +47,10 @@ impl Outbox {
 
     pub(crate) fn push(&self, response: EncodedResponse) {
         let mut inner = self.inner.lock();
+        // Other watchers would keep a stream from ever reaching its end.
+        if inner.end.is_some() {
+            return;
+        }
         inner.bytes += response.held_len();
         inner.queue.push_back(response);
         if let Some(waker) = inner.waker.take() {

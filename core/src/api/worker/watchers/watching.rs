@@ -7,14 +7,18 @@ use bytes::Bytes;
 use metastore_proto::etcdserverpb as pb;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tonic::Status;
 
 use super::encode::{self, Chunk};
 use super::long::{self, Fragments, Measured, Measuring};
 use super::outbox::Outbox;
+use crate::api::auth::audit::Actor;
 use crate::api::status;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::context::Context;
 use crate::api::worker::header;
+use crate::domain::auth::Caller;
+use crate::domain::rejection::AuthError;
 use crate::domain::watch::{Spec, WatcherId};
 use crate::domain::{Event, Fault};
 use crate::replica::read::watch_hub::{Delivery, PASS, WatchHub};
@@ -48,6 +52,7 @@ struct Inner {
 #[derive(Debug)]
 struct Owner {
     outbox: Arc<Outbox>,
+    holder: Arc<Holder>,
     watch_id: i64,
     fragments: bool,
     progress_notify: bool,
@@ -57,10 +62,20 @@ struct Owner {
     got_events: bool,
 }
 
+/// The client of a stream, for the moment at which a watcher loses its right.
+#[derive(Debug)]
+pub(crate) struct Holder {
+    pub actor: Actor,
+    /// etcd's Go client hides the reason why a running watcher was cancelled.
+    pub is_go_client: bool,
+}
+
 /// A client's request for a watcher.
 #[derive(Debug)]
 pub(crate) struct Request {
     pub spec: Spec,
+    pub caller: Caller,
+    pub holder: Arc<Holder>,
     pub start: i64,
     pub watch_id: i64,
     pub fragments: bool,
@@ -102,9 +117,10 @@ impl Watching {
     /// it before the first event.
     pub(crate) fn start(&self, outbox: &Arc<Outbox>, request: Request) -> WatcherId {
         let mut inner = self.inner.lock();
-        let id = inner.hub.watch(request.spec, request.start);
+        let id = inner.hub.watch(request.spec, request.start, request.caller);
         let owner = Owner {
             outbox: Arc::clone(outbox),
+            holder: request.holder,
             watch_id: request.watch_id,
             fragments: request.fragments,
             progress_notify: request.progress_notify,
@@ -139,6 +155,33 @@ impl Watching {
         inner.answer_progress();
         if inner.hub.has_lagging() {
             self.lagging.notify_one();
+        }
+    }
+
+    /// Tells the clients of watchers that have lost their rights.
+    ///
+    /// A stream without other watchers ends with the error, because some clients ignore a
+    /// cancellation. Go's client gets Unavailable in place of both: it then opens a new stream with
+    /// a new token, resumes the watchers that it still may have, and reports the refusal of the
+    /// others.
+    pub fn end_revoked(&self) {
+        let Inner { context, hub, owners, .. } = &mut *self.inner.lock();
+        let mut streams = HashMap::new();
+        for (id, error) in hub.take_revoked() {
+            let Some(Owner { outbox, holder, watch_id, .. }) = owners.remove(&id) else { continue };
+            let error = context.refuse(holder.actor.clone(), error);
+            if holder.is_go_client {
+                outbox.end(Some(Status::unavailable(status::auth(error).text)));
+            } else {
+                outbox.push(revoked_notice(context, watch_id, error));
+                streams.insert(Arc::as_ptr(&outbox), (outbox, error));
+            }
+        }
+        if !streams.is_empty() {
+            owners.values().for_each(|owner| drop(streams.remove(&Arc::as_ptr(&owner.outbox))));
+        }
+        for (outbox, error) in streams.into_values() {
+            outbox.end(Some(status::auth(error).into()));
         }
     }
 
@@ -401,6 +444,16 @@ fn compacted_notice(context: &Context, watch_id: i64, compacted: i64) -> Encoded
         watch_id,
         canceled: true,
         compact_revision: compacted,
+        ..pb::WatchResponse::default()
+    })
+}
+
+fn revoked_notice(context: &Context, watch_id: i64, error: AuthError) -> EncodedResponse {
+    EncodedResponse::of(&pb::WatchResponse {
+        header: Some(header::now(context)),
+        watch_id,
+        canceled: true,
+        cancel_reason: status::cancel_reason(error),
         ..pb::WatchResponse::default()
     })
 }

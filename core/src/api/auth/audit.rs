@@ -1,0 +1,180 @@
+//! The audit lines of the log: one for each change of users, roles and members, and for refusals.
+//! The member that serves the client writes them, whatever the log level is.
+//!
+//! Names are the text of clients. They are fields, which the log quotes and escapes.
+
+use std::collections::HashMap;
+use std::net::{IpAddr, SocketAddr};
+
+use parking_lot::Mutex;
+use tonic::Status;
+
+use crate::domain::KeyRange;
+use crate::domain::auth::{Caller, ROOT};
+use crate::domain::command::{AuthChange, Permission};
+
+/// Equal refusals get one line at once, and one with their number after 10 s.
+pub const SUMMARY_SECONDS: u64 = 10;
+/// Different refusals that get lines between two summaries. Further ones are only counted.
+const KINDS_MAX: usize = 256;
+/// The most bytes of a name or a key in a line.
+const TEXT_MAX: usize = 256;
+
+/// Who has made which request.
+#[derive(Debug, Clone)]
+pub struct Actor {
+    user: String,
+    /// `None`: the admin socket, or the member itself.
+    address: Option<SocketAddr>,
+    request: &'static str,
+}
+
+impl Actor {
+    pub fn client(user: &str, address: SocketAddr, request: &'static str) -> Self {
+        Self { user: shortened(user.as_bytes()), address: Some(address), request }
+    }
+
+    /// An operator at the admin socket, the sidecar, or the member itself.
+    pub fn local(request: &'static str) -> Self {
+        Self { user: String::new(), address: None, request }
+    }
+
+    /// Begins the line of a change.
+    pub fn changes(self, subject: String) -> Change {
+        Change { actor: self, subject, outcome: Some("unknown: the call was cancelled".to_owned()) }
+    }
+
+    fn address(&self) -> String {
+        self.address.map_or_else(|| "local".to_owned(), |address| address.to_string())
+    }
+}
+
+/// The name of a caller in a line; empty if it has none.
+pub fn user(caller: Option<&Caller>) -> &str {
+    caller.and_then(Caller::as_client).map_or("", |(name, _)| name)
+}
+
+/// Writes its line when it is dropped: a proposal is applied even if its client cancels the call.
+#[derive(Debug)]
+pub struct Change {
+    actor: Actor,
+    subject: String,
+    outcome: Option<String>,
+}
+
+impl Change {
+    pub fn ended<T>(mut self, result: Result<T, Status>) -> Result<T, Status> {
+        self.outcome = result.as_ref().err().map(|status| status.message().to_owned());
+        result
+    }
+}
+
+impl Drop for Change {
+    fn drop(&mut self) {
+        let Self { actor, subject, outcome } = self;
+        let (user, address, request) = (actor.user.as_str(), actor.address(), actor.request);
+        let subject = subject.as_str();
+        match outcome.as_deref() {
+            None => {
+                tracing::info!(target: "audit", user, address, request, subject, "audit: changed");
+            }
+            Some(reason) => tracing::info!(
+                target: "audit", user, address, request, subject, reason, "audit: not confirmed"
+            ),
+        }
+    }
+}
+
+/// What a change is about, without its password.
+pub fn subject(change: &AuthChange) -> String {
+    let named = |kind: &str, name: &str| format!("{kind} '{}'", shortened(name.as_bytes()));
+    let keys = |range: &KeyRange| {
+        format!("key '{}', range_end '{}'", shortened(range.start()), shortened(&range.wire_end()))
+    };
+    match change {
+        AuthChange::Enable | AuthChange::Disable => "auth".to_owned(),
+        AuthChange::AddRoot { .. } | AuthChange::ResetRoot { .. } => named("user", ROOT),
+        AuthChange::AddUser { name, .. }
+        | AuthChange::DeleteUser { name }
+        | AuthChange::SetPassword { name, .. } => named("user", name),
+        AuthChange::GrantRole { user, role } | AuthChange::RevokeRole { user, role } => {
+            format!("{}, {}", named("user", user), named("role", role))
+        }
+        AuthChange::AddRole { name } | AuthChange::DeleteRole { name } => named("role", name),
+        AuthChange::Grant { role, permission: Permission { access, range } } => {
+            format!("{}, {access:?}, {}", named("role", role), keys(range))
+        }
+        AuthChange::Revoke { role, range } => format!("{}, {}", named("role", role), keys(range)),
+    }
+}
+
+fn shortened(text: &[u8]) -> String {
+    match text.get(..TEXT_MAX).filter(|_| text.len() > TEXT_MAX) {
+        Some(start) => format!("{}…", String::from_utf8_lossy(start)),
+        None => String::from_utf8_lossy(text).into_owned(),
+    }
+}
+
+/// The refusals since the last summary.
+#[derive(Debug, Default)]
+pub struct Refusals(Mutex<Counts>);
+
+#[derive(Debug, Default)]
+struct Counts {
+    /// For each kind its first refusal, and the number of those that followed.
+    repeated: HashMap<Kind, (Actor, u64)>,
+    others: u64,
+}
+
+/// User, address without its port, request and reason.
+type Kind = (String, Option<IpAddr>, &'static str, &'static str);
+
+impl Refusals {
+    pub fn note(&self, actor: Actor, reason: &'static str) {
+        let kind = (actor.user.clone(), actor.address.map(|it| it.ip()), actor.request, reason);
+        let mut counts = self.0.lock();
+        if let Some((_, repeats)) = counts.repeated.get_mut(&kind) {
+            *repeats += 1;
+        } else if counts.repeated.len() == KINDS_MAX {
+            counts.others += 1;
+        } else {
+            counts.repeated.insert(kind, (actor.clone(), 0));
+            drop(counts);
+            refused(&actor, reason, 1);
+        }
+    }
+
+    /// Logs the refusals that have had no line.
+    pub fn summarize(&self) {
+        let Counts { repeated, others } = std::mem::take(&mut *self.0.lock());
+        for ((.., reason), (actor, count)) in repeated.iter().filter(|(_, (_, count))| *count > 0) {
+            refused(actor, reason, *count);
+        }
+        if others > 0 {
+            tracing::warn!(target: "audit", count = others, "audit: refused, too many kinds to name");
+        }
+    }
+}
+
+fn refused(actor: &Actor, reason: &str, count: u64) {
+    let (user, address, request) = (actor.user.as_str(), actor.address(), actor.request);
+    tracing::warn!(target: "audit", user, address, request, reason, count, "audit: refused");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusals_take_bounded_memory_and_are_all_counted() {
+        let refusals = Refusals::default();
+        for number in (0..1000).chain(0..1000) {
+            let name = format!("{number}{}", "x".repeat(100_000));
+            refusals.note(Actor::client(&name, ([127, 0, 0, 1], number).into(), "Put"), "no");
+        }
+        let counts = refusals.0.lock();
+        assert!(counts.repeated.keys().all(|(user, ..)| user.len() < 2 * TEXT_MAX));
+        let repeats: u64 = counts.repeated.values().map(|(_, count)| count).sum();
+        assert_eq!((counts.repeated.len(), repeats, counts.others), (256, 256, 2000 - 512));
+    }
+}

@@ -1,0 +1,114 @@
+//! The other end of a client connection, and the identity of each of its calls.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use http::{HeaderMap, HeaderName, header};
+use parking_lot::Mutex;
+
+use super::authenticator::{Authenticator, Verified};
+use crate::api::limits::{ClientName, Connection, Rates};
+use crate::domain::Fault;
+use crate::domain::auth::Caller;
+use crate::domain::command::TokenHash;
+use crate::replica::Reader;
+
+static TOKEN: HeaderName = HeaderName::from_static("token");
+/// A JSON gateway in front of the member sets it. The certificate is then the gateway's.
+static FROM_GATEWAY: HeaderName = HeaderName::from_static("grpcgateway-accept");
+
+pub struct Remote {
+    /// The identity of calls without a token.
+    caller: Caller,
+    /// The limits of such calls: by the certificate, else by the address.
+    pub connection: Arc<Connection>,
+    /// The newest valid token. Most connections have only one, so most calls verify none.
+    session: Mutex<Option<Session>>,
+}
+
+struct Session {
+    token: Box<[u8]>,
+    verified: Verified,
+    connection: Arc<Connection>,
+}
+
+/// What a call has shown.
+#[derive(Debug, Clone)]
+pub struct Credentials {
+    /// `None`: its token is invalid.
+    pub caller: Option<Caller>,
+    /// The hash of its simple token.
+    pub token: Option<TokenHash>,
+    /// It has a token, which was not looked at because auth is off.
+    pub has_unread_token: bool,
+}
+
+impl std::fmt::Debug for Remote {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Remote({})", self.connection.address)
+    }
+}
+
+impl Remote {
+    /// `common_name` is that of a verified certificate, if certificates name users.
+    pub fn new(rates: &Rates, address: SocketAddr, common_name: Option<Arc<str>>) -> Self {
+        let (caller, connection) = match common_name.filter(|name| !name.is_empty()) {
+            Some(name) => (
+                Caller::User { name: Arc::clone(&name), issued_at: None },
+                rates.connect_as(ClientName::Certificate(name), address),
+            ),
+            None => (Caller::Anonymous, rates.connect(address)),
+        };
+        Self { caller, connection: Arc::new(connection), session: Mutex::default() }
+    }
+
+    /// The credentials of a call, and the connection under which its limits count. A token wins
+    /// over the certificate.
+    pub fn identify(
+        &self,
+        metadata: &HeaderMap,
+        (authenticator, reader, rates): (&Authenticator, &Reader, &Rates),
+    ) -> Result<(Credentials, Arc<Connection>), Fault> {
+        let without_token = |caller, has_unread_token| {
+            (Credentials { caller, token: None, has_unread_token }, Arc::clone(&self.connection))
+        };
+        let token = token(metadata);
+        let Some(token) = token.filter(|_| reader.status.auth().is_enabled()) else {
+            let is_own = self.caller != Caller::Anonymous && !metadata.contains_key(&FROM_GATEWAY);
+            let caller = if is_own { self.caller.clone() } else { Caller::Anonymous };
+            return Ok(without_token(Some(caller), token.is_some()));
+        };
+        let mut session = self.session.lock();
+        // In constant time: a proxy sends the tokens of several clients on one connection.
+        let is_known = |it: &&Session| {
+            verify_slices_are_equal(&it.token, token).is_ok()
+                && authenticator.is_fresh(&it.verified)
+        };
+        if let Some(known) = session.as_ref().filter(is_known) {
+            return Ok(known.identity());
+        }
+        let Some(verified) = authenticator.verify(token, reader)? else {
+            return Ok(without_token(None, false));
+        };
+        let connection = match &verified.caller {
+            Caller::User { name, .. } => Arc::new(
+                rates.connect_as(ClientName::User(Arc::clone(name)), self.connection.address),
+            ),
+            Caller::Anonymous | Caller::Member => Arc::clone(&self.connection),
+        };
+        Ok(session.insert(Session { token: token.into(), verified, connection }).identity())
+    }
+}
+
+impl Session {
+    fn identity(&self) -> (Credentials, Arc<Connection>) {
+        let (caller, token) = (Some(self.verified.caller.clone()), self.verified.hash);
+        (Credentials { caller, token, has_unread_token: false }, Arc::clone(&self.connection))
+    }
+}
+
+fn token(metadata: &HeaderMap) -> Option<&[u8]> {
+    let value = metadata.get(&TOKEN).or_else(|| metadata.get(header::AUTHORIZATION))?.as_bytes();
+    Some(value.strip_prefix(b"Bearer ").unwrap_or(value))
+}

@@ -1,0 +1,80 @@
+//! Simple tokens: random text whose hash is replicated (`domain/auth/tokens.rs`). This file makes
+//! them, and notes which ones this member has seen in use.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rand::distr::{Alphanumeric, SampleString};
+use sha2::{Digest, Sha256};
+
+use crate::domain::command::TokenHash;
+
+/// 190 random bits, so a fast hash is enough to keep a token from those who read the disk.
+const LETTERS: usize = 32;
+const PERIOD_MIN: Duration = Duration::from_millis(100);
+const PERIOD_MAX: Duration = Duration::from_secs(30);
+
+/// A new token.
+pub fn generate() -> String {
+    Alphanumeric.sample_string(&mut rand::rng(), LETTERS)
+}
+
+/// `None` if `token` cannot be a simple token.
+pub fn hash(token: &[u8]) -> Option<TokenHash> {
+    (token.len() == LETTERS).then(|| Sha256::digest(token).into())
+}
+
+/// How often members report the tokens that are in use, and how long the cluster keeps a token
+/// after its last report.
+#[derive(Debug, Clone, Copy)]
+pub struct Timing {
+    pub period: Duration,
+    pub keep: Duration,
+}
+
+impl Timing {
+    /// A report may be late by one period, the clock by another, and a new leader may advance it
+    /// early by a third.
+    pub fn of(ttl: Duration) -> Self {
+        let period = (ttl / 10).clamp(PERIOD_MIN, PERIOD_MAX);
+        Self { period, keep: ttl.saturating_add(3 * period) }
+    }
+}
+
+/// The valid tokens that were used here since the last report. The cluster's limit of tokens bounds
+/// them.
+#[derive(Debug, Default)]
+pub struct InUse(Mutex<HashMap<TokenHash, Arc<()>>>);
+
+impl InUse {
+    /// Notes a use. The token stays in use for as long as the result lives.
+    pub fn note(&self, hash: TokenHash) -> Arc<()> {
+        Arc::clone(self.0.lock().entry(hash).or_default())
+    }
+
+    /// The tokens to report.
+    pub fn take(&self) -> Vec<TokenHash> {
+        let mut all = self.0.lock();
+        let hashes = all.keys().copied().collect();
+        all.retain(|_, holders| Arc::strong_count(holders) > 1);
+        hashes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_use_is_reported_once_and_an_open_stream_until_it_ends() {
+        let in_use = InUse::default();
+        in_use.note([1; 32]);
+        let stream = in_use.note([2; 32]);
+        assert_eq!(in_use.take().len(), 2);
+        assert_eq!(in_use.take(), [[2; 32]]);
+        drop(stream);
+        assert_eq!((in_use.take().len(), in_use.take().len()), (1, 0));
+    }
+}

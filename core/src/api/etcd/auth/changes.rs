@@ -1,0 +1,113 @@
+//! The RPCs that change users and roles. A password is hashed here, so no log entry has it.
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use metastore_proto::etcdserverpb as pb;
+use tonic::Status;
+
+use crate::api::auth::{audit, passwords};
+use crate::api::status;
+use crate::api::wire::response::EncodedResponse;
+use crate::api::worker::call::Call;
+use crate::api::worker::header;
+use crate::domain::auth::Auth;
+use crate::domain::command::{Access, AuthChange, PasswordHash, Permission};
+use crate::domain::rejection::AuthError;
+use crate::domain::{Command, KeyRange};
+
+type Answer = Result<EncodedResponse, Status>;
+
+/// Proposes the change, and writes its audit line.
+async fn change(call: &Call, change: AuthChange) -> Answer {
+    let context = &call.worker.context;
+    let line = call.actor().changes(audit::subject(&change));
+    let revision = line.ended(propose(call, change).await)?;
+    // The responses to all changes have only a header, as field 1.
+    Ok(EncodedResponse::of(&pb::AuthEnableResponse { header: Some(header::at(context, revision)) }))
+}
+
+/// Returns the newest revision of the keys.
+async fn propose(call: &Call, change: AuthChange) -> Result<i64, Status> {
+    let status = &call.worker.context.replica.status;
+    if !status.auth().is_used() {
+        call.linearize().await?;
+    }
+    // Older releases cannot replay such an entry, so a cluster without users gets none in vain.
+    if !status.auth().is_used() {
+        if Auth::default().change(change.clone()).map_err(status::auth)?.is_empty() {
+            return Ok(status.visible_revision());
+        }
+        call.worker.check_level().await?;
+    }
+    Ok(call.propose(Command::Auth(change)).await?.1)
+}
+
+/// An empty password gets a hash that nothing matches. Operators give one to users that have a
+/// certificate, and in etcd every client can then log in as that user.
+async fn hash(call: &Call, password: String) -> Result<PasswordHash, Status> {
+    if password.is_empty() {
+        return Ok(PasswordHash(Bytes::new()));
+    }
+    let passwords = &call.worker.context.auth.passwords;
+    passwords.hash(password).await.map(PasswordHash).map_err(status::password)
+}
+
+pub async fn enable(call: Call, _request: pb::AuthEnableRequest) -> Answer {
+    change(&call, AuthChange::Enable).await
+}
+
+pub async fn disable(call: Call, _request: pb::AuthDisableRequest) -> Answer {
+    change(&call, AuthChange::Disable).await
+}
+
+/// As in etcd, a password beside `no_password` is dropped, and `hashedPassword` is ignored.
+pub async fn add_user(call: Call, request: pb::AuthUserAddRequest) -> Answer {
+    let pb::AuthUserAddRequest { name, password, options, hashed_password: _ } = request;
+    let needs_none = name.is_empty() || options.is_some_and(|it| it.no_password);
+    let password = if needs_none { None } else { Some(hash(&call, password).await?) };
+    change(&call, AuthChange::AddUser { name, password }).await
+}
+
+pub async fn delete_user(call: Call, request: pb::AuthUserDeleteRequest) -> Answer {
+    change(&call, AuthChange::DeleteUser { name: request.name }).await
+}
+
+pub async fn set_password(call: Call, request: pb::AuthUserChangePasswordRequest) -> Answer {
+    let pb::AuthUserChangePasswordRequest { name, password, hashed_password } = request;
+    let password = if password.is_empty() && !hashed_password.is_empty() {
+        let given = BASE64_STANDARD.decode(hashed_password).ok();
+        PasswordHash(given.filter(|it| passwords::is_hash(it)).ok_or(status::NOT_A_HASH)?.into())
+    } else {
+        hash(&call, password).await?
+    };
+    change(&call, AuthChange::SetPassword { name, password }).await
+}
+
+pub async fn grant_role(call: Call, request: pb::AuthUserGrantRoleRequest) -> Answer {
+    change(&call, AuthChange::GrantRole { user: request.user, role: request.role }).await
+}
+
+pub async fn revoke_role(call: Call, request: pb::AuthUserRevokeRoleRequest) -> Answer {
+    change(&call, AuthChange::RevokeRole { user: request.name, role: request.role }).await
+}
+
+pub async fn add_role(call: Call, request: pb::AuthRoleAddRequest) -> Answer {
+    change(&call, AuthChange::AddRole { name: request.name }).await
+}
+
+pub async fn delete_role(call: Call, request: pb::AuthRoleDeleteRequest) -> Answer {
+    change(&call, AuthChange::DeleteRole { name: request.role }).await
+}
+
+pub async fn grant(call: Call, request: pb::AuthRoleGrantPermissionRequest) -> Answer {
+    let given = request.perm.ok_or(status::PERMISSION_NOT_GIVEN)?;
+    let access = Access::from_wire(given.perm_type).ok_or(status::auth(AuthError::Invalid))?;
+    let permission = Permission { access, range: KeyRange::from_wire(given.key, given.range_end) };
+    change(&call, AuthChange::Grant { role: request.name, permission }).await
+}
+
+pub async fn revoke(call: Call, request: pb::AuthRoleRevokePermissionRequest) -> Answer {
+    let range = KeyRange::from_wire(request.key, request.range_end);
+    change(&call, AuthChange::Revoke { role: request.role, range }).await
+}

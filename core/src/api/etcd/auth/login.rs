@@ -1,0 +1,72 @@
+//! Authenticate: checks a password, and issues a token.
+
+use metastore_proto::etcdserverpb as pb;
+use tonic::Status;
+
+use crate::api::auth::passwords::{Login, PasswordError};
+use crate::api::auth::simple;
+use crate::api::status;
+use crate::api::wire::response::EncodedResponse;
+use crate::api::worker::call::Call;
+use crate::api::worker::header;
+use crate::clock;
+use crate::domain::Command;
+use crate::domain::auth::Caller;
+use crate::domain::command::TokenChange;
+use crate::domain::rejection::AuthError;
+
+/// A client that was given a user name asks for a token first, and continues without one when it is
+/// told that authentication is not enabled.
+pub async fn authenticate(
+    call: Call,
+    request: pb::AuthenticateRequest,
+) -> Result<EncodedResponse, Status> {
+    let pb::AuthenticateRequest { name, password } = request;
+    let issued_at = check_password(&call, &name, password).await?;
+    let context = &call.worker.context;
+    let token = match &context.auth.jwt {
+        Some(jwt) => {
+            jwt.sign(&name, issued_at, clock::unix_ms() / 1000).ok_or(status::VERIFY_ONLY)?
+        }
+        None => issue(&call, name, issued_at).await?,
+    };
+    Ok(EncodedResponse::of(&pb::AuthenticateResponse { header: Some(header::now(context)), token }))
+}
+
+/// Returns the auth revision at which the password was right.
+async fn check_password(call: &Call, name: &str, password: String) -> Result<u64, Status> {
+    call.linearize().await?;
+    let context = &call.worker.context;
+    let refuse = |error| Status::from(status::auth(context.refuse(call.actor_named(name), error)));
+    let (stored, switch) = {
+        let tables = context.replica.status.auth();
+        (tables.user(name).map(|user| user.password.clone()), tables.switch())
+    };
+    if !switch.is_enabled {
+        return Err(status::auth(AuthError::NotEnabled).into());
+    }
+    if stored == Some(None) {
+        return Err(refuse(AuthError::NoPassword));
+    }
+    // An empty password never matches, even if a stored hash is of one.
+    let hash = stored.flatten().filter(|_| !password.is_empty()).map(|hash| hash.0);
+    let address = call.record.connection.address.ip().into();
+    let login = Login { user: name.to_owned(), address, password, hash };
+    match context.auth.passwords.verify(login).await {
+        Ok(true) => Ok(switch.revision),
+        Ok(false) | Err(PasswordError::TooLong) => Err(refuse(AuthError::LoginFailed)),
+        Err(PasswordError::TooMany(refused)) => {
+            context.telemetry.refusals.note(call.actor_named(name), "too many logins");
+            Err(status::too_many(refused))
+        }
+    }
+}
+
+/// Makes a simple token, and waits until the cluster has its hash.
+async fn issue(call: &Call, user: String, issued_at: u64) -> Result<String, Status> {
+    let token = simple::generate();
+    let hash = simple::hash(token.as_bytes()).ok_or_else(status::unexpected)?;
+    let command = Command::Tokens(TokenChange::Issue { hash, user, issued_at });
+    let (result, _) = call.worker.propose_for(Some(&call.record), Caller::Member, command).await?;
+    result.map(|_issued| token).map_err(status::rejected)
+}

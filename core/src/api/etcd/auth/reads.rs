@@ -1,0 +1,80 @@
+//! The RPCs that read users and roles. All are linearizable, as in etcd.
+
+use std::sync::Arc;
+
+use metastore_proto::{authpb, etcdserverpb as pb};
+use tonic::Status;
+
+use crate::api::status;
+use crate::api::wire::response::EncodedResponse;
+use crate::api::worker::call::Call;
+use crate::api::worker::header;
+use crate::domain::KeyRange;
+use crate::domain::auth::{Need, ROOT, Tables};
+use crate::domain::command::{Access, Permission};
+use crate::domain::rejection::AuthError;
+
+type Answer = Result<EncodedResponse, Status>;
+
+async fn read(
+    call: &Call,
+    need: Need<'_>,
+) -> Result<(Arc<Tables>, Option<pb::ResponseHeader>), Status> {
+    call.linearize().await?;
+    let context = &call.worker.context;
+    let tables = Arc::clone(&context.replica.status.auth());
+    // After the read, so that the tables are not from after a revocation.
+    call.authorize(&need).await?;
+    Ok((tables, Some(header::now(context))))
+}
+
+/// Needs no user, but a token must be valid: a client then logs in again.
+pub async fn status(call: Call, _request: pb::AuthStatusRequest) -> Answer {
+    call.linearize().await?;
+    call.identify_again()?;
+    if let Err(error @ (AuthError::InvalidToken | AuthError::OldRevision)) =
+        call.check(&Need::User)?
+    {
+        return Err(call.refuse(error));
+    }
+    let context = &call.worker.context;
+    let switch = context.replica.status.auth().switch();
+    Ok(EncodedResponse::of(&pb::AuthStatusResponse {
+        header: Some(header::now(context)),
+        enabled: switch.is_enabled,
+        auth_revision: switch.revision,
+    }))
+}
+
+pub async fn user(call: Call, request: pb::AuthUserGetRequest) -> Answer {
+    let (tables, header) = read(&call, Need::RootOrUser(&request.name)).await?;
+    let user = tables.user(&request.name).ok_or(status::auth(AuthError::UserNotFound))?;
+    let roles = user.roles.iter().cloned().collect();
+    Ok(EncodedResponse::of(&pb::AuthUserGetResponse { header, roles }))
+}
+
+pub async fn users(call: Call, _request: pb::AuthUserListRequest) -> Answer {
+    let (tables, header) = read(&call, Need::Root).await?;
+    let users = tables.users().map(|(name, _)| name.to_string()).collect();
+    Ok(EncodedResponse::of(&pb::AuthUserListResponse { header, users }))
+}
+
+pub async fn role(call: Call, request: pb::AuthRoleGetRequest) -> Answer {
+    let (tables, header) = read(&call, Need::RootOrRole(&request.role)).await?;
+    let role = tables.role(&request.role).ok_or(status::auth(AuthError::RoleNotFound))?;
+    let everything = [Permission { access: Access::ReadWrite, range: KeyRange::all() }];
+    let permissions = if request.role == ROOT { &everything[..] } else { &role.permissions };
+    let to_wire = |Permission { access, range }: &Permission| authpb::Permission {
+        perm_type: *access as i32,
+        key: range.start().clone(),
+        range_end: range.wire_end(),
+    };
+    let perm = permissions.iter().map(to_wire).collect();
+    Ok(EncodedResponse::of(&pb::AuthRoleGetResponse { header, perm }))
+}
+
+pub async fn roles(call: Call, _request: pb::AuthRoleListRequest) -> Answer {
+    let (tables, header) = read(&call, Need::Root).await?;
+    let roles = tables.roles().map(|(name, _)| name.to_string()).collect();
+    Ok(EncodedResponse::of(&pb::AuthRoleListResponse { header, roles }))
+}

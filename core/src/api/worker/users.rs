@@ -1,0 +1,113 @@
+//! What the member itself does for users: it checks that all members know them, changes root for
+//! its operator, and keeps the tokens that are in use.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tonic::Status;
+
+use super::state::Worker;
+use crate::api::auth::audit::{self, Actor};
+use crate::api::auth::simple::Timing;
+use crate::domain::Command;
+use crate::domain::command::{AuthChange, TokenChange};
+use crate::replica::{LEVEL_AUTH, Role};
+
+/// How long a change waits for the first contact with a member, and how often it looks.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The most tokens in one log entry: 320 kB.
+const RENEWED_MAX: usize = 10_000;
+
+/// A member that keeps the cluster from having users, by its name.
+#[derive(Debug, thiserror::Error)]
+pub enum Unready {
+    #[error(
+        "users and roles need this release at every member, and {0:?} runs an older one; finish \
+         the upgrade first"
+    )]
+    Older(String),
+    #[error(
+        "users and roles need this release at every member, and {0:?} does not answer; start it, \
+         or remove it"
+    )]
+    Unknown(String),
+}
+
+impl From<Unready> for Status {
+    fn from(unready: Unready) -> Self {
+        Self::failed_precondition(format!("metastore: {unready}"))
+    }
+}
+
+impl Worker {
+    /// Checks that every member can apply a change of users. A member of an older release would
+    /// stop at the entry.
+    pub async fn check_level(&self) -> Result<(), Unready> {
+        let until = Instant::now() + CONTACT_TIMEOUT;
+        loop {
+            match self.unready() {
+                None => return Ok(()),
+                Some(Unready::Unknown(_)) if Instant::now() < until => sleep(POLL_INTERVAL).await,
+                Some(unready) => return Err(unready),
+            }
+        }
+    }
+
+    fn unready(&self) -> Option<Unready> {
+        let (context, status) = (&self.context, &self.context.replica.status);
+        if status.auth().is_used() {
+            return None;
+        }
+        let (members, mut unknown) = (status.members(), None);
+        for member in members.iter().filter(|member| member.id != context.identity.member_id) {
+            match context.peers.get(member.id).and_then(|peer| peer.level()) {
+                Some(level) if level < LEVEL_AUTH => {
+                    return Some(Unready::Older(member.name.clone()));
+                }
+                // A member that is only announced has no data. If it is old, it refuses the data.
+                None if member.has_started() => {
+                    unknown = Some(Unready::Unknown(member.name.clone()));
+                }
+                _ => {}
+            }
+        }
+        unknown
+    }
+
+    /// Changes users with the rights of the member. `request` names the cause in the audit line.
+    pub async fn change_auth(
+        &self,
+        request: &'static str,
+        change: AuthChange,
+    ) -> Result<(), Status> {
+        self.check_level().await?;
+        let line = Actor::local(request).changes(audit::subject(&change));
+        line.ended(self.propose(Command::Auth(change)).await).map(drop)
+    }
+
+    /// Reports the simple tokens that were used here. On the leader, also lets time pass for the
+    /// others. Never returns.
+    pub async fn keep_tokens(self: Arc<Self>) {
+        let (auth, status) = (&self.context.auth, &self.context.replica.status);
+        let Timing { period, keep } = Timing::of(self.context.settings().auth.token_ttl);
+        let ms = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
+        let tick = TokenChange::Tick { elapsed_ms: ms(period), keep_ms: ms(keep) };
+        loop {
+            sleep(period).await;
+            let mut has_failed = false;
+            for hashes in auth.next_period().chunks(RENEWED_MAX) {
+                let renewal = Command::Tokens(TokenChange::Renew(hashes.to_vec()));
+                has_failed = has_failed || self.propose(renewal).await.is_err();
+                if has_failed {
+                    hashes.iter().for_each(|hash| drop(auth.in_use.note(*hash)));
+                }
+            }
+            if status.role() == Role::Leader && status.tokens() > 0 && !has_failed {
+                // If this fails, tokens last one period longer.
+                let _tried = self.propose(Command::Tokens(tick.clone())).await;
+            }
+        }
+    }
+}

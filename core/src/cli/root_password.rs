@@ -1,0 +1,66 @@
+//! `metastore-core root-password`: gives root a new password through the admin socket. The right to
+//! open that socket is the proof that the caller operates this member.
+
+use std::fs::File;
+use std::io::{IsTerminal, Write, stderr, stdin};
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use metastore_core::api::auth::read_password;
+use metastore_proto::admin::SetRootPasswordRequest;
+
+use crate::cli::admin_call::{self, NoResponse, settings};
+use crate::cli::output::{EX_USAGE, print_line};
+
+/// Longer than core waits for consensus with the default election timeout.
+const DEADLINE: Duration = Duration::from_secs(30);
+/// sysexits.h: core does not run, or cannot do it now.
+const EX_UNAVAILABLE: u8 = 69;
+
+pub(crate) fn execute(file: Option<&Path>) -> ExitCode {
+    match set(file) {
+        Ok(()) => {
+            print_line("root has the new password, and its tokens have ended");
+            ExitCode::SUCCESS
+        }
+        Err((code, why)) => {
+            // A closed stream does not change the exit code.
+            drop(writeln!(stderr(), "metastore-core root-password: {why}"));
+            ExitCode::from(code)
+        }
+    }
+}
+
+fn set(file: Option<&Path>) -> Result<(), (u8, String)> {
+    let wrong = "the settings are wrong; run this with the environment of core";
+    let settings = settings().ok_or((EX_USAGE, wrong.to_owned()))?;
+    let hash = hash(file, settings.auth.bcrypt_cost).map_err(|why| (EX_USAGE, why))?;
+    let socket = &settings.admin.socket;
+    let result = admin_call::call(socket, DEADLINE, async |mut client| {
+        client.set_root_password(SetRootPasswordRequest { hash: hash.into() }).await
+    });
+    let why = match result {
+        Ok(_) => return Ok(()),
+        Err(NoResponse::NotRunning) => format!(
+            "no core listens on {}; run this beside core, with its environment",
+            socket.display()
+        ),
+        Err(NoResponse::Unknown(why)) => why,
+    };
+    Err((EX_UNAVAILABLE, why))
+}
+
+fn hash(file: Option<&Path>, cost: u32) -> Result<String, String> {
+    let password = match file {
+        Some(path) => {
+            read_password(File::open(path).map_err(|it| format!("{}: {it}", path.display()))?)
+        }
+        // A terminal would show the password.
+        None if stdin().is_terminal() => Err("pipe the password in, or use --file".to_owned()),
+        None => read_password(stdin()),
+    }?;
+    let hash =
+        bcrypt::hash_with_result(password.expose(), cost).map_err(|error| error.to_string())?;
+    Ok(hash.format_for_version(bcrypt::Version::TwoA))
+}

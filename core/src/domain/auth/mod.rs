@@ -1,0 +1,26 @@
+//! Users, roles and tokens, and the one place that decides whether a caller may make a request.
+//!
+//! `needs.rs` names the rights that a request needs, and [`Tables::check`] compares them with those
+//! of the caller. The same check runs before a read, before a proposal, and when the proposal is
+//! applied. `change.rs` and `tokens.rs` have the rules of the commands; they return the [`Row`]s to
+//! store. docs/design/auth.md has the reasons.
+
+mod caller;
+mod change;
+mod check;
+mod intervals;
+mod needs;
+mod row;
+mod state;
+mod tables;
+mod tokens;
+
+#[cfg(test)]
+mod tests;
+
+pub use caller::Caller;
+pub use needs::{Need, Needs};
+pub use row::{Role, Row, Switch, Token, User};
+pub use state::Auth;
+pub use tables::{ROOT, Tables};
+pub use tokens::Tokens;

@@ -1,0 +1,97 @@
+//! The bytes of the rows of users, roles and tokens.
+//!
+//! They are in the column `meta`: a release without users refuses a directory or a snapshot with a
+//! column that it does not know, even an empty one.
+
+use std::sync::Arc;
+
+use metastore_proto::stored as pb;
+use prost::Message;
+
+use super::codec::{decode_number, encode_number};
+use crate::domain::KeyRange;
+use crate::domain::auth::{Role, Row, Switch, Token, User};
+use crate::domain::command::{Access, PasswordHash, Permission};
+
+const SWITCH: &[u8] = b"auth/switch";
+const USER: &[u8] = b"auth/user/";
+const ROLE: &[u8] = b"auth/role/";
+pub(super) const TOKEN: &[u8] = b"token/";
+const CLOCK: &[u8] = b"token-clock";
+/// The first key and the end of the rows of the tables, and of those of the tokens.
+pub(super) const TABLES: [&[u8]; 2] = [b"auth/", b"auth0"];
+pub(super) const TOKENS: [&[u8]; 2] = [CLOCK, b"token0"];
+
+/// The parts of the row's key, and its value; `None` if the row is to be removed.
+pub(super) fn encode(row: &Row) -> ([&[u8]; 2], Option<Vec<u8>>) {
+    match row {
+        &Row::Switch(Switch { is_enabled, revision, disabled_at, changes }) => {
+            let switch = pb::Switch { is_enabled, revision, disabled_at, changes };
+            ([SWITCH, b""], Some(switch.encode_to_vec()))
+        }
+        Row::User(name, user) => ([USER, name.as_bytes()], user.as_ref().map(encode_user)),
+        Row::Role(name, role) => ([ROLE, name.as_bytes()], role.as_ref().map(encode_role)),
+        Row::Token(hash, token) => ([TOKEN, hash], token.as_ref().map(encode_token)),
+        Row::Clock(now_ms) => ([CLOCK, b""], Some(encode_number(*now_ms).to_vec())),
+    }
+}
+
+pub(super) fn decode(key: &[u8], value: &[u8]) -> Option<Row> {
+    let name = |bytes| str::from_utf8(bytes).ok().filter(|it| !it.is_empty()).map(Arc::from);
+    Some(if key == SWITCH {
+        let pb::Switch { is_enabled, revision, disabled_at, changes } =
+            Message::decode(value).ok()?;
+        (revision > 0 && changes > 0).then_some(())?;
+        Row::Switch(Switch { is_enabled, revision, disabled_at, changes })
+    } else if key == CLOCK {
+        Row::Clock(decode_number(value)?)
+    } else if let Some(user) = key.strip_prefix(USER) {
+        Row::User(name(user)?, Some(decode_user(value)?))
+    } else if let Some(role) = key.strip_prefix(ROLE) {
+        Row::Role(name(role)?, Some(decode_role(value)?))
+    } else {
+        Row::Token(key.strip_prefix(TOKEN)?.try_into().ok()?, Some(decode_token(value)?))
+    })
+}
+
+fn encode_user(user: &User) -> Vec<u8> {
+    let password = user.password.as_ref().map(|hash| hash.0.clone());
+    let roles = user.roles.iter().cloned().collect();
+    pb::User { password, roles, since: user.since }.encode_to_vec()
+}
+
+fn decode_user(value: &[u8]) -> Option<User> {
+    let pb::User { password, roles, since } = Message::decode(value).ok()?;
+    let roles = roles.into_iter().collect();
+    (since > 0).then(|| User { password: password.map(PasswordHash), roles, since })
+}
+
+fn encode_role(role: &Role) -> Vec<u8> {
+    let permission = |Permission { access, range }: &Permission| pb::Permission {
+        access: *access as i32,
+        key: range.start().clone(),
+        range_end: range.wire_end(),
+    };
+    pb::Role { permissions: role.permissions.iter().map(permission).collect() }.encode_to_vec()
+}
+
+fn decode_role(value: &[u8]) -> Option<Role> {
+    let permission = |pb::Permission { access, key, range_end }| {
+        let access = Access::from_wire(access).filter(|_| !key.is_empty())?;
+        Some(Permission { access, range: KeyRange::from_wire(key, range_end) })
+    };
+    let permissions = pb::Role::decode(value).ok()?.permissions.into_iter().map(permission);
+    Some(Role { permissions: permissions.collect::<Option<_>>()? })
+}
+
+fn encode_token(token: &Token) -> Vec<u8> {
+    let &Token { ref user, issued_at, used_ms, renewals } = token;
+    let (user, renewals) = (user.to_string(), renewals.into());
+    pb::Token { user, issued_at, used_ms, renewals }.encode_to_vec()
+}
+
+pub(super) fn decode_token(value: &[u8]) -> Option<Token> {
+    let pb::Token { user, issued_at, used_ms, renewals } = Message::decode(value).ok()?;
+    let renewals = renewals.try_into().ok().filter(|_| issued_at > 0 && !user.is_empty())?;
+    Some(Token { user: user.into(), issued_at, used_ms, renewals })
+}

@@ -1,0 +1,102 @@
+use std::sync::Arc;
+
+use super::columns::META_LEVEL;
+use super::engine::memory::MemoryEngine;
+use super::read::users::digest;
+use super::{Applied, Batch, Column, Store};
+use crate::domain::auth::Auth;
+use crate::domain::command::{Access, AuthChange, PasswordHash, Permission, TokenChange};
+use crate::domain::{KeyRange, Machine, Mutation};
+
+const SWITCH: &[u8] = b"auth/switch";
+
+fn empty() -> Store {
+    let (store, mut batch) = (Store::new(Arc::new(MemoryEngine::default())), Batch::default());
+    batch.set_state(&Machine::default(), Applied::default());
+    store.initialise(&mut batch).unwrap();
+    store
+}
+
+fn with_users() -> (Store, Auth) {
+    let (store, mut auth, mut rows) = (empty(), Auth::default(), Vec::new());
+    let range = KeyRange::from_wire("a".into(), "\0".into());
+    for change in [
+        AuthChange::AddRoot { password: PasswordHash("hash".into()) },
+        AuthChange::AddUser { name: "u/\n".into(), password: None },
+        AuthChange::AddRole { name: "r".into() },
+        AuthChange::GrantRole { user: "u/\n".into(), role: "r".into() },
+        AuthChange::Grant {
+            role: "r".into(),
+            permission: Permission { access: Access::Read, range },
+        },
+    ] {
+        rows.extend(auth.change(change).unwrap());
+    }
+    for change in [
+        TokenChange::Issue { hash: [7; 32], user: "root".into(), issued_at: 6 },
+        TokenChange::Tick { elapsed_ms: 5, keep_ms: 100 },
+        TokenChange::Renew(vec![[7; 32]]),
+    ] {
+        rows.extend(auth.change_tokens(change).unwrap());
+    }
+    let mut batch = Batch::default();
+    rows.into_iter().for_each(|row| batch.add(&Mutation::Auth(Box::new(row))));
+    store.engine().write(&batch).unwrap();
+    (store, auth)
+}
+
+fn change(store: &Store, key: &[u8], value: Option<&[u8]>) {
+    let mut batch = Batch::default();
+    match value {
+        Some(value) => batch.put(Column::Meta, &[key], &[value]),
+        None => batch.delete(Column::Meta, &[key]),
+    }
+    store.engine().write(&batch).unwrap();
+}
+
+#[test]
+fn users_roles_and_tokens_are_read_back() {
+    let (store, auth) = with_users();
+    assert_eq!(store.recover().unwrap().machine.auth, auth);
+}
+
+#[test]
+fn only_a_store_with_users_has_the_new_level() {
+    let level = |store: Store| store.engine().newest().get(Column::Meta, META_LEVEL).unwrap();
+    assert_eq!(level(empty()).unwrap(), [0, 0, 0, 1][..]);
+    assert_eq!(level(with_users().0).unwrap(), [0, 0, 0, 2][..]);
+}
+
+#[test]
+fn a_damaged_or_missing_row_stops_the_member() {
+    let token = [&b"token/"[..], &[7; 32]].concat();
+    for (key, value) in [
+        (SWITCH, None),
+        (SWITCH, Some(&b""[..])),
+        (SWITCH, Some(b"\xff")),
+        (b"auth/user/root", None),
+        (b"auth/user/root", Some(b"")),
+        (b"auth/user/\xff", Some(b"\x18\x01")),
+        (b"auth/role/r", None),
+        (b"auth/role/r", Some(b"\x0a\x02\x08\x09")),
+        (b"auth/other", Some(b"")),
+        (META_LEVEL, None),
+        (&token, Some(b"")),
+        (b"token-clock", Some(b"1")),
+    ] {
+        let (store, _auth) = with_users();
+        change(&store, key, value);
+        let fault = store.recover().expect_err(&String::from_utf8_lossy(key));
+        assert!(fault.is_damaged_store(), "{fault}");
+    }
+}
+
+#[test]
+fn the_digest_tells_other_permissions_apart() {
+    let of = |store: &Store| digest(store.engine().newest()).unwrap();
+    let (store, _auth) = with_users();
+    let (changes, sum) = of(&store);
+    change(&store, b"auth/role/r", Some(b""));
+    assert!(of(&store).0 == changes && of(&store).1 != sum);
+    assert_eq!(of(&empty()), (0, 0));
+}

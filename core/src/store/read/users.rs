@@ -1,0 +1,50 @@
+//! Reads users, roles and tokens.
+
+use std::sync::Arc;
+
+use crate::disk::faults::damaged;
+use crate::domain::Fault;
+use crate::domain::auth::{Auth, Row, Tables, Token, Tokens};
+use crate::domain::command::TokenHash;
+use crate::store::auth::{TABLES, TOKEN, TOKENS, decode, decode_token};
+use crate::store::codec::damaged_row;
+use crate::store::columns::{Column, LEVEL_AUTH};
+use crate::store::engine::Reads;
+
+/// Reads all rows. Rows that are missing or contradict each other are damage: a member that took
+/// them for "auth is off" would serve every key to every client.
+pub(crate) fn recover(reads: &dyn Reads, level: u32) -> Result<Auth, Fault> {
+    let tables = Tables::restore(&read_all(reads, TABLES)?);
+    if !tables.is_possible() || tables.is_used() != (level >= LEVEL_AUTH) {
+        return Err(damaged("the data in column meta: users and roles are incomplete").of_rows());
+    }
+    Ok(Auth { tables: Arc::new(tables), tokens: Tokens::restore(&read_all(reads, TOKENS)?) })
+}
+
+/// The simple token with this hash.
+pub fn token(reads: &dyn Reads, hash: &TokenHash) -> Result<Option<Token>, Fault> {
+    let row = reads.get(Column::Meta, &[TOKEN, hash].concat())?;
+    row.map(|row| decode_token(&row).ok_or_else(|| damaged_row(Column::Meta, TOKEN))).transpose()
+}
+
+/// The number of changes of users and roles, and a checksum of their rows. Both are 0 without rows.
+pub fn digest(reads: &dyn Reads) -> Result<(u64, u32), Fault> {
+    let (mut changes, mut sum) = (0, 0);
+    for row in read_all(reads, TABLES)? {
+        row.feed(&mut |field| sum = crc32c::crc32c_append(sum, field));
+        if let Row::Switch(switch) = row {
+            changes = switch.changes;
+        }
+    }
+    Ok((changes, sum))
+}
+
+fn read_all(reads: &dyn Reads, [from, to]: [&[u8]; 2]) -> Result<Vec<Row>, Fault> {
+    let (mut rows, mut cursor) = (Vec::new(), reads.cursor(Column::Meta, from, Some(to))?);
+    while let Some((key, value)) = cursor.row() {
+        // The error names no user: names are the text of clients.
+        rows.push(decode(key, value).ok_or_else(|| damaged_row(Column::Meta, from))?);
+        cursor.advance()?;
+    }
+    Ok(rows)
+}

@@ -14,6 +14,8 @@ pub struct Fault {
 /// The kind of a fault decides the exit code of the process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FaultKind {
+    /// A file that a setting names is wrong.
+    Setting,
     /// The data is damaged, missing, of another program, or of a newer version of this one. Exit
     /// code 65.
     Corrupt,
@@ -39,6 +41,7 @@ impl FaultKind {
     /// The exit code of a process that stops for this reason (sysexits.h).
     pub const fn exit_code(self) -> i32 {
         match self {
+            Self::Setting => 64,
             Self::Corrupt | Self::DamagedRows => 65,
             Self::Taken => 69,
             Self::System => 71,
@@ -52,7 +55,7 @@ impl FaultKind {
             Self::Corrupt | Self::DamagedRows => "unusable data: ",
             Self::Disk => "disk fault: ",
             Self::Full => "full disk: ",
-            Self::System | Self::Taken | Self::Unusable => "",
+            Self::Setting | Self::System | Self::Taken | Self::Unusable => "",
         }
     }
 }
@@ -68,6 +71,10 @@ impl Fault {
 
     pub fn full(detail: impl Into<String>) -> Self {
         Self { kind: FaultKind::Full, detail: detail.into() }
+    }
+
+    pub fn setting(detail: impl Into<String>) -> Self {
+        Self { kind: FaultKind::Setting, detail: detail.into() }
     }
 
     pub fn system(detail: impl Into<String>) -> Self {

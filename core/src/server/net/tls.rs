@@ -42,7 +42,7 @@ fn start_port(side: Side, settings: &Settings) -> Result<(), Fault> {
     })?;
     let opened =
         opened.recv().map_err(|_gone| Fault::system("a thread ended when it was started"))?;
-    let mut reloader = opened.map_err(Fault::unusable)?;
+    let mut reloader = opened.map_err(Fault::setting)?;
     tls::install(Arc::clone(&reloader.port));
     threads::spawn(format!("reload-{}", side.name()), move || {
         loop {

@@ -27,7 +27,6 @@
 //! |---|---|---|
 //! | binds the client port, without listening | `net/listener.rs` | 69 if the port stays taken for 2 s |
 //! | takes the data directory | `store/directory.rs` | 69 if it is in use, 65 if it is another program's |
-//! | reads the TLS files | `net/tls.rs` | 74 |
 //! | reads the certificates and keys of TLS | `net/tls.rs` | 64 |
 //! | starts the admin socket: from here on the sidecar can call core | `admin.rs` | 69 |
 //! | migrates data of storage format 1 | `format1/steps.rs` | 65 if the data is damaged, 74 without the space |

@@ -1,6 +1,7 @@
 //! metastore accepts every flag of etcd 3.7.1, with its default and another value that
 //! etcd accepts.
 
+use super::unknown::unread_tls;
 use std::ffi::OsString;
 
 use crate::config::{Variable, review};
@@ -147,11 +148,13 @@ fn what_etcd_takes_metastore_takes() {
             let is_silent = is_read || refused || text.is_empty();
             assert!(is_silent || warnings == 1, "{ours}={text} has no effect, and no warning");
             // If metastore reads the `METASTORE_` name, the `ETCD_` name causes only a warning,
-            // unless it says that there is another store.
+            // unless it says that there is another store, or protects a port.
             let is_elsewhere =
                 text == other && ["initial-cluster", "initial-cluster-state"].contains(flag);
+            let is_unsafe = is_elsewhere
+                || unread_tls(&etcds, text, false, |_| false).is_some() && !text.is_empty();
             let (errors, warnings) = tried(&etcds, text);
-            assert_eq!(errors, usize::from(refused && !is_read || is_elsewhere), "{etcds}={text}");
+            assert_eq!(errors, usize::from(refused && !is_read || is_unsafe), "{etcds}={text}");
             assert_eq!(errors + warnings, usize::from(!text.is_empty()), "{etcds}={text}");
         }
     }

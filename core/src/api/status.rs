@@ -87,6 +87,11 @@ pub const TOO_MUCH_UNFINISHED: StaticStatus = fixed(
 );
 pub const PERMISSION_NOT_GIVEN: StaticStatus =
     fixed(Code::InvalidArgument, "etcdserver: permission not given");
+/// etcd has no such bound.
+pub const NAME_TOO_LONG: StaticStatus = fixed(
+    Code::InvalidArgument,
+    "metastore: the user name has more than 1,024 bytes; choose a shorter one",
+);
 pub const PASSWORD_TOO_LONG: StaticStatus =
     fixed(Code::Unknown, "bcrypt: password length exceeds 72 bytes");
 pub const NOT_A_HASH: StaticStatus = fixed(

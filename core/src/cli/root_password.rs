@@ -35,7 +35,9 @@ pub(crate) fn execute(file: Option<&Path>) -> ExitCode {
 fn set(file: Option<&Path>) -> Result<(), (u8, String)> {
     let wrong = "the settings are wrong; run this with the environment of core";
     let settings = settings().ok_or((EX_USAGE, wrong.to_owned()))?;
-    let hash = hash(file, settings.auth.bcrypt_cost).map_err(|why| (EX_USAGE, why))?;
+    let hash = hash(file, settings.auth.bcrypt_cost).map_err(|why| {
+        (EX_USAGE, format!("{why}; pipe the password in, or name its file with --file"))
+    })?;
     let socket = &settings.admin.socket;
     let result = admin_call::call(socket, DEADLINE, async |mut client| {
         client.set_root_password(SetRootPasswordRequest { hash: hash.into() }).await
@@ -56,8 +58,7 @@ fn hash(file: Option<&Path>, cost: u32) -> Result<String, String> {
         Some(path) => {
             read_password(File::open(path).map_err(|it| format!("{}: {it}", path.display()))?)
         }
-        // A terminal would show the password.
-        None if stdin().is_terminal() => Err("pipe the password in, or use --file".to_owned()),
+        None if stdin().is_terminal() => Err("a terminal would show the password".to_owned()),
         None => read_password(stdin()),
     }?;
     let hash =

@@ -5,11 +5,12 @@
 
 use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
-use x509_parser::prelude::{ParsedExtension, X509Certificate, X509Version};
+use x509_parser::prelude::{ExtendedKeyUsage, ParsedExtension, X509Certificate, X509Version};
 
 use super::certificate::{ALGORITHMS, Role, check_time, has_signed};
 
-/// Each intermediate CA is used once and the first that fits is taken, so the work is bounded.
+/// Goes from the trusted CAs down, so no signature is checked with a key that only the caller
+/// vouches for: a stranger could choose keys that take long.
 pub(super) fn verify(
     leaf: &X509Certificate<'_>,
     mut intermediates: Vec<&X509Certificate<'_>>,
@@ -21,26 +22,31 @@ pub(super) fn verify(
     if trusted.iter().any(|it| it.as_raw() == leaf.as_raw()) {
         return Ok(());
     }
-    let (mut child, mut cas_below) = (leaf, 0);
-    loop {
-        let is_issuer = |it: &X509Certificate<'_>, is_trusted| {
-            it.subject().as_raw() == child.issuer().as_raw()
-                && may_issue(it, is_trusted, cas_below)
-                && check(it, role, at).is_ok()
-                && has_signed(
-                    it,
-                    ALGORITHMS.all,
-                    child.tbs_certificate.as_ref(),
-                    &child.signature_value.data,
-                )
-        };
-        if trusted.iter().any(|it| is_issuer(it, true)) {
+    let allowance = |it: &X509Certificate<'_>, is_trusted| {
+        cas_allowed(it, is_trusted, role).filter(|_| check(it, role, at).is_ok())
+    };
+    let mut issuers: Vec<_> =
+        trusted.iter().filter_map(|it| Some((it, allowance(it, true)?))).collect();
+    while let Some((issuer, cas_left)) = issuers.pop() {
+        if has_issued(issuer, leaf) {
             return Ok(());
         }
-        let next = intermediates.iter().position(|it| is_issuer(it, false));
-        child = intermediates.remove(next.ok_or(CertificateError::UnknownIssuer)?);
-        cas_below += 1;
+        let Some(cas_left) = cas_left.checked_sub(1) else { continue };
+        for child in intermediates.extract_if(.., |it| has_issued(issuer, it)) {
+            issuers.extend(allowance(child, false).map(|own| (child, own.min(cas_left))));
+        }
     }
+    Err(CertificateError::UnknownIssuer)
+}
+
+fn has_issued(issuer: &X509Certificate<'_>, child: &X509Certificate<'_>) -> bool {
+    let (message, signature) = (child.tbs_certificate.as_ref(), &child.signature_value.data);
+    issuer.subject().as_raw() == child.issuer().as_raw()
+        && has_signed(issuer, ALGORITHMS.all, message, signature)
+}
+
+fn is_for(usage: &ExtendedKeyUsage<'_>, role: Role) -> bool {
+    usage.any || if role == Role::Client { usage.client_auth } else { usage.server_auth }
 }
 
 /// What holds for each certificate of a chain.
@@ -49,13 +55,11 @@ fn check(it: &X509Certificate<'_>, role: Role, at: UnixTime) -> Result<(), Certi
     it.extensions_map().map_err(|_duplicate| CertificateError::BadEncoding)?;
     for extension in it.extensions() {
         match extension.parsed_extension() {
-            ParsedExtension::ExtendedKeyUsage(usage) => {
-                let fits = if role == Role::Client { usage.client_auth } else { usage.server_auth };
-                if !(fits || usage.any) {
-                    return Err(CertificateError::InvalidPurpose);
-                }
+            ParsedExtension::ExtendedKeyUsage(usage) if !is_for(usage, role) => {
+                return Err(CertificateError::InvalidPurpose);
             }
-            ParsedExtension::BasicConstraints(_)
+            ParsedExtension::ExtendedKeyUsage(_)
+            | ParsedExtension::BasicConstraints(_)
             | ParsedExtension::KeyUsage(_)
             | ParsedExtension::SubjectAlternativeName(_) => {}
             ParsedExtension::ParseError { .. } => return Err(CertificateError::BadEncoding),
@@ -69,15 +73,14 @@ fn check(it: &X509Certificate<'_>, role: Role, at: UnixTime) -> Result<(), Certi
     Ok(())
 }
 
-/// Version 1 cannot say that it is a CA, so only the operator can: by trusting it.
-pub(super) fn may_issue(it: &X509Certificate<'_>, is_trusted: bool, cas_below: u32) -> bool {
-    let may_sign = it.key_usage().is_ok_and(|it| it.is_none_or(|it| it.value.key_cert_sign()));
-    may_sign
-        && match it.basic_constraints() {
-            Ok(Some(it)) => {
-                it.value.ca && it.value.path_len_constraint.is_none_or(|max| cas_below <= max)
-            }
-            Ok(None) => is_trusted && it.version() == X509Version::V1,
-            Err(_) => false,
-        }
+/// How many CAs may stand between this certificate and a leaf of `role`. `None`: it may issue
+/// nothing. Version 1 cannot say that it is a CA, so only the operator can: by trusting it.
+pub(super) fn cas_allowed(it: &X509Certificate<'_>, is_trusted: bool, role: Role) -> Option<u32> {
+    let may_sign = it.key_usage().ok()?.is_none_or(|it| it.value.key_cert_sign())
+        && it.extended_key_usage().ok()?.is_none_or(|it| is_for(it.value, role));
+    let (is_ca, most) = match it.basic_constraints().ok()? {
+        Some(it) => (it.value.ca, it.value.path_len_constraint),
+        None => (is_trusted && it.version() == X509Version::V1, None),
+    };
+    (may_sign && is_ca).then_some(most.unwrap_or(u32::MAX))
 }

@@ -313,3 +313,59 @@ async fn a_self_signed_pair_is_private_and_is_kept_until_it_expires() {
     assert_eq!(reload(&mut reloader), None);
     assert_ne!(fs::read_to_string(&path).unwrap(), old.key.serialize_pem());
 }
+
+/// The CommonName of the first certificate of `chain`, for a port that trusts `trusted`.
+fn name_in(trusted: &[&Made], chain: &[&Made], revoker: Option<&Made>) -> Option<String> {
+    let der = |all: &[&Made]| all.iter().map(|it| it.certificate.der().clone()).collect::<Vec<_>>();
+    let mut trust = Trust::new(der(trusted));
+    if let Some(revoker) = revoker {
+        trust.revoke(revoker.revoking(9).der()).unwrap();
+    }
+    let chain = der(chain);
+    let names = trust.verify(&chain[0], &chain[1..], Role::Client, UnixTime::now());
+    names.ok().map(|it| it.common_name)
+}
+
+#[test]
+fn only_a_ca_that_may_issue_makes_a_client() {
+    type Change = fn(&mut CertificateParams);
+    let last: Change = |it| it.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    let signs_no_certificates: Change = |it| {
+        as_ca(it);
+        it.key_usages = vec![rcgen::KeyUsagePurpose::DigitalSignature];
+    };
+    let for_servers: Change = |it| {
+        as_ca(it);
+        it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    };
+    let cases: [(Change, Change, bool); 6] = [
+        (as_ca, as_ca, true),
+        (as_ca, last, true),
+        (last, as_ca, false),
+        (as_ca, signs_no_certificates, false),
+        (for_servers, as_ca, false),
+        (as_ca, for_servers, false),
+    ];
+    for (number, (of_root, of_middle, is_let_in)) in cases.into_iter().enumerate() {
+        let root = make("root", None, of_root);
+        let middle = make("middle", Some(&root), of_middle);
+        // webpki decides about the first leaf, and `lenient.rs` about the second.
+        for leaf in [middle.leaf("admin"), make("admin", Some(&middle), as_ca)] {
+            let name = name_in(&[&root], &[&leaf, &middle], None);
+            assert_eq!(name.is_some(), is_let_in, "case {number}");
+        }
+    }
+}
+
+#[test]
+fn a_revoked_intermediate_ca_counts_no_more_although_it_is_in_the_file_of_cas() {
+    let root = make("root", None, as_ca);
+    let middle = make("middle", Some(&root), |it| {
+        as_ca(it);
+        it.serial_number = Some(9.into());
+    });
+    for leaf in [middle.leaf("admin"), make("admin", Some(&middle), as_ca)] {
+        assert!(name_in(&[&root, &middle], &[&leaf], None).is_some());
+        assert_eq!(name_in(&[&root, &middle], &[&leaf], Some(&root)), None);
+    }
+}

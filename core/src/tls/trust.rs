@@ -2,14 +2,13 @@
 //! allowed names. The time is an argument.
 
 use std::collections::HashSet;
-use std::ops::RangeInclusive;
 
 use rustls::CertificateError;
-use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
-use webpki::{EndEntityCert, KeyUsage};
+use rustls::pki_types::{CertificateDer, UnixTime};
+use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
 
-use super::certificate::{ALGORITHMS, Names, Role, has_signed, parse};
+use super::certificate::{ALGORITHMS, Names, Role, check_time, has_signed, parse};
 use super::lenient;
 
 /// Certificates that the other side may send.
@@ -18,8 +17,6 @@ const CHAIN_MAX: usize = 10;
 #[derive(Debug, Default)]
 pub(super) struct Trust {
     trusted: Vec<CertificateDer<'static>>,
-    /// Those of `trusted` that may issue certificates, with the Unix times at which they are valid.
-    anchors: Vec<(TrustAnchor<'static>, RangeInclusive<i64>)>,
     revoked: Vec<Revoked>,
     pub allowed_cn: Vec<String>,
     pub allowed_hostname: Vec<String>,
@@ -36,12 +33,7 @@ struct Revoked {
 
 impl Trust {
     pub(super) fn new(trusted: Vec<CertificateDer<'static>>) -> Self {
-        let anchor = |der: &CertificateDer<'static>| {
-            let it = parse(der).ok().filter(|it| lenient::may_issue(it, true, 0))?;
-            let valid = it.validity().not_before.timestamp()..=it.validity().not_after.timestamp();
-            Some((webpki::anchor_from_trusted_cert(der).ok()?.to_owned(), valid))
-        };
-        Self { anchors: trusted.iter().filter_map(anchor).collect(), trusted, ..Self::default() }
+        Self { trusted, ..Self::default() }
     }
 
     /// Adds a revocation list, and returns its nextUpdate. The list counts after that time, too.
@@ -83,7 +75,7 @@ impl Trust {
             if let Some(refusal) = refusal(&error).filter(|_| !is_pinned) {
                 return Err(refusal);
             }
-            let trusted: Vec<_> = self.parsed().collect();
+            let trusted: Vec<_> = self.parsed().filter(|it| !self.is_withdrawn(it)).collect();
             lenient::verify(&first, rest.iter().collect(), &trusted, role, at)?;
         }
         if self.is_revoked(&first) || rest.iter().any(|it| self.is_revoked(it)) {
@@ -106,15 +98,45 @@ impl Trust {
         role: Role,
         at: UnixTime,
     ) -> Result<(), webpki::Error> {
-        let valid = self.anchors.iter().filter(|it| it.1.contains(&at.as_secs().cast_signed()));
-        let anchors: Vec<_> = valid.map(|it| it.0.clone()).collect();
+        let anchors = self.trusted.iter().filter_map(|der| {
+            let it = parse(der).ok()?;
+            let is_valid = check_time(&it, at).is_ok() && !self.is_withdrawn(&it);
+            let cas_allowed = lenient::cas_allowed(&it, true, role).filter(|_| is_valid)?;
+            Some((webpki::anchor_from_trusted_cert(der).ok()?, cas_allowed))
+        });
+        let (anchors, allowances): (Vec<_>, Vec<_>) = anchors.unzip();
+        // webpki ignores the key usage of intermediate CAs, and the path length of an anchor.
+        let check_path = |path: &VerifiedPath<'_>| {
+            let may_issue = |der: CertificateDer<'_>| {
+                parse(&der).is_ok_and(|it| lenient::cas_allowed(&it, false, role).is_some())
+            };
+            let cas = path.intermediate_certificates().count();
+            let mut own = anchors.iter().zip(&allowances).filter(|(it, _)| *it == path.anchor());
+            let is_allowed = own.any(|(_, allowed)| cas <= *allowed as usize)
+                && path.intermediate_certificates().all(|it| may_issue(it.der()));
+            if is_allowed { Ok(()) } else { Err(webpki::Error::UnknownIssuer) }
+        };
         let usage = match role {
             Role::Client => KeyUsage::client_auth(),
             Role::Server => KeyUsage::server_auth(),
         };
         EndEntityCert::try_from(leaf)?
-            .verify_for_usage(ALGORITHMS.all, &anchors, intermediates, at, usage, None, None)
+            .verify_for_usage(
+                ALGORITHMS.all,
+                &anchors,
+                intermediates,
+                at,
+                usage,
+                None,
+                Some(&check_path),
+            )
             .map(drop)
+    }
+
+    /// Whether a trusted certificate is an intermediate CA that its issuer has revoked. A caller
+    /// need not send it.
+    fn is_withdrawn(&self, trusted: &X509Certificate<'_>) -> bool {
+        trusted.subject().as_raw() != trusted.issuer().as_raw() && self.is_revoked(trusted)
     }
 
     fn is_revoked(&self, certificate: &X509Certificate<'_>) -> bool {

@@ -95,6 +95,12 @@ impl Environment {
         for (name, text) in vars {
             let name = name.to_string_lossy().into_owned();
             environment.suspicious.extend(suspects::of_spelling(&name));
+            // A shell variable that is not set, or an empty key of a Secret.
+            if text.is_empty() && Variable::find(&name).is_some_and(|row| row.is_secret()) {
+                let reason = "it is empty, so it does not turn auth on";
+                let remedy = "give it a password, or remove it";
+                environment.findings.warning(Finding::of_name(name.clone(), reason, remedy));
+            }
             add(&mut environment.given, name, text.into_string().ok(), Source::Process);
         }
         environment

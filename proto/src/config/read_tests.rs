@@ -115,11 +115,14 @@ fn each_variable_is_checked() {
         "METASTORE_INITIAL_CLUSTER_TOKEN",
         "METASTORE_SERVICE_ACCOUNT_DIR",
         "METASTORE_ROOT_PASSWORD",
-        "METASTORE_ROOT_PASSWORD_FILE",
         "METASTORE_DISTRIBUTED_TRACING_SERVICE_NAME",
         "METASTORE_DISTRIBUTED_TRACING_INSTANCE_ID",
     ];
-    for row in TABLE.iter().filter(|row| !free.contains(&row.name)) {
+    // Core checks these files when it opens them, and a certificate may have any name.
+    let is_for_core = |name: &str| {
+        name.ends_with("_FILE") && name != "METASTORE_ENV_FILE" || name.contains("CERT_ALLOWED")
+    };
+    for row in TABLE.iter().filter(|row| !free.contains(&row.name) && !is_for_core(row.name)) {
         let bad = match row.kind {
             Kind::Path => long.as_str(),
             _ => "=",
@@ -137,6 +140,15 @@ fn an_empty_value_is_not_set() {
     let settings = settings(&[("METASTORE_NAME", ""), ("METASTORE_HEARTBEAT_INTERVAL", "  ")]);
     assert_eq!(settings.member.name, "default");
     assert_eq!(settings.raft.heartbeat_interval, Duration::from_millis(100));
+}
+
+#[test]
+fn an_empty_root_password_is_a_warning() {
+    let reported = warnings(&[("METASTORE_ROOT_PASSWORD", "")]);
+    assert!(
+        matches!(&reported[..], [only] if only.contains("does not turn auth on")),
+        "{reported:?}"
+    );
 }
 
 #[test]

@@ -18,9 +18,9 @@ use tracing::warn;
 
 use crate::api::limits::{Address, TooMany};
 
-/// Beside a busy thread, a hash gets a tenth of the processor. With the lowest priority a login
+/// Beside a busy thread, a hash gets a quarter of the processor. With the lowest priority a login
 /// would take seconds on a busy member.
-const NICE: i32 = 10;
+const NICE: i32 = 5;
 const THREADS_MAX: usize = 4;
 const LANE_JOBS_MAX: usize = 128;
 const JOBS_MAX: usize = 1024;

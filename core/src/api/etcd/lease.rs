@@ -122,7 +122,7 @@ pub async fn time_to_live(
     let reader = context.replica.reader.clone();
     let is_short = lease_keys::are_few(&reader, id).map_err(|it| status::fault(&it))?;
     let memory = context.admission.response_memory.share(&call.record.connection.client);
-    let read = move || Ok(lease_keys::append(response, reader, id, memory)?);
+    let read = move || Ok(lease_keys::append(response, reader, id, caller, memory)?);
     let pool = &context.admission.read_pools.lists;
     let response = pool.read_here_if(is_short, call.record.deadline, read).await?;
     // A key may have been attached since the first check.

@@ -15,6 +15,8 @@ use crate::api::limits::Share;
 use crate::api::status;
 use crate::api::wire::response::{EncodedResponse, LATER_PART_BYTES, Later};
 use crate::domain::Fault;
+use crate::domain::auth::{Caller, Need};
+use crate::domain::command::Access;
 use crate::domain::kv::key::successor;
 use crate::replica::Reader;
 
@@ -52,6 +54,7 @@ pub(super) fn append(
     response: EncodedResponse,
     reader: Reader,
     lease: i64,
+    caller: Caller,
     mut memory: Share,
 ) -> Result<EncodedResponse, Fault> {
     let (mut all, mut longest, mut fits) = (Digest::default(), 0, true);
@@ -80,7 +83,8 @@ pub(super) fn append(
         });
     }
     let len = all.len;
-    let mut parts = Parts { reader, lease, from: Bytes::new(), sent: Digest::default(), all };
+    let mut parts =
+        Parts { reader, lease, caller, from: Bytes::new(), sent: Digest::default(), all };
     let later = Later { len, longest, next: Box::new(move || parts.read()) };
     Ok(EncodedResponse { later: Some(later), memory: Some(memory.another()), ..response })
 }
@@ -89,6 +93,7 @@ pub(super) fn append(
 struct Parts {
     reader: Reader,
     lease: i64,
+    caller: Caller,
     from: Bytes,
     sent: Digest,
     /// What the first read has found.
@@ -110,6 +115,10 @@ impl Parts {
             if has_space { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
         read.map_err(|fault| status::fault(&fault))?;
+        // This part may have keys that were attached after the call was authorized.
+        let checked =
+            self.reader.check_rights(&self.caller, &Need::Lease(Access::Read, self.lease));
+        checked.map_err(|error| status::unreadable(&error))?;
         if part.is_empty() || self.sent.len >= self.all.len && self.sent != self.all {
             return Err(status::LEASE_KEYS_CHANGED.into());
         }

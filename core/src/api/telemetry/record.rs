@@ -22,6 +22,8 @@ pub enum Stage {
     Admitted,
     /// A read waited until it would see all acknowledged writes.
     Linear,
+    /// bcrypt has made or checked the hash of a password.
+    Hashed,
     /// The keys were read, or the first of them.
     Read,
     /// The command is in the queue to the thread `consensus`.
@@ -46,6 +48,7 @@ impl Stage {
         Self::Received,
         Self::Admitted,
         Self::Linear,
+        Self::Hashed,
         Self::Read,
         Self::Proposed,
         Self::Taken,
@@ -73,6 +76,7 @@ impl Stage {
             Self::Received => "receive",
             Self::Admitted => "wait for turn",
             Self::Linear => "read index",
+            Self::Hashed => "password",
             Self::Read => "read",
             Self::Proposed => "check",
             Self::Taken => "queue",

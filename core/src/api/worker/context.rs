@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
-use metastore_proto::config::{ConfigError, LogLevel, Settings, Warning};
+use metastore_proto::config::{ConfigError, LogLevel, PortTlsSettings, Settings, Warning};
 use metastore_proto::rpcs::Kind;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -252,11 +252,23 @@ impl Context {
     pub fn open_peer_port(&self) -> Option<&'static str> {
         let (status, settings) = (&self.replica.status, self.settings());
         let listens = settings.expects_peers() || status.members().len() > 1;
-        (status.auth().is_enabled() && listens && !settings.peers_are_authenticated()).then_some(
-            "auth is on, but the peer port asks for no certificate, so every program that reaches \
-             it can read and change all keys; use https:// in METASTORE_LISTEN_PEER_URLS, with \
-             METASTORE_PEER_TRUSTED_CA_FILE",
-        )
+        let (client, peer) = (&settings.tls.client, &settings.tls.peer);
+        let ca = |port: &PortTlsSettings| port.trusted_ca_file.as_ref().map(|it| it.path.clone());
+        let takes_any_name = peer.allowed_cn.is_empty() && peer.allowed_hostname.is_empty();
+        if !(status.auth().is_enabled() && listens) {
+            None
+        } else if !settings.peers_are_authenticated() {
+            Some(
+                "auth is on, but the peer port asks for no certificate, so every program that \
+                 reaches it can read and change all keys; use only https:// in \
+                 METASTORE_LISTEN_PEER_URLS, with METASTORE_PEER_TRUSTED_CA_FILE",
+            )
+        } else {
+            (takes_any_name && ca(client) == ca(peer)).then_some(
+                "auth is on, but both ports trust the same CA, so a client's certificate is good as \
+                 a member's; set METASTORE_PEER_CERT_ALLOWED_CN, or give the members their own CA",
+            )
+        }
     }
 
     /// Updates the statistics of clients once a second. Never returns.

@@ -62,7 +62,8 @@ impl Worker {
         }
         let (members, mut unknown) = (status.members(), None);
         for member in members.iter().filter(|member| member.id != context.identity.member_id) {
-            match context.peers.get(member.id).and_then(|peer| peer.level()) {
+            match context.peers.get(member.id).filter(|it| it.is_linked()).and_then(|it| it.level())
+            {
                 Some(level) if level < LEVEL_AUTH => {
                     return Some(Unready::Older(member.name.clone()));
                 }

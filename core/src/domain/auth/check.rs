@@ -40,7 +40,10 @@ impl Tables {
         request.needs(&mut needs);
         let Some(account) = account else {
             // As in etcd, only the RPCs of root tell that the user does not exist.
-            let is_for_root = matches!(needs.first(), Some(Need::Root));
+            let is_for_root = matches!(
+                needs.first(),
+                Some(Need::Root | Need::RootOrUser(_) | Need::RootOrRole(_))
+            );
             return Ok(Err(if is_for_root { AuthError::UserNotFound } else { AuthError::Denied }));
         };
         let is_allowed = account.has_all(name, &needs, first_key)?;

@@ -64,7 +64,12 @@ pub struct Token {
 
 impl Row {
     /// Passes all fields to `take`, for the checksums that members compare.
-    pub fn feed(&self, take: &mut dyn FnMut(&[u8])) {
+    pub fn feed(&self, sink: &mut dyn FnMut(&[u8])) {
+        // Lengths keep the fields apart.
+        let mut take = |field: &[u8]| {
+            sink(&(field.len() as u64).to_be_bytes());
+            sink(field);
+        };
         match self {
             Self::Switch(Switch { is_enabled, revision, disabled_at, changes }) => {
                 let numbers = [u64::from(*is_enabled), *revision, *disabled_at, *changes];
@@ -79,7 +84,9 @@ impl Row {
             }
             Self::Role(name, role) => {
                 take(name.as_bytes());
-                for Permission { access, range } in role.iter().flat_map(|it| &it.permissions) {
+                let Some(Role { permissions }) = role else { return };
+                take(&(permissions.len() as u64).to_be_bytes());
+                for Permission { access, range } in permissions {
                     take(&[*access as u8]);
                     take(range.start());
                     take(&range.wire_end());
@@ -99,7 +106,7 @@ impl Row {
     /// The approximate size of the row in memory, in bytes.
     pub fn weight(&self) -> usize {
         let mut bytes = 0;
-        self.feed(&mut |field| bytes += field.len() + size_of::<String>());
+        self.feed(&mut |field| bytes += field.len() + size_of::<usize>());
         bytes
     }
 }

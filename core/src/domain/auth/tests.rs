@@ -84,7 +84,7 @@ fn a_token_survives_a_grant_and_ends_with_its_password_its_user_or_auth() {
 fn a_common_name_without_a_user_has_no_rights() {
     let (auth, stranger) = (enabled(), Caller::client("stranger", 0));
     assert_eq!(check(&auth, &stranger, Need::User), Err(AuthError::Denied));
-    assert_eq!(check(&auth, &stranger, Need::RootOrUser("stranger")), Err(AuthError::Denied));
+    assert_eq!(check(&auth, &stranger, Need::RootOrUser("stranger")), Err(AuthError::UserNotFound));
 }
 
 #[test]

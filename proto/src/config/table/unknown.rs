@@ -167,7 +167,8 @@ pub(crate) fn nearest(name: &str) -> Option<&'static str> {
     // Comparing the lengths first keeps a file of many unknown names quick to check.
     let similar = TABLE.iter().filter(|row| row.name.len().abs_diff(typed.len()) <= most);
     let distances = similar.map(|row| (strsim::damerau_levenshtein(&typed, row.name), row.name));
-    distances.filter(|(distance, _)| *distance <= most).min().map(|(_, nearest)| nearest)
+    let nearest = distances.filter(|(distance, _)| *distance <= most).min().map(|(_, name)| name);
+    nearest.or_else(|| Some(Variable::find(&format!("{typed}_FILE"))?.name))
 }
 
 #[cfg(test)]

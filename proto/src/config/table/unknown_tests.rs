@@ -80,6 +80,7 @@ fn a_misspelt_name_gets_a_suggestion_if_it_resembles_any() {
     for (name, remedy) in [
         ("METASTORE_KEEP_REVISION", "did you mean METASTORE_KEEP_REVISIONS?"),
         ("METASTORE_ELECTION_TIMOUT", "did you mean METASTORE_ELECTION_TIMEOUT?"),
+        ("METASTORE_TRUSTED_CA", "did you mean METASTORE_TRUSTED_CA_FILE?"),
         ("METASTORE_Name", "did you mean METASTORE_NAME?"),
         ("METASTORE_DREAMS_PER_NIGHT", "remove it"),
         ("METASTORE_", "remove it"),

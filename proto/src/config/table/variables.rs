@@ -400,8 +400,8 @@ variables! {
     "The cost of hashing a new password, from 4 to 31. Each step doubles the time of a login. Other numbers mean 10."
 
     root_password "METASTORE_ROOT_PASSWORD" Core Secret = ""
-    "The password of the user root, of at most 72 bytes. A cluster that has never had users gets root and turns \
-    auth on before it serves its first client. Later the variable has no effect."
+    "The password of the user root, of at most 72 bytes. A cluster without that user gets it, and turns \
+    auth on before it serves its first client. While root exists, the variable has no effect."
 
     root_password_file "METASTORE_ROOT_PASSWORD_FILE" Core Path = ""
     "A file with that password, in place of `METASTORE_ROOT_PASSWORD`."

@@ -6,8 +6,10 @@ use bytes::Bytes;
 use metastore_proto::etcdserverpb as pb;
 use tonic::Status;
 
+use super::login::NAME_BYTES_MAX;
 use crate::api::auth::{audit, passwords};
 use crate::api::status;
+use crate::api::telemetry::record::Stage;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
 use crate::api::worker::header;
@@ -49,8 +51,9 @@ async fn hash(call: &Call, password: String) -> Result<PasswordHash, Status> {
     if password.is_empty() {
         return Ok(PasswordHash(Bytes::new()));
     }
-    let passwords = &call.worker.context.auth.passwords;
-    passwords.hash(password).await.map(PasswordHash).map_err(status::password)
+    let hash = call.worker.context.auth.passwords.hash(password).await;
+    call.record.pass(Stage::Hashed);
+    hash.map(PasswordHash).map_err(status::password)
 }
 
 pub async fn enable(call: Call, _request: pb::AuthEnableRequest) -> Answer {
@@ -64,6 +67,9 @@ pub async fn disable(call: Call, _request: pb::AuthDisableRequest) -> Answer {
 /// As in etcd, a password beside `no_password` is dropped, and `hashedPassword` is ignored.
 pub async fn add_user(call: Call, request: pb::AuthUserAddRequest) -> Answer {
     let pb::AuthUserAddRequest { name, password, options, hashed_password: _ } = request;
+    if name.len() > NAME_BYTES_MAX {
+        return Err(status::NAME_TOO_LONG.into());
+    }
     let needs_none = name.is_empty() || options.is_some_and(|it| it.no_password);
     let password = if needs_none { None } else { Some(hash(&call, password).await?) };
     change(&call, AuthChange::AddUser { name, password }).await

@@ -1,11 +1,13 @@
 //! Authenticate: checks a password, and issues a token.
 
+use metastore_proto::config::PASSWORD_BYTES_MAX;
 use metastore_proto::etcdserverpb as pb;
 use tonic::Status;
 
 use crate::api::auth::passwords::{Login, PasswordError};
 use crate::api::auth::simple;
 use crate::api::status;
+use crate::api::telemetry::record::Stage;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
 use crate::api::worker::header;
@@ -15,13 +17,16 @@ use crate::domain::auth::Caller;
 use crate::domain::command::TokenChange;
 use crate::domain::rejection::AuthError;
 
+/// The longest name of a new user.
+pub(super) const NAME_BYTES_MAX: usize = 1024;
+
 /// A client that was given a user name asks for a token first, and continues without one when it is
 /// told that authentication is not enabled.
 pub async fn authenticate(
     call: Call,
     request: pb::AuthenticateRequest,
 ) -> Result<EncodedResponse, Status> {
-    let pb::AuthenticateRequest { name, password } = request;
+    let (name, password) = bounded(request);
     let issued_at = check_password(&call, &name, password).await?;
     let context = &call.worker.context;
     let token = match &context.auth.jwt {
@@ -31,6 +36,14 @@ pub async fn authenticate(
         None => issue(&call, name, issued_at).await?,
     };
     Ok(EncodedResponse::of(&pb::AuthenticateResponse { header: Some(header::now(context)), token }))
+}
+
+/// A login may wait for seconds, and any client can start many. So it keeps only as much of a name
+/// or a password as shows that it is too long to be right.
+fn bounded(request: pb::AuthenticateRequest) -> (String, String) {
+    let cut =
+        |text: String, most: usize| text.split_at(text.ceil_char_boundary(most + 1)).0.to_owned();
+    (cut(request.name, NAME_BYTES_MAX), cut(request.password, PASSWORD_BYTES_MAX))
 }
 
 /// Returns the auth revision at which the password was right.
@@ -52,7 +65,9 @@ async fn check_password(call: &Call, name: &str, password: String) -> Result<u64
     let hash = stored.flatten().filter(|_| !password.is_empty()).map(|hash| hash.0);
     let address = call.record.connection.address.ip().into();
     let login = Login { user: name.to_owned(), address, password, hash };
-    match context.auth.passwords.verify(login).await {
+    let verified = context.auth.passwords.verify(login).await;
+    call.record.pass(Stage::Hashed);
+    match verified {
         Ok(true) => Ok(switch.revision),
         Ok(false) | Err(PasswordError::TooLong) => Err(refuse(AuthError::LoginFailed)),
         Err(PasswordError::TooMany(refused)) => {
@@ -69,4 +84,19 @@ async fn issue(call: &Call, user: String, issued_at: u64) -> Result<String, Stat
     let command = Command::Tokens(TokenChange::Issue { hash, user, issued_at });
     let (result, _) = call.worker.propose_for(Some(&call.record), Caller::Member, command).await?;
     result.map(|_issued| token).map_err(status::rejected)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_waiting_login_keeps_little_and_a_long_text_stays_too_long() {
+        let long = "é".repeat(1 << 20);
+        let (name, password) =
+            bounded(pb::AuthenticateRequest { name: long.clone(), password: long });
+        assert_eq!((name.capacity(), password.capacity()), (1026, 74));
+        let short = pb::AuthenticateRequest { name: "a".to_owned(), password: "b".repeat(72) };
+        assert_eq!(bounded(short.clone()), (short.name, short.password));
+    }
 }

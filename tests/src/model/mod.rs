@@ -1,0 +1,11 @@
+//! What a store must return, as simple code: it keeps a map of all keys for every revision.
+//!
+//! Tests compare the replica and the real binaries with it, on random histories. It shares the
+//! types of commands and refusals with core, and none of its rules: it is slow and obvious where
+//! core is fast. The behaviour is that of etcd's `server/etcdserver/txn` and `server/storage/mvcc`.
+
+mod reads;
+mod store;
+
+pub use reads::{State, select};
+pub use store::{Change, Model};

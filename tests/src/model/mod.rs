@@ -5,7 +5,10 @@
 //! core is fast. The behaviour is that of etcd's `server/etcdserver/txn` and `server/storage/mvcc`.
 
 mod reads;
+mod rights;
 mod store;
+mod users;
 
 pub use reads::{State, select};
 pub use store::{Change, Model};
+pub use users::{Auth, ROOT, Role, Token, User, wire};

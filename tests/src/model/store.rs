@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use metastore_core::domain::Rejection;
 use metastore_core::domain::alarm::{Alarm, AlarmCause, AlarmKind};
+use metastore_core::domain::auth::Caller;
 use metastore_core::domain::cluster::membership::MemberChange;
 use metastore_core::domain::command::{Command, DeleteRange, Operation, Put, Range, Txn};
 use metastore_core::domain::watch::Spec;
@@ -12,6 +13,7 @@ use metastore_proto::mvccpb;
 use mvccpb::event::EventType;
 
 use super::reads::{State, branch, inside, select};
+use super::users::Auth;
 use crate::client::response::{ClientResponse, Found, Kv};
 
 /// One write of one key.
@@ -37,6 +39,7 @@ pub struct Model {
     pub compacted: i64,
     pub leases: BTreeMap<i64, i64>,
     pub alarms: BTreeSet<Alarm>,
+    pub auth: Auth,
     removed: BTreeSet<u64>,
 }
 
@@ -49,6 +52,7 @@ impl Default for Model {
             compacted: -1,
             leases: BTreeMap::new(),
             alarms: BTreeSet::new(),
+            auth: Auth::default(),
             removed: BTreeSet::new(),
         }
     }
@@ -73,8 +77,8 @@ impl Model {
         self.oldest
     }
 
-    /// Another store with the state of `revision`. It has no older history, and no leases and
-    /// alarms.
+    /// Another store with the state of `revision`. It has no older history, and no leases,
+    /// alarms and users.
     pub fn as_of(&self, revision: i64) -> Self {
         Self { states: vec![self.at(revision).clone()], oldest: revision, ..Self::default() }
     }
@@ -96,6 +100,16 @@ impl Model {
     /// Every write that is not forgotten, in order.
     pub fn changes(&self) -> &[Change] {
         &self.changes
+    }
+
+    /// Applies a command if `caller` has the rights for it.
+    pub fn apply_as(
+        &mut self,
+        caller: &Caller,
+        command: &Command,
+    ) -> Result<ClientResponse, Rejection> {
+        self.auth.check_command(caller, command, self.now())?;
+        self.apply(command)
     }
 
     /// Applies a command and returns the response that the client must get.
@@ -125,7 +139,10 @@ impl Model {
             }
             Command::ClearAlarm { member, kind, cause } => Ok(self.clear(*member, *kind, *cause)),
             Command::PublishMember { .. } => Ok(ClientResponse::PublishMember),
-            Command::Auth(_) | Command::Tokens(_) => Ok(ClientResponse::Auth),
+            Command::Auth(change) => Ok(self.auth.change(change).map(|()| ClientResponse::Auth)?),
+            Command::Tokens(change) => {
+                Ok(self.auth.change_tokens(change).map(|()| ClientResponse::Auth)?)
+            }
             // The model has no members, and does not check the response to a membership change. An
             // id is removed once.
             Command::ChangeMember(change) => {
@@ -179,20 +196,22 @@ impl Model {
 
     fn check_alarms(&self, command: &Command) -> Result<(), Rejection> {
         let is_raised = |kind| self.alarms.iter().any(|alarm| alarm.kind == kind);
-        let is_about_alarms = matches!(
+        let spares_keys = matches!(
             command,
             Command::LeaseCheckpoint(_)
                 | Command::RaiseAlarm { .. }
                 | Command::ClearAlarm { .. }
                 | Command::PublishMember { .. }
                 | Command::ChangeMember(_)
+                | Command::Auth(_)
+                | Command::Tokens(_)
         );
         let grows = match command {
             Command::Put(_) | Command::LeaseGrant { .. } => true,
             Command::Txn(txn) => has_put(txn),
             _ => false,
         };
-        if is_raised(AlarmKind::Corrupt) && !is_about_alarms {
+        if is_raised(AlarmKind::Corrupt) && !spares_keys {
             return Err(Rejection::Corrupt);
         }
         if is_raised(AlarmKind::NoSpace) && grows { Err(Rejection::NoSpace) } else { Ok(()) }

@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 use metastore_core::domain::Command;
+use metastore_core::domain::auth::Caller;
+use metastore_core::raft::Proposal;
 use metastore_core::replica::write::proposer;
 use metastore_core::replica::{Input, Proposer, TraceContext};
 
 use crate::checkers::reads;
-use crate::checkers::{hash, state};
+use crate::checkers::{hash, state, users};
 use crate::finding::{Finding, Verdict};
 use crate::member::MEMBER;
 use crate::run::Plan;
@@ -34,6 +36,8 @@ impl World {
                 self.tick(by_ms)
             }
             50..54 => self.settle(),
+            54..57 if self.has_users => self.check_rights(),
+            57..59 if self.has_users => self.end_revoked(),
             54..70 => self.read(),
             70..74 => self.ask_linear_read(),
             74..78 => self.renew_lease(),
@@ -60,8 +64,11 @@ impl World {
             if self.outcomes.waiting() >= CLIENTS {
                 break;
             }
-            let command = workload::command(&mut self.rng, &known);
-            self.ask(command)?;
+            let (caller, command) = match self.has_users {
+                true => workload::users::request(&mut self.rng, &known, &self.history.model),
+                false => (Caller::Member, workload::command(&mut self.rng, &known)),
+            };
+            self.ask_as(caller, command)?;
         }
         if let Some(member) = &self.member {
             member.probe.aim(aim);
@@ -69,15 +76,20 @@ impl World {
         Ok(())
     }
 
-    /// One client sends one request.
+    /// One client with all rights sends one request.
     pub(crate) fn ask(&mut self, command: Command) -> Verdict {
+        self.ask_as(Caller::Member, command)
+    }
+
+    /// The rights are not checked before the proposal, so the check of the entry sees every case.
+    fn ask_as(&mut self, caller: Caller, command: Command) -> Verdict {
         let counter = proposer::counter(0, self.next_proposal());
         let Some(member) = &self.member else { return Ok(()) };
         let proposer = Proposer { member: MEMBER, boot: member.boot };
         self.trace.line(format!("propose {counter} {command:?}"));
-        self.outcomes.proposed(counter, command.clone());
         self.stamps.proposed((member.boot, counter), self.now_ms);
-        let mut proposal = proposer.proposal(counter, command);
+        let mut proposal = Proposal { caller, ..proposer.proposal(counter, command) };
+        self.outcomes.proposed(&proposal);
         proposal.trace = (self.plan == Plan::Traced).then_some(TraceContext([1; 25]));
         put(member.inbox.put(Input::Propose(proposal)))
     }
@@ -100,6 +112,15 @@ impl World {
         hash::check(&member.reader, revision, model)?;
         self.trace.line(format!("read {query:?} at {shown}"));
         Ok(())
+    }
+
+    fn check_rights(&mut self) -> Verdict {
+        let (known, model) = (self.known(), &self.history.model);
+        let caller = workload::users::caller(&mut self.rng, &model.auth);
+        let command = workload::users::command(&mut self.rng, &known, model);
+        let Some(member) = &self.member else { return Ok(()) };
+        users::check_tables(member, &self.history)?;
+        users::check_requests(member, &self.history, &caller, &command)
     }
 
     fn ask_linear_read(&mut self) -> Verdict {

@@ -5,7 +5,7 @@ use metastore_core::domain::alarm::{Alarm, AlarmCause};
 use metastore_core::domain::watch::WatcherId;
 use metastore_tests::checkers::watches::everything;
 
-use crate::checkers::{reads, state};
+use crate::checkers::{reads, state, users};
 use crate::finding::{Verdict, require};
 use crate::workload;
 use crate::world::World;
@@ -26,6 +26,7 @@ impl World {
         let Some(member) = &self.member else { return Ok(()) };
         let model = &self.history.model;
         state::check_machine(member.replica.machine(), &self.history)?;
+        users::check_tables(member, &self.history)?;
         let readable = model.compacted.max(1) - 1..=model.revision();
         state::check_rows(&member.reader, &self.history, readable)?;
         reads::check_events(&member.reader, &everything(), (model.compacted.max(1), 3), model)
@@ -53,6 +54,7 @@ impl World {
         for _ in 0..200 {
             self.catch_up()?;
         }
+        self.end_revoked()?;
         self.check_streams()?;
         let Some(member) = &self.member else { return Ok(()) };
         let newest = member.hub.revision();

@@ -5,7 +5,7 @@
 //! seed 7; `METASTORE_SIM_SEEDS=100000` runs as many. The parts: [`world`] moves a [`member`] over
 //! [`disk`]s that lose power; [`clients`] send the requests that [`workload`] makes, and follow
 //! [`streams`] of events; each file of [`checkers`] checks one property. Real members have some of
-//! the same checkers ([`metastore_tests::checkers`]).
+//! the same checkers ([`metastore_tests::checkers`]). Every third seed has users and roles.
 
 #![allow(
     clippy::unwrap_used,
@@ -33,6 +33,7 @@ mod world;
 
 use std::collections::BTreeSet;
 
+use checkers::history::Tally;
 use cluster::changes::Changes;
 use disk::Point;
 use metastore_tests::checkers::finding;
@@ -59,6 +60,7 @@ fn nothing_acknowledged_is_lost_whatever_the_seed() {
     let reports = run_all(&all, Plan::Honest, run).unwrap_or_else(|failure| panic!("{failure}"));
     if seeds >= SEEDS {
         check_coverage(&reports);
+        check_tally(&reports);
     }
 }
 
@@ -73,6 +75,17 @@ fn check_coverage(reports: &[Report]) {
     for point in replaying {
         assert!(seen.contains(&(Some(point), true)), "no crash at {point:?} of a replay");
     }
+}
+
+/// Rights have mattered in each way, in at least one of 25 runs on average.
+fn check_tally(reports: &[Report]) {
+    let counts: [fn(Tally) -> usize; 4] =
+        [|it| it.allowed, |it| it.denied, |it| it.outdated, |it| it.revoked];
+    let seen = counts.map(|count| reports.iter().map(|it| count(it.tally)).sum::<usize>());
+    assert!(
+        reports.len() < 100 || seen.iter().all(|count| 25 * count >= reports.len()),
+        "{seen:?}"
+    );
 }
 
 /// Runs a part of all seeds with a cluster, or the one seed that is to be replayed.
@@ -100,6 +113,7 @@ fn a_cluster_keeps_what_it_has_acknowledged_whatever_the_seed() {
     // With too many faults there is seldom a leader, and the checkers see little.
     let applied = reports.iter().map(|report| report.applied).sum::<usize>() / reports.len();
     assert!(reports.len() < SEEDS as usize || applied > 50, "{applied} entries in a run");
+    check_tally(&reports);
     check_seen(&reports, |it| {
         [
             it.lost_volumes,
@@ -134,7 +148,7 @@ fn a_cluster_keeps_the_history_of_the_majority_after_a_restore_of_old_copies() {
 
 #[test]
 fn one_seed_is_one_run() {
-    for seed in [1, 2, 20] {
+    for seed in [1, 2, 3, 20] {
         for run in [run, run_cluster] {
             let [first, second] = [(); 2].map(|()| run(seed, Plan::Honest).unwrap());
             assert_eq!(first.digest, second.digest, "two runs of seed {seed} differ");

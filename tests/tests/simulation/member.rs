@@ -23,6 +23,12 @@ pub(crate) const MEMBER: u64 = 1;
 /// So small that some revisions are read in slices.
 const PASS: Pass = Pass { events: 10, bytes: 2000, revision_bytes: 3000 };
 
+/// A check of rights must see the entries before it in its own group. So in a run with users, every
+/// second start has groups of many entries.
+pub(crate) fn group_factor(has_users: bool, boot: u64) -> usize {
+    if has_users && boot.is_multiple_of(2) { 100 } else { 1 }
+}
+
 /// What survives a crash, and the power that may fail.
 #[derive(Default)]
 pub(crate) struct Machine {

@@ -7,6 +7,7 @@ use std::thread;
 
 use parking_lot::Mutex;
 
+use crate::checkers::history::Tally;
 use crate::cluster::changes::Changes;
 use crate::cluster::world::Cluster;
 use crate::finding::{Finding, Verdict};
@@ -88,6 +89,13 @@ pub(crate) enum Plan {
 }
 
 impl Plan {
+    /// Every third seed has users. A planted bug keeps the seeds that find it. A restore of old
+    /// copies has none: it may bring back tokens of auth revisions that are yet to come.
+    fn has_users(self, seed: u64) -> bool {
+        matches!(self, Self::Honest | Self::Traced | Self::Grow | Self::Operate)
+            && seed.is_multiple_of(3)
+    }
+
     pub(crate) fn begins_alone(self) -> bool {
         matches!(self, Self::Grow | Self::CountAppliedEarly) || self.operates()
     }
@@ -119,6 +127,7 @@ pub(crate) struct Report {
     pub(crate) changes: Changes,
     /// Entries that a cluster has applied.
     pub(crate) applied: usize,
+    pub(crate) tally: Tally,
 }
 
 /// A run in which a checker found something.
@@ -139,12 +148,14 @@ impl fmt::Display for Failure {
 
 pub(crate) fn run(seed: u64, plan: Plan) -> Result<Report, Failure> {
     let mut world = World::new(seed, plan);
+    world.has_users = plan.has_users(seed);
     let verdict = catch_unwind(AssertUnwindSafe(|| play(&mut world)));
     let verdict = verdict.unwrap_or_else(|_| Err(Finding("it panicked".into())));
     match verdict {
         Ok(()) => {
-            let World { trace, traced, crashes, .. } = world;
-            Ok(Report { digest: trace.digest(), traced, crashes, ..Report::default() })
+            let World { trace, traced, crashes, history, .. } = world;
+            let tally = history.tally;
+            Ok(Report { digest: trace.digest(), traced, crashes, tally, ..Report::default() })
         }
         Err(Finding(finding)) => Err(Failure { seed, finding, tail: world.trace.tail() }),
     }
@@ -160,6 +171,7 @@ fn play(world: &mut World) -> Verdict {
 /// The same with several members.
 pub(crate) fn run_cluster(seed: u64, plan: Plan) -> Result<Report, Failure> {
     let mut cluster = Cluster::new(seed, plan);
+    cluster.has_users = plan.has_users(seed);
     let play = |cluster: &mut Cluster| {
         for step in 0..STEPS_OF_CLUSTER {
             if plan.restores_copies() && step == STEPS_OF_CLUSTER / 2 {
@@ -174,7 +186,9 @@ pub(crate) fn run_cluster(seed: u64, plan: Plan) -> Result<Report, Failure> {
     let Cluster { trace, changes, history, .. } = cluster;
     let (digest, applied) = (trace.digest(), history.applied as usize);
     match verdict {
-        Ok(()) => Ok(Report { digest, changes, applied, ..Report::default() }),
+        Ok(()) => {
+            Ok(Report { digest, changes, applied, tally: history.tally, ..Report::default() })
+        }
         Err(Finding(finding)) => Err(Failure { seed, finding, tail: trace.tail() }),
     }
 }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use metastore_core::domain::KeyRange;
 use metastore_core::domain::alarm::{AlarmCause, AlarmKind};
+use metastore_core::domain::auth::Caller;
 use metastore_core::domain::command::{Command, DeleteRange, Operation, Put, Txn};
 use metastore_tests::checkers::watches::everything;
 
@@ -49,8 +50,8 @@ fn after(commands: impl IntoIterator<Item = Command>) -> Verdict<World> {
 #[test]
 fn the_previous_version_is_that_of_the_revision_before() -> Verdict {
     let mut world = after([Command::Put(put())])?;
-    world.begin_watch(everything(), 0)?;
-    world.begin_watch(everything(), 1)?;
+    world.begin_watch(Caller::Member, everything(), 0)?;
+    world.begin_watch(Caller::Member, everything(), 1)?;
     world.ask(put_and_delete())?;
     world.pump()?;
     world.finish()
@@ -60,7 +61,7 @@ fn the_previous_version_is_that_of_the_revision_before() -> Verdict {
 fn a_put_undone_at_the_compacted_revision_is_no_delete() -> Verdict {
     let mut world = after([put_and_delete(), Command::Compact { revision: 2 }])?;
     world.settle()?;
-    world.begin_watch(everything(), 2)?;
+    world.begin_watch(Caller::Member, everything(), 2)?;
     world.finish()
 }
 

@@ -1,6 +1,7 @@
 //! Watches and the thread that serves them: events that are late or dropped, and clients that do
 //! not read.
 
+use metastore_core::domain::auth::Caller;
 use metastore_core::domain::watch::{Spec, WatcherId};
 use metastore_core::replica::Wanted;
 use metastore_core::replica::read::watch_hub::Delivery;
@@ -19,7 +20,7 @@ const STREAMS_MAX: usize = 8;
 
 /// Events for one watch.
 pub(crate) struct Parcel {
-    watcher: u64,
+    pub(crate) watcher: u64,
     pub(crate) events: Vec<mvccpb::Event>,
     pub(crate) revision: i64,
 }
@@ -51,29 +52,44 @@ impl World {
     /// A watch begins, or one ends.
     pub(crate) fn watch(&mut self) -> Verdict {
         let known = self.known();
-        let spec = workload::spec(&mut self.rng, &known);
+        let (caller, spec) = match self.has_users {
+            true => workload::users::watcher(&mut self.rng, &known, &self.history.model.auth),
+            false => (Caller::Member, workload::spec(&mut self.rng, &known)),
+        };
         let start = workload::revision(&mut self.rng, &known);
         let is_full = self.streams.len() >= STREAMS_MAX || self.rng.percent(10);
+        if is_full {
+            // The client cancels only a watcher that the hub still has.
+            self.end_revoked()?;
+        }
         let Some(member) = &mut self.member else { return Ok(()) };
         if is_full && !self.streams.is_empty() {
             let index = self.rng.below(self.streams.len());
             let id = *self.streams.keys().nth(index).unwrap();
             member.hub.cancel(WatcherId(id));
             self.streams.remove(&id);
+            self.callers.remove(id);
             self.trace.line(format!("watch {id} ends"));
             return Ok(());
         }
-        self.begin_watch(spec, start)
+        self.begin_watch(caller, spec, start)
     }
 
     /// A watch from revision `start` on; 0 is from now on.
-    pub(crate) fn begin_watch(&mut self, spec: Spec, start: i64) -> Verdict {
-        let Some(member) = &mut self.member else { return Ok(()) };
+    pub(crate) fn begin_watch(&mut self, caller: Caller, spec: Spec, start: i64) -> Verdict {
+        let Some(member) = &self.member else { return Ok(()) };
         let next = if start == 0 { member.hub.revision() + 1 } else { start };
-        let WatcherId(id) =
-            member.hub.watch(spec.clone(), next, metastore_core::domain::auth::Caller::Member);
-        self.trace.line(format!("watch {id} from {start}: {spec:?}"));
-        self.streams.insert(id, Stream::new(spec, next));
+        self.add_stream(caller, Stream::new(spec, next))
+    }
+
+    /// Some time after a change of rights, the hub's thread ends the watches that have lost theirs.
+    pub(crate) fn end_revoked(&mut self) -> Verdict {
+        let Some(member) = &mut self.member else { return Ok(()) };
+        for id in self.callers.take_revoked(member, &self.history)? {
+            self.streams.remove(&id);
+            self.history.tally.revoked += 1;
+            self.trace.line(format!("watch {id} is revoked"));
+        }
         Ok(())
     }
 
@@ -105,13 +121,9 @@ impl World {
             let stream = self.streams.remove(&id);
             let mut stream = stream.ok_or_else(|| Finding(format!("there is no watcher {id}")))?;
             stream.compacted(compacted, &self.history.model)?;
-            let WatcherId(again) = member.hub.watch(
-                stream.spec.clone(),
-                stream.next,
-                metastore_core::domain::auth::Caller::Member,
-            );
-            self.trace.line(format!("watch {id} is compacted, {again} follows"));
-            self.streams.insert(again, stream);
+            self.trace.line(format!("watch {id} is compacted"));
+            let caller = self.callers.remove(id);
+            self.add_stream(caller, stream)?;
         }
         self.deliver(parcels)
     }
@@ -128,6 +140,7 @@ impl World {
             }
             let stream = self.streams.get_mut(&watcher);
             let stream = stream.ok_or_else(|| Finding(format!("there is no watcher {watcher}")))?;
+            self.callers.check_events(member, &self.history, watcher, &events)?;
             stream.deliver(&events, revision, &self.history.model)?;
             self.trace.line(format!("watch {watcher} to {revision}: {events:?}"));
         }

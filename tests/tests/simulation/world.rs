@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_core::domain::Fault;
+use metastore_core::domain::auth::Caller;
 use metastore_core::domain::cluster::member::Member as ClusterMember;
 use metastore_core::raft::LogStore;
 use metastore_core::replica::{Input, Outputs, PartSizes};
@@ -14,12 +15,13 @@ use crate::checkers::history::History;
 use crate::checkers::leases::LeaseTimes;
 use crate::checkers::outcomes::Outcomes;
 use crate::checkers::reads::{self, LinearReads};
+use crate::checkers::revocations::Callers;
 use crate::checkers::stamps::Stamps;
-use crate::checkers::state;
 use crate::checkers::watches::Stream;
+use crate::checkers::{state, users};
 use crate::disk::{Ledger, Point};
 use crate::finding::{Finding, Verdict, require, same};
-use crate::member::{MEMBER, Machine, Member};
+use crate::member::{MEMBER, Machine, Member, group_factor};
 use crate::rng::Rng;
 use crate::run::Plan;
 use crate::trace::Trace;
@@ -48,12 +50,15 @@ pub(crate) struct World {
     pub(crate) stamps: Stamps,
     /// Watches by the number that the hub gave them.
     pub(crate) streams: BTreeMap<u64, Stream>,
+    pub(crate) callers: Callers,
     pub(crate) crashes: Crashes,
     pub(crate) traced: usize,
     proposals: u64,
     crowd: usize,
     /// Whether the power may fail, and streams may lose events.
     pub(crate) has_faults: bool,
+    /// Whether clients change users and roles, and call as users.
+    pub(crate) has_users: bool,
     pub(crate) plan: Plan,
     is_serving: bool,
 }
@@ -77,12 +82,14 @@ impl World {
             leases: LeaseTimes::default(),
             stamps: Stamps::default(),
             streams: BTreeMap::new(),
+            callers: Callers::default(),
             crashes: Crashes::new(),
             traced: 0,
             proposals: 0,
             // Large states are slow to compare: some seeds have one.
             crowd: if seed.is_multiple_of(20) { 800 } else { 0 },
             has_faults: true,
+            has_users: false,
             plan,
             is_serving: false,
         }
@@ -115,7 +122,7 @@ impl World {
         // Often so little that most deletes are long changes.
         let sizes = PartSizes {
             keys: 1 + self.rng.below(4),
-            bytes: self.rng.below(100),
+            bytes: self.rng.below(100) * group_factor(self.has_users, boot),
             apart_bytes: self.apart_bytes,
         };
         // The member was down for a while, and the time of day has been changed meanwhile.
@@ -138,7 +145,7 @@ impl World {
             self.leases.restarted(boot);
             self.is_serving = true;
             self.check_recovered()?;
-            self.resume_streams();
+            self.resume_streams()?;
         }
         Ok(())
     }
@@ -333,6 +340,7 @@ impl World {
         // The member may have crashed before it could report these entries.
         self.advance(index)?;
         let revision = member.replica.machine().revision;
+        users::check_tables(member, &self.history)?;
         let wanted = self.history.revision_at(index);
         same(format_args!("the revision at index {index}"), &Some(revision), &wanted)
     }
@@ -345,27 +353,27 @@ impl World {
         let known = self.history.model.revision();
         let sample = [self.rng.between(0, known), self.rng.between(0, known), known];
         state::check_machine(member.replica.machine(), &self.history)?;
+        users::check_tables(member, &self.history)?;
         state::check_rows(&member.reader, &self.history, sample.into_iter())
     }
 
     /// Creates every watch again, from the first revision that its client lacks.
-    fn resume_streams(&mut self) {
-        let Some(member) = &mut self.member else { return };
-        let streams = std::mem::take(&mut self.streams).into_values();
-        let again = |stream: Stream| {
-            (
-                member
-                    .hub
-                    .watch(
-                        stream.spec.clone(),
-                        stream.next,
-                        metastore_core::domain::auth::Caller::Member,
-                    )
-                    .0,
-                stream,
-            )
-        };
-        self.streams = streams.map(again).collect();
+    fn resume_streams(&mut self) -> Verdict {
+        let mut callers = std::mem::take(&mut self.callers);
+        for (id, stream) in std::mem::take(&mut self.streams) {
+            self.add_stream(callers.remove(id), stream)?;
+        }
+        Ok(())
+    }
+
+    /// Gives the stream a watcher, if `caller` has the right.
+    pub(crate) fn add_stream(&mut self, caller: Caller, stream: Stream) -> Verdict {
+        let Some(member) = &mut self.member else { return Ok(()) };
+        let what = format!("{caller:?} from {}: {:?}", stream.next, stream.spec);
+        let id = self.callers.watch(member, &self.history, caller, &stream)?;
+        self.trace.line(format!("watch {id:?} of {what}"));
+        self.streams.extend(id.map(|id| (id, stream)));
+        Ok(())
     }
 }
 

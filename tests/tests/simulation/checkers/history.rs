@@ -5,11 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use metastore_core::domain::Rejection;
+use metastore_core::domain::auth::Caller;
+use metastore_core::domain::rejection::AuthError;
+use metastore_core::domain::{Command, Rejection};
 use metastore_core::raft::{LogEntry, Proposal, ProposalId, members, payload};
 use metastore_core::replica::FIRST_BASE;
 use metastore_tests::client::response::ClientResponse;
-use metastore_tests::model::Model;
+use metastore_tests::model::{Auth, Model, ROOT};
 
 use crate::disk::Ledger;
 use crate::finding::{Finding, Verdict, require, same};
@@ -27,6 +29,19 @@ pub(crate) struct Decided {
     pub(crate) revision: i64,
 }
 
+/// How often rights have mattered in a run.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Tally {
+    /// Writes of users without the role root, while auth was on.
+    pub(crate) allowed: usize,
+    /// Entries with "permission denied".
+    pub(crate) denied: usize,
+    /// Entries whose token was too old.
+    pub(crate) outdated: usize,
+    /// Watchers that the hub has ended.
+    pub(crate) revoked: usize,
+}
+
 pub(crate) struct History {
     ledger: Ledger,
     pub(crate) model: Model,
@@ -35,7 +50,10 @@ pub(crate) struct History {
     decided: BTreeMap<(u64, u64), Decided>,
     /// The revision after each index.
     revisions: BTreeMap<u64, i64>,
+    /// Users, roles and tokens after each index that may have changed them.
+    auths: BTreeMap<u64, Auth>,
     pub(crate) marks: Vec<(i64, i64)>,
+    pub(crate) tally: Tally,
 }
 
 impl History {
@@ -47,7 +65,9 @@ impl History {
             model,
             applied,
             decided: BTreeMap::new(),
+            auths: BTreeMap::from([(0, Auth::default())]),
             marks: Vec::new(),
+            tally: Tally::default(),
         }
     }
 
@@ -83,6 +103,16 @@ impl History {
         self.revisions.get(&index).copied()
     }
 
+    /// The index of the entry that has written `revision`.
+    pub(crate) fn index_of(&self, revision: i64) -> u64 {
+        *self.revisions.iter().find(|(_, after)| **after == revision).unwrap().0
+    }
+
+    /// Users, roles and tokens after the entry at `index`.
+    pub(crate) fn auth_at(&self, index: u64) -> &Auth {
+        self.auths.range(..=index).next_back().unwrap().1
+    }
+
     /// Checks what a crash has left of the log, which ends at `last`. From now on that is the log.
     pub(crate) fn crashed(&mut self, last: u64, left: &[LogEntry]) -> Verdict {
         let applied = self.applied;
@@ -99,7 +129,11 @@ impl History {
 
     fn decide(&mut self, index: u64, proposal: Proposal) -> Verdict<Decided> {
         let before = self.model.revision();
-        let result = self.model.apply(&proposal.command);
+        let result = self.model.apply_as(&proposal.caller, &proposal.command);
+        if matches!(proposal.command, Command::Auth(_) | Command::Tokens(_)) {
+            self.auths.insert(index, self.model.auth.clone());
+        }
+        self.count(&proposal.caller, &result);
         let revision = self.model.revision();
         let compacted = self.model.compacted;
         self.marks.retain(|(_, revision)| *revision >= compacted);
@@ -112,5 +146,17 @@ impl History {
         let twice = self.decided.insert((id.boot, id.counter), decided.clone());
         require(twice.is_none(), || format!("proposal {id:?} is in the log twice"))?;
         Ok(decided)
+    }
+
+    fn count(&mut self, caller: &Caller, result: &Result<ClientResponse, Rejection>) {
+        let (Caller::User { name, .. }, auth) = (caller, &self.model.auth) else { return };
+        match result {
+            Ok(response) if auth.is_enabled && !auth.has_role(name, ROOT) => {
+                self.tally.allowed += usize::from(response.has_written());
+            }
+            Err(Rejection::Auth(AuthError::Denied)) => self.tally.denied += 1,
+            Err(Rejection::Auth(AuthError::OldRevision)) => self.tally.outdated += 1,
+            _ => {}
+        }
     }
 }

@@ -5,7 +5,9 @@ pub(crate) mod history;
 pub(crate) mod leases;
 pub(crate) mod outcomes;
 pub(crate) mod reads;
+pub(crate) mod revocations;
 pub(crate) mod stamps;
 pub(crate) mod state;
+pub(crate) mod users;
 
 pub(crate) use metastore_tests::checkers::watches;

@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use metastore_core::domain::Command;
-use metastore_core::raft::ProposalId;
+use metastore_core::domain::auth::Caller;
+use metastore_core::raft::{Proposal, ProposalId};
 use metastore_core::replica::{Outcome, ProposalOutcome, Reader};
 use metastore_tests::client::response::ClientResponse;
 
@@ -15,7 +16,7 @@ use crate::finding::{Finding, Verdict, require, same};
 pub(crate) struct Outcomes {
     member: u64,
     boot: u64,
-    waiting: BTreeMap<u64, Command>,
+    waiting: BTreeMap<u64, (Caller, Command)>,
     /// Index and revision of every acknowledged write of every boot.
     acknowledged: BTreeMap<(u64, u64), (u64, i64)>,
     /// The proposal whose outcome named the revision as its own.
@@ -31,8 +32,9 @@ impl Outcomes {
         self.waiting.clear();
     }
 
-    pub(crate) fn proposed(&mut self, counter: u64, command: Command) {
-        self.waiting.insert(counter, command);
+    pub(crate) fn proposed(&mut self, proposal: &Proposal) {
+        let Proposal { id, caller, command, .. } = proposal.clone();
+        self.waiting.insert(id.counter, (caller, command));
     }
 
     pub(crate) fn waiting(&self) -> usize {
@@ -51,9 +53,9 @@ impl Outcomes {
         reader: &Reader,
     ) -> Verdict {
         let counter = completion.counter;
-        let command = self.waiting.remove(&counter);
-        let command =
-            command.ok_or_else(|| Finding(format!("{counter} is answered and does not wait")))?;
+        let asked = self.waiting.remove(&counter);
+        let (caller, command) =
+            asked.ok_or_else(|| Finding(format!("{counter} is answered and does not wait")))?;
         let id = ProposalId { member: self.member, boot: self.boot, counter };
         let decided = history.decided(id);
         match (&completion.outcome, decided) {
@@ -65,6 +67,7 @@ impl Outcomes {
                 Err(Finding(format!("{id:?} is answered and not in the log")))
             }
             (Outcome::Decided { result, revision, .. }, Some(decided)) => {
+                same("the caller in the log", &decided.proposal.caller, &caller)?;
                 same("the command in the log", &decided.proposal.command, &command)?;
                 let received = match result {
                     Ok(response) => Ok(ClientResponse::of(response, reader)
@@ -72,7 +75,9 @@ impl Outcomes {
                     Err(rejection) => Err(*rejection),
                 };
                 same(
-                    format_args!("the answer to {command:?}, and the revision after it"),
+                    format_args!(
+                        "the answer to {command:?} of {caller:?}, and the revision after it"
+                    ),
                     &(&received, *revision),
                     &(&decided.result, decided.revision),
                 )?;

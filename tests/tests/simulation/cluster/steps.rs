@@ -2,13 +2,16 @@
 //! members are equal.
 
 use metastore_core::domain::Command;
+use metastore_core::domain::auth::Caller;
 use metastore_core::domain::lease::expiry::Checkpointed;
+use metastore_core::raft::Proposal;
 use metastore_core::replica::write::proposer;
 use metastore_core::replica::{Input, Proposer, Role};
 
 use super::node::Node;
 use super::world::{Cluster, TICK_MS};
-use crate::checkers::{reads, state};
+use crate::checkers::watches::Stream;
+use crate::checkers::{reads, state, users};
 use crate::finding::{Verdict, require, same};
 use crate::run::Plan;
 use crate::workload;
@@ -49,6 +52,7 @@ impl Cluster {
             67..69 if self.plan.restores_copies() => Ok(()),
             67..69 => self.change_members(),
             69..71 => self.catch_up(slot),
+            76..80 if self.has_users => self.call_as_user(slot),
             71..78 => self.ask_linear_read(slot),
             78..82 => self.read(slot),
             82..87 => self.settle(slot),
@@ -60,7 +64,10 @@ impl Cluster {
     /// A client of this member sends a request.
     pub(super) fn propose(&mut self, slot: usize) -> Verdict {
         let known = self.known();
-        let command = workload::command(&mut self.rng, &known);
+        let (caller, command) = match self.has_users {
+            true => workload::users::request(&mut self.rng, &known, &self.history.model),
+            false => (Caller::Member, workload::command(&mut self.rng, &known)),
+        };
         self.proposals += 1;
         let counter = proposer::counter(0, self.proposals);
         let node = &mut self.nodes[slot];
@@ -69,11 +76,28 @@ impl Cluster {
             return Ok(());
         }
         self.trace.line(format!("{slot} proposes {counter} {command:?}"));
-        node.outcomes.proposed(counter, command.clone());
         self.stamps.proposed((member.boot, counter), self.now_ms);
         let proposer = Proposer { member: node.id, boot: member.boot };
-        node.give(Input::Propose(proposer.proposal(counter, command)));
+        let proposal = Proposal { caller, ..proposer.proposal(counter, command) };
+        node.outcomes.proposed(&proposal);
+        node.give(Input::Propose(proposal));
         Ok(())
+    }
+
+    /// This member checks the rights of a user, as of the entries that it has applied. The user
+    /// then begins to watch.
+    fn call_as_user(&mut self, slot: usize) -> Verdict {
+        let (known, history) = (self.known(), &self.history);
+        let (caller, spec) = workload::users::watcher(&mut self.rng, &known, &history.model.auth);
+        let command = workload::users::command(&mut self.rng, &known, &history.model);
+        let Node { member: Some(member), watching, .. } = &mut self.nodes[slot] else {
+            return Ok(());
+        };
+        users::check_tables(member, history)?;
+        users::check_requests(member, history, &caller, &command)?;
+        let next = (member.hub.revision() + 1 - self.rng.between(-6, 3).max(0)).max(1);
+        self.trace.line(format!("{slot} watch of {caller:?} from {next}: {spec:?}"));
+        watching.add_user(member, history, caller, Stream::new(spec, next))
     }
 
     /// A client renews a lease at the leader, or at a member that thinks it leads.
@@ -104,7 +128,7 @@ impl Cluster {
     fn catch_up(&mut self, slot: usize) -> Verdict {
         let Node { member, watching, .. } = &mut self.nodes[slot];
         let Some(member) = member else { return Ok(()) };
-        watching.catch_up(member, &self.history.model)
+        watching.catch_up(member, &self.history)
     }
 
     pub(super) fn ask_linear_read(&mut self, slot: usize) -> Verdict {
@@ -176,6 +200,7 @@ impl Cluster {
             let applied = member.replica.applied().index;
             same("the applied index at the end", &applied, &self.history.applied)?;
             state::check_machine(member.replica.machine(), &self.history)?;
+            users::check_tables(member, &self.history)?;
             let model = &self.history.model;
             state::check_rows(&member.reader, &self.history, [0, model.revision()].into_iter())?;
         }
@@ -207,7 +232,7 @@ impl Cluster {
             return Ok(());
         };
         for _ in 0..PASSES_MAX {
-            watching.catch_up(member, model)?;
+            watching.catch_up(member, &self.history)?;
         }
         require(watching.is_live(member), || format!("the watch at {slot} lags for ever"))?;
         watching.check_complete(model.revision(), model)

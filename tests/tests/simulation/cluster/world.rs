@@ -19,9 +19,10 @@ use super::node::Node;
 use crate::checkers::history::History;
 use crate::checkers::reads::LinearReads;
 use crate::checkers::stamps::Stamps;
+use crate::checkers::users;
 use crate::disk::Ledger;
 use crate::finding::{Finding, Verdict, require, same};
-use crate::member::{Machine, Member};
+use crate::member::{Machine, Member, group_factor};
 use crate::rng::Rng;
 use crate::run::Plan;
 use crate::trace::Trace;
@@ -70,6 +71,8 @@ pub(crate) struct Cluster {
     /// The members whose removal was acknowledged, and whose volumes the operator has deleted.
     pub(super) deleted: Vec<u64>,
     pub(crate) has_faults: bool,
+    /// Whether clients change users and roles, and call as users.
+    pub(crate) has_users: bool,
     pub(crate) plan: Plan,
 }
 
@@ -125,6 +128,7 @@ impl Cluster {
             applicants: Vec::new(),
             deleted: Vec::new(),
             has_faults: true,
+            has_users: false,
             plan,
         }
     }
@@ -149,8 +153,11 @@ impl Cluster {
         let boot = self.rng.roll();
         let most = if self.log_bytes_max == u64::MAX { 2000 } else { 5 };
         let snapshot_catchup_entries = self.rng.roll() % most;
-        let sizes =
-            PartSizes { keys: 1 + self.rng.below(4), bytes: self.rng.below(100), apart_bytes: 10 };
+        let sizes = PartSizes {
+            keys: 1 + self.rng.below(4),
+            bytes: self.rng.below(100) * group_factor(self.has_users, boot),
+            apart_bytes: 10,
+        };
         let node = &mut self.nodes[slot];
         let id = node.id;
         let config = Member::config(id, boot, snapshot_catchup_entries, sizes, 1_700_000_000_000);
@@ -169,6 +176,9 @@ impl Cluster {
         node.member = Some(member);
         self.trace.line(format!("{slot} starts as {id:x}, applied {applied}"));
         self.compare_applied(slot)?;
+        if let Some(member) = self.nodes[slot].member.as_ref().filter(|_| self.has_users) {
+            users::check_tables(member, &self.history)?;
+        }
         for other in (0..self.nodes.len()).filter(|other| *other != slot) {
             self.connect(slot, other);
         }
@@ -295,7 +305,7 @@ impl Cluster {
     }
 
     /// Checks the outputs of a member, and sends its packets.
-    fn take(&mut self, slot: usize, outputs: Outputs) -> Verdict {
+    fn take(&mut self, slot: usize, mut outputs: Outputs) -> Verdict {
         require(outputs.refused.is_empty(), || "an honest packet is refused".into())?;
         if self.nodes[slot].is_returning {
             self.follow_returning(slot, outputs.is_different)?;
@@ -305,7 +315,7 @@ impl Cluster {
         self.compare_applied(slot)?;
         self.check_raft_status(slot)?;
         let now_ms = self.now_ms;
-        for (peer, mut packet) in outputs.packets {
+        for (peer, mut packet) in std::mem::take(&mut outputs.packets) {
             let is_slow = self.has_faults && self.rng.percent(self.slow_percent);
             let slowest = if is_slow { 800 } else { 20 };
             let arrives_at = now_ms + self.rng.between(0, slowest);
@@ -330,9 +340,10 @@ impl Cluster {
         for batch in &outputs.events {
             let is_lost = self.plan == Plan::LoseEvents && self.rng.percent(5);
             if !is_lost {
-                watching.publish(member, batch, &self.history.model)?;
+                watching.publish(member, batch, &self.history)?;
             }
         }
+        self.history.tally.revoked += watching.end_revoked(member, &outputs, &self.history)?;
         for completion in
             outputs.outcomes.iter().filter(|completion| thread_of(completion.counter) == 0)
         {

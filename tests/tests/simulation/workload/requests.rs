@@ -37,7 +37,7 @@ const TARGETS: [SortTarget; 5] = [
     SortTarget::Modified,
     SortTarget::Value,
 ];
-const LEASES: i64 = 5;
+pub(super) const LEASES: i64 = 5;
 pub(crate) const TTL_MAX: i64 = 20;
 
 /// What the clients know of the store.
@@ -86,7 +86,7 @@ fn crowd_key(number: usize) -> Bytes {
 }
 
 /// Single keys, spans (now and then inverted), open ends, and everything.
-pub(crate) fn range(rng: &mut Rng, known: &Known) -> KeyRange {
+pub(super) fn range(rng: &mut Rng, known: &Known) -> KeyRange {
     match rng.below(10) {
         0..4 => KeyRange::single(key(rng, known)),
         4..8 => KeyRange::from_wire(key(rng, known), key(rng, known)),
@@ -143,7 +143,7 @@ pub(crate) fn revision(rng: &mut Rng, known: &Known) -> i64 {
     }
 }
 
-fn put(rng: &mut Rng, known: &Known) -> Put {
+pub(super) fn put(rng: &mut Rng, known: &Known) -> Put {
     let value = match rng.below(10) {
         0..2 => Bytes::new(),
         2 => Bytes::from(vec![0xff; rng.below(300)]),

@@ -7,6 +7,7 @@
 #![no_main]
 
 mod messages;
+mod users;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,8 +16,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use metastore_core::api::etcd::convert;
-use metastore_core::domain::auth::Caller;
 use metastore_core::domain::alarm::{AlarmCause, AlarmKind};
+use metastore_core::domain::auth::Caller;
 use metastore_core::domain::command::Command;
 use metastore_core::domain::{Machine, Overlay, Revision, Version};
 use metastore_core::raft::log::files::record::{Head, Header, Link, Record};
@@ -37,18 +38,20 @@ fn write_all() {
     let directory = std::env::var_os("FUZZ_SEEDS").expect("FUZZ_SEEDS names a directory");
     let directory = PathBuf::from(directory);
     let commands = commands();
+    let with_users = store(&users::commands());
     let store = store(&commands);
     write(&directory, "environment", environment());
     write(&directory, "format1", format1());
     write(&directory, "framing", framed());
     write(&directory, "identity", identity());
-    write(&directory, "log_payload", commands.iter().cloned().map(entry).collect());
+    write(&directory, "jwt", users::jwts());
+    write(&directory, "log_payload", payloads(&commands));
     write(&directory, "log_records", log_records());
     write(&directory, "peer_packets", packets());
     write(&directory, "raft_open", logs(&commands));
     write(&directory, "requests", messages::tagged());
     write(&directory, "rows", rows(&store));
-    write(&directory, "store_open", vec![whole(&store)]);
+    write(&directory, "store_open", vec![whole(&store), whole(&with_users)]);
     write(&directory, "transactions", transactions());
 }
 
@@ -82,9 +85,16 @@ fn commands() -> Vec<Command> {
     txns.chain(others).collect()
 }
 
-fn entry(command: Command) -> Vec<u8> {
+/// The entries of the member itself, of a token and of a certificate.
+fn payloads(commands: &[Command]) -> Vec<Vec<u8>> {
+    let callers = [Caller::Member, Caller::client("user", 5), Caller::client("user", 0)];
+    let all = commands.iter().cloned().chain(users::commands());
+    all.zip(callers.into_iter().cycle()).map(|(command, caller)| entry(caller, command)).collect()
+}
+
+fn entry(caller: Caller, command: Command) -> Vec<u8> {
     let id = ProposalId { member: 1, boot: 2, counter: 3 };
-    payload::encode(&Proposal { id, proposed_at: 1_700_000_000_000, trace: None, caller: Caller::Anonymous, command })
+    payload::encode(&Proposal { id, proposed_at: 1_700_000_000_000, trace: None, caller, command })
 }
 
 /// A store that has applied the commands.
@@ -98,7 +108,8 @@ fn store(commands: &[Command]) -> Store {
         let rows = store.newest();
         let mut overlay = Overlay::new(&rows);
         let now = index as i64 * 20_000;
-        let effects = machine.apply(&mut overlay, now, &Caller::Member, command.clone()).expect("valid rows");
+        let effects =
+            machine.apply(&mut overlay, now, &Caller::Member, command.clone()).expect("valid rows");
         let applied = Applied { index, term: 1 };
         metastore_fuzz::write(&store, &effects.mutations, &machine, applied).expect("valid rows");
     }
@@ -178,7 +189,7 @@ fn logs(commands: &[Command]) -> Vec<Vec<u8>> {
         for command in commands.iter().take(entries) {
             seed.push(0);
             seed.extend_from_slice(&1_u64.to_be_bytes());
-            let entry = entry(command.clone());
+            let entry = entry(Caller::Anonymous, command.clone());
             put_short_bytes(&mut seed, entry.get(..250).unwrap_or(&entry));
         }
         seed

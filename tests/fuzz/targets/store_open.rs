@@ -1,5 +1,5 @@
 //! A member opens rows of any bytes and reads them in every way: results or faults, never a panic
-//! (`core/src/store/recovery.rs`, `rows.rs`, `counts.rs`, `hash.rs`).
+//! (`core/src/store/recovery.rs`, `rows.rs`, `counts.rs`, `hash.rs`, `auth.rs`).
 //!
 //! Input: rows: column (1), length of key and of value (1 + 1), key, value.
 
@@ -10,11 +10,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
+use metastore_core::domain::auth::{Caller, Need, Row, Tables};
+use metastore_core::domain::command::Access;
 use metastore_core::domain::view::Detail;
-use metastore_core::domain::{At, Fault, KeyRange, Order, Revision, RowRef, Timeline, View};
+use metastore_core::domain::{
+    At, Fault, KeyRange, Mutation, Order, Revision, RowRef, Timeline, View,
+};
 use metastore_core::store::columns::{FORMAT, META_FORMAT};
 use metastore_core::store::engine::memory::MemoryEngine;
 use metastore_core::store::read::hash::hash_kv;
+use metastore_core::store::read::users;
 use metastore_core::store::{Batch, Column, Rows, Store};
 use metastore_fuzz::Input;
 
@@ -32,6 +37,7 @@ fuzz_target!(|data: &[u8]| {
     store.engine().write(&batch).expect("memory takes it");
     let Ok(recovered) = store.recover() else { return };
     let revision = recovered.machine.revision;
+    check_users(&store, &recovered.machine.auth.tables, &keys);
     keys.push(Bytes::new());
     for pair in keys.windows(2).take(8) {
         let [key, end] = pair else { return };
@@ -50,6 +56,32 @@ fuzz_target!(|data: &[u8]| {
     }
     drop(store.at_one_moment(|rows| whole(rows, revision, recovered.machine.compacted)));
 });
+
+/// Users and roles that were read can be asked for rights, and are the same when they are written
+/// and read again.
+fn check_users(store: &Store, tables: &Tables, keys: &[Bytes]) {
+    if !tables.is_used() {
+        return;
+    }
+    let first_key = |lease, from: &[u8]| Ok(store.newest().lease_keys(lease, from, 1)?.0.pop());
+    for (name, _user) in tables.users().take(4) {
+        for key in keys.iter().take(4) {
+            let range = KeyRange::between(key.clone(), None);
+            for need in [Need::Range(Access::ReadWrite, &range), Need::Lease(Access::Write, 7)] {
+                drop(tables.check(&Caller::client(name, 0), &need, &first_key));
+            }
+        }
+    }
+    let digest = || users::digest(store.engine().newest()).expect("the rows were read before");
+    let (before, mut batch) = (digest(), Batch::default());
+    let of_users = tables.users().map(|(name, it)| Row::User(Arc::clone(name), Some(it.clone())));
+    let of_roles = tables.roles().map(|(name, it)| Row::Role(Arc::clone(name), Some(it.clone())));
+    for row in of_users.chain(of_roles).chain([Row::Switch(tables.switch())]) {
+        batch.add(&Mutation::Auth(Box::new(row)));
+    }
+    store.engine().write(&batch).expect("memory takes it");
+    assert_eq!(digest(), before, "users and roles");
+}
 
 fn read(rows: &Rows<'_>, range: &KeyRange, at: At) -> Result<(), Fault> {
     for (order, detail) in [(Order::Ascending, Detail::Heads), (Order::Descending, Detail::Whole)] {

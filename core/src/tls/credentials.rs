@@ -50,12 +50,17 @@ impl Files {
 
     /// Refuses a certificate that is not valid now, unless `used` has it: a revocation must take
     /// effect even when the member's own certificate has expired.
-    pub(super) fn check_new_leaves(&self, used: &Self, now: UnixTime) -> Result<(), String> {
+    pub(super) fn check_new_leaves(
+        &self,
+        used: Option<&Self>,
+        now: UnixTime,
+    ) -> Result<(), String> {
         let leaf = |it: &Contents| it.certificates().map(|chain| chain.into_iter().next());
-        for (new, old) in [(&self.serving, &used.serving), (&self.calling, &used.calling)] {
-            if let (Some([new, _]), Some([old, _])) = (new, old)
+        let before = used.map_or([&None, &None], |used| [&used.serving, &used.calling]);
+        for (new, old) in [&self.serving, &self.calling].into_iter().zip(before) {
+            if let Some([new, _]) = new
                 && let Some(der) = leaf(new)?
-                && leaf(old)?.as_ref() != Some(&der)
+                && old.as_ref().map_or(Ok(None), |[old, _]| leaf(old))?.as_ref() != Some(&der)
                 && let Ok(certificate) = parse(&der)
                 && let Err(refusal) = check_time(&certificate, now)
             {

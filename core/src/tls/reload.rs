@@ -47,6 +47,13 @@ impl Reloader {
         }
         let used = Files::read(&files)?;
         let credentials = Credentials::new(&used, &files, &settings.tls, side == Side::Peer)?;
+        if let Err(reason) = used.check_new_leaves(None, UnixTime::now()) {
+            tracing::warn!(
+                port = side.name(),
+                reason,
+                "callers will refuse this member's certificate"
+            );
+        }
         let port = Arc::new(Port {
             side,
             runtime,
@@ -83,7 +90,7 @@ impl Reloader {
         let side = self.port.side;
         let credentials =
             Credentials::new(&files, &self.files, &self.settings, side == Side::Peer)?;
-        files.check_new_leaves(&self.used, now)?;
+        files.check_new_leaves(Some(&self.used), now)?;
         tracing::info!(port = side.name(), "core uses the changed TLS files");
         self.port.replace(credentials);
         self.used = files;

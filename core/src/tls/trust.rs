@@ -154,7 +154,7 @@ fn refusal(error: &webpki::Error) -> Option<CertificateError> {
         Error::CaUsedAsEndEntity
         | Error::UnsupportedCertVersion
         | Error::RequiredEkuNotFoundContext(_) => return None,
-        Error::CertExpired { .. } => CertificateError::Expired,
+        Error::CertExpired { .. } | Error::InvalidCertValidity => CertificateError::Expired,
         Error::CertNotValidYet { .. } => CertificateError::NotValidYet,
         Error::UnknownIssuer | Error::InvalidSignatureForPublicKey => {
             CertificateError::UnknownIssuer

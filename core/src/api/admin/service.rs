@@ -13,11 +13,13 @@ use super::members::{members, wrong_peer_url};
 use super::observe::{Process, observe};
 use super::requests::Requests;
 use super::scale;
+use crate::api::auth::audit::{self, Actor};
 use crate::api::auth::passwords;
 use crate::api::status;
 use crate::api::worker::state::Worker;
 use crate::clock;
 use crate::domain::Command;
+use crate::domain::auth::ROOT;
 use crate::domain::command::{AuthChange, PasswordHash};
 use crate::replica::{MemberStatus, Phase};
 
@@ -180,8 +182,15 @@ impl Admin for AdminService {
         if !passwords::is_hash(&hash) {
             return Err(status::NOT_A_HASH.into());
         }
+        let worker = self.worker()?;
+        worker.linearize().await?;
+        if self.status.auth().user(ROOT).is_none() {
+            let text = "there is no user root, so auth is off; add it: etcdctl user add root";
+            return Err(Status::failed_precondition(text));
+        }
         let change = AuthChange::ResetRoot { password: PasswordHash(hash) };
-        self.worker()?.change_auth("SetRootPassword", change).await?;
+        let line = Actor::local("SetRootPassword").changes(audit::subject(&change));
+        line.ended(worker.propose(Command::Auth(change)).await)?;
         Ok(Response::new(pb::SetRootPasswordResponse {}))
     }
 

@@ -14,11 +14,13 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Status};
 
 use super::client;
+use crate::api::auth::audit::Actor;
 use crate::api::status;
 use crate::api::transport::{RESPONSE_TIMEOUT, call_with_timeout, handshake};
 use crate::api::worker::context::Context;
 use crate::api::worker::state::Worker;
 use crate::domain::cluster::admission::{Admitted, Applicant, Refusal, Request};
+use crate::domain::cluster::membership::MemberChange;
 use crate::domain::{Command, Rejection};
 use crate::replica::{Follower, Input, Role};
 
@@ -123,12 +125,28 @@ pub async fn change_as_leader(
             );
         }
     }
+    // Other changes have their audit lines at the member that was asked for them.
+    let is_join = request.kind() == Kind::Join && !changes.is_empty();
+    let line = is_join.then(|| Actor::local("Join").changes(subject(&request)));
+    let proposed = propose(worker, &request, changes).await;
+    match line {
+        Some(line) => line.ended(proposed)?,
+        None => proposed?,
+    }
+    Ok(members_response(context, id))
+}
+
+async fn propose(
+    worker: &Worker,
+    request: &MembersRequest,
+    changes: Vec<MemberChange>,
+) -> Result<(), Status> {
     for change in changes {
         let caller = client::from_wire(request.client.as_ref());
         let (result, _) = worker.propose_for(None, caller, Command::ChangeMember(change)).await?;
         result.map_err(status::rejected)?;
     }
-    Ok(members_response(context, id))
+    Ok(())
 }
 
 async fn admit(context: &Context, request: &MembersRequest) -> Result<Admitted, Status> {

@@ -1,5 +1,5 @@
-//! What the member itself does for users: it checks that all members know them, changes root for
-//! its operator, and keeps the tokens that are in use.
+//! What the member itself does for users: it checks that all members know them, and keeps the
+//! tokens that are in use.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,10 +8,9 @@ use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use super::state::Worker;
-use crate::api::auth::audit::{self, Actor};
 use crate::api::auth::simple::Timing;
 use crate::domain::Command;
-use crate::domain::command::{AuthChange, TokenChange};
+use crate::domain::command::TokenChange;
 use crate::replica::{LEVEL_AUTH, Role};
 
 /// How long a change waits for the first contact with a member, and how often it looks.
@@ -75,17 +74,6 @@ impl Worker {
             }
         }
         unknown
-    }
-
-    /// Changes users with the rights of the member. `request` names the cause in the audit line.
-    pub async fn change_auth(
-        &self,
-        request: &'static str,
-        change: AuthChange,
-    ) -> Result<(), Status> {
-        self.check_level().await?;
-        let line = Actor::local(request).changes(audit::subject(&change));
-        line.ended(self.propose(Command::Auth(change)).await).map(drop)
     }
 
     /// Reports the simple tokens that were used here. On the leader, also lets time pass for the

@@ -8,8 +8,10 @@ use metastore_proto::config::Secret;
 use tokio::time::sleep;
 use tonic::Status;
 
+use crate::api::auth::audit::Actor;
 use crate::api::worker::users::Unready;
 use crate::api::{Worker, status};
+use crate::domain::Command;
 use crate::domain::auth::ROOT;
 use crate::domain::command::{AuthChange, PasswordHash};
 
@@ -61,5 +63,12 @@ async fn add(worker: &Worker, password: &Secret) -> Result<(), Status> {
     }
     let hash = worker.context.auth.passwords.hash(password.expose().to_owned()).await;
     let password = PasswordHash(hash.map_err(status::password)?);
-    worker.change_auth("METASTORE_ROOT_PASSWORD", AuthChange::AddRoot { password }).await
+    worker.propose(Command::Auth(AuthChange::AddRoot { password: password.clone() })).await?;
+    // All members of a new cluster propose this, each with a salt of its own. One of them wins.
+    let tables = worker.context.replica.status.auth();
+    if tables.user(ROOT).is_some_and(|root| root.password == Some(password)) {
+        let subject = "user 'root', and auth is on".to_owned();
+        Actor::local("METASTORE_ROOT_PASSWORD").changes(subject).ended(Ok(()))?;
+    }
+    Ok(())
 }

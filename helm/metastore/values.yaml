@@ -48,6 +48,151 @@ autoRejoin: ""
 # -- After a majority is lost for good: the name of the surviving pod. It becomes the only member, and the other pods join it. Works once; remove it afterwards. Read docs/operations/recovery.md first. Takes effect without a restart. (METASTORE_RECOVER_FROM)
 recoverFrom: ""
 
+auth:
+  # -- Turns on TLS for clients, TLS with certificates between members, and the user root with a generated password. A running release needs steps: read docs/operations/chart-security.md.
+  enabled: false
+  # -- Whether the chart makes keys and passwords although Helm cannot see the cluster, as in `helm template`. Each render then has new ones, so never set it for Argo CD.
+  generateWithoutCluster: false
+  rbac:
+    # -- Whether a cluster that has never had users gets the user root, and demands a user from every client. Turning it off later changes nothing: run `etcdctl auth disable`. Empty: true if `auth.enabled`, `rootPassword` or `existingSecret` is set.
+    # @schema switch
+    create: ""
+    # -- Whether the release may be without users. If false, the chart refuses values that do not turn them on.
+    allowNoneAuthentication: true
+    # -- Root's first password, at most 72 bytes. A later change reaches the Secret, but not the user. Empty: generated once.
+    # @schema password
+    rootPassword: ""
+    # -- The name of a Secret with root's first password. Overrides `rootPassword`.
+    existingSecret: ""
+    # -- The password's key in `existingSecret`. Empty: `etcd-root-password`.
+    # @schema key-or-empty
+    existingSecretPasswordKey: ""
+    # -- The cost of bcrypt for new passwords. (METASTORE_BCRYPT_COST; `10`)
+    # @schema count
+    bcryptCost: ""
+  token:
+    # -- Whether `type` counts. If false, tokens are simple.
+    enabled: true
+    # -- The tokens of a release with users. A `simple` one is good at every member and after restarts, and needs no key.
+    # @schema {"enum": ["simple", "jwt"]}
+    type: simple
+    # -- How long a simple token may stay unused. (METASTORE_AUTH_TOKEN_TTL; `300`)
+    # @schema duration-or-count
+    idleTimeout: ""
+    privateKey:
+      # -- The key in the Secret with the private key that signs JWTs.
+      # @schema key
+      filename: jwt-token.pem
+      # -- The name of that Secret. Empty: the chart generates a key once.
+      existingSecret: ""
+    # -- How JWTs are signed.
+    # @schema {"enum": ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA", "HS256", "HS384", "HS512"]}
+    signMethod: RS256
+    # -- How long a JWT is good.
+    # @schema go-duration
+    ttl: 10m
+  client:
+    # -- Whether the client port has TLS. The certificate comes from the first that is set of `useAutoTLS`, `existingSecret` and `auth.certManager.enabled`, or else from the chart. Empty: as `auth.enabled`.
+    # @schema switch
+    secureTransport: ""
+    # -- Whether the port also serves plain text, while clients move to TLS.
+    allowPlainText: false
+    # -- Whether each member makes a self-signed certificate. It encrypts, but clients cannot check it.
+    useAutoTLS: false
+    # -- The name of a Secret with the certificate and its key. Core reads a changed Secret without a restart.
+    existingSecret: ""
+    # -- The certificate's key in `existingSecret`.
+    # @schema key
+    certFilename: cert.pem
+    # -- The private key's key in `existingSecret`.
+    # @schema key
+    certKeyFilename: key.pem
+    # -- The key in `existingSecret` with the CAs of clients. If it is set, clients need a certificate. Empty: `ca.crt`, with `enableAuthentication`.
+    # @schema key-or-empty
+    caFilename: ""
+    # -- The key in the certificate's Secret with a list of revoked certificates.
+    # @schema key-or-empty
+    crlFilename: ""
+    # -- Whether clients need a certificate. Its CommonName is their user. `auth.enabled` does not turn this on.
+    enableAuthentication: false
+    # -- Host names of which a client's certificate must have one. Empty: any.
+    # @schema names
+    allowedHostnames: []
+    # -- More host names and IP addresses for a certificate of the chart or of cert-manager. It always has the Services, every pod and localhost.
+    # @schema names
+    extraNames: []
+    # -- The issuer of cert-manager for this port: `name`, `kind` and `group`. Empty: a CA for this port alone.
+    # @schema object
+    issuerRef: {}
+  peer:
+    # -- Whether the peer port has TLS. The certificate comes from the first that is set of `useAutoTLS`, `existingSecret` and `auth.certManager.enabled`, or else from the chart. Empty: as `auth.enabled`.
+    # @schema switch
+    secureTransport: ""
+    # -- Moves running members to TLS without an outage. Upgrade with `listen`, then with `advertise`, then with an empty value, and wait for each rollout. Until the last, the port also serves plain text.
+    # @schema {"enum": ["", "listen", "advertise"]}
+    migration: ""
+    # -- Whether each member makes a self-signed certificate. It encrypts, but members cannot check it.
+    useAutoTLS: false
+    # -- The name of a Secret with the certificate and its key. Core reads a changed Secret without a restart.
+    existingSecret: ""
+    # -- The certificate's key in `existingSecret`.
+    # @schema key
+    certFilename: cert.pem
+    # -- The private key's key in `existingSecret`.
+    # @schema key
+    certKeyFilename: key.pem
+    # -- The key in `existingSecret` with the CAs of members. If it is set, members need a certificate. Empty: `ca.crt`, with `enableAuthentication`.
+    # @schema key-or-empty
+    caFilename: ""
+    # -- The key in the certificate's Secret with a list of revoked certificates.
+    # @schema key-or-empty
+    crlFilename: ""
+    # -- Whether members need a certificate. With one of the chart or of cert-manager they always do. Empty: as `auth.enabled`.
+    # @schema switch
+    enableAuthentication: ""
+    # -- CommonNames of which a member's certificate must have one. Set it if the CA of `existingSecret` also signs for others. The chart adds that of its own or cert-manager's certificate.
+    # @schema names
+    allowedCommonNames: []
+    # -- Host names of which a member's certificate must have one, instead of `allowedCommonNames`.
+    # @schema names
+    allowedHostnames: []
+    # -- Whether core skips the comparison of a member's address with its certificate. A pod's address cannot be in a certificate, and DNS learns of a new pod late.
+    skipClientSANVerification: true
+    # -- The issuer of cert-manager for this port: `name`, `kind` and `group`. It must put `ca.crt` into the Secret. Empty: a CA for this port alone.
+    # @schema object
+    issuerRef: {}
+  certificates:
+    # -- Days for which the chart's certificates are valid. Its CAs are valid for ten years.
+    # @schema {"type": "integer", "minimum": 1, "maximum": 3650}
+    days: 730
+    # -- Any text, such as a date. When it changes, the chart renews its certificates with the same CAs. No pod restarts.
+    # @schema {"type": ["string", "number"]}
+    renewal: ""
+    # -- Years for which a certificate of `useAutoTLS` is valid. (METASTORE_SELF_SIGNED_CERT_VALIDITY; `1`)
+    # @schema count
+    autoTLSYears: ""
+  certManager:
+    # -- Whether cert-manager makes and renews the certificates, instead of the chart.
+    enabled: false
+    # -- How long they are valid. cert-manager renews them after two thirds of it.
+    # @schema go-duration
+    duration: 2160h
+    # -- Their private keys, as in a Certificate of cert-manager.
+    # @schema object
+    privateKey:
+      algorithm: ECDSA
+      size: 256
+      rotationPolicy: Always
+  tls:
+    # -- The oldest version of TLS, on both ports. (METASTORE_TLS_MIN_VERSION; `TLS1.2`)
+    # @schema {"enum": ["", "TLS1.2", "TLS1.3"]}
+    minVersion: ""
+    # -- The newest version of TLS. Empty: the newest that core has. (METASTORE_TLS_MAX_VERSION)
+    # @schema {"enum": ["", "TLS1.3", "TLS1.2"]}
+    maxVersion: ""
+    # -- The cipher suites of TLS 1.2, with Go's names, separated by commas. (METASTORE_CIPHER_SUITES)
+    cipherSuites: ""
+
 rbac:
   # -- Whether the sidecar may read its StatefulSet, with a Role for that one object. It then adds and removes members when the StatefulSet is scaled. Otherwise you do, with `etcdctl`.
   create: true
@@ -101,7 +246,7 @@ rateLimitsTrial: []
 # -- How long a call over its limit may be delayed before it is refused. Takes effect without a restart. (METASTORE_RATE_LIMIT_WAIT; `1s`)
 # @schema duration
 rateLimitWait: ""
-# -- IP addresses and networks of clients for which no limit holds. Takes effect without a restart. (METASTORE_RATE_LIMIT_EXEMPT)
+# -- IP addresses, networks, `user:NAME` and `cn:NAME` of clients for which no limit holds. Takes effect without a restart. (METASTORE_RATE_LIMIT_EXEMPT)
 # @schema names
 rateLimitExempt: []
 
@@ -618,6 +763,8 @@ test:
     # -- The digest of that image. Overrides the tag.
     # @schema digest
     digest: ""
+  # -- The name of a Secret with `tls.crt` and `tls.key` for `helm test`, if clients need a certificate. Empty: root's certificate, or the pair in `auth.client.existingSecret`.
+  existingSecret: ""
   # -- Resources of the pod of `helm test`.
   # @schema resources
   resources:

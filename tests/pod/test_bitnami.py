@@ -34,12 +34,12 @@ def test_each_refused_key_has_its_advice(helm):
 
 def test_the_other_keys_change_nothing(helm):
     values = all_set([*TABLE["ignored"], *TABLE["accepted"], *TABLE["refusedIfFalse"]])
-    values = merged(values, all_set(TABLE["refused"], ""))
+    values = merged(values, all_set([*TABLE["refused"], "auth.tls.enabled"], ""))
     assert rendered(release(values, helm=helm)) == rendered(release(helm=helm))
     assert f"have no effect here: {', '.join(TABLE['ignored'])}." in notes(release(values))
 
 
-@pytest.mark.parametrize(("old", "new"), TABLE["moved"].items())
+@pytest.mark.parametrize(("old", "new"), [it for it in TABLE["moved"].items() if not it[1].startswith("auth.")])
 def test_an_old_spelling_means_the_same_as_its_new_place(helm, old, new):
     base = {"service": {"type": "NodePort"}, "metrics": {"prometheusRule": {"enabled": True}}}
     base |= {} if new == "replicaCount" else {"replicaCount": 5}
@@ -50,17 +50,15 @@ def test_an_old_spelling_means_the_same_as_its_new_place(helm, old, new):
 
 
 REFUSED = [
-    ({"auth": {"rbac": {"enabled": True}}}, "auth.rbac.enabled: users and passwords"),
-    ({"auth": {"rbac": {"allowNoneAuthentication": False}}}, "auth.rbac.allowNoneAuthentication is false: users"),
-    ({"auth": {"peer": {"secureTransport": True}}}, "auth.peer.secureTransport: TLS"),
-    ({"auth": {"client": {"secureTransport": "true"}}}, "auth.client.secureTransport: TLS"),
-    ({"auth": {"tls": {"enabled": True}}, "parentChartKeys": ["auth.tls.enabled"]}, "auth.tls.enabled: TLS"),
+    ({"auth": {"rbac": {"allowNoneAuthentication": False}}}, "auth.rbac.allowNoneAuthentication is false, but there"),
+    ({"allowNoneAuthentication": False}, "auth.rbac.allowNoneAuthentication is false, but there"),
+    ({"auth": {"tls": {"enabled": True}}, "parentChartKeys": ["auth.tls.enabled"]}, "auth.tls.enabled: the parent"),
     ({"auth": {"mutualTls": True}}, "auth.mutualTls: this chart has no such value"),
     ({"networkPolicy": {"allowExternal": False}}, "networkPolicy.allowExternal is false, but every pod"),
-    (variables(ETCD_PEER_AUTO_TLS="true"), "extraEnvVars: ETCD_PEER_AUTO_TLS: TLS"),
-    (variables(METASTORE_CERT_FILE="/a.pem"), "extraEnvVars: METASTORE_CERT_FILE: TLS"),
-    (variables(ALLOW_NONE_AUTHENTICATION="no"), "extraEnvVars: ALLOW_NONE_AUTHENTICATION: users"),
-    ({"extraEnvVars": [{"name": "ETCD_ROOT_PASSWORD", "valueFrom": {"a": 1}}]}, "extraEnvVars: ETCD_ROOT_PASSWORD: us"),
+    (variables(ETCD_PEER_AUTO_TLS="true"), "extraEnvVars: ETCD_PEER_AUTO_TLS: set the values under auth"),
+    (variables(METASTORE_CERT_FILE="/a.pem"), "extraEnvVars: METASTORE_CERT_FILE: set the values under auth"),
+    (variables(ALLOW_NONE_AUTHENTICATION="no"), "auth.rbac.allowNoneAuthentication is false, but there"),
+    ({"extraEnvVars": [{"name": "ETCD_ROOT_PASSWORD", "valueFrom": {"a": 1}}]}, "extraEnvVars: ETCD_ROOT_PASSWORD: se"),
     ({"extraEnvVars": [{"name": "ETCD_MAX_TXN_OPS", "valueFrom": {"a": 1}}]}, "extraEnvVars: ETCD_MAX_TXN_OPS is a"),
     (variables(ETCD_QUOTA_BACKEND_BYTES="lots"), 'extraEnvVars: ETCD_QUOTA_BACKEND_BYTES is "lots": write a number'),
     ({"image": {"tag": "3.5.21-debian-12-r5"}}, "image.tag is 3.5.21-debian-12-r5, a tag of etcd"),
@@ -78,6 +76,8 @@ def test_a_refusal_names_the_key(helm, values, sentence):
 
 SAME = [
     (variables(ETCD_QUOTA_BACKEND_BYTES="4294967296"), {"core": {"quotaBackendBytes": 4294967296}}),
+    ({"auth": {"rbac": {"enabled": False, "existingSecret": "a"}}}, {}),
+    ({"auth": {"rbac": {"enabled": True, "existingSecret": "a"}}}, {"auth": {"rbac": {"existingSecret": "a"}}}),
     ({"terminationGracePeriodSeconds": "", "resources": {"limits": {}, "requests": {}}}, {}),
     ({"livenessProbe": {"enabled": False}}, {"core": {"liveness": "disabled"}}),
     ({"persistentVolumeClaimRetentionPolicy": {"enabled": False, "whenDeleted": "Delete"}}, {}),

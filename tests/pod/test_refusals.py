@@ -87,7 +87,7 @@ REFUSED = [
         "adminSocket is /var/lib/metastore/data/admin.sock, inside persistence.mountPath: its volume would hide the data",
     ),
     # Of Bitnami's chart.
-    ({"auth": {"rbac": {"create": True}}}, "auth.rbac.create: users and passwords are not supported yet"),
+    ({"auth": {"rbac": {"allowNoneAuthentication": False}}}, "auth.rbac.allowNoneAuthentication is false, but there are no users"),
     ({"image": {"repository": "bitnami/etcd"}}, "image.repository: moved to core.image.repository"),
 ]
 

@@ -47,6 +47,7 @@ def after(path: str, leaf) -> set[str]:
 @pytest.mark.parametrize("value", OTHERS, ids=lambda value: value.name)
 def test_no_value_touches_what_is_immutable(value):
     values = merged(needs(value.name), nested(value.name, another(value)))
+    values = merged(values, {"auth": {"generateWithoutCluster": True}})
     assert immutable_changes(BEFORE, release(values)) == set()
 
 

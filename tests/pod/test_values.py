@@ -12,6 +12,16 @@ VISIBLE = [value for value in VALUES if value.kind != "rest"]
 
 # Values that must be set for others to have an effect.
 NEEDS = {
+    ("auth.enabled", "auth.client.secureTransport", "auth.peer.secureTransport"): {"auth": {"certManager": {"enabled": True}, "rbac": {"create": False}}},
+    "auth.rbac.create": {"auth": {"rbac": {"create": False, "existingSecret": "a"}}},
+    ("auth.rbac.allowNoneAuthentication", "auth.rbac.existingSecretPasswordKey"): {"auth": {"rbac": {"existingSecret": "a"}}},
+    "auth.token.type": {"auth": {"rbac": {"existingSecret": "a"}, "token": {"privateKey": {"existingSecret": "b"}}}},
+    "auth.token.": {"auth": {"rbac": {"existingSecret": "a"}, "token": {"type": "jwt", "privateKey": {"existingSecret": "b"}}}},
+    ("auth.certManager.", "auth.client.extraNames", "auth.client.issuerRef", "auth.peer.issuerRef"): {
+        "auth": {"enabled": True, "certManager": {"enabled": True}, "rbac": {"create": False}}
+    },
+    ("auth.client.", "test.existingSecret"): {"auth": {"client": {"secureTransport": True, "existingSecret": "a", "caFilename": "b"}}},
+    "auth.peer.": {"auth": {"peer": {"secureTransport": True, "existingSecret": "a", "caFilename": "b"}}},
     "pdb.": {"replicaCount": 5},
     "nodeAffinityPreset.": {"nodeAffinityPreset": {"type": "hard", "key": "disk", "values": ["ssd"]}},
     "metrics.podMonitor.": {"metrics": {"podMonitor": {"enabled": True}}},
@@ -34,7 +44,7 @@ def merged(one: dict, two: dict) -> dict:
 
 def needs(name: str) -> dict:
     base = next((values for prefix, values in NEEDS.items() if name.startswith(prefix)), {})
-    return {} if name.endswith(".enabled") else base
+    return {} if name.endswith(".enabled") and not name.startswith("auth.") else base
 
 
 def test_what_is_made_of_values_yaml_is_what_it_says():
@@ -55,6 +65,8 @@ def test_a_value_has_a_sentence(value):
 def test_a_value_has_an_effect(value):
     if value.name in ("allowEvenReplicaCount", "parentChartKeys", "persistentVolumeClaimRetentionPolicy.whenScaled", "nameOverride"):
         return  # two only lift a refusal, one has a single allowed value; the last is seen in every name, below
+    if value.name in ("auth.generateWithoutCluster", "auth.rbac.allowNoneAuthentication", "auth.certificates.days", "auth.certificates.renewal", "auth.certManager.enabled"):
+        return  # they concern refusals, or keys that differ at every render: test_auth.py
     base = needs(value.name)
     after = merged(base, nested(value.name, another(value)))
     assert changes(release(base), release(after)), f"{value.name} changes nothing"
@@ -69,7 +81,7 @@ ALL_EMPTY = {key: None for key in KEYS if "." not in key}
 @pytest.mark.parametrize("key", KEYS)
 def test_a_key_left_empty_has_its_default(helm, key):
     """Helm drops the default: without the chart's own defaults, the NetworkPolicy or the claim would be missing."""
-    base = {} if key.startswith("nodeAffinityPreset.") else needs(key)
+    base = {} if key.startswith(("nodeAffinityPreset.", "auth.")) else needs(key)
     assert rendered(release(merged(base, nested(key, None)), helm=helm)) == rendered(release(base, helm=helm))
 
 

@@ -5,6 +5,8 @@ moved:
   statefulset.replicaCount: replicaCount
   statefulset.updateStrategy: updateStrategy.type
   etcd.initialClusterState: initialClusterState
+  auth.rbac.enabled: auth.rbac.create
+  allowNoneAuthentication: auth.rbac.allowNoneAuthentication
   resources: core.resources
   extraVolumeMounts: core.extraVolumeMounts
   startupProbe.periodSeconds: core.startupProbe.periodSeconds
@@ -28,22 +30,11 @@ moved:
 
 # Refused with this advice, unless the value is false, empty, or what `harmless` has for it.
 refused:
-  # Protection that this chart does not give.
-  auth.rbac.create: &users users and passwords are not supported yet; set it to false, and restrict networkPolicy.clients
-  auth.rbac.enabled: *users
-  auth.rbac.rootPassword: &password users and passwords are not supported yet; remove it, and restrict networkPolicy.clients
-  auth.rbac.existingSecret: *password
-  auth.client.secureTransport: &tls TLS is not supported yet; turn it off only if plain text behind the NetworkPolicy is acceptable
-  auth.client.useAutoTLS: *tls
-  auth.client.enableAuthentication: *tls
-  auth.peer.secureTransport: *tls
-  auth.peer.useAutoTLS: *tls
-  auth.peer.enableAuthentication: *tls
-  auth.tls.enabled: *tls # APISIX
-  client.secureTransport: *tls # Mayastor
-  peer.secureTransport: *tls
-  metrics.podMonitor.scheme: *tls
-  metrics.podMonitor.tlsConfig: *tls
+  # Protection that these keys do not give here.
+  client.secureTransport: set auth.client.secureTransport instead # Mayastor
+  peer.secureTransport: set auth.peer.secureTransport instead
+  metrics.podMonitor.scheme: &scrape Prometheus scrapes the sidecar, which serves plain text and no keys; remove it
+  metrics.podMonitor.tlsConfig: *scrape
   disasterRecovery.enabled: scheduled backups are not supported yet; docs/operations/backup.md has other ways
 
   startFromSnapshot.enabled: "not supported yet: copy the data with `etcdctl make-mirror` (docs/operations/migration.md)"
@@ -94,14 +85,12 @@ harmless:
   metrics.podMonitor.scheme: http
 
 refusedIfFalse:
-  auth.rbac.allowNoneAuthentication: &anonymous users and passwords are not supported yet; set it to true, and restrict networkPolicy.clients
-  allowNoneAuthentication: *anonymous
   readinessProbe.enabled: without the probe a rollout or a drain could take the quorum; set it to true
 
 # Variables of extraEnvVars, behind ETCD_ or METASTORE_. They are refused unless they are false or empty.
 refusedVariables:
-  ^(PEER_)?(AUTO_TLS|CLIENT_CERT_AUTH|(CLIENT_)?(CERT|KEY|CRL)_FILE|TRUSTED_CA_FILE|(CLIENT_)?CERT_ALLOWED_\w+)$: *tls
-  ^ROOT_PASSWORD(_FILE)?$: *password
+  ^(PEER_)?(AUTO_TLS|CLIENT_CERT_AUTH|(CERT|KEY|TRUSTED_CA)_FILE|(CLIENT_)?(CRL_FILE|CERT_ALLOWED_\w+))$: set the values under auth.client or auth.peer instead
+  ^ROOT_PASSWORD(_FILE)?$: set auth.rbac.rootPassword or auth.rbac.existingSecret instead
   ^DISCOVERY(_ENDPOINTS|_SRV|_TOKEN)?$: members find each other by the headless Service; remove it
   ^CONFIG_FILE$: *settings
 
@@ -141,16 +130,6 @@ accepted:
   - livenessProbe.successThreshold
   - persistentVolumeClaimRetentionPolicy.enabled
   # Details of what `refused` keeps switched off.
-  - auth.token
-  - auth.rbac.existingSecretPasswordKey
-  - auth.client.existingSecret
-  - auth.client.certFilename
-  - auth.client.certKeyFilename
-  - auth.client.caFilename
-  - auth.peer.existingSecret
-  - auth.peer.certFilename
-  - auth.peer.certKeyFilename
-  - auth.peer.caFilename
   - diagnosticMode.command
   - diagnosticMode.args
   - disasterRecovery.cronjob
@@ -161,6 +140,7 @@ accepted:
   # Keys that a parent chart has among etcd's values, and reads itself. APISIX:
   - prefix
   - timeout
+  - auth.tls.enabled
   - auth.tls.existingSecret
   - auth.tls.certFilename
   - auth.tls.certKeyFilename

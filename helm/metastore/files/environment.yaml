@@ -9,7 +9,8 @@
 #          Core has its part a moment after it has started. So settings with which it would refuse requests until
 #          then, such as METASTORE_MAX_REQUEST_BYTES, are not there, although core can reload them.
 #   chart: where the value comes from, if there is none in values.yaml.
-#   extra: `extraEnvVars` may have it all the same, because a released chart allowed that.
+#   extra: `extraEnvVars` may have it all the same, because a released chart allowed that. Of the variables for TLS and
+#          the password, files/bitnami.yaml refuses those that the chart sets, unless they are false or empty.
 variables:
   METASTORE_NAME: {chart: it is the name of the pod}
   METASTORE_DATA_DIR: {chart: it is the directory `data` in persistence.mountPath}
@@ -48,6 +49,35 @@ variables:
   METASTORE_WATCH_PROGRESS_NOTIFY_INTERVAL: {value: core.watchProgressNotifyInterval, into: start}
   METASTORE_METRICS: {value: metrics.detail, into: start}
   METASTORE_SHUTDOWN_GRACE: {value: core.shutdownGrace, into: start}
+  METASTORE_CERT_FILE: {chart: it is in the Secret of auth.client, extra: true}
+  METASTORE_KEY_FILE: {chart: it is in the Secret of auth.client, extra: true}
+  METASTORE_CLIENT_CERT_FILE: {chart: it has no effect, extra: true}
+  METASTORE_CLIENT_KEY_FILE: {chart: it has no effect, extra: true}
+  METASTORE_TRUSTED_CA_FILE: {chart: it is in the Secret of auth.client, extra: true}
+  METASTORE_CLIENT_CERT_AUTH: {chart: it is auth.client.enableAuthentication, extra: true}
+  METASTORE_CLIENT_CRL_FILE: {chart: it is auth.client.crlFilename, extra: true}
+  METASTORE_CLIENT_CERT_ALLOWED_HOSTNAME: {chart: it is auth.client.allowedHostnames, extra: true}
+  METASTORE_AUTO_TLS: {chart: it is auth.client.useAutoTLS, extra: true}
+  METASTORE_PEER_CERT_FILE: {chart: it is in the Secret of auth.peer, extra: true}
+  METASTORE_PEER_KEY_FILE: {chart: it is in the Secret of auth.peer, extra: true}
+  METASTORE_PEER_CLIENT_CERT_FILE: {chart: it is not set; extraEnvVars may name a file in /etc/metastore/peer-tls, extra: true}
+  METASTORE_PEER_CLIENT_KEY_FILE: {chart: it is not set; extraEnvVars may name a file in /etc/metastore/peer-tls, extra: true}
+  METASTORE_PEER_TRUSTED_CA_FILE: {chart: it is in the Secret of auth.peer, extra: true}
+  METASTORE_PEER_CLIENT_CERT_AUTH: {chart: it is auth.peer.enableAuthentication, extra: true}
+  METASTORE_PEER_CRL_FILE: {chart: it is auth.peer.crlFilename, extra: true}
+  METASTORE_PEER_CERT_ALLOWED_HOSTNAME: {chart: it is auth.peer.allowedHostnames, extra: true}
+  METASTORE_PEER_AUTO_TLS: {chart: it is auth.peer.useAutoTLS, extra: true}
+  METASTORE_PEER_CERT_ALLOWED_CN: {chart: it is auth.peer.allowedCommonNames, extra: true}
+  METASTORE_PEER_SKIP_CLIENT_SAN_VERIFICATION: {chart: it is auth.peer.skipClientSANVerification, extra: true}
+  METASTORE_SELF_SIGNED_CERT_VALIDITY: {value: auth.certificates.autoTLSYears, into: start, extra: true}
+  METASTORE_CIPHER_SUITES: {value: auth.tls.cipherSuites, into: start, extra: true}
+  METASTORE_TLS_MIN_VERSION: {value: auth.tls.minVersion, into: start, extra: true}
+  METASTORE_TLS_MAX_VERSION: {value: auth.tls.maxVersion, into: start, extra: true}
+  METASTORE_AUTH_TOKEN: {chart: it is made of auth.token, extra: true}
+  METASTORE_AUTH_TOKEN_TTL: {value: auth.token.idleTimeout, into: start, extra: true}
+  METASTORE_BCRYPT_COST: {value: auth.rbac.bcryptCost, into: start, extra: true}
+  METASTORE_ROOT_PASSWORD: {chart: the password comes as a file, extra: true}
+  METASTORE_ROOT_PASSWORD_FILE: {chart: it is in the Secret of auth.rbac, extra: true}
   METASTORE_RATE_LIMITS: {value: rateLimits, into: run}
   METASTORE_RATE_LIMITS_TRIAL: {value: rateLimitsTrial, into: run}
   METASTORE_RATE_LIMIT_WAIT: {value: rateLimitWait, into: run}

@@ -1,5 +1,11 @@
 # The script of `helm test`. It needs an image with etcdctl and a POSIX shell. Kubernetes replaces two dollar signs
 # in a row by one, so there are none here.
+if [ -n "${PASSWORD_FILE-}" ]; then
+  # `read` fails on a line without a line break.
+  IFS= read -r password <"$PASSWORD_FILE" || true
+  export ETCDCTL_USER=root ETCDCTL_PASSWORD="$password"
+fi
+
 etcdctl endpoint health
 
 etcdctl put "$KEY" "$VALUE"

@@ -21,7 +21,9 @@ spec:
     metadata:
       labels:
         {{- merge (include "metastore.selector" . | fromYaml) .Values.podLabels .Values.commonLabels | toYaml | nindent 8 }}
-      {{- with merge (dict) .Values.podAnnotations .Values.commonAnnotations }}
+      {{- /* The next upgrade reads the step from the pods. */}}
+      {{- $own := ternary (dict "metastore/peer-tls" (include "metastore.peerStep" .)) dict (not (empty .auth.peer)) }}
+      {{- with merge $own .Values.podAnnotations .Values.commonAnnotations }}
       annotations:
         {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -111,6 +113,9 @@ spec:
         - name: data
           persistentVolumeClaim:
             claimName: {{ .Values.persistence.existingClaim | quote }}
+        {{- end }}
+        {{- with include "metastore.coreSecrets" . | fromYaml }}
+        {{- include "metastore.secretVolumes" (list $ .) | trim | nindent 8 }}
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}

@@ -53,6 +53,9 @@ volumeMounts:
     mountPath: {{ dir .Values.adminSocket }}
   - name: tmp
     mountPath: /tmp
+{{- with include "metastore.coreSecrets" . | fromYaml }}
+  {{- include "metastore.secretMounts" . | trim | nindent 2 }}
+{{- end }}
 {{- with .Values.core.extraVolumeMounts }}
   {{- toYaml . | nindent 2 }}
 {{- end }}

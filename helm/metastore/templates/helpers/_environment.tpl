@@ -49,15 +49,15 @@
 {{- define "metastore.start" -}}
 {{- $chart := dict
   "METASTORE_DATA_DIR" (printf "%s/data" (trimSuffix "/" .Values.persistence.mountPath))
-  "METASTORE_LISTEN_CLIENT_URLS" (printf "http://%s:%s" .Values.core.listenHost (include "metastore.text" .Values.containerPorts.client))
-  "METASTORE_LISTEN_PEER_URLS" (printf "http://%s:%s" .Values.core.listenHost (include "metastore.text" .Values.containerPorts.peer))
+  "METASTORE_LISTEN_CLIENT_URLS" (include "metastore.listenUrls" (list . "client"))
+  "METASTORE_LISTEN_PEER_URLS" (include "metastore.listenUrls" (list . "peer"))
   "METASTORE_LEAVE_TIMEOUT" (printf "%ss" (include "metastore.leaveSeconds" .))
   "METASTORE_SIDECAR_LISTEN" (printf "[::]:%s" (include "metastore.text" .Values.containerPorts.sidecar)) -}}
 {{/* Without a volume, the data is on a disk of the node, which other programs use, too. */}}
 {{- if or .Values.persistence.sharedFilesystem (not .Values.persistence.enabled) -}}
 {{- $_ := set $chart "METASTORE_DISK_CAPACITY_BYTES" (include "metastore.bytes" .Values.persistence.size) -}}
 {{- end -}}
-{{- toYaml (merge $chart (include "metastore.set" (list . "start") | fromYaml)) -}}
+{{- toYaml (merge $chart (include "metastore.authVariables" . | fromYaml) (include "metastore.set" (list . "start") | fromYaml)) -}}
 {{- end }}
 
 {{/* The name of a ConfigMap with those variables, or empty if they are in the pod template itself. extraEnvVarsCM and extraEnvVarsSecret
@@ -151,12 +151,16 @@ envFrom:
 {{- end }}
 
 {{- define "metastore.peerUrl" -}}
-http://{{ include "metastore.podHost" . }}:{{ .Values.containerPorts.peer }}
+{{ include "metastore.scheme" (list . "peer") }}://{{ include "metastore.podHost" . }}:{{ .Values.containerPorts.peer }}
 {{- end }}
 
 {{/* The pod and the client Service. */}}
 {{- define "metastore.clientUrls" -}}
-http://{{ include "metastore.podHost" . }}:{{ .Values.containerPorts.client }},http://{{ include "metastore.serviceHost" . }}:{{ .Values.service.ports.client }}
+{{ include "metastore.scheme" (list . "client") }}://{{ include "metastore.podHost" . }}:{{ .Values.containerPorts.client }},{{ include "metastore.serviceUrl" . }}
+{{- end }}
+
+{{- define "metastore.serviceUrl" -}}
+{{ include "metastore.scheme" (list . "client") }}://{{ include "metastore.serviceHost" . }}:{{ .Values.service.ports.client }}
 {{- end }}
 
 {{/* Takes (list common own): both lists, without the common variables that the container has itself. Helm 4 refuses a name twice. */}}

@@ -4,24 +4,44 @@
 {{- lookup "apps/v1" "StatefulSet" (include "metastore.namespace" .) (include "metastore.fullname" .) | default dict | toJson -}}
 {{- end }}
 
+{{/* The installed pod template, and the pods. */}}
+{{- define "metastore.installedPods" -}}
+{{- $namespace := include "metastore.namespace" . -}}
+{{- $name := include "metastore.fullname" . -}}
+{{- $pods := list -}}
+{{- with include "metastore.installed" . | fromJson -}}
+{{- $pods = list .spec.template -}}
+{{- range until (int .spec.replicas) -}}
+{{- with lookup "v1" "Pod" $namespace (printf "%s-%d" $name .) }}{{ $pods = append $pods . }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- toJson (without $pods nil) -}}
+{{- end }}
+
+{{/* Takes (list root name). */}}
+{{- define "metastore.installedSecret" -}}
+{{- $namespace := include "metastore.namespace" (index . 0) -}}
+{{- lookup "v1" "Secret" $namespace (index . 1) | default dict | toJson -}}
+{{- end }}
+
+{{/* `true` if `lookup` works: a list is then an object, even in a namespace that does not exist yet. */}}
+{{- define "metastore.seesCluster" -}}
+{{- $all := "" -}}
+{{- if lookup "v1" "Service" (include "metastore.namespace" .) $all }}true{{ end -}}
+{{- end }}
+
 {{/* The chart's ConfigMaps that a pod, or the installed pod template, has in `envFrom`: a map from name to data. */}}
 {{- define "metastore.configMapsInUse" -}}
 {{- $namespace := include "metastore.namespace" . -}}
 {{- $name := include "metastore.fullname" . -}}
 {{- $found := dict -}}
-{{- with include "metastore.installed" . | fromJson -}}
-{{- $pods := list .spec.template -}}
-{{- range until (int .spec.replicas) -}}
-{{- with lookup "v1" "Pod" $namespace (printf "%s-%d" $name .) }}{{ $pods = append $pods . }}{{ end -}}
-{{- end -}}
-{{- range $pods }}{{ range .spec.containers }}{{ range .envFrom -}}
+{{- range include "metastore.installedPods" . | fromJsonArray }}{{ range .spec.containers }}{{ range .envFrom -}}
 {{- $used := dig "configMapRef" "name" "" . -}}
 {{- if and (regexMatch (printf "^%s(-core|-[0-9a-f]{10})?$" (regexQuoteMeta $name)) $used) (not (hasKey $found $used)) -}}
 {{- $map := lookup "v1" "ConfigMap" $namespace $used | default dict -}}
 {{- if eq (dig "metadata" "labels" "app.kubernetes.io/component" "" $map) "member" }}{{ $_ := set $found $used ($map.data | default dict) }}{{ end -}}
 {{- end -}}
 {{- end }}{{ end }}{{ end -}}
-{{- end -}}
 {{- toYaml $found -}}
 {{- end }}
 

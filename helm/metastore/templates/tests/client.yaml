@@ -1,5 +1,6 @@
 {{- include "metastore.prepare" . -}}
 {{- $name := include "metastore.fullname" . }}
+{{- $secrets := include "metastore.testSecrets" . | fromYaml }}
 apiVersion: v1
 kind: Pod
 metadata:
@@ -23,7 +24,24 @@ spec:
       {{- with include "metastore.containerSecurity" . }}{{ nindent 6 . }}{{ end }}
       env:
         - name: ETCDCTL_ENDPOINTS
-          value: http://{{ include "metastore.serviceHost" . }}:{{ .Values.service.ports.client }}
+          value: {{ include "metastore.serviceUrl" . }}
+        {{- if $secrets.trusted }}
+        - name: ETCDCTL_CACERT
+          value: /etc/metastore/trusted/ca.crt
+        {{- else if .auth.client }}
+        - name: ETCDCTL_INSECURE_SKIP_TLS_VERIFY
+          value: "true"
+        {{- end }}
+        {{- if $secrets.certificate }}
+        - name: ETCDCTL_CERT
+          value: /etc/metastore/certificate/tls.crt
+        - name: ETCDCTL_KEY
+          value: /etc/metastore/certificate/tls.key
+        {{- end }}
+        {{- if $secrets.root }}
+        - name: PASSWORD_FILE
+          value: /etc/metastore/root/password
+        {{- end }}
         # A key of its own: the test reads and deletes nothing else.
         - name: KEY
           value: metastore-helm-test/{{ $name }}
@@ -35,3 +53,9 @@ spec:
           {{- .Files.Get "files/test.sh" | trim | nindent 10 }}
       resources:
         {{- toYaml .Values.test.resources | nindent 8 }}
+  {{- with $secrets }}
+      volumeMounts:
+        {{- include "metastore.secretMounts" . | trim | nindent 8 }}
+  volumes:
+    {{- include "metastore.secretVolumes" (list $ .) | trim | nindent 4 }}
+  {{- end }}

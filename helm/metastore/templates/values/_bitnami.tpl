@@ -54,7 +54,7 @@
 {{- end }}
 
 {{/* Takes (list root schema): moves an ETCD_ variable of extraEnvVars to the chart's value for it, unless that is set, and refuses
-variables that ask for protection. Other ETCD_ variables stay, and NOTES.txt warns about them. */}}
+variables for which the chart must mount files. Other ETCD_ variables stay, and NOTES.txt warns about them. */}}
 {{- define "metastore.translateVariables" -}}
 {{- $root := index . 0 }}{{ $schema := index . 1 -}}
 {{- $rows := (include "metastore.variables" $root | fromYaml).variables -}}
@@ -70,9 +70,7 @@ variables that ask for protection. Other ETCD_ variables stay, and NOTES.txt war
 {{- include "metastore.note" (list $root "reasons" (printf "%s: %s: %s" $where $variable.name $advice)) -}}
 {{- end -}}
 {{- end -}}
-{{- if and (eq $name "ALLOW_NONE_AUTHENTICATION") $isOff -}}
-{{- include "metastore.note" (list $root "reasons" (printf "%s: %s: users and passwords are not supported yet" $where .name)) -}}
-{{- end -}}
+{{- if and (eq $name "ALLOW_NONE_AUTHENTICATION") $isOff }}{{ $_ := set $root.Values.auth.rbac "allowNoneAuthentication" false }}{{ end -}}
 {{- $path := ternary (dig (print "METASTORE_" $name) "value" "" $rows) "" (hasPrefix "ETCD_" .name) -}}
 {{- $new := dict -}}
 {{- include "metastore.find" (list $root $path $new) -}}

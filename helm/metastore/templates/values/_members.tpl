@@ -43,14 +43,14 @@
 {{- toYaml $no -}}
 {{- end }}
 
-{{/* Members store each other's peer URLs. A single member never uses its own. */}}
+{{/* Members store each other's peer URLs. A single member never uses its own. The scheme may change. */}}
 {{- define "metastore.refusePeerUrl" -}}
 {{- $no := list -}}
-{{- $url := include "metastore.peerUrl" . -}}
+{{- $url := include "metastore.peerUrl" . | replace "https://" "http://" -}}
 {{- with include "metastore.installed" . | fromJson -}}
 {{- if gt (max .spec.replicas $.Values.replicaCount) 1 -}}
 {{- range (first .spec.template.spec.containers).env -}}
-{{- if and (eq .name "METASTORE_INITIAL_ADVERTISE_PEER_URLS") (ne (toString .value) $url) -}}
+{{- if and (eq .name "METASTORE_INITIAL_ADVERTISE_PEER_URLS") (ne (toString .value | replace "https://" "http://") $url) -}}
 {{- $no = append $no (printf "containerPorts.peer or clusterDomain has changed: the members know each other as %s; set both as they are in that URL" .value) -}}
 {{- end -}}
 {{- end -}}

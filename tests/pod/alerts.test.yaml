@@ -17,6 +17,8 @@ tests:
       - {series: 'etcd_server_proposals_committed_total{namespace="shop",pod="store-metastore-0"}', values: '600+600x400'}
       - {series: 'etcd_server_proposals_applied_total{namespace="shop",pod="store-metastore-0"}', values: '600+600x400'}
       - {series: 'etcd_server_proposals_applied_total{namespace="shop",pod="store-metastore-1"}', values: '0+600x400'}
+      - {series: 'metastore_tls_expiry_timestamp_seconds{namespace="shop",pod="store-metastore-0",file="cert_file"}', values: '2592000x400'}
+      - {series: 'metastore_tls_reload_failed{namespace="shop",pod="store-metastore-0",port="client"}', values: '0x400'}
       - {series: 'metastore_wrong_rows_replaced{namespace="shop",pod="store-metastore-0"}', values: '0x400'}
       - {series: 'grpc_server_handled_total{namespace="shop",pod="store-metastore-0",grpc_type="unary",grpc_service="etcdserverpb.KV",grpc_method="Put",grpc_code="OK"}', values: '0+600x400'}
       - {series: 'grpc_server_handled_total{namespace="shop",pod="store-metastore-0",grpc_type="unary",grpc_service="etcdserverpb.KV",grpc_method="Put",grpc_code="Unavailable"}', values: '0+6x400'}
@@ -556,3 +558,35 @@ tests:
         alertname: MetastoreCallsRefused
         exp_alerts:
           - exp_labels: {namespace: shop, pod: store-metastore-0, rule: Put=5/10, severity: warning}
+  - name: certificates end in 30 days, 20 days, an hour and before now; lists in two days and before now
+    interval: 1m
+    input_series:
+      - {series: 'metastore_tls_expiry_timestamp_seconds{namespace="shop",pod="store-metastore-0",file="trusted_ca_file"}', values: '2592000x20'}
+      - {series: 'metastore_tls_expiry_timestamp_seconds{namespace="shop",pod="store-metastore-0",file="cert_file"}', values: '1728000x20'}
+      - {series: 'metastore_tls_expiry_timestamp_seconds{namespace="shop",pod="store-metastore-0",file="peer_cert_file"}', values: '3600x20'}
+      - {series: 'metastore_tls_expiry_timestamp_seconds{namespace="shop",pod="store-metastore-0",file="peer_trusted_ca_file"}', values: '1x20'}
+      - {series: 'metastore_tls_expiry_timestamp_seconds{namespace="shop",pod="store-metastore-0",file="client_crl_file"}', values: '172800x20'}
+      - {series: 'metastore_tls_expiry_timestamp_seconds{namespace="shop",pod="store-metastore-0",file="peer_crl_file"}', values: '1x20'}
+    alert_rule_test:
+      - eval_time: 18m
+        alertname: MetastoreCertificateExpiring
+        exp_alerts:
+          - exp_labels: {namespace: shop, pod: store-metastore-0, file: cert_file, severity: warning}
+          - exp_labels: {namespace: shop, pod: store-metastore-0, file: peer_cert_file, severity: warning}
+          - exp_labels: {namespace: shop, pod: store-metastore-0, file: peer_trusted_ca_file, severity: warning}
+          - exp_labels: {namespace: shop, pod: store-metastore-0, file: peer_crl_file, severity: warning}
+      - eval_time: 18m
+        alertname: MetastoreCertificateExpired
+        exp_alerts:
+          - exp_labels: {namespace: shop, pod: store-metastore-0, file: peer_cert_file, severity: critical}
+          - exp_labels: {namespace: shop, pod: store-metastore-0, file: peer_trusted_ca_file, severity: critical}
+  - name: the files of one port stay unusable, those of the other are swapped one by one
+    interval: 1m
+    input_series:
+      - {series: 'metastore_tls_reload_failed{namespace="shop",pod="store-metastore-0",port="peer"}', values: '1x20'}
+      - {series: 'metastore_tls_reload_failed{namespace="shop",pod="store-metastore-0",port="client"}', values: '0x4 1 1 0x10'}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: MetastoreCertificateReloadFailed
+        exp_alerts:
+          - exp_labels: {namespace: shop, pod: store-metastore-0, port: peer, severity: warning}

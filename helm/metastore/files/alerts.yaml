@@ -242,3 +242,27 @@ alerts:
     severity: warning
     summary: A changed setting was refused.
     description: "{{ $labels.pod }}: the sidecar or core refused the newest settings and keeps the previous ones."
+
+  # cert-manager renews a certificate of 90 days 30 days before its end. A revocation list is often made for one week only.
+  - alert: MetastoreCertificateExpiring
+    expr: |
+      (metastore_tls_expiry_timestamp_seconds{WHERE,file!~".*crl_file"} - time()) < 21 * 24 * 60 * 60
+      or (metastore_tls_expiry_timestamp_seconds{WHERE,file=~".*crl_file"} - time()) < 0
+    for: 15m
+    severity: warning
+    summary: A certificate expires within three weeks, or a revocation list is out of date.
+    description: "{{ $labels.pod }}: renew {{ $labels.file }}; core reads the new one without a restart."
+
+  - alert: MetastoreCertificateExpired
+    expr: (metastore_tls_expiry_timestamp_seconds{WHERE,file!~".*crl_file"} - time()) < 24 * 60 * 60
+    for: 5m
+    severity: critical
+    summary: A certificate has expired, or will within a day.
+    description: "{{ $labels.pod }}: new connections fail when the certificate in {{ $labels.file }} has expired."
+
+  - alert: MetastoreCertificateReloadFailed
+    expr: metastore_tls_reload_failed{WHERE} == 1
+    for: 5m
+    severity: warning
+    summary: Changed TLS files are not usable.
+    description: "{{ $labels.pod }}: the {{ $labels.port }} port serves the previous files, and core would not start with the new ones."

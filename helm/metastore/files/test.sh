@@ -4,6 +4,8 @@ if [ -n "${PASSWORD_FILE-}" ]; then
   # `read` fails on a line without a line break.
   IFS= read -r password <"$PASSWORD_FILE" || true
   export ETCDCTL_USER=root ETCDCTL_PASSWORD="$password"
+  # The login is part of the connection's 2 s, and hashing a password is slow on a busy node.
+  export ETCDCTL_DIAL_TIMEOUT=10s
 fi
 
 etcdctl endpoint health

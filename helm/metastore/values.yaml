@@ -54,7 +54,7 @@ auth:
   # -- Whether the chart makes keys and passwords although Helm cannot see the cluster, as in `helm template`. Each render then has new ones, so never set it for Argo CD.
   generateWithoutCluster: false
   rbac:
-    # -- Whether a cluster that has never had users gets the user root, and demands a user from every client. Turning it off later changes nothing: run `etcdctl auth disable`. Empty: true if `auth.enabled`, `rootPassword` or `existingSecret` is set.
+    # -- Whether a cluster without the user root gets it, and demands a user from every client. Turning it off later changes nothing: run `etcdctl auth disable`. Empty: true if `auth.enabled`, `rootPassword` or `existingSecret` is set.
     # @schema switch
     create: ""
     # -- Whether the release may be without users. If false, the chart refuses values that do not turn them on.

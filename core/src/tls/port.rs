@@ -55,6 +55,8 @@ pub struct Port {
 }
 
 impl Port {
+    /// The beginning of the error of [`Self::connect`] for a member that answers.
+    pub const HANDSHAKE_FAILED: &str = "the TLS handshake has failed";
     pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
     pub fn expiries(&self) -> Vec<Expiry> {
@@ -111,7 +113,7 @@ impl Port {
             connection.detach().map(|()| connection)
         };
         let ended = self.runtime.spawn(handshake).await.map_err(|error| error.to_string())?;
-        ended.map_err(|error| format!("the TLS handshake has failed: {}", reason(&error)))
+        ended.map_err(|error| format!("{}: {}", Self::HANDSHAKE_FAILED, reason(&error)))
     }
 
     /// Keeps the certificates of the other side, if `used` has verified them.

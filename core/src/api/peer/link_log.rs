@@ -10,6 +10,7 @@ use tonic::{Code, Status};
 
 use crate::api::transport::protocol::REMOVED;
 use crate::replica::MemberStatus;
+use crate::tls::Port;
 
 /// Longer than the restart of a member usually takes.
 const OUTAGE_LONG: Duration = Duration::from_secs(30);
@@ -72,7 +73,7 @@ impl LinkLog {
         let is_refused = matches!(
             ended.code(),
             Code::PermissionDenied | Code::FailedPrecondition | Code::InvalidArgument
-        );
+        ) || ended.message().starts_with(Port::HANDSHAKE_FAILED);
         if !is_long && !is_refused {
             return is_first.then_some(Severity::Info);
         }

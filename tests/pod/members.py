@@ -15,8 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from cluster import stories
-from cluster.control_plane import ControlPlane
-from cluster.members import Members
+from cluster.members import Members, PlaneOnMembers
 from cluster.patient import PatientApi
 
 TOLD = [stories.objects, stories.custom_resources, stories.leases, stories.watches, stories.pages, stories.events_expire]
@@ -37,7 +36,7 @@ def main() -> int:
 def run(directory: Path, fault: Callable[[Members], None]) -> int:
     """Returns how many stories failed."""
     members = Members(Path(os.environ["METASTORE_CORE_BIN"]), directory / "members")
-    plane = ControlPlane(directory, Path(os.environ["METASTORE_KUBERNETES_DIR"]), members.urls)
+    plane = PlaneOnMembers(directory, Path(os.environ["METASTORE_KUBERNETES_DIR"]), members)
     try:
         seconds = plane.start()
         plane.api = PatientApi(plane.port, plane.certificates, "admin")

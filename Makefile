@@ -44,7 +44,7 @@ test-pod: build ## Test the chart and its dashboard, and run the pod with images
 	tests/pod/tools >/dev/null; \
 	tests/dashboard/tools >/dev/null || [[ $$? == 3 ]]; \
 	.ci/beside 'tests/pod/run "$$CARGO_TARGET_DIR/debug"' 'nice tests/pod/chart --sample' 'tests/dashboard/run $(programs)'; \
-	tests/pod/run --replicas "$$CARGO_TARGET_DIR/debug" --only install_three,kill_leader,wipe_volume --jobs 3
+	tests/pod/run --replicas "$$CARGO_TARGET_DIR/debug" --only install_three,kill_leader,wipe_volume,secure_install --jobs 3
 
 test-replicas: build $(abspath $(cache))/released/$(released)/metastore-sidecar ## Run every scenario of several pods under the real controllers; ONLY=a,b selects (needs root).
 	@.ci/need iptables; . .ci/env; METASTORE_RELEASED_DIR="$(abspath $(cache))/released/$(released)" \

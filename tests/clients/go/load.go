@@ -2,6 +2,8 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"flag"
 	"fmt"
 	"io"
@@ -18,9 +20,8 @@ import (
 )
 
 const (
-	loadClients         = 5
-	loadWritesPerSecond = 200
-	loadCallTimeout     = 5 * time.Second
+	loadClients     = 5
+	loadCallTimeout = 5 * time.Second
 )
 
 // load writes at a fixed rate until its standard input ends, and prints a line for each call: the time of its end in
@@ -29,13 +30,28 @@ func load(args []string) int {
 	flags := flag.NewFlagSet("load", flag.ExitOnError)
 	endpoints := flags.String("endpoints", "", "a file with the ready endpoints of a Service, read for each connection")
 	prefix := flags.String("prefix", "load/", "of the keys")
+	rate := flags.Int("rate", 200, "writes in a second")
+	ca := flags.String("cacert", "", "a file with the CA of a store that has TLS")
+	passwordFile := flags.String("password-file", "", "a file with root's password, if the store has users")
 	flags.Parse(args)
 
+	scheme, user, password := "http", "", ""
+	var secure *tls.Config
+	if *ca != "" {
+		scheme, secure = "https", &tls.Config{RootCAs: x509.NewCertPool()}
+		secure.RootCAs.AppendCertsFromPEM(must(os.ReadFile(*ca)))
+	}
+	if *passwordFile != "" {
+		user, password = "root", string(must(os.ReadFile(*passwordFile)))
+	}
 	var clients []*clientv3.Client
 	for number := range loadClients {
 		clients = append(clients, must(clientv3.New(clientv3.Config{
 			// The dialer ignores this address.
-			Endpoints:            []string{"http://127.0.0.1:2379"},
+			Endpoints:            []string{scheme + "://127.0.0.1:2379"},
+			TLS:                  secure,
+			Username:             user,
+			Password:             password,
 			DialOptions:          []grpc.DialOption{grpc.WithContextDialer(serviceDialer(*endpoints, number))},
 			DialKeepAliveTime:    10 * time.Second,
 			DialKeepAliveTimeout: 3 * time.Second,
@@ -48,7 +64,7 @@ func load(args []string) int {
 		close(over)
 	}()
 	var calls sync.WaitGroup
-	ticks := time.Tick(time.Second / loadWritesPerSecond)
+	ticks := time.Tick(time.Second / time.Duration(*rate))
 	for number := 0; ; number++ {
 		select {
 		case <-over:

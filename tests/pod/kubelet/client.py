@@ -155,10 +155,10 @@ def value(key: str) -> str:
     return f"value of {key}"
 
 
-def etcdctl(address: str, *words: str, timeout: float = 30) -> str:
+def etcdctl(address: str, *words: str, timeout: float = 30, variables: dict[str, str] | None = None) -> str:
     """Of tests/tools, from outside of the pod. An error is its message."""
     program = os.path.join(os.environ["METASTORE_ETCDCTL_DIR"], "etcdctl")
-    environment = {"PATH": "/usr/bin:/bin", "ETCDCTL_ENDPOINTS": f"http://{address}:2379"}
+    environment = {"PATH": "/usr/bin:/bin", "ETCDCTL_ENDPOINTS": f"http://{address}:2379", **(variables or {})}
     done = subprocess.run([program, *words], capture_output=True, text=True, timeout=timeout, env=environment)
     if done.returncode:
         raise RuntimeError(f"etcdctl {words[0]}: {done.stderr.strip().splitlines()[-1] if done.stderr else done.returncode}")

@@ -4,6 +4,7 @@ A field that is not known here is refused: nothing of a spec is left out in sile
 """
 
 import base64
+import os
 import re
 import time
 from pathlib import Path
@@ -142,7 +143,7 @@ class Setting:
             self._own(at)
         elif kind in ("configMap", "secret"):
             self.files[volume["name"]] = (at, source)
-            self._project(at, self._shown(source))
+            self._project(at, self._shown(source), source.get("defaultMode", 0o644))
         elif kind == "projected":
             self._project(at, {path: text for it in source["sources"] for path, text in self._projected(it).items()})
         else:
@@ -159,12 +160,14 @@ class Setting:
         command("chmod", "--recursive", "g+rwX", at)
         command("chmod", "g+s", at)
 
-    def _project(self, at: Path, data: dict[str, bytes]) -> None:
+    def _project(self, at: Path, data: dict[str, bytes], mode: int = 0o644) -> None:
         """Files as kubelet writes them: behind a link that changes all of them at once."""
         fresh = at / f"..{time.monotonic_ns()}"
         fresh.mkdir()
         for key, content in data.items():
             (fresh / key).write_bytes(content)
+            os.chown(fresh / key, 0, self.security.get("fsGroup", 0))
+            (fresh / key).chmod(mode)
             if not (at / key).is_symlink():
                 (at / key).symlink_to(f"..data/{key}")
         (at / "..fresh").symlink_to(fresh.name)
@@ -174,7 +177,7 @@ class Setting:
         """ConfigMaps and Secrets have changed: mounted files follow, variables do not."""
         self.objects = objects
         for at, source in self.files.values():
-            self._project(at, self._shown(source))
+            self._project(at, self._shown(source), source.get("defaultMode", 0o644))
 
     def variables(self, container: dict) -> dict[str, str]:
         found = {}

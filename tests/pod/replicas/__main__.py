@@ -19,6 +19,7 @@ from cluster.agent import Agent
 from cluster.stories import RESTRICTED
 from kubelet.node import Node
 from kubelet.pod import Pod
+from replicas import security  # noqa: F401 (it adds its scenarios)
 from replicas.plane import Plane
 from replicas.release import Release, Step
 from replicas.scenarios import SCENARIOS, Skipped

@@ -22,15 +22,15 @@ class Call:
 
 
 class Load:
-    """`endpoints` returns the ready addresses of the client Service."""
+    """`endpoints` returns the ready addresses of the client Service. `flags` are further ones of the program."""
 
-    def __init__(self, directory: Path, prefix: str, endpoints: Callable[[], list[str]]) -> None:
+    def __init__(self, directory: Path, prefix: str, endpoints: Callable[[], list[str]], flags: list[str]) -> None:
         self.prefix, self.endpoints, self.file = prefix, endpoints, directory / "endpoints"
         self.calls: list[Call] = []
         self.last_acknowledged = [0.0] * CLIENTS
         self.publish()
         words = [os.environ["METASTORE_LOAD_BIN"], "load", f"--endpoints={self.file}", f"--prefix={prefix}"]
-        self.process = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        self.process = subprocess.Popen(words + flags, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         self.threads = [threading.Thread(target=it, daemon=True) for it in (self.read, self.follow)]
         for thread in self.threads:
             thread.start()

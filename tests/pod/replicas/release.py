@@ -1,5 +1,6 @@
 """A release of the chart in the cluster: what an operator does to it, and the checks that follow each step."""
 
+import base64
 import contextlib
 import json
 import re
@@ -59,6 +60,7 @@ class Release:
         self.directory.mkdir(parents=True)
         self.values = SMALL
         self.replicas = 0
+        self.writes_per_second = 200
         self.load: Load | None = None
         self.cluster_id: int | None = None
         self.others: list[Release] = []
@@ -89,7 +91,13 @@ class Release:
         self.start_load()
 
     def start_load(self) -> None:
-        self.load = Load(self.directory, f"{self.name}/", self.endpoints)
+        flags = [f"--rate={self.writes_per_second}"]
+        if self.is_secure:
+            flags += [
+                f"--cacert={self.secret_file('-client-tls', 'ca.crt')}",
+                f"--password-file={self.password_file()}",
+            ]
+        self.load = Load(self.directory, f"{self.name}/", self.endpoints, flags)
         self.writes_go_on()
 
     def scale(self, replicas: int) -> None:
@@ -137,8 +145,37 @@ class Release:
     def endpoints(self) -> list[str]:
         return self.agent.node.dns.zone.get(f"{self.stateful_set}.{self.namespace}.svc.cluster.local", [])
 
+    @property
+    def is_secure(self) -> bool:
+        return self.values.get("auth", {}).get("enabled", False)
+
+    def secret(self, suffix: str) -> dict[str, bytes]:
+        """The data of the Secret whose name is that of the StatefulSet with this suffix."""
+        stored = self.plane.api.get(f"/api/v1/namespaces/{self.namespace}/secrets/{self.stateful_set}{suffix}")
+        return {key: base64.b64decode(text) for key, text in stored["data"].items()}
+
+    def secret_file(self, suffix: str, key: str) -> Path:
+        file = self.directory / f"secret{suffix}-{key}"
+        file.write_bytes(self.secret(suffix)[key])
+        return file
+
+    def password_file(self) -> Path:
+        return self.secret_file("", "etcd-root-password")
+
+    def access(self, ordinal: int) -> dict[str, str]:
+        """The variables of etcdctl for root. It uses the pod's address, which is in no certificate."""
+        if not self.is_secure:
+            return {}
+        return {
+            "ETCDCTL_ENDPOINTS": f"https://{self.pod(ordinal).address}:2379",
+            "ETCDCTL_INSECURE_SKIP_TLS_VERIFY": "true",
+            "ETCDCTL_DIAL_TIMEOUT": "10s",
+            "ETCDCTL_USER": f"root:{self.password_file().read_text()}",
+        }
+
     def etcdctl(self, ordinal: int, *words: str) -> dict:
-        return json.loads(etcdctl(self.pod(ordinal).address, *words, "--write-out=json"))
+        address = self.pod(ordinal).address
+        return json.loads(etcdctl(address, *words, "--write-out=json", variables=self.access(ordinal)))
 
     def members(self, ordinal: int = 0) -> dict[str, int]:
         """The id of each member by its name."""
@@ -202,7 +239,8 @@ class Release:
         self.settle()
         acknowledged = self.load.acknowledged()
         for ordinal, pod in self.pods().items():
-            values = etcdctl(pod.address, "get", "--prefix", self.load.prefix, "--print-value-only")
+            words = ["get", "--prefix", self.load.prefix, "--print-value-only"]
+            values = etcdctl(pod.address, *words, variables=self.access(ordinal))
             lost = acknowledged - set(values.split())
             assert not lost, f"pod {ordinal} lacks {len(lost)} acknowledged writes, the first {min(lost)}"
         return len(acknowledged)

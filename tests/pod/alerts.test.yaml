@@ -558,11 +558,11 @@ tests:
         alertname: MetastoreCallsRefused
         exp_alerts:
           - exp_labels: {namespace: shop, pod: store-metastore-0, rule: Put=5/10, severity: warning}
-  - name: certificates end in 30 days, 20 days, an hour and before now; lists in two days and before now
+  - name: certificates end in 30 days, 10 days, an hour and before now; lists in two days and before now
     interval: 1m
     input_series:
       - {series: 'metastore_tls_expiry_timestamp_seconds{namespace="shop",pod="store-metastore-0",file="trusted_ca_file"}', values: '2592000x20'}
-      - {series: 'metastore_tls_expiry_timestamp_seconds{namespace="shop",pod="store-metastore-0",file="cert_file"}', values: '1728000x20'}
+      - {series: 'metastore_tls_expiry_timestamp_seconds{namespace="shop",pod="store-metastore-0",file="cert_file"}', values: '864000x20'}
       - {series: 'metastore_tls_expiry_timestamp_seconds{namespace="shop",pod="store-metastore-0",file="peer_cert_file"}', values: '3600x20'}
       - {series: 'metastore_tls_expiry_timestamp_seconds{namespace="shop",pod="store-metastore-0",file="peer_trusted_ca_file"}', values: '1x20'}
       - {series: 'metastore_tls_expiry_timestamp_seconds{namespace="shop",pod="store-metastore-0",file="client_crl_file"}', values: '172800x20'}

@@ -246,11 +246,11 @@ alerts:
   # cert-manager renews a certificate of 90 days 30 days before its end. A revocation list is often made for one week only.
   - alert: MetastoreCertificateExpiring
     expr: |
-      (metastore_tls_expiry_timestamp_seconds{WHERE,file!~".*crl_file"} - time()) < 21 * 24 * 60 * 60
+      (metastore_tls_expiry_timestamp_seconds{WHERE,file!~".*crl_file"} - time()) < 14 * 24 * 60 * 60
       or (metastore_tls_expiry_timestamp_seconds{WHERE,file=~".*crl_file"} - time()) < 0
     for: 15m
     severity: warning
-    summary: A certificate expires within three weeks, or a revocation list is out of date.
+    summary: A certificate expires within two weeks, or a revocation list is out of date.
     description: "{{ $labels.pod }}: renew {{ $labels.file }}; core reads the new one without a restart."
 
   - alert: MetastoreCertificateExpired

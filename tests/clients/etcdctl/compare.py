@@ -2,6 +2,7 @@
 """Runs commands.txt against metastore and etcd and prints where etcdctl's output differs.
 
   compare.py --core target/release/metastore-core      exit 0 only when equal
+  compare.py --core target/release/metastore-core --users    users.txt instead, over TLS
   compare.py --self-test                               etcd against etcd, and the normaliser against hidden differences
   compare.py --endpoints http://…:1 http://…:2 --format json    stores of yours, both fresh
 """
@@ -25,6 +26,8 @@ BUILD_TOOLS = HERE.parent.parent / "tools" / "build"
 class Running:
     """A server that is running already."""
 
+    certificate = None
+
     def __init__(self, endpoint):
         self.endpoint = self.label = endpoint
 
@@ -38,7 +41,7 @@ class Running:
 def main():
     options = parse_options()
     tools = Path(options.tools or subprocess.check_output([BUILD_TOOLS], text=True).strip())
-    commands = script.read(HERE / "commands.txt", options.section)
+    commands = script.read(HERE / ("users.txt" if options.users else "commands.txt"), options.section)
     etcd, core = tools / "etcd", options.core or tools / "etcd"
     equal = True
     for output in options.format or script.FORMATS:
@@ -46,7 +49,7 @@ def main():
             left, right = map(Running, options.endpoints)
             records = run_both(tools / "etcdctl", left, right, output, commands)
         else:
-            with Server(etcd) as left, Server(core) as right:
+            with Server(etcd, tls=options.users) as left, Server(core, tls=options.users) as right:
                 records = run_both(tools / "etcdctl", left, right, output, commands)
         equal &= report(output, *records)
         if options.self_test:
@@ -63,6 +66,7 @@ def parse_options():
     parser.add_argument("--tools", help="directory of etcd and etcdctl; tests/tools/build by default")
     parser.add_argument("--format", action="append", choices=script.FORMATS)
     parser.add_argument("--section", action="append", help="only this section; may be repeated")
+    parser.add_argument("--users", action="store_true", help="run users.txt, over TLS")
     options = parser.parse_args()
     if options.endpoints and len(options.format or ()) != 1:
         parser.error("--endpoints needs one --format: each format expects fresh stores")

@@ -78,6 +78,8 @@ class Runner:
     def __init__(self, etcdctl, server, output):
         self.server, self.output = server, output
         self.base = [str(etcdctl), f"--endpoints={server.endpoint}"]
+        if server.certificate:
+            self.base.append(f"--cacert={server.certificate}")
         # What {NAME} in a command stands for.
         self.words = {}
         self.names = self._identity()

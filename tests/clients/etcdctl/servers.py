@@ -8,6 +8,7 @@ import re
 import shutil
 import signal
 import socket
+import ssl
 import subprocess
 import tempfile
 import time
@@ -19,6 +20,7 @@ READY_S = 30
 STOP_S = 10
 ELECTION_MS = "5000"
 MEMBERS = 3
+MAKE_CERTIFICATE = Path(__file__).resolve().parent.parent / "certificate"
 
 
 # Below the range from which the kernel takes ports for outgoing connections: no other process takes one first.
@@ -35,10 +37,12 @@ def free_port():
 class Server:
     """Use as a context manager: entered, it answers; left, its process and its data are gone."""
 
-    def __init__(self, binary, name="default"):
-        self.binary, self.name = Path(binary), name
+    def __init__(self, binary, name="default", tls=False):
+        self.binary, self.name, self.tls, self.certificate = Path(binary), name, tls, None
         self.label = self.binary.name
         self.endpoint, self.peer_url = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
+        if tls:
+            self.endpoint = self.endpoint.replace("http:", "https:")
 
     def __enter__(self):
         self.start([self], "new")
@@ -54,6 +58,13 @@ class Server:
         self.root = Path(tempfile.mkdtemp(prefix=f"{self.label}-"))
         self.log = self.root / "log"
         command, environment = self._command(",".join(f"{it.name}={it.peer_url}" for it in members), state)
+        if self.tls:
+            subprocess.run([MAKE_CERTIFICATE, self.root], check=True)
+            self.certificate = self.root / "server.crt"
+            prefix = "ETCD" if self.label == "etcd" else "METASTORE"
+            environment |= {f"{prefix}_CERT_FILE": str(self.certificate), f"{prefix}_KEY_FILE": str(self.root / "server.key")}
+            # etcdctl gives a login 2 s, also on a busy machine.
+            environment[f"{prefix}_BCRYPT_COST"] = "4"
         with self.log.open("wb") as log:
             self.process = subprocess.Popen(
                 command, env=environment, stdout=log, stderr=log, stdin=subprocess.DEVNULL, cwd=self.root
@@ -104,11 +115,12 @@ class Server:
         return [str(self.binary)], inherited | settings
 
     def wait_until_ready(self):
+        context = ssl.create_default_context(cafile=self.certificate) if self.tls else None
         deadline = time.monotonic() + READY_S
         while time.monotonic() < deadline:
             self.check_alive()
             try:
-                with urllib.request.urlopen(f"{self.endpoint}/readyz", timeout=1):
+                with urllib.request.urlopen(f"{self.endpoint}/readyz", timeout=1, context=context):
                     return
             except (urllib.error.URLError, OSError):
                 time.sleep(0.05)
@@ -117,6 +129,8 @@ class Server:
 
 class Cluster:
     """Members of one kind, and a spare one that is started later. Use it as a context manager, as a server."""
+
+    certificate = None
 
     def __init__(self, binary):
         self.members = [Server(binary, f"m{number}") for number in range(MEMBERS)]

@@ -2,6 +2,7 @@
 //
 //	check --endpoint http://127.0.0.1:2379 [--only name]
 //	check limits --endpoint http://…                      a store with limits of rates (limits.go)
+//	check users --endpoint https://…                      a fresh store with TLS (users.go)
 //	check storm --core target/release/metastore-core      limits under load, with a core that is killed (storm.go)
 //	check rolling --core target/release/metastore-core    three members that restart under load (rolling.go)
 //	check load --endpoints FILE                           200 writes a second through a Service (load.go)
@@ -46,6 +47,10 @@ func main() {
 	}
 	if len(os.Args) > 1 && os.Args[1] == "limits" {
 		groups = [][]check{limitChecks}
+		os.Args = append(os.Args[:1], os.Args[2:]...)
+	}
+	if len(os.Args) > 1 && os.Args[1] == "users" {
+		groups = [][]check{userChecks}
 		os.Args = append(os.Args[:1], os.Args[2:]...)
 	}
 	endpoint := flag.String("endpoint", "http://127.0.0.1:2379", "client URL of the server")

@@ -138,7 +138,7 @@ $(abspath $(cache))/released/%/metastore-core $(abspath $(cache))/released/%/met
 	mv "$$CARGO_TARGET_DIR"/debug/metastore-{core,sidecar} "$(@D)"
 	@rm -rf "$(@D)/source" "$(@D)/target"
 
-test-etcd: build ## Run etcd's own tests of one member and of three against core (needs Go).
+test-etcd: build ## Run etcd's own tests of clusters, users and TLS against core (needs Go).
 	@. .ci/env; \
 	export $(call binaries,debug); \
 	echo "step: etcd's own tests"; \

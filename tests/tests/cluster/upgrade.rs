@@ -4,17 +4,22 @@
 use std::path::PathBuf;
 
 use metastore_proto::etcdserverpb as pb;
+use metastore_tests::client::requests::key;
+use metastore_tests::client::{CallResult, assert_refused};
 use metastore_tests::cluster::{LIMIT, Members, launch_by, list};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, core_binary, released_binary};
 use metastore_tests::seed::seeded;
+use pb::auth_client::AuthClient;
 use tempfile::TempDir;
+use tonic::{Code, Request};
 
 use crate::harness::load::{Load, Totals};
 use crate::harness::operator::make_leader;
 
 /// Acknowledged writes after each step, before the next one begins.
 const WRITES: u64 = 300;
+const PASSWORD: &str = "a password";
 
 #[derive(Debug, Clone, Copy)]
 enum Version {
@@ -105,6 +110,24 @@ impl Upgrade {
         }
         panic!("the leader has changed during each of three joins");
     }
+
+    async fn add_root(&self, index: usize) -> CallResult<()> {
+        let (name, password) = ("root".to_owned(), PASSWORD.to_owned());
+        let request = pb::AuthUserAddRequest { name, password, ..Default::default() };
+        AuthClient::new(self.members.client(index).channel()).user_add(request).await.map(drop)
+    }
+
+    /// These members are new, and refuse to change users and roles.
+    async fn assert_no_users(&self, indexes: &[usize]) {
+        for &index in indexes {
+            let mut auth = AuthClient::new(self.members.client(index).channel());
+            let role = auth.role_add(pb::AuthRoleAddRequest { name: "role".into() }).await;
+            for status in [self.add_root(index).await.unwrap_err(), role.unwrap_err()] {
+                let says_why = status.message().starts_with("metastore: users and roles need");
+                assert!(status.code() == Code::FailedPrecondition && says_why, "{status}");
+            }
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -135,5 +158,44 @@ async fn a_rolling_upgrade_loses_no_write_and_no_event() {
         // differently.
         let errors: Vec<_> = output.lines().filter(|line| line.contains(" ERROR ")).collect();
         assert!(errors.is_empty(), "{errors:#?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the program of the last release: make test-upgrade"]
+async fn users_come_when_the_last_member_is_upgraded() {
+    let mut cluster = Upgrade::start().await;
+    cluster.upgrade(0).await;
+    make_leader(&cluster.members, 2).await;
+    cluster.assert_no_users(&[0]).await;
+    cluster.upgrade(1).await;
+    make_leader(&cluster.members, 0).await;
+    cluster.assert_no_users(&[0, 1]).await;
+    // The refusals have left nothing in the log or the snapshot that the release cannot read.
+    cluster.settle("the release follows a new leader").await;
+    cluster.join(2, Version::Released, 0).await;
+    // A member that is down may come back as the release.
+    assert!(cluster.members.cores[2].stop().await.success());
+    cluster.assert_no_users(&[0, 1]).await;
+    cluster.members.cores[2].launch_again();
+    cluster.settle("the release is back").await;
+    cluster.upgrade(2).await;
+    eventually("a user is added", LIMIT, async || cluster.add_root(1).await.ok()).await;
+    cluster.settle("there is a user").await;
+
+    let Upgrade { members, load, _data } = cluster;
+    load.stop().await;
+    let mut auth = AuthClient::new(members.client(2).channel());
+    let grant = pb::AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
+    auth.user_grant_role(grant).await.unwrap();
+    auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
+    let login = pb::AuthenticateRequest { name: "root".into(), password: PASSWORD.into() };
+    let token = auth.authenticate(login).await.unwrap().into_inner().token;
+    for client in members.cores.iter().map(Core::client) {
+        let mut request = Request::new(key("a"));
+        request.metadata_mut().insert("token", token.parse().unwrap());
+        client.kv().range(request).await.unwrap();
+        let no_user = "etcdserver: user name is empty";
+        assert_refused(client.range(key("a")).await, Code::InvalidArgument, no_user);
     }
 }

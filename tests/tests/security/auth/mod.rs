@@ -1,0 +1,13 @@
+//! Users, roles and tokens.
+
+mod audit;
+mod first_start;
+mod jwt;
+mod keys;
+mod limits;
+mod matrix;
+mod members;
+mod secrets;
+mod service;
+mod streams;
+mod tokens;

@@ -1,0 +1,110 @@
+//! Certificate authorities, their certificates and their revocation lists.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer,
+    DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyIdMethod, KeyPair,
+    KeyUsagePurpose, RevokedCertParams,
+};
+use time::{Duration, OffsetDateTime};
+
+/// The names under which tests reach a server.
+pub(crate) const LOCAL: &[&str] = &["127.0.0.1", "localhost"];
+
+pub(crate) fn in_days(days: i64) -> OffsetDateTime {
+    OffsetDateTime::now_utc() + Duration::days(days)
+}
+
+/// A certificate with its key, both as PEM.
+#[derive(Clone, Default)]
+pub(crate) struct Leaf {
+    pub(crate) certificate: String,
+    pub(crate) key: String,
+    pub(crate) serial: u64,
+    /// Unix time.
+    pub(crate) not_after: i64,
+}
+
+pub(crate) struct Authority(CertifiedIssuer<'static, KeyPair>);
+
+impl Authority {
+    pub(crate) fn new(name: &str) -> Self {
+        Self::until(name, in_days(3650))
+    }
+
+    pub(crate) fn until(name: &str, not_after: OffsetDateTime) -> Self {
+        let key = KeyPair::generate().unwrap();
+        Self(CertifiedIssuer::self_signed(of_authority(name, not_after), key).unwrap())
+    }
+
+    pub(crate) fn intermediate(&self, name: &str) -> Self {
+        let (params, key) = (of_authority(name, in_days(1000)), KeyPair::generate().unwrap());
+        Self(CertifiedIssuer::signed_by(params, key, &self.0).unwrap())
+    }
+
+    pub(crate) fn pem(&self) -> String {
+        self.0.pem()
+    }
+
+    /// A certificate for a server or a client on this machine.
+    pub(crate) fn issue(&self, common_name: &str) -> Leaf {
+        self.issue_for(common_name, LOCAL, in_days(365))
+    }
+
+    pub(crate) fn issue_for(&self, name: &str, hosts: &[&str], not_after: OffsetDateTime) -> Leaf {
+        static SERIAL: AtomicU64 = AtomicU64::new(0x1000);
+        let serial = SERIAL.fetch_add(1, Ordering::Relaxed);
+        let mut params = named(name, hosts, not_after);
+        params.serial_number = Some(serial.into());
+        params.extended_key_usages =
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        let key = KeyPair::generate().unwrap();
+        let certificate = params.signed_by(&key, &self.0).unwrap().pem();
+        let not_after = not_after.unix_timestamp();
+        Leaf { certificate, key: key.serialize_pem(), serial, not_after }
+    }
+
+    /// A revocation list in DER, the form that etcd reads.
+    pub(crate) fn revoke(&self, leaves: &[&Leaf]) -> Vec<u8> {
+        self.revoke_until(leaves, in_days(30))
+    }
+
+    pub(crate) fn revoke_until(&self, leaves: &[&Leaf], next_update: OffsetDateTime) -> Vec<u8> {
+        let entry = |leaf: &&Leaf| RevokedCertParams {
+            serial_number: leaf.serial.into(),
+            revocation_time: in_days(-20),
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let list = CertificateRevocationListParams {
+            this_update: in_days(-20),
+            next_update,
+            crl_number: (1 + leaves.len() as u64).into(),
+            issuing_distribution_point: None,
+            revoked_certs: leaves.iter().map(entry).collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        list.signed_by(&self.0).unwrap().der().to_vec()
+    }
+}
+
+fn of_authority(name: &str, not_after: OffsetDateTime) -> CertificateParams {
+    let mut params = named(name, &[], not_after);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params
+}
+
+/// An empty name gives a subject without a CommonName.
+fn named(name: &str, hosts: &[&str], not_after: OffsetDateTime) -> CertificateParams {
+    let hosts: Vec<_> = hosts.iter().map(|&host| host.to_owned()).collect();
+    let mut params = CertificateParams::new(hosts).unwrap();
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::OrganizationName, "tests");
+    if !name.is_empty() {
+        params.distinguished_name.push(DnType::CommonName, name);
+    }
+    (params.not_before, params.not_after) = (in_days(-30), not_after);
+    params
+}

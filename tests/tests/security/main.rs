@@ -1,0 +1,18 @@
+//! TLS, users and roles, as clients and operators meet them: through the wire, variables, commands,
+//! logs and metrics of the real programs.
+//!
+//! With `METASTORE_TESTS_ETCD=1` the tests start etcd instead of core. Those of `auth::matrix`,
+//! `auth::service` and `auth::keys` must pass against it too: `is_etcd` marks each difference.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    clippy::print_stderr,
+    reason = "a test fails by panicking, and says what it measured"
+)]
+
+mod advisories;
+mod auth;
+mod harness;
+mod tls;

@@ -1,0 +1,9 @@
+//! TLS for clients and between members.
+
+mod clients;
+mod connections;
+mod formats;
+mod peers;
+mod reload;
+mod rotation;
+mod settings;

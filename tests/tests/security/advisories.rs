@@ -14,7 +14,7 @@
 //! * CVE-2026-73500: `tls::connections`.
 
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use metastore_proto::authpb::permission::Type::{Read, Readwrite, Write};
@@ -51,7 +51,7 @@ async fn cve_2018_16886_a_call_of_a_gateway_does_not_log_in_by_its_common_name()
 }
 
 /// The private keys below a directory.
-fn key_files(path: &Path) -> Vec<std::path::PathBuf> {
+fn key_files(path: &Path) -> Vec<PathBuf> {
     if path.is_dir() {
         return path.read_dir().unwrap().flat_map(|it| key_files(&it.unwrap().path())).collect();
     }

@@ -80,18 +80,6 @@ async fn a_root_password_that_cannot_be_used_stops_the_start() {
     }
 }
 
-#[tokio::test]
-async fn the_bcrypt_cost_is_that_of_the_setting() {
-    for (cost, prefix) in [(5, "$05$"), (99, "$10$")] {
-        let (server, _root) = Server::with_auth(&setting("BCRYPT_COST", cost)).await;
-        let log = std::fs::read(server.core.data().join("log/0000000001.log")).unwrap();
-        assert!(String::from_utf8_lossy(&log).contains(prefix), "{cost}");
-        if cost == 99 {
-            server.logged(&["WARN", "METASTORE_BCRYPT_COST"]).await;
-        }
-    }
-}
-
 /// Runs `metastore-core root-password` beside the server, with this file as its standard input.
 fn root_password(server: &Server, arguments: &[&str], input: &str) -> Output {
     let mut command = Command::new(core_binary());

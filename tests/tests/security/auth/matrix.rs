@@ -11,7 +11,7 @@ use pb::alarm_request::AlarmAction;
 use prost::Message;
 use tonic::Code;
 
-use crate::harness::caller::Caller;
+use crate::harness::caller::{Caller, ENDED};
 use crate::harness::refusals::{DENIED, INVALID_TOKEN, NO_NAME, NO_USER, Refusal, cancel_reason};
 use crate::harness::server::{Server, Site, is_etcd};
 use crate::harness::users::{
@@ -56,6 +56,8 @@ enum Right {
     Read,
     Write,
     ReadWrite,
+    /// A key that no role covers.
+    OtherKey,
     /// Root, or the reader: the request is about its user or its role.
     OfReader,
     Root,
@@ -78,7 +80,7 @@ impl Right {
             (Self::Write, _) => matches!(who, Who::Writer | Who::Certificate),
             (Self::ReadWrite, _) => who == Who::Certificate,
             (Self::OfReader, _) => who == Who::Reader,
-            (Self::Root, _) => false,
+            (Self::OtherKey | Self::Root, _) => false,
         };
         (!has_it).then_some(DENIED)
     }
@@ -210,7 +212,7 @@ fn of_keys(method: &str) -> Option<Vec<Row>> {
         "Put" => vec![
             row(Right::Write, put("app/a", "1")),
             row(Right::ReadWrite, pb::PutRequest { prev_kv: true, ..put("app/a", "1") }),
-            row(Right::Root, put("other", "1")),
+            row(Right::OtherKey, put("other", "1")),
         ],
         "DeleteRange" => vec![
             row(Right::Write, delete("app/a")),
@@ -335,6 +337,8 @@ async fn answer(caller: &Caller, rpc: &Rpc, row: &Row) -> String {
 fn expected(rpc: &Rpc, row: &Row, who: Who) -> String {
     match (row.right.refusal(who), row.answer) {
         (Some(refusal), _) if rpc.service == WATCH => cancel_reason(refusal),
+        // etcd drops the error.
+        (Some(_), _) if is_etcd() && rpc.method == "Observe" => format!("Ok {ENDED:?}"),
         (Some((_, text)), _) if is_etcd() && is_recipe(rpc) => format!("Unknown {text:?}"),
         (None, _) if is_unserved(rpc) => UNIMPLEMENTED.to_owned(),
         (Some((code, text)), _) | (None, Some((code, text))) => format!("{code:?} {text:?}"),

@@ -237,3 +237,30 @@ async fn streams_go_on_when_auth_is_disabled() {
     assert_eq!(watches.event().await, "alice/a");
     assert_eq!(renewals.renew(id).await.unwrap(), 600);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_write_that_is_under_way_is_applied_after_the_revocation() {
+    let cluster = Cluster::start(&Settings::default()).await;
+    let root = cluster.servers[cluster.leader().await].caller().enable_auth().await;
+    root.tenant("alice").await;
+    // A follower still has the old permissions when the leader has applied the revocation.
+    let alice = cluster.servers[cluster.follower().await].caller().login("alice").await;
+    for _round in 0..5 {
+        let (start, mut writers) = (alice.set("alice/a", "1").await.unwrap(), JoinSet::new());
+        for alice in vec![alice.clone(); 50] {
+            writers.spawn(async move {
+                while alice.set("alice/a", "1").await.is_ok() {}
+                refused(alice.set("alice/a", "1").await, DENIED);
+            });
+        }
+        let is_busy = async || root.set("b", "1").await.ok().filter(|it| *it > start + 200);
+        eventually("alice writes", LIMIT, is_busy).await;
+        let response: pb::AuthUserRevokeRoleResponse =
+            root.call("UserRevokeRole", user_role("alice", "alice")).await.unwrap();
+        writers.join_all().await;
+        assert_eq!(root.set("b", "1").await.unwrap(), revision(&response.header) + 1);
+        root.ask("UserGrantRole", user_role("alice", "alice")).await.unwrap();
+        eventually("the follower has the grant", LIMIT, async || alice.get("alice/a").await.ok())
+            .await;
+    }
+}

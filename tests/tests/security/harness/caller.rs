@@ -19,6 +19,8 @@ use tonic::{Request, Status, Streaming};
 
 /// Requests that may wait in a stream.
 const QUEUE: usize = 128;
+/// The text of a stream that has ended without an error.
+pub(crate) const ENDED: &str = "the stream has ended";
 
 /// One connection; clones share it.
 #[derive(Clone, Debug)]
@@ -149,7 +151,7 @@ impl<T: Message + Default> Stream<T> {
     /// The next response, or how the stream ended.
     pub(crate) async fn next(&mut self) -> CallResult<T> {
         let message = timeout(TIMEOUT, self.responses.message()).await.map_err(|_| silence())??;
-        Ok(T::decode(message.ok_or_else(|| Status::ok("the stream has ended"))?).unwrap())
+        Ok(T::decode(message.ok_or_else(|| Status::ok(ENDED))?).unwrap())
     }
 }
 

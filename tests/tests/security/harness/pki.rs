@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer,
     DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyIdMethod, KeyPair,
-    KeyUsagePurpose, RevokedCertParams,
+    KeyUsagePurpose, RevokedCertParams, SigningKey,
 };
 use time::{Duration, OffsetDateTime};
 
@@ -87,6 +87,45 @@ impl Authority {
         };
         list.signed_by(&self.0).unwrap().der().to_vec()
     }
+
+    /// A list without `nextUpdate`, which neither rcgen nor openssl writes.
+    pub(crate) fn revoke_for_ever(&self, leaves: &[&Leaf]) -> Vec<u8> {
+        let list = self.revoke(leaves);
+        let [signed, algorithm, _] = elements(&list)[..] else { panic!("a signed list") };
+        // It follows the version, the algorithm, the issuer and `thisUpdate`.
+        let mut fields = elements(signed);
+        fields.remove(4);
+        let signed = der(SEQUENCE, &fields.concat());
+        let signature = [vec![0], self.0.key().sign(&signed).unwrap()].concat();
+        der(SEQUENCE, &[&signed, algorithm, &der(BIT_STRING, &signature)].concat())
+    }
+}
+
+const BIT_STRING: u8 = 3;
+const SEQUENCE: u8 = 0x30;
+
+fn der(tag: u8, content: &[u8]) -> Vec<u8> {
+    let head = match u16::try_from(content.len()).unwrap().to_be_bytes() {
+        [0, low @ ..0x80] => vec![tag, low],
+        [0, low] => vec![tag, 0x81, low],
+        [high, low] => vec![tag, 0x82, high, low],
+    };
+    [&head, content].concat()
+}
+
+/// The elements of a SEQUENCE, each with its tag and length.
+fn elements(sequence: &[u8]) -> Vec<&[u8]> {
+    let lengths = |element: &[u8]| match element[1] {
+        0x81 => (3, usize::from(element[2])),
+        0x82 => (4, usize::from(u16::from_be_bytes([element[2], element[3]]))),
+        short => (2, usize::from(short)),
+    };
+    let (mut rest, mut found) = (&sequence[lengths(sequence).0..], Vec::new());
+    while !rest.is_empty() {
+        let (head, content) = lengths(rest);
+        found.push(rest.split_off(..head + content).unwrap());
+    }
+    found
 }
 
 fn of_authority(name: &str, not_after: OffsetDateTime) -> CertificateParams {

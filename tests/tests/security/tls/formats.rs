@@ -116,3 +116,12 @@ async fn a_list_without_extensions_revokes_even_when_it_has_expired() {
     let server = Server::launch(&["https"], &site.demanding()).ready_for(Some(kept)).await;
     assert!(!server.dial.with_tls(revoked).is_let_in().await);
 }
+
+#[tokio::test]
+async fn a_list_without_a_next_update_revokes() {
+    let site = Site::new();
+    let revoked = site.ca.issue("revoked");
+    site.files.write("ca.crl", site.ca.revoke_for_ever(&[&revoked]));
+    let server = site.start(&site.demanding()).await;
+    assert!(!server.dial.with_tls(site.showing(&revoked)).is_let_in().await);
+}

@@ -4,10 +4,12 @@ use metastore_proto::peer as pb;
 use metastore_tests::cluster::LIMIT;
 use metastore_tests::eventually::eventually;
 use prost::Message;
+use tokio::net::TcpListener;
+use tokio::time::timeout;
 
 use crate::harness::cluster::Cluster;
-use crate::harness::dial::Dial;
-use crate::harness::pki::{Authority, Leaf, in_days};
+use crate::harness::dial::{Dial, acceptor};
+use crate::harness::pki::{Authority, LOCAL, Leaf, in_days};
 use crate::harness::server::{Settings, Site, setting};
 
 /// Whether the member answers the call with which a new member introduces itself.
@@ -79,4 +81,22 @@ async fn members_call_with_a_pair_of_their_own_whose_address_may_be_skipped() {
     let (cluster, port) = start(&site, &settings).await;
     cluster.servers[cluster.follower().await].caller().set("a", "1").await.unwrap();
     assert!(!is_met(&port.with_tls(site.showing(&site.leaf))).await, "it lacks the hostname");
+}
+
+#[tokio::test]
+async fn members_send_nothing_to_a_stranger_at_the_url_of_a_member() {
+    let site = Site::new();
+    let (mut cluster, _) = start(&site, &Settings::default()).await;
+    let gone = cluster.follower().await;
+    cluster.servers[gone].core.kill();
+    let listener = TcpListener::bind(("127.0.0.1", cluster.peer_ports[gone])).await.unwrap();
+    for (what, leaf, is_trusted) in [
+        ("another CA", Authority::new("first CA").issue("server"), false),
+        ("another host", site.ca.issue_for("server", &["127.0.0.9"], in_days(1)), false),
+        ("expired", site.ca.issue_for("server", LOCAL, in_days(-1)), false),
+        ("a member's", site.ca.issue("server"), true),
+    ] {
+        let (stream, _) = timeout(LIMIT, listener.accept()).await.expect("a member calls").unwrap();
+        assert_eq!(acceptor(&leaf).accept(stream).await.is_ok(), is_trusted, "{what}");
+    }
 }

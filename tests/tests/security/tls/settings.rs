@@ -1,8 +1,9 @@
 //! Versions, cipher suites, certificates that core makes itself, and settings that stop the start.
 
 use std::path::Path;
+use std::process::Command;
 
-use metastore_tests::member::Process;
+use metastore_tests::member::{Process, free_port};
 use rustls::ProtocolVersion;
 use rustls::version::{TLS12, TLS13};
 
@@ -61,7 +62,7 @@ async fn auto_tls_makes_one_certificate_and_keeps_it() {
     files.write("shown", &first);
     for days in [729, 732] {
         let time = in_days(days).unix_timestamp();
-        let mut verify = std::process::Command::new("openssl");
+        let mut verify = Command::new("openssl");
         verify.args(["verify", "-partial_chain", "-verify_ip", "127.0.0.1", "-attime"]);
         verify.arg(time.to_string()).args(["-CAfile", &files.path("shown"), &files.path("shown")]);
         let output = verify.output().unwrap();
@@ -88,7 +89,7 @@ async fn a_certificate_without_an_https_url_is_a_warning() {
 #[tokio::test]
 async fn https_without_a_certificate_stops_the_start() {
     assert_no_start(&["https"], &Settings::default(), &["CERT_FILE"]).await;
-    let peer = urls(&["https"], metastore_tests::member::free_port());
+    let peer = urls(&["https"], free_port());
     assert_no_start(&["http"], &setting("LISTEN_PEER_URLS", peer), &["PEER_CERT_FILE"]).await;
 }
 

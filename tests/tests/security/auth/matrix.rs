@@ -72,7 +72,7 @@ impl Right {
             (_, Who::NoToken) => return Some(NO_NAME),
             // A difference: etcd takes every CommonName for some user.
             (Self::AnyUser, Who::UnknownCertificate) => is_etcd(),
-            (Self::Root | Self::OfReader, Who::UnknownCertificate) if is_etcd() => {
+            (Self::Root | Self::OfReader, Who::UnknownCertificate) => {
                 return Some(NO_USER);
             }
             (Self::AnyUser, _) => true,

@@ -317,13 +317,14 @@ async fn a_password_has_at_most_72_bytes() {
     refused(server.caller().try_login("alice", &longest[1..]).await, LOGIN_FAILED);
 }
 
-/// A difference: etcd takes it, and then lets the user in without a password.
 #[tokio::test]
-async fn an_empty_password_is_refused() {
+async fn an_empty_password_logs_no_client_in() {
     let (server, root) = closed().await;
-    assert_eq!(root.ask("UserAdd", new_user("alice", "")).await.is_ok(), is_etcd());
+    root.ask("UserAdd", new_user("alice", "")).await.unwrap();
+    // A difference: etcd lets every client in as this user.
     assert_eq!(server.caller().try_login("alice", "").await.is_ok(), is_etcd());
     root.add_user("bob", &[]).await;
-    assert_eq!(root.ask("UserChangePassword", new_password("bob", "")).await.is_ok(), is_etcd());
+    root.ask("UserChangePassword", new_password("bob", "")).await.unwrap();
     refused(server.caller().try_login("bob", "").await, LOGIN_FAILED);
+    refused(server.caller().try_login("bob", &password("bob")).await, LOGIN_FAILED);
 }

@@ -34,12 +34,12 @@ impl Authority {
     }
 
     pub(crate) fn until(name: &str, not_after: OffsetDateTime) -> Self {
-        let key = KeyPair::generate().unwrap();
+        let key = new_key();
         Self(CertifiedIssuer::self_signed(of_authority(name, not_after), key).unwrap())
     }
 
     pub(crate) fn intermediate(&self, name: &str) -> Self {
-        let (params, key) = (of_authority(name, in_days(1000)), KeyPair::generate().unwrap());
+        let (params, key) = (of_authority(name, in_days(1000)), new_key());
         Self(CertifiedIssuer::signed_by(params, key, &self.0).unwrap())
     }
 
@@ -53,15 +53,23 @@ impl Authority {
     }
 
     pub(crate) fn issue_for(&self, name: &str, hosts: &[&str], not_after: OffsetDateTime) -> Leaf {
+        let purposes = [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        self.sign(named(name, hosts, not_after), &purposes)
+    }
+
+    /// A certificate with which no client is let in.
+    pub(crate) fn issue_to_server(&self, hosts: &[&str]) -> Leaf {
+        self.sign(named("server", hosts, in_days(365)), &[ExtendedKeyUsagePurpose::ServerAuth])
+    }
+
+    fn sign(&self, mut params: CertificateParams, purposes: &[ExtendedKeyUsagePurpose]) -> Leaf {
         static SERIAL: AtomicU64 = AtomicU64::new(0x1000);
         let serial = SERIAL.fetch_add(1, Ordering::Relaxed);
-        let mut params = named(name, hosts, not_after);
         params.serial_number = Some(serial.into());
-        params.extended_key_usages =
-            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let key = KeyPair::generate().unwrap();
+        params.extended_key_usages = purposes.to_vec();
+        let key = new_key();
         let certificate = params.signed_by(&key, &self.0).unwrap().pem();
-        let not_after = not_after.unix_timestamp();
+        let not_after = params.not_after.unix_timestamp();
         Leaf { certificate, key: key.serialize_pem(), serial, not_after }
     }
 
@@ -126,6 +134,10 @@ fn elements(sequence: &[u8]) -> Vec<&[u8]> {
         found.push(rest.split_off(..head + content).unwrap());
     }
     found
+}
+
+fn new_key() -> KeyPair {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()
 }
 
 fn of_authority(name: &str, not_after: OffsetDateTime) -> CertificateParams {

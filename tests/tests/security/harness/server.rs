@@ -177,7 +177,9 @@ impl Server {
     pub(crate) fn audit(&self) -> Vec<Value> {
         let output = self.core.output();
         let lines = output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-        lines.filter(|line| line["target"] == "audit").collect()
+        lines
+            .filter(|line| line["message"].as_str().is_some_and(|it| it.starts_with("audit: ")))
+            .collect()
     }
 }
 

@@ -73,6 +73,9 @@ async fn with_one_ca_for_all_an_allowed_common_name_keeps_clients_out() {
 #[tokio::test]
 async fn members_call_with_a_pair_of_their_own_whose_address_may_be_skipped() {
     let site = Site::new();
+    // As in etcd, the allowed hostname holds for the member that is called, too.
+    let serving = site.ca.issue_to_server(&["127.0.0.1", "peer.test"]);
+    site.install(&serving);
     let Leaf { certificate, key, .. } = site.ca.issue_for("caller", &["peer.test"], in_days(1));
     let settings = setting("PEER_CLIENT_CERT_FILE", site.files.write("caller.crt", certificate))
         .with("PEER_CLIENT_KEY_FILE", site.files.write("caller.key", key))
@@ -80,7 +83,8 @@ async fn members_call_with_a_pair_of_their_own_whose_address_may_be_skipped() {
         .with("PEER_SKIP_CLIENT_SAN_VERIFICATION", true);
     let (cluster, port) = start(&site, &settings).await;
     cluster.servers[cluster.follower().await].caller().set("a", "1").await.unwrap();
-    assert!(!is_met(&port.with_tls(site.showing(&site.leaf))).await, "it lacks the hostname");
+    assert!(!is_met(&port.with_tls(site.showing(&serving))).await, "it is only for servers");
+    assert!(!is_met(&port.with_tls(site.client("caller"))).await, "it lacks the hostname");
 }
 
 #[tokio::test]

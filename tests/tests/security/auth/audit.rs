@@ -6,8 +6,9 @@ use metastore_tests::cluster::LIMIT;
 use metastore_tests::eventually::eventually;
 use serde_json::Value;
 
+use crate::harness::pki::Authority;
 use crate::harness::refusals::{DENIED, refused};
-use crate::harness::server::{Server, setting};
+use crate::harness::server::{Server, Site, setting};
 use crate::harness::users::{named, new_password, new_user, on_prefix, revocation, user_role};
 
 fn has(line: &Value, field: &str, part: &str) -> bool {
@@ -77,7 +78,13 @@ async fn a_name_forges_no_line_and_controls_no_terminal() {
     const FORGED: &str = "x\r\nFORGED INFO audit: user=\"root\"\n\u{1b}[2J";
     for format in ["text", "json"] {
         let settings = setting("LOG_FORMAT", format).with("LOG_LEVEL", "debug");
-        let (server, root) = Server::with_auth(&settings).await;
+        let site = Site::new();
+        let server = site.start(&site.demanding().and(&settings)).await;
+        let root = server.caller().enable_auth().await;
+        let certified = server.dial.with_tls(site.client(FORGED)).caller();
+        refused(certified.get("a").await, DENIED);
+        let stranger = site.showing(&Authority::new(FORGED).issue(FORGED));
+        assert!(!server.dial.with_tls(stranger).is_let_in().await);
         root.try_login(FORGED, FORGED).await.unwrap_err();
         root.ask("UserAdd", new_user(FORGED, FORGED)).await.unwrap();
         root.ask("RoleAdd", named(FORGED)).await.unwrap();

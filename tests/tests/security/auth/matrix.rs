@@ -337,6 +337,10 @@ async fn answer(caller: &Caller, rpc: &Rpc, row: &Row) -> String {
 fn expected(rpc: &Rpc, row: &Row, who: Who) -> String {
     match (row.right.refusal(who), row.answer) {
         (Some(refusal), _) if rpc.service == WATCH => cancel_reason(refusal),
+        // A difference: core first checks for any user here, as for the action GET.
+        (Some(NO_USER), _) if !is_etcd() && rpc.method == "Alarm" => {
+            format!("{:?} {:?}", DENIED.0, DENIED.1)
+        }
         // etcd drops the error.
         (Some(_), _) if is_etcd() && rpc.method == "Observe" => format!("Ok {ENDED:?}"),
         (Some((_, text)), _) if is_etcd() && is_recipe(rpc) => format!("Unknown {text:?}"),

@@ -315,6 +315,8 @@ async fn a_password_has_at_most_72_bytes() {
     refused(root.ask("UserChangePassword", new_password("alice", &too_long)).await, exceeds);
     server.caller().try_login("alice", &longest).await.unwrap();
     refused(server.caller().try_login("alice", &longest[1..]).await, LOGIN_FAILED);
+    // A difference: etcd compares only the first 72 bytes.
+    assert_eq!(server.caller().try_login("alice", &too_long).await.is_ok(), is_etcd());
 }
 
 #[tokio::test]

@@ -290,6 +290,7 @@ async fn a_reload_ends_only_the_connections_that_it_refuses() {
     site.write("crl", site.ca.revoking(9).der());
     assert_eq!(reload(&mut reloader), None);
     dialled.write_all(b"POST").await.unwrap();
+    dialled.flush().await.unwrap();
     assert!(!accepted.is_http2().await.unwrap());
     assert_eq!(accepted.read_u32().await.unwrap().to_be_bytes(), *b"POST");
     site.write("ca", make("other", None, as_ca).certificate.pem());

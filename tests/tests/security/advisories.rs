@@ -7,12 +7,10 @@
 //! * CVE-2022-34038: it is in the page writer of etcd's log.
 //!
 //! These have their tests elsewhere:
-//! * CVE-2020-15106, CVE-2020-15112: `damage_is_refused_and_named` of the suite `recovery`,
-//!   `damage_is_noticed_and_its_file_named` of core, and the fuzz targets `log_records` and
-//!   `raft_open`.
 //! * CVE-2021-28235, GHSA-528j-9r78-wffx: `auth::secrets`.
 //! * CVE-2026-73500: `tls::connections`.
 
+use std::ops::Range;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -27,13 +25,14 @@ use metastore_tests::client::requests::{
 use metastore_tests::cluster::LIMIT;
 use metastore_tests::eventually::eventually;
 use prost::Message;
+use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::harness::files::Files;
 use crate::harness::hello::{AES_128_GCM, TLS_1_2, is_accepted};
-use crate::harness::jwt::hmac_settings;
+use crate::harness::jwt::{SECRET, hmac_settings, signed};
 use crate::harness::refusals::{
     DENIED, HAS_NO_PASSWORD, INVALID_TOKEN, NO_NAME, cancel_reason, refused,
 };
@@ -48,6 +47,62 @@ async fn cve_2018_16886_a_call_of_a_gateway_does_not_log_in_by_its_common_name()
     let root = server.dial.with_tls(site.client("root")).caller();
     root.get("a").await.unwrap();
     refused(root.with("grpcgateway-accept", "*/*").get("a").await, NO_NAME);
+}
+
+/// Offsets in a segment of the raft log, and in a record. Core's `record.rs` has the format.
+const SEGMENT_SALT: Range<usize> = 16..24;
+const SALT: Range<usize> = 8..16;
+const LENGTH: Range<usize> = 24..32;
+const FIRST_INDEX: Range<usize> = 57..65;
+
+/// Changes the segment from the record of an acknowledged put on. Core must then refuse its data.
+/// Returns the error.
+async fn refusal_of_damage(damage: impl Fn(&mut [u8])) -> String {
+    let mut server = Server::start(&Settings::default()).await;
+    let value = "in the damaged record";
+    for value in [value, "later", "last"] {
+        server.caller().set("a", value).await.unwrap();
+    }
+    server.core.kill();
+    let mut segments = server.core.data().join("log").read_dir().unwrap();
+    let found = segments.find_map(|file| {
+        let path = file.unwrap().path();
+        let bytes = std::fs::read(&path).ok()?;
+        let at = bytes.windows(value.len()).position(|it| it == value.as_bytes())?;
+        Some((path, bytes, at))
+    });
+    let (path, mut bytes, at) = found.expect("a segment has the put");
+    let start = (0..at).rfind(|it| bytes[*it..][SALT] == bytes[SEGMENT_SALT]).unwrap();
+    damage(&mut bytes[start..]);
+    std::fs::write(&path, bytes).unwrap();
+    server.core.launch_again();
+    let (ended, output) = (server.core.settled().await, server.core.output());
+    assert_eq!(ended.and_then(|it| it.code()), Some(65), "{ended:?}: {output}");
+    let name = path.file_name().unwrap().to_str().unwrap();
+    let error = output.lines().find(|it| it.contains("ERROR") && it.contains(name));
+    error.unwrap_or_else(|| panic!("no error names the file: {output}")).to_owned()
+}
+
+#[tokio::test]
+async fn cve_2020_15106_a_huge_length_in_the_log_is_refused_and_not_allocated() {
+    let huge = 1_u64 << 62;
+    refusal_of_damage(|record| record[LENGTH].copy_from_slice(&huge.to_be_bytes())).await;
+}
+
+#[tokio::test]
+async fn cve_2020_15112_a_wrong_index_in_the_log_is_refused_without_a_panic() {
+    let error = refusal_of_damage(|record| {
+        record[FIRST_INDEX].copy_from_slice(&1_000_000_u64.to_be_bytes());
+        // The record is whole and the last one, so only its index is wrong.
+        let length = u64::from_be_bytes(record[LENGTH].try_into().unwrap());
+        let end = LENGTH.end + usize::try_from(length).unwrap();
+        let checksum = crc32c::crc32c(&record[4..end]);
+        record[..4].copy_from_slice(&checksum.to_be_bytes());
+        record[end..].fill(0);
+    })
+    .await;
+    // It is noticed when the log is opened, not only when a missing entry is read.
+    assert!(error.contains("entry 1000000 does not fit"), "{error}");
 }
 
 /// The private keys below a directory.
@@ -89,9 +144,9 @@ async fn cve_2020_15115_a_guesser_is_slowed_and_locks_no_other_address_out() {
         let elsewhere = server.dial.with_source(3).caller();
         elsewhere.try_login("root", &password("root")).await.expect("root is not locked out");
     }
-    // At this cost a hash takes a millisecond.
+    // Five guesses are free, and then one a second. Without that a busy machine still judges 50.
     let judged: usize = guessers.join_all().await.into_iter().sum();
-    assert!((1..60).contains(&judged), "{judged} guesses in 3 s");
+    assert!((1..20).contains(&judged), "{judged} guesses in 3 s");
 }
 
 #[tokio::test]
@@ -227,7 +282,8 @@ const GOAWAY: u8 = 7;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 
-/// The HEADERS frame of a gRPC call. The HTTP/2 library sends no malformed path.
+/// The HEADERS frame of a gRPC call. The HTTP/2 library sends no malformed path. The fields go into
+/// the connection's table of headers.
 fn headers(stream: u32, path: &str) -> Vec<u8> {
     let fields = [
         (":method", "POST"),
@@ -238,7 +294,7 @@ fn headers(stream: u32, path: &str) -> Vec<u8> {
         ("te", "trailers"),
     ];
     let text = |text: &str| [&[u8::try_from(text.len()).unwrap()], text.as_bytes()].concat();
-    let literals = fields.map(|(name, value)| [vec![0], text(name), text(value)].concat());
+    let literals = fields.map(|(name, value)| [vec![0x40], text(name), text(value)].concat());
     frame(HEADERS, END_HEADERS, stream, &literals.concat())
 }
 
@@ -286,11 +342,20 @@ async fn cve_2025_30204_a_token_of_a_million_dots_takes_no_memory() {
     let (server, root) = Server::with_auth(&hmac_settings(&files)).await;
     let before = server.core.peak_bytes();
     // More than the metadata of a request may have, and then as many as it may.
-    server.caller().with_token(&".".repeat(1_000_000)).get("a").await.unwrap_err();
+    let status = server.caller().with_token(&".".repeat(1_000_000)).get("a").await.unwrap_err();
+    assert_ne!((status.code(), status.message()), INVALID_TOKEN, "it was read as a token");
     for _ in 0..10 {
         refused(root.with_token(&".".repeat(200_000)).get("a").await, INVALID_TOKEN);
     }
-    root.get("a").await.unwrap();
+    // Parsing would take too little memory to be seen. A long token is not parsed at all, so it is
+    // refused even with the right signature.
+    let revision = root.auth_status().await.auth_revision;
+    let padded = |bytes| {
+        let claims = json!({"username": "root", "revision": revision, "pad": ".".repeat(bytes)});
+        root.with_token(&signed("HS256", SECRET, &claims))
+    };
+    refused(padded(20_000).get("a").await, INVALID_TOKEN);
+    padded(1000).get("a").await.unwrap();
     let grown = server.core.peak_bytes().saturating_sub(before) >> 20;
     assert!(grown < 32, "{grown} MiB more memory");
 }
@@ -303,8 +368,13 @@ async fn cve_2023_44487_streams_that_are_reset_at_once_leave_nothing_behind() {
     let reader =
         tokio::spawn(async move { tokio::io::copy(&mut responses, &mut tokio::io::sink()).await });
     let mut frames = PREFACE.to_vec();
+    // Later calls name the six fields of the first by their indexes, so a read has the most calls.
+    let same_fields = [67, 66, 65, 64, 63, 62].map(|index| 0x80 | index);
     for stream in (1..).step_by(2).take(30_000) {
-        frames.extend(headers(stream, "/etcdserverpb.Watch/Watch"));
+        frames.extend(match stream {
+            1 => headers(stream, "/etcdserverpb.Watch/Watch"),
+            _ => frame(HEADERS, END_HEADERS, stream, &same_fields),
+        });
         frames.extend(frame(RESET, 0, stream, &8_u32.to_be_bytes()));
     }
     // The server may close the connection.
@@ -315,5 +385,6 @@ async fn cve_2023_44487_streams_that_are_reset_at_once_leave_nothing_behind() {
     let streams = async || server.metric("etcd_debugging_mvcc_watch_stream_total").await;
     eventually("no stream is left", LIMIT, async || streams().await.filter(|it| *it == 0.0)).await;
     let grown = server.core.peak_bytes().saturating_sub(before) >> 20;
-    assert!(grown < 128, "{grown} MiB more memory");
+    // Read in short bursts they take about 8 MiB, and all at once about 40.
+    assert!(grown < 24, "{grown} MiB more memory");
 }

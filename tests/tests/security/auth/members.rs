@@ -150,3 +150,20 @@ async fn auth_with_an_open_peer_port_is_a_warning() {
     let closed = Cluster::launch("http", "https", &settings.and(&site.for_peers()));
     assert!(!closed.ready_for(None).await.servers.iter().any(has_warned));
 }
+
+#[tokio::test]
+async fn auth_with_one_ca_for_both_ports_is_a_warning_unless_members_need_a_name() {
+    let site = Site::new();
+    let settings = setting("ROOT_PASSWORD", "secret").and(&site.demanding()).and(&site.for_peers());
+    let start = async |settings: &Settings| {
+        Cluster::launch("https", "https", settings).ready_for(Some(site.client("root"))).await
+    };
+    let warning = "both ports trust the same CA";
+    for server in &start(&settings).await.servers {
+        server.logged(&["WARN", warning]).await;
+    }
+    let named = start(&settings.with("PEER_CERT_ALLOWED_CN", "server")).await;
+    let is_quiet = async || named.servers.iter().all(|it| !it.core.output().contains(warning));
+    // A member looks for the reason once a second.
+    throughout("no member warns", Duration::from_secs(3), is_quiet).await;
+}

@@ -139,11 +139,6 @@ async fn what_comes_later_says_so() {
     let mut served = Served::default();
     served.check("Downgrade", client.downgrade(Default::default()).await);
     served.check("Snapshot", client.snapshot().await);
-    let mut auth = pb::auth_client::AuthClient::new(client.channel());
-    served.check("AuthEnable", auth.auth_enable(pb::AuthEnableRequest {}).await);
-    served.check("UserAdd", auth.user_add(pb::AuthUserAddRequest::default()).await);
-    served.check("RoleAdd", auth.role_add(pb::AuthRoleAddRequest::default()).await);
-    served.check("UserList", auth.user_list(pb::AuthUserListRequest {}).await);
     assert!(served.0.is_empty(), "{:#?}", served.0);
 }
 

@@ -19,6 +19,7 @@ pub mod domain;
 pub mod format1;
 pub mod raft;
 pub mod replica;
+pub mod restore;
 pub mod server;
 pub mod store;
 pub mod tls;

@@ -6,6 +6,7 @@
 //! socket means ([`cause`]), and the request with which programs of the same machine ask the
 //! sidecar ([`http`]).
 
+pub mod backup;
 pub mod cause;
 pub mod config;
 pub mod data_dir;

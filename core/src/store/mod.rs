@@ -69,6 +69,7 @@ pub mod codec;
 pub mod columns;
 pub mod directory;
 pub mod engine;
+pub mod etcd;
 mod kept;
 pub mod read;
 mod reclaim;

@@ -1,0 +1,1 @@
+//! Fetches a backup, and applies the log that follows it.

@@ -193,6 +193,108 @@ auth:
     # -- The cipher suites of TLS 1.2, with Go's names, separated by commas. (METASTORE_CIPHER_SUITES)
     cipherSuites: ""
 
+backup:
+  # -- Where the sidecars store backups and the log: `s3://bucket/prefix`, `gs://…`, `az://…`, or `file:///backup` with `existingClaim`. Empty: no backups. Read docs/operations/chart-backup.md. (METASTORE_BACKUP_URL)
+  url: ""
+  # -- How often a backup is made. (METASTORE_BACKUP_INTERVAL; `1h`)
+  # @schema duration
+  interval: ""
+  # -- How often the log is stored, which is what a restore may lose; 0: only backups. (METASTORE_BACKUP_LOG_INTERVAL; `10s`)
+  # @schema duration
+  logInterval: ""
+  keep:
+    # -- For how many hours one backup of each is kept. (METASTORE_BACKUP_KEEP_HOURLY; `24`)
+    # @schema count
+    hourly: ""
+    # -- For how many days one backup of each is kept. (METASTORE_BACKUP_KEEP_DAILY; `7`)
+    # @schema count
+    daily: ""
+    # -- For how many weeks one backup of each is kept. (METASTORE_BACKUP_KEEP_WEEKLY; `4`)
+    # @schema count
+    weekly: ""
+    # -- How long the log is kept, so that any second can be restored. (METASTORE_BACKUP_KEEP_LOG; `168h`)
+    # @schema duration
+    log: ""
+  # -- Public keys of age (`age1…`) for which backups are encrypted. Empty: no encryption. (METASTORE_BACKUP_RECIPIENTS)
+  # @schema names
+  recipients: []
+  decryption:
+    # -- The name of a Secret with a private key of `recipients`. Only the job of `verify` mounts it, and core while `restore.from` is set.
+    existingSecret: ""
+    # -- The private key's key in that Secret.
+    # @schema key
+    filename: identity.txt
+  # -- The name of a Secret whose keys are the variables with the credentials, such as `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. This and the next values also hold for `restore.from`.
+  existingSecret: ""
+  workloadIdentity:
+    # -- The cloud whose identity of the ServiceAccount gives the credentials, instead of `existingSecret`. Name the identity in `serviceAccount.annotations`. The chart adds the pods' label and the egress rules.
+    # @schema {"enum": ["", "aws", "azure", "google"]}
+    provider: ""
+    # -- For `aws` and `azure` in a cluster without their webhook: the audience of a token that the chart mounts, such as `sts.amazonaws.com`. Name the identity in `extraEnvVars` here.
+    audience: ""
+  s3:
+    # -- The URL of a store that is like S3, such as `https://s3.example.org:9000`. Empty: Amazon's.
+    # @schema {"type": "string", "pattern": "^(https?://[^/ ]+(/[^ ]*)?)?$", "title": "a URL that begins with http:// or https://", "writeOnly": true}
+    endpoint: ""
+    # -- The bucket's region. Empty: `us-east-1`.
+    region: ""
+  azure:
+    # -- The storage account of an `az://` URL.
+    account: ""
+  ca:
+    # -- The name of a Secret with CAs of the object store, which are trusted beside the public ones.
+    existingSecret: ""
+    # -- The name of a ConfigMap with them, instead.
+    existingConfigMap: ""
+    # -- Their key in it.
+    # @schema key
+    filename: ca.crt
+  # -- The name of a claim that is mounted at `/backup`, for a `file://` URL. Pods on several nodes need ReadWriteMany.
+  existingClaim: ""
+  # -- More variables of the containers that use the object store, such as `AWS_ROLE_ARN` or `HTTPS_PROXY`.
+  # @schema variables
+  extraEnvVars: []
+  verify:
+    # -- Whether a CronJob restores the newest backup and log into scratch space, and compares the hash.
+    enabled: true
+    # -- When it runs, in the format of cron and the time zone of the cluster.
+    schedule: "17 3 * * *"
+    # -- The age of the last proof at which MetastoreBackupNotVerified fires. Two runs of `schedule` should fit in.
+    # @schema go-duration
+    maxAge: 50h
+    # -- Seconds after which a run is ended as failed.
+    # @schema positive
+    activeDeadlineSeconds: 14400
+    scratch:
+      # -- The size of the scratch space. Empty: `persistence.size`.
+      # @schema quantity-or-empty
+      size: ""
+      # -- The storage class of a volume that lasts for one run. Empty: the node's disk.
+      storageClass: ""
+    # -- Resources of the job.
+    # @schema resources
+    resources:
+      requests:
+        cpu: 100m
+        memory: 256Mi
+      limits:
+        memory: 512Mi
+
+restore:
+  # -- What pod 0 restores if no pod has data: backups (`s3://bucket/prefix/CLUSTER`), or a snapshot of etcd in a bucket or in `/restore`. While it is set, no empty cluster starts. Read docs/operations/chart-backup.md first, and remove it afterwards. (METASTORE_RESTORE_FROM)
+  from: ""
+  # -- The time (`2026-03-01T12:00:00Z`) or the revision to restore from backups. Empty: the newest. (METASTORE_RESTORE_TO)
+  # @schema {"type": ["string", "integer"], "pattern": "^([1-9][0-9]*|[0-9]{4}-[0-9]{2}-[0-9]{2}[Tt][0-9:.]{8,}([Zz]|[+-][0-9]{2}:[0-9]{2}))?$", "title": "a revision, or a time such as 2026-03-01T12:00:00Z"}
+  to: ""
+  # -- A name for this restore that no earlier one had, such as the date. It works once, and is no secret. (METASTORE_RESTORE_TOKEN)
+  # @schema {"type": ["string", "integer"], "pattern": "^([A-Za-z0-9][A-Za-z0-9._-]{0,63})?$", "title": "up to 64 letters, digits, dots, dashes and underscores"}
+  token: ""
+  # -- What is added to the revision, so that clients list again; 0 keeps revision and history, for a move. (METASTORE_RESTORE_BUMP_REVISION; `1000000000`)
+  # @schema count
+  bumpRevision: ""
+  # -- The name of a claim that core mounts at `/restore` while `from` is set. Pods on several nodes need ReadWriteMany.
+  existingClaim: ""
+
 rbac:
   # -- Whether the sidecar may read its StatefulSet, with a Role for that one object. It then adds and removes members when the StatefulSet is scaled. Otherwise you do, with `etcdctl`.
   create: true
@@ -562,7 +664,7 @@ service:
     annotations: {}
 
 networkPolicy:
-  # -- Whether a NetworkPolicy lets in only the release's pods and the clients and monitors below, and lets the pods reach only each other, DNS, the API server and a collector of traces.
+  # -- Whether a NetworkPolicy lets in only the release's pods and the clients and monitors below, and lets the pods reach only each other, DNS, the API server, the object store and a collector of traces.
   enabled: true
   # -- The pods and addresses that may use the client port, as peers of a NetworkPolicy. By default every pod of the namespace, including that of `helm test`.
   # @schema objects
@@ -580,6 +682,13 @@ networkPolicy:
     # @schema ports
     ports: [443, 6443, 8443]
     # -- The addresses of the API server, as peers of a NetworkPolicy. Empty: any address.
+    # @schema objects
+    to: []
+  objectStore:
+    # -- The ports on which the pods may reach the object store of `backup.url` or `restore.from`. Empty: that of `backup.s3.endpoint`, or 443. Behind a Service, name the port of its pods.
+    # @schema ports
+    ports: []
+    # -- The addresses of the object store, as peers of a NetworkPolicy. Empty: any address.
     # @schema objects
     to: []
   # -- More rules for traffic to the pod.

@@ -68,7 +68,7 @@ class Release:
     def variables(self, container: str = "core") -> dict[str, str]:
         """The variables with a text that a container has from the chart, in `env` or in a ConfigMap."""
         found, spec = {}, self.container(container)
-        for source in spec.get("envFrom", [])[:1]:
+        for source in [it for it in spec.get("envFrom", [])[:1] if "configMapRef" in it]:
             found |= self.by_id()[f"ConfigMap/{source['configMapRef']['name']}"]["data"]
         return found | {it["name"]: it["value"] for it in spec["env"] if "value" in it}
 

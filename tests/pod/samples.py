@@ -42,6 +42,13 @@ OF_KIND = {
 OF_NAME = {
     "replicaCount": 3,
     "recoverFrom": "store-metastore-0",
+    "backup.url": "s3://seven",
+    "backup.recipients": ["age1seven"],
+    "backup.s3.endpoint": "https://seven.example",
+    "restore.from": "s3://seven",
+    "restore.to": 7,
+    "restore.token": "seven",
+    "networkPolicy.objectStore.to": [{"ipBlock": {"cidr": "10.0.0.7/32"}}],
     "auth.rbac.create": True,
     "auth.client.secureTransport": True,
     "auth.peer.secureTransport": True,

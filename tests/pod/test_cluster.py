@@ -34,7 +34,7 @@ ANSWERS = {
 
 def stateful_set(size: str) -> dict:
     template = {"metadata": {"name": "data"}, "spec": {"resources": {"requests": {"storage": size}}}}
-    return {"apiVersion": "apps/v1", "kind": "StatefulSet", "spec": {"volumeClaimTemplates": [template]}}
+    return {"apiVersion": "apps/v1", "kind": "StatefulSet", "spec": {"volumeClaimTemplates": [template]}, "status": {"replicas": 1}}
 
 
 class Answer(BaseHTTPRequestHandler):
@@ -100,3 +100,12 @@ def test_what_leaves_it_alone_is_allowed(helm, cluster, release, values):
     done = upgrade(helm, cluster, release, *values)
     # Helm 4 then asks the stand-in for each kind. That fails, but the templates are rendered by then.
     assert "execution error" not in done.stderr and "persistence.size" not in done.stderr, done.stderr
+
+
+@pytest.mark.parametrize("helm", HELMS)
+def test_a_new_restore_is_refused_while_pods_exist(helm, cluster):
+    restore = ["restore.from=s3://bucket/prefix", "restore.token=a"]
+    refusal = "- restore has changed, and pods exist"
+    assert refusal in upgrade(helm, cluster, "store", *restore).stderr
+    assert refusal not in upgrade(helm, cluster, "store", *restore, "replicaCount=0").stderr
+    assert refusal not in upgrade(helm, cluster, "other", *restore).stderr

@@ -80,6 +80,8 @@ def places(values: dict, name: str, **where) -> dict[str, str]:
 
 
 def nested(path: str, leaf) -> dict:
+    if path == "restore.from" and leaf:
+        return {"restore": {"from": leaf, "token": "a"}}  # it is refused alone
     for key in reversed(path.split(".")):
         leaf = {key: leaf}
     return leaf

@@ -23,7 +23,8 @@ def rules(values: dict | None = None) -> list[dict]:
     return spec["groups"][0]["rules"]
 
 
-ALL = {"metrics": {"detail": "extensive", "prometheusRule": {"enabled": True}}}
+# promtool would need a minute to evaluate the default of 50 hours.
+ALL = {"metrics": {"detail": "extensive", "prometheusRule": {"enabled": True}}, "backup": {"verify": {"maxAge": "3h"}}}
 
 
 def series(expression: str) -> set[str]:

@@ -80,7 +80,9 @@ def test_any_other_setting_is_in_the_pod_template_alone(name):
     path = CHARTS["variables"][name]["value"]
     changed = after(path, another(VALUES[path]))
     assert {f"{POD}.spec.{it}.env[{name}].value" for it in ("containers[core]", "initContainers[sidecar]")} <= changed
-    assert all(it.startswith(POD) for it in changed), "a pod of the earlier revision sees no change"
+    # An object store needs a way out, and backups a job that verifies them.
+    beside = ("NetworkPolicy/", "CronJob/") if path in ("backup.url", "restore.from") else ()
+    assert all(it.startswith((POD, *beside)) for it in changed), "a pod of the earlier revision sees no change"
 
 
 def test_a_new_image_changes_the_images_only():

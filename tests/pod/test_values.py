@@ -22,6 +22,12 @@ NEEDS = {
     },
     ("auth.client.", "test.existingSecret"): {"auth": {"client": {"secureTransport": True, "existingSecret": "a", "caFilename": "b"}}},
     "auth.peer.": {"auth": {"peer": {"secureTransport": True, "existingSecret": "a", "caFilename": "b"}}},
+    "backup.verify.maxAge": {"metrics": {"prometheusRule": {"enabled": True}}},
+    "backup.workloadIdentity.audience": {"backup": {"url": "s3://a", "workloadIdentity": {"provider": "aws"}}},
+    "backup.ca.filename": {"backup": {"url": "s3://a", "ca": {"existingSecret": "a"}}},
+    ("backup.decryption.", "backup.recipients"): {"backup": {"url": "s3://a", "decryption": {"existingSecret": "a"}}},
+    ("backup.", "networkPolicy.objectStore."): {"backup": {"url": "s3://a"}},
+    "restore.": {"restore": {"from": "s3://a", "token": "a"}},
     "pdb.": {"replicaCount": 5},
     "nodeAffinityPreset.": {"nodeAffinityPreset": {"type": "hard", "key": "disk", "values": ["ssd"]}},
     "metrics.podMonitor.": {"metrics": {"podMonitor": {"enabled": True}}},
@@ -44,7 +50,7 @@ def merged(one: dict, two: dict) -> dict:
 
 def needs(name: str) -> dict:
     base = next((values for prefix, values in NEEDS.items() if name.startswith(prefix)), {})
-    return {} if name.endswith(".enabled") and not name.startswith("auth.") else base
+    return {} if name.endswith(".enabled") and not name.startswith(("auth.", "backup.")) else base
 
 
 def test_what_is_made_of_values_yaml_is_what_it_says():
@@ -81,7 +87,7 @@ ALL_EMPTY = {key: None for key in KEYS if "." not in key}
 @pytest.mark.parametrize("key", KEYS)
 def test_a_key_left_empty_has_its_default(helm, key):
     """Helm drops the default: without the chart's own defaults, the NetworkPolicy or the claim would be missing."""
-    base = {} if key.startswith(("nodeAffinityPreset.", "auth.")) else needs(key)
+    base = {} if key.startswith(("nodeAffinityPreset.", "auth.", "backup.", "restore.")) else needs(key)
     assert rendered(release(merged(base, nested(key, None)), helm=helm)) == rendered(release(base, helm=helm))
 
 

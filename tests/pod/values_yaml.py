@@ -142,7 +142,7 @@ def read(text: str | None = None) -> list[Value]:
         elif comment.startswith("#") or not comment:
             continue
         else:
-            key, rest = re.fullmatch(r" *([A-Za-z]+):(.*)", line).groups()
+            key, rest = re.fullmatch(r" *([A-Za-z0-9]+):(.*)", line).groups()
             path = path[: indent // 2] + [key]
             if sentence or kind:
                 value = Value(tuple(path), " ".join(sentence), kind, lookup(defaults, path))

@@ -1,6 +1,7 @@
 # Alerts. templates/prometheusrule.yaml makes rules of them, and docs/operations/alerts.md says what to do about each; a test
 # compares the two. WHERE stands for the pods of this release. An alert with etcd's name behind `Metastore` is about the same
 # as the one of etcd's mixin, for each member. `extensive`: its series exist only with metrics.detail=extensive.
+# `age`: which limit of templates/backup/_alerts.tpl MAX_AGE stands for, in seconds; with 0 the alert is left out.
 alerts:
   - alert: MetastoreTargetMissing
     expr: absent(metastore_core_up{WHERE})
@@ -266,3 +267,36 @@ alerts:
     severity: warning
     summary: Changed TLS files are not usable.
     description: "{{ $labels.pod }}: the {{ $labels.port }} port serves the previous files, and core would not start with the new ones."
+
+  # Every member reads these times from the object store, and shows 0 until it has. So the newest of the last day counts.
+  - alert: MetastoreBackupStale
+    age: backup
+    expr: |
+      time() - max by (namespace) (max_over_time(metastore_backup_last_success_timestamp_seconds{WHERE}[1d])) > MAX_AGE
+      and on (namespace) metastore_backup_enabled{WHERE} == 1
+    for: 30m
+    severity: critical
+    summary: The last backup is too old.
+    description: At least two backups in a row are missing in the object store, or there is none at all.
+
+  - alert: MetastoreBackupLogStale
+    age: log
+    expr: |
+      time() - max by (namespace) (max_over_time(metastore_backup_log_last_success_timestamp_seconds{WHERE}[1d])) > MAX_AGE
+      and on (namespace) metastore_backup_enabled{WHERE} == 1
+    for: 10m
+    severity: warning
+    summary: The log does not reach the object store.
+    description: A restore would lose the writes since the log was last stored.
+
+  # A new release has had no proof yet, so backups must have been on for as long.
+  - alert: MetastoreBackupNotVerified
+    age: proof
+    expr: |
+      time() - max by (namespace) (max_over_time(metastore_backup_last_verified_timestamp_seconds{WHERE}[MAX_AGEs])) > MAX_AGE
+      and on (namespace) metastore_backup_enabled{WHERE} == 1
+      and on (namespace) metastore_backup_enabled{WHERE} offset MAX_AGEs == 1
+    for: 30m
+    severity: warning
+    summary: No recent run has proved that the backups restore.
+    description: The job that verifies the newest backup fails, or does not run.

@@ -35,9 +35,9 @@ refused:
   peer.secureTransport: set auth.peer.secureTransport instead
   metrics.podMonitor.scheme: &scrape Prometheus scrapes the sidecar, which serves plain text and no keys; remove it
   metrics.podMonitor.tlsConfig: *scrape
-  disasterRecovery.enabled: scheduled backups are not supported yet; docs/operations/backup.md has other ways
+  disasterRecovery.enabled: set backup.url instead, or backup.existingClaim with file:///backup; a restore then needs restore.from (docs/operations/chart-backup.md)
 
-  startFromSnapshot.enabled: "not supported yet: copy the data with `etcdctl make-mirror` (docs/operations/migration.md)"
+  startFromSnapshot.enabled: set restore.existingClaim to the claim, restore.from to /restore/ and the file's name, and restore.token (docs/operations/chart-backup.md)
   diagnosticMode.enabled: "the images have no shell: mount the volume in another pod (docs/operations/recovery.md)"
   resourcesPreset: set core.resources instead
   customStartupProbe: set core.startupProbe instead

@@ -64,6 +64,39 @@ auth.certManager.privateKey: {"algorithm": "ECDSA", "size": 256, "rotationPolicy
 auth.tls.minVersion: ""
 auth.tls.maxVersion: ""
 auth.tls.cipherSuites: ""
+backup.url: ""
+backup.interval: ""
+backup.logInterval: ""
+backup.keep.hourly: ""
+backup.keep.daily: ""
+backup.keep.weekly: ""
+backup.keep.log: ""
+backup.recipients: []
+backup.decryption.existingSecret: ""
+backup.decryption.filename: "identity.txt"
+backup.existingSecret: ""
+backup.workloadIdentity.provider: ""
+backup.workloadIdentity.audience: ""
+backup.s3.endpoint: ""
+backup.s3.region: ""
+backup.azure.account: ""
+backup.ca.existingSecret: ""
+backup.ca.existingConfigMap: ""
+backup.ca.filename: "ca.crt"
+backup.existingClaim: ""
+backup.extraEnvVars: []
+backup.verify.enabled: true
+backup.verify.schedule: "17 3 * * *"
+backup.verify.maxAge: "50h"
+backup.verify.activeDeadlineSeconds: 14400
+backup.verify.scratch.size: ""
+backup.verify.scratch.storageClass: ""
+backup.verify.resources: {"requests": {"cpu": "100m", "memory": "256Mi"}, "limits": {"memory": "512Mi"}}
+restore.from: ""
+restore.to: ""
+restore.token: ""
+restore.bumpRevision: ""
+restore.existingClaim: ""
 rbac.create: true
 pdb.create: true
 pdb.minAvailable: ""
@@ -181,6 +214,8 @@ networkPolicy.clients: [{"podSelector": {}}]
 networkPolicy.monitors: [{"podSelector": {}}, {"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "monitoring"}}}]
 networkPolicy.apiServer.ports: [443, 6443, 8443]
 networkPolicy.apiServer.to: []
+networkPolicy.objectStore.ports: []
+networkPolicy.objectStore.to: []
 networkPolicy.extraIngress: []
 networkPolicy.extraEgress: []
 metrics.detail: ""

@@ -34,6 +34,19 @@ variables:
   METASTORE_KUBERNETES_URL: {chart: the sidecar uses the address that Kubernetes gives every pod, extra: true}
   METASTORE_AUTO_REJOIN: {value: autoRejoin, into: start}
   METASTORE_RECOVER_FROM: {value: recoverFrom, into: run}
+  METASTORE_RESTORE_FROM: {value: restore.from, into: start}
+  METASTORE_RESTORE_TO: {value: restore.to, into: start}
+  METASTORE_RESTORE_TOKEN: {value: restore.token, into: start}
+  METASTORE_RESTORE_BUMP_REVISION: {value: restore.bumpRevision, into: start}
+  METASTORE_BACKUP_URL: {value: backup.url, into: start}
+  METASTORE_BACKUP_INTERVAL: {value: backup.interval, into: start}
+  METASTORE_BACKUP_LOG_INTERVAL: {value: backup.logInterval, into: start}
+  METASTORE_BACKUP_KEEP_HOURLY: {value: backup.keep.hourly, into: start}
+  METASTORE_BACKUP_KEEP_DAILY: {value: backup.keep.daily, into: start}
+  METASTORE_BACKUP_KEEP_WEEKLY: {value: backup.keep.weekly, into: start}
+  METASTORE_BACKUP_KEEP_LOG: {value: backup.keep.log, into: start}
+  METASTORE_BACKUP_RECIPIENTS: {value: backup.recipients, into: start}
+  METASTORE_BACKUP_IDENTITY_FILE: {chart: it is in the Secret of backup.decryption}
   METASTORE_LEAVE_TIMEOUT: {chart: it is what terminationGracePeriodSeconds leaves after core.preStopSeconds and core.shutdownGrace}
   METASTORE_HEARTBEAT_INTERVAL: {value: core.heartbeatInterval, into: start}
   METASTORE_ELECTION_TIMEOUT: {value: core.electionTimeout, into: start}

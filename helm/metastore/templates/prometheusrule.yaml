@@ -11,12 +11,14 @@ spec:
     - name: {{ include "metastore.namespace" $ }}.{{ include "metastore.fullname" $ }}
       rules:
         {{- $values := . }}
+        {{- $ages := include "metastore.backupAges" $ | fromYaml }}
         {{- range ($.Files.Get "files/alerts.yaml" | fromYaml).alerts }}
         {{- $isMeasured := or (not .extensive) (eq $.Values.metrics.detail "extensive") }}
-        {{- if and $isMeasured (not (has .alert $values.disabled)) }}
+        {{- $age := get $ages (toString .age) | int64 }}
+        {{- if and $isMeasured (or (not .age) $age) (not (has .alert $values.disabled)) }}
         - alert: {{ .alert }}
           expr: |-
-            {{- .expr | replace "WHERE" $where | trim | nindent 12 }}
+            {{- .expr | replace "WHERE" $where | replace "MAX_AGE" (toString $age) | trim | nindent 12 }}
           for: {{ .for }}
           labels:
             {{- merge dict $values.alertLabels (dict "severity" .severity) | toYaml | nindent 12 }}

@@ -20,9 +20,10 @@ spec:
   template:
     metadata:
       labels:
-        {{- merge (include "metastore.selector" . | fromYaml) .Values.podLabels .Values.commonLabels | toYaml | nindent 8 }}
-      {{- /* The next upgrade reads the step from the pods. */}}
+        {{- merge (include "metastore.selector" . | fromYaml) (include "metastore.identityLabels" . | fromYaml) .Values.podLabels .Values.commonLabels | toYaml | nindent 8 }}
+      {{- /* The next upgrade reads the step and the restore from the pods. */}}
       {{- $own := ternary (dict "metastore/peer-tls" (include "metastore.peerStep" .)) dict (not (empty .auth.peer)) }}
+      {{- with include "metastore.restoreDigest" . }}{{ $_ := set $own "metastore/restore" . }}{{ end }}
       {{- with merge $own .Values.podAnnotations .Values.commonAnnotations }}
       annotations:
         {{- toYaml . | nindent 8 }}
@@ -116,6 +117,10 @@ spec:
         {{- end }}
         {{- with include "metastore.coreSecrets" . | fromYaml }}
         {{- include "metastore.secretVolumes" (list $ .) | trim | nindent 8 }}
+        {{- end }}
+        {{- $ofCore := include "metastore.storeAccess" (list . "core") | fromYaml }}
+        {{- with concat $ofCore.volumes (include "metastore.storeAccess" (list . "sidecar") | fromYaml).volumes | uniq }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}

@@ -56,6 +56,9 @@ volumeMounts:
 {{- with include "metastore.coreSecrets" . | fromYaml }}
   {{- include "metastore.secretMounts" . | trim | nindent 2 }}
 {{- end }}
+{{- with (include "metastore.storeAccess" (list . "core") | fromYaml).mounts }}
+  {{- toYaml . | nindent 2 }}
+{{- end }}
 {{- with .Values.core.extraVolumeMounts }}
   {{- toYaml . | nindent 2 }}
 {{- end }}
@@ -90,6 +93,7 @@ resources:
   {{- toYaml . | nindent 2 }}
 {{- end }}
 volumeMounts:
+  {{- /* At the same path as in core, which names the files of a backup by it. */}}
   - name: data
     mountPath: {{ .Values.persistence.mountPath }}
     readOnly: true
@@ -104,6 +108,9 @@ volumeMounts:
   - name: sidecar-token
     mountPath: /var/run/secrets/kubernetes.io/serviceaccount
     readOnly: true
+{{- end }}
+{{- with (include "metastore.storeAccess" (list . "sidecar") | fromYaml).mounts }}
+  {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end }}
 

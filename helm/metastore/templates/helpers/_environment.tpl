@@ -95,6 +95,8 @@ override them, and nothing in `envFrom` can override `env`. The name depends on 
 {{- $root := index . 0 -}}
 {{- $container := index . 1 -}}
 {{- $extra := include "metastore.extraVariables" (list $root.Values.extraEnvVars (get $root.Values $container).extraEnvVars) | fromYamlArray -}}
+{{- $access := include "metastore.storeAccess" (list $root $container) | fromYaml -}}
+{{- $extra = include "metastore.extraVariables" (list $extra $access.env) | fromYamlArray -}}
 {{- $configMap := include "metastore.startConfigMap" $root -}}
 env:
   - name: METASTORE_NAME
@@ -135,8 +137,10 @@ env:
 {{- with $extra }}
   {{- toYaml . | nindent 2 }}
 {{- end }}
-{{- if $configMap }}
+{{- if or $configMap $access.envFrom }}
 envFrom:
+{{- end }}
+{{- if $configMap }}
   - configMapRef:
       name: {{ $configMap | quote }}
 {{- with $root.Values.extraEnvVarsCM }}
@@ -147,6 +151,9 @@ envFrom:
   - secretRef:
       name: {{ . | quote }}
 {{- end }}
+{{- end }}
+{{- with $access.envFrom }}
+  {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end }}
 

@@ -39,12 +39,7 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "metastore.selector" . | nindent 14 }}
-    # DNS. A policy sees the port behind the Service, which is 5353 on OpenShift.
-    - ports:
-        - {port: 53, protocol: UDP}
-        - {port: 53, protocol: TCP}
-        - {port: 5353, protocol: UDP}
-        - {port: 5353, protocol: TCP}
+    {{- include "metastore.dnsEgress" . | nindent 4 }}
     {{- if and .Values.rbac.create .Values.networkPolicy.apiServer.ports }}
     - ports:
         {{- range .Values.networkPolicy.apiServer.ports }}
@@ -58,6 +53,9 @@ spec:
     {{- if eq (toString .Values.tracing.enabled) "true" }}
     - ports:
         - port: {{ regexFind ":[0-9]+/?$" .Values.tracing.endpoint | trimAll ":/" | default "4317" }}
+    {{- end }}
+    {{- with include "metastore.storeEgress" . | fromYamlArray }}
+    {{- toYaml . | nindent 4 }}
     {{- end }}
     {{- with .Values.networkPolicy.extraEgress }}
     {{- toYaml . | nindent 4 }}

@@ -52,7 +52,8 @@ all templates of a chart the same root, so only the first does the work, and `.n
 {{/* Renders templates in the values in which Bitnami's chart does. A map or a list may also be one text of YAML. */}}
 {{- define "metastore.renderValues" -}}
 {{- $texts := list "extraEnvVarsCM" "extraEnvVarsSecret" "persistence.existingClaim" "auth.rbac.existingSecret"
-  "auth.token.privateKey.existingSecret" "auth.client.existingSecret" "auth.peer.existingSecret" "test.existingSecret" -}}
+  "auth.token.privateKey.existingSecret" "auth.client.existingSecret" "auth.peer.existingSecret" "test.existingSecret"
+  "backup.url" "backup.existingSecret" "backup.existingClaim" "backup.decryption.existingSecret" -}}
 {{- range $path := concat $texts (list
   "commonLabels" "commonAnnotations" "podLabels" "podAnnotations" "affinity" "nodeSelector" "tolerations" "topologySpreadConstraints"
   "initContainers" "sidecars" "extraVolumes" "extraVolumeMounts" "core.extraVolumeMounts" "extraEnvVars" "core.extraEnvVars"

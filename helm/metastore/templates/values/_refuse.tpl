@@ -1,7 +1,7 @@
 {{/* Values that are valid alone, but cannot work together or in this cluster. The programs check their settings again when they start. */}}
 
 {{- define "metastore.refuse" -}}
-{{- range list "Members" "Pod" "Times" "Sizes" "Limits" "Variables" "Ports" "Users" "NewKeys" "PeerJump" -}}
+{{- range list "Members" "Pod" "Times" "Sizes" "Limits" "Variables" "Ports" "Users" "NewKeys" "PeerJump" "Backup" "Restore" -}}
 {{- range include (print "metastore.refuse" .) $ | fromYamlArray }}{{ include "metastore.note" (list $ "reasons" .) }}{{ end -}}
 {{- end -}}
 {{- end }}
@@ -108,7 +108,8 @@
 {{- $no := list -}}
 {{- $rows := (include "metastore.variables" . | fromYaml).variables -}}
 {{- range $where, $variables := dict "extraEnvVars" .Values.extraEnvVars
-  "core.extraEnvVars" .Values.core.extraEnvVars "sidecar.extraEnvVars" .Values.sidecar.extraEnvVars -}}
+  "core.extraEnvVars" .Values.core.extraEnvVars "sidecar.extraEnvVars" .Values.sidecar.extraEnvVars
+  "backup.extraEnvVars" .Values.backup.extraEnvVars -}}
 {{- range $variables -}}
 {{- $row := index $rows .name -}}
 {{- if and $row (not $row.extra) -}}

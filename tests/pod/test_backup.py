@@ -1,0 +1,172 @@
+"""Backups and restores: who gets credentials and keys, the way to the store, the job that verifies, and refusals."""
+
+import pytest
+from restricted import breaches
+from test_values import merged
+
+from helm import HELMS, Release, notes, reasons, release, value_set
+
+ALL = value_set("backup")
+S3 = {"backup": {"url": "s3://bucket/prefix", "existingSecret": "credentials"}}
+ON_VOLUME = {"backup": {"url": "file:///backup/a", "existingClaim": "backups"}}
+KEY_FILE = "METASTORE_BACKUP_IDENTITY_FILE"
+
+
+def job_pod(chart: Release) -> dict:
+    return chart.one("CronJob")["spec"]["jobTemplate"]["spec"]["template"]
+
+
+def access(chart: Release, name: str) -> dict:
+    """A container's variables, its Secrets of variables, and the source of each mount."""
+    pod = job_pod(chart)["spec"] if name == "verify" else chart.pod()
+    container = pod["containers"][0] if name == "verify" else chart.container(name)
+    volumes = {it["name"]: it for it in pod["volumes"]}
+    assert len(volumes) == len(pod["volumes"]), "a volume comes twice"
+    return {
+        "env": {it["name"]: it.get("value") for it in container["env"]},
+        "secrets": [it["secretRef"]["name"] for it in container.get("envFrom", []) if "secretRef" in it],
+        "mounts": {it["mountPath"]: volumes[it["name"]] for it in container["volumeMounts"] if it["name"] != "data"},
+    }
+
+
+def source_of(found: dict, variable: str) -> dict:
+    return found["mounts"][found["env"][variable].rpartition("/")[0]]
+
+
+def added_egress(values: dict) -> list[dict]:
+    usual = release().one("NetworkPolicy")["spec"]["egress"]
+    return release(values).one("NetworkPolicy", "metastore")["spec"]["egress"][len(usual) :]
+
+
+def test_core_has_credentials_and_the_private_key_only_for_a_restore() -> None:
+    restoring, running = release(ALL), release(merged(ALL, {"restore": {"from": ""}}))
+    for found in (access(restoring, "core"), access(running, "verify")):
+        assert found["secrets"] == ["backup-credentials"]
+        assert source_of(found, KEY_FILE)["secret"]["secretName"] == "backup-key"
+    assert access(restoring, "sidecar")["secrets"] == ["backup-credentials"]
+    assert "backup-key" not in str(access(restoring, "sidecar")) + str(running.pod())
+    assert access(running, "core")["secrets"] == []
+
+
+@pytest.mark.parametrize("name", ["core", "sidecar", "verify"])
+def test_each_user_of_the_store_knows_its_endpoint_and_its_ca(name: str) -> None:
+    found = access(release(ALL), name)
+    assert (found["env"]["AWS_ENDPOINT"], found["env"]["AWS_REGION"]) == ("https://s3.example.org:9000", "here")
+    assert found["env"]["METASTORE_BACKUP_URL"] == "s3://backups/shop" and "AWS_ALLOW_HTTP" not in found["env"]
+    assert source_of(found, "SSL_CERT_FILE")["configMap"]["name"] == "trusted"
+
+
+def test_plain_http_is_allowed_by_the_endpoint_and_a_variable_of_theirs_wins() -> None:
+    own = {"s3": {"endpoint": "http://minio", "region": "a"}, "extraEnvVars": [{"name": "AWS_REGION", "value": "b"}]}
+    variables = release(merged(S3, {"backup": own})).container("sidecar")["env"]
+    found = [(it["name"], it["value"]) for it in variables if it["name"] in ("AWS_ALLOW_HTTP", "AWS_REGION")]
+    assert found == [("AWS_ALLOW_HTTP", "true"), ("AWS_REGION", "b")]
+
+
+def test_volumes_are_mounted_where_their_urls_point() -> None:
+    chart = release({**ON_VOLUME, "restore": {"from": "/restore/a.db", "token": 1, "existingClaim": "old"}})
+    for name, expected in [("core", ["backups", "old"]), ("sidecar", ["backups"]), ("verify", ["backups"])]:
+        mounts = access(chart, name)["mounts"]
+        claims = [mounts[it]["persistentVolumeClaim"]["claimName"] for it in ("/backup", "/restore") if it in mounts]
+        assert claims == expected, name
+
+
+@pytest.mark.parametrize(
+    ("values", "expected"),
+    [
+        (ON_VOLUME, []),
+        (S3, [{"ports": [{"port": 443}]}]),
+        ({"restore": {"from": "gs://bucket/a.db", "token": "a"}}, [{"ports": [{"port": 443}]}]),
+        (merged(S3, {"backup": {"s3": {"endpoint": "http://[fd00::1]/a"}}}), [{"ports": [{"port": 80}]}]),
+        (ALL, [{"ports": [{"port": 9000}]}]),
+        (
+            {**ALL, "networkPolicy": {"objectStore": {"ports": [7], "to": [{"podSelector": {}}]}}},
+            [{"ports": [{"port": 7}], "to": [{"podSelector": {}}]}],
+        ),
+        (merged(S3, {"backup": {"workloadIdentity": {"provider": "azure"}}}), [{"ports": [{"port": 443}]}]),
+    ],
+)
+def test_the_policy_lets_out_the_store_and_no_more(values: dict, expected: list[dict]) -> None:
+    assert added_egress(values) == expected
+
+
+@pytest.mark.parametrize("provider", ["aws", "google"])
+def test_a_token_service_on_the_node_is_reached_at_its_address_only(provider: str) -> None:
+    _store, *rules = added_egress(merged(S3, {"backup": {"workloadIdentity": {"provider": provider}}}))
+    assert rules and all(peer["ipBlock"]["cidr"].endswith("/32") for rule in rules for peer in rule["to"])
+
+
+def test_a_workload_identity_gets_its_label_or_its_token() -> None:
+    chart = release(merged(S3, {"backup": {"workloadIdentity": {"provider": "azure"}}}))
+    for pod in (job_pod(chart), chart.one("StatefulSet")["spec"]["template"]):
+        assert pod["metadata"]["labels"]["azure.workload.identity/use"] == "true"
+        assert pod["spec"]["serviceAccountName"] == "store-metastore"
+    chart = release(merged(S3, {"backup": {"workloadIdentity": {"provider": "aws", "audience": "sts"}}}))
+    for name in ("sidecar", "verify"):
+        (source,) = source_of(access(chart, name), "AWS_WEB_IDENTITY_TOKEN_FILE")["projected"]["sources"]
+        assert source["serviceAccountToken"]["audience"] == "sts"
+
+
+def test_the_job_is_restricted_is_no_member_and_has_a_policy_of_its_own() -> None:
+    chart = release(ALL)
+    pod, policy = job_pod(chart), chart.one("NetworkPolicy", "-verify")["spec"]
+    labels = pod["metadata"]["labels"].items()
+    assert breaches(pod["spec"]) == []
+    assert not chart.one("StatefulSet")["spec"]["selector"]["matchLabels"].items() <= labels
+    assert policy["podSelector"]["matchLabels"].items() <= labels and "ingress" not in policy
+    assert policy["egress"][1:] == added_egress(ALL)
+    assert access(release(S3), "verify")["mounts"]["/scratch"]["emptyDir"] == {"sizeLimit": "8Gi"}
+    assert len(release(S3, name="x" * 53).one("CronJob")["metadata"]["name"]) <= 52
+
+
+def test_alerts_follow_the_intervals_and_are_left_out_with_their_subject() -> None:
+    def expressions(backup: dict) -> dict[str, str]:
+        chart = release({"backup": backup, "metrics": {"prometheusRule": {"enabled": True}}})
+        rules = chart.one("PrometheusRule")["spec"]["groups"][0]["rules"]
+        return {it["alert"].removeprefix("MetastoreBackup"): it["expr"] for it in rules if "Backup" in it["alert"]}
+
+    slow = expressions({"interval": "6h", "logInterval": "10m", "verify": {"maxAge": "200h"}})
+    assert "> 43200\n" in slow["Stale"] and "> 1800\n" in slow["LogStale"] and "> 720000\n" in slow["NotVerified"]
+    assert list(expressions({"logInterval": 0, "verify": {"enabled": False}})) == ["Stale"]
+
+
+REFUSED = [
+    ({"backup": {"url": "s3://id:hidden@bucket"}}, "backup.url is no URL of a store"),
+    ({"backup": {"url": "az://container?sig=hidden"}}, "backup.url is no URL of a store"),
+    ({"backup": {"url": "file:///backup"}}, "backup.url is a directory that no volume has"),
+    ({"backup": {"url": "file:///backups", "existingClaim": "a"}}, "backup.url is a directory that no volume has"),
+    ({**ON_VOLUME, "persistence": {"existingClaim": "backups"}}, "backup.existingClaim is the claim of the data"),
+    ({"backup": {"recipients": ["AGE-SECRET-KEY-1hidden"]}}, "backup.recipients[0] is no public key"),
+    (merged(S3, {"backup": {"recipients": ["age1a"]}}), "backup.recipients is set, so the job"),
+    ({"backup": {"s3": {"endpoint": "id:hidden@host"}}}, "backup.s3.endpoint is"),
+    ({"backup": {"ca": {"existingSecret": "a", "existingConfigMap": "b"}}}, "backup.ca has"),
+    ({"backup": {"workloadIdentity": {"audience": "a"}}}, "backup.workloadIdentity.audience is set"),
+    ({"backup": {"extraEnvVars": [{"name": KEY_FILE, "value": "/a"}]}}, f"backup.extraEnvVars: {KEY_FILE} is set"),
+    ({"restore": {"from": "s3://bucket/a"}}, "restore.from is set, and restore.token is not"),
+    ({"restore": {"from": "https://host/a?sig=hidden", "token": "a"}}, "restore.from is no source"),
+    ({"restore": {"from": "/restore/a.db", "token": "a"}}, "restore.from is a path that no volume has"),
+    ({"restore": {"to": "yesterday"}}, 'restore.to is "yesterday": write a revision, or a time'),
+    ({"restore": {"token": "a/b"}}, 'restore.token is "a/b"'),
+    (
+        {**ON_VOLUME, "restore": {"from": "/backup/a", "token": "a", "existingClaim": "backups"}},
+        "restore.existingClaim is a claim that the pod has already",
+    ),
+    ({"disasterRecovery": {"enabled": True}}, "disasterRecovery.enabled: set backup.url"),
+    ({"startFromSnapshot": {"enabled": True}}, "startFromSnapshot.enabled: set restore.existingClaim"),
+]
+
+
+@pytest.mark.parametrize("helm", HELMS)
+@pytest.mark.parametrize(("values", "sentence"), REFUSED, ids=[it[1][:45] for it in REFUSED])
+def test_a_refusal_names_the_value_and_shows_no_secret(helm: str, values: dict, sentence: str) -> None:
+    (reason,) = reasons(release(values, helm=helm))
+    assert reason.startswith(sentence) and "hidden" not in reason
+
+
+def test_the_notes_say_what_is_missing_and_what_to_remove() -> None:
+    assert "Nothing backs it up yet" in notes(release())
+    assert "backup.url has no credentials" in notes(release({"backup": {"url": "s3://bucket"}}))
+    assert "ReadWriteMany" in notes(release({**ON_VOLUME, "replicaCount": 3}))
+    said = notes(release(ALL))
+    assert "--from=cronjob/store-metastore-verify" in said and "--set restore.from=" in said
+    assert "no credentials" not in said

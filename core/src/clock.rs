@@ -19,7 +19,7 @@ pub fn monotonic_ms() -> i64 {
 }
 
 /// The time of day, in milliseconds since the epoch. It may be set while core runs, so only the
-/// first start of a store (`replica/timing/steady_time.rs`) and certificates use it.
+/// first start of a store (`replica/timing/steady_time.rs`), certificates and backups use it.
 pub fn unix_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)

@@ -3,6 +3,10 @@
 
 use std::path::Path;
 
+use metastore_proto::free_space::keep_free_bytes;
+
+use crate::domain::Fault;
+
 /// Whether this process may write to `path`: it has the permission, and the volume is not
 /// read-only.
 pub fn is_writable(path: &Path) -> bool {
@@ -19,6 +23,21 @@ pub fn volume_bytes(path: &Path) -> u64 {
 /// The free bytes of the volume with `path`; 0 when that is unknown.
 pub fn free_bytes(path: &Path) -> u64 {
     rustix::fs::statvfs(path).map_or(0, |volume| volume.f_bavail.saturating_mul(volume.f_frsize))
+}
+
+/// Refuses unless the volume with `path` has `bytes`, and the space that a running core keeps free.
+pub fn check_space(path: &Path, bytes: u64) -> Result<(), Fault> {
+    let volume = volume_bytes(path);
+    let (free, needed) = (free_bytes(path), bytes.saturating_add(keep_free_bytes(volume)));
+    // Some file systems report no size.
+    if volume == 0 || free >= needed {
+        return Ok(());
+    }
+    Err(Fault::full(format!(
+        "{}: the data needs {needed} bytes, and the volume has {free} free; free space or enlarge \
+         the volume",
+        path.display()
+    )))
 }
 
 /// The inodes of the volume with `path`: all, and the free ones. `None` when the file system does

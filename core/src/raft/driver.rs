@@ -8,6 +8,7 @@
 //! entries while the disk syncs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytes::Bytes;
 use metastore_proto::peer::Message as WireMessage;
@@ -372,6 +373,22 @@ impl Driver {
         let entries =
             entries.map_err(|error| damaged(format!("entry {index} of the raft log: {error}")))?;
         entries.into_iter().map(committed).collect()
+    }
+
+    /// The term of the entry before `indexes`, and their first entries: at least one, and at most
+    /// `bytes_max` of them. All must be in the log. After a fault the driver can still be used.
+    pub fn read(
+        &mut self,
+        indexes: Range<u64>,
+        bytes_max: u64,
+    ) -> Result<(u64, Vec<Committed>), Fault> {
+        let (log, Range { start, end }) = (&self.node.raft.raft_log, indexes);
+        let entries = log.slice(start, end, bytes_max, GetEntriesContext::empty(false));
+        let read = entries.and_then(|entries| Ok((log.term(start - 1)?, entries)));
+        self.node.mut_store().check_reads()?;
+        let (term, entries) =
+            read.map_err(|error| damaged(format!("entry {start} of the raft log: {error}")))?;
+        Ok((term, entries.into_iter().map(committed).collect::<Result<_, _>>()?))
     }
 
     /// The newest entry that was known to be committed when the log was opened. A restart applies

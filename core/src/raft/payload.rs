@@ -32,6 +32,7 @@ pub fn encode(proposal: &Proposal) -> Vec<u8> {
         user: user.to_owned(),
         auth_revision,
         is_internal: client.is_none(),
+        unix_ms: 0,
         trace: proposal.trace.map_or_else(Bytes::new, |trace| Bytes::copy_from_slice(&trace.0)),
         command: Some(commands::to_wire(&proposal.command)),
     };
@@ -63,6 +64,27 @@ pub fn stamp(payload: &Bytes, proposed_at: i64) -> Bytes {
     // If a field occurs twice, protobuf uses the last value.
     prost::encoding::int64::encode(PROPOSED_AT, &proposed_at, &mut stamped);
     stamped.into()
+}
+
+/// Adds the leader's time of day to an entry, for a restore to a time. A change of members gets
+/// none: [`check`] would refuse it.
+pub fn with_time_of_day(entry: EntryData, unix_ms: Option<i64>) -> EntryData {
+    const UNIX_MS: u32 = 10;
+    let Some(unix_ms) = unix_ms.filter(|_| !entry.changes_members) else { return entry };
+    let mut payload = Vec::from(entry.payload);
+    payload.reserve_exact(11);
+    prost::encoding::int64::encode(UNIX_MS, &unix_ms, &mut payload);
+    EntryData { payload: payload.into(), ..entry }
+}
+
+/// What [`with_time_of_day`] has added. The command is not decoded.
+pub fn time_of_day(payload: &[u8]) -> Option<i64> {
+    #[derive(Message)]
+    struct Dated {
+        #[prost(int64, tag = "10")]
+        unix_ms: i64,
+    }
+    Dated::decode(payload).ok().map(|it| it.unix_ms).filter(|unix_ms| *unix_ms != 0)
 }
 
 /// Decodes a log entry. An entry that does not decode stops the member: if it skipped the entry,

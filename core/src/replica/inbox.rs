@@ -8,6 +8,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::cluster::checksums::Vote;
 use super::outputs::Unavailable;
+use super::read::log_reads::LogRead;
 use crate::raft::Proposal;
 
 /// Inputs that may wait. When there are more, a proposal is refused. (etcd: 5,000 entries committed
@@ -33,6 +34,8 @@ pub enum Input {
     Durable {
         index: u64,
     },
+    /// A backup needs applied entries.
+    ReadLog(LogRead),
     /// A packet that another member has sent.
     Packet {
         from: u64,
@@ -103,6 +106,7 @@ impl Inbox {
             }
             Input::Read { .. }
             | Input::Durable { .. }
+            | Input::ReadLog(_)
             | Input::Hashes(_)
             | Input::Connected { .. }
             | Input::Transfer { .. }

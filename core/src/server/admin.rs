@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use metastore_proto::admin::admin_server::AdminServer;
+use metastore_proto::admin::backups_server::BackupsServer;
 use metastore_proto::config::Settings;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, oneshot};
@@ -14,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::threads::spawn_serving;
 use crate::api::Worker;
-use crate::api::admin::AdminService;
+use crate::api::admin::{AdminService, BackupsService};
 use crate::domain::Fault;
 use crate::replica::MemberStatus;
 
@@ -101,6 +102,7 @@ async fn serve(
     tokio::spawn(accept(listener, sender));
     let server = tonic::transport::Server::builder()
         .http2_max_pending_accept_reset_streams(Some(1024))
+        .add_service(BackupsServer::new(BackupsService::new(service.clone())))
         .add_service(AdminServer::new(service))
         .serve_with_incoming(ReceiverStream::new(accepted));
     if let Err(error) = server.await {

@@ -53,6 +53,7 @@ impl Consensus {
             let is_last = self.inbox.is_closed();
             let mut outputs = Outputs::default();
             self.replica.set_now(clock::monotonic_ms());
+            self.replica.set_time_of_day(clock::unix_ms());
             if Instant::now() >= next_tick {
                 self.replica.tick(&mut outputs)?;
                 next_tick = Instant::now() + self.heartbeat_interval;

@@ -17,6 +17,8 @@
 //! | `reclaim` | `maintenance/reclaim.rs` | frees the disk space of compacted history |
 //! | `traces` | `traces.rs` | sends traces to a collector |
 //! | `files` | `api/peer/snapshot.rs` | sends a snapshot to another member; one thread for each transfer |
+//! | `snapshot` | `api/etcd/snapshot.rs` | sorts the rows and writes an etcd file for a client; one thread for each stream |
+//! | `checkpoint` | `api/admin/checkpoints.rs` | hashes a checkpoint, and holds it while the sidecar uploads it; one thread for each |
 //! | `verify` | `cluster/block_check.rs` | reads every block of the store or of a snapshot; one thread for each check |
 //! | `lookup` | `api/transport/names.rs` | looks up the name of another member; one thread for each look-up |
 //!
@@ -32,7 +34,9 @@
 //! | starts the admin socket: from here on the sidecar can call core | `admin.rs` | 69 |
 //! | migrates data of storage format 1 | `format1/steps.rs` | 65 if the data is damaged, 74 without the space |
 //! | with other members: binds the peer port, and serves it | `peers.rs` | 69 if the port stays taken for 2 s |
+//! | with restored data: waits for the other members, and names them | `cluster/restored.rs` | 65 if the restore has not finished |
 //! | without data and with other members: agrees with them on the first members | `cluster/bootstrap.rs` | waits |
+//! | a pod without data, with METASTORE_RESTORE_FROM: restores, or waits for pod 0 | `pod/restore.rs` | waits |
 //! | measures how fast the disk syncs | `disk/write_probe.rs` | 74 |
 //! | installs a complete snapshot; opens the store and the log, or creates them for a new cluster | `open.rs` | 65 if the data is damaged or newer |
 //! | starts the threads | `running.rs` | 71 |

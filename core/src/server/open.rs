@@ -13,7 +13,6 @@ use crate::disk::faults::damaged;
 use crate::disk::volume::volume_bytes;
 use crate::domain::Fault;
 use crate::domain::cluster::member::Member;
-use crate::domain::kv::version::APART_BYTES;
 use crate::raft::log::files::FileLog;
 use crate::raft::{Continuation, LogPosition, LogStore};
 use crate::replica::{
@@ -26,10 +25,6 @@ use crate::store::engine::leftovers;
 use crate::store::engine::rocks::RocksEngine;
 use crate::store::snapshot::{Incoming, Marker};
 use crate::store::{Applied, Store};
-
-/// The sizes of the parts into which a large change is split. 4 MiB are a small part of the memory
-/// that the store has for new rows.
-const SIZES: PartSizes = PartSizes { keys: 1000, bytes: 4 << 20, apart_bytes: APART_BYTES };
 
 /// How often the leader writes the remaining time of long leases to the log, as in etcd.
 const LEASE_CHECKPOINT_MS: i64 = 300_000;
@@ -78,7 +73,7 @@ pub(super) fn open(
         snapshot_catchup_entries: settings.raft.snapshot_catchup_entries,
         compared_entries: COMPARED_ENTRIES,
         log_bytes_max: log_bytes_max(settings),
-        sizes: SIZES,
+        sizes: PartSizes::USUAL,
         clock: crate::clock::monotonic_us,
     };
     let replica = Replica::open(

@@ -4,6 +4,8 @@
 //! field to `admin.proto`, and fill it in `observe.rs`.
 
 mod alarm;
+mod backups;
+mod checkpoints;
 mod clients;
 mod members;
 pub mod observe;
@@ -11,5 +13,6 @@ mod requests;
 mod scale;
 mod service;
 
+pub use backups::BackupsService;
 pub use members::wrong_peer_url;
 pub use service::AdminService;

@@ -27,7 +27,7 @@ use crate::replica::{MemberStatus, Phase};
 /// it is open.
 #[derive(Debug, Clone)]
 pub struct AdminService {
-    status: Arc<MemberStatus>,
+    pub(super) status: Arc<MemberStatus>,
     name: String,
     process: Arc<OnceLock<Process>>,
     worker: Arc<OnceLock<Arc<Worker>>>,
@@ -52,7 +52,7 @@ impl AdminService {
         drop(self.worker.set(worker));
     }
 
-    fn worker(&self) -> Result<&Arc<Worker>, Status> {
+    pub(super) fn worker(&self) -> Result<&Arc<Worker>, Status> {
         let text = "metastore: the store is not open yet; try again later";
         self.worker.get().ok_or_else(|| Status::unavailable(text))
     }

@@ -2,6 +2,7 @@
 
 pub(super) mod event_log;
 mod event_reads;
+pub(super) mod log_reads;
 pub(super) mod long_events;
 mod reader;
 mod rights;

@@ -27,6 +27,7 @@ pub(super) mod reservations;
 mod revisions;
 mod scale;
 mod sent_snapshots;
+mod stored_log;
 mod time;
 
 pub use fitness::Unfit;

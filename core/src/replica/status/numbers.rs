@@ -19,6 +19,7 @@ use crate::replica::status::integrity::Integrity;
 use crate::replica::status::reservations::SpaceReservations;
 use crate::replica::status::scale::Scale;
 use crate::replica::status::sent_snapshots::SentSnapshots;
+use crate::replica::status::stored_log::StoredLog;
 
 /// The state of this member that threads share. Most numbers have one writer, and two numbers need
 /// not be from the same moment. Only the revisions are ordered: `writing` is never behind what a
@@ -37,6 +38,7 @@ pub struct MemberStatus {
     /// Space on the disk that proposals have reserved.
     pub space: SpaceReservations,
     pub sent_snapshots: SentSnapshots,
+    pub stored_log: StoredLog,
     pub integrity: Integrity,
     pub scale: Scale,
     pub watch_streams: AtomicUsize,

@@ -1,96 +1,28 @@
 //! Applies committed entries: decides each of them, writes their changes together, and only then
 //! publishes events and outcomes.
 
-use std::cell::RefCell;
 use std::sync::Arc;
-
-use bytes::Bytes;
 
 use super::replica::Replica;
 use crate::domain::auth::Row;
-use crate::domain::machine::lookups;
-use crate::domain::{Effects, Fault, Mutation, Overlay};
-use crate::raft::{Committed, Members, Proposal, ProposalId, TraceContext, payload};
+use crate::domain::{Effects, Fault, Mutation};
+use crate::raft::{Members, ProposalId};
 use crate::replica::config::ReplicaConfig;
 use crate::replica::outputs::{EventBatch, Outcome, Outputs, ProposalOutcome, Unavailable};
 use crate::replica::status::Operation;
 use crate::replica::timing::write_times::WriteTimes;
-use crate::replica::write::store_writer::Parts;
-use crate::store::read::prefetch::KEYS_MAX;
-use crate::store::{Applied, Rows};
-
-/// Entries that are decided and written together.
-const GROUP_MAX: usize = 1000;
-/// A group is written early when its changes take four times
-/// [`PartSizes::bytes`](crate::replica::PartSizes): small entries may replace many versions.
-const GROUP_PARTS: usize = 4;
-
-/// A committed entry that is decoded.
-struct Decoded {
-    position: Applied,
-    /// `None` in the entry with which a leader begins its term.
-    proposal: Option<Proposal>,
-}
-
-impl TryFrom<Committed> for Decoded {
-    type Error = Fault;
-
-    fn try_from(entry: Committed) -> Result<Self, Fault> {
-        let position = Applied { index: entry.index, term: entry.term };
-        let is_empty = entry.payload.is_empty();
-        let proposal = if is_empty { None } else { Some(payload::decode(entry.payload)?) };
-        Ok(Self { position, proposal })
-    }
-}
-
-impl Decoded {
-    fn needs_own_write(&self) -> bool {
-        self.proposal.as_ref().is_some_and(|proposal| proposal.command.needs_own_write())
-    }
-}
-
-/// An entry with the changes that it makes.
-struct Decided {
-    id: ProposalId,
-    trace: Option<TraceContext>,
-    effects: Effects,
-}
-
-/// The keys that the group will look up one by one. Their rows are fetched in one read.
-fn keys_of(group: &[Decoded]) -> Vec<Bytes> {
-    let mut keys = Vec::with_capacity(group.len());
-    for proposal in group.iter().filter_map(|entry| entry.proposal.as_ref()) {
-        lookups::keys(&proposal.command, &mut |key| {
-            if keys.len() < KEYS_MAX {
-                keys.push(key.clone());
-            }
-        });
-    }
-    keys
-}
+use crate::replica::write::groups::{Decided, Decoded, decide, in_groups};
 
 impl Replica {
     /// The second part of an iteration: applies the committed entries in groups, and returns
-    /// whether there were any. An entry that must have a write of its own is a group by itself.
+    /// whether there were any.
     pub fn apply_committed(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
         if self.committed.is_empty() {
             return Ok(false);
         }
         let entries = std::mem::take(&mut self.committed);
-        let mut group = Vec::with_capacity(entries.len().min(GROUP_MAX));
-        for entry in entries {
-            self.status.add_applied_bytes(entry.payload.len());
-            let entry = Decoded::try_from(entry)?;
-            let needs_own_write = entry.needs_own_write();
-            if group.len() == GROUP_MAX || needs_own_write {
-                self.apply_group(std::mem::take(&mut group), outputs)?;
-            }
-            group.push(entry);
-            if needs_own_write {
-                self.apply_group(std::mem::take(&mut group), outputs)?;
-            }
-        }
-        self.apply_group(group, outputs)?;
+        self.status.add_applied_bytes(entries.iter().map(|entry| entry.payload.len()).sum());
+        in_groups(entries, |group| self.apply_group(group, outputs))?;
         Ok(true)
     }
 
@@ -98,7 +30,12 @@ impl Replica {
         let mut left = group.into_iter();
         while left.len() > 0 {
             let before = self.applied.index;
-            let decided = self.decide(&mut left)?;
+            // `MemberStatus` reports all of it as a disk read. So the liveness probe would not
+            // notice a rule that never returns, but a restart would not help either: it applies the
+            // same entry again.
+            self.status.enter(Operation::StoreRead);
+            let Self { store, machine, writer, applied, .. } = self;
+            let decided = decide(store, machine, writer, applied, &mut left)?;
             if let Some(lineage) = self.driver.changed_lineage(before, self.applied.index) {
                 self.writer.set_lineage(&lineage);
             }
@@ -107,44 +44,6 @@ impl Replica {
             self.publish_group(decided, outputs);
         }
         Ok(())
-    }
-
-    /// Decides one entry after the other, each on the state that the entries before it leave. Stops
-    /// when the changes are enough for one write.
-    fn decide(&mut self, left: &mut std::vec::IntoIter<Decoded>) -> Result<Vec<Decided>, Fault> {
-        // `MemberStatus` reports the whole function as a disk read. So the liveness probe would not
-        // notice a rule that never returns, but a restart would not help either: it applies the
-        // same entry again.
-        self.status.enter(Operation::StoreRead);
-        let Self { store, machine, writer, applied, .. } = self;
-        let fetched = store.prefetch(keys_of(left.as_slice()))?;
-        let newest = store.engine().newest();
-        let rows = Rows::counted(newest, store.counts(), newest).with_prefetched(&fetched);
-        let needs_own_write = left.as_slice().first().is_some_and(Decoded::needs_own_write);
-        let parts = Parts(RefCell::new(writer));
-        let sizes = self.config.sizes;
-        let mut pending = Overlay::new(&rows).with_values_apart(sizes.apart_bytes);
-        if needs_own_write {
-            pending = pending.with_spill(&parts);
-        }
-        let mut decided = Vec::with_capacity(left.len());
-        let mut bytes = 0;
-        for Decoded { position, proposal } in left.by_ref() {
-            if let Some(Proposal { id, proposed_at, trace, caller, command }) = proposal {
-                let effects = machine.apply(&mut pending, proposed_at, &caller, command)?;
-                for mutation in &effects.mutations {
-                    parts.0.borrow_mut().add(mutation)?;
-                    bytes += mutation.weight();
-                }
-                decided.push(Decided { id, trace, effects });
-            }
-            *applied = position;
-            parts.0.borrow_mut().checksums.entry_ended(position.index);
-            if bytes > GROUP_PARTS * sizes.bytes {
-                break;
-            }
-        }
-        Ok(decided)
     }
 
     /// Writes all changes of the group at once, with the applied index, and then makes the new

@@ -8,5 +8,6 @@ mod full_disk;
 mod leadership;
 mod packets;
 pub(super) mod replica;
+mod stored_log;
 mod submit;
 mod ticks;

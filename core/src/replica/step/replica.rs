@@ -13,6 +13,7 @@ use std::sync::Arc;
 use metastore_proto::peer::Progress;
 
 use super::leadership::Leadership;
+use super::stored_log;
 use crate::domain::vacancy::Vacancy;
 use crate::domain::{Fault, Machine};
 use crate::raft::{
@@ -48,6 +49,8 @@ pub struct Replica {
     /// On the monotonic clock.
     pub(super) now_ms: i64,
     pub(super) time: SteadyTime,
+    /// The time of day that new entries get. `None`: the log is not stored for backups.
+    pub(super) time_of_day: Option<i64>,
 
     // The log.
     pub(super) driver: Driver,
@@ -132,11 +135,8 @@ impl Replica {
             DriverConfig { member: config.member, election_ticks: config.election_ticks };
         let applied = recovered.applied;
         let (configuration, lineage) = (&recovered.configuration, &recovered.lineage);
-        let driver = Driver::open(
-            driver_config,
-            log,
-            Stored { applied: applied.index, configuration, lineage },
-        )?;
+        let stored = Stored { applied: applied.index, configuration, lineage };
+        let driver = Driver::open(driver_config, log, stored)?;
         let machine = recovered.machine;
         for (id, ttl) in machine.leases.iter() {
             leases.granted(id, ttl, 0);
@@ -145,7 +145,7 @@ impl Replica {
         status.begin_write(machine.revision);
         status.make_visible(machine.revision, machine.compacted);
         let newest_mark = machine.marks.points().last().map(|(at, _)| *at);
-        let replica = Self {
+        let mut replica = Self {
             config,
             replay_until: driver.committed_at_open(),
             keep_from: None,
@@ -188,9 +188,11 @@ impl Replica {
             commit_moved_at: None,
             followed_at: 0,
             now_ms: 0,
+            time_of_day: None,
             // The loop runs several times per election timeout, so a longer gap is a pause.
             time: SteadyTime::open(newest_mark, config.unix_ms, config.election_timeout_ms),
         };
+        replica.writer.resume_revisions(applied.index)?;
         replica.publish(&replica.driver.raft_status());
         replica.set_time();
         Ok(replica)
@@ -203,8 +205,14 @@ impl Replica {
             Input::Read { round } => self.read_index.add(Requester::Read(round)),
             Input::Durable { index } => {
                 self.status.enter(Operation::LogTruncate);
-                self.driver
-                    .truncate(self.not_needed(index), self.config.snapshot_catchup_entries)?;
+                let (index, member) = (self.not_needed(index), (&self.config, &*self.status));
+                stored_log::truncate(&mut self.driver, index, member, self.now_ms)?;
+                self.status.leave();
+            }
+            Input::ReadLog(read) => {
+                self.status.enter(Operation::StoreRead);
+                let store = (self.applied.index, self.machine.revision);
+                (read.respond)(stored_log::read(&mut self.driver, read.from_index, store));
                 self.status.leave();
             }
             Input::Packet { from, packet } => self.take_packet(from, packet, outputs)?,
@@ -229,6 +237,13 @@ impl Replica {
         let is_stuck = self.commit_moved_at.is_some_and(|at| monotonic_ms - at > timeout_ms);
         self.time.advance(monotonic_ms, is_stuck);
         self.set_time();
+    }
+
+    /// Sets the time of day, after [`Self::set_now`]. Only the stored log of backups needs it.
+    pub fn set_time_of_day(&mut self, unix_ms: i64) {
+        let is_stored = self.status.stored_log.is_enabled(self.now_ms);
+        self.time_of_day = is_stored.then_some(unix_ms);
+        self.writer.records_revisions = is_stored;
     }
 
     /// The first part of an iteration: appends to the log what was proposed, and starts to sync it

@@ -81,6 +81,7 @@ impl Replica {
             let proposer = Proposer { member: self.config.member, boot: self.config.boot };
             let nothing = Command::LeaseCheckpoint(Vec::new());
             let entry = payload::entry(&proposer.proposal(self.internal_counters.issue(), nothing));
+            let entry = payload::with_time_of_day(entry, self.time_of_day);
             // If the entry is refused, the next iteration tries again.
             let _tried = self.driver.propose(vec![entry]);
         }
@@ -99,12 +100,13 @@ impl Replica {
 
     fn append_proposals(&mut self, raft_status: &RaftStatus) {
         let Some(leadership) = &mut self.leadership else { return };
-        let proposed_at = self.time.now_ms();
+        let (proposed_at, time_of_day) = (self.time.now_ms(), self.time_of_day);
         let stamped = |data: &EntryData| match data.changes_members {
             // A change of members makes no revision, so it needs no time.
             true => data.clone(),
             false => {
-                EntryData { payload: payload::stamp(&data.payload, proposed_at), ..data.clone() }
+                let payload = payload::stamp(&data.payload, proposed_at);
+                payload::with_time_of_day(EntryData { payload, ..*data }, time_of_day)
             }
         };
         // The log takes one change of members at a time.
@@ -151,6 +153,8 @@ impl Replica {
     pub(super) fn add_proposal(&mut self, mut proposal: Proposal) {
         proposal.proposed_at = self.time.now_ms();
         let arrival = Arrival { at_ms: self.now_ms, stamped_in: self.leads_in() };
-        self.own.add(proposal.id.counter, payload::entry(&proposal), arrival);
+        let time_of_day = arrival.stamped_in.and(self.time_of_day);
+        let entry = payload::with_time_of_day(payload::entry(&proposal), time_of_day);
+        self.own.add(proposal.id.counter, entry, arrival);
     }
 }

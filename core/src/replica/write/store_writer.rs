@@ -9,11 +9,13 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use crate::domain::effects::Spill;
+use crate::domain::kv::version::APART_BYTES;
 use crate::domain::{Fault, Machine, Mutation};
 use crate::raft::members::{self, Members};
 use crate::replica::cluster::checksums::Checksums;
 use crate::replica::status::{MemberStatus, Operation};
 use crate::store::read::counts::ChunkChanges;
+use crate::store::snapshot::entry_revisions::EntryRevisions;
 use crate::store::{Applied, Batch, Store};
 
 /// How a change is divided, so that neither memory nor one write has to hold a large one.
@@ -27,17 +29,25 @@ pub struct PartSizes {
     pub apart_bytes: usize,
 }
 
+impl PartSizes {
+    /// 4 MiB are a small part of the memory that the store has for new rows.
+    pub const USUAL: Self = Self { keys: 1000, bytes: 4 << 20, apart_bytes: APART_BYTES };
+}
+
 #[derive(Debug)]
 pub(crate) struct StoreWriter {
     store: Store,
     status: Arc<MemberStatus>,
-    sizes: PartSizes,
+    pub(super) sizes: PartSizes,
     /// The rows of the next write.
     batch: Batch,
     births: ChunkChanges,
     /// Rows of a large change that wait to be spilled.
     to_spill: Batch,
     pub(crate) checksums: Checksums,
+    revisions: EntryRevisions,
+    /// Whether the revision after each entry is recorded, for the stored log of backups.
+    pub(crate) records_revisions: bool,
 }
 
 impl StoreWriter {
@@ -49,7 +59,35 @@ impl StoreWriter {
     ) -> Self {
         let (batch, births, to_spill) =
             (Batch::default(), ChunkChanges::default(), Batch::default());
-        Self { store, status, sizes, batch, births, to_spill, checksums }
+        let (revisions, records_revisions) = (EntryRevisions::default(), false);
+        Self {
+            store,
+            status,
+            sizes,
+            batch,
+            births,
+            to_spill,
+            checksums,
+            revisions,
+            records_revisions,
+        }
+    }
+
+    /// Goes on to store the log if that was done up to the entry `applied`, before this start.
+    pub(crate) fn resume_revisions(&mut self, applied: u64) -> Result<(), Fault> {
+        if let Some(revisions) = EntryRevisions::resume(self.store.engine().newest(), applied)? {
+            self.revisions = revisions;
+            self.status.stored_log.resume();
+        }
+        Ok(())
+    }
+
+    /// All mutations of an entry were added. `revisions` are those before and after it.
+    pub(crate) fn entry_ended(&mut self, index: u64, revisions: (i64, i64)) {
+        self.checksums.entry_ended(index);
+        if self.records_revisions {
+            self.revisions.note(index, revisions, &mut self.batch);
+        }
     }
 
     /// Adds a mutation to the next write.
@@ -72,8 +110,9 @@ impl StoreWriter {
     /// Writes all mutations that were added, with the new state of the machine. Readers see them on
     /// return.
     pub(crate) fn write(&mut self, machine: &Machine, applied: Applied) -> Result<(), Fault> {
-        let Self { store, status, batch, births, .. } = self;
+        let Self { store, status, batch, births, revisions, .. } = self;
         store.counts().put_changes(births, batch);
+        revisions.put(batch);
         batch.set_state(machine, applied);
         batch.sort();
         status.begin_write(machine.revision);

@@ -1,1 +1,14 @@
-//! Fetches a backup, and applies the log that follows it.
+//! Makes a store of a backup in an object store and of the log after it, and proves that this works.
+//!
+//! `metastore_proto::backup` knows the objects, and chooses those that a moment needs. Everything
+//! here blocks.
+
+mod fetch;
+mod log;
+mod source;
+mod verify;
+
+pub use fetch::{Fetched, fetch};
+pub use metastore_proto::backup::Until;
+pub use source::{BackupSource, download, fault, is_object};
+pub use verify::{Proof, verify};

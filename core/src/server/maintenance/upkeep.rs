@@ -115,7 +115,7 @@ impl Rounds {
         let status = &self.context.replica.status;
         let is_held = status.integrity.holds_log() && status.space.level() == Level::Ample;
         // The inbox refuses this input only when the member is stopping.
-        if durable.applied > self.log_knows
+        if (durable.applied > self.log_knows || status.stored_log.is_holding())
             && !is_held
             && self.context.replica.inbox.put(input).is_ok()
         {

@@ -5,9 +5,14 @@
 //! `api/peer/snapshot.rs`, and fetch them in `server/cluster/transfer.rs`.
 
 mod checkpoint;
+mod frozen;
+pub mod entry_revisions;
 mod incoming;
 pub mod origin;
+mod summary;
 pub mod tables;
 
 pub use checkpoint::Checkpoint;
+pub use frozen::Frozen;
 pub use incoming::{Incoming, Marker};
+pub use summary::Summary;

@@ -1,0 +1,101 @@
+//! The service `Backups` of the admin API: checkpoints and log entries for the sidecar.
+
+use std::sync::Arc;
+
+use metastore_proto::admin as pb;
+use pb::backups_server::Backups;
+use tokio::sync::{Semaphore, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+
+use super::checkpoints::{Checkpoints, distrust};
+use super::service::AdminService;
+use crate::api::worker::context::Context;
+use crate::clock;
+use crate::disk::faults::cause;
+use crate::domain::Fault;
+use crate::replica::{DatedEntry, Input, LogBatch, LogRead};
+
+#[derive(Debug)]
+pub struct BackupsService {
+    admin: AdminService,
+    checkpoints: Arc<Checkpoints>,
+    /// The consensus thread has one read at a time, also if callers give up while it hangs.
+    reading: Arc<Semaphore>,
+}
+
+impl BackupsService {
+    pub fn new(admin: AdminService) -> Self {
+        Self { admin, checkpoints: Arc::default(), reading: Arc::new(Semaphore::new(1)) }
+    }
+
+    async fn read(&self, context: &Context, from_index: u64) -> Result<LogBatch, Status> {
+        let permit = Arc::clone(&self.reading).acquire_owned().await.map_err(stopping)?;
+        let (sender, batch) = oneshot::channel();
+        let respond = Box::new(move |read| drop((sender.send(read), permit)));
+        let read = Input::ReadLog(LogRead { from_index, respond });
+        context.replica.inbox.put(read).map_err(stopping)?;
+        batch.await.map_err(stopping)?.map_err(|fault| unreadable(&fault))
+    }
+}
+
+fn stopping<E>(_gone: E) -> Status {
+    Status::unavailable("metastore: core is stopping; try again later")
+}
+
+fn unreadable(fault: &Fault) -> Status {
+    Status::internal(format!("the log cannot be read: {}", cause(fault)))
+}
+
+fn to_wire(entry: DatedEntry) -> pb::LogEntry {
+    let DatedEntry { index, term, revision, unix_ms, payload } = entry;
+    pb::LogEntry { index, term, revision: revision.unwrap_or_default(), unix_ms, payload }
+}
+
+#[tonic::async_trait]
+impl Backups for BackupsService {
+    type HoldCheckpointStream = ReceiverStream<Result<pb::HeldCheckpoint, Status>>;
+
+    async fn hold_checkpoint(
+        &self,
+        _request: Request<pb::HoldCheckpointRequest>,
+    ) -> Result<Response<Self::HoldCheckpointStream>, Status> {
+        let messages = self.checkpoints.hold(&self.admin.worker()?.context)?;
+        Ok(Response::new(ReceiverStream::new(messages)))
+    }
+
+    async fn read_log(
+        &self,
+        request: Request<pb::ReadLogRequest>,
+    ) -> Result<Response<pb::ReadLogResponse>, Status> {
+        let (context, from_index) = (&self.admin.worker()?.context, request.get_ref().from_index);
+        if let Some(why) = distrust(&self.admin.status) {
+            return Err(Status::failed_precondition(why));
+        }
+        let LogBatch { entries, previous_term, first_index, applied_index, revision } =
+            self.read(context, from_index).await?;
+        // The revisions are on the disk, for which the admin thread never waits.
+        let reader = context.replica.reader.clone();
+        let dated = tokio::task::spawn_blocking(move || reader.date(entries, clock::unix_ms()));
+        let entries = dated.await.map_err(stopping)?.map_err(|fault| unreadable(&fault))?;
+        Ok(Response::new(pb::ReadLogResponse {
+            entries: entries.into_iter().map(to_wire).collect(),
+            is_gone: from_index < first_index,
+            applied_index,
+            cluster_id: context.identity.cluster_id,
+            previous_term,
+            first_index,
+            revision,
+        }))
+    }
+
+    async fn keep_log(
+        &self,
+        request: Request<pb::KeepLogRequest>,
+    ) -> Result<Response<pb::KeepLogResponse>, Status> {
+        let pb::KeepLogRequest { is_enabled, stored_index } = request.into_inner();
+        let stored_index = is_enabled.then_some(stored_index);
+        self.admin.status.stored_log.report(stored_index, clock::monotonic_ms());
+        Ok(Response::new(pb::KeepLogResponse {}))
+    }
+}

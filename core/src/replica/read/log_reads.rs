@@ -1,0 +1,87 @@
+//! Applied log entries, for the stored log of backups.
+//!
+//! Only the consensus thread may read the log. It takes a small batch, as for a follower, and the
+//! thread that asked adds revisions and times.
+
+use bytes::Bytes;
+
+use super::reader::Reader;
+use crate::domain::Fault;
+use crate::raft::{Committed, payload};
+use crate::store::snapshot::entry_revisions;
+
+/// The consensus thread's response to a [`LogRead`].
+#[derive(Debug, Default)]
+pub struct LogBatch {
+    pub entries: Vec<Committed>,
+    /// The term of the entry before the first one; 0 without entries.
+    pub previous_term: u64,
+    /// The oldest entry that the log has.
+    pub first_index: u64,
+    pub applied_index: u64,
+    /// The revision after the entry `applied_index`.
+    pub revision: i64,
+}
+
+/// A request for the applied entries from `from_index` on.
+pub struct LogRead {
+    pub from_index: u64,
+    /// Runs on the consensus thread, and must not wait.
+    pub respond: Box<dyn FnOnce(Result<LogBatch, Fault>) + Send>,
+}
+
+impl std::fmt::Debug for LogRead {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LogRead").field("from_index", &self.from_index).finish()
+    }
+}
+
+/// An entry with its place in the history of the store.
+#[derive(Debug)]
+pub struct DatedEntry {
+    pub index: u64,
+    pub term: u64,
+    /// The revision after it. `None`: it was applied before the log was kept for backups.
+    pub revision: Option<i64>,
+    pub unix_ms: i64,
+    pub payload: Bytes,
+}
+
+impl Reader {
+    /// Adds revisions and times to entries without gaps. `now_ms` is the time of day.
+    pub fn date(&self, entries: Vec<Committed>, now_ms: i64) -> Result<Vec<DatedEntry>, Fault> {
+        let Some((first, last)) = entries.first().zip(entries.last()) else {
+            return Ok(Vec::new());
+        };
+        let reads = self.store.engine().newest();
+        let revisions = entry_revisions::read(reads, first.index..=last.index)?;
+        let stamps: Vec<_> = entries.iter().map(|it| payload::time_of_day(&it.payload)).collect();
+        let dated = entries.into_iter().zip(revisions).zip(times(&stamps, now_ms));
+        let dated = dated.map(|((Committed { index, term, payload }, revision), unix_ms)| {
+            DatedEntry { index, term, revision, unix_ms, payload }
+        });
+        Ok(dated.collect())
+    }
+}
+
+/// An entry without a time gets that of the next entry with one, or the present. So a restore to a
+/// time never has a change that was made later.
+fn times(stamps: &[Option<i64>], now_ms: i64) -> Vec<i64> {
+    let newest_first = stamps.iter().rev().scan(now_ms, |next, stamp| {
+        *next = stamp.unwrap_or(*next);
+        Some(*next)
+    });
+    let mut times: Vec<_> = newest_first.collect();
+    times.reverse();
+    times
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_without_a_time_never_looks_older_than_it_is() {
+        assert_eq!(times(&[None, Some(5), None, None, Some(8), None], 20), [5, 5, 8, 8, 8, 20]);
+    }
+}

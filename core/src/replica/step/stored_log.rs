@@ -1,0 +1,49 @@
+//! The replica's part in storing the log: it keeps entries that are not stored yet, and reads them.
+
+use crate::domain::Fault;
+use crate::raft::Driver;
+use crate::replica::config::ReplicaConfig;
+use crate::replica::read::log_reads::LogBatch;
+use crate::replica::status::MemberStatus;
+use crate::replica::status::reservations::Level;
+
+/// The bounds of a batch. It costs the consensus thread as much as one message to a follower.
+const ENTRIES_MAX: u64 = 4096;
+const BYTES_MAX: u64 = 1 << 20;
+
+/// Truncates the log up to `index`. Entries that backups need stay, unless the log is too long with
+/// them or the disk is low on space.
+pub(super) fn truncate(
+    driver: &mut Driver,
+    index: u64,
+    (config, status): (&ReplicaConfig, &MemberStatus),
+    now_ms: i64,
+) -> Result<(), Fault> {
+    let keep = config.snapshot_catchup_entries;
+    if status.stored_log.is_enabled(now_ms) && status.space.level() != Level::Low {
+        for not_needed in status.stored_log.not_needed() {
+            driver.truncate(index.min(not_needed), keep)?;
+            if index <= not_needed || driver.log_bytes() <= config.log_bytes_max {
+                status.stored_log.set_holding(index > not_needed);
+                return Ok(());
+            }
+        }
+    }
+    status.stored_log.set_holding(false);
+    driver.truncate(index, keep)
+}
+
+/// Reads entries from `from_index` on. The store is at `applied_index` and `revision`.
+pub(super) fn read(
+    driver: &mut Driver,
+    from_index: u64,
+    (applied_index, revision): (u64, i64),
+) -> Result<LogBatch, Fault> {
+    let first_index = driver.first_index();
+    let (previous_term, entries) = if (first_index..=applied_index).contains(&from_index) {
+        driver.read(from_index..(applied_index + 1).min(from_index + ENTRIES_MAX), BYTES_MAX)?
+    } else {
+        (0, Vec::new())
+    };
+    Ok(LogBatch { entries, previous_term, first_index, applied_index, revision })
+}

@@ -1,0 +1,124 @@
+//! Divides committed entries into groups, and decides the entries of a group. A running member
+//! (`replica/step/apply.rs`) and a restore (`replay.rs`) both do it here.
+
+use std::cell::RefCell;
+
+use bytes::Bytes;
+
+use super::store_writer::{Parts, StoreWriter};
+use crate::domain::machine::lookups;
+use crate::domain::{Effects, Fault, Machine, Overlay};
+use crate::raft::{Committed, Proposal, ProposalId, TraceContext, payload};
+use crate::store::read::prefetch::KEYS_MAX;
+use crate::store::{Applied, Rows, Store};
+
+/// Entries that are decided and written together.
+const GROUP_MAX: usize = 1000;
+/// A group is written early when its changes take four times
+/// [`PartSizes::bytes`](crate::replica::PartSizes): small entries may replace many versions.
+const GROUP_PARTS: usize = 4;
+
+/// A committed entry that is decoded.
+pub(crate) struct Decoded {
+    position: Applied,
+    /// `None` in the entry with which a leader begins its term.
+    proposal: Option<Proposal>,
+}
+
+impl TryFrom<Committed> for Decoded {
+    type Error = Fault;
+
+    fn try_from(entry: Committed) -> Result<Self, Fault> {
+        let position = Applied { index: entry.index, term: entry.term };
+        let is_empty = entry.payload.is_empty();
+        let proposal = if is_empty { None } else { Some(payload::decode(entry.payload)?) };
+        Ok(Self { position, proposal })
+    }
+}
+
+impl Decoded {
+    fn needs_own_write(&self) -> bool {
+        self.proposal.as_ref().is_some_and(|proposal| proposal.command.needs_own_write())
+    }
+}
+
+/// An entry with the changes that it makes.
+pub(crate) struct Decided {
+    pub(crate) id: ProposalId,
+    pub(crate) trace: Option<TraceContext>,
+    pub(crate) effects: Effects,
+}
+
+/// The keys that the group will look up one by one. Their rows are fetched in one read.
+fn keys_of(group: &[Decoded]) -> Vec<Bytes> {
+    let mut keys = Vec::with_capacity(group.len());
+    for proposal in group.iter().filter_map(|entry| entry.proposal.as_ref()) {
+        lookups::keys(&proposal.command, &mut |key| {
+            if keys.len() < KEYS_MAX {
+                keys.push(key.clone());
+            }
+        });
+    }
+    keys
+}
+
+/// Decodes the entries, and passes them on in groups. An entry that must have a write of its own is
+/// a group by itself.
+pub(crate) fn in_groups(
+    entries: Vec<Committed>,
+    mut apply: impl FnMut(Vec<Decoded>) -> Result<(), Fault>,
+) -> Result<(), Fault> {
+    let mut group = Vec::with_capacity(entries.len().min(GROUP_MAX));
+    for entry in entries {
+        let entry = Decoded::try_from(entry)?;
+        let needs_own_write = entry.needs_own_write();
+        if group.len() == GROUP_MAX || needs_own_write {
+            apply(std::mem::take(&mut group))?;
+        }
+        group.push(entry);
+        if needs_own_write {
+            apply(std::mem::take(&mut group))?;
+        }
+    }
+    apply(group)
+}
+
+/// Decides one entry after the other, each on the state that the entries before it leave, and gives
+/// the changes to `writer`. Stops when they are enough for one write.
+pub(crate) fn decide(
+    store: &Store,
+    machine: &mut Machine,
+    writer: &mut StoreWriter,
+    applied: &mut Applied,
+    left: &mut std::vec::IntoIter<Decoded>,
+) -> Result<Vec<Decided>, Fault> {
+    let fetched = store.prefetch(keys_of(left.as_slice()))?;
+    let newest = store.engine().newest();
+    let rows = Rows::counted(newest, store.counts(), newest).with_prefetched(&fetched);
+    let needs_own_write = left.as_slice().first().is_some_and(Decoded::needs_own_write);
+    let sizes = writer.sizes;
+    let parts = Parts(RefCell::new(writer));
+    let mut pending = Overlay::new(&rows).with_values_apart(sizes.apart_bytes);
+    if needs_own_write {
+        pending = pending.with_spill(&parts);
+    }
+    let mut decided = Vec::with_capacity(left.len());
+    let mut bytes = 0;
+    for Decoded { position, proposal } in left.by_ref() {
+        let revision = machine.revision;
+        if let Some(Proposal { id, proposed_at, trace, caller, command }) = proposal {
+            let effects = machine.apply(&mut pending, proposed_at, &caller, command)?;
+            for mutation in &effects.mutations {
+                parts.0.borrow_mut().add(mutation)?;
+                bytes += mutation.weight();
+            }
+            decided.push(Decided { id, trace, effects });
+        }
+        *applied = position;
+        parts.0.borrow_mut().entry_ended(position.index, (revision, machine.revision));
+        if bytes > GROUP_PARTS * sizes.bytes {
+            break;
+        }
+    }
+    Ok(decided)
+}

@@ -1,0 +1,65 @@
+//! Applies log entries to a store that belongs to no running member, by the rules of a replica.
+
+use std::sync::Arc;
+
+use super::groups::{Decoded, decide, in_groups};
+use super::store_writer::{PartSizes, StoreWriter};
+use crate::domain::{Fault, Machine};
+use crate::raft::{Committed, Members};
+use crate::replica::cluster::checksums::Checksums;
+use crate::replica::status::MemberStatus;
+use crate::store::{Applied, Store};
+
+/// The state machine of a closed store. Its changes are durable after a flush of the store.
+#[derive(Debug)]
+pub struct Replay {
+    store: Store,
+    machine: Machine,
+    writer: StoreWriter,
+    applied: Applied,
+}
+
+impl Replay {
+    pub fn open(store: &Store) -> Result<Self, Fault> {
+        let recovered = store.recover()?;
+        let (machine, applied) = (recovered.machine, recovered.applied);
+        // No other member compares checksums.
+        let checksums = Checksums::new(u64::MAX, applied.index);
+        let status = Arc::new(MemberStatus::new());
+        let writer = StoreWriter::new(store.clone(), status, PartSizes::USUAL, checksums);
+        Ok(Self { store: store.clone(), machine, writer, applied })
+    }
+
+    pub fn machine(&self) -> &Machine {
+        &self.machine
+    }
+
+    pub fn applied(&self) -> Applied {
+        self.applied
+    }
+
+    /// Applies committed entries. They must follow the applied one without a gap.
+    pub fn apply(&mut self, entries: Vec<Committed>) -> Result<(), Fault> {
+        let mut indexes = (self.applied.index + 1..).zip(&entries);
+        if let Some((due, entry)) = indexes.find(|(due, entry)| entry.index != *due) {
+            let found = entry.index;
+            return Err(Fault::corrupt(format!("the log has entry {found} in place of {due}")));
+        }
+        in_groups(entries, |group| self.apply_group(group))
+    }
+
+    fn apply_group(&mut self, group: Vec<Decoded>) -> Result<(), Fault> {
+        let Self { store, machine, writer, applied } = self;
+        let mut left = group.into_iter();
+        while left.len() > 0 {
+            let roles = machine.membership.roles();
+            decide(store, machine, writer, applied, &mut left)?;
+            let now = machine.membership.roles();
+            if now != roles {
+                writer.set_configuration(&Members { voters: now.0, learners: now.1 });
+            }
+            writer.write(machine, *applied)?;
+        }
+        Ok(())
+    }
+}

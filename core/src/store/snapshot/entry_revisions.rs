@@ -1,0 +1,154 @@
+//! The store's revision after each log entry, for the stored log of backups.
+//!
+//! An entry raises the revision by one or not at all, so one bit describes it. The bits are written
+//! with the entry's changes, and so are right after a crash and in a snapshot. A row of `meta` has
+//! up to 256 entries. The rows form a ring, so nothing has to delete them.
+
+use std::ops::RangeInclusive;
+
+use crate::domain::Fault;
+use crate::store::batch::Batch;
+use crate::store::columns::Column;
+use crate::store::engine::Reads;
+
+/// The keys of all rows begin with the first, and are below the second.
+const KEYS: [&[u8]; 2] = [b"revisions/", b"revisions0"];
+const ROW_ENTRIES: u64 = 256;
+
+/// Neighbouring entries of one row.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Row {
+    first_index: u64,
+    entries: u64,
+    revision_before: i64,
+    raised: [u8; 32],
+}
+
+/// Collects the bits of applied entries.
+#[derive(Debug, Default)]
+pub struct EntryRevisions {
+    row: Row,
+    is_changed: bool,
+}
+
+impl EntryRevisions {
+    /// Continues after the entry `applied`. `None`: its revision was not recorded.
+    pub fn resume(reads: &dyn Reads, applied: u64) -> Result<Option<Self>, Fault> {
+        let row = Row::read(reads, applied)?.filter(|row| row.revision(applied).is_some());
+        Ok(row.map(|row| Self { row, is_changed: false }))
+    }
+
+    /// Records that the entry `index` has taken the store from one revision to another.
+    pub fn note(&mut self, index: u64, (before, after): (i64, i64), batch: &mut Batch) {
+        if index.is_multiple_of(ROW_ENTRIES) || index != self.row.first_index + self.row.entries {
+            self.put(batch);
+            self.row = Row { first_index: index, revision_before: before, ..Row::default() };
+        }
+        let bit = self.row.entries;
+        if let Some(byte) = self.row.raised.get_mut((bit / 8) as usize) {
+            *byte |= u8::from(after > before) << (bit % 8);
+        }
+        self.row.entries += 1;
+        self.is_changed = true;
+    }
+
+    /// Adds what was recorded since the last call.
+    pub fn put(&mut self, batch: &mut Batch) {
+        if std::mem::take(&mut self.is_changed) {
+            let Row { first_index, entries, revision_before, raised } = self.row;
+            let numbers = [first_index, entries, revision_before.cast_unsigned()];
+            let numbers = numbers.map(u64::to_be_bytes);
+            batch.put(Column::Meta, &[&key(first_index)], &[numbers.as_flattened(), &raised]);
+        }
+    }
+}
+
+/// The revision after each of these entries; `None` where it was not recorded.
+pub fn read(reads: &dyn Reads, indexes: RangeInclusive<u64>) -> Result<Vec<Option<i64>>, Fault> {
+    let (mut revisions, mut row) = (Vec::new(), None);
+    for index in indexes {
+        if revisions.is_empty() || index.is_multiple_of(ROW_ENTRIES) {
+            row = Row::read(reads, index)?;
+        }
+        revisions.push(row.and_then(|row| row.revision(index)));
+    }
+    Ok(revisions)
+}
+
+/// Removes all rows: in a new cluster the same indexes are other entries.
+pub fn clear(batch: &mut Batch) {
+    let [from, to] = KEYS;
+    batch.delete_range(Column::Meta, from, to);
+}
+
+/// The ring has 65,536 rows. That is 16 million entries, more than 1 GiB of log holds.
+fn key(index: u64) -> Vec<u8> {
+    let ([prefix, _], [.., high, low]) = (KEYS, (index / ROW_ENTRIES).to_be_bytes());
+    [prefix, &[high, low]].concat()
+}
+
+impl Row {
+    /// The row in which `index` would be. Nothing is decided by a row, so one that does not decode
+    /// counts as missing.
+    fn read(reads: &dyn Reads, index: u64) -> Result<Option<Self>, Fault> {
+        Ok(reads.get(Column::Meta, &key(index))?.and_then(|bytes| Self::decode(&bytes)))
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (numbers, raised) = bytes.split_last_chunk()?;
+        let ([first_index, entries, revision], []) = numbers.as_chunks() else { return None };
+        Some(Self {
+            first_index: u64::from_be_bytes(*first_index),
+            entries: Some(u64::from_be_bytes(*entries)).filter(|it| *it <= ROW_ENTRIES)?,
+            revision_before: i64::from_be_bytes(*revision),
+            raised: *raised,
+        })
+    }
+
+    fn revision(&self, index: u64) -> Option<i64> {
+        let last = index.checked_sub(self.first_index).filter(|it| *it < self.entries)?;
+        let (whole, rest) = self.raised.split_at_checked((last / 8) as usize)?;
+        let part = rest.first()? << (7 - last % 8);
+        let raised: u32 = whole.iter().chain([&part]).map(|byte| byte.count_ones()).sum();
+        self.revision_before.checked_add(raised.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::engine::Engine;
+    use crate::store::engine::memory::MemoryEngine;
+
+    /// Every third entry changes no key.
+    fn revision(index: u64) -> i64 {
+        (index - index / 3).cast_signed()
+    }
+
+    fn apply(engine: &MemoryEngine, indexes: RangeInclusive<u64>) {
+        let resumed = EntryRevisions::resume(engine.newest(), indexes.start() - 1).unwrap();
+        let (mut revisions, mut batch) = (resumed.unwrap_or_default(), Batch::default());
+        for index in indexes {
+            revisions.note(index, (revision(index - 1), revision(index)), &mut batch);
+        }
+        revisions.put(&mut batch);
+        engine.write(&batch).unwrap();
+    }
+
+    #[test]
+    fn each_recorded_entry_has_its_revision_also_after_restarts() {
+        let engine = MemoryEngine::default();
+        [100..=100, 101..=255, 256..=700, 701..=710].into_iter().for_each(|it| apply(&engine, it));
+        let expected = (90..=720).map(|it| (100..=710).contains(&it).then(|| revision(it)));
+        assert_eq!(read(engine.newest(), 90..=720).unwrap(), expected.collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn a_row_that_is_used_again_says_nothing_of_the_old_entries() {
+        let (engine, later) = (MemoryEngine::default(), 5 + (ROW_ENTRIES << 16));
+        apply(&engine, 5..=5);
+        apply(&engine, later..=later);
+        assert_eq!(read(engine.newest(), 5..=5).unwrap(), [None]);
+        assert_eq!(read(engine.newest(), later..=later).unwrap(), [Some(revision(later))]);
+    }
+}

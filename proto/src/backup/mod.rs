@@ -1,1 +1,34 @@
-//! Backups in an object store: their layout, and how they are written and read.
+//! Backups in an object store: the sidecar writes them, and core restores them.
+//!
+//! `format/` has the names and bytes, `rules/` decides what a restore needs and what retention
+//! keeps, and `store/` does the requests. The functions of [`Repository`] and [`Archive`] block:
+//! call them from a plain thread, or with `spawn_blocking`.
+//!
+//! A restore takes these steps:
+//! 1. [`Location::parse`], [`Repository::open`] and [`Repository::only_archive`] find the cluster.
+//! 2. [`plan()`] chooses from [`Archive::catalog`].
+//! 3. [`Archive::manifest`] and [`Archive::download`] fetch the plan's backup.
+//! 4. [`Archive::log`] yields the entries to apply.
+
+mod error;
+mod format;
+mod moment;
+mod rules;
+mod store;
+
+pub use error::{Error, ErrorKind, Result};
+pub use format::digest::hex;
+pub use format::documents::{Manifest, PIECE_BYTES, Proof, StoredFile, UsedToken};
+pub use format::keys::{Identities, Recipients};
+pub use format::names::{BackupName, Id, SegmentName, next_timeline};
+pub use format::segment::{Entry, FORMAT, Position, SEGMENT_BYTES, Segment};
+pub use moment::{Until, now_ms, parse_time, shown_time};
+pub use rules::catalog::{Catalog, Link, Span};
+pub use rules::plan::{Plan, plan};
+pub use rules::retention::{Expired, Retention, expired};
+pub use store::archive::Archive;
+pub use store::download::LogReader;
+pub use store::location::{Location, Service};
+pub use store::prune::Pruned;
+pub use store::repository::Repository;
+pub use store::upload::Upload;

@@ -1,0 +1,48 @@
+//! Why a backup, or reading one, has failed. No message has a credential or a key.
+
+pub type Result<T> = std::result::Result<T, Error>;
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct Error {
+    pub kind: ErrorKind,
+    pub message: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ErrorKind {
+    /// A wrong URL, setting or key, or a moment before or after all that is stored.
+    Usage,
+    /// The object store does not respond, or refuses. Another attempt may succeed.
+    Unavailable,
+    /// An object, or any backup, is not there.
+    Missing,
+    /// An object is damaged or of a newer format, or the log has a gap.
+    Damaged,
+    /// A disk is full.
+    NoSpace,
+    /// A local file cannot be read or written.
+    Local,
+}
+
+impl Error {
+    pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
+        Self { kind, message: message.into() }
+    }
+
+    pub(super) fn usage(message: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Usage, message)
+    }
+
+    pub(super) fn damaged(object: &str, reason: impl std::fmt::Display) -> Self {
+        Self::new(ErrorKind::Damaged, format!("{object} is damaged: {reason}"))
+    }
+
+    /// A failed `action`, such as "read", on a local file.
+    pub fn local(action: &str, path: &std::path::Path, error: &std::io::Error) -> Self {
+        use std::io::ErrorKind::{QuotaExceeded, StorageFull};
+        let is_full = matches!(error.kind(), StorageFull | QuotaExceeded);
+        let kind = if is_full { ErrorKind::NoSpace } else { ErrorKind::Local };
+        Self::new(kind, format!("cannot {action} {}: {error}", path.display()))
+    }
+}

@@ -1,0 +1,186 @@
+//! The names of objects below `<prefix>/<cluster id>/`.
+//!
+//! Names carry all that retention and the plan of a restore need. So both work from a listing,
+//! and without a key.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+pub(crate) const BACKUPS: &str = "backups";
+pub(crate) const FILES: &str = "files";
+pub(crate) const LOG: &str = "log";
+pub(crate) const LOCKS: &str = "locks";
+pub(crate) const TOKENS: &str = "tokens";
+pub(crate) const PROOF: &str = "proof.json";
+
+/// A number that names and documents have as 16 hexadecimal digits: tools round JSON's numbers.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+#[serde(into = "String", try_from = "String")]
+pub struct Id(pub u64);
+
+impl fmt::Display for Id {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+impl From<Id> for String {
+    fn from(id: Id) -> Self {
+        id.to_string()
+    }
+}
+
+impl TryFrom<String> for Id {
+    type Error = std::num::ParseIntError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        u64::from_str_radix(&text, 16).map(Self)
+    }
+}
+
+/// The id of the timeline that follows `newest`. The upper half counts. The lower half is random,
+/// so that two members that start a timeline at once do not share it.
+pub fn next_timeline(newest: Option<Id>, random: u32) -> Id {
+    let number = newest.map_or(0, |id| id.0 >> 32).saturating_add(1).min(u32::MAX.into());
+    Id(number << 32 | u64::from(random))
+}
+
+/// What the name of a manifest says.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct BackupName {
+    /// A timeline is a history without a gap: a backup, and the log and backups that follow it.
+    pub timeline: Id,
+    /// The last applied entry.
+    pub index: u64,
+    /// The wall clock just after the checkpoint was made.
+    pub unix_ms: i64,
+    pub revision: i64,
+    /// The set of recipients to which the files are encrypted; 0: they are not encrypted.
+    pub recipients: Id,
+    /// The member that uploaded it; 0: the command `backup`.
+    pub member: Id,
+}
+
+impl BackupName {
+    pub fn path(&self) -> String {
+        let Self { timeline, index, unix_ms, revision, recipients, member } = self;
+        format!("{BACKUPS}/{timeline}-{index:020}-{unix_ms}-{revision}-{recipients}-{member}.json")
+    }
+
+    pub(crate) fn parse(path: &str) -> Option<Self> {
+        let mut fields = Fields::of(path.strip_prefix(BACKUPS)?.strip_suffix(".json")?);
+        let name = Self {
+            timeline: fields.id()?,
+            index: fields.number()?,
+            unix_ms: fields.number()?,
+            revision: fields.number()?,
+            recipients: fields.id()?,
+            member: fields.id()?,
+        };
+        (name.path() == path).then_some(name)
+    }
+}
+
+/// What the name of a log segment says. Within a timeline, names sort by their last index.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SegmentName {
+    pub timeline: Id,
+    pub last: u64,
+    /// At least 1, and at most `last`.
+    pub first: u64,
+    /// The checksum of the entry before `first`; 0: the member did not have that entry.
+    pub follows: Id,
+    /// The checksum of the entry `last`.
+    pub checksum: Id,
+    /// The time of the entry `first`.
+    pub first_ms: i64,
+    /// The member knew no later entry until this time.
+    pub until_ms: i64,
+    /// The store has at least this revision after the entry `last`.
+    pub revision: i64,
+    pub member: Id,
+}
+
+impl SegmentName {
+    pub fn path(&self) -> String {
+        let Self { timeline, last, first, follows, checksum, first_ms, until_ms, .. } = self;
+        let Self { revision, member, .. } = self;
+        let range = format!("{last:020}-{first}-{follows}-{checksum}");
+        format!("{LOG}/{timeline}/{range}-{first_ms}-{until_ms}-{revision}-{member}")
+    }
+
+    pub(crate) fn parse(path: &str) -> Option<Self> {
+        let mut fields = Fields::of(path.strip_prefix(LOG)?);
+        let name = Self {
+            timeline: fields.id()?,
+            last: fields.number()?,
+            first: fields.number()?,
+            follows: fields.id()?,
+            checksum: fields.id()?,
+            first_ms: fields.number()?,
+            until_ms: fields.number()?,
+            revision: fields.number()?,
+            member: fields.id()?,
+        };
+        let is_range = (1..=name.last).contains(&name.first) && name.last < u64::MAX;
+        (is_range && name.path() == path).then_some(name)
+    }
+}
+
+/// The path of a piece of a file. Each set of recipients has its own directory, so a backup never
+/// names a piece that is encrypted to other keys.
+pub(crate) fn piece_path(recipients: Id, hash: &str) -> String {
+    format!("{FILES}/{recipients}/{hash}")
+}
+
+struct Fields<'a>(std::str::Split<'a, [char; 2]>);
+
+impl<'a> Fields<'a> {
+    fn of(text: &'a str) -> Self {
+        Self(text.trim_start_matches('/').split(['/', '-']))
+    }
+
+    fn id(&mut self) -> Option<Id> {
+        u64::from_str_radix(self.0.next()?, 16).ok().map(Id)
+    }
+
+    fn number<T: std::str::FromStr>(&mut self) -> Option<T> {
+        self.0.next()?.parse().ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BACKUP: &str = "backups/00000001000000aa-00000000000000000042-1772366400000-7-\
+        0000000000000000-00000000000000bb.json";
+    const SEGMENT: &str = "log/00000001000000aa/00000000000000000050-43-00000000000000cc-\
+        00000000000000dd-1772366401000-1772366410000-15-00000000000000bb";
+
+    #[test]
+    fn names_of_format_1_are_read() {
+        let backup = BackupName::parse(BACKUP).unwrap();
+        assert_eq!((backup.index, backup.revision, backup.member), (42, 7, Id(0xbb)));
+        let segment = SegmentName::parse(SEGMENT).unwrap();
+        assert_eq!((segment.first, segment.last, segment.follows), (43, 50, Id(0xcc)));
+        assert_eq!(segment.timeline, backup.timeline);
+    }
+
+    #[test]
+    fn other_names_are_not_ours() {
+        assert_eq!(BackupName::parse(&BACKUP.replace(".json", "-copy.json")), None);
+        assert_eq!(BackupName::parse("backups/notes.json"), None);
+        assert_eq!(SegmentName::parse(&SEGMENT.replace("-43-", "-51-")), None);
+        assert_eq!(SegmentName::parse(&format!("{SEGMENT}.bak")), None);
+    }
+
+    #[test]
+    fn a_later_timeline_sorts_later() {
+        let first = next_timeline(None, u32::MAX);
+        assert!(next_timeline(Some(first), 0) > first);
+    }
+}

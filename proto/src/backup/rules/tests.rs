@@ -1,0 +1,185 @@
+use std::time::Duration;
+
+use proptest::prelude::*;
+
+use super::catalog::Catalog;
+use super::plan::plan;
+use super::retention::{Retention, expired};
+use crate::backup::error::ErrorKind;
+use crate::backup::format::names::{BackupName, Id, SegmentName};
+use crate::backup::moment::Until;
+
+const HOUR: i64 = 3_600_000;
+/// 2026-03-02, at midnight.
+const MONDAY: i64 = 1_772_409_600_000;
+const DEFAULT: Retention =
+    Retention { hourly: 24, daily: 7, weekly: 4, log: Duration::from_secs(168 * 3600) };
+
+/// In these histories entry `n` makes revision `n`, `n` hours after `MONDAY`.
+fn at(index: u64) -> i64 {
+    MONDAY + index as i64 * HOUR
+}
+
+fn backup(timeline: u64, index: u64) -> BackupName {
+    let (timeline, revision) = (Id(timeline), index as i64);
+    BackupName { timeline, index, unix_ms: at(index), revision, ..BackupName::default() }
+}
+
+fn segment(timeline: u64, first: u64, last: u64) -> SegmentName {
+    SegmentName {
+        timeline: Id(timeline),
+        first,
+        last,
+        follows: Id(1000 + first - 1),
+        checksum: Id(1000 + last),
+        first_ms: at(first),
+        until_ms: at(last),
+        revision: last as i64,
+        member: Id(1),
+    }
+}
+
+/// The backup's timeline and index, and the ranges of the segments.
+fn planned(catalog: &Catalog, until: Until) -> (u64, u64, Vec<(u64, u64)>) {
+    let plan = plan(catalog, until).unwrap();
+    let ranges = plan.links.iter().map(|link| (link.segment.first, link.last)).collect();
+    (plan.backup.timeline.0, plan.backup.index, ranges)
+}
+
+#[test]
+fn a_plan_has_the_last_backup_before_the_moment_and_the_log_up_to_it() {
+    let segments = [(11, 15), (16, 25), (26, 30)].map(|(first, last)| segment(1, first, last));
+    let catalog = Catalog::new(vec![backup(1, 10), backup(1, 20)], segments.into());
+    assert_eq!(planned(&catalog, Until::Newest), (1, 20, vec![(16, 25), (26, 30)]));
+    assert_eq!(planned(&catalog, Until::Revision(15)), (1, 10, vec![(11, 15)]));
+    assert_eq!(planned(&catalog, Until::Revision(20)), (1, 20, vec![]));
+    assert_eq!(planned(&catalog, Until::Time(at(20) - 1)), (1, 10, vec![(11, 15), (16, 25)]));
+    assert_eq!(planned(&catalog, Until::Time(at(26) - 1)), (1, 20, vec![(16, 25)]));
+    let spans = catalog.spans();
+    assert_eq!((spans.len(), spans[0].first_revision, spans[0].last_revision), (1, 10, 30));
+}
+
+#[test]
+fn a_moment_outside_of_the_stored_ones_names_the_nearest() {
+    let catalog = Catalog::new(vec![backup(1, 10)], vec![segment(1, 11, 15)]);
+    for (until, part) in [
+        (Until::Revision(9), "oldest stored moment is 2026-03-02T10:00:00.000Z (revision 10)"),
+        (Until::Time(at(16)), "newest stored moment is 2026-03-02T15:00:00.000Z (revision 15)"),
+    ] {
+        let error = plan(&catalog, until).unwrap_err();
+        assert!(error.kind == ErrorKind::Usage && error.message.contains(part), "{error}");
+    }
+    assert_eq!(plan(&Catalog::default(), Until::Newest).unwrap_err().kind, ErrorKind::Missing);
+}
+
+#[test]
+fn a_gap_is_named_and_the_moments_before_it_restore() {
+    let catalog = Catalog::new(vec![backup(1, 10)], vec![segment(1, 11, 15), segment(1, 21, 25)]);
+    for until in [Until::Newest, Until::Revision(16), Until::Time(at(22))] {
+        let error = plan(&catalog, until).unwrap_err();
+        assert!(error.message.contains("a gap from entry 16 to entry 20"), "{error}");
+    }
+    assert_eq!(planned(&catalog, Until::Revision(15)), (1, 10, vec![(11, 15)]));
+}
+
+#[test]
+fn the_time_between_two_timelines_is_a_gap() {
+    let catalog = Catalog::new(vec![backup(1, 10), backup(2, 30)], vec![segment(1, 11, 15)]);
+    let error = plan(&catalog, Until::Revision(20)).unwrap_err();
+    assert!(error.message.contains("(revision 15) and 2026-03-03T06:00"), "{error}");
+}
+
+#[test]
+fn an_idle_store_restores_between_its_backups() {
+    let later = BackupName { unix_ms: at(20), index: 11, ..backup(1, 10) };
+    let catalog = Catalog::new(vec![backup(1, 10), later], Vec::new());
+    assert_eq!(planned(&catalog, Until::Time(at(15))), (1, 10, vec![]));
+}
+
+#[test]
+fn a_cluster_that_went_back_has_two_histories_that_are_not_mixed() {
+    let rewound = BackupName { unix_ms: at(40), ..backup(2, 12) };
+    let after = SegmentName { first_ms: at(41), until_ms: at(42), ..segment(2, 13, 14) };
+    let catalog = Catalog::new(vec![backup(1, 10), rewound], vec![segment(1, 11, 30), after]);
+    assert_eq!(planned(&catalog, Until::Newest), (2, 12, vec![(13, 14)]));
+    assert_eq!(planned(&catalog, Until::Revision(13)), (2, 12, vec![(13, 14)]));
+    assert_eq!(planned(&catalog, Until::Time(at(13))), (1, 10, vec![(11, 30)]));
+}
+
+#[test]
+fn of_two_segments_with_one_range_the_checksum_chooses() {
+    let foreign = SegmentName { checksum: Id(7), ..segment(1, 11, 15) };
+    let segments = vec![foreign, segment(1, 11, 15), segment(1, 16, 20)];
+    let links = plan(&Catalog::new(vec![backup(1, 10)], segments), Until::Newest).unwrap().links;
+    assert_eq!(links[0].segment, segment(1, 11, 15));
+}
+
+proptest! {
+    #[test]
+    fn each_index_counts_once_however_segments_overlap(
+        ranges in prop::collection::vec((1..40_u64, 0..12_u64), 1..30),
+    ) {
+        let segments: Vec<_> = ranges.iter().map(|(first, more)| segment(1, *first, first + more)).collect();
+        let end = segments.iter().map(|it| it.last).max().unwrap();
+        let is_stored = |index| segments.iter().any(|it| it.first <= index && index <= it.last);
+        let has_all = (1..=end).all(is_stored);
+        let planned = plan(&Catalog::new(vec![backup(1, 0)], segments.clone()), Until::Newest);
+        prop_assert_eq!(planned.is_ok(), has_all);
+        let mut index = 0;
+        for link in planned.iter().flat_map(|plan| &plan.links) {
+            prop_assert!(link.segment.first <= index + 1 && index < link.last);
+            index = link.last;
+        }
+        prop_assert!(!has_all || index == end);
+    }
+}
+
+fn pruned(catalog: &Catalog, keep: &Retention, now_ms: i64) -> Catalog {
+    let expired = expired(catalog, keep, now_ms);
+    let backups = catalog.backups().iter().filter(|it| !expired.backups.contains(it));
+    let segments = catalog.segments().iter().filter(|it| !expired.segments.contains(it));
+    Catalog::new(backups.copied().collect(), segments.copied().collect())
+}
+
+fn indexes(catalog: &Catalog) -> Vec<u64> {
+    catalog.backups().iter().map(|it| it.index).collect()
+}
+
+#[test]
+fn six_weeks_of_backups_leave_hours_days_weeks_and_each_moment_of_the_last_week() {
+    let mut catalog = Catalog::new(vec![backup(1, 0)], Vec::new());
+    for hour in 1..=1000 {
+        let backups = [catalog.backups(), &[backup(1, hour)]].concat();
+        let segments = [catalog.segments(), &[segment(1, hour, hour)]].concat();
+        catalog = pruned(&Catalog::new(backups, segments), &DEFAULT, at(hour));
+        let oldest = Until::Time(at(hour.saturating_sub(168)));
+        assert!(plan(&catalog, oldest).is_ok(), "hour {hour}");
+    }
+    // Three Sundays, the base of the log, and the ends of six days, of which 839 is a Sunday.
+    let older = [503, 671, 815, 839, 863, 887, 911, 935, 959];
+    assert_eq!(indexes(&catalog), older.into_iter().chain(977..=1000).collect::<Vec<_>>());
+    assert_eq!((catalog.segments()[0].first, catalog.segments().len()), (816, 185));
+}
+
+#[test]
+fn the_newest_backup_and_the_log_after_it_are_always_kept() {
+    let nothing = Retention { hourly: 0, daily: 0, weekly: 0, log: Duration::ZERO };
+    let segments = vec![segment(1, 2, 3), segment(2, 6, 7), segment(2, 8, 9), segment(2, 10, 10)];
+    let catalog = Catalog::new(vec![backup(1, 1), backup(2, 5), backup(2, 8)], segments.clone());
+    let left = pruned(&catalog, &nothing, at(100_000));
+    assert_eq!((indexes(&left), left.segments()), (vec![8], &segments[2..]));
+}
+
+#[test]
+fn a_pause_deletes_no_backup_and_keeps_the_end_of_the_chain() {
+    let catalog = Catalog::new((1..=5).map(|it| backup(1, it)).collect(), vec![segment(1, 2, 5)]);
+    assert_eq!(pruned(&catalog, &DEFAULT, at(100_000)), catalog);
+}
+
+#[test]
+fn an_earlier_timeline_keeps_its_log_for_the_same_time() {
+    let keep = Retention { hourly: 1, daily: 0, weekly: 0, ..DEFAULT };
+    let catalog = Catalog::new(vec![backup(1, 1), backup(2, 30)], vec![segment(1, 2, 20)]);
+    assert_eq!(pruned(&catalog, &keep, at(187)), catalog);
+    assert_eq!(pruned(&catalog, &keep, at(188)), Catalog::new(vec![backup(2, 30)], Vec::new()));
+}

@@ -1,0 +1,96 @@
+//! The objects of one cluster id.
+
+use std::fmt;
+
+use super::location::Location;
+use super::objects::{DOCUMENT_BYTES_MAX, Objects};
+use crate::backup::error::Result;
+use crate::backup::format::documents::{Manifest, Proof};
+use crate::backup::format::keys::Recipients;
+use crate::backup::format::names::{BACKUPS, BackupName, Id, LOG, PROOF, SegmentName};
+use crate::backup::format::segment::Segment;
+use crate::backup::rules::catalog::Catalog;
+
+/// `<prefix>/<cluster id>/`. Nothing that it does reaches outside that directory.
+#[derive(Clone)]
+pub struct Archive {
+    pub(super) objects: Objects,
+    pub(super) cluster_id: u64,
+}
+
+impl fmt::Debug for Archive {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Archive({})", self.location())
+    }
+}
+
+impl Archive {
+    pub fn cluster_id(&self) -> u64 {
+        self.cluster_id
+    }
+
+    /// With the cluster id.
+    pub fn location(&self) -> &Location {
+        self.objects.location()
+    }
+
+    /// By timeline and index: the last one is the newest.
+    pub fn backups(&self) -> Result<Vec<BackupName>> {
+        let mut backups = self.objects.list(BACKUPS, None, |it| BackupName::parse(&it.name))?;
+        backups.sort_unstable();
+        Ok(backups)
+    }
+
+    /// Lists all backups and the whole log.
+    pub fn catalog(&self) -> Result<Catalog> {
+        let backups = self.backups()?;
+        let segments = self.objects.list(LOG, None, |it| SegmentName::parse(&it.name))?;
+        Ok(Catalog::new(backups, segments))
+    }
+
+    /// The last segment of a timeline. With `known`, only later names are listed.
+    pub fn last_segment(
+        &self,
+        timeline: Id,
+        known: Option<SegmentName>,
+    ) -> Result<Option<SegmentName>> {
+        let mut last = known.filter(|known| known.timeline == timeline);
+        let after = last.map(|known| known.path());
+        self.objects.list(&format!("{LOG}/{timeline}"), after.as_deref(), |it| {
+            last = last.max(SegmentName::parse(&it.name));
+            None::<()>
+        })?;
+        Ok(last)
+    }
+
+    pub fn manifest(&self, name: &BackupName) -> Result<Manifest> {
+        let bytes = self.objects.get(&name.path(), DOCUMENT_BYTES_MAX).wait()?;
+        Manifest::decode(self.cluster_id, name, &bytes)
+    }
+
+    /// Returns the segment's name and its stored size.
+    pub fn put_segment(
+        &self,
+        segment: Segment,
+        recipients: &Recipients,
+    ) -> Result<(SegmentName, u64)> {
+        let name = segment.name()?;
+        let parts = segment.encode(&self.hashed_path(&name), recipients)?;
+        let bytes = parts.iter().map(|part| part.len() as u64).sum();
+        self.objects.put(&name.path(), parts).wait()?;
+        Ok((name, bytes))
+    }
+
+    /// The name that the hash of a segment covers.
+    pub(super) fn hashed_path(&self, name: &SegmentName) -> String {
+        format!("{:x}/{}", self.cluster_id, name.path())
+    }
+
+    pub fn proof(&self) -> Result<Option<Proof>> {
+        self.objects.document(PROOF)
+    }
+
+    pub fn put_proof(&self, proof: &Proof) -> Result<()> {
+        self.objects.put_document(PROOF, proof).map(drop)
+    }
+}

@@ -1,0 +1,14 @@
+//! Reads and writes the object store. Every function here blocks.
+
+pub(super) mod archive;
+pub(super) mod download;
+pub(super) mod location;
+pub(super) mod lock;
+mod objects;
+pub(super) mod prune;
+mod redact;
+pub(super) mod repository;
+pub(super) mod upload;
+
+#[cfg(test)]
+mod tests;

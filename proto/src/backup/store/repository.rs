@@ -1,0 +1,162 @@
+//! A prefix in an object store, with one directory for each cluster id.
+
+use std::cmp::Reverse;
+use std::fmt;
+use std::fs::File;
+use std::io::Write;
+use std::path::Path;
+
+use super::archive::Archive;
+use super::location::Location;
+use super::objects::Objects;
+use crate::backup::error::{Error, ErrorKind, Result};
+use crate::backup::format::digest::{hex, sha256};
+use crate::backup::format::documents::{PIECE_BYTES, UsedToken};
+use crate::backup::format::names::{BACKUPS, TOKENS};
+use crate::backup::moment::shown_time;
+
+#[derive(Clone)]
+pub struct Repository {
+    pub(super) objects: Objects,
+}
+
+impl fmt::Debug for Repository {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Repository({})", self.location())
+    }
+}
+
+impl Repository {
+    /// With the credentials, region and endpoint of the process environment. Sends no request.
+    pub fn open(location: &Location) -> Result<Self> {
+        let texts = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
+            Some((name.into_string().ok()?, value.into_string().ok()?))
+        };
+        Self::open_with(location, std::env::vars_os().filter_map(texts))
+    }
+
+    /// With these variables in place of the environment. An empty value counts as not set.
+    pub fn open_with(
+        location: &Location,
+        variables: impl IntoIterator<Item = (String, String)>,
+    ) -> Result<Self> {
+        let is_ours =
+            |name: &str| ["AWS_", "AZURE_", "GOOGLE_"].iter().any(|it| name.starts_with(it));
+        // The line break that `echo` leaves in a Secret is not valid in a header.
+        let variables = variables.into_iter().map(|(name, value)| (name, value.trim().to_owned()));
+        let variables: Vec<_> =
+            variables.filter(|(name, value)| is_ours(name) && !value.is_empty()).collect();
+        Ok(Self { objects: Objects::open(location, &variables)? })
+    }
+
+    pub fn location(&self) -> &Location {
+        self.objects.location()
+    }
+
+    /// The directory of a cluster. It need not exist.
+    pub fn archive(&self, cluster_id: u64) -> Archive {
+        Archive { objects: self.objects.below(&format!("{cluster_id:x}")), cluster_id }
+    }
+
+    /// The directories of all clusters; or of one, if the location ends with its id.
+    pub fn archives(&self) -> Result<Vec<Archive>> {
+        let mut directories = self.objects.directories()?;
+        directories.sort();
+        let ids: Vec<_> = directories.iter().filter_map(|name| cluster_id(name)).collect();
+        if !directories.iter().any(|name| name == BACKUPS) {
+            return Ok(ids.into_iter().map(|id| self.archive(id)).collect());
+        }
+        Ok(match self.location().split_last().and_then(|(_, last)| cluster_id(&last)) {
+            Some(cluster_id) => vec![Archive { objects: self.objects.clone(), cluster_id }],
+            None => ids.into_iter().map(|id| self.archive(id)).collect(),
+        })
+    }
+
+    /// The clusters that have backups, with the time of the last one; the newest first.
+    fn archives_by_time(&self) -> Result<Vec<(i64, Archive)>> {
+        let mut found = Vec::new();
+        for archive in self.archives()? {
+            let last_ms = archive.backups()?.iter().map(|backup| backup.unix_ms).max();
+            found.extend(last_ms.map(|last_ms| (last_ms, archive)));
+        }
+        found.sort_by_key(|(last_ms, _)| Reverse(*last_ms));
+        Ok(found)
+    }
+
+    fn no_backup(&self) -> Error {
+        Error::new(ErrorKind::Missing, format!("{} has no backup", self.location()))
+    }
+
+    /// The cluster that has made the last backup.
+    pub fn newest_archive(&self) -> Result<Archive> {
+        let newest = self.archives_by_time()?.into_iter().next();
+        newest.map(|(_, archive)| archive).ok_or_else(|| self.no_backup())
+    }
+
+    /// The only cluster with backups. If there are several, the error lists them.
+    pub fn only_archive(&self) -> Result<Archive> {
+        let line = |(last_ms, archive): &(i64, Archive)| {
+            format!("{} (last backup {})", archive.location(), shown_time(*last_ms))
+        };
+        match self.archives_by_time()?.as_slice() {
+            [] => Err(self.no_backup()),
+            [(_, only)] => Ok(only.clone()),
+            several => Err(Error::usage(format!(
+                "{} has backups of several clusters; name one: {}",
+                self.location(),
+                several.iter().map(line).collect::<Vec<_>>().join(", ")
+            ))),
+        }
+    }
+
+    /// `None`: no marker of this restore token is at the location.
+    pub fn used_token(&self, token: &str) -> Result<Option<UsedToken>> {
+        self.objects.document(&token_path(token))
+    }
+
+    pub fn put_used_token(&self, token: &str, used: &UsedToken) -> Result<()> {
+        self.objects.create_directory()?;
+        self.objects.put_document(&token_path(token), used).map(drop)
+    }
+
+    /// The prefix that has the object or directory at the location; `None` for a whole bucket.
+    pub fn parent(&self) -> Option<Self> {
+        self.location().split_last().map(|(parent, _)| Self { objects: self.objects.at(parent) })
+    }
+
+    /// The size of the object at the location itself; `None`: it is a prefix, or does not exist.
+    pub fn object_bytes(&self) -> Result<Option<u64>> {
+        if self.location().split_last().is_none() {
+            return Ok(None);
+        }
+        match self.objects.size("") {
+            Ok(bytes) => Ok(Some(bytes).filter(|bytes| *bytes > 0)),
+            Err(error) if error.kind == ErrorKind::Missing => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Copies the object at the location itself, such as a snapshot of etcd, to the file `to`.
+    /// `progress` gets the bytes so far, and all bytes.
+    pub fn download_object(&self, to: &Path, progress: &dyn Fn(u64, u64)) -> Result<()> {
+        let bytes = self.objects.size("")?;
+        let failed = |error| Error::local("write", to, &error);
+        let mut file = File::create(to).map_err(failed)?;
+        let mut done = 0;
+        while done < bytes {
+            let end = bytes.min(done + PIECE_BYTES);
+            file.write_all(&self.objects.get_range("", done..end).wait()?).map_err(failed)?;
+            done = end;
+            progress(done, bytes);
+        }
+        file.sync_all().map_err(failed)
+    }
+}
+
+fn token_path(token: &str) -> String {
+    format!("{TOKENS}/{}.json", hex(&sha256(&[token.as_bytes()])))
+}
+
+fn cluster_id(name: &str) -> Option<u64> {
+    u64::from_str_radix(name, 16).ok().filter(|id| format!("{id:x}") == name)
+}

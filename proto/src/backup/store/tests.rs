@@ -1,0 +1,199 @@
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::memory::InMemory;
+
+use super::archive::Archive;
+use super::location::Location;
+use super::lock::Lock;
+use super::objects::Objects;
+use super::repository::Repository;
+use super::upload::Upload;
+use crate::backup::error::{ErrorKind, Result};
+use crate::backup::format::documents::{Manifest, PIECE_BYTES, UsedToken};
+use crate::backup::format::keys::{Identities, Recipients, generate};
+use crate::backup::format::names::{BackupName, Id};
+use crate::backup::format::segment::{Entry, Segment};
+use crate::backup::moment::Until;
+use crate::backup::rules::plan::plan;
+use crate::backup::rules::retention::Retention;
+
+const HOUR: i64 = 3_600_000;
+const ONLY_NEWEST: Retention = Retention { hourly: 0, daily: 0, weekly: 0, log: Duration::ZERO };
+
+fn repository() -> Repository {
+    let location = Location::parse("s3://bucket/prefix").unwrap();
+    Repository { objects: Objects::new(Arc::new(InMemory::new()), location, Vec::new()).unwrap() }
+}
+
+/// Entry `n` is made in hour `n`.
+fn entry(index: u64, history: &str) -> Entry {
+    let (revision, data) = (index as i64, format!("{history}{index}").into());
+    Entry { index, term: 1, unix_ms: revision * HOUR, revision, data }
+}
+
+fn manifest(index: u64) -> Manifest {
+    let last = entry(index, "a");
+    let Entry { unix_ms, revision, term, .. } = last;
+    let name = BackupName { timeline: Id(1), index, unix_ms, revision, ..BackupName::default() };
+    Manifest { name, term, checksum: last.position().checksum, ..Manifest::default() }
+}
+
+/// Each table's name is its content.
+fn back_up(archive: &Archive, recipients: &Recipients, index: u64, tables: &[&str]) -> Manifest {
+    let mut upload = Upload::begin(archive, recipients, Id(1)).unwrap();
+    for name in tables {
+        if !upload.reuse(name, name.len() as u64, name) {
+            upload.add(name, name.len() as u64, name, &mut name.as_bytes()).unwrap();
+        }
+    }
+    upload.finish(manifest(index)).unwrap()
+}
+
+fn store_log(archive: &Archive, first: u64, last: u64, history: &str) {
+    let entries = (first..=last).map(|index| entry(index, history)).collect();
+    let follows = entry(first - 1, history).position();
+    let segment = Segment { timeline: Id(1), follows, entries, ..Segment::default() };
+    archive.put_segment(segment, &Recipients::default()).unwrap();
+}
+
+/// Checks the tables of the plan's backup, and returns the indexes of the log after it.
+fn restore(archive: &Archive, identities: &Identities, until: Until) -> Result<Vec<u64>> {
+    let (plan, directory) = (plan(&archive.catalog()?, until)?, tempfile::tempdir().unwrap());
+    let manifest = archive.manifest(&plan.backup)?;
+    archive.download(&manifest, identities, directory.path(), &|_, _| {})?;
+    for file in &manifest.files {
+        assert_eq!(std::fs::read_to_string(directory.path().join(&file.name)).unwrap(), file.name);
+    }
+    let entries = archive.log(&plan, &manifest, identities).collect::<Result<Vec<_>>>()?;
+    Ok(entries.concat().iter().map(|entry| entry.index).collect())
+}
+
+fn names(archive: &Archive, directory: &str) -> Vec<String> {
+    archive.objects.list(directory, None, |it| Some(it.name)).unwrap()
+}
+
+#[test]
+fn after_a_week_of_backups_each_one_restores_and_no_piece_is_left_over() {
+    let keep = Retention { hourly: 6, daily: 3, weekly: 2, log: Duration::from_secs(48 * 3600) };
+    let (repository, plain) = (repository(), Recipients::default());
+    let (archive, other) = (repository.archive(0xa), repository.archive(0xab));
+    back_up(&other, &plain, 1, &["other"]);
+    for hour in 1..=168 {
+        store_log(&archive, hour, hour, "a");
+        back_up(&archive, &plain, hour, &["all", &format!("d{}", hour / 24), &format!("h{hour}")]);
+        archive.prune(&keep, hour as i64 * HOUR, Id(1)).unwrap().unwrap();
+    }
+    // The epoch was a Thursday: hour 95 ends a week, and the log starts from hour 119.
+    let kept: Vec<_> = archive.backups().unwrap().iter().map(|it| it.index).collect();
+    assert_eq!(kept, [95, 119, 143, 163, 164, 165, 166, 167, 168]);
+    for hour in [95].into_iter().chain(119..=168) {
+        let base = kept.iter().rfind(|it| **it <= hour).unwrap();
+        let until = Until::Time(hour as i64 * HOUR);
+        let expected: Vec<_> = (base + 1..=hour).collect();
+        assert_eq!(restore(&archive, &Identities::default(), until), Ok(expected));
+    }
+    assert_eq!(names(&archive, "files").len(), 1 + 5 + kept.len());
+    assert_eq!((names(&archive, "log").len(), names(&archive, "locks").len()), (49, 0));
+    assert_eq!(restore(&other, &Identities::default(), Until::Newest), Ok(Vec::new()));
+}
+
+#[test]
+fn a_large_file_is_stored_in_pieces_and_only_once() {
+    let (archive, plain) = (repository().archive(1), Recipients::default());
+    let (bytes, directory) = (vec![7; PIECE_BYTES as usize + 5], tempfile::tempdir().unwrap());
+    let mut upload = Upload::begin(&archive, &plain, Id(1)).unwrap();
+    upload.add("1.sst", PIECE_BYTES + 5, "end", &mut bytes.as_slice()).unwrap();
+    upload.add("empty", 0, "", &mut std::io::empty()).unwrap();
+    let first = upload.finish(manifest(1)).unwrap();
+    archive.download(&first, &Identities::default(), directory.path(), &|_, _| {}).unwrap();
+    assert!(std::fs::read(directory.path().join("1.sst")).unwrap() == bytes);
+
+    let mut upload = Upload::begin(&archive, &plain, Id(1)).unwrap();
+    assert!(!upload.reuse("1.sst", PIECE_BYTES + 5, "another end"));
+    assert!(upload.reuse("1.sst", PIECE_BYTES + 5, "end"));
+    archive.objects.delete(&names(&archive, "files")[..1]).unwrap();
+    let mut upload = Upload::begin(&archive, &plain, Id(1)).unwrap();
+    assert!(!upload.reuse("1.sst", PIECE_BYTES + 5, "end"), "a piece is gone");
+}
+
+#[test]
+fn after_a_change_of_recipients_a_backup_needs_only_the_new_key() {
+    let (archive, (old, _), (new, identities)) = (repository().archive(1), generate(), generate());
+    back_up(&archive, &old, 1, &["same"]);
+    back_up(&archive, &new, 2, &["same"]);
+    assert_eq!(restore(&archive, &identities, Until::Newest), Ok(Vec::new()));
+    let error = restore(&archive, &identities, Until::Revision(1)).unwrap_err();
+    assert!(error.message.contains("encrypted to another key"), "{error}");
+}
+
+#[test]
+fn overlapping_segments_yield_each_index_once_up_to_the_time() {
+    let archive = repository().archive(1);
+    back_up(&archive, &Recipients::default(), 3, &[]);
+    for (first, last) in [(1, 5), (4, 8), (4, 6), (7, 10)] {
+        store_log(&archive, first, last, "a");
+    }
+    let restore = |until| restore(&archive, &Identities::default(), until).unwrap();
+    assert_eq!(restore(Until::Newest), (4..=10).collect::<Vec<_>>());
+    assert_eq!(restore(Until::Time(8 * HOUR - 1)), [4, 5, 6, 7]);
+}
+
+#[test]
+fn a_log_of_another_history_is_not_applied() {
+    for first in [2, 4] {
+        let archive = repository().archive(1);
+        back_up(&archive, &Recipients::default(), 3, &[]);
+        store_log(&archive, first, 6, "b");
+        let error = restore(&archive, &Identities::default(), Until::Newest).unwrap_err();
+        assert!(error.message.contains("does not follow entry 3 of the same history"), "{error}");
+    }
+}
+
+#[test]
+fn retention_and_an_upload_of_another_member_exclude_each_other() {
+    let (archive, plain) = (repository().archive(1), Recipients::default());
+    back_up(&archive, &plain, 1, &["old"]);
+    back_up(&archive, &plain, 2, &["new"]);
+    let mut upload = Upload::begin(&archive, &plain, Id(2)).unwrap();
+    upload.add("old", 3, "old", &mut "old".as_bytes()).unwrap();
+    assert_eq!(archive.prune(&ONLY_NEWEST, 3 * HOUR, Id(1)), Ok(None));
+    assert!(archive.last_upload_activity(Id(1)).unwrap().is_some());
+    upload.finish(manifest(3)).unwrap();
+    drop(upload);
+    let pruned = archive.prune(&ONLY_NEWEST, 3 * HOUR, Id(1)).unwrap().unwrap();
+    assert_eq!((pruned.backups, pruned.pieces), (2, 1));
+    assert_eq!(restore(&archive, &Identities::default(), Until::Newest), Ok(Vec::new()));
+
+    let _pruning = Lock::for_prune(&archive, Id(1)).unwrap().unwrap();
+    assert!(Lock::for_upload(&archive, Id(2)).unwrap().is_none());
+}
+
+#[test]
+fn a_manifest_that_cannot_be_read_stops_retention() {
+    let (archive, plain) = (repository().archive(1), Recipients::default());
+    back_up(&archive, &plain, 1, &["old"]);
+    let newest = back_up(&archive, &plain, 2, &["new"]).name.path();
+    archive.objects.put(&newest, vec!["{}".into()]).wait().unwrap();
+    let before = names(&archive, "");
+    let error = archive.prune(&ONLY_NEWEST, 3 * HOUR, Id(1)).unwrap_err();
+    assert!(error.kind == ErrorKind::Damaged && error.message.contains(&newest), "{error}");
+    assert_eq!(names(&archive, ""), before);
+}
+
+#[test]
+fn of_several_clusters_one_must_be_named() {
+    let (repository, plain) = (repository(), Recipients::default());
+    repository.put_used_token("once", &UsedToken::default()).unwrap();
+    assert_eq!(repository.only_archive().unwrap_err().kind, ErrorKind::Missing);
+    back_up(&repository.archive(0xa), &plain, 2, &[]);
+    assert_eq!(repository.only_archive().unwrap().cluster_id(), 0xa);
+    back_up(&repository.archive(0xb), &plain, 1, &[]);
+    let error = repository.only_archive().unwrap_err();
+    assert!(error.message.contains("prefix/b (last backup 1970-01-01T01:00:00.000Z)"), "{error}");
+    assert_eq!(repository.newest_archive().unwrap().cluster_id(), 0xa);
+    let named = Repository { objects: repository.objects.below("b") };
+    assert_eq!(named.only_archive().unwrap().cluster_id(), 0xb);
+    assert_eq!(repository.used_token("once"), Ok(Some(UsedToken::default())));
+    assert_eq!(repository.used_token("other"), Ok(None));
+}

@@ -11,7 +11,8 @@
 # Both programs run without a shell, as user 65532, on a read-only root. They write only to the data volume
 # and to the directory of the admin socket.
 ARG BUILD_IMAGE=docker.io/library/rust:1.95-bookworm
-# Has only the libraries that the programs are linked to: glibc, libstdc++, libgcc.
+# Has only the libraries that the programs are linked to: glibc, libstdc++, libgcc. It also has the
+# CA certificates in /etc/ssl/certs, without which no object store of a cloud can be reached.
 ARG BASE_IMAGE=gcr.io/distroless/cc-debian12:nonroot
 
 FROM ${BUILD_IMAGE} AS builder

@@ -1,11 +1,11 @@
-//! The sidecar of core: answers probes, compacts history and shows metrics.
+//! The sidecar of core: answers probes, compacts history, stores backups and shows metrics.
 //!
 //! It never decides about consistency and never writes data. It asks core over the admin socket and
 //! keeps the responses in memory, so that it answers probes while core is stopped.
 //!
 //! ```text
 //!  core ◄── admin ◄─┬─ health::observer ──► Observation ─┬─► health::evaluate ──► Verdict
-//!                   ├─ metrics::core                     ├─► disk, compaction
+//!                   ├─ metrics::core                     ├─► disk, compaction, backup
 //!                   ├─ compaction::scheduler             ├─► report
 //!                   └─ reload::core_settings             └─► reload::core_settings
 //!
@@ -20,6 +20,7 @@ pub mod validate;
 
 pub mod health;
 
+pub mod backup;
 pub mod compaction;
 pub mod disk;
 pub mod metrics;

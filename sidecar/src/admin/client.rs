@@ -86,6 +86,7 @@ pub enum CoreError {
 
 /// The client of core's admin socket.
 pub struct SocketCore {
+    channel: Channel,
     client: AdminClient<Channel>,
     disconnected: Arc<Notify>,
 }
@@ -111,8 +112,13 @@ impl SocketCore {
             .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(true);
         let channel = endpoint.connect_with_connector_lazy(connect);
-        let client = AdminClient::new(channel).max_decoding_message_size(RESPONSE_MAX);
-        Self { client, disconnected }
+        let client = AdminClient::new(channel.clone()).max_decoding_message_size(RESPONSE_MAX);
+        Self { channel, client, disconnected }
+    }
+
+    /// The connection, for core's other services.
+    pub fn channel(&self) -> Channel {
+        self.channel.clone()
     }
 
     pub async fn scale(&self, request: ScaleRequest) -> Result<ScaleResponse, CoreError> {
@@ -174,7 +180,7 @@ impl CoreClient for SocketCore {
     }
 }
 
-async fn within<T>(
+pub(crate) async fn within<T>(
     deadline: Duration,
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, CoreError> {

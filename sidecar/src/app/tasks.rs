@@ -18,6 +18,7 @@ use tracing::{error, info};
 use crate::admin::client::SocketCore;
 use crate::app::grace::shutdown_grace;
 use crate::app::telemetry::Verbosity;
+use crate::backup::Backups;
 use crate::compaction::{CompactionMetrics, CompactionState, Scheduler};
 use crate::disk::{DiskMetrics, DiskState, DiskWatch};
 use crate::health::{Observation, Observer};
@@ -53,11 +54,14 @@ pub async fn run(start: Start) -> io::Result<()> {
     let mut stop = Stop::new()?;
     let grace = shutdown_grace(&start.settings);
     let (publish, observed) = watch::channel(Observation::default());
-    let _tasks = spawn(start, publish, &observed);
+    let backups = Backups::start(&start.settings, observed.clone());
+    let _tasks = spawn(start, publish, &observed, &backups);
     stop.signalled().await;
+    backups.prepare_to_stop();
     if let Some(grace) = grace {
         linger(observed, grace, &mut stop).await;
     }
+    backups.stop().await;
     Ok(())
 }
 
@@ -66,13 +70,14 @@ fn spawn(
     start: Start,
     publish: watch::Sender<Observation>,
     observed: &watch::Receiver<Observation>,
+    backups: &Backups,
 ) -> JoinSet<()> {
     let Start { settings, warnings: at_start, listener, verbosity, hangup, read } = start;
     let (tune, tunable) = watch::channel(Tunable::from(&settings));
     let (warn, warnings) = watch::channel(at_start.texts().collect());
     let mut parts = Parts {
         tasks: JoinSet::new(),
-        families: Vec::new(),
+        families: backups.metrics.families(),
         socket: settings.admin.socket.clone(),
         tunable,
         observed: observed.clone(),
@@ -106,7 +111,6 @@ fn spawn(
 
     let Parts { mut tasks, families, tunable, observed, .. } = parts;
     let metrics = Arc::new(Metrics::new(families));
-    let clock = CLOCK;
     let state = AppState {
         observed,
         tunable,
@@ -115,10 +119,11 @@ fn spawn(
         warnings,
         core_settings,
         scaling,
+        backup: backups.state.clone(),
         core_metrics,
         hour,
         metrics,
-        clock,
+        clock: CLOCK,
     };
     if let Ok(address) = listener.local_addr() {
         info!(%address, "the sidecar serves probes, metrics and its page");

@@ -8,7 +8,8 @@ use metastore_proto::config::{self, Process};
 
 use crate::cli::process::{output, refuse};
 
-/// Without a command, serves the probes and metrics of a metastore core, and compacts its history.
+/// Without a command, serves the probes and metrics of a metastore core, compacts its history,
+/// and stores its backups.
 #[derive(Debug, Parser)]
 #[command(name = "metastore-sidecar", bin_name = "metastore-sidecar", version)]
 #[command(disable_help_subcommand = true, after_help = config::help(Process::Sidecar))]
@@ -37,6 +38,27 @@ pub enum Command {
         /// Print it again every 2 s
         #[arg(short, long)]
         watch: bool,
+        /// The output format
+        #[arg(long, value_enum, default_value_t)]
+        format: Format,
+    },
+    /// Make a backup now, and store it at METASTORE_BACKUP_URL
+    #[command(after_help = "Exit code: 0 if it is stored, 64 with wrong settings, 69 if core or \
+        the object store is unavailable, 74 if a disk fails or is full.")]
+    Backup {
+        /// Also upload the files that the object store has, to replace damaged ones
+        #[arg(long)]
+        full: bool,
+    },
+    /// List the backups at METASTORE_BACKUP_URL, and the moments that can be restored
+    #[command(
+        after_help = "Exit code: 0, also without backups; 64 with wrong settings, 69 if the \
+        object store is unavailable."
+    )]
+    Backups {
+        /// The same as --format json
+        #[arg(long)]
+        json: bool,
         /// The output format
         #[arg(long, value_enum, default_value_t)]
         format: Format,
@@ -80,6 +102,8 @@ mod tests {
             ("validate --format json", validate(false, Json)),
             ("validate --format=json --explain", validate(true, Json)),
             ("validate --explain --format json --explain --format=text", validate(true, Text)),
+            ("backup --full", Some(Command::Backup { full: true })),
+            ("backups --json", Some(Command::Backups { json: true, format: Text })),
             ("status", status(false, Text)),
             ("status -w --format text", status(true, Text)),
             ("status --format=json --watch", status(true, Json)),

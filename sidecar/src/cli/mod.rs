@@ -1,6 +1,8 @@
 //! The commands of `metastore-sidecar`, one file each, and what they share.
 
 pub mod arguments;
+pub mod backup;
+pub mod backups;
 pub mod serve;
 pub mod status;
 pub mod validate;

@@ -3,14 +3,20 @@
 use std::io::{self, Write};
 use std::process::ExitCode;
 
+use metastore_proto::backup::{self, ErrorKind, Repository};
+use metastore_proto::config::{self, Settings, harmless};
 use tokio::runtime::Runtime;
 
 /// `EX_USAGE`: the environment or the command line is wrong.
 pub(super) const EXIT_CONFIGURATION: u8 = 64;
+/// `EX_DATAERR`: a backup is damaged.
+const EXIT_DAMAGED: u8 = 65;
 /// `EX_UNAVAILABLE`: the port is in use, or no sidecar answers.
 pub(super) const EXIT_UNAVAILABLE: u8 = 69;
 /// `EX_SOFTWARE`: the system refuses what the process needs.
 pub(super) const EXIT_SOFTWARE: u8 = 70;
+/// `EX_IOERR`: a disk fails, or is full.
+const EXIT_DISK: u8 = 74;
 
 pub(super) fn runtime() -> io::Result<Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()
@@ -27,4 +33,31 @@ pub(super) fn output(text: &str) -> ExitCode {
 pub(super) fn refuse(text: &str) -> ExitCode {
     drop(io::stderr().write_all(text.as_bytes()));
     ExitCode::from(EXIT_CONFIGURATION)
+}
+
+/// Runs a command on the object store of the settings, and prints its text or its error.
+pub(super) fn with_repository(
+    command: impl FnOnce(&Settings, &Repository) -> backup::Result<String>,
+) -> ExitCode {
+    let settings = match config::read(std::env::vars_os(), config::read_file) {
+        Ok((settings, _)) => settings,
+        Err(errors) => {
+            return refuse(&errors.iter().map(|it| format!("{it}\n")).collect::<String>());
+        }
+    };
+    let Some(location) = &settings.backup.url else {
+        return refuse("METASTORE_BACKUP_URL is not set: set it to a bucket or a directory\n");
+    };
+    match Repository::open(location).and_then(|repository| command(&settings, &repository)) {
+        Ok(text) => output(&text),
+        Err(error) => {
+            drop(writeln!(io::stderr(), "error: {}", harmless(&error.message)));
+            ExitCode::from(match error.kind {
+                ErrorKind::Usage => EXIT_CONFIGURATION,
+                ErrorKind::Damaged | ErrorKind::Missing => EXIT_DAMAGED,
+                ErrorKind::Unavailable => EXIT_UNAVAILABLE,
+                ErrorKind::NoSpace | ErrorKind::Local => EXIT_DISK,
+            })
+        }
+    }
 }

@@ -3,6 +3,7 @@
 use prometheus::{Gauge, GaugeVec, Opts};
 
 pub const PREFIX: &str = "metastore_sidecar_";
+pub const BACKUP_PREFIX: &str = "metastore_backup_";
 pub const VALID: &str = "names, labels and helps are constants, and valid";
 
 pub fn opts(name: &str, help: &str) -> Opts {

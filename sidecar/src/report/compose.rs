@@ -9,10 +9,12 @@ use tokio::time::Instant;
 use super::checks::meaning;
 use super::history::{CoreSample, INTERVAL, LastHour, SAMPLES, Sample};
 use super::model::{
-    Alarm, Check, Compaction, Core, Database, Disk, Expiry, Heard, History, Hour, LongOperation,
-    Member, Memory, Probe, Quorum, Reading, Report, Run, Sidecar, Space, Status, TlsPort, Work,
+    Alarm, Backup, Check, Compaction, Core, Database, Disk, Expiry, Heard, History, Hour,
+    LongOperation, Member, Memory, Probe, Quorum, Reading, Report, Run, Sidecar, Space, Status,
+    TlsPort, Work,
 };
 use super::traffic::{client, cluster, limit, requests, slow_call};
+use crate::backup::state::{BackupState, age};
 use crate::compaction::state::{self, CompactionState};
 use crate::disk::levels::Level;
 use crate::disk::space;
@@ -32,6 +34,7 @@ pub struct Facts<'a> {
     pub tunable: &'a Tunable,
     pub disk: &'a DiskState,
     pub compaction: &'a CompactionState,
+    pub backup: &'a BackupState,
     pub warnings: &'a [String],
     pub hour: &'a LastHour,
     /// When the sidecar started.
@@ -66,6 +69,7 @@ pub fn compose(facts: &Facts<'_>) -> Report {
         clients: all(response, |response| response.clients.iter().map(client).collect()),
         slow_calls: all(response, |response| response.slow_calls.iter().map(slow_call).collect()),
         tls: all(response, |response| response.tls_ports.iter().map(tls_port).collect()),
+        backup: backup(facts.backup, unix_ms(facts.time)),
         alarms: all(response, |response| alarms(facts, response)),
         warnings: advice_last(facts.warnings),
         sidecar: Sidecar {
@@ -95,6 +99,24 @@ fn advice_last(warnings: &[String]) -> Vec<String> {
     let mut sorted = warnings.to_vec();
     sorted.sort_by_key(is_advice);
     sorted
+}
+
+fn backup(state: &BackupState, now_ms: i64) -> Option<Backup> {
+    let age_ms = |unix_ms: Option<i64>| unix_ms.map(|unix_ms| ms(age(unix_ms, now_ms)));
+    Some(Backup {
+        url: state.url.clone()?,
+        encrypted: state.is_encrypted,
+        interval_ms: ms(state.interval),
+        log_interval_ms: ms(state.log_interval),
+        is_listed: state.is_listed,
+        is_uploader: state.is_uploader,
+        uploader: state.uploader.clone(),
+        is_running: state.is_running,
+        is_late: state.late(now_ms).is_some(),
+        backup_age_ms: age_ms(state.backup_ms),
+        log_age_ms: age_ms(state.log_ms),
+        verified_age_ms: age_ms(state.verified_ms),
+    })
 }
 
 fn tls_port(port: &pb::TlsPort) -> TlsPort {

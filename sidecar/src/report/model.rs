@@ -50,11 +50,35 @@ pub struct Report {
     /// The ports that have TLS.
     #[serde(default)]
     pub tls: Vec<TlsPort>,
+    /// `null` if backups are off.
+    #[serde(default)]
+    pub backup: Option<Backup>,
     pub alarms: Vec<Alarm>,
     /// Findings for which no probe fails, one sentence each. Advice on settings comes last.
     pub warnings: Vec<String>,
     pub sidecar: Sidecar,
     pub last_hour: Hour,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backup {
+    pub url: String,
+    pub encrypted: bool,
+    pub interval_ms: u64,
+    /// 0: no log is stored.
+    pub log_interval_ms: u64,
+    /// Whether the object store was read. Until then the values below are not known.
+    pub is_listed: bool,
+    pub is_uploader: bool,
+    /// The name of the member that uploads.
+    pub uploader: Option<String>,
+    /// Whether this member makes a backup now.
+    pub is_running: bool,
+    pub is_late: bool,
+    pub backup_age_ms: Option<u64>,
+    /// Every write that is older is stored.
+    pub log_age_ms: Option<u64>,
+    pub verified_age_ms: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::model::{
-    Compaction, Database, Disk, Expiry, Heard, Member, Memory, Reading, Report, RequestRate,
-    Requests, Space, Status, TlsPort, Work,
+    Backup, Compaction, Database, Disk, Expiry, Heard, Member, Memory, Reading, Report,
+    RequestRate, Requests, Space, Status, TlsPort, Work,
 };
 use crate::health::response::is_short;
 use crate::health::warnings::EXPIRY_NEAR_SECONDS;
@@ -95,10 +95,36 @@ pub fn sections(report: &Report) -> Vec<Section> {
         section("storage", "Storage", storage(report)),
         section("requests", "Requests", report.requests.as_ref().map(requests).unwrap_or_default()),
         section("work", "Work", report.work.as_ref().map(work).unwrap_or_default()),
+        section("backups", "Backups", report.backup.as_ref().map(backups).unwrap_or_default()),
         section("tls", "TLS", report.tls.iter().flat_map(tls).collect()),
         section("processes", "Processes", processes(report)),
     ];
     all.into_iter().filter(|section| !section.rows.is_empty()).collect()
+}
+
+fn backups(backup: &Backup) -> Vec<Row> {
+    let place = row("stored in", &backup.url, if backup.encrypted { "encrypted" } else { "" });
+    if !backup.is_listed {
+        return vec![place, row("last backup", "unknown", "not listed yet").at(Level::Unknown)];
+    }
+    let ago = |age_ms: Option<u64>| {
+        age_ms.map_or_else(|| "never".to_owned(), |ms| format!("{} ago", milliseconds(ms)))
+    };
+    let every = |ms| format!("every {}", milliseconds(ms));
+    let note = if backup.is_running { "one is running".into() } else { every(backup.interval_ms) };
+    let is_late = backup.is_late || backup.backup_age_ms.is_none();
+    let level = if is_late { Level::Warn } else { Level::Plain };
+    let uploader = backup.uploader.as_deref().unwrap_or("none yet");
+    vec![
+        place,
+        row("last backup", ago(backup.backup_age_ms), note).at(level),
+        match backup.log_interval_ms {
+            0 => row("log", "not stored", ""),
+            ms => row("log stored until", ago(backup.log_age_ms), every(ms)),
+        },
+        row("last proof", ago(backup.verified_age_ms), "by metastore-core verify"),
+        row("uploader", if backup.is_uploader { "this member" } else { uploader }, ""),
+    ]
 }
 
 fn member(member: &Member) -> Vec<Row> {

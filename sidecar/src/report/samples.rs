@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::{LastHour, Report};
 use crate::admin::client::CoreError;
 use crate::admin::fake_core::serving;
+use crate::backup::BackupState;
 use crate::compaction::{CompactionState, Outcome, Run};
 use crate::disk::{DiskState, Level, Space};
 use crate::health::Observation;
@@ -28,6 +29,7 @@ pub(crate) struct Sample {
     pub(crate) tunable: Tunable,
     pub(crate) disk: DiskState,
     pub(crate) compaction: CompactionState,
+    pub(crate) backup: BackupState,
     pub(crate) warnings: Vec<String>,
     pub(crate) hour: LastHour,
     pub(crate) start: Instant,
@@ -47,6 +49,7 @@ impl Sample {
             tunable: Tunable::default(),
             disk: DiskState::default(),
             compaction: CompactionState::default(),
+            backup: BackupState::default(),
             warnings: Vec::new(),
             hour: LastHour::starting(start),
             start,
@@ -112,6 +115,7 @@ impl Sample {
             warnings: watch::channel(self.warnings.clone().into()).1,
             core_settings: watch::channel(Arc::from([])).1,
             scaling: watch::channel(Arc::from([])).1,
+            backup: watch::channel(self.backup.clone()).1,
             core_metrics: watch::channel(Bytes::new()).1,
             hour: watch::channel(self.hour.clone()).1,
             metrics: Arc::new(Metrics::new([])),

@@ -28,6 +28,29 @@ fn the_first_lines_tell_most() {
     assert!(text.starts_with("WAITING FOR CORE   "), "{text}");
 }
 
+#[test]
+fn backups_show_their_ages_and_failures() {
+    use crate::backup::state::{BackupState, Step};
+    let (mut sample, now_ms) = (Sample::healthy(), 1_700_000_000_000);
+    assert!(!render(&sample.report(), Colour::Off).contains("BACKUPS"));
+    sample.backup = BackupState {
+        url: Some("s3://bucket/prefix".to_owned()),
+        interval: std::time::Duration::from_secs(3600),
+        log_interval: std::time::Duration::from_secs(10),
+        is_listed: true,
+        backup_ms: Some(now_ms - 720_000),
+        log_ms: Some(now_ms - 40_000),
+        failures: [(Step::Log, "403".to_owned())].into(),
+        ..BackupState::default()
+    };
+    let report = sample.report();
+    let text = render(&report, Colour::Off);
+    for (label, value) in [("last backup", "12"), ("log stored", "40"), ("last proof", "never")] {
+        assert!(text.lines().any(|it| it.contains(label) && it.contains(value)), "{text}");
+    }
+    assert!(report.healthy && text.contains("the log is not being stored: 403"), "{text}");
+}
+
 /// For every text of a report: another program may have written it.
 #[test]
 fn no_text_of_a_report_steers_the_terminal() {

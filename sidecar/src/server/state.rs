@@ -7,13 +7,14 @@ use axum::body::Bytes;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::backup::BackupState;
 use crate::compaction::CompactionState;
 use crate::disk::{self, DiskState};
 use crate::health::{self, Observation, Verdict, evaluate};
 use crate::metrics::Metrics;
 use crate::report::{Facts, LastHour, Report, compose};
 use crate::tunable::Tunable;
-use crate::wall_clock::WallClock;
+use crate::wall_clock::{WallClock, unix_ms};
 
 #[derive(Clone)]
 pub struct AppState {
@@ -27,6 +28,7 @@ pub struct AppState {
     pub core_settings: watch::Receiver<Arc<[String]>>,
     /// What hinders scaling, one sentence each.
     pub scaling: watch::Receiver<Arc<[String]>>,
+    pub backup: watch::Receiver<BackupState>,
     pub core_metrics: watch::Receiver<Bytes>,
     pub hour: watch::Receiver<LastHour>,
     pub metrics: Arc<Metrics>,
@@ -52,6 +54,7 @@ impl AppState {
             add(&mut all, health::warnings::warnings(&latest.response));
         }
         add(&mut all, self.scaling.borrow().iter().cloned());
+        add(&mut all, self.backup.borrow().warnings(unix_ms((self.clock)())));
         add(&mut all, disk::check::warning(&self.disk.borrow()));
         all
     }
@@ -65,12 +68,15 @@ impl AppState {
 
     pub fn report(&self, now: Instant) -> Report {
         let hour = self.hour.borrow();
+        // A second borrow of a channel would wait for a writer on another thread.
+        let backup = self.backup.borrow().clone();
         compose(&Facts {
             observation: &self.observed.borrow(),
             verdict: &self.verdict(now),
             tunable: &self.tunable.borrow(),
             disk: &self.disk.borrow(),
             compaction: &self.compaction.borrow(),
+            backup: &backup,
             warnings: &self.warnings(now),
             hour: &hour,
             started: hour.start(),

@@ -10,6 +10,7 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 use std::time::Duration;
 
+use metastore_proto::backup::Repository;
 use metastore_proto::config::{DEFAULT_QUOTA, Finding, Settings, wrong_store};
 use metastore_proto::data_dir;
 use rustix::fs::{Access, StatVfsMountFlags, access, statfs, statvfs};
@@ -67,9 +68,27 @@ fn files(settings: &Settings) -> Machine {
         warnings: volatile(data, settings)
             .into_iter()
             .chain(large_quota(total, settings))
+            .chain(backups(settings))
             .collect(),
         default_quota: share.filter(|share| *share > 0).map(|share| DEFAULT_QUOTA.bytes_of(share)),
     }
+}
+
+/// Sends no request. A backup that cannot be made is no reason not to start.
+fn backups(settings: &Settings) -> Option<Finding> {
+    const URL: &str = "METASTORE_BACKUP_URL";
+    let location = settings.backup.url.as_ref()?;
+    let Some(directory) = location.directory() else {
+        let error = Repository::open(location).err()?;
+        return Some(settings.finding(URL, error.message, "correct the object store's variables"));
+    };
+    if std::path::absolute(&settings.member.data_dir).is_ok_and(|it| directory.starts_with(it)) {
+        let reason = "it is in the data directory, and would be lost with it";
+        return Some(settings.finding(URL, reason, "set a directory on another disk"));
+    }
+    let error = access(directory.ancestors().find(|it| it.exists())?, Access::WRITE_OK).err()?;
+    let reason = format!("the sidecar cannot write there: {error}");
+    Some(settings.finding(URL, reason, "mount the directory, and give it to the sidecar's user"))
 }
 
 /// `total`: the bytes of the volume, if they are known.

@@ -205,9 +205,11 @@ fn hour(page: &mut Markup, report: &Report) {
 fn columns(page: &mut Markup, report: &Report) {
     let sections = sections(report);
     page.raw("<div class=\"columns\">");
-    for ids in
-        [&["member", "work"][..], &["revisions", "tls", "processes"], &["storage", "requests"]]
-    {
+    for ids in [
+        &["member", "work", "backups"][..],
+        &["revisions", "tls", "processes"],
+        &["storage", "requests"],
+    ] {
         page.raw("<div>");
         for section in sections.iter().filter(|section| ids.contains(&section.id)) {
             rows(page, section);

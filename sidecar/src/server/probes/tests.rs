@@ -43,6 +43,7 @@ fn state(response: Option<ObserveResponse>) -> AppState {
         warnings: watch::channel(Arc::from([])).1,
         core_settings: watch::channel(Arc::from([])).1,
         scaling: watch::channel(Arc::from([])).1,
+        backup: watch::channel(crate::backup::BackupState::default()).1,
         core_metrics: watch::channel(Bytes::from_static(CORES)).1,
         hour: watch::channel(LastHour::starting(Instant::now())).1,
         metrics: Arc::new(Metrics::new([])),

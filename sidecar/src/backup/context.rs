@@ -1,0 +1,55 @@
+//! What the threads of backups share, and how they report.
+
+use std::sync::atomic::AtomicU64;
+
+use metastore_proto::backup::Result;
+use metastore_proto::config::BackupSettings;
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+use super::member::Member;
+use super::metrics::BackupMetrics;
+use super::state::{BackupState, Step};
+
+pub(super) struct Context {
+    pub(super) settings: BackupSettings,
+    pub(super) member: Member,
+    /// The index from which core must keep its log; 0: all of it.
+    pub(super) keep_from: AtomicU64,
+    pub(super) report: Reporter,
+}
+
+#[derive(Clone)]
+pub(super) struct Reporter {
+    pub(super) state: watch::Sender<BackupState>,
+    pub(super) metrics: BackupMetrics,
+}
+
+impl Reporter {
+    pub(super) fn update(&self, change: impl FnOnce(&mut BackupState)) {
+        self.state.send_modify(|state| {
+            change(state);
+            self.metrics.show(state);
+        });
+    }
+
+    /// Counts each failure, and logs the first of a row and the recovery.
+    pub(super) fn record<T>(&self, step: Step, result: Result<T>) -> Option<T> {
+        let has_failed = self.state.borrow().failures.contains_key(&step);
+        match &result {
+            Ok(_) if has_failed => {
+                info!(step = step.name(), "backups work again");
+                self.update(|state| drop(state.failures.remove(&step)));
+            }
+            Ok(_) => {}
+            Err(error) => {
+                if !has_failed || step == Step::Backup {
+                    warn!(%error, "{}", step.failure());
+                }
+                self.metrics.count_failure(step);
+                self.update(|state| drop(state.failures.insert(step, error.to_string())));
+            }
+        }
+        result.ok()
+    }
+}

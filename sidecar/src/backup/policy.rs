@@ -1,0 +1,252 @@
+//! Which member uploads, and when. Pure: the clocks are arguments.
+//!
+//! There is no election. The uploader is the member that has stored last. Every other member
+//! watches whether the object store gets what is due, and stores it itself if not. So it does not
+//! matter why the uploader fails: its pod, its network, its lag, or its removal. Two members that
+//! upload at once only waste a request.
+
+use std::time::{Duration, Instant};
+
+use metastore_proto::admin::{ObserveResponse, Phase, Role};
+
+use crate::health::response::lag_behind_leader;
+use crate::health::trend::LAG_MAX;
+
+/// How long the first of the other members waits for the uploader, after the log is due.
+const LOG_PATIENCE: Duration = Duration::from_secs(10);
+/// The same for a backup, counted from the last sign of an upload.
+const BACKUP_PATIENCE: Duration = Duration::from_secs(15);
+/// Each further member waits this much longer, so that one takes over and not all.
+const STAGGER: Duration = Duration::from_secs(5);
+const RANK_MAX: usize = 4;
+/// Longer than a partitioned leader believes that it leads.
+const REWIND_PATIENCE: Duration = Duration::from_secs(10);
+const RETRY_MIN: Duration = Duration::from_secs(2);
+const RETRY_MAX: Duration = Duration::from_secs(300);
+
+/// What the rules need to know of this member.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Own {
+    pub cluster_id: u64,
+    pub id: u64,
+    pub boot_id: u64,
+    pub name: String,
+    pub applied_index: u64,
+    /// The newest committed index that it has heard of.
+    pub commit_index: u64,
+    pub revision: i64,
+    /// It votes, has a leader, and does not lag: its data is the cluster's.
+    pub is_current: bool,
+    /// The ids and names of the voters, by name. A scale-down removes the last ones.
+    pub voters: Vec<(u64, String)>,
+}
+
+impl Own {
+    /// `None` while core has no open store.
+    pub fn of(response: &ObserveResponse) -> Option<Self> {
+        let (process, consensus) = response.process.as_ref().zip(response.consensus.as_ref())?;
+        let is_open = matches!(process.phase(), Phase::Serving | Phase::Draining);
+        let voters = consensus.members.iter().filter(|member| !member.is_learner);
+        (is_open && consensus.cluster_id != 0).then(|| Self {
+            cluster_id: consensus.cluster_id,
+            id: consensus.member_id,
+            boot_id: process.boot_id,
+            name: consensus.name.clone(),
+            applied_index: consensus.applied_index,
+            commit_index: consensus.commit_index.max(consensus.leader_commit_index),
+            revision: response.history.as_ref().map_or(0, |history| history.revision),
+            is_current: consensus.leader_id != 0
+                && consensus.role() != Role::Learner
+                && lag_behind_leader(response) <= LAG_MAX,
+            voters: voters.map(|member| (member.id, member.name.clone())).collect(),
+        })
+    }
+
+    /// How long this member leaves due work to others; `patience` is for the uploader.
+    fn delay(&self, uploader: Option<u64>, patience: Duration) -> Duration {
+        if uploader == Some(self.id) {
+            return Duration::ZERO;
+        }
+        let ids = || self.voters.iter().map(|(id, _)| *id);
+        let rank = ids().filter(|id| Some(*id) != uploader).take_while(|id| *id != self.id).count();
+        let stagger = STAGGER * u32::try_from(rank.min(RANK_MAX)).unwrap_or_default();
+        if ids().any(|id| Some(id) == uploader) { patience + stagger } else { stagger }
+    }
+}
+
+/// Since when this member has seen work that is not done.
+#[derive(Clone, Debug, Default)]
+pub struct Waits {
+    /// An applied index that is not stored, and when it was first seen.
+    log: Option<(u64, Instant)>,
+    backup: Option<Instant>,
+    /// The last sign that another process uploads a backup.
+    upload: Option<Instant>,
+    rewound: Option<Instant>,
+}
+
+impl Waits {
+    /// `settled_index`: nothing up to it needs to be stored. An uploader that stores, but lags,
+    /// does not end the wait.
+    pub fn note_log(&mut self, own: &Own, settled_index: u64, now: Instant) {
+        self.log = self.log.filter(|(index, _)| *index > settled_index);
+        if self.log.is_none() && own.applied_index > settled_index {
+            self.log = Some((own.applied_index, now));
+        }
+    }
+
+    pub fn note_backup(&mut self, is_due: bool, now: Instant) {
+        self.backup = is_due.then(|| self.backup.unwrap_or(now));
+    }
+
+    pub fn note_upload(&mut self, now: Instant) {
+        self.upload = Some(now);
+        self.backup = self.backup.map(|_| now);
+    }
+
+    /// `stored_index`: the end of the stored log.
+    pub fn note_stored(&mut self, own: &Own, stored_index: u64, now: Instant) {
+        let is_rewound = own.is_current && own.commit_index < stored_index;
+        self.rewound = is_rewound.then(|| self.rewound.unwrap_or(now));
+    }
+
+    pub fn has_unstored_log(&self) -> bool {
+        self.log.is_some()
+    }
+
+    pub fn is_backup_due(&self) -> bool {
+        self.backup.is_some()
+    }
+
+    /// Whether the cluster has gone back to before the stored log's end, as after a restore of its
+    /// volumes.
+    pub fn is_rewound(&self, now: Instant) -> bool {
+        self.rewound.is_some_and(|since| now >= since + REWIND_PATIENCE)
+    }
+
+    /// Whether this member stores the log. The uploader does so without a leader, too: what it has
+    /// applied is committed.
+    pub fn stores_log(
+        &self,
+        own: &Own,
+        uploader: Option<u64>,
+        interval: Duration,
+        now: Instant,
+    ) -> bool {
+        let delay = own.delay(uploader, interval.saturating_add(LOG_PATIENCE));
+        uploader == Some(own.id) || self.log.is_some_and(|(_, since)| now - since >= delay)
+    }
+
+    pub fn makes_backup(&self, own: &Own, uploader: Option<u64>, now: Instant) -> bool {
+        let delay = own.delay(uploader, BACKUP_PATIENCE);
+        let is_under_way = self.upload.is_some_and(|sign| now - sign < BACKUP_PATIENCE);
+        own.is_current && !is_under_way && self.backup.is_some_and(|since| now - since >= delay)
+    }
+}
+
+/// The pause after the `failures`th failed backup in a row.
+pub fn retry_after(failures: u32, interval: Duration) -> Duration {
+    let doubled = RETRY_MIN.saturating_mul(1 << failures.saturating_sub(1).min(16));
+    doubled.min(RETRY_MAX).min(interval)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const INTERVAL: Duration = Duration::from_secs(10);
+
+    /// One of the members 1, 2 and 3, which has applied index 100.
+    fn own(id: u64) -> Own {
+        let voters = (1..=3).map(|id| (id, format!("m{id}"))).collect();
+        Own {
+            id,
+            applied_index: 100,
+            commit_index: 100,
+            is_current: true,
+            voters,
+            ..Own::default()
+        }
+    }
+
+    /// The first second in which a member stores the log, if the stored log has this end.
+    fn takes_log(id: u64, uploader: Option<u64>, stored: impl Fn(u64) -> u64) -> Option<u64> {
+        let (start, mut waits) = (Instant::now(), Waits::default());
+        (0..600).find(|&second| {
+            let now = start + Duration::from_secs(second);
+            let own = Own { applied_index: 100 + 10 * second, ..own(id) };
+            waits.note_log(&own, stored(second), now);
+            waits.stores_log(&own, uploader, INTERVAL, now)
+        })
+    }
+
+    fn takes_backup(own: &Own, uploader: Option<u64>) -> Option<u64> {
+        let (start, mut waits) = (Instant::now(), Waits::default());
+        (0..600).find(|&second| {
+            let now = start + Duration::from_secs(second);
+            waits.note_backup(true, now);
+            waits.makes_backup(own, uploader, now)
+        })
+    }
+
+    #[test]
+    fn a_healthy_uploader_stays() {
+        let every_ten_seconds = |second: u64| 100 + second.saturating_sub(2) / 10 * 100;
+        let seconds = [1, 2, 3].map(|id| takes_log(id, Some(2), every_ten_seconds));
+        assert_eq!(seconds, [None, Some(0), None]);
+    }
+
+    #[test]
+    fn the_others_take_over_one_after_the_other_within_30_s() {
+        assert_eq!([1, 3].map(|id| takes_log(id, Some(2), |_| 99)), [Some(20), Some(25)]);
+        assert_eq!(
+            [1, 2, 3].map(|id| takes_backup(&own(id), Some(2))),
+            [Some(15), Some(0), Some(20)]
+        );
+    }
+
+    #[test]
+    fn an_uploader_that_stores_but_lags_is_replaced() {
+        assert!(takes_log(1, Some(2), |second| 90 + 3 * second).is_some_and(|second| second < 60));
+    }
+
+    #[test]
+    fn no_member_waits_for_an_uploader_that_was_removed() {
+        assert_eq!([1, 2].map(|id| takes_log(id, Some(4), |_| 99)), [Some(0), Some(5)]);
+        assert_eq!([1, 2].map(|id| takes_backup(&own(id), None)), [Some(0), Some(5)]);
+    }
+
+    #[test]
+    fn no_member_starts_a_backup_while_another_one_uploads() {
+        let (start, mut waits) = (Instant::now(), Waits::default());
+        waits.note_backup(true, start);
+        waits.note_upload(start);
+        assert!(!waits.makes_backup(&own(1), None, start + BACKUP_PATIENCE / 2));
+        assert!(waits.makes_backup(&own(1), None, start + BACKUP_PATIENCE));
+    }
+
+    #[test]
+    fn a_member_without_a_leader_makes_no_backup() {
+        assert_eq!(takes_backup(&Own { is_current: false, ..own(1) }, Some(1)), None);
+    }
+
+    #[test]
+    fn only_a_current_member_concludes_that_its_cluster_went_back() {
+        let (start, later) = (Instant::now(), Instant::now() + 2 * REWIND_PATIENCE);
+        for (is_current, stored, expected) in
+            [(true, 101, true), (true, 100, false), (false, 101, false)]
+        {
+            let mut waits = Waits::default();
+            waits.note_stored(&Own { is_current, ..own(1) }, stored, start);
+            assert!(!waits.is_rewound(start));
+            assert_eq!(waits.is_rewound(later), expected);
+        }
+    }
+
+    #[test]
+    fn retries_slow_down_to_five_minutes_or_the_interval() {
+        let seconds = |failures| retry_after(failures, Duration::from_secs(3600)).as_secs();
+        assert_eq!([1, 2, 3, 9, u32::MAX].map(seconds), [2, 4, 8, 300, 300]);
+        assert_eq!(retry_after(9, INTERVAL), INTERVAL);
+    }
+}

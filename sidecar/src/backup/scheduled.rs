@@ -1,0 +1,52 @@
+//! A scheduled backup, and retention after it. The log is stored meanwhile.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use metastore_proto::backup::{Archive, Id, now_ms};
+use tracing::{debug, info};
+
+use super::context::Context;
+use super::head::Head;
+use super::make::Job;
+use super::policy::Own;
+use super::state::Step;
+
+pub(super) struct Backup {
+    pub(super) context: Arc<Context>,
+    pub(super) archive: Archive,
+    pub(super) own: Own,
+    pub(super) head: Head,
+    pub(super) is_rewound: bool,
+    pub(super) prunes: bool,
+}
+
+impl Backup {
+    /// Returns whether the backup is stored.
+    pub(super) fn run(self) -> bool {
+        let Context { settings, member, report, .. } = &*self.context;
+        let (started, author) = (Instant::now(), Id(self.own.id));
+        let job = Job {
+            member,
+            member_name: &self.own.name,
+            archive: &self.archive,
+            settings,
+            author,
+            head: self.head,
+            is_rewound: &|_| self.is_rewound,
+            is_full: false,
+        };
+        let (made, uploaded_bytes) = job.run();
+        report.metrics.uploaded_bytes.inc_by(uploaded_bytes);
+        let Some(manifest) = report.record(Step::Backup, made) else { return false };
+        let (revision, bytes, took) = (manifest.name.revision, manifest.bytes(), started.elapsed());
+        let timeline = manifest.name.timeline;
+        info!(revision, bytes, uploaded_bytes, %timeline, ?took, "a backup is stored");
+        if self.prunes {
+            let pruned = self.archive.prune(&settings.keep, now_ms(), author);
+            let pruned = report.record(Step::Retention, pruned);
+            debug!(?pruned, "retention has run");
+        }
+        true
+    }
+}

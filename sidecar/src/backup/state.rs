@@ -1,0 +1,122 @@
+//! What the page, `status` and the warnings show about backups.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use metastore_proto::config::BackupSettings;
+
+use crate::words::{duration, id};
+
+/// A backup is late when this much more than two intervals have passed.
+const LATE_AFTER: Duration = Duration::from_secs(600);
+
+/// What can fail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Step {
+    List,
+    Backup,
+    Log,
+    Retention,
+}
+
+impl Step {
+    pub const ALL: [Self; 4] = [Self::List, Self::Backup, Self::Log, Self::Retention];
+
+    /// The label of the metric.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::List => "list",
+            Self::Backup => "backup",
+            Self::Log => "log",
+            Self::Retention => "retention",
+        }
+    }
+
+    pub fn failure(self) -> &'static str {
+        match self {
+            Self::List => "the backups cannot be listed, so none is made",
+            Self::Backup => "the last backup has failed",
+            Self::Log => "the log is not being stored",
+            Self::Retention => "old backups are not being deleted",
+        }
+    }
+}
+
+/// Times are milliseconds since the epoch.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BackupState {
+    /// `None`: backups are off.
+    pub url: Option<String>,
+    pub interval: Duration,
+    /// Zero: no log is stored.
+    pub log_interval: Duration,
+    pub is_encrypted: bool,
+    /// Whether the object store was read. Until then the times are not known.
+    pub is_listed: bool,
+    pub is_uploader: bool,
+    /// The uploader's name.
+    pub uploader: Option<String>,
+    pub is_running: bool,
+    pub backup_ms: Option<i64>,
+    /// Every write until this time is stored.
+    pub log_ms: Option<i64>,
+    pub verified_ms: Option<i64>,
+    /// The steps whose last attempt has failed, and why.
+    pub failures: BTreeMap<Step, String>,
+    /// The cluster id, if another cluster with the same id writes to the same prefix.
+    pub shared_id: Option<u64>,
+}
+
+impl BackupState {
+    pub fn new(settings: &BackupSettings) -> Self {
+        Self {
+            url: settings.url.as_ref().map(ToString::to_string),
+            interval: settings.interval,
+            log_interval: settings.log_interval,
+            is_encrypted: !settings.recipients.is_empty(),
+            ..Self::default()
+        }
+    }
+
+    /// The age of the last backup, if it is late.
+    pub fn late(&self, now_ms: i64) -> Option<Duration> {
+        let age = age(self.backup_ms?, now_ms);
+        (age > self.interval.saturating_mul(2).saturating_add(LATE_AFTER)).then_some(age)
+    }
+
+    pub fn warnings(&self, now_ms: i64) -> Vec<String> {
+        let failures = self.failures.iter().map(|(step, why)| format!("{}: {why}", step.failure()));
+        let late = self.late(now_ms).map(|age| {
+            format!("the last backup is {} old: see the log of each sidecar", duration(age))
+        });
+        let shared = self.shared_id.map(|cluster| {
+            format!(
+                "another cluster with the id {} writes to the same METASTORE_BACKUP_URL, so the \
+                log has gaps and no old backup is deleted: give each cluster its own prefix",
+                id(cluster)
+            )
+        });
+        failures.chain(late).chain(shared).collect()
+    }
+}
+
+/// Zero for a time in the future.
+pub fn age(unix_ms: i64, now_ms: i64) -> Duration {
+    Duration::from_millis(now_ms.saturating_sub(unix_ms).try_into().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_and_a_late_backup_are_warnings() {
+        let interval = Duration::from_secs(3600);
+        let mut state = BackupState { interval, backup_ms: Some(0), ..BackupState::default() };
+        assert!(state.warnings(7_200_000).is_empty());
+        state.failures.insert(Step::Log, "403".to_owned());
+        let warnings = state.warnings(3 * 3_600_000);
+        assert_eq!(warnings[0], "the log is not being stored: 403");
+        assert!(warnings[1].starts_with("the last backup is 3"), "{warnings:?}");
+    }
+}

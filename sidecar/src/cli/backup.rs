@@ -1,0 +1,47 @@
+//! `metastore-sidecar backup`: makes a backup now. It may run beside the sidecar.
+
+use std::process::ExitCode;
+
+use metastore_proto::backup::{Error, ErrorKind, Id, Repository, Result, shown_time};
+use metastore_proto::config::Settings;
+
+use crate::backup::head::Head;
+use crate::backup::make::Job;
+use crate::backup::member::Member;
+use crate::backup::policy::Own;
+use crate::cli::process::with_repository;
+use crate::words::bytes;
+
+pub fn execute(is_full: bool) -> ExitCode {
+    with_repository(|settings, repository| make(settings, repository, is_full))
+}
+
+fn make(settings: &Settings, repository: &Repository, is_full: bool) -> Result<String> {
+    let member = Member::new(settings.admin.socket.clone())?;
+    let observe = || {
+        let not_open = || Error::new(ErrorKind::Unavailable, "core has not opened its store yet");
+        Own::of(&member.observe()?).ok_or_else(not_open)
+    };
+    let own = observe()?;
+    let archive = repository.archive(own.cluster_id);
+    let job = Job {
+        member: &member,
+        member_name: &own.name,
+        archive: &archive,
+        settings: &settings.backup,
+        author: Id(0),
+        head: Head::default(),
+        is_rewound: &|index| observe().is_ok_and(|own| own.is_current && own.commit_index < index),
+        is_full,
+    };
+    let (made, uploaded) = job.run();
+    let manifest = made?;
+    Ok(format!(
+        "stored the backup of {} (revision {}) in {}: {}, of which {} were uploaded\n",
+        shown_time(manifest.name.unix_ms),
+        manifest.name.revision,
+        archive.location(),
+        bytes(manifest.bytes()),
+        bytes(uploaded),
+    ))
+}

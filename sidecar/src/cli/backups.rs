@@ -1,0 +1,142 @@
+//! `metastore-sidecar backups`: lists the backups and the moments that can be restored.
+//!
+//! It needs neither core nor a private key. The names in its JSON must not change.
+
+use std::process::ExitCode;
+
+use metastore_proto::backup::{
+    Archive, BackupName, ErrorKind, Id, Repository, Result, Span, shown_time,
+};
+use metastore_proto::config::{harmless, harmless_json};
+use serde::Serialize;
+
+use crate::cli::process::with_repository;
+use crate::words::{bytes, id};
+
+#[derive(Serialize)]
+struct Listing {
+    url: String,
+    clusters: Vec<Cluster>,
+}
+
+#[derive(Serialize)]
+struct Cluster {
+    cluster_id: String,
+    /// The SOURCE of `metastore-core restore`.
+    source: String,
+    /// The oldest first.
+    backups: Vec<Backup>,
+    restorable: Vec<Restorable>,
+    verified_at: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Backup {
+    time: String,
+    revision: i64,
+    timeline: Id,
+    encrypted: bool,
+    /// Both are `null` if the manifest cannot be read; then `error` says why.
+    bytes: Option<u64>,
+    member: Option<String>,
+    error: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Restorable {
+    from: String,
+    to: String,
+    from_revision: i64,
+    to_revision: i64,
+    timeline: Id,
+}
+
+pub fn execute(is_json: bool) -> ExitCode {
+    with_repository(|_, repository| {
+        let listing = list(repository)?;
+        Ok(match is_json {
+            true => harmless_json(&format!("{:#}\n", serde_json::json!(listing))),
+            false => text(&listing),
+        })
+    })
+}
+
+fn list(repository: &Repository) -> Result<Listing> {
+    let mut clusters = repository.archives()?.iter().map(cluster).collect::<Result<Vec<_>>>()?;
+    clusters.retain(|cluster| !cluster.backups.is_empty());
+    clusters.sort_by_key(|cluster| cluster.backups.last().map(|backup| backup.time.clone()));
+    Ok(Listing { url: repository.location().to_string(), clusters })
+}
+
+fn cluster(archive: &Archive) -> Result<Cluster> {
+    let catalog = archive.catalog()?;
+    let backups = catalog.backups().iter().filter_map(|name| backup(archive, name).transpose());
+    let restorable = |span: Span| Restorable {
+        from: shown_time(span.first_ms),
+        to: shown_time(span.last_ms),
+        from_revision: span.first_revision,
+        to_revision: span.last_revision,
+        timeline: span.timeline,
+    };
+    let proof = match archive.proof() {
+        Err(error) if error.kind == ErrorKind::Damaged => None,
+        read => read?,
+    };
+    Ok(Cluster {
+        cluster_id: id(archive.cluster_id()),
+        source: archive.location().to_string(),
+        backups: backups.collect::<Result<_>>()?,
+        restorable: catalog.spans().into_iter().map(restorable).collect(),
+        verified_at: proof.map(|proof| shown_time(proof.verified_ms)),
+    })
+}
+
+/// `None`: retention has just deleted it.
+fn backup(archive: &Archive, name: &BackupName) -> Result<Option<Backup>> {
+    let manifest = match archive.manifest(name) {
+        Err(error) if error.kind == ErrorKind::Missing => return Ok(None),
+        Err(error) if error.kind != ErrorKind::Damaged => return Err(error),
+        read => read,
+    };
+    Ok(Some(Backup {
+        time: shown_time(name.unix_ms),
+        revision: name.revision,
+        timeline: name.timeline,
+        encrypted: name.recipients != Id(0),
+        bytes: manifest.as_ref().ok().map(|it| it.bytes()),
+        member: manifest.as_ref().ok().map(|it| it.member_name.clone()),
+        error: manifest.err().map(|error| error.message),
+    }))
+}
+
+fn text(listing: &Listing) -> String {
+    if listing.clusters.is_empty() {
+        return format!("{} has no backup\n", harmless(&listing.url));
+    }
+    let clusters: Vec<String> = listing
+        .clusters
+        .iter()
+        .map(|cluster| lines(cluster).iter().map(|line| harmless(line) + "\n").collect())
+        .collect();
+    clusters.join("\n")
+}
+
+fn lines(cluster: &Cluster) -> Vec<String> {
+    let mut lines = vec![
+        format!("cluster {}: {}", cluster.cluster_id, cluster.source),
+        format!("  {:<24}  {:>12}  {:>10}  member", "backup", "revision", "size"),
+    ];
+    for backup in &cluster.backups {
+        let size = backup.bytes.map_or_else(|| "damaged".to_owned(), bytes);
+        let note = backup.member.as_deref().or(backup.error.as_deref()).unwrap_or_default();
+        let encrypted = if backup.encrypted { " (encrypted)" } else { "" };
+        let Backup { time, revision, .. } = backup;
+        lines.push(format!("  {time:<24}  {revision:>12}  {size:>10}  {note}{encrypted}"));
+    }
+    let ranges = cluster.restorable.iter().filter(|it| it.from != it.to);
+    lines.extend(ranges.map(|Restorable { from, to, from_revision, to_revision, .. }| {
+        format!("  any moment from {from} to {to} (revisions {from_revision} to {to_revision})")
+    }));
+    lines.push(format!("  last verified: {}", cluster.verified_at.as_deref().unwrap_or("never")));
+    lines
+}

@@ -16,6 +16,9 @@ fn main() -> ExitCode {
         Ok(Some(Command::Probe { probe })) => probe::execute(probe),
         Ok(Some(Command::Prestop { seconds, .. })) => prestop::execute(seconds.as_deref()),
         Ok(Some(Command::RootPassword { file })) => root_password::execute(file.as_deref()),
+        Ok(Some(Command::Restore(command))) => command.execute(),
+        Ok(Some(Command::Export(command))) => command.execute(),
+        Ok(Some(Command::Verify(command))) => command.execute(),
         Err(error) => arguments::report(&error),
     }
 }

@@ -16,10 +16,14 @@ pub const JOINING: &str = "JOINING";
 /// The directory with links to files of the store that are being sent or verified. A start removes
 /// it.
 pub const CHECKPOINTS: &str = "checkpoint";
+/// The directory in which a restore works. While it exists without `IDENTITY`, core does not start.
+pub const RESTORING: &str = "restoring";
+/// The file with the token of a restore that this pod has begun.
+pub const RESTORE_TOKEN: &str = "RESTORE-TOKEN";
 /// The directory with the certificates that core makes itself. It has etcd's name.
 pub const SELF_SIGNED: &str = "fixtures";
 /// Entries that are not the data of another program: core's own files, and `lost+found`.
-const HARMLESS: [&str; 20] = [
+const HARMLESS: [&str; 22] = [
     IDENTITY,
     CREATING,
     CHECKPOINTS,
@@ -33,6 +37,8 @@ const HARMLESS: [&str; 20] = [
     "RECOVER",
     "RECOVERED",
     "REJOIN",
+    RESTORE_TOKEN,
+    RESTORING,
     "VOLUME",
     "ballast",
     "log",
@@ -65,7 +71,12 @@ pub fn foreign(directory: &Path) -> io::Result<Option<Foreign>> {
     }
     if directory.join("member").is_dir() {
         let reason = "this is the data of etcd".to_owned();
-        return Ok(Some(Foreign { reason, remedy: way_from("etcd") }));
+        let remedy = format!(
+            "to move it, stop etcd, run `metastore-core restore {} --data-dir NEW --bump-revision 0`, \
+             and make NEW the data directory: docs/operations/migrate.md",
+            directory.display()
+        );
+        return Ok(Some(Foreign { reason, remedy }));
     }
     for entry in directory.read_dir()? {
         let entry = entry?;
@@ -80,16 +91,4 @@ pub fn foreign(directory: &Path) -> io::Result<Option<Foreign>> {
         }
     }
     Ok(None)
-}
-
-/// Says how to copy the data of another server to this one.
-fn way_from(server: &str) -> String {
-    const OLD: &str = "http://localhost:2379";
-    const NEW: &str = "http://localhost:12379";
-    format!(
-        "to move the data: start {server} on this directory, with clients at {OLD}; start core with an \
-         empty directory as METASTORE_DATA_DIR, and METASTORE_LISTEN_CLIENT_URLS={NEW}; run `etcdctl \
-         --endpoints={OLD} make-mirror {NEW}`. It prints every 30 s how many keys it has copied: stop it \
-         when that number stays the same"
-    )
 }

@@ -10,10 +10,13 @@ use metastore_proto::config::{self, Process};
 
 use crate::cli::output::EX_USAGE;
 use crate::cli::probe::Probe;
+use crate::cli::restore::{Export, Restore, Verify};
 
 const SETTINGS_TIP: &str = "settings are environment variables, and --help lists them";
+/// For these commands the tip would mislead.
+const WITH_OPTIONS: [&str; 3] = ["restore", "export", "verify"];
 
-/// Serves etcd's v3 API. The commands call a running core, and need the same settings.
+/// Serves etcd's v3 API. The commands that call a running core need the same settings.
 #[derive(Debug, Parser)]
 #[command(name = "metastore-core", bin_name = "metastore-core", version)]
 #[command(disable_help_subcommand = true, after_help = config::help(Process::Core))]
@@ -42,6 +45,12 @@ pub(crate) enum Command {
         #[arg(long)]
         file: Option<PathBuf>,
     },
+    /// Make the data directory of a new cluster's first member; the others start empty and join
+    Restore(Restore),
+    /// Write a snapshot file that etcd restores, of a stopped store or of backups
+    Export(Export),
+    /// Restore the newest backup and its log into scratch space, and compare the hash
+    Verify(Verify),
 }
 
 /// Parses `words`, which begin with the program's name. `None`: no command, so core serves.
@@ -56,8 +65,9 @@ pub(crate) fn parse(
         let wants_help = words.iter().skip(2).any(|it| it == "--help" || it == "-h");
         words.insert(2, if wants_help { "--help" } else { "--" }.into());
     }
+    let has_options = words.get(1).is_some_and(|it| WITH_OPTIONS.iter().any(|name| it == name));
     Arguments::try_parse_from(words).map(|it| it.command).map_err(|mut error| {
-        if !is_for_kubelet {
+        if !is_for_kubelet && !has_options {
             let tips = ContextValue::StyledStrs(vec![SETTINGS_TIP.into()]);
             error.insert(ContextKind::Suggested, tips);
         }

@@ -4,6 +4,7 @@
 pub(crate) mod arguments;
 pub(crate) mod prestop;
 pub(crate) mod probe;
+pub(crate) mod restore;
 pub(crate) mod root_password;
 pub(crate) mod serve;
 
@@ -11,4 +12,5 @@ mod admin_call;
 mod copying;
 mod log;
 mod output;
+mod progress;
 mod start_log;

@@ -1,3 +1,26 @@
-//! Makes a data directory of a snapshot, a backup, or the directory of a stopped etcd.
+//! Makes a data directory, or a snapshot file, of a snapshot, a backup, or the directory of a
+//! stopped etcd or metastore.
+//!
+//! `sources.rs` turns any source into a store in a scratch directory. For a restore, `renew.rs`
+//! makes it that of a new cluster, and `target.rs` installs it. The first start then names the
+//! members (`server/cluster/restored.rs`). For an export, `store/etcd/write/` writes it out.
 
 pub mod backup;
+mod etcd_member;
+mod etcd_requests;
+mod export;
+mod renew;
+mod request;
+mod run;
+mod scratch;
+mod snapshot;
+mod sources;
+mod stopped;
+mod target;
+
+pub use export::export;
+pub(crate) use renew::{random_id, replace_members};
+pub use request::{BUMP_REVISION, Progress, Request, Restored, Source, Stage};
+pub use run::{run, run_in};
+pub(crate) use target::RESTORED;
+pub use target::is_unfinished;

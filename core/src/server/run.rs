@@ -12,11 +12,11 @@ use tokio::time::{Instant, sleep};
 use super::cluster::bootstrap::{self, Start};
 use super::cluster::leaving::{self, End};
 use super::cluster::publishing::prepare_to_serve;
-use super::cluster::{duplicate, force, repair, resync, root};
+use super::cluster::{duplicate, force, repair, restored, resync, root};
 use super::net::listener::Acceptor;
 use super::net::{listener, serving, tls};
 use super::open::{Opened, free_ballast};
-use super::pod::{discovery, leave, recover, rejoin};
+use super::pod::{discovery, leave, recover, rejoin, restore};
 use super::running::Running;
 use super::signals::{Hangups, Signals};
 use super::{admin, limits, open, peers, threads};
@@ -277,6 +277,8 @@ async fn open_unless_stopped(
 async fn open_data(start: &Start<'_>) -> Result<Opened, Fault> {
     let Start { directory, status, ballast, .. } = *start;
     let settings = &recover::for_opening(start.settings)?;
+    restore::discard_unfinished(settings, directory)?;
+    restored::prepare(start).await?;
     force::check(settings, directory)?;
     force::renew_if_lost(settings, directory, status, ballast).await?;
     duplicate::check(directory, force::is_pending(settings, directory))?;

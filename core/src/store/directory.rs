@@ -272,12 +272,17 @@ impl Directory {
 
 /// The cluster that the data in `directory` belongs to, if its identity can be read.
 pub fn cluster_id(directory: &Path) -> Option<u64> {
-    let sealed: Sealed =
-        serde_json::from_slice(&std::fs::read(directory.join(IDENTITY)).ok()?).ok()?;
-    (checksum(&sealed.identity) == sealed.checksum).then_some(sealed.identity.cluster_id)
+    read_identity(directory).map(|identity| identity.cluster_id)
 }
 
-pub(super) fn sync(directory: &Path) -> Result<(), Fault> {
+/// The identity in a directory that this process has not taken, if it can be read.
+pub fn read_identity(directory: &Path) -> Option<Identity> {
+    let sealed: Sealed =
+        serde_json::from_slice(&std::fs::read(directory.join(IDENTITY)).ok()?).ok()?;
+    (checksum(&sealed.identity) == sealed.checksum).then_some(sealed.identity)
+}
+
+pub(crate) fn sync(directory: &Path) -> Result<(), Fault> {
     File::open(directory)
         .and_then(|opened| opened.sync_all())
         .map_err(|error| io_fault(directory, "sync", &error))

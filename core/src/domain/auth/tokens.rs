@@ -98,7 +98,7 @@ impl Tokens {
         rows
     }
 
-    pub(super) fn end(&self, has_ended: impl Fn(&Token) -> bool) -> Vec<Row> {
+    pub fn end(&self, has_ended: impl Fn(&Token) -> bool) -> Vec<Row> {
         let ended = self.all.iter().filter(|(_, token)| has_ended(token));
         ended.map(|(hash, _)| Row::Token(*hash, None)).collect()
     }

@@ -29,7 +29,17 @@ pub struct Change {
 
 impl<'o, 'v, V: View> Writer<'o, 'v, V> {
     pub fn new(overlay: &'o mut Overlay<'v, V>, totals: &'o mut Totals, main: i64) -> Self {
-        Self { overlay, totals, main, sub: 0, ending_lease: 0, change: Change::default() }
+        Self::starting_at(overlay, totals, Revision::start_of(main))
+    }
+
+    /// A writer whose first write gets the position `at`, for changes that another store has made.
+    pub fn starting_at(
+        overlay: &'o mut Overlay<'v, V>,
+        totals: &'o mut Totals,
+        at: Revision,
+    ) -> Self {
+        let Revision { main, sub } = at;
+        Self { overlay, totals, main, sub, ending_lease: 0, change: Change::default() }
     }
 
     /// The rows as reads inside the transaction see them: with its earlier writes.

@@ -12,6 +12,7 @@ mod join;
 pub(super) mod leaving;
 pub(super) mod publishing;
 pub(super) mod repair;
+pub(super) mod restored;
 pub(super) mod resync;
 pub(super) mod root;
 mod transfer;

@@ -24,7 +24,7 @@ use crate::domain::{Fault, KeyRange, Mutation};
 use crate::store::batch::Batch;
 use crate::store::codec::{self, encode_number, row_of_latest};
 use crate::store::columns::Column;
-use crate::store::engine::Reads;
+use crate::store::engine::{Engine, Reads};
 use crate::store::state::StateRow;
 
 /// A chunk with more keys than this is split.
@@ -184,6 +184,26 @@ impl Counts {
             chunks.put_split(chunk, batch);
         }
     }
+}
+
+/// Writes the column of a store that has no chunks yet. Returns the number of keys.
+pub(crate) fn write_chunks(engine: &dyn Engine) -> Result<i64, Fault> {
+    const BATCH_BYTES: usize = 1 << 20;
+    let (mut batch, mut start, mut keys, mut total) = (Batch::default(), Vec::new(), 0, 0);
+    let mut cursor = engine.newest().cursor(Column::Latest, &[], None)?;
+    while let Some((key, _row)) = cursor.row() {
+        if keys == CHUNK_KEYS as i64 {
+            batch.put(Column::Counts, &[&start], &[&encode_number(keys)]);
+            (start, keys) = (key.to_vec(), 0);
+            if batch.encoded_bytes() > BATCH_BYTES {
+                engine.write(&std::mem::take(&mut batch))?;
+            }
+        }
+        (keys, total) = (keys + 1, total + 1);
+        cursor.advance()?;
+    }
+    batch.put(Column::Counts, &[&start], &[&encode_number(keys)]);
+    engine.write(&batch).map(|()| total)
 }
 
 fn count_live(reads: &dyn Reads, range: &KeyRange) -> Result<i64, Fault> {

@@ -1,1 +1,22 @@
-//! Reads the files of etcd.
+//! Reads etcd's files: a snapshot, a member's database, and the end of a member's log.
+//!
+//! These bytes come from outside, so every number is checked before it is used, and an error names
+//! the page. Reads are bounded; there is no memory map.
+//!
+//! [`Bolt::open`] finds the trees, [`Contents::read`] checks all rows and measures them, and
+//! [`import`] reads them again and writes them into a store.
+
+mod bolt;
+mod changes;
+mod checksum;
+mod contents;
+mod import;
+mod page;
+mod users;
+pub mod wal;
+
+pub use bolt::{Bolt, Input};
+pub use changes::REVISION_MAX;
+pub use checksum::check_hash;
+pub use contents::{Contents, voters};
+pub use import::import;

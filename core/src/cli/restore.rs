@@ -1,0 +1,177 @@
+//! `metastore-core restore`, `export` and `verify`: the commands that read snapshots and backups,
+//! and need no running core. The doc comments of their arguments are the text of `--help`.
+
+use std::io::{Write, stderr};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use indicatif::HumanBytes;
+use metastore_core::domain::Fault;
+use metastore_core::restore::backup::{self, BackupSource};
+use metastore_core::restore::{self, BUMP_REVISION, Request, Restored, Source};
+use metastore_core::store::etcd::read::REVISION_MAX;
+use metastore_core::store::etcd::write::Exported;
+use metastore_proto::backup::{Until, parse_time, shown_time};
+use metastore_proto::config::{self, BackupSettings, Review};
+
+use crate::cli::output::print_line;
+use crate::cli::progress::Display;
+
+#[derive(Debug, PartialEq, Eq, Args)]
+pub(crate) struct Restore {
+    #[command(flatten)]
+    source: SourceArguments,
+    /// The directory to make; it must have no data
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+    /// Add N to the revision and compact all history, so that clients list again; 0 for a move
+    #[arg(long, value_name = "N", default_value_t = BUMP_REVISION)]
+    #[arg(value_parser = clap::value_parser!(i64).range(0..=REVISION_MAX))]
+    bump_revision: i64,
+}
+
+#[derive(Debug, PartialEq, Eq, Args)]
+pub(crate) struct Export {
+    #[command(flatten)]
+    source: SourceArguments,
+    /// The snapshot file to write
+    file: PathBuf,
+}
+
+#[derive(Debug, PartialEq, Eq, Args)]
+pub(crate) struct Verify {
+    /// The URL or the directory of the backups [default: METASTORE_BACKUP_URL]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    source: Option<String>,
+    /// A directory with space for the whole store [default: TMPDIR, or /tmp]
+    #[arg(long, value_name = "DIR")]
+    scratch: Option<PathBuf>,
+    /// The private keys of encrypted backups [default: METASTORE_BACKUP_IDENTITY_FILE]
+    #[arg(long, value_name = "FILE")]
+    identity: Option<PathBuf>,
+}
+
+#[derive(Debug, PartialEq, Eq, Args)]
+struct SourceArguments {
+    /// A snapshot file, the data directory of a stopped etcd or metastore, or backups; path or URL
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    source: String,
+    /// Of backups: the time to go back to, such as 2026-03-01T12:00:00Z [default: the newest]
+    #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "to_revision")]
+    to_time: Option<i64>,
+    /// Of backups: the revision to go back to
+    #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(1..))]
+    to_revision: Option<i64>,
+    /// The private keys of encrypted backups [default: METASTORE_BACKUP_IDENTITY_FILE]
+    #[arg(long, value_name = "FILE")]
+    identity: Option<PathBuf>,
+    /// Accept a file without the right hash, such as a copy of etcd's member/snap/db
+    #[arg(long)]
+    skip_hash_check: bool,
+}
+
+fn time(text: &str) -> Result<i64, &'static str> {
+    parse_time(text).ok_or("write the time with its zone, as in 2026-03-01T12:00:00Z")
+}
+
+impl SourceArguments {
+    fn into_source(self) -> Result<Source, Fault> {
+        let until = self.to_time.map(Until::Time).or(self.to_revision.map(Until::Revision));
+        Ok(Source {
+            location: self.source,
+            until: until.unwrap_or_default(),
+            identity_file: identity_file(self.identity)?,
+            skip_hash_check: self.skip_hash_check,
+        })
+    }
+}
+
+fn identity_file(given: Option<PathBuf>) -> Result<Option<PathBuf>, Fault> {
+    match given {
+        Some(file) => Ok(Some(file)),
+        None => Ok(settings("METASTORE_BACKUP_IDENTITY_FILE")?.identity_file),
+    }
+}
+
+/// The settings of backups. Only errors in `variable` count: the other settings may be for a core
+/// that does not run here.
+fn settings(variable: &str) -> Result<BackupSettings, Fault> {
+    let Review { settings, errors, .. } = config::review(std::env::vars_os(), config::read_file);
+    match errors.iter().map(ToString::to_string).find(|error| error.starts_with(variable)) {
+        Some(error) => Err(Fault::setting(error)),
+        None => Ok(settings.backup),
+    }
+}
+
+impl Restore {
+    pub(crate) fn execute(self) -> ExitCode {
+        finish("restore", || {
+            let Self { source, data_dir, bump_revision } = self;
+            let request = Request { source: source.into_source()?, bump_revision };
+            let display = Display::new();
+            let restored = restore::run(&request, &data_dir, &|it| display.show(it))?;
+            let Restored { cluster_id, source_revision, revision, keys, leases, users, .. } =
+                restored;
+            let moment = restored.unix_ms.map(|it| format!(" of {}", shown_time(it)));
+            let summary = format!(
+                "restored revision {source_revision}{} into {}: {keys} keys, {leases} leases, \
+                 {users} users\n\
+                 The new cluster {cluster_id:x} is at revision {revision}. Start one member on this \
+                 directory, and all others on empty ones.",
+                moment.unwrap_or_default(),
+                data_dir.display()
+            );
+            Ok((summary, restored.warnings))
+        })
+    }
+}
+
+impl Export {
+    pub(crate) fn execute(self) -> ExitCode {
+        finish("export", || {
+            let (source, display) = (self.source.into_source()?, Display::new());
+            let (exported, warning) = restore::export(&source, &self.file, &|it| display.show(it))?;
+            let (Exported { revision, keys, bytes, .. }, file) = (exported, self.file.display());
+            let size = HumanBytes(bytes);
+            let summary = format!("exported revision {revision} to {file}: {keys} keys, {size}");
+            Ok((summary, warning.into_iter().collect()))
+        })
+    }
+}
+
+impl Verify {
+    pub(crate) fn execute(self) -> ExitCode {
+        finish("verify", || {
+            let location = match self.source {
+                Some(location) => Some(location),
+                None => settings("METASTORE_BACKUP_URL")?.url.map(|url| url.to_string()),
+            };
+            let missing = || Fault::setting("name the backups, or set METASTORE_BACKUP_URL");
+            let location = location.ok_or_else(missing)?;
+            let source = BackupSource { location, identity_file: identity_file(self.identity)? };
+            let proof = backup::verify(&source, &self.scratch.unwrap_or_else(std::env::temp_dir))?;
+            Ok((proof.to_string(), Vec::new()))
+        })
+    }
+}
+
+/// Runs a command that returns its summary and its warnings, and prints them, or its fault.
+fn finish(name: &str, run: impl FnOnce() -> Result<(String, Vec<String>), Fault>) -> ExitCode {
+    // The text may have the name of a foreign file, with control characters. A closed stream does
+    // not change the exit code.
+    let complain =
+        |text: &str| drop(writeln!(stderr(), "metastore-core {name}: {}", config::harmless(text)));
+    match run() {
+        Ok((summary, warnings)) => {
+            warnings.iter().for_each(|warning| complain(&format!("warning: {warning}")));
+            print_line(&summary);
+            ExitCode::SUCCESS
+        }
+        Err(fault) => {
+            complain(&fault.to_string());
+            u8::try_from(fault.kind.exit_code()).map_or(ExitCode::FAILURE, ExitCode::from)
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! The data directory of a stopped etcd as the source. It is only read.
+//!
+//! etcd writes its database every 100 ms, and after a crash applies its log again. This program
+//! reads only the database, so it refuses one that lacks a change which etcd may have acknowledged.
+
+use std::fs::File;
+use std::io::BufReader;
+use std::path::{Path, PathBuf};
+
+use super::etcd_requests::{always_changes, would_change};
+use super::scratch::{Scratch, open_stopped, unreadable};
+use super::snapshot;
+use crate::domain::Fault;
+use crate::store::Store;
+use crate::store::etcd::read::wal::Tail;
+use crate::store::etcd::read::{Bolt, voters};
+
+const DATABASE: &str = "snap/db";
+const CLEAN_COPY: &str = "start etcd on this directory, and then either save a snapshot with \
+    `etcdctl snapshot save`, or stop its clients and stop it with SIGTERM";
+
+/// The directory `member` of etcd, if `path` is that or its parent.
+pub(super) fn find(path: &Path) -> Option<PathBuf> {
+    let member = path.join("member");
+    // An unreadable `member` counts, so that the error is about the permission.
+    if member.is_dir() {
+        Some(member)
+    } else {
+        path.join(DATABASE).exists().then(|| path.to_owned())
+    }
+}
+
+/// Returns the store, and a warning if the log has changes that only other members can judge.
+pub(super) fn load(
+    member: &Path,
+    keeps_history: bool,
+    scratch: Scratch<'_>,
+) -> Result<(Store, Option<String>), Fault> {
+    let path = member.join(DATABASE);
+    let file = open_stopped(&path, "etcd")?;
+    let len = file.metadata().map_err(|error| unreadable(&path, &error))?.len();
+    let bolt = Bolt::open(&file, len, &path.display().to_string())?;
+    let contents = snapshot::check(&bolt, scratch)?;
+    let applied = contents.applied_index;
+    let tail = read_log(member, applied)?;
+    // A member that votes alone commits an entry by writing it, and records that later.
+    let commit = if voters(&bolt)? <= 1 { tail.commit.max(tail.last) } else { tail.commit };
+    let commit = commit.max(newest_snapshot(&member.join("snap"))?);
+    let lacks = || {
+        Fault::corrupt(format!(
+            "{}: etcd's log has committed entries up to {commit}, and its db ends with entry \
+             {applied}, so writes would be lost; {CLEAN_COPY}",
+            member.display()
+        ))
+    };
+    let count = usize::try_from(commit.saturating_sub(applied)).unwrap_or(usize::MAX);
+    let committed = tail.entries.get(..count).ok_or_else(lacks)?;
+    if committed.iter().any(always_changes) {
+        return Err(lacks());
+    }
+    let store = snapshot::write(&bolt, &contents, keeps_history, scratch)?;
+    if would_change(committed, &store, contents.compacted)? {
+        return Err(lacks());
+    }
+    let is_open = tail.last > commit && would_change(&tail.entries, &store, contents.compacted)?;
+    let warning = is_open.then(|| {
+        format!(
+            "etcd's log has changes after entry {commit} that this member did not know to be \
+             committed, and they are left out; if other members ran longer, restore from the one \
+             that stopped last"
+        )
+    });
+    Ok((store, warning))
+}
+
+fn read_log(member: &Path, applied: u64) -> Result<Tail, Fault> {
+    let directory = member.join("wal");
+    let files = if directory.exists() { numbered(&directory, ".wal")? } else { Vec::new() };
+    if files.is_empty() {
+        return Err(Fault::corrupt(format!(
+            "{}: etcd's log is missing, so its db may lack writes; {CLEAN_COPY}. If etcd has a \
+             --wal-dir and has stopped cleanly, restore the file {} with --skip-hash-check",
+            directory.display(),
+            member.join(DATABASE).display()
+        )));
+    }
+    // The name of a file has the index that its entries begin with.
+    let first = files.iter().rposition(|(_, index)| *index <= applied).unwrap_or(0);
+    let mut tail = Tail::after(applied);
+    for (at, (path, _)) in files.iter().enumerate().skip(first) {
+        let file = File::open(path).map_err(|error| unreadable(path, &error))?;
+        tail.read(&mut BufReader::new(file), at + 1 == files.len()).map_err(|what| {
+            Fault::corrupt(format!(
+                "{}: {what}; use the directory of another member, or a snapshot",
+                path.display()
+            ))
+        })?;
+    }
+    Ok(tail)
+}
+
+/// The index of the newest snapshot that the member has made or received. It is committed.
+fn newest_snapshot(directory: &Path) -> Result<u64, Fault> {
+    let files = [numbered(directory, ".snap")?, numbered(directory, ".snap.db")?].concat();
+    Ok(files.into_iter().map(|(_, index)| index).max().unwrap_or(0))
+}
+
+/// The files whose names end with a hexadecimal index and `suffix`, in the order of their names.
+fn numbered(directory: &Path, suffix: &str) -> Result<Vec<(PathBuf, u64)>, Fault> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(directory).map_err(|error| unreadable(directory, &error))? {
+        let entry = entry.map_err(|error| unreadable(directory, &error))?;
+        let name = entry.file_name();
+        let index = name.to_str().and_then(|it| it.strip_suffix(suffix)?.rsplit('-').next());
+        let index = index.and_then(|it| u64::from_str_radix(it, 16).ok());
+        files.extend(index.map(|index| (entry.path(), index)));
+    }
+    files.sort();
+    Ok(files)
+}

@@ -1,0 +1,103 @@
+//! Writes a snapshot file that etcd restores.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::FlockOperation;
+
+use super::request::{Progress, Source, Stage};
+use super::scratch::Scratch;
+use super::sources::{self, Loaded};
+use crate::disk::directories::remove_if_exists;
+use crate::domain::Fault;
+use crate::store::directory::sync;
+use crate::store::etcd::write::{self, Exported};
+
+/// The file has all keys, and the hashes of all passwords.
+const MODE: u32 = 0o600;
+
+/// Writes `file`, which appears only when it is complete and durable. Until then there are
+/// `FILE.part`, and `FILE.metastore-scratch` with the store; the next export replaces what a crash
+/// leaves of them. Returns what was written, and a warning about data that may be missing. Blocks.
+pub fn export(
+    source: &Source,
+    file: &Path,
+    progress: &dyn Fn(Progress),
+) -> Result<(Exported, Option<String>), Fault> {
+    let (part, scratch) = (beside(file, ".part"), beside(file, ".metastore-scratch"));
+    [file, &part].into_iter().try_for_each(|path| sources::refuse_inside(source, path))?;
+    if file.is_dir() {
+        return Err(Fault::setting(format!("{}: it is a directory; name a file", file.display())));
+    }
+    let out = create_locked(&part)?;
+    let written = write_part(source, (&out, &part), Scratch { path: &scratch, progress });
+    let renamed = written.and_then(|written| {
+        fs::rename(&part, file).map_err(|error| unwritable(file, &error))?;
+        let parent = file.parent().filter(|it| !it.as_os_str().is_empty());
+        sync(parent.unwrap_or(Path::new("."))).map(|()| written)
+    });
+    // The next export removes what stays.
+    drop(remove_if_exists(&scratch));
+    renamed.inspect_err(|_fault| drop(fs::remove_file(&part)))
+}
+
+fn write_part(
+    source: &Source,
+    (file, path): (&File, &Path),
+    scratch: Scratch<'_>,
+) -> Result<(Exported, Option<String>), Fault> {
+    remove_if_exists(scratch.path)?;
+    let created = fs::DirBuilder::new().mode(0o700).create(scratch.path);
+    created.map_err(|error| unwritable(scratch.path, &error))?;
+    let Loaded { store, warning, .. } = sources::load(source, true, scratch)?;
+    let mut out = BufWriter::with_capacity(1 << 20, Reported { file, scratch, bytes: 0 });
+    scratch.report(Stage::Exporting, 0, 0);
+    let exported = write::export(&store, scratch.path, &mut out)?;
+    out.flush().and_then(|()| file.sync_all()).map_err(|error| unwritable(path, &error))?;
+    Ok((exported, warning))
+}
+
+fn beside(file: &Path, suffix: &str) -> PathBuf {
+    let mut name = file.as_os_str().to_owned();
+    name.push(suffix);
+    name.into()
+}
+
+fn create_locked(path: &Path) -> Result<File, Fault> {
+    let mut options = OpenOptions::new();
+    options.write(true).create(true).mode(MODE).custom_flags(libc::O_NOFOLLOW);
+    let file = options.open(path).map_err(|error| unwritable(path, &error))?;
+    let locked = rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive);
+    if locked == Err(rustix::io::Errno::WOULDBLOCK) {
+        let path = path.display();
+        return Err(Fault::taken(format!("{path}: another export writes it; wait for that one")));
+    }
+    let emptied = file.set_permissions(PermissionsExt::from_mode(MODE)).and(file.set_len(0));
+    emptied.map(|()| file).map_err(|error| unwritable(path, &error))
+}
+
+fn unwritable(path: &Path, error: &io::Error) -> Fault {
+    Fault::unusable(format!("{}: cannot write: {error}; choose another place", path.display()))
+}
+
+/// Reports the bytes that are written.
+struct Reported<'r> {
+    file: &'r File,
+    scratch: Scratch<'r>,
+    bytes: u64,
+}
+
+impl Write for Reported<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.file.write(bytes)?;
+        self.bytes += written as u64;
+        self.scratch.report(Stage::Exporting, self.bytes, 0);
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,68 @@
+//! Makes the rows of any source those of a new cluster with one member.
+
+use crate::domain::alarm::Alarms;
+use crate::domain::cluster::member::Member;
+use crate::domain::{Fault, Machine, Mutation};
+use crate::raft::members::{self, Members};
+use crate::replica::FIRST_BASE;
+use crate::store::columns::META_LINEAGE;
+use crate::store::etcd::read::REVISION_MAX;
+use crate::store::snapshot::entry_revisions;
+use crate::store::{Batch, Column, Store, Thoroughness};
+
+/// Drops members, alarms and tokens, and adds `bump` to the revision. Durable on return. Returns
+/// the new state.
+pub(super) fn renew(store: &Store, member: u64, bump: i64, now_ms: i64) -> Result<Machine, Fault> {
+    let mut machine = store.recover()?.machine;
+    let mut mutations = vec![Mutation::SetAlarms(Alarms::default())];
+    // The old cluster may have ended a token since. Clients log in again by themselves.
+    let ended = machine.auth.tokens.end(|_token| true);
+    mutations.extend(ended.into_iter().map(|row| Mutation::Auth(Box::new(row))));
+    if bump != 0 {
+        let bumped =
+            machine.revision.checked_add(bump).filter(|it| bump > 0 && *it <= REVISION_MAX);
+        machine.revision = bumped.ok_or_else(|| {
+            Fault::setting(format!("the revision cannot rise by {bump}; choose a smaller bump"))
+        })?;
+        machine.compacted = machine.revision;
+        machine.totals.forget(machine.totals.dead);
+        machine.marks.forget(machine.compacted, &mut mutations);
+    }
+    // Without a mark, the sidecar would not compact this history before the next write.
+    if machine.marks.points().is_empty() {
+        machine.marks.note(now_ms, machine.revision, &mut mutations);
+    }
+    let mut batch = Batch::default();
+    mutations.iter().for_each(|mutation| batch.add(mutation));
+    // The new log uses the same indexes and terms for other entries.
+    batch.delete(Column::Meta, &[META_LINEAGE]);
+    entry_revisions::clear(&mut batch);
+    replace_members(&mut batch, &machine, vec![Member { id: member, ..Member::default() }]);
+    batch.set_state(&machine, FIRST_BASE);
+    store.engine().write(&batch)?;
+    store.engine().flush()?;
+    if bump != 0 {
+        store.reclaim(machine.compacted, Thoroughness::Thorough)?;
+        store.engine().flush()?;
+    }
+    Ok(machine)
+}
+
+/// Adds the writes after which `members` are all that the cluster of `machine` has ever had.
+pub(crate) fn replace_members(batch: &mut Batch, machine: &Machine, members: Vec<Member>) {
+    for id in machine.membership.members.keys().chain(&machine.membership.removed) {
+        batch.delete(Column::Members, &[&id.to_be_bytes()]);
+    }
+    let mut roles = Members { voters: Vec::new(), learners: Vec::new() };
+    for member in members {
+        if member.is_learner { &mut roles.learners } else { &mut roles.voters }.push(member.id);
+        batch.add(&Mutation::SetMember(member));
+    }
+    roles.learners.sort_unstable();
+    batch.set_configuration(&members::encode(&roles));
+}
+
+/// A new id of a cluster or a member. With the highest bit set it is never 0.
+pub(crate) fn random_id() -> u64 {
+    rand::random::<u64>() | (1 << 63)
+}

@@ -1,0 +1,77 @@
+//! What a restore is asked to do, how far it has come, and what it has made.
+
+use std::path::PathBuf;
+
+use super::backup::Until;
+
+/// The default of [`Request::bump_revision`]: more than a week of 1,500 writes a second.
+pub const BUMP_REVISION: i64 = 1_000_000_000;
+
+/// Where the data comes from.
+#[derive(Debug, Clone)]
+pub struct Source {
+    /// A path or a URL: a snapshot file, also a `.gz`; the data directory of a stopped etcd or
+    /// metastore; or backups.
+    pub location: String,
+    /// The moment to restore. Only backups have more than one.
+    pub until: Until,
+    /// The file with the private keys for encrypted backups.
+    pub identity_file: Option<PathBuf>,
+    /// Accepts a snapshot file without a hash, or with a wrong one.
+    pub skip_hash_check: bool,
+}
+
+#[derive(Debug, Clone)]
+pub struct Request {
+    pub source: Source,
+    /// Added to the revision; all history then counts as compacted. 0 keeps both as they are.
+    pub bump_revision: i64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    Downloading,
+    Unpacking,
+    Checking,
+    Importing,
+    Copying,
+    Exporting,
+}
+
+impl Stage {
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Downloading => "downloading",
+            Self::Unpacking => "unpacking",
+            Self::Checking => "checking",
+            Self::Importing => "importing",
+            Self::Copying => "copying",
+            Self::Exporting => "exporting",
+        }
+    }
+}
+
+/// `done` and `total` are bytes, and begin at 0 in each stage. `total` is 0 if it is not known.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Progress {
+    pub stage: Stage,
+    pub done: u64,
+    pub total: u64,
+}
+
+/// What the new data directory has.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Restored {
+    pub cluster_id: u64,
+    /// The revision of the source.
+    pub source_revision: i64,
+    /// The time of that revision, if the source is a backup.
+    pub unix_ms: Option<i64>,
+    /// The revision after the bump.
+    pub revision: i64,
+    pub keys: i64,
+    pub leases: usize,
+    pub users: usize,
+    /// Sentences for the operator, about data that may be missing.
+    pub warnings: Vec<String>,
+}

@@ -1,0 +1,74 @@
+//! A restore, from the check of the target to its identity.
+
+use std::path::Path;
+
+use super::renew::{random_id, renew};
+use super::request::{Progress, Request, Restored};
+use super::scratch::Scratch;
+use super::sources::{self, Loaded};
+use super::target::Target;
+use crate::domain::Fault;
+use crate::store::columns::FORMAT;
+use crate::store::directory::{Directory, Identity};
+
+/// Makes `data_dir` the directory of the only member of a new cluster. Its first start gives that
+/// member its name and its URLs. If the source is refused, `data_dir` is as it was. Blocks.
+pub fn run(
+    request: &Request,
+    data_dir: &Path,
+    progress: &dyn Fn(Progress),
+) -> Result<Restored, Fault> {
+    sources::refuse_inside(&request.source, data_dir)?;
+    let lock = data_dir.join("LOCK");
+    let (had_directory, had_lock) = (data_dir.exists(), lock.exists());
+    let directory = Directory::take(data_dir)?;
+    run_in(request, &directory, progress).inspect_err(|_fault| {
+        // If these stay, they do no harm.
+        if !had_lock {
+            drop(std::fs::remove_file(&lock));
+        }
+        if !had_directory {
+            drop(std::fs::remove_dir(data_dir));
+        }
+    })
+}
+
+/// As [`run`], for a caller that holds the directory.
+pub fn run_in(
+    request: &Request,
+    directory: &Directory,
+    progress: &dyn Fn(Progress),
+) -> Result<Restored, Fault> {
+    let target = Target::begin(directory)?;
+    let scratch = Scratch { path: &target.scratch(), progress };
+    let (cluster_id, member_id) = (random_id(), random_id());
+    let identity = Identity { format: FORMAT, cluster_id, member_id, name: String::new() };
+    match write_rows(request, &identity, scratch) {
+        Ok(restored) => target.finish(&scratch.state(), &identity).map(|()| restored),
+        Err(fault) => {
+            target.abandon();
+            Err(fault)
+        }
+    }
+}
+
+/// Leaves a closed store in `scratch`.
+fn write_rows(
+    request: &Request,
+    identity: &Identity,
+    scratch: Scratch<'_>,
+) -> Result<Restored, Fault> {
+    let bump = request.bump_revision;
+    let Loaded { store, unix_ms, warning } = sources::load(&request.source, bump == 0, scratch)?;
+    let machine = renew(&store, identity.member_id, bump, crate::clock::unix_ms())?;
+    Ok(Restored {
+        cluster_id: identity.cluster_id,
+        source_revision: machine.revision - bump,
+        unix_ms,
+        revision: machine.revision,
+        keys: machine.totals.live_rows,
+        leases: machine.leases.iter().count(),
+        users: machine.auth.tables.users().count(),
+        warnings: warning.into_iter().collect(),
+    })
+}

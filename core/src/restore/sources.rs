@@ -1,0 +1,118 @@
+//! Tells the kinds of sources apart, and turns each into a store.
+
+use std::path::{Path, PathBuf};
+
+use metastore_proto::backup::{Location, Until};
+
+use super::backup::{self, BackupSource};
+use super::request::{Source, Stage};
+use super::scratch::{Scratch, unreadable};
+use super::snapshot::{self, Reading};
+use super::{etcd_member, stopped};
+use crate::disk::faults::io_fault;
+use crate::domain::Fault;
+use crate::store::Store;
+
+/// An open store in the scratch directory. It has the members of its source, if any.
+pub(super) struct Loaded {
+    pub store: Store,
+    /// The time of the restored moment, if the source is a backup.
+    pub unix_ms: Option<i64>,
+    /// A sentence for the operator, about data that may be missing.
+    pub warning: Option<String>,
+}
+
+enum Kind {
+    File(PathBuf),
+    /// A snapshot file in a bucket.
+    Object,
+    /// The directory `member` of etcd.
+    Etcd(PathBuf),
+    Stopped(PathBuf),
+    Backups,
+}
+
+/// The path of a source on this machine.
+fn local(source: &Source) -> Result<Option<PathBuf>, Fault> {
+    if source.location.contains("://") {
+        return Ok(Location::parse(&source.location).map_err(backup::fault)?.directory());
+    }
+    Ok(Some(PathBuf::from(&source.location)))
+}
+
+fn kind(source: &Source) -> Result<Kind, Fault> {
+    let Some(path) = local(source)? else {
+        return Ok(if backup::is_object(&source.location)? { Kind::Object } else { Kind::Backups });
+    };
+    let about = path.metadata().map_err(|error| unreadable(&path, &error))?;
+    if about.is_file() {
+        return Ok(Kind::File(path));
+    }
+    if !about.is_dir() {
+        return Err(Fault::setting(format!(
+            "{}: it is neither a file nor a directory; write the snapshot to a file first",
+            path.display()
+        )));
+    }
+    // Without the permission, a data directory would pass for one without backups.
+    path.read_dir().map_err(|error| unreadable(&path, &error))?;
+    Ok(match etcd_member::find(&path) {
+        _ if stopped::is_at(&path) => Kind::Stopped(path),
+        Some(member) => Kind::Etcd(member),
+        None => Kind::Backups,
+    })
+}
+
+/// Without `keeps_history`, the store may have only the live keys.
+pub(super) fn load(
+    source: &Source,
+    keeps_history: bool,
+    scratch: Scratch<'_>,
+) -> Result<Loaded, Fault> {
+    let Source { location, until, identity_file, skip_hash_check } = source.clone();
+    let reading = Reading { name: &location, skip_hash_check, keeps_history };
+    let downloaded = |done, total| scratch.report(Stage::Downloading, done, total);
+    let (store, warning) = match kind(source)? {
+        Kind::Backups => {
+            let source = BackupSource { location, identity_file };
+            let fetched = backup::fetch(&source, until, &scratch.state(), &downloaded)?;
+            let (store, unix_ms) = (scratch.open(false)?, Some(fetched.unix_ms));
+            return Ok(Loaded { store, unix_ms, warning: None });
+        }
+        _ if until != Until::Newest => {
+            return Err(Fault::setting(format!(
+                "{location} has one moment, and only backups go back to {until}; leave the time or \
+                 the revision out"
+            )));
+        }
+        Kind::File(path) => (snapshot::load(&path, reading, scratch)?, None),
+        Kind::Object => {
+            let path = scratch.path.join("downloaded");
+            backup::download(&location, &path, &downloaded)?;
+            let store = snapshot::load(&path, reading, scratch)?;
+            std::fs::remove_file(&path).map_err(|error| io_fault(&path, "remove", &error))?;
+            (store, None)
+        }
+        Kind::Etcd(member) => etcd_member::load(&member, keeps_history, scratch)?,
+        Kind::Stopped(path) => stopped::load(&path, scratch)?,
+    };
+    Ok(Loaded { store, unix_ms: None, warning })
+}
+
+/// Refuses a target in the data directory that is read: that must stay untouched.
+pub(super) fn refuse_inside(source: &Source, target: &Path) -> Result<(), Fault> {
+    let Some(source) = local(source)?.and_then(|path| path.canonicalize().ok()) else {
+        return Ok(());
+    };
+    let absolute = std::path::absolute(target).unwrap_or_default();
+    let existing = absolute.ancestors().find_map(|it| it.canonicalize().ok());
+    let is_data =
+        source.is_file() || stopped::is_at(&source) || etcd_member::find(&source).is_some();
+    if is_data && existing.is_some_and(|it| it.starts_with(&source)) {
+        return Err(Fault::setting(format!(
+            "{} is inside the source, which must stay as it is; choose another place",
+            target.display()
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,134 @@
+//! The data directory of a stopped metastore as the source.
+//!
+//! Opening a store or a log repairs and rewrites files. So both are copied first, and the entries
+//! that the rows lack are applied to the copy.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use metastore_proto::data_dir::IDENTITY;
+
+use super::request::Stage;
+use super::scratch::{Scratch, open_stopped, unreadable};
+use crate::disk::ballast::Ballast;
+use crate::disk::faults::{damaged, io_fault};
+use crate::disk::volume::check_space;
+use crate::domain::Fault;
+use crate::raft::log::files::FileLog;
+use crate::raft::{Committed, LogEntry, LogStart, LogStore, members};
+use crate::replica::Replay;
+use crate::store::Store;
+use crate::store::columns::FORMAT;
+use crate::store::directory;
+use crate::store::snapshot::{Incoming, Marker, origin};
+
+/// Bytes of the log that are applied at once.
+const READ_BYTES: u64 = 16 << 20;
+
+pub(super) fn is_at(path: &Path) -> bool {
+    path.join(IDENTITY).exists()
+}
+
+/// Returns the store, and a warning if the log has entries that only other members can judge.
+pub(super) fn load(path: &Path, scratch: Scratch<'_>) -> Result<(Store, Option<String>), Fault> {
+    let lock = path.join("LOCK");
+    let _lock = lock.exists().then(|| open_stopped(&lock, "core")).transpose()?;
+    let member = member_id(path)?;
+    let log = scratch.path.join("log");
+    copy(&path.join("state"), &scratch.state(), scratch)?;
+    copy(&path.join("log"), &log, scratch)?;
+    origin::remove(&scratch.state());
+    let store = scratch.open(false)?;
+    store.engine().verify()?;
+    let mut log = FileLog::open(&log, Arc::new(Ballast::new(scratch.path, 0)))?;
+    let left_out = replay(&store, &mut log, member)?;
+    let warning = (left_out > 0).then(|| {
+        format!(
+            "the last {left_out} entries of the log were not known to be committed, and are left \
+             out; if other members ran longer, use the one that stopped last"
+        )
+    });
+    Ok((store, warning))
+}
+
+/// Refuses data that core would not serve as it is.
+fn member_id(path: &Path) -> Result<u64, Fault> {
+    let name = path.display();
+    let identity = directory::read_identity(path);
+    let identity = identity.ok_or_else(|| damaged(format!("{name}: {IDENTITY} cannot be read")))?;
+    if identity.format != FORMAT {
+        return Err(Fault::corrupt(format!(
+            "{name}: the data has format {}, and this version reads {FORMAT}; start and stop the \
+             newer of the two versions on it, and use that version",
+            identity.format
+        )));
+    }
+    let markers = [Marker::Differs, Marker::Diverged, Marker::Damaged, Marker::Complete];
+    if markers.into_iter().any(|marker| Incoming::of(path).has(marker)) {
+        return Err(Fault::corrupt(format!(
+            "{name}: this member was replacing its data with a snapshot; use another member"
+        )));
+    }
+    Ok(identity.member_id)
+}
+
+/// Tables never change, so a link serves as their copy where the file system allows one.
+fn copy(from: &Path, to: &Path, scratch: Scratch<'_>) -> Result<(), Fault> {
+    fs::create_dir(to).map_err(|error| io_fault(to, "create", &error))?;
+    let mut files = Vec::new();
+    for entry in fs::read_dir(from).map_err(|error| unreadable(from, &error))? {
+        let entry = entry.map_err(|error| unreadable(from, &error))?;
+        let (path, copy) = (entry.path(), to.join(entry.file_name()));
+        let kind = path.extension().unwrap_or_default();
+        if kind == "spare" || kind == "sst" && fs::hard_link(&path, &copy).is_ok() {
+            continue;
+        }
+        let bytes = entry.metadata().map_err(|error| unreadable(&path, &error))?.len();
+        files.push((path, copy, bytes));
+    }
+    let (mut done, total) = (0, files.iter().map(|(.., bytes)| bytes).sum());
+    check_space(scratch.path, total)?;
+    for (path, copy, bytes) in files {
+        let mut file = fs::File::open(&path).map_err(|error| unreadable(&path, &error))?;
+        let copied = fs::File::create_new(&copy).and_then(|mut copy| {
+            std::io::copy(&mut file, &mut copy)?;
+            copy.sync_all()
+        });
+        copied.map_err(|error| io_fault(&copy, "write", &error))?;
+        done += bytes;
+        scratch.report(Stage::Copying, done, total);
+    }
+    Ok(())
+}
+
+/// Applies the committed entries that the rows lack. Returns the number of entries after them.
+fn replay(store: &Store, log: &mut FileLog, member: u64) -> Result<u64, Fault> {
+    let LogStart { hard_state, terms } = log.load()?;
+    let (mut replay, last) = (Replay::open(store)?, terms.last().index);
+    if replay.applied().index < terms.base().index {
+        return Err(damaged("the raft log does not continue the data of this member"));
+    }
+    let mut entries = Vec::new().into_iter();
+    while replay.applied().index < last {
+        let next = replay.applied().index + 1;
+        // The only voter commits an entry by writing it, and records that later. An entry may add a
+        // voter, so this is decided for one at a time.
+        let votes_alone = replay.machine().membership.roles().0 == [member];
+        let count = hard_state.commit.saturating_sub(next - 1).max(votes_alone.into());
+        if count == 0 {
+            break;
+        }
+        if entries.len() == 0 {
+            entries = log.read(next, last + 1, READ_BYTES)?.into_iter();
+        }
+        let due = entries.by_ref().take(usize::try_from(count).unwrap_or(usize::MAX));
+        replay.apply(due.map(committed).collect::<Result<_, _>>()?)?;
+    }
+    Ok(last.saturating_sub(replay.applied().index))
+}
+
+fn committed(LogEntry { index, term, kind, data }: LogEntry) -> Result<Committed, Fault> {
+    let payload = if kind == 0 { data } else { members::payload(index, &data)? };
+    Ok(Committed { index, term, payload })
+}

@@ -1,0 +1,241 @@
+//! Walks the trees of a bbolt file, and checks each number before it is used.
+//!
+//! Memory is one page for each level of a tree. A walk reads at most as many pages as the file has,
+//! so pages that loop cost no more time than a sound file of that size.
+
+use std::fmt::Display;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+
+use bytes::{Buf, Bytes};
+
+use super::page::{Element, Header, META_LEN, Meta, PAGE_SIZES, elements};
+use crate::domain::Fault;
+use crate::store::etcd::layout::BUCKET_HEADER_LEN;
+
+/// A branch has at least two children, and etcd's have about a hundred.
+const DEPTH_MAX: usize = 24;
+/// bbolt does not split a leaf of up to four rows, and etcd advises against requests above 10 MiB.
+const LEAF_BYTES_MAX: u64 = 128 << 20;
+const BRANCH_BYTES_MAX: u64 = 1 << 20;
+/// The pages before this one are the two metas.
+const FIRST_PAGE: u64 = 2;
+
+/// The bytes of a file.
+pub trait Input: Sync {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
+}
+
+impl Input for File {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.read_exact_at(buffer, offset)
+    }
+}
+
+impl Input for Vec<u8> {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        let bytes = usize::try_from(offset).ok().and_then(|at| self.get(at..)?.get(..buffer.len()));
+        buffer.copy_from_slice(bytes.ok_or(io::ErrorKind::UnexpectedEof)?);
+        Ok(())
+    }
+}
+
+/// An open bbolt file.
+pub struct Bolt<'i> {
+    input: &'i dyn Input,
+    name: String,
+    meta: Meta,
+}
+
+/// A row of a bucket. Key and value keep the memory of their page.
+#[derive(Debug)]
+pub(super) struct Row {
+    pub page: u64,
+    pub key: Bytes,
+    pub value: Bytes,
+    is_bucket: bool,
+}
+
+type Visit<'v> = &'v mut dyn FnMut(Row) -> Result<(), Fault>;
+
+impl<'i> Bolt<'i> {
+    /// Reads the metas. `name` stands for the file in errors, and `len` is its size in bytes.
+    pub fn open(input: &'i dyn Input, len: u64, name: &str) -> Result<Self, Fault> {
+        let meta_at = |offset: u64| {
+            let mut page = [0; META_LEN];
+            if offset + META_LEN as u64 > len {
+                return Ok(Err("it is too short"));
+            }
+            input.read_at(&mut page, offset).map_err(|error| unreadable(name, offset, &error))?;
+            Ok::<_, Fault>(Meta::decode(&page))
+        };
+        // As in bbolt, the newer meta counts, and the other one if a crash has torn it.
+        let mut newest = meta_at(0)?;
+        for size in PAGE_SIZES {
+            let is_newer = |it: &Meta| newest.map_or(true, |old| old.transaction < it.transaction);
+            if newest.is_ok_and(|it| it.page_size != size) {
+                continue;
+            }
+            if let Some(second) =
+                meta_at(size)?.ok().filter(|it| it.page_size == size && is_newer(it))
+            {
+                newest = Ok(second);
+            }
+        }
+        let meta = newest.map_err(|why| not_etcd(name, why))?;
+        let bolt = Self { input, name: name.to_owned(), meta };
+        if bolt.bytes() > len {
+            let pages = bolt.bytes();
+            return Err(bolt.damaged(format!(
+                "it is cut short at byte {len}, and its pages have {pages} bytes"
+            )));
+        }
+        Ok(bolt)
+    }
+
+    /// The size of the pages, free ones included.
+    pub fn bytes(&self) -> u64 {
+        self.meta.pages.saturating_mul(self.meta.page_size)
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(super) fn damaged(&self, what: impl Display) -> Fault {
+        let name = &self.name;
+        Fault::corrupt(format!("{name}: {what}; use another copy, or save a new snapshot"))
+    }
+
+    pub(super) fn damaged_at(&self, page: u64, what: impl Display) -> Fault {
+        let byte = page.saturating_mul(self.meta.page_size);
+        self.damaged(format!("page {page}, at byte {byte}: {what}"))
+    }
+
+    /// Visits the rows of a bucket in the order of their keys. etcd creates all its buckets at its
+    /// first start, so a missing one is an error.
+    pub(super) fn rows(&self, bucket: &[u8], visit: Visit<'_>) -> Result<(), Fault> {
+        let mut found = None;
+        let mut find = |row: Row| {
+            if row.is_bucket && row.key == bucket {
+                found = Some(row);
+            }
+            Ok(())
+        };
+        self.walk(&mut find).page(0, self.meta.root)?;
+        let Some(Row { page, mut value, .. }) = found else {
+            let why = format!("it has no bucket {}", String::from_utf8_lossy(bucket));
+            return Err(not_etcd(&self.name, &why));
+        };
+        if value.len() < BUCKET_HEADER_LEN {
+            return Err(self.damaged_at(page, "a bucket is shorter than its header"));
+        }
+        let (root, _sequence) = (value.get_u64_le(), value.get_u64_le());
+        let mut plain = |row: Row| match row.is_bucket {
+            true => Err(self.damaged_at(row.page, "a row of etcd is marked as a bucket")),
+            false => visit(row),
+        };
+        if root != 0 {
+            return self.walk(&mut plain).page(page, root);
+        }
+        match Header::decode(&value) {
+            Ok(header) if header.is_leaf => self.walk(&mut plain).node(page, &value, header),
+            _ => Err(self.damaged_at(page, "a small bucket has no leaf")),
+        }
+    }
+
+    fn walk<'w>(&'w self, visit: Visit<'w>) -> Walk<'w> {
+        let (last, floor) = Default::default();
+        Walk { bolt: self, visit, path: Vec::new(), pages_left: self.meta.pages, last, floor }
+    }
+
+    /// Reads the page `id`, which is below the number of pages, with its overflow.
+    fn read(&self, id: u64) -> Result<(Bytes, Header), Fault> {
+        let Meta { page_size, pages, .. } = self.meta;
+        let read = |buffer: &mut [u8], offset| {
+            let read = self.input.read_at(buffer, offset);
+            read.map_err(|error| unreadable(&self.name, offset, &error))
+        };
+        let mut page = vec![0; page_size as usize];
+        read(&mut page, id * page_size)?;
+        let header = Header::decode(&page).map_err(|why| self.damaged_at(id, why))?;
+        if header.id != id {
+            return Err(self.damaged_at(id, format!("it has the number {}", header.id)));
+        }
+        let bytes = (header.overflow + 1) * page_size;
+        let bytes_max = if header.is_leaf { LEAF_BYTES_MAX } else { BRANCH_BYTES_MAX };
+        if header.overflow >= pages - id || bytes > bytes_max {
+            return Err(self.damaged_at(id, format!("its length of {bytes} bytes is impossible")));
+        }
+        if header.overflow > 0 {
+            page.resize(bytes as usize, 0);
+            read(page.split_at_mut(page_size as usize).1, (id + 1) * page_size)?;
+        }
+        Ok((page.into(), header))
+    }
+}
+
+/// One pass through a tree.
+struct Walk<'w> {
+    bolt: &'w Bolt<'w>,
+    visit: Visit<'w>,
+    /// The pages from the root to the present one.
+    path: Vec<u64>,
+    pages_left: u64,
+    /// The key of the last row.
+    last: Bytes,
+    /// The next row may not have a lower key: its branches say so.
+    floor: Bytes,
+}
+
+impl Walk<'_> {
+    fn page(&mut self, parent: u64, id: u64) -> Result<(), Fault> {
+        let (bolt, pages) = (self.bolt, self.bolt.meta.pages);
+        if !(FIRST_PAGE..pages).contains(&id) {
+            let what = format!("it points to page {id}, and the file has {pages} pages");
+            return Err(bolt.damaged_at(parent, what));
+        }
+        if self.path.contains(&id) || self.path.len() == DEPTH_MAX {
+            return Err(bolt.damaged_at(parent, format!("its pointer to page {id} makes a loop")));
+        }
+        let (page, header) = bolt.read(id)?;
+        let left = self.pages_left.checked_sub(header.overflow + 1);
+        self.pages_left =
+            left.ok_or_else(|| bolt.damaged_at(id, "it is reached more than once"))?;
+        if header.count == 0 && !self.path.is_empty() {
+            return Err(bolt.damaged_at(id, "it is an empty leaf below a branch"));
+        }
+        self.path.push(id);
+        self.node(id, &page, header)?;
+        self.path.pop();
+        Ok(())
+    }
+
+    fn node(&mut self, id: u64, page: &Bytes, header: Header) -> Result<(), Fault> {
+        for element in elements(page, header) {
+            match element.map_err(|why| self.bolt.damaged_at(id, why))? {
+                Element::Child { key, page } if key > self.last => {
+                    self.floor = key.max(std::mem::take(&mut self.floor));
+                    self.page(id, page)?;
+                }
+                Element::Row { key, value, is_bucket } if key > self.last && key >= self.floor => {
+                    self.last = key.clone();
+                    (self.visit)(Row { page: id, key, value, is_bucket })?;
+                }
+                _ => return Err(self.bolt.damaged_at(id, "its keys are out of order")),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn not_etcd(name: &str, why: &str) -> Fault {
+    Fault::corrupt(format!(
+        "{name} is no snapshot of etcd or metastore: {why}; make one with `etcdctl snapshot save`"
+    ))
+}
+
+pub(super) fn unreadable(name: &str, offset: u64, error: &io::Error) -> Fault {
+    Fault::disk(format!("{name}: cannot read at byte {offset}: {error}; check the disk"))
+}

@@ -1,0 +1,88 @@
+//! The rows of the bucket `key`: etcd's puts and deletes, in the order of their revisions.
+
+use bytes::Bytes;
+use metastore_proto::mvccpb::KeyValue;
+use prost::Message;
+
+use super::bolt::{Bolt, Row};
+use crate::domain::{Fault, Revision};
+use crate::store::codec::decode_number;
+use crate::store::etcd::layout::{BUCKET_KEY, REVISION_SEPARATOR, TOMBSTONE};
+
+/// Leaves room for a bump and for all later writes.
+pub const REVISION_MAX: i64 = i64::MAX / 2;
+
+/// A put or a delete.
+#[derive(Debug)]
+pub(super) struct Change {
+    pub page: u64,
+    pub at: Revision,
+    pub is_delete: bool,
+    /// A delete has only the key.
+    pub kv: KeyValue,
+}
+
+impl Change {
+    /// About the bytes of its row.
+    pub(super) fn bytes(&self) -> u64 {
+        (self.kv.key.len() + self.kv.value.len()) as u64 + 64
+    }
+
+    /// Whether the key was live before.
+    pub(super) fn ends_a_version(&self) -> bool {
+        self.is_delete || self.kv.version > 1
+    }
+}
+
+/// Visits all changes, and returns the revision of the last row; 0 without rows. After the
+/// revision `compacted` no change may be missing.
+pub(super) fn visit_changes(
+    bolt: &Bolt<'_>,
+    compacted: i64,
+    visit: &mut dyn FnMut(Change) -> Result<(), Fault>,
+) -> Result<i64, Fault> {
+    let mut last = Revision::default();
+    bolt.rows(BUCKET_KEY, &mut |Row { page, key, value, .. }| {
+        let position = decode_position(&key).filter(|(at, _)| *at > last);
+        let (at, is_delete) =
+            position.ok_or_else(|| bolt.damaged_at(page, "the key of a row is no revision"))?;
+        let before = std::mem::replace(&mut last, at);
+        if value.is_empty() && !is_delete {
+            // `etcdutl snapshot restore --bump-revision` has written it, to hold the revision.
+            return Ok(());
+        }
+        let expected = before.main.max(compacted).max(Revision::FIRST) + 1;
+        let follows = at == Revision::start_of(expected)
+            || at.main == before.main && at.sub - 1 == before.sub;
+        if at.main > compacted && !follows {
+            let what = format!("changes before revision {} are missing", at.main);
+            return Err(bolt.damaged_at(page, what));
+        }
+        let Some(kv) = decode_version(value, at, is_delete) else {
+            let what = format!("the row of revision {} does not decode", at.main);
+            return Err(bolt.damaged_at(page, what));
+        };
+        visit(Change { page, at, is_delete, kv })
+    })?;
+    Ok(last.main)
+}
+
+/// The position in the key of a row, and whether the row is a delete.
+pub(super) fn decode_position(key: &[u8]) -> Option<(Revision, bool)> {
+    let (main, [REVISION_SEPARATOR, rest @ ..]) = key.split_at_checked(8)? else { return None };
+    let (sub, mark @ ([] | [TOMBSTONE])) = rest.split_at_checked(8)? else { return None };
+    let (main, sub) = (decode_number(main)?, decode_number(sub)?);
+    let is_possible = [main, sub].iter().all(|it| (0..=REVISION_MAX).contains(it));
+    is_possible.then_some((Revision::new(main, sub), !mark.is_empty()))
+}
+
+fn decode_version(row: Bytes, at: Revision, is_delete: bool) -> Option<KeyValue> {
+    let len = row.len();
+    let kv = KeyValue::decode(row).ok()?;
+    let is_put = kv.mod_revision == at.main
+        && (1..=at.main).contains(&kv.create_revision)
+        && (1..=REVISION_MAX).contains(&kv.version);
+    // An unknown field would be lost, and most likely is a known one with a flipped bit.
+    let is_complete = kv.encoded_len() == len && !kv.key.is_empty();
+    (is_complete && at.main > Revision::FIRST && (is_delete || is_put)).then_some(kv)
+}

@@ -1,0 +1,112 @@
+//! What a database of etcd holds. Reading this checks every row, and writes nothing.
+
+use prost::Message;
+
+use super::bolt::{Bolt, Row};
+use super::changes::{decode_position, visit_changes};
+use super::users;
+use crate::domain::lease::Leases;
+use crate::domain::{Fault, Revision, auth};
+use crate::store::codec::decode_number;
+use crate::store::etcd::layout::{
+    BUCKET_LEASE, BUCKET_MEMBERS, BUCKET_META, CONSISTENT_INDEX, FINISHED_COMPACTION, Lease,
+    SCHEDULED_COMPACTION, STORAGE_VERSION,
+};
+
+/// The newest minor version of etcd 3 whose files are known.
+const MINOR_MAX: u64 = 7;
+/// etcd's longest time to live, in seconds.
+const TTL_MAX: i64 = 9_000_000_000;
+/// Progress is reported after about this many bytes.
+const REPORT_BYTES: u64 = 1 << 20;
+
+#[derive(Debug, Default)]
+pub struct Contents {
+    pub revision: i64,
+    /// −1 before the first compaction. A compaction that was cut short counts.
+    pub compacted: i64,
+    /// The newest entry of etcd's log that the database includes.
+    pub applied_index: u64,
+    pub leases: Leases,
+    /// Users and roles.
+    pub auth: Vec<auth::Row>,
+    /// About the bytes of all puts and deletes.
+    pub change_bytes: u64,
+    /// About the bytes that their events add.
+    pub event_bytes: u64,
+}
+
+impl Contents {
+    /// `progress` gets the bytes of changes that were read.
+    pub fn read(bolt: &Bolt<'_>, progress: &dyn Fn(u64)) -> Result<Self, Fault> {
+        let mut contents = Self { compacted: -1, ..Self::default() };
+        bolt.rows(BUCKET_META, &mut |row| contents.add_meta(bolt, &row))?;
+        bolt.rows(BUCKET_LEASE, &mut |row| {
+            let added = contents.add_lease(&row);
+            added.ok_or_else(|| bolt.damaged_at(row.page, "a lease does not decode"))
+        })?;
+        contents.auth = users::read(bolt)?;
+        let (compacted, mut reported) = (contents.compacted, 0);
+        let last = visit_changes(bolt, compacted, &mut |change| {
+            contents.change_bytes += change.bytes();
+            if change.at.main >= compacted {
+                // The key is in `events`, and in `births` or `history`.
+                contents.event_bytes += 2 * (change.kv.key.len() as u64 + 40);
+            }
+            if contents.change_bytes >= reported + REPORT_BYTES {
+                reported = contents.change_bytes;
+                progress(reported);
+            }
+            Ok(())
+        })?;
+        contents.revision = last.max(compacted).max(Revision::FIRST);
+        Ok(contents)
+    }
+
+    fn add_meta(&mut self, bolt: &Bolt<'_>, row: &Row) -> Result<(), Fault> {
+        let damaged = || bolt.damaged_at(row.page, "a row of the bucket meta does not decode");
+        match row.key.as_ref() {
+            CONSISTENT_INDEX => {
+                self.applied_index = decode_number(&row.value).ok_or_else(damaged)?.cast_unsigned();
+            }
+            SCHEDULED_COMPACTION | FINISHED_COMPACTION => {
+                let (at, _) = decode_position(&row.value).ok_or_else(damaged)?;
+                self.compacted = self.compacted.max(at.main);
+            }
+            STORAGE_VERSION => {
+                let mut numbers = row.value.split(|it| *it == b'.');
+                let mut next = || str::from_utf8(numbers.next()?).ok()?.parse::<u64>().ok();
+                let (major, minor) = next().zip(next()).ok_or_else(damaged)?;
+                if (major, minor) > (3, MINOR_MAX) {
+                    return Err(Fault::corrupt(format!(
+                        "{}: etcd {major}.{minor} wrote it, and this version reads files up to \
+                         3.{MINOR_MAX}; use a newer metastore, or downgrade etcd first",
+                        bolt.name()
+                    )));
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn add_lease(&mut self, row: &Row) -> Option<()> {
+        let Lease { id, ttl, remaining_ttl } = Lease::decode(row.value.as_ref()).ok()?;
+        let is_possible = id != 0 && ttl <= TTL_MAX && remaining_ttl <= TTL_MAX;
+        (is_possible && decode_number(&row.key) == Some(id)).then_some(())?;
+        // Here a time to live of 0 would mean that the lease is being revoked.
+        self.leases.grant(id, ttl.max(1)).ok()?;
+        self.leases.checkpoint(id, remaining_ttl).map(drop)
+    }
+}
+
+/// The number of etcd's members that vote.
+pub fn voters(bolt: &Bolt<'_>) -> Result<usize, Fault> {
+    let mut voters = 0;
+    bolt.rows(BUCKET_MEMBERS, &mut |row| {
+        let member = serde_json::from_slice::<serde_json::Value>(&row.value).unwrap_or_default();
+        voters += usize::from(member.get("isLearner").is_none_or(|it| it != true));
+        Ok(())
+    })?;
+    Ok(voters)
+}

@@ -1,0 +1,201 @@
+//! Writes the contents of an etcd database into an empty store.
+//!
+//! Each change passes the [`Writer`] that a client's write passes, at the position that etcd gave
+//! it. So history, births, totals and the keys of leases are those of a store that has applied the
+//! writes. Changes are written in groups, which may end inside a revision: nothing reads the store
+//! before the import is complete.
+
+use std::panic::resume_unwind;
+use std::thread::{Builder, Scope, ScopedJoinHandle};
+
+use super::bolt::Bolt;
+use super::changes::{Change, visit_changes};
+use super::contents::Contents;
+use crate::domain::effects::LoggedEvent;
+use crate::domain::mvcc::{DeadTotals, Totals, Writer};
+use crate::domain::{Fault, Machine, Mutation, Overlay, Version, View};
+use crate::store::codec::encode_position;
+use crate::store::read::counts;
+use crate::store::read::prefetch::KEYS_MAX;
+use crate::store::{Applied, Batch, Column, Rows, Store};
+
+/// A group has at most [`KEYS_MAX`] changes, and about this many bytes.
+const GROUP_BYTES: u64 = 4 << 20;
+/// A change keeps its page in memory until its group is decided.
+const GROUP_PAGES: usize = 512;
+
+/// Imports `contents`, which were read from `bolt`. Without `keeps_history` the store is compacted
+/// to its newest revision. `progress` gets the bytes of changes that are written.
+pub fn import(
+    bolt: &Bolt<'_>,
+    contents: &Contents,
+    keeps_history: bool,
+    store: &Store,
+    progress: &dyn Fn(u64),
+) -> Result<(), Fault> {
+    store.initialise(&mut Batch::default())?;
+    std::thread::scope(|threads| {
+        let mut import = Import {
+            bolt,
+            contents,
+            store,
+            events_from: if keeps_history { contents.compacted } else { i64::MAX },
+            totals: Totals::default(),
+            batch: Batch::default(),
+            threads,
+            writing: None,
+        };
+        import.write_changes(progress)?;
+        import.finish(if keeps_history { contents.compacted } else { contents.revision })
+    })
+}
+
+struct Import<'i, 'e> {
+    bolt: &'i Bolt<'i>,
+    contents: &'i Contents,
+    store: &'i Store,
+    /// Earlier revisions leave only their live versions.
+    events_from: i64,
+    totals: Totals,
+    batch: Batch,
+    threads: &'i Scope<'i, 'e>,
+    /// Writes the last group, while the next one is read.
+    writing: Option<ScopedJoinHandle<'i, Result<(), Fault>>>,
+}
+
+impl Import<'_, '_> {
+    fn write_changes(&mut self, progress: &dyn Fn(u64)) -> Result<(), Fault> {
+        let (mut group, mut done) = (Vec::<Change>::new(), 0);
+        let (mut bytes, mut pages) = (0, 0);
+        visit_changes(self.bolt, self.contents.compacted, &mut |change| {
+            bytes += change.bytes();
+            pages += usize::from(group.last().is_none_or(|last| last.page != change.page));
+            group.push(change);
+            if group.len() == KEYS_MAX || bytes >= GROUP_BYTES || pages == GROUP_PAGES {
+                self.write(&mut group)?;
+                done += bytes;
+                (bytes, pages) = (0, 0);
+                progress(done);
+            }
+            Ok(())
+        })?;
+        self.write(&mut group)?;
+        self.wait()
+    }
+
+    /// Returns when all groups so far are written.
+    fn wait(&mut self) -> Result<(), Fault> {
+        match self.writing.take() {
+            Some(thread) => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),
+            None => Ok(()),
+        }
+    }
+
+    fn write(&mut self, group: &mut Vec<Change>) -> Result<(), Fault> {
+        let store = self.store;
+        let ended = group.iter().filter(|it| it.ends_a_version()).map(|it| it.kv.key.clone());
+        let ended: Vec<_> = ended.collect();
+        if !ended.is_empty() {
+            self.wait()?;
+        }
+        let fetched = store.prefetch(ended)?;
+        let rows = store.newest().with_prefetched(&fetched);
+        let mut overlay = Overlay::new(&rows);
+        for change in group.drain(..) {
+            let is_forgotten = change.at.main <= self.events_from;
+            for mutation in self.decide(&mut overlay, change)? {
+                self.add(&mutation);
+            }
+            if is_forgotten {
+                self.totals.forget(self.totals.dead);
+            }
+        }
+        self.wait()?;
+        let mut batch = std::mem::take(&mut self.batch);
+        let thread = Builder::new().spawn_scoped(self.threads, move || {
+            batch.sort();
+            store.engine().write(&batch)
+        });
+        let refused =
+            |error| Fault::system(format!("cannot start a thread: {error}; raise the limit"));
+        self.writing = Some(thread.map_err(refused)?);
+        Ok(())
+    }
+
+    fn decide(
+        &mut self,
+        overlay: &mut Overlay<'_, Rows<'_>>,
+        change: Change,
+    ) -> Result<Vec<Mutation>, Fault> {
+        // A first version needs no look-up. If it replaces a live one, `finish` finds that.
+        let old = if change.ends_a_version() { overlay.live(&change.kv.key)? } else { None };
+        if change.at.main > self.contents.compacted && !follows(&change, old.as_ref()) {
+            let main = change.at.main;
+            let what = format!("revision {main} does not follow the last version of its key");
+            return Err(self.bolt.damaged_at(change.page, what));
+        }
+        let Change { at, is_delete, kv, .. } = change;
+        let DeadTotals { rows: dead_rows, bytes: dead_bytes } = self.totals.dead;
+        let mut writer = Writer::starting_at(overlay, &mut self.totals, at);
+        match old {
+            Some(old) if is_delete => writer.remove(kv.key, old),
+            // A delete at the compacted revision outlives the version that it ended.
+            None if is_delete => {
+                let (key, ended) = (kv.key, None);
+                let event = LoggedEvent { at, key, is_delete, dead_rows, dead_bytes, ended };
+                return Ok(vec![Mutation::LogEvent(event)]);
+            }
+            old => writer.set(kv.key, old, |at| {
+                Version::encode(kv.create_revision, at, kv.version, &kv.value, kv.lease)
+            })?,
+        }
+        Ok(writer.finish().mutations)
+    }
+
+    fn add(&mut self, mutation: &Mutation) {
+        match mutation {
+            Mutation::LogEvent(event) if event.at.main < self.events_from => {
+                if let Some(ended) = event.ended.as_ref().filter(|it| it.fields().apart.is_some()) {
+                    self.batch.delete(Column::Values, &[&encode_position(ended.modified)]);
+                }
+            }
+            Mutation::LogBirth { at, .. } if at.main < self.events_from => {}
+            // As in etcd, a key whose lease is gone stays, and is attached to nothing.
+            Mutation::Attach { lease, .. } | Mutation::Detach { lease, .. }
+                if !self.contents.leases.contains(*lease) => {}
+            _ => self.batch.add(mutation),
+        }
+    }
+
+    fn finish(mut self, compacted: i64) -> Result<(), Fault> {
+        let (Contents { revision, leases, auth, .. }, engine) =
+            (self.contents, self.store.engine());
+        if counts::write_chunks(engine)? != self.totals.live_rows {
+            return Err(self.bolt.damaged("a key is created twice, without a delete in between"));
+        }
+        for (id, ttl) in leases.iter() {
+            self.batch.add(&match leases.left(id) {
+                0 => Mutation::SetLease { id, ttl },
+                left => Mutation::SetLeaseLeft { id, ttl, left },
+            });
+        }
+        for row in auth {
+            self.batch.add(&Mutation::Auth(Box::new(row.clone())));
+        }
+        let machine =
+            Machine { revision: *revision, compacted, totals: self.totals, ..Machine::default() };
+        self.batch.set_state(&machine, Applied::default());
+        engine.write(&self.batch)
+    }
+}
+
+/// Whether `change` can come after `old`, the live version of its key.
+fn follows(change: &Change, old: Option<&Version>) -> bool {
+    match old.map(Version::fields) {
+        None => !change.ends_a_version(),
+        Some(_) if change.is_delete => true,
+        Some(old) => {
+            (old.create, old.version + 1) == (change.kv.create_revision, change.kv.version)
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Decodes the pages of a bbolt file. An error says what is wrong; the caller adds the place.
+
+use bytes::{Buf, Bytes};
+
+use crate::store::etcd::layout::{
+    ELEMENT_BUCKET, ELEMENT_LEN, KEY_LEN_MAX, MAGIC, META_SUMMED_LEN, PAGE_BRANCH, PAGE_HEADER_LEN,
+    PAGE_LEAF, VERSION, meta_checksum,
+};
+
+/// The bytes at the start of a page that hold a meta.
+pub(super) const META_LEN: usize = PAGE_HEADER_LEN + META_SUMMED_LEN + 8;
+/// bbolt uses the size of the machine's memory pages.
+pub(super) const PAGE_SIZES: [u64; 7] = [1024, 2048, 4096, 8192, 16_384, 32_768, 65_536];
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Meta {
+    pub page_size: u64,
+    pub root: u64,
+    pub pages: u64,
+    pub transaction: u64,
+}
+
+impl Meta {
+    pub(super) fn decode(page: &[u8; META_LEN]) -> Result<Self, &'static str> {
+        let (_header, meta) = page.split_at(PAGE_HEADER_LEN);
+        let (mut fields, mut checksum) = meta.split_at(META_SUMMED_LEN);
+        let is_whole = meta_checksum(fields) == checksum.get_u64_le();
+        match fields.get_u32_le() {
+            MAGIC => {}
+            magic if magic == MAGIC.swap_bytes() => return Err("a big-endian machine wrote it"),
+            _ => return Err("it does not begin as a bbolt file does"),
+        }
+        if !is_whole {
+            return Err("the checksum of its first page does not match");
+        }
+        let (version, page_size) = (fields.get_u32_le(), u64::from(fields.get_u32_le()));
+        if version != VERSION || !PAGE_SIZES.contains(&page_size) {
+            return Err("its version of bbolt or its page size is unknown");
+        }
+        let _flags = fields.get_u32_le();
+        let [root, _sequence, _freelist, pages, transaction] =
+            [(); 5].map(|()| fields.get_u64_le());
+        Ok(Self { page_size, root, pages, transaction })
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Header {
+    pub id: u64,
+    pub is_leaf: bool,
+    pub count: usize,
+    /// The number of further pages that belong to this one.
+    pub overflow: u64,
+}
+
+impl Header {
+    pub(super) fn decode(page: &[u8]) -> Result<Self, &'static str> {
+        let mut fields = page.get(..PAGE_HEADER_LEN).ok_or("it is shorter than its header")?;
+        let (id, flags) = (fields.get_u64_le(), fields.get_u16_le());
+        let (count, overflow) = (fields.get_u16_le().into(), fields.get_u32_le().into());
+        match flags {
+            PAGE_LEAF => Ok(Self { id, is_leaf: true, count, overflow }),
+            PAGE_BRANCH if count > 0 => Ok(Self { id, is_leaf: false, count, overflow }),
+            _ => Err("it is neither a leaf nor a branch"),
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) enum Element {
+    Child { key: Bytes, page: u64 },
+    Row { key: Bytes, value: Bytes, is_bucket: bool },
+}
+
+/// The elements of a page, in their order.
+pub(super) fn elements(
+    page: &Bytes,
+    header: Header,
+) -> impl Iterator<Item = Result<Element, &'static str>> {
+    // bbolt leaves no gaps. Pages have no checksums, so this is how a wrong count or length shows.
+    let mut next = PAGE_HEADER_LEN + header.count * ELEMENT_LEN;
+    (0..header.count).map(move |index| {
+        let start = PAGE_HEADER_LEN + index * ELEMENT_LEN;
+        let fields = page.get(start..start + ELEMENT_LEN);
+        let mut fields = fields.ok_or("it has more elements than fit into it")?;
+        let flags = if header.is_leaf { fields.get_u32_le() } else { 0 };
+        let (distance, key_len) = (fields.get_u32_le() as usize, fields.get_u32_le() as usize);
+        if start.checked_add(distance) != Some(next) {
+            return Err("an element does not point at its key");
+        }
+        if !(1..=KEY_LEN_MAX).contains(&key_len) || flags & !ELEMENT_BUCKET != 0 {
+            return Err("an element has an impossible key or flag");
+        }
+        let mut take = |len: usize| {
+            let end = next.checked_add(len).filter(|end| *end <= page.len());
+            let end = end.ok_or("an element reaches beyond the page")?;
+            Ok::<_, &str>(page.slice(std::mem::replace(&mut next, end)..end))
+        };
+        let key = take(key_len)?;
+        Ok(if header.is_leaf {
+            let value = take(fields.get_u32_le() as usize)?;
+            Element::Row { key, value, is_bucket: flags == ELEMENT_BUCKET }
+        } else {
+            Element::Child { key, page: fields.get_u64_le() }
+        })
+    })
+}

@@ -1,0 +1,110 @@
+//! etcd's users and roles, as rows of this store.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use metastore_proto::authpb;
+use prost::Message;
+
+use super::bolt::{self, Bolt};
+use crate::domain::auth::{ROOT, Role, Row, Switch, Tables, User};
+use crate::domain::command::{Access, PasswordHash, Permission};
+use crate::domain::{Fault, KeyRange};
+use crate::store::etcd::layout::{
+    AUTH_ENABLED, AUTH_REVISION, BUCKET_AUTH, BUCKET_ROLES, BUCKET_USERS,
+};
+
+/// Users and roles are kept in memory, where they take several times the bytes of their rows.
+const BYTES_MAX: usize = 16 << 20;
+
+/// No rows if there are neither users nor roles: such a store stays at the first feature level.
+pub(super) fn read(bolt: &Bolt<'_>) -> Result<Vec<Row>, Fault> {
+    let switch = switch(bolt)?;
+    let (mut rows, mut roles, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
+    for bucket in [BUCKET_ROLES, BUCKET_USERS] {
+        bolt.rows(bucket, &mut |bolt::Row { page, key, value, .. }| {
+            bytes += key.len() + value.len();
+            if bytes > BYTES_MAX {
+                return Err(Fault::corrupt(format!(
+                    "{}: its users and roles have more than {BYTES_MAX} bytes; delete some in etcd",
+                    bolt.name()
+                )));
+            }
+            let damaged = || bolt.damaged_at(page, "a user or a role does not decode");
+            let name: Arc<str> = str::from_utf8(&key).map_err(|_utf8| damaged())?.into();
+            // Decoded from a slice, so that the result does not keep the page in memory.
+            rows.push(if bucket == BUCKET_ROLES {
+                roles.insert(Arc::clone(&name));
+                Row::Role(name, Some(role(&key, &value).ok_or_else(damaged)?))
+            } else {
+                let user = user(&key, &value, &roles, switch.revision);
+                Row::User(name, Some(user.ok_or_else(damaged)?))
+            });
+            Ok(())
+        })?;
+    }
+    if !rows.is_empty() || switch.is_enabled {
+        rows.push(Row::Switch(switch));
+    }
+    if !Tables::restore(&rows).is_possible() {
+        return Err(bolt.damaged("auth is on, and there is no user root with the role root"));
+    }
+    Ok(rows)
+}
+
+fn switch(bolt: &Bolt<'_>) -> Result<Switch, Fault> {
+    let mut switch = Switch { changes: 1, ..Switch::default() };
+    bolt.rows(BUCKET_AUTH, &mut |row| {
+        let number = row.value.as_ref().try_into().map(i64::from_be_bytes);
+        match (row.key.as_ref(), row.value.as_ref(), number) {
+            (AUTH_ENABLED, [is_on @ (0 | 1)], _) => switch.is_enabled = *is_on == 1,
+            (AUTH_REVISION, _, Ok(revision @ 0..)) => {
+                switch.revision = revision.max(1).unsigned_abs()
+            }
+            // Read as "auth is off", a damaged row would open every key to every client.
+            _ => return Err(bolt.damaged_at(row.page, "a row of the bucket auth is unknown")),
+        }
+        Ok(())
+    })?;
+    Ok(switch)
+}
+
+/// etcd does not record when a password was set. So only tokens of the newest auth revision count,
+/// as in etcd.
+fn user(name: &[u8], row: &[u8], roles: &BTreeSet<Arc<str>>, since: u64) -> Option<User> {
+    let user = authpb::User::decode(row).ok().filter(|it| it.name == name)?;
+    let has_password = !user.options.is_some_and(|it| it.no_password);
+    let exists = |role: &String| role == ROOT || roles.contains(role.as_str());
+    Some(User {
+        password: has_password.then_some(PasswordHash(user.password)),
+        roles: user.roles.into_iter().filter(exists).collect(),
+        since,
+    })
+}
+
+fn role(name: &[u8], row: &[u8]) -> Option<Role> {
+    let role = authpb::Role::decode(row).ok().filter(|it| it.name == name)?;
+    let mut permissions: Vec<Permission> = Vec::new();
+    let mut indexes = BTreeMap::new();
+    for authpb::Permission { perm_type, key, range_end } in role.key_permission {
+        let access = Access::from_wire(perm_type)?;
+        // Older versions of etcd accept the empty key, which no client can write.
+        let key = match (key.is_empty(), range_end.is_empty()) {
+            (true, true) => continue,
+            (true, false) => Bytes::from_static(b"\0"),
+            (false, _) => key,
+        };
+        // etcd may list a range twice, and grants both.
+        let index = *indexes.entry((key.clone(), range_end.clone())).or_insert(permissions.len());
+        match permissions.get_mut(index) {
+            Some(earlier) if earlier.access != access => earlier.access = Access::ReadWrite,
+            Some(_same) => {}
+            None => {
+                permissions.push(Permission { access, range: KeyRange::from_wire(key, range_end) })
+            }
+        }
+    }
+    permissions.sort_by(|a, b| a.range.start().cmp(b.range.start()));
+    Some(Role { permissions })
+}

@@ -1,0 +1,141 @@
+//! Reads the end of etcd's write-ahead log, to find entries that its database lacks.
+//!
+//! A file is a row of frames: a length (8 bytes, little endian; if its highest bit is set, the
+//! highest byte also has the padding), a [`Record`], and the padding. Each record has the CRC-32C
+//! of the data of all records up to it. Zeros follow the last frame.
+
+use std::io::{self, Read};
+
+use bytes::Bytes;
+use prost::Message;
+
+const ENTRY: i64 = 2;
+const HARD_STATE: i64 = 3;
+/// The first record of a file. It has the checksum of the file before.
+const CHECKSUM: i64 = 4;
+const SNAPSHOT: i64 = 5;
+const RECORD_BYTES_MAX: u64 = 128 << 20;
+/// The most bytes of entries that are kept. A database that lacks more is far behind its log.
+const KEPT_BYTES_MAX: usize = 64 << 20;
+/// A crash leaves whole sectors of a write out, which then read as zeros.
+const SECTOR_BYTES: u64 = 512;
+
+#[derive(Message)]
+struct Record {
+    #[prost(int64, tag = "1")]
+    kind: i64,
+    #[prost(uint32, tag = "2")]
+    crc: u32,
+    #[prost(bytes = "bytes", tag = "3")]
+    data: Bytes,
+}
+
+#[derive(Message)]
+pub struct Entry {
+    /// 0 is a request, or the empty entry of a new leader. Other kinds change the members.
+    #[prost(int32, tag = "1")]
+    pub kind: i32,
+    #[prost(uint64, tag = "3")]
+    pub index: u64,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub data: Bytes,
+}
+
+#[derive(Message)]
+struct HardState {
+    #[prost(uint64, tag = "3")]
+    commit: u64,
+}
+
+#[derive(Message)]
+struct Snapshot {
+    #[prost(uint64, tag = "1")]
+    index: u64,
+}
+
+/// The entries that follow the last one in the database.
+#[derive(Debug, Default)]
+pub struct Tail {
+    applied: u64,
+    /// Without gaps, from the entry after `applied` on. They end early at a gap, and at 64 MiB.
+    pub entries: Vec<Entry>,
+    /// The newest entry that the member knew to be committed.
+    pub commit: u64,
+    /// The newest entry that the member had.
+    pub last: u64,
+    bytes: usize,
+    crc: u32,
+}
+
+impl Tail {
+    pub fn after(applied: u64) -> Self {
+        Self { applied, ..Self::default() }
+    }
+
+    /// Reads the next file. Only the last one may have a torn end. An error has the place.
+    pub fn read(&mut self, file: &mut dyn Read, is_last: bool) -> Result<(), String> {
+        let mut offset = 0;
+        loop {
+            let at = |what: &str| format!("the record at byte {offset} {what}");
+            let unreadable = |error: io::Error| at(&format!("cannot be read: {error}"));
+            let head = read_up_to(file, 8).map_err(unreadable)?;
+            let word = head.try_into().map_or(0, u64::from_le_bytes);
+            if word == 0 {
+                return if offset == 0 && !is_last { Err(at("is missing")) } else { Ok(()) };
+            }
+            let (len, padding) = (word & (u64::MAX >> 8), (word >> 63) * ((word >> 56) & 7));
+            if len > RECORD_BYTES_MAX {
+                return Err(at("has an impossible length"));
+            }
+            let frame = Bytes::from(read_up_to(file, len + padding).map_err(unreadable)?);
+            let is_whole = frame.len() as u64 == len + padding;
+            if !is_whole || self.add(frame.slice(..len as usize)).is_none() {
+                let is_torn = is_last && (!is_whole || has_empty_sector(&frame, offset + 8));
+                return if is_torn { Ok(()) } else { Err(at("is damaged")) };
+            }
+            offset += 8 + len + padding;
+        }
+    }
+
+    fn add(&mut self, record: Bytes) -> Option<()> {
+        let Record { kind, crc, data } = Record::decode(record).ok()?;
+        let is_first = kind == CHECKSUM && self.crc == 0;
+        (is_first || crc32c::crc32c_append(self.crc, &data) == crc).then_some(())?;
+        self.crc = crc;
+        match kind {
+            ENTRY => self.add_entry(Entry::decode(data).ok()?),
+            HARD_STATE => self.commit = self.commit.max(HardState::decode(data).ok()?.commit),
+            SNAPSHOT => self.commit = self.commit.max(Snapshot::decode(data).ok()?.index),
+            _ => {}
+        }
+        Some(())
+    }
+
+    /// An entry replaces the one with its index, and all after it.
+    fn add_entry(&mut self, entry: Entry) {
+        let weight = |entry: &Entry| entry.data.len() + 128;
+        self.last = entry.index;
+        while let Some(replaced) = self.entries.pop_if(|it| it.index >= entry.index) {
+            self.bytes -= weight(&replaced);
+        }
+        let before = self.entries.last().map_or(self.applied, |it| it.index);
+        if entry.index.checked_sub(1) == Some(before) && self.bytes < KEPT_BYTES_MAX {
+            self.bytes += weight(&entry);
+            self.entries.push(entry);
+        }
+    }
+}
+
+/// Allocates only for bytes that exist.
+fn read_up_to(file: &mut dyn Read, len: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(len.min(4096) as usize);
+    file.take(len).read_to_end(&mut bytes).map(|_len| bytes)
+}
+
+/// Whether `frame`, which lies at `offset`, has only zeros in one of the sectors that it touches.
+fn has_empty_sector(frame: &[u8], offset: u64) -> bool {
+    let first = (SECTOR_BYTES - offset % SECTOR_BYTES) as usize;
+    let (first, rest) = frame.split_at(first.min(frame.len()));
+    let mut sectors = [first].into_iter().chain(rest.chunks(SECTOR_BYTES as usize));
+    sectors.any(|sector| sector.iter().all(|byte| *byte == 0))
+}

@@ -26,6 +26,7 @@ use metastore_core::raft::{HardState, LogEntry, LogPosition, Proposal, ProposalI
 use metastore_core::store::codec::{encode_position, escape_key};
 use metastore_core::store::directory::Identity;
 use metastore_core::store::engine::memory::MemoryEngine;
+use metastore_core::store::etcd::write::export;
 use metastore_core::store::{Applied, Batch, Column, Store};
 use metastore_fuzz::{put_bytes, put_row, put_short_bytes};
 use metastore_proto::config::TABLE;
@@ -41,6 +42,7 @@ fn write_all() {
     let with_users = store(&users::commands());
     let store = store(&commands);
     write(&directory, "environment", environment());
+    write(&directory, "etcd_files", etcd_files(&store));
     write(&directory, "format1", format1());
     write(&directory, "framing", framed());
     write(&directory, "identity", identity());
@@ -114,6 +116,17 @@ fn store(commands: &[Command]) -> Store {
         metastore_fuzz::write(&store, &effects.mutations, &machine, applied).expect("valid rows");
     }
     store
+}
+
+/// A snapshot file of the store, and a log file with one empty entry.
+fn etcd_files(store: &Store) -> Vec<Vec<u8>> {
+    let mut snapshot = Vec::new();
+    export(store, &std::env::temp_dir(), &mut snapshot).expect("valid rows");
+    let entry = b"\x18\x02";
+    let mut record = b"\x08\x02\x10".to_vec();
+    prost::encoding::encode_varint(crc32c::crc32c(entry).into(), &mut record);
+    record.extend([&b"\x1a\x02"[..], entry].concat());
+    vec![snapshot, [&(record.len() as u64).to_le_bytes()[..], &record].concat()]
 }
 
 type Visit<'v> = &'v mut dyn FnMut(Column, &[u8], &[u8]);

@@ -1,0 +1,137 @@
+//! The data directory of etcd as the source.
+
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+
+use metastore_proto::etcdserverpb as pb;
+use metastore_tests::client::Client;
+use metastore_tests::client::requests::{Operation, branches, delete, missing, put, txn};
+use metastore_tests::member::Core;
+
+use super::command::{MOVE, Site, files_below};
+
+const LACKS: &str = "so writes would be lost; start etcd on this directory";
+
+fn database(site: &Site) -> PathBuf {
+    site.path("etcd/member/snap/db")
+}
+
+/// Leaves a directory whose log has the requests of `write`, and whose database lacks them, as
+/// after a crash. Returns the database that has them.
+async fn with_old_database(site: &Site, write: impl AsyncFnOnce(&Client)) -> Vec<u8> {
+    let old = fs::read(database(site)).unwrap();
+    let mut etcd = site.etcd().await;
+    write(&etcd.client()).await;
+    etcd.process.stop().await;
+    let new = fs::read(database(site)).unwrap();
+    fs::write(database(site), old).unwrap();
+    new
+}
+
+async fn stopped_with_a_key(site: &Site) {
+    let mut etcd = site.etcd().await;
+    etcd.client().set("a", "1").await;
+    etcd.process.stop().await;
+}
+
+#[tokio::test]
+async fn a_running_etcd_is_refused_and_a_stopped_one_stays_untouched() {
+    let Some(site) = Site::new() else { return };
+    let (mut etcd, data) = (site.etcd().await, site.path("etcd"));
+    etcd.client().set("a", "1").await;
+    site.assert_refused(&data, &[], 69, "etcd is running").await;
+    site.assert_refused(&database(&site), &["--skip-hash-check"], 69, "etcd is running").await;
+    etcd.process.stop().await;
+    let before = files_below(&data);
+    for source in [data.clone(), data.join("member")] {
+        assert_eq!(site.serve(&source, MOVE).await.client().value("a").await, "1");
+    }
+    site.restore(&data, &data.join("member/new"), &[]).await.assert(64, "inside the source");
+    let mut core = Core::launch_on(&data, &[]);
+    assert_eq!(core.settled().await.unwrap().code(), Some(65));
+    assert!(core.output().contains(&format!("metastore-core restore {}", data.display())));
+    assert_eq!(files_below(&data), before);
+}
+
+#[tokio::test]
+async fn a_database_that_lacks_committed_changes_is_refused() {
+    let Some(site) = Site::new() else { return };
+    stopped_with_a_key(&site).await;
+    for kind in 0..5 {
+        let new = with_old_database(&site, async |client| match kind {
+            0 => drop(client.set("b", "1").await),
+            1 => drop(client.txn(txn([put("c", "1").op()])).await.unwrap()),
+            2 => drop(client.delete(delete("a")).await.unwrap()),
+            3 => drop(client.granted(600).await),
+            _ => {
+                let mut auth = pb::auth_client::AuthClient::new(client.channel());
+                auth.role_add(pb::AuthRoleAddRequest { name: "reader".to_owned() }).await.unwrap();
+            }
+        })
+        .await;
+        site.assert_refused(&site.path("etcd"), &[], 65, LACKS).await;
+        fs::write(database(&site), new).unwrap();
+    }
+    assert_eq!(site.serve(&site.path("etcd"), MOVE).await.client().value("c").await, "1");
+}
+
+/// etcd 3.4 stores its index only when keys or users change, also at a clean stop.
+#[tokio::test]
+async fn entries_that_change_nothing_may_follow_the_index_of_the_database() {
+    let Some(site) = Site::new() else { return };
+    let mut etcd = site.etcd().await;
+    etcd.client().set("a", "1").await;
+    let index = etcd.client().status(pb::StatusRequest {}).await.unwrap().raft_index;
+    etcd.process.stop().await;
+    let mut etcd = site.etcd().await;
+    let client = etcd.client();
+    let (kept, revoked) = (client.granted(600).await, client.granted(600).await);
+    client.revoke(pb::LeaseRevokeRequest { id: revoked }).await.unwrap();
+    client.put(pb::PutRequest { lease: revoked, ..put("a", "2") }).await.unwrap_err();
+    client.txn(branches([missing("a")], [put("a", "3").op()], [])).await.unwrap();
+    client.delete(delete("absent")).await.unwrap();
+    client.compact_to(2).await;
+    etcd.process.stop().await;
+    let changes = [
+        ("meta", &b"consistent_index"[..], Some(&index.to_be_bytes()[..])),
+        ("meta", b"term", None),
+    ];
+    fs::rename(site.rewrite(&database(&site), 4096, &changes).await, database(&site)).unwrap();
+    let core = site.serve(&site.path("etcd"), MOVE).await;
+    assert_eq!(core.client().value("a").await, "1");
+    let leases = core.client().leases(pb::LeaseLeasesRequest {}).await.unwrap().leases;
+    assert_eq!(leases, [pb::LeaseStatus { id: kept }]);
+}
+
+/// The last entry is acknowledged before the log says that it is committed.
+#[tokio::test]
+async fn the_last_write_of_a_killed_etcd_is_never_lost_in_silence() {
+    let Some(site) = Site::new() else { return };
+    let (mut etcd, target) = (site.etcd().await, site.path("data"));
+    let old = fs::read(database(&site)).unwrap();
+    etcd.client().set("last", "1").await;
+    etcd.process.kill();
+    fs::write(database(&site), old).unwrap();
+    site.restore(&site.path("etcd"), &target, &[]).await.assert(65, LACKS);
+    site.etcd().await.process.stop().await;
+    assert_eq!(site.serve(&site.path("etcd"), MOVE).await.client().value("last").await, "1");
+}
+
+#[tokio::test]
+async fn a_damaged_or_missing_log_and_a_snapshot_that_is_not_installed_are_refused() {
+    let Some(site) = Site::new() else { return };
+    stopped_with_a_key(&site).await;
+    let (data, wal) = (site.path("etcd"), site.path("etcd/member/wal"));
+    let received = data.join("member/snap/00000000000fffff.snap.db");
+    fs::write(&received, "").unwrap();
+    site.assert_refused(&data, &[], 65, LACKS).await;
+    fs::remove_file(received).unwrap();
+    let first = wal.join("0000000000000000-0000000000000000.wal");
+    fs::File::options().write(true).open(first).unwrap().write_all_at(b"\xff\xff", 36).unwrap();
+    site.assert_refused(&data, &[], 65, ".wal: the record at byte 16 is damaged").await;
+    fs::remove_dir_all(wal).unwrap();
+    site.assert_refused(&data, &[], 65, "etcd's log is missing").await;
+    let core = site.serve(&database(&site), &["--skip-hash-check"]).await;
+    assert_eq!(core.client().value("a").await, "1");
+}

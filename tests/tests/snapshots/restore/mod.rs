@@ -1,0 +1,10 @@
+//! `metastore-core restore` and `export`, with files that the real etcd has written.
+
+mod command;
+mod damage;
+mod directories;
+mod export;
+mod files;
+mod manual;
+mod starts;
+mod targets;

@@ -129,8 +129,12 @@ fn phase(observed: &ObserveResponse) -> Phase {
 fn started(observed: &ObserveResponse) -> (bool, String) {
     let phase = phase(observed);
     let passes = match phase {
-        // A restart would begin the migration or the replay again.
-        Phase::Migrating | Phase::Replaying | Phase::Serving | Phase::Draining => true,
+        // A restart would begin the restore, the migration or the replay again.
+        Phase::Restoring
+        | Phase::Migrating
+        | Phase::Replaying
+        | Phase::Serving
+        | Phase::Draining => true,
         Phase::Unspecified | Phase::Starting | Phase::Opening | Phase::Faulted => false,
     };
     (passes, describe(phase).to_owned())
@@ -142,6 +146,7 @@ fn describe(phase: Phase) -> &'static str {
         Phase::Starting => "core is starting",
         Phase::Opening => "core is opening its store",
         Phase::Migrating => "core is migrating its data",
+        Phase::Restoring => "core is restoring its data",
         Phase::Replaying => "core is replaying its log",
         Phase::Serving => "core serves",
         Phase::Draining => "core is draining",

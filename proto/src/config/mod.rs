@@ -31,8 +31,10 @@ pub use read::{Review, read, read_with, review};
 pub use settings::auth::{
     AuthSettings, JwtSettings, PASSWORD_BYTES_MAX, RootPassword, Secret, SignMethod,
 };
+pub use settings::backup::BackupSettings;
 pub use settings::pod::PodSettings;
 pub use settings::rates::{Exempt, Limited, RateRule, Unit};
+pub use settings::restore::RestoreSettings;
 pub use settings::sidecar::{CompactionSettings, DiskSettings, HealthSettings, SidecarSettings};
 pub use settings::tls::{PortTlsSettings, TlsFile, TlsSettings};
 pub use settings::traces::TraceSettings;

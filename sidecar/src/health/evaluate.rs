@@ -10,7 +10,7 @@
 //! | `observed`: core's newest response is new enough | × | | × | × |
 //! | `answering`: core responds to calls | | × | | |
 //! | `ticking`, `applying`: its loops make progress | | × | | × |
-//! | `opened`: the store is open, or a migration or a replay makes progress | × | | | |
+//! | `opened`: the store is open, or a restore, migration or replay makes progress | × | | | |
 //! | `serving`: core is neither starting nor draining, nor sends its clients to other members | | | × | × |
 //! | `data_corruption`: there is no such alarm | | | × | × |
 //! | `space`: there is no alarm for lack of space, and none of an unknown kind | | | | × |
@@ -223,6 +223,7 @@ fn stuck_for(response: &ObserveResponse) -> Option<Duration> {
         Phase::Unspecified
         | Phase::Starting
         | Phase::Opening
+        | Phase::Restoring
         | Phase::Migrating
         | Phase::Replaying
         | Phase::Faulted => false,
@@ -230,16 +231,23 @@ fn stuck_for(response: &ObserveResponse) -> Option<Duration> {
     should_move.then(|| Duration::from_millis(liveness.tick_age_ms))
 }
 
-/// A migration or a replay that makes progress counts as opened: a restart would begin it again.
+/// A restore, migration or replay with progress counts as opened: a restart would begin it again.
 fn opened(response: &ObserveResponse, observation: &Observation) -> Status {
     match phase(response) {
         Phase::Serving | Phase::Draining => Status::Ok,
-        Phase::Migrating | Phase::Replaying if makes_progress(response, observation) => Status::Ok,
+        Phase::Restoring | Phase::Migrating | Phase::Replaying
+            if makes_progress(response, observation) =>
+        {
+            Status::Ok
+        }
         // This sidecar does not know the phase. Restarting core would not help.
         Phase::Unspecified => Status::Unknown,
-        Phase::Starting | Phase::Opening | Phase::Migrating | Phase::Replaying | Phase::Faulted => {
-            Status::Failed(phase_in_words(response))
-        }
+        Phase::Starting
+        | Phase::Opening
+        | Phase::Restoring
+        | Phase::Migrating
+        | Phase::Replaying
+        | Phase::Faulted => Status::Failed(phase_in_words(response)),
     }
 }
 

@@ -235,6 +235,21 @@ fn phases() {
     ]);
 }
 
+#[test]
+fn a_restore_with_progress_passes_the_startup_probe() {
+    let restored = |bytes| {
+        let mut response = in_phase(Phase::Restoring);
+        response.process.as_mut().unwrap().progress_done = bytes;
+        response.consensus.as_mut().unwrap().waits_for = "importing, 1 MiB".to_owned();
+        response
+    };
+    let why = Some("restoring its data: importing, 1 MiB");
+    check(vec![
+        ("no progress", Situation::of(restored(5)).after(restored(5)), only_live(why)),
+        ("progress", Situation::of(restored(5)).after(restored(4)), [None, None, why, why]),
+    ]);
+}
+
 /// A missing or unknown field is no evidence against a member. Only a phase other than `serving`
 /// makes it not ready.
 #[test]

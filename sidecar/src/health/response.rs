@@ -16,6 +16,7 @@ pub fn phase_in_words(response: &ObserveResponse) -> String {
         Phase::Unspecified => format!("in a phase unknown here ({})", process.phase),
         Phase::Starting => "starting".to_owned(),
         Phase::Opening => "opening the store".to_owned(),
+        Phase::Restoring => format!("restoring its data: {waits_for}"),
         Phase::Migrating => {
             let (done, total) = (count(process.progress_done), count(process.progress_total));
             format!("migrating its data to a new format, {done} of {total} rows")

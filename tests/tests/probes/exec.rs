@@ -149,6 +149,7 @@ async fn without_a_sidecar_the_response_of_core_counts() {
         (Phase::Starting, [1, 1, 0]),
         (Phase::Opening, [1, 1, 0]),
         (Phase::Migrating, [0, 1, 0]),
+        (Phase::Restoring, [0, 1, 0]),
         (Phase::Replaying, [0, 1, 0]),
         (Phase::Serving, [0, 0, 0]),
         (Phase::Draining, [0, 1, 0]),

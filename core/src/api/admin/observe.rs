@@ -98,6 +98,7 @@ fn process_of(status: &MemberStatus, process: &Process) -> pb::Process {
         Phase::Draining => pb::Phase::Draining,
         Phase::Faulted => pb::Phase::Faulted,
         Phase::Migrating => pb::Phase::Migrating,
+        Phase::Restoring => pb::Phase::Restoring,
     };
     let (done, total) = status.replay();
     pb::Process {

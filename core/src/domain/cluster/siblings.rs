@@ -56,6 +56,10 @@ pub enum Step {
     WaitForReplicas(String),
     /// Only pods with lower ordinals bootstrap.
     WaitForCluster,
+    /// No pod has data, and this one restores it.
+    Restore,
+    /// No pod has data, and pod 0 restores it.
+    WaitForRestore,
 }
 
 /// The next step of the pod `own`, which has agreed to the list `agreed` if that is not empty.
@@ -88,6 +92,17 @@ pub fn next(own: u32, agreed: &[u64], replicas: &Replicas, siblings: &Siblings) 
         return Step::WaitFor(silent);
     }
     if own < first { Step::Bootstrap(first) } else { Step::WaitForCluster }
+}
+
+/// As [`next`], for a pod whose settings name data to restore. It never begins an empty cluster,
+/// not even one to which it has agreed before it had these settings.
+pub fn next_to_restore(own: u32, agreed: &[u64], replicas: &Replicas, siblings: &Siblings) -> Step {
+    let has_cluster = siblings.values().any(|it| matches!(it, Sibling::Member { .. }));
+    match next(own, if has_cluster { agreed } else { &[] }, replicas, siblings) {
+        Step::Bootstrap(_) if own == 0 => Step::Restore,
+        Step::Bootstrap(_) => Step::WaitForRestore,
+        step => step,
+    }
 }
 
 /// How many of `replicas` pods bootstrap the cluster.
@@ -145,6 +160,28 @@ mod tests {
                 of_first(&[], &replicas, others.clone()),
                 expected,
                 "{replicas:?} {others:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_pod_0_restores_and_only_when_no_sibling_can_have_data() {
+        for (own, agreed, others, expected) in [
+            (0, &[][..], [Empty, Empty], Step::Restore),
+            (1, &[], [Empty, Empty], Step::WaitForRestore),
+            (0, &[], [Empty, Absent], Step::WaitFor(vec![2])),
+            (0, &[], [Empty, member(&[])], Step::Join(vec![2])),
+            (1, &[], [member(&[]), Empty], Step::Join(vec![0])),
+            (0, &[4, 5], [Empty, Empty], Step::Restore),
+            (2, &[4, 5], [Empty, Empty], Step::WaitForRestore),
+            (0, &[4, 5], [Starting, Empty], Step::WaitFor(vec![1])),
+            (0, &[4, 5], [Empty, member(&[4, 5])], Step::Resume),
+        ] {
+            let siblings = (0..3).filter(|at| *at != own).zip(others).collect();
+            assert_eq!(
+                next_to_restore(own, agreed, &Known(3), &siblings),
+                expected,
+                "{siblings:?}"
             );
         }
     }

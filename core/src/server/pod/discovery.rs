@@ -7,6 +7,7 @@ use metastore_proto::data_dir::JOINING;
 use tokio::time::sleep;
 
 use super::rejoin;
+use super::restore::{self, Attempts};
 use super::survey::survey;
 use crate::api::transport::TOO_SMALL;
 use crate::domain::Fault;
@@ -24,17 +25,15 @@ const CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// As [`bootstrap::first_members`].
 pub(crate) async fn first_members(start: &Start<'_>, pod: &PodSettings) -> Result<Vec<u64>, Fault> {
-    if let Some(identity) = start.directory.identity()? {
-        refuse_second_cluster(pod, identity.cluster_id, start.status).await;
-        return remove_mark(start.directory.path(), JOINING).map(|()| Vec::new());
-    }
-    let mut logged = String::new();
-    loop {
-        match round(start, pod).await? {
-            Round::Done(incarnations) => {
-                start.status.set_waiting("");
-                return remove_mark(start.directory.path(), JOINING).map(|()| incarnations);
-            }
+    let (mut logged, mut attempts) = (String::new(), Attempts::default());
+    let incarnations = loop {
+        // Also after a restore.
+        if let Some(identity) = start.directory.identity()? {
+            refuse_second_cluster(pod, identity.cluster_id, start.status).await;
+            break Vec::new();
+        }
+        match round(start, pod, &mut attempts).await? {
+            Round::Done(incarnations) => break incarnations,
             Round::Again => {}
             Round::Waits(reason) => {
                 if reason.contains(TOO_SMALL) {
@@ -44,10 +43,17 @@ pub(crate) async fn first_members(start: &Start<'_>, pod: &PodSettings) -> Resul
                 sleep(ROUND).await;
             }
         }
-    }
+    };
+    start.status.set_waiting("");
+    restore::finish(start)?;
+    remove_mark(start.directory.path(), JOINING).map(|()| incarnations)
 }
 
-async fn round(start: &Start<'_>, pod: &PodSettings) -> Result<Round, Fault> {
+async fn round(
+    start: &Start<'_>,
+    pod: &PodSettings,
+    attempts: &mut Attempts,
+) -> Result<Round, Fault> {
     let incarnation = start.directory.incarnation()?;
     let replicas = replicas(pod, start.status);
     let count = match replicas {
@@ -58,8 +64,9 @@ async fn round(start: &Start<'_>, pod: &PodSettings) -> Result<Round, Fault> {
     start.service.set_identity(bootstrap::introduction(settings, &incarnation));
     let (start, siblings) = (&Start { settings, ..*start }, survey(pod, SURVEY_TIMEOUT).await);
     let knows_cluster = start.directory.path().join(JOINING).exists();
-    Ok(match siblings::next(pod.ordinal, &incarnation.agreed, &replicas, &siblings) {
-        Step::Bootstrap(_) | Step::Resume if knows_cluster => Round::Waits(
+    let next = if pod.restore.is_some() { siblings::next_to_restore } else { siblings::next };
+    Ok(match next(pod.ordinal, &incarnation.agreed, &replicas, &siblings) {
+        Step::Bootstrap(_) | Step::Resume | Step::Restore if knows_cluster => Round::Waits(
             "this pod has no data, and no pod of the cluster that it was joining responds; scale the \
              StatefulSet up again, or delete this pod's claim to begin with an empty store"
                 .to_owned(),
@@ -76,6 +83,11 @@ async fn round(start: &Start<'_>, pod: &PodSettings) -> Result<Round, Fault> {
         }
         Step::Bootstrap(1) => Round::Done(bootstrap::first_members(start).await?),
         Step::Bootstrap(_) | Step::Resume => bootstrap::round(start).await?,
+        Step::Restore => attempts.next(start).await?,
+        Step::WaitForRestore => Round::Waits(format!(
+            "no pod has data, and {} restores it; see its log",
+            pod.name_of(0)
+        )),
         Step::WaitFor(silent) => Round::Waits(format!(
             "this pod has no data, and these pods may have some: {}",
             described(pod, &silent, &siblings)

@@ -1,5 +1,6 @@
 //! What a member does because it is a pod of a StatefulSet: it finds its cluster without a list,
-//! leaves it when it is scaled away, and joins again when its data is of no use.
+//! leaves it when it is scaled away, joins again when its data is of no use, and restores it when
+//! no pod has any.
 //!
 //! The sidecar reads the StatefulSet (`sidecar/src/scaling/`), and reports to `api/admin/scale.rs`.
 //! `docs/design/scaling.md` has the reasons.
@@ -8,4 +9,6 @@ pub(super) mod discovery;
 pub(super) mod leave;
 pub(super) mod recover;
 pub(super) mod rejoin;
+pub(super) mod restore;
 mod survey;
+mod token;

@@ -1,9 +1,11 @@
 //! The parsed settings that the programs get.
 
 pub(super) mod auth;
+pub(super) mod backup;
 mod meaning;
 pub(super) mod pod;
 pub(super) mod rates;
+pub(super) mod restore;
 mod sections;
 pub(super) mod sidecar;
 pub(super) mod tls;

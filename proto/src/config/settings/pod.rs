@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::restore::RestoreSettings;
 use crate::config::finding::ConfigError;
 use crate::config::table::Fields;
 use crate::config::value::{ListedMember, parse, urls};
@@ -22,6 +23,7 @@ pub struct PodSettings {
     pub auto_rejoin: bool,
     /// The ordinal of the pod that survives a lost majority.
     pub recover_from: Option<u32>,
+    pub restore: Option<RestoreSettings>,
 }
 
 impl PodSettings {
@@ -45,6 +47,7 @@ impl PodSettings {
             leave_timeout: fields.leave_timeout.take(errors, parse::duration),
             auto_rejoin: fields.auto_rejoin.take(errors, parse::boolean),
             recover_from: None,
+            restore: RestoreSettings::parse(fields, errors),
         };
         let Some(stateful_set) = fields.stateful_set.take_optional(errors, parse::name) else {
             if pod.manage_members {

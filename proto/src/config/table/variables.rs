@@ -326,6 +326,19 @@ variables! {
     "After a lost majority: the name of the pod that becomes the only member, once. Read \
     docs/operations/scaling.md#when-most-volumes-are-lost first, and remove the variable afterwards."
 
+    restore_from "METASTORE_RESTORE_FROM" Core Text = ""
+    "What pod 0 of a StatefulSet restores if no pod has data: the URL or path of backups, or of a snapshot of etcd. \
+    While it is set, no pod starts an empty cluster. Read docs/operations/chart-backup.md#restore first."
+
+    restore_to "METASTORE_RESTORE_TO" Core Text = ""
+    "The time (RFC 3339) or the revision that the pod restores from backups. Empty: the newest."
+
+    restore_token "METASTORE_RESTORE_TOKEN" Core Text = ""
+    "A name for that restore, which works once. It is recorded at METASTORE_BACKUP_URL, or else beside the source."
+
+    restore_bump_revision "METASTORE_RESTORE_BUMP_REVISION" Core Count("revisions") = "1000000000"
+    "What that restore adds to the revision; all history then counts as compacted. 0 keeps both, for a move."
+
     heartbeat_interval "METASTORE_HEARTBEAT_INTERVAL" Core Milliseconds = "100ms"
     "How often a leader sends heartbeats to the other members."
 
@@ -428,6 +441,35 @@ variables! {
     distributed_tracing_sampling_rate "METASTORE_DISTRIBUTED_TRACING_SAMPLING_RATE" Core Part = "0"
     "How many calls are traced of those whose client does not say whether it traces them: a number in a \
     million, as in etcd, or `1%`, or `0.01`."
+
+    backup_url "METASTORE_BACKUP_URL" Both Text = ""
+    "Where the sidecar stores backups: `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX` or \
+    `file:///DIR`. Credentials are in the variables `AWS_*`, `GOOGLE_*` or `AZURE_*`. Empty: no backups."
+
+    backup_interval "METASTORE_BACKUP_INTERVAL" Sidecar Duration = "1h"
+    "How often a backup is made; at least 1s."
+
+    backup_log_interval "METASTORE_BACKUP_LOG_INTERVAL" Sidecar Duration = "10s"
+    "How often new entries of the log are stored: the writes that the loss of a whole cluster costs. \
+    0: no log is stored, and only backups can be restored."
+
+    backup_keep_hourly "METASTORE_BACKUP_KEEP_HOURLY" Sidecar Count("hours") = "24"
+    "For how many hours the last backup of the hour is kept. The newest backup is always kept."
+
+    backup_keep_daily "METASTORE_BACKUP_KEEP_DAILY" Sidecar Count("days") = "7"
+    "For how many days the last backup of the day is kept."
+
+    backup_keep_weekly "METASTORE_BACKUP_KEEP_WEEKLY" Sidecar Count("weeks") = "4"
+    "For how many weeks the last backup of the week is kept."
+
+    backup_keep_log "METASTORE_BACKUP_KEEP_LOG" Sidecar Duration = "168h"
+    "How far back each moment can be restored. The log is kept for this time, with the backup before it."
+
+    backup_recipients "METASTORE_BACKUP_RECIPIENTS" Sidecar Text = ""
+    "The public keys of `age` to which backups and the log are encrypted, separated by commas. Empty: no encryption."
+
+    backup_identity_file "METASTORE_BACKUP_IDENTITY_FILE" Core Path = ""
+    "A file with private keys of `age`. Only a restore, `export` and `verify` read it."
 
     sidecar_listen "METASTORE_SIDECAR_LISTEN" Sidecar Address = "[::]:2381"
     "Where the sidecar serves health checks, metrics and its page. `:2381` means every address, and \

@@ -3,5 +3,6 @@
 
 mod fake_api;
 mod healing;
+mod restoring;
 mod scaling;
 mod stateful_set;

@@ -1,0 +1,146 @@
+//! `METASTORE_RESTORE_FROM`: if no pod has data, pod 0 restores it, and the others join.
+//!
+//! `domain/cluster/siblings.rs` decides when, and `token.rs` allows it once. A restore that fails
+//! does not end the process: the page says why, and the pod tries again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use metastore_proto::config::{RestoreSettings, Settings};
+use metastore_proto::data_dir::RESTORING;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+use super::token::{self, Token};
+use crate::disk::directories::remove_if_exists;
+use crate::domain::Fault;
+use crate::replica::{MemberStatus, Phase};
+use crate::restore::{self, Progress, Request, Restored, Source};
+use crate::server::cluster::bootstrap::{Round, Start};
+use crate::server::cluster::restored;
+use crate::store::directory::Directory;
+
+/// The pause after a failure doubles between these two: an attempt may download the whole source.
+const PAUSE_MIN: Duration = Duration::from_secs(2);
+const PAUSE_MAX: Duration = Duration::from_secs(300);
+
+const NO_EFFECT: &str = "METASTORE_RESTORE_FROM has no further effect, because this pod has data; \
+    remove it";
+
+/// The attempts of one process to restore.
+#[derive(Default)]
+pub(super) struct Attempts {
+    pause: Duration,
+    /// When the last one failed, and why.
+    failure: Option<(Instant, String)>,
+}
+
+impl Attempts {
+    /// Restores into the empty directory, unless the last attempt has only just failed.
+    pub(super) async fn next(&mut self, start: &Start<'_>) -> Result<Round, Fault> {
+        let Some(restore) = wanted(start.settings) else { return Ok(Round::Again) };
+        if let Some((_, why)) = self.failure.as_ref().filter(|it| it.0.elapsed() < self.pause) {
+            return Ok(Round::Waits(why.clone()));
+        }
+        let (token, request) =
+            (Token::of(start.settings, restore), request(start.settings, restore));
+        let (directory, status) = (Arc::clone(start.directory), Arc::clone(start.status));
+        let outcome = spawn_blocking(move || attempt(&token, &request, &directory, &status)).await;
+        start.status.set_phase(Phase::Starting);
+        start.status.set_replay(0, 0);
+        match outcome.map_err(|error| Fault::system(format!("the restore has ended: {error}")))? {
+            Ok(Restored { source_revision, revision, keys, warnings, .. }) => {
+                tracing::info!(source_revision, revision, keys, "the data is restored");
+                for warning in warnings {
+                    tracing::warn!("{warning}");
+                    start.status.warn(warning);
+                }
+                start.status.set_waiting("");
+                restored::prepare(start).await?;
+            }
+            Err(why) => {
+                self.pause = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
+                tracing::error!(retry_seconds = self.pause.as_secs(), "{why}");
+                self.failure = Some((Instant::now(), why));
+            }
+        }
+        Ok(Round::Again)
+    }
+}
+
+fn request(settings: &Settings, restore: &RestoreSettings) -> Request {
+    let source = Source {
+        location: restore.from.clone(),
+        until: restore.to,
+        identity_file: settings.backup.identity_file.clone(),
+        skip_hash_check: false,
+    };
+    Request { source, bump_revision: restore.bump_revision }
+}
+
+/// Blocks. `Err` is a sentence for the operator.
+fn attempt(
+    token: &Token,
+    request: &Request,
+    directory: &Directory,
+    status: &MemberStatus,
+) -> Result<Restored, String> {
+    status.set_waiting("no pod has data, and this one records the restore token");
+    token.claim(directory)?;
+    let Source { location, until, .. } = &request.source;
+    tracing::info!(from = location, to = %until, "no pod has data, so this one restores it");
+    status.set_waiting("opening the source");
+    status.set_phase(Phase::Restoring);
+    let show = |progress: Progress| {
+        // The startup probe passes when this number grows.
+        status.set_replay(progress.done, progress.total);
+        status.set_waiting(&in_words(progress));
+    };
+    restore::run_in(request, directory, &show)
+        .map_err(|fault| format!("the restore has failed: {fault}"))
+}
+
+fn in_words(Progress { stage, done, total }: Progress) -> String {
+    match total {
+        0 => format!("{}, {} MiB", stage.name(), done >> 20),
+        _ => format!("{}, {} of {} MiB", stage.name(), done >> 20, total.div_ceil(1 << 20)),
+    }
+}
+
+fn wanted(settings: &Settings) -> Option<&RestoreSettings> {
+    settings.pod.as_ref()?.restore.as_ref()
+}
+
+/// Removes what a killed restore has left, which would stop the start. The pod then restores again,
+/// or joins a cluster that it finds.
+pub(crate) fn discard_unfinished(settings: &Settings, directory: &Directory) -> Result<(), Fault> {
+    if wanted(settings).is_none() || !restore::is_unfinished(directory.path()) {
+        return Ok(());
+    }
+    tracing::info!("an unfinished restore is discarded");
+    remove_if_exists(&directory.path().join(RESTORING))
+}
+
+/// To be called when the pod has a cluster, by whatever way. The token is used up then: one that
+/// was set in vain must not take the store back when the volumes are lost later.
+pub(super) fn finish(start: &Start<'_>) -> Result<(), Fault> {
+    token::release(start.directory)?;
+    if let Some(restore) = wanted(start.settings) {
+        tracing::warn!("{NO_EFFECT}");
+        start.status.warn(NO_EFFECT.to_owned());
+        tokio::spawn(record(Arc::new(Token::of(start.settings, restore))));
+    }
+    Ok(())
+}
+
+/// Runs beside the member: an object store that is down must not delay its start.
+async fn record(token: Arc<Token>) {
+    let mut pause = PAUSE_MIN;
+    loop {
+        let token = Arc::clone(&token);
+        let Ok(Err(error)) = spawn_blocking(move || token.record()).await else { return };
+        tracing::warn!(%error, "the restore token cannot be recorded as used");
+        sleep(pause).await;
+        pause = PAUSE_MAX.min(2 * pause);
+    }
+}

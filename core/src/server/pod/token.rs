@@ -1,0 +1,113 @@
+//! `METASTORE_RESTORE_TOKEN` works once. A marker in the object store says that it is used, because
+//! the next restore comes when every volume is lost.
+//!
+//! | step | after a crash that follows it |
+//! |---|---|
+//! | the file `RESTORE-TOKEN` gets the token, if there is no marker | this volume may use it |
+//! | the marker is written | no other volume may use it |
+//! | the data is restored | the next start removes the file |
+//! | the file is removed | this volume may not use it again |
+//!
+//! All functions block.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::Path;
+
+use metastore_proto::backup::{self, Location, Repository, UsedToken, now_ms, shown_time};
+use metastore_proto::config::{RestoreSettings, Settings};
+use metastore_proto::data_dir::RESTORE_TOKEN;
+
+use crate::disk::faults::io_fault;
+use crate::domain::Fault;
+use crate::store::directory::{Directory, remove_mark};
+
+pub(super) struct Token {
+    text: String,
+    source: Location,
+    backups: Option<Location>,
+    pod: String,
+}
+
+impl Token {
+    pub(super) fn of(settings: &Settings, restore: &RestoreSettings) -> Self {
+        Self {
+            text: restore.token.clone(),
+            source: restore.location.clone(),
+            backups: settings.backup.url.clone(),
+            pod: settings.member.name.clone(),
+        }
+    }
+
+    /// Uses the token up for a restore into `directory`. `Err` says why there must be none.
+    pub(super) fn claim(&self, directory: &Directory) -> Result<(), String> {
+        let unrecorded = |error| self.unrecorded(&error);
+        let repository = self.repository().map_err(unrecorded)?;
+        let path = directory.path().join(RESTORE_TOKEN);
+        let is_claimed = fs::read_to_string(&path).is_ok_and(|text| text == self.text);
+        match repository.used_token(&self.text).map_err(unrecorded)? {
+            Some(_) if is_claimed => Ok(()),
+            Some(UsedToken { used_ms, used_by }) => Err(format!(
+                "no pod has data, and the restore token {:?} has been used by {used_by} at {}; to \
+                 restore, check the source and set a new token; to begin with an empty store, remove \
+                 the source: docs/operations/chart-backup.md#restore",
+                self.text,
+                shown_time(used_ms)
+            )),
+            None => {
+                let written = write(&path, &self.text).and_then(|()| directory.sync());
+                written.map_err(|fault| fault.to_string())?;
+                self.put(&repository).map_err(unrecorded)
+            }
+        }
+    }
+
+    /// Uses the token up without a restore.
+    pub(super) fn record(&self) -> backup::Result<()> {
+        let repository = self.repository()?;
+        match repository.used_token(&self.text)? {
+            Some(_) => Ok(()),
+            None => self.put(&repository),
+        }
+    }
+
+    fn put(&self, repository: &Repository) -> backup::Result<()> {
+        let used = UsedToken { used_ms: now_ms(), used_by: self.pod.clone() };
+        repository.put_used_token(&self.text, &used)
+    }
+
+    /// The place of the marker: that of this cluster's backups, or else beside the source. A prefix
+    /// of backups has it at its top, whether or not the source names a cluster below it.
+    fn repository(&self) -> backup::Result<Repository> {
+        if let Some(backups) = &self.backups {
+            return Repository::open(backups);
+        }
+        let source = Repository::open(&self.source)?;
+        let is_prefix = source.object_bytes()?.is_none()
+            && source.archives()?.iter().any(|archive| *archive.location() != self.source);
+        Ok(source.parent().filter(|_| !is_prefix).unwrap_or(source))
+    }
+
+    fn unrecorded(&self, error: &backup::Error) -> String {
+        let remedy = match self.backups {
+            Some(_) => "this pod must read and write at METASTORE_BACKUP_URL",
+            None => "this pod must write beside the source, or at a METASTORE_BACKUP_URL",
+        };
+        format!("the restore token cannot be recorded, so nothing is restored: {error}; {remedy}")
+    }
+}
+
+/// Ends the claim of [`Token::claim`], if there is one. Durable on return.
+pub(super) fn release(directory: &Directory) -> Result<(), Fault> {
+    if !directory.path().join(RESTORE_TOKEN).exists() {
+        return Ok(());
+    }
+    remove_mark(directory.path(), RESTORE_TOKEN)?;
+    directory.sync()
+}
+
+fn write(path: &Path, text: &str) -> Result<(), Fault> {
+    File::create(path)
+        .and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
+        .map_err(|error| io_fault(path, "write", &error))
+}

@@ -14,7 +14,7 @@ use tonic::body::Body;
 
 use super::auth::Remote;
 use super::etcd::auth::{changes, login, reads};
-use super::etcd::{cluster, health, kv, lease, maintenance, range_stream, watch};
+use super::etcd::{cluster, health, kv, lease, maintenance, range_stream, snapshot, watch};
 use super::grpc::counted::{Counted, CountedBody};
 use super::grpc::request_body::RequestBody;
 use super::grpc::rpc;
@@ -73,6 +73,7 @@ fn refusal_when_unfit(rpc: &Rpc, why: Unfit) -> Option<Status> {
     match (rpc.service, rpc.method) {
         (KV, "Range" | "RangeStream") | (CLUSTER, "MemberList") | (HEALTH, _) => None,
         (MAINTENANCE, "Status" | "Hash" | "HashKV" | "Defragment" | "MoveLeader") => None,
+        (MAINTENANCE, "Snapshot") => None,
         (WATCH | LEASE, _) => Some(status::unfit(why)),
         _ => Some(status::unfit_to_write(why)),
     }
@@ -117,6 +118,7 @@ fn dispatch(call: Call, body: RequestBody) -> ResponseFuture {
         (MAINTENANCE, "Defragment") => Box::pin(rpc::unary(call, body, maintenance::defragment)),
         (MAINTENANCE, "Hash") => Box::pin(rpc::unary(call, body, maintenance::hash)),
         (MAINTENANCE, "HashKV") => Box::pin(rpc::unary(call, body, maintenance::hash_kv)),
+        (MAINTENANCE, "Snapshot") => Box::pin(rpc::server_stream(call, body, snapshot::snapshot)),
         (AUTH, "Authenticate") => Box::pin(rpc::unary(call, body, login::authenticate)),
         (AUTH, "AuthStatus") => Box::pin(rpc::unary(call, body, reads::status)),
         (AUTH, "UserGet") => Box::pin(rpc::unary(call, body, reads::user)),

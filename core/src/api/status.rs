@@ -278,9 +278,6 @@ pub fn unexpected() -> Status {
 
 /// The error for an RPC that has no handler yet.
 pub fn not_served(method: &str) -> Status {
-    let instead = match method {
-        "Snapshot" => "back up the volume: docs/operations/backup.md",
-        _ => "docs/reference/compatibility.md lists what is served",
-    };
+    let instead = "docs/reference/compatibility.md lists what is served";
     Status::unimplemented(format!("metastore: {method} is not served yet; {instead}"))
 }

@@ -165,6 +165,13 @@ pub fn decode_event<'r>(key: &[u8], row: &'r [u8]) -> Option<EventRow<'r>> {
     })
 }
 
+/// Decodes a lease: id, TTL, and remaining seconds at the last checkpoint (0 without a checkpoint).
+pub fn decode_lease(key: &[u8], row: &[u8]) -> Option<(i64, i64, i64)> {
+    let (ttl, left) = row.split_at_checked(size_of::<i64>())?;
+    let left = if left.is_empty() { Some(0) } else { decode_number(left) };
+    Some((decode_number(key)?, decode_number(ttl)?, left?))
+}
+
 pub fn encode_alarms(alarms: &Alarms) -> Vec<u8> {
     let mut out = Vec::new();
     for alarm in alarms.all() {

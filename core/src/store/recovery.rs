@@ -62,7 +62,7 @@ impl Store {
             revision: state.revision,
             compacted: state.compacted,
             totals: state.totals,
-            leases: Leases::restore(read_all(reads, Column::Lease, lease)?),
+            leases: Leases::restore(read_all(reads, Column::Lease, codec::decode_lease)?),
             alarms: alarms(reads)?,
             membership: membership(reads)?,
             marks: Marks::restore(read_all(reads, Column::Marks, two_numbers)?),
@@ -135,13 +135,6 @@ fn alarms(reads: &dyn Reads) -> Result<Alarms, Fault> {
         }
         None => Ok(Alarms::default()),
     }
-}
-
-/// Decodes a lease: id, TTL, and remaining seconds at the last checkpoint (0 without a checkpoint).
-fn lease(key: &[u8], row: &[u8]) -> Option<(i64, i64, i64)> {
-    let (ttl, left) = row.split_at_checked(size_of::<i64>())?;
-    let left = if left.is_empty() { Some(0) } else { decode_number(left) };
-    Some((decode_number(key)?, decode_number(ttl)?, left?))
 }
 
 /// A row whose key and value are a number each.

@@ -138,7 +138,6 @@ async fn what_comes_later_says_so() {
     let client = &store.client;
     let mut served = Served::default();
     served.check("Downgrade", client.downgrade(Default::default()).await);
-    served.check("Snapshot", client.snapshot().await);
     assert!(served.0.is_empty(), "{:#?}", served.0);
 }
 

@@ -17,4 +17,5 @@ mod lease_keys;
 pub mod maintenance;
 pub mod range_stream;
 pub mod responses;
+pub mod snapshot;
 pub mod watch;

@@ -4,4 +4,5 @@ pub(super) mod alarms;
 pub(super) mod delete_cost;
 pub(super) mod disk_share;
 pub(super) mod quota;
+pub(super) mod scratch;
 pub(super) mod transfer_cost;

@@ -25,7 +25,7 @@
 //!    starts again with the space of the ballast.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use metastore_proto::free_space::{KEEP_FREE_MIN, rewriting_bytes};
@@ -49,6 +49,8 @@ pub struct Quota {
     store: Store,
     share: ArcSwap<Share>,
     physical: AtomicI64,
+    /// Bytes of scratch files. They count against this member's share of the volume.
+    scratch: AtomicU64,
     is_proposing_alarm: AtomicBool,
 }
 
@@ -95,6 +97,7 @@ impl Quota {
             store,
             share: ArcSwap::from_pointee(share),
             physical: AtomicI64::new(0),
+            scratch: AtomicU64::new(0),
             is_proposing_alarm: AtomicBool::new(false),
         }
     }
@@ -148,6 +151,24 @@ impl Quota {
         let used = self.status.logical_bytes().saturating_add(bytes);
         let quota = self.share.load().quota;
         if quota < 0 || used <= quota { Ok(()) } else { Err(AlarmCause::Quota) }
+    }
+
+    /// Reserves bytes for a scratch file, if the disk has ample space afterwards. The error is the
+    /// number of bytes that could be reserved.
+    pub(super) fn reserve_scratch(&self, bytes: u64) -> Result<(), u64> {
+        self.measure();
+        let space = &self.status.space;
+        let left = space.left_for_growth().saturating_sub(self.share.load().keep_free_bytes / 2);
+        if bytes > left || !space.reserve_growth(bytes) {
+            return Err(left);
+        }
+        self.scratch.fetch_add(bytes, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// A scratch file with these reserved bytes is removed.
+    pub(super) fn release_scratch(&self, bytes: u64) {
+        self.scratch.fetch_sub(bytes, Ordering::Relaxed);
     }
 
     /// Bytes of the disk that the deletes of a command take; `None` if there is less space. Reads
@@ -245,6 +266,7 @@ impl Quota {
     fn divide(&self, free: u64, inodes: Inodes) -> Measured {
         let share = self.share.load();
         let used = self.physical_bytes().cast_unsigned().saturating_add(self.ballast.bytes());
+        let used = used.saturating_add(self.scratch.load(Ordering::Relaxed));
         let left = match inodes {
             Inodes::Enough => share.disk.left(free, used),
             Inodes::Few | Inodes::Gone => 0,

@@ -149,6 +149,12 @@ impl SpaceReservations {
         fits
     }
 
+    /// Bytes that [`Self::reserve_growth`] would still grant.
+    pub fn left_for_growth(&self) -> u64 {
+        let account = self.account.lock();
+        account.measured.for_growth.saturating_sub(account.taken)
+    }
+
     /// Reserves bytes for entries of the leader, until the next measurement. Returns whether there
     /// were enough.
     pub fn reserve_following(&self, bytes: u64) -> bool {

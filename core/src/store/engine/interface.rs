@@ -94,9 +94,17 @@ pub struct TableFile {
     pub rows: u64,
 }
 
+/// A row that the engine keeps in memory until this is dropped.
+pub type Pinned<'r> = Box<dyn AsRef<[u8]> + 'r>;
+
 /// Reads of rows.
 pub trait Reads {
     fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault>;
+
+    /// As [`Self::get`], without a copy of the row if the engine can lend it.
+    fn get_pinned(&self, column: Column, key: &[u8]) -> Result<Option<Pinned<'_>>, Fault> {
+        Ok(self.get(column, key)?.map(|row| Box::new(row) as _))
+    }
 
     /// The rows of `keys`, in the same order. The keys must ascend, without repetitions.
     fn get_many(&self, column: Column, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, Fault> {

@@ -18,7 +18,7 @@ use rocksdb::{
     SnapshotWithThreadMode, WriteBatch, WriteOptions,
 };
 
-use super::interface::{Cursor, Engine, Reads, TableFile};
+use super::interface::{Cursor, Engine, Pinned, Reads, TableFile};
 use super::rocks_options::{Removals, of_column, of_database};
 use super::rocks_verify::{read_files, read_open};
 use crate::disk::faults::{damaged, disk_fault, newer};
@@ -317,6 +317,11 @@ impl Engine for RocksEngine {
 }
 
 impl Reads for RocksEngine {
+    fn get_pinned(&self, column: Column, key: &[u8]) -> Result<Option<Pinned<'_>>, Fault> {
+        let found = self.db.get_pinned_cf(self.family(column)?, key);
+        Ok(found.map_err(|error| self.fault(&error))?.map(|row| Box::new(row) as _))
+    }
+
     fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         let found = self.db.get_pinned_cf(self.family(column)?, key);
         Ok(found.map_err(|error| self.fault(&error))?.map(|row| Bytes::copy_from_slice(&row)))

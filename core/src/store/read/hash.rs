@@ -29,9 +29,9 @@ pub struct KvHash {
 }
 
 /// A row as etcd has it: a version, or a tombstone for a deleted key.
-struct Entry<'r> {
-    row: RowRef<'r>,
-    is_tombstone: bool,
+pub(in crate::store) struct Entry<'r> {
+    pub row: RowRef<'r>,
+    pub is_tombstone: bool,
     is_live: bool,
 }
 
@@ -78,6 +78,7 @@ fn hash_in_passes(
             if pass.wants(at) && (entry.is_live || keeps_old || at.main > compacted) {
                 pass.add(row_checksum(&entry, &mut bytes));
             }
+            Ok::<_, Fault>(())
         })?;
         if !is_any_live && !keeps_old {
             keeps_old = true;
@@ -139,15 +140,15 @@ fn row_checksum(entry: &Entry<'_>, bytes: &mut BytesMut) -> RowChecksum {
 
 /// Visits every version that is live or ended after the revision `compacted`, and every tombstone
 /// from there on. [`Entry::is_live`] means live after `revision`.
-fn visit_entries(
+pub(in crate::store) fn visit_entries<E: From<Fault>>(
     rows: &Rows<'_>,
     revision: i64,
     compacted: i64,
-    visit: &mut dyn FnMut(Entry<'_>),
-) -> Result<(), Fault> {
+    visit: &mut dyn FnMut(Entry<'_>) -> Result<(), E>,
+) -> Result<(), E> {
     let mut latest = rows.reads().cursor(Column::Latest, &[], None)?;
     while let Some((key, row)) = latest.row() {
-        visit(Entry { row: codec::row_of_latest(key, row)?, is_tombstone: false, is_live: true });
+        visit(Entry { row: codec::row_of_latest(key, row)?, is_tombstone: false, is_live: true })?;
         latest.advance()?;
     }
     let from = codec::encode_position(Revision::start_of(compacted.max(0)));
@@ -159,11 +160,11 @@ fn visit_entries(
         let event = codec::decode_event(position, row).ok_or_else(damaged)?;
         if event.at.main > compacted && !event.ended.is_empty() {
             let row = codec::decode_row(event.key, event.ended).ok_or_else(damaged)?;
-            visit(Entry { row, is_tombstone: false, is_live: event.at.main > revision });
+            visit(Entry { row, is_tombstone: false, is_live: event.at.main > revision })?;
         }
         if event.is_delete {
             let row = RowRef { key: event.key, modified: event.at, fields: &[] };
-            visit(Entry { row, is_tombstone: true, is_live: false });
+            visit(Entry { row, is_tombstone: true, is_live: false })?;
         }
         events.advance()?;
     }

@@ -105,7 +105,7 @@ impl Row {
 
 /// A difference: core answers these with Unimplemented, after the check of their right.
 fn is_unserved(rpc: &Rpc) -> bool {
-    !is_etcd() && (is_recipe(rpc) || ["Snapshot", "Downgrade"].contains(&rpc.method))
+    !is_etcd() && (is_recipe(rpc) || rpc.method == "Downgrade")
 }
 
 /// Lock and Election.

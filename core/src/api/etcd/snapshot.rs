@@ -1,0 +1,186 @@
+//! Maintenance.Snapshot: streams an etcd file of what this member has applied. It needs no quorum.
+//!
+//! ```text
+//!  thread `snapshot`: checkpoint, sort, write ──► blobs ──► the stream checks the right ──► client
+//!                                            └──► outcome ──┘
+//! ```
+//!
+//! A client takes a stream that ends with OK for a whole file. So the status is OK only after the
+//! thread has reported success, and the outcome has a channel of its own, which is never full.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use futures_util::stream::try_unfold;
+use metastore_proto::etcdserverpb as pb;
+use prost::Message;
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::time::timeout;
+use tonic::Status;
+
+use crate::api::wire::response::EncodedResponse;
+use crate::api::wire::response_body::ResponseStream;
+use crate::api::worker::call::Call;
+use crate::api::worker::context::Context;
+use crate::api::worker::header;
+use crate::api::{status, version};
+use crate::clock;
+use crate::domain::Fault;
+use crate::domain::kv::version::put_varint;
+use crate::replica::{Exported, Frozen, HASH_LEN, Scratch, SnapshotFile, Supervisor, WriteError};
+
+/// Each stream takes a thread, up to 32 MiB of memory, and disk space. A third one is refused.
+static STREAMS: Semaphore = Semaphore::const_new(2);
+/// Blobs that are made before the client takes them. Then the thread waits.
+const QUEUE: usize = 4;
+/// A stream ends when its client has taken nothing for 30 s.
+const IDLE_SECONDS: u32 = 30;
+const IDLE: &str = "the client has read nothing for 30 s";
+const CANCELLED: &str = "the call has ended";
+/// Field 3 of `SnapshotResponse`, bytes.
+const BLOB_TAG: u8 = (3 << 3) | 2;
+
+pub async fn snapshot(call: Call, _request: pb::SnapshotRequest) -> Result<ResponseStream, Status> {
+    let permit = STREAMS.try_acquire().map_err(|_none| {
+        Status::resource_exhausted(
+            "metastore: this member is sending two snapshots already; try again when one has ended",
+        )
+    })?;
+    let (blobs, queue) = mpsc::channel(QUEUE);
+    let (report, outcome) = oneshot::channel();
+    let (context, runtime) = (Arc::clone(&call.worker.context), Handle::current());
+    let thread = std::thread::Builder::new().name("snapshot".to_owned()).spawn(move || {
+        let since_ms = clock::monotonic_ms();
+        let sent = send(&context, &blobs, &runtime);
+        // Before the stream ends: the client may begin its next one at once.
+        drop(permit);
+        drop(report.send(conclude(&context, sent, clock::monotonic_ms() - since_ms)));
+    });
+    thread.map_err(|error| {
+        Status::internal(format!("metastore: cannot start a thread for the snapshot: {error}"))
+    })?;
+    let token = call.hold_token();
+    let stream = try_unfold((call, token, queue, outcome), |mut state| async move {
+        let (call, _token, queue, outcome) = &mut state;
+        let Some(response) = queue.recv().await else {
+            return outcome.await.unwrap_or_else(|_| Err(status::STOPPED.into())).map(|()| None);
+        };
+        call.authorize_rpc().await?;
+        Ok(Some((response, state)))
+    });
+    Ok(Box::pin(stream))
+}
+
+/// Runs on the thread. Its files are gone on return.
+fn send(
+    context: &Context,
+    blobs: &mpsc::Sender<EncodedResponse>,
+    runtime: &Handle,
+) -> Result<Exported, WriteError> {
+    let replica = &context.replica;
+    let scratch = Scratch::new(Arc::clone(&replica.quota), Arc::clone(&replica.status));
+    let mut client = Client { blobs, runtime, scratch };
+    let rows = freeze(context)?;
+    let file = SnapshotFile::prepare(rows.reads(), rows.path(), &mut client)?;
+    let contents = file.contents();
+    let mut header = Some(header::at(context, contents.revision));
+    // As in etcd, the hash is not counted.
+    let mut remaining_bytes = contents.bytes - HASH_LEN as u64;
+    file.write(&mut |blob| {
+        remaining_bytes = remaining_bytes.saturating_sub(blob.len() as u64);
+        client.send(message(header.take(), remaining_bytes, blob))
+    })?;
+    Ok(contents)
+}
+
+fn freeze(context: &Context) -> Result<Frozen, Fault> {
+    let replica = &context.replica;
+    // A checkpoint flushes the store, and a flush that finds no space stops the member.
+    replica.quota.make_space();
+    if replica.status.space.free() == 0 {
+        return Err(Fault::full("the rows in memory cannot be flushed; free space on the volume"));
+    }
+    Frozen::open(replica.reader.checkpoint(&context.settings().member.data_dir, rand::random())?)
+}
+
+/// The blob is the last field, so that it is not copied.
+fn message(
+    header: Option<pb::ResponseHeader>,
+    remaining_bytes: u64,
+    blob: Bytes,
+) -> EncodedResponse {
+    let version = version::STORAGE.to_owned();
+    let fields = pb::SnapshotResponse { header, remaining_bytes, blob: Bytes::new(), version };
+    let mut head = BytesMut::from(fields.encode_to_vec().as_slice());
+    head.put_u8(BLOB_TAG);
+    put_varint(&mut head, blob.len() as u64);
+    EncodedResponse::new(head.freeze(), blob)
+}
+
+/// Logs how the stream has ended, and returns its status.
+fn conclude(
+    context: &Context,
+    sent: Result<Exported, WriteError>,
+    took_ms: i64,
+) -> Result<(), Status> {
+    let error = match sent {
+        Ok(Exported { revision, bytes, .. }) => {
+            tracing::info!(revision, bytes, took_ms, "a snapshot is sent to a client");
+            return Ok(());
+        }
+        Err(error) => error,
+    };
+    tracing::warn!(took_ms, "a snapshot for a client has failed: {error}");
+    Err(match &error {
+        WriteError::NoSpace { .. } => Status::resource_exhausted(format!(
+            "metastore: {error}; compact, enlarge the volume, or ask another member"
+        )),
+        WriteError::Aborted(_) => Status::aborted(format!("metastore: the snapshot ends: {error}")),
+        WriteError::Fault(fault) if fault.is_disk_full() => {
+            Status::resource_exhausted(format!("metastore: {error}"))
+        }
+        WriteError::Fault(fault) => {
+            if fault.is_damaged_store() {
+                context.replica.status.integrity.request_check();
+            }
+            Status::internal(format!("metastore: {error}"))
+        }
+    })
+}
+
+/// The thread's end of the stream.
+struct Client<'c> {
+    blobs: &'c mpsc::Sender<EncodedResponse>,
+    runtime: &'c Handle,
+    scratch: Scratch,
+}
+
+impl Client<'_> {
+    /// Waits until the queue has space, and checks the disk each second meanwhile.
+    fn send(&mut self, response: EncodedResponse) -> Result<(), WriteError> {
+        for _ in 0..IDLE_SECONDS {
+            self.check()?;
+            let waiting = async { timeout(Duration::from_secs(1), self.blobs.reserve()).await };
+            if let Ok(slot) = self.runtime.block_on(waiting) {
+                self.scratch.took(response.len());
+                slot.map_err(|_closed| WriteError::Aborted(CANCELLED))?.send(response);
+                return Ok(());
+            }
+        }
+        Err(WriteError::Aborted(IDLE))
+    }
+}
+
+impl Supervisor for Client<'_> {
+    fn reserve(&mut self, bytes: u64) -> Result<(), u64> {
+        self.scratch.reserve(bytes)
+    }
+
+    fn check(&mut self) -> Result<(), WriteError> {
+        let cancelled = self.blobs.is_closed().then_some(CANCELLED);
+        let reason = cancelled.or_else(|| self.scratch.excess());
+        reason.map_or(Ok(()), |reason| Err(WriteError::Aborted(reason)))
+    }
+}

@@ -1,0 +1,98 @@
+//! The rows of the buckets other than `key`: leases, users, roles, and etcd's own numbers.
+//!
+//! The file has neither a storage version nor a cluster version, and a term that is not 0. So etcd
+//! 3.5 takes it for its own, and later versions upgrade it. Members, alarms and tokens are left
+//! out: a restore makes a new cluster.
+
+use bytes::Bytes;
+use metastore_proto::authpb;
+use prost::Message;
+
+use super::supervisor::WriteError;
+use super::tree::Tree;
+use crate::domain::auth::{Role, Row, Switch, User};
+use crate::domain::command::Permission;
+use crate::domain::{Fault, Revision};
+use crate::store::auth;
+use crate::store::codec::{damaged_row, decode_lease};
+use crate::store::columns::Column;
+use crate::store::engine::Reads;
+use crate::store::etcd::layout::{self, revision_key};
+use crate::store::state::StateRow;
+
+type Added = Result<(), WriteError>;
+
+pub(super) fn meta(state: &StateRow, tree: &mut Tree<'_, '_>) -> Added {
+    tree.add(layout::CONSISTENT_INDEX, &state.applied_index.to_be_bytes())?;
+    if state.compacted >= 0 {
+        let compacted = revision_key(Revision::new(state.compacted, 0));
+        tree.add(layout::FINISHED_COMPACTION, &compacted)?;
+        tree.add(layout::SCHEDULED_COMPACTION, &compacted)?;
+    }
+    tree.add(layout::TERM, &state.applied_term.max(1).to_be_bytes())
+}
+
+pub(super) fn leases(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Added {
+    let mut cursor = reads.cursor(Column::Lease, &[], None)?;
+    while let Some((key, row)) = cursor.row() {
+        let (id, ttl, remaining_ttl) =
+            decode_lease(key, row).ok_or_else(|| damaged_row(Column::Lease, key))?;
+        // A lease that is being revoked in parts has the TTL 0. It expires after the restore.
+        tree.add(key, &layout::Lease { id, ttl: ttl.max(1), remaining_ttl }.encode_to_vec())?;
+        cursor.advance()?;
+    }
+    Ok(())
+}
+
+pub(super) fn auth_switch(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Added {
+    let mut switch = Switch::default();
+    visit_auth(reads, &mut |row| {
+        if let Row::Switch(found) = row {
+            switch = found;
+        }
+        Ok(())
+    })?;
+    tree.add(layout::AUTH_ENABLED, &[u8::from(switch.is_enabled)])?;
+    tree.add(layout::AUTH_REVISION, &switch.revision.to_be_bytes())
+}
+
+pub(super) fn users(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Added {
+    visit_auth(reads, &mut |row| {
+        let Row::User(name, Some(User { password, roles, since: _ })) = row else { return Ok(()) };
+        let user = authpb::User {
+            name: Bytes::copy_from_slice(name.as_bytes()),
+            options: Some(authpb::UserAddOptions { no_password: password.is_none() }),
+            password: password.map(|hash| hash.0).unwrap_or_default(),
+            roles: roles.into_iter().collect(),
+        };
+        tree.add(&user.name, &user.encode_to_vec())
+    })
+}
+
+pub(super) fn roles(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Added {
+    let permission = |Permission { access, range }| authpb::Permission {
+        perm_type: access as i32,
+        key: range.start().clone(),
+        range_end: range.wire_end(),
+    };
+    visit_auth(reads, &mut |row| {
+        let Row::Role(name, Some(Role { permissions })) = row else { return Ok(()) };
+        let role = authpb::Role {
+            name: Bytes::copy_from_slice(name.as_bytes()),
+            key_permission: permissions.into_iter().map(permission).collect(),
+        };
+        tree.add(&role.name, &role.encode_to_vec())
+    })
+}
+
+/// Users and roles each come in the order of their names, one in memory at a time.
+fn visit_auth(reads: &dyn Reads, visit: &mut dyn FnMut(Row) -> Added) -> Added {
+    let [from, to] = auth::TABLES;
+    let damaged = || -> Fault { damaged_row(Column::Meta, from) };
+    let mut cursor = reads.cursor(Column::Meta, from, Some(to))?;
+    while let Some((key, value)) = cursor.row() {
+        visit(auth::decode(key, value).ok_or_else(damaged)?)?;
+        cursor.advance()?;
+    }
+    Ok(())
+}

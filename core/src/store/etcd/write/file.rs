@@ -1,0 +1,174 @@
+//! A whole snapshot file: the buckets in a bbolt file, followed by its SHA-256.
+
+use std::io::{ErrorKind, Write};
+use std::path::Path;
+
+use aws_lc_rs::digest;
+use bytes::Bytes;
+
+use super::sort::Runs;
+use super::supervisor::{Supervisor, WriteError};
+use super::tree::{Extent, Pages, Tree, bucket_value, mismatch};
+use super::{buckets, keys};
+use crate::disk::volume::free_bytes;
+use crate::domain::Fault;
+use crate::store::engine::Reads;
+use crate::store::etcd::layout::{self, HASH_LEN};
+use crate::store::state::StateRow;
+use crate::store::store::Store;
+
+/// The length of the pieces in which the file is passed on.
+const BLOB_BYTES: usize = 256 << 10;
+
+/// etcd's buckets, in ascending order.
+const BUCKETS: [&[u8]; 10] = [
+    layout::BUCKET_ALARM,
+    layout::BUCKET_AUTH,
+    layout::BUCKET_ROLES,
+    layout::BUCKET_USERS,
+    layout::BUCKET_CLUSTER,
+    layout::BUCKET_KEY,
+    layout::BUCKET_LEASE,
+    layout::BUCKET_MEMBERS,
+    layout::BUCKET_MEMBERS_REMOVED,
+    layout::BUCKET_META,
+];
+
+/// What a snapshot file has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Exported {
+    pub revision: i64,
+    /// −1 before the first compaction.
+    pub compacted: i64,
+    /// Live keys.
+    pub keys: u64,
+    /// Versions and deletes: the rows of the bucket `key`.
+    pub rows: u64,
+    /// The length of the file with its hash.
+    pub bytes: u64,
+}
+
+/// A file whose rows are sorted and whose length is known.
+pub struct SnapshotFile<'r> {
+    reads: &'r dyn Reads,
+    state: StateRow,
+    runs: Runs,
+    extent: Extent,
+    rows: u64,
+}
+
+impl<'r> SnapshotFile<'r> {
+    /// Sorts the rows in the directory `scratch`. They must not change while the result lives.
+    pub fn prepare(
+        reads: &'r dyn Reads,
+        scratch: &Path,
+        supervisor: &mut dyn Supervisor,
+    ) -> Result<Self, WriteError> {
+        let state = StateRow::read(reads)?;
+        let runs = keys::sort(reads, &state, scratch, supervisor)?;
+        let mut file = Self { reads, state, runs, extent: Extent::default(), rows: 0 };
+        (file.extent, file.rows) =
+            file.add_buckets(Pages::counted(), &mut || supervisor.check())?;
+        Ok(file)
+    }
+
+    pub fn contents(&self) -> Exported {
+        let StateRow { revision, compacted, totals, .. } = self.state;
+        let (keys, bytes) = (totals.live_rows.unsigned_abs(), self.extent.bytes());
+        Exported { revision, compacted, keys, rows: self.rows, bytes: bytes + HASH_LEN as u64 }
+    }
+
+    /// Passes on the file in blobs. The hash is a blob of its own, the last one.
+    pub fn write(
+        &self,
+        send: &mut dyn FnMut(Bytes) -> Result<(), WriteError>,
+    ) -> Result<(), WriteError> {
+        let mut hash = digest::Context::new(&digest::SHA256);
+        let mut blob = Vec::with_capacity(BLOB_BYTES);
+        let mut put = |mut bytes: &[u8]| {
+            // A full blob waits for one more byte, so that the last blob is never empty.
+            while bytes.len() > BLOB_BYTES - blob.len() {
+                let (fitting, rest) = bytes.split_at(BLOB_BYTES - blob.len());
+                blob.extend_from_slice(fitting);
+                hash.update(&blob);
+                send(std::mem::replace(&mut blob, Vec::with_capacity(BLOB_BYTES)).into())?;
+                bytes = rest;
+            }
+            blob.extend_from_slice(bytes);
+            Ok(())
+        };
+        let written = self.add_buckets(Pages::written(self.extent, &mut put)?, &mut || Ok(()))?;
+        if written != (self.extent, self.rows) {
+            return Err(mismatch());
+        }
+        hash.update(&blob);
+        send(blob.into())?;
+        send(Bytes::copy_from_slice(hash.finish().as_ref()))
+    }
+
+    /// Also returns the number of rows in the bucket `key`.
+    fn add_buckets(
+        &self,
+        mut pages: Pages<'_>,
+        check: &mut dyn FnMut() -> Result<(), WriteError>,
+    ) -> Result<(Extent, u64), WriteError> {
+        let (reads, mut roots, mut rows) = (self.reads, Vec::new(), 0);
+        for name in BUCKETS {
+            let mut tree = Tree::new(&mut pages, 0);
+            match name {
+                layout::BUCKET_AUTH => buckets::auth_switch(reads, &mut tree)?,
+                layout::BUCKET_ROLES => buckets::roles(reads, &mut tree)?,
+                layout::BUCKET_USERS => buckets::users(reads, &mut tree)?,
+                layout::BUCKET_LEASE => buckets::leases(reads, &mut tree)?,
+                layout::BUCKET_META => buckets::meta(&self.state, &mut tree)?,
+                layout::BUCKET_KEY => {
+                    rows = keys::add_all(reads, &self.runs, &mut tree, check)?;
+                }
+                _empty => {}
+            }
+            roots.push((name, tree.finish()?));
+        }
+        let mut tree = Tree::new(&mut pages, layout::ELEMENT_BUCKET);
+        roots.into_iter().try_for_each(|(name, root)| tree.add(name, &bucket_value(root)))?;
+        let root = tree.finish()?;
+        Ok((pages.extent(root), rows))
+    }
+}
+
+/// Writes a whole snapshot file of `store`, which nothing may write to meanwhile. `scratch` is a
+/// directory for the sort; nothing stays in it, also after a crash.
+pub fn export(store: &Store, scratch: &Path, out: &mut dyn Write) -> Result<Exported, Fault> {
+    let unwritten = |error: std::io::Error| {
+        let text = format!("cannot write the snapshot file: {error}");
+        let is_full = matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
+        if is_full { Fault::full(text) } else { Fault::disk(text) }
+    };
+    let exported = SnapshotFile::prepare(store.engine().newest(), scratch, &mut Volume(scratch));
+    let exported = exported.and_then(|file| {
+        file.write(&mut |blob| Ok(out.write_all(&blob).map_err(unwritten)?))?;
+        out.flush().map_err(unwritten)?;
+        Ok(file.contents())
+    });
+    exported.map_err(|error| match error {
+        WriteError::Fault(fault) => fault,
+        WriteError::NoSpace { .. } => Fault::full(format!(
+            "{}: {error}; free space there, or use another volume",
+            scratch.display()
+        )),
+        WriteError::Aborted(reason) => Fault::system(reason),
+    })
+}
+
+/// Grants what is free on the volume of a directory.
+struct Volume<'v>(&'v Path);
+
+impl Supervisor for Volume<'_> {
+    fn reserve(&mut self, bytes: u64) -> Result<(), u64> {
+        let free = free_bytes(self.0);
+        if bytes <= free { Ok(()) } else { Err(free) }
+    }
+
+    fn check(&mut self) -> Result<(), WriteError> {
+        Ok(())
+    }
+}

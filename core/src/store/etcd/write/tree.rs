@@ -1,0 +1,292 @@
+//! Writes the pages of bbolt forwards, in bounded memory.
+//!
+//! A tree is built bottom up: a leaf is written when it is full, and a branch after its last child.
+//! Only the metas, which come first, name later pages. So a file is made twice: first with lengths
+//! only, which gives its [`Extent`], and then with the bytes.
+
+use bytes::BufMut;
+
+use super::supervisor::{Put, WriteError};
+use crate::domain::Fault;
+use crate::store::etcd::layout::{
+    BUCKET_HEADER_LEN, ELEMENT_LEN, KEY_LEN_MAX, MAGIC, META_SUMMED_LEN, PAGE_BRANCH,
+    PAGE_FREELIST, PAGE_HEADER_LEN, PAGE_LEAF, PAGE_META, VERSION, meta_checksum,
+};
+
+const PAGE_BYTES: usize = 4096;
+/// A leaf spans up to 8 pages: with single pages, values of 2 kB would waste a third of the file.
+/// A longer row has a leaf of its own.
+const LEAF_BYTES: usize = 8 * PAGE_BYTES;
+/// With etcd's keys, 101 children fit into one page.
+const CHILDREN: usize = 100;
+/// bbolt panics when it rebalances the only child of a branch.
+const CHILDREN_MIN: usize = 2;
+/// After the two metas. Without a freelist, bbolt reads the whole tree when it opens the file.
+const FREELIST_PAGE: u64 = 2;
+
+/// Passes on the bytes of a value.
+pub(super) type Fill<'f> = &'f mut dyn FnMut(Put<'_>) -> Result<(), WriteError>;
+
+/// What the metas say of a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) struct Extent {
+    /// The page of the root bucket.
+    pub root: u64,
+    pub pages: u64,
+}
+
+impl Extent {
+    pub(super) fn bytes(self) -> u64 {
+        self.pages * PAGE_BYTES as u64
+    }
+}
+
+/// The pages of a file, one after the other.
+pub(super) struct Pages<'o> {
+    /// `None`: pages are only counted.
+    out: Option<Put<'o>>,
+    next: u64,
+}
+
+impl<'o> Pages<'o> {
+    pub(super) fn counted() -> Self {
+        Self { out: None, next: FREELIST_PAGE + 1 }
+    }
+
+    /// Begins the file whose pages were counted as `extent`.
+    pub(super) fn written(extent: Extent, out: Put<'o>) -> Result<Self, WriteError> {
+        let mut pages = Self { out: Some(out), next: 0 };
+        for transaction in [2, 1] {
+            let mut meta = Vec::with_capacity(META_SUMMED_LEN + size_of::<u64>());
+            [MAGIC, VERSION, PAGE_BYTES as u32, 0].into_iter().for_each(|it| meta.put_u32_le(it));
+            for number in [extent.root, 0, FREELIST_PAGE, extent.pages, transaction] {
+                meta.put_u64_le(number);
+            }
+            meta.put_u64_le(meta_checksum(&meta));
+            pages.append(PAGE_META, 0, meta.len(), &mut |put| put(&meta))?;
+        }
+        pages.append(PAGE_FREELIST, 0, 0, &mut |_put| Ok(()))?;
+        Ok(pages)
+    }
+
+    pub(super) fn extent(&self, root: u64) -> Extent {
+        Extent { root, pages: self.next }
+    }
+
+    /// Appends a page with its overflow, and returns its number. `fill` has the `len` bytes after
+    /// the header.
+    fn append(
+        &mut self,
+        flags: u16,
+        count: usize,
+        len: usize,
+        fill: Fill<'_>,
+    ) -> Result<u64, WriteError> {
+        let (id, pages) = (self.next, (PAGE_HEADER_LEN + len).div_ceil(PAGE_BYTES));
+        self.next += pages as u64;
+        let Some(out) = &mut self.out else { return Ok(id) };
+        out(&id.to_le_bytes())?;
+        out([flags, count as u16].map(u16::to_le_bytes).as_flattened())?;
+        out(&(pages as u32 - 1).to_le_bytes())?;
+        let mut filled = 0;
+        fill(&mut |bytes| {
+            filled += bytes.len();
+            out(bytes)
+        })?;
+        if filled != len {
+            return Err(mismatch());
+        }
+        let padding = pages * PAGE_BYTES - PAGE_HEADER_LEN - len;
+        out([0; PAGE_BYTES].get(..padding).unwrap_or_default())?;
+        Ok(id)
+    }
+}
+
+/// The bytes of a file do not fit the lengths that were counted.
+pub(super) fn mismatch() -> WriteError {
+    Fault::system("the rows have changed while the snapshot was written; please report this bug")
+        .into()
+}
+
+/// The value of a row that is a bucket.
+pub(super) fn bucket_value(root: u64) -> [u8; BUCKET_HEADER_LEN] {
+    // The high half is the bucket's sequence, which etcd does not use.
+    u128::from(root).to_le_bytes()
+}
+
+/// A page and its first key.
+type Child = (Vec<u8>, u64);
+
+/// One bucket. Its keys must be added in ascending order.
+pub(super) struct Tree<'t, 'o> {
+    pages: &'t mut Pages<'o>,
+    /// The flags of each element of a leaf.
+    flags: u32,
+    /// The open leaf: the lengths of its keys and values, their bytes, and its size without header.
+    lengths: Vec<[usize; 2]>,
+    rows: Vec<u8>,
+    leaf_len: usize,
+    first_key: Vec<u8>,
+    /// For each height, the pages that have no parent yet. Leaves come first.
+    levels: Vec<Vec<Child>>,
+}
+
+impl<'t, 'o> Tree<'t, 'o> {
+    pub(super) fn new(pages: &'t mut Pages<'o>, flags: u32) -> Self {
+        let (lengths, rows, first_key, levels) = Default::default();
+        Self { pages, flags, lengths, rows, leaf_len: 0, first_key, levels }
+    }
+
+    pub(super) fn add(&mut self, key: &[u8], value: &[u8]) -> Result<(), WriteError> {
+        self.add_with(key, value.len(), &mut |put| put(value))
+    }
+
+    /// Adds a row whose value has `len` bytes. Does not call `fill` while pages are counted.
+    pub(super) fn add_with(
+        &mut self,
+        key: &[u8],
+        len: usize,
+        fill: Fill<'_>,
+    ) -> Result<(), WriteError> {
+        if key.len() > KEY_LEN_MAX {
+            return Err(WriteError::from(Fault::unusable(format!(
+                "a user or role has a name of {} bytes, and etcd's files allow {KEY_LEN_MAX}; \
+                 delete it",
+                key.len()
+            ))));
+        }
+        let (row_len, room) = (ELEMENT_LEN + key.len() + len, LEAF_BYTES - PAGE_HEADER_LEN);
+        if self.leaf_len > 0 && self.leaf_len + row_len > room {
+            self.close_leaf(&mut |_put| Ok(()))?;
+        }
+        if self.leaf_len == 0 {
+            self.first_key = key.to_vec();
+        }
+        self.lengths.push([key.len(), len]);
+        self.rows.extend_from_slice(key);
+        self.leaf_len += row_len;
+        if row_len > room {
+            return self.close_leaf(fill);
+        }
+        if self.pages.out.is_none() {
+            return Ok(());
+        }
+        fill(&mut |bytes| {
+            self.rows.extend_from_slice(bytes);
+            Ok(())
+        })
+    }
+
+    /// Writes the pages that are still open, and returns the root page.
+    pub(super) fn finish(mut self) -> Result<u64, WriteError> {
+        if self.leaf_len > 0 || self.levels.is_empty() {
+            self.close_leaf(&mut |_put| Ok(()))?;
+        }
+        let mut height = 0;
+        loop {
+            let children = self.levels.get_mut(height).map(std::mem::take).unwrap_or_default();
+            // Each level but the highest has kept `CHILDREN_MIN` pages.
+            if let [(_, root)] = children.as_slice() {
+                return Ok(*root);
+            }
+            height += 1;
+            self.write_branch(height, children)?;
+        }
+    }
+
+    /// Writes the open leaf. `rest` has the bytes of its last value that are not in `rows`.
+    fn close_leaf(&mut self, rest: Fill<'_>) -> Result<(), WriteError> {
+        let count = self.lengths.len();
+        let page = self.pages.append(PAGE_LEAF, count, self.leaf_len, &mut |put| {
+            let mut distance = count * ELEMENT_LEN;
+            for &[key, value] in &self.lengths {
+                let element = [self.flags, distance as u32, key as u32, value as u32];
+                put(element.map(u32::to_le_bytes).as_flattened())?;
+                distance = distance + key + value - ELEMENT_LEN;
+            }
+            put(&self.rows)?;
+            rest(put)
+        })?;
+        self.lengths.clear();
+        self.rows.clear();
+        self.leaf_len = 0;
+        let first_key = std::mem::take(&mut self.first_key);
+        self.add_child(0, (first_key, page))
+    }
+
+    fn add_child(&mut self, height: usize, child: Child) -> Result<(), WriteError> {
+        let Some(level) = self.levels.get_mut(height) else {
+            self.levels.push(vec![child]);
+            return Ok(());
+        };
+        level.push(child);
+        if level.len() < CHILDREN + CHILDREN_MIN {
+            return Ok(());
+        }
+        let children = level.drain(..CHILDREN).collect();
+        self.write_branch(height + 1, children)
+    }
+
+    fn write_branch(&mut self, height: usize, children: Vec<Child>) -> Result<(), WriteError> {
+        let len = children.iter().map(|(key, _)| ELEMENT_LEN + key.len()).sum();
+        let page = self.pages.append(PAGE_BRANCH, children.len(), len, &mut |put| {
+            let mut distance = children.len() * ELEMENT_LEN;
+            for (key, page) in &children {
+                put([distance as u32, key.len() as u32].map(u32::to_le_bytes).as_flattened())?;
+                put(&page.to_le_bytes())?;
+                distance = distance + key.len() - ELEMENT_LEN;
+            }
+            children.iter().try_for_each(|(key, _)| put(key))
+        })?;
+        let (first_key, _) = children.into_iter().next().unwrap_or_default();
+        self.add_child(height, (first_key, page))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Buf;
+
+    use super::*;
+
+    /// A tree with one leaf for each row.
+    fn build(pages: &mut Pages<'_>, rows: u32) -> Extent {
+        let mut tree = Tree::new(pages, 0);
+        for number in 0..rows {
+            tree.add(&number.to_be_bytes(), b"").unwrap();
+            tree.close_leaf(&mut |_put| Ok(())).unwrap();
+        }
+        let root = tree.finish().unwrap();
+        pages.extent(root)
+    }
+
+    /// Appends the depth of each leaf below `page`. Returns the number of pages.
+    fn walk(file: &[u8], page: u64, depth: usize, leaves: &mut Vec<usize>) -> u64 {
+        let mut bytes = &file[page as usize * PAGE_BYTES..];
+        assert_eq!(bytes.get_u64_le(), page);
+        let (flags, count, _) = (bytes.get_u16_le(), bytes.get_u16_le(), bytes.get_u32_le());
+        if flags == PAGE_LEAF {
+            leaves.push(depth);
+            return 1;
+        }
+        assert!(usize::from(count) >= CHILDREN_MIN, "page {page} has {count} children");
+        let children = (0..count).map(|_| (bytes.get_u64_le(), bytes.get_u64_le()).1);
+        1 + children.map(|child| walk(file, child, depth + 1, leaves)).sum::<u64>()
+    }
+
+    #[test]
+    fn no_branch_has_one_child_and_all_leaves_have_one_depth() {
+        for rows in [0, 1, 2, 100, 101, 102, 103, 201, 202, 10_101, 10_102, 10_202] {
+            let (extent, mut file) = (build(&mut Pages::counted(), rows), Vec::new());
+            let mut put = |bytes: &[u8]| {
+                file.extend_from_slice(bytes);
+                Ok(())
+            };
+            assert_eq!(build(&mut Pages::written(extent, &mut put).unwrap(), rows), extent);
+            assert_eq!(file.len() as u64, extent.bytes());
+            let mut leaves = Vec::new();
+            assert_eq!(FREELIST_PAGE + 1 + walk(&file, extent.root, 0, &mut leaves), extent.pages);
+            assert_eq!(leaves, vec![leaves[0]; rows.max(1) as usize], "{rows} rows");
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! Reads the rows of a checkpoint.
+//!
+//! A RocksDB snapshot would not do for a long read: [`crate::store::Store::reclaim`] removes rows
+//! from it, and its cursors keep memtables in memory and push other blocks out of the cache.
+
+use std::path::Path;
+
+use rocksdb::{BlockBasedOptions, Cache, DB, Options};
+
+use super::checkpoint::Checkpoint;
+use crate::domain::Fault;
+use crate::store::columns::Column;
+use crate::store::engine::Reads;
+use crate::store::engine::rocks::{RocksEngine, fault};
+
+/// Rows are read in their order, so only the newest blocks are used again.
+const CACHE_BYTES: usize = 1 << 20;
+/// Each open table keeps its index in memory. RocksDB accepts no lower number.
+const OPEN_FILES: i32 = 20;
+
+/// The rows of one moment, whatever the store writes or compacts afterwards.
+#[derive(Debug)]
+pub struct Frozen {
+    /// Declared first, so that it is closed before its files are removed.
+    engine: RocksEngine,
+    checkpoint: Checkpoint,
+}
+
+impl Frozen {
+    pub fn open(checkpoint: Checkpoint) -> Result<Self, Fault> {
+        let mut table = BlockBasedOptions::default();
+        table.set_block_cache(&Cache::new_lru_cache(CACHE_BYTES));
+        let mut options = Options::default();
+        options.set_block_based_table_factory(&table);
+        options.set_max_open_files(OPEN_FILES);
+        options.set_max_file_opening_threads(1);
+        // The kernel would not read ahead otherwise.
+        options.set_advise_random_on_open(false);
+        let columns = Column::ALL.map(|column| (column.name(), options.clone()));
+        let db = DB::open_cf_with_opts_for_read_only(&options, checkpoint.path(), columns, false);
+        let db = db.map_err(|error| fault(checkpoint.path(), &error))?;
+        Ok(Self { engine: RocksEngine::read_only(db), checkpoint })
+    }
+
+    pub fn reads(&self) -> &dyn Reads {
+        &self.engine
+    }
+
+    /// The directory of the checkpoint. It is removed with all that is in it.
+    pub fn path(&self) -> &Path {
+        self.checkpoint.path()
+    }
+}

@@ -111,7 +111,7 @@ async fn a_pod_with_data_keeps_it_and_uses_the_token_up() {
 async fn unmanaged_pods_are_announced_by_the_restored_one() {
     let (mut set, directory) = lost().await;
     restore_from(&mut set, &directory.path().join("a.db"), "one");
-    set.variables.push(("METASTORE_MANAGE_MEMBERS", "false"));
+    set.variables.extend([("METASTORE_MANAGE_MEMBERS", "false"), ("METASTORE_REPLICAS", "3")]);
     set.scale(3).await;
     set.settled(3).await;
 }

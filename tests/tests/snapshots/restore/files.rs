@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -193,22 +194,27 @@ async fn counts_and_sizes_are_those_of_a_store_that_applied_the_writes() {
 #[tokio::test]
 #[ignore = "writes a million keys: make test-backups"]
 async fn a_revision_with_a_million_deletes_is_restored_in_bounded_memory() {
+    const SLOW: Duration = Duration::from_secs(600);
     let Some(site) = Site::new() else { return };
     let (etcd, target) = (site.etcd().await, site.path("data"));
     Values::of(100).fill(&etcd.client(), "k", 0..1_000_000, |_| 0).await;
-    etcd.client().delete(delete_everything()).await.unwrap();
+    // On a slow machine the request times out, and etcd goes on with the delete.
+    etcd.client().delete(delete_everything()).await.ok();
+    let is_empty =
+        async || (etcd.client().range(key(numbered("k", 0))).await.ok()?.count == 0).then_some(());
+    eventually("etcd has deleted the keys", SLOW, is_empty).await;
     let expected = etcd.client().hash_kv(pb::HashKvRequest::default()).await.unwrap().hash;
     let file = site.save(&etcd).await;
     drop(etcd);
     let mut process =
         site.launch(&[&["restore", text(&file), "--data-dir", text(&target)], MOVE].concat());
-    let mut peak = 0;
-    let status = eventually("the restore ends", std::time::Duration::from_secs(600), async || {
+    let (mut peak, since) = (0, Instant::now());
+    let status = eventually("the restore ends", SLOW, async || {
         peak = process.peak_if_running().unwrap_or(peak);
         process.has_ended()
     });
     assert!(status.await.success());
-    eprintln!("the restore took at most {} MiB", peak >> 20);
+    eprintln!("the restore took {:?} and {} MiB", since.elapsed(), peak >> 20);
     assert!(peak < 320 << 20, "{peak} bytes");
     let mut core = Core::launch_on(&target, &[]);
     core.ready().await;

@@ -22,6 +22,7 @@ before = $(abspath $(or $(BEFORE),$(cache)/released/$(released)/metastore-core))
 
 .PHONY: help run build test test-pod test-replicas test-chart test-run test-builds test-kubernetes test-cluster test-upgrade
 .PHONY: test-migration keep-data test-etcd verify lint fix sim crashes abuse fuzz bench image tidy
+.PHONY: test-backups keep-backup
 
 help: ## Print this list.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -64,6 +65,7 @@ test-builds: ## Test the builds that users run: that of `make run`, and the Dock
 test-kubernetes: ## Run a Kubernetes API server on the pod, and on three members that fail (needs root and Go).
 	@tests/pod/run --cluster
 	@tests/pod/run --members
+	@tests/pod/run --moved
 
 verify: lint test ## Run `make lint` and `make test`; write nothing in the tree.
 
@@ -122,6 +124,19 @@ test-migration: ## Kill core ROUNDS (30) times while it migrates old data, and c
 	export $(call binaries,debug); \
 	cargo build --workspace --bins --tests --locked; \
 	METASTORE_TESTS_ROUNDS=$(or $(ROUNDS),30) cargo test --workspace --locked --test formats -- --nocapture during_a_migration
+
+test-backups: ## Run the long tests of backups: ROUNDS (30) random moments, and five minutes without the object store.
+	@. .ci/env; \
+	export $(call binaries,debug) METASTORE_TESTS_ROUNDS=$(or $(ROUNDS),30); \
+	cargo build --workspace --bins --tests --locked; \
+	cargo test --workspace --locked --test snapshots -- --nocapture --ignored; \
+	cargo test --workspace --locked --test backups -- --nocapture --include-ignored --skip the_programs_write_the_sample
+
+keep-backup: ## Let the programs write the sample of their backup format to tests/released. Only before it is released.
+	@. .ci/env; \
+	export $(call binaries,debug); \
+	cargo build --workspace --bins --tests --locked; \
+	cargo test --workspace --locked --test backups -- --ignored the_programs_write_the_sample
 
 keep-data: $(before) ## Let the last release write its data directories and its responses to tests/released.
 	@. .ci/env; \

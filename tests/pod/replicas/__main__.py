@@ -19,7 +19,7 @@ from cluster.agent import Agent
 from cluster.stories import RESTRICTED
 from kubelet.node import Node
 from kubelet.pod import Pod
-from replicas import security  # noqa: F401 (it adds its scenarios)
+from replicas import backups, security  # noqa: F401 (they add their scenarios)
 from replicas.plane import Plane
 from replicas.release import Release, Step
 from replicas.scenarios import SCENARIOS, Skipped
@@ -89,7 +89,7 @@ def run(plane: Plane, agent: Agent, name: str, logs: Path | None) -> Result:
     for it in [release, *release.others]:
         if it.load:
             it.load.stop()
-    release.kubectl("delete", "statefulsets,pods,pvc", "--all", "--force", "--grace-period=0", "--wait=false")
+    release.kubectl("delete", "statefulsets,jobs,pods,pvc", "--all", "--force", "--grace-period=0", "--wait=false")
     return result
 
 

@@ -9,6 +9,7 @@ from kubelet.node import GATEWAY
 CONTROLLERS = [
     "statefulset",
     "disruption",
+    "job",
     "endpointslice",
     "garbagecollector",
     "serviceaccount",

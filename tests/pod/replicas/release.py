@@ -181,8 +181,8 @@ class Release:
         """The id of each member by its name."""
         return {it.get("name", ""): it["ID"] for it in self.etcdctl(ordinal, "member", "list")["members"]}
 
-    def metric(self, ordinal: int, name: str) -> float:
-        with urllib.request.urlopen(f"http://{self.pod(ordinal).address}:2379/metrics", timeout=5) as response:
+    def metric(self, ordinal: int, name: str, port: int = 2379) -> float:
+        with urllib.request.urlopen(f"http://{self.pod(ordinal).address}:{port}/metrics", timeout=5) as response:
             found = re.search(rf"^{name} (\S+)$", response.read().decode(), re.MULTILINE)
         assert found, f"pod {ordinal} has no metric {name}"
         return float(found[1])

@@ -8,7 +8,7 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::checkpoints::{Checkpoints, distrust};
+use super::checkpoints::Checkpoints;
 use super::service::AdminService;
 use crate::api::worker::context::Context;
 use crate::clock;
@@ -49,7 +49,8 @@ fn unreadable(fault: &Fault) -> Status {
 
 fn to_wire(entry: DatedEntry) -> pb::LogEntry {
     let DatedEntry { index, term, revision, unix_ms, payload } = entry;
-    pb::LogEntry { index, term, revision: revision.unwrap_or_default(), unix_ms, payload }
+    let [revision, unix_ms] = [revision, unix_ms].map(Option::unwrap_or_default);
+    pb::LogEntry { index, term, revision, unix_ms, payload }
 }
 
 #[tonic::async_trait]
@@ -69,14 +70,14 @@ impl Backups for BackupsService {
         request: Request<pb::ReadLogRequest>,
     ) -> Result<Response<pb::ReadLogResponse>, Status> {
         let (context, from_index) = (&self.admin.worker()?.context, request.get_ref().from_index);
-        if let Some(why) = distrust(&self.admin.status) {
+        if let Some(why) = self.admin.status.distrust() {
             return Err(Status::failed_precondition(why));
         }
         let LogBatch { entries, previous_term, first_index, applied_index, revision } =
             self.read(context, from_index).await?;
         // The revisions are on the disk, for which the admin thread never waits.
         let reader = context.replica.reader.clone();
-        let dated = tokio::task::spawn_blocking(move || reader.date(entries, clock::unix_ms()));
+        let dated = tokio::task::spawn_blocking(move || reader.date(entries));
         let entries = dated.await.map_err(stopping)?.map_err(|fault| unreadable(&fault))?;
         Ok(Response::new(pb::ReadLogResponse {
             entries: entries.into_iter().map(to_wire).collect(),
@@ -93,8 +94,7 @@ impl Backups for BackupsService {
         &self,
         request: Request<pb::KeepLogRequest>,
     ) -> Result<Response<pb::KeepLogResponse>, Status> {
-        let pb::KeepLogRequest { is_enabled, stored_index } = request.into_inner();
-        let stored_index = is_enabled.then_some(stored_index);
+        let stored_index = request.get_ref().stored_index;
         self.admin.status.stored_log.report(stored_index, clock::monotonic_ms());
         Ok(Response::new(pb::KeepLogResponse {}))
     }

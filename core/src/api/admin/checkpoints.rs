@@ -19,7 +19,9 @@ use crate::api::worker::context::Context;
 use crate::clock;
 use crate::disk::faults::{cause, io_fault};
 use crate::domain::Fault;
-use crate::replica::{Checkpoint, FORMAT, Frozen, KvHash, Level, MemberStatus, Summary};
+use crate::replica::{
+    Checkpoint, FORMAT, Frozen, KvHash, Level, MemberStatus, Summary, has_unfinished_change,
+};
 
 /// A scheduled backup and one that an operator asks for.
 const HELD_MAX: usize = 2;
@@ -29,6 +31,12 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const NICE: i32 = 10;
 
 type Message = Result<pb::HeldCheckpoint, Status>;
+
+struct Taken {
+    frozen: Frozen,
+    files: Vec<pb::CheckpointFile>,
+    unix_ms: i64,
+}
 
 #[derive(Debug)]
 pub(super) struct Checkpoints {
@@ -51,7 +59,7 @@ impl Checkpoints {
         context: &Arc<Context>,
     ) -> Result<mpsc::Receiver<Message>, Status> {
         let status = &context.replica.status;
-        if let Some(why) = distrust(status) {
+        if let Some(why) = status.distrust() {
             return Err(Status::failed_precondition(why));
         }
         // A checkpoint flushes, and a flush that fails ends the member.
@@ -87,59 +95,73 @@ impl Checkpoints {
         runtime: &Handle,
     ) -> Result<(), Status> {
         let status = &*context.replica.status;
+        let (since_ms, was_low) = (clock::monotonic_ms(), status.space.level() == Level::Low);
+        // Waits for a moment. Returns whether the sidecar still wants the checkpoint.
+        let goes_on = || {
+            let held_ms = clock::monotonic_ms() - since_ms;
+            if let Some(why) = excess(status, was_low, held_ms).or_else(|| status.distrust()) {
+                return Err(Status::aborted(why));
+            }
+            Ok(runtime.block_on(async { timeout(POLL_INTERVAL, stream.closed()).await }).is_err())
+        };
         let failed = |fault: Fault| {
             if fault.is_damaged_store() {
                 status.integrity.request_check();
             }
             Status::internal(format!("the checkpoint cannot be read: {}", cause(&fault)))
         };
-        let (since_ms, was_low) = (clock::monotonic_ms(), status.space.level() == Level::Low);
-        status.stored_log.set_checkpoint(status.applied_index());
-        let data_dir = context.settings().member.absolute_data_dir();
-        let checkpoint = context.replica.reader.checkpoint(&data_dir, rand::random());
-        let described = checkpoint.and_then(|checkpoint| self.describe(context, checkpoint));
-        let (message, _checkpoint) = described.map_err(failed)?;
-        drop(stream.try_send(Ok(message)));
-        while runtime.block_on(async { timeout(POLL_INTERVAL, stream.closed()).await }).is_err() {
-            let held_ms = clock::monotonic_ms() - since_ms;
-            if let Some(why) = excess(status, was_low, held_ms).or_else(|| distrust(status)) {
-                return Err(Status::aborted(why));
+        let taken = loop {
+            match take(context).map_err(failed)? {
+                Some(taken) => break taken,
+                None if goes_on()? => {}
+                None => return Ok(()),
             }
-        }
+        };
+        drop(stream.try_send(Ok(self.describe(context, &taken).map_err(failed)?)));
+        while goes_on()? {}
         Ok(())
     }
 
-    fn describe(
-        &self,
-        context: &Context,
-        checkpoint: Checkpoint,
-    ) -> Result<(pb::HeldCheckpoint, Frozen), Fault> {
-        let unix_ms = clock::unix_ms();
+    fn describe(&self, context: &Context, taken: &Taken) -> Result<pb::HeldCheckpoint, Fault> {
+        let Taken { frozen, files, unix_ms } = taken;
         // Only now: the flush took locks that the consensus thread needs.
         let _same_priority = setpriority_process(None, NICE);
-        let files = files(&checkpoint).map_err(|it| io_fault(checkpoint.path(), "read", &it))?;
-        let (frozen, mut known) = (Frozen::open(checkpoint)?, self.hash.lock());
+        let mut known = self.hash.lock();
         let Summary { state, keys, users } = Summary::of(frozen.reads(), *known)?;
         *known = Some(keys);
-        let message = pb::HeldCheckpoint {
+        Ok(pb::HeldCheckpoint {
             directory: frozen.path().to_string_lossy().into_owned(),
-            files,
+            files: files.clone(),
             cluster_id: context.identity.cluster_id,
             member_id: context.identity.member_id,
             applied_index: state.applied_index,
             applied_term: state.applied_term,
             revision: state.revision,
             compacted_revision: state.compacted,
-            unix_ms,
+            unix_ms: *unix_ms,
             hash_kv: keys.hash,
             auth_changes: users.0,
             auth_checksum: users.1,
             keys: state.totals.live_rows,
             storage_format: FORMAT,
             version: env!("CARGO_PKG_VERSION").to_owned(),
-        };
-        Ok((message, frozen))
+        })
     }
+}
+
+/// `None`: a large delete is being written, and a backup must not have a part of it.
+fn take(context: &Context) -> Result<Option<Taken>, Fault> {
+    let (reader, status) = (&context.replica.reader, &context.replica.status);
+    if reader.has_unfinished_change()? {
+        return Ok(None);
+    }
+    status.stored_log.set_checkpoint(status.applied_index());
+    let data_dir = context.settings().member.absolute_data_dir();
+    let (checkpoint, unix_ms) = (reader.checkpoint(&data_dir, rand::random())?, clock::unix_ms());
+    let files = files(&checkpoint).map_err(|error| io_fault(checkpoint.path(), "read", &error))?;
+    let frozen = Frozen::open(checkpoint)?;
+    // One may have begun before the flush.
+    Ok((!has_unfinished_change(frozen.reads())?).then_some(Taken { frozen, files, unix_ms }))
 }
 
 fn files(checkpoint: &Checkpoint) -> io::Result<Vec<pb::CheckpointFile>> {
@@ -150,16 +172,8 @@ fn files(checkpoint: &Checkpoint) -> io::Result<Vec<pb::CheckpointFile>> {
         let end_hash = tables.next().map(|table| table.end_hash).unwrap_or_default();
         Ok(pb::CheckpointFile { name, bytes, end_hash })
     };
-    checkpoint.names()?.into_iter().map(file).collect()
-}
-
-/// Why the data of this member must not get into a backup.
-pub(super) fn distrust(status: &MemberStatus) -> Option<&'static str> {
-    if status.integrity.is_damaged() {
-        return Some("the files of this member are damaged; see docs/operations/recovery.md");
-    }
-    (status.is_different() || status.has_diverged())
-        .then_some("the data of this member differs from the majority's, and is being replaced")
+    // RocksDB never reads its file of options, which would be most of an idle store's backup.
+    checkpoint.names()?.into_iter().filter(|name| !name.starts_with("OPTIONS-")).map(file).collect()
 }
 
 /// Why a checkpoint has to end. One that began on a low disk stays until the disk is full: such a
@@ -198,7 +212,7 @@ mod tests {
         let [healthy, damaged, different] = [(); 3].map(|()| MemberStatus::new());
         damaged.integrity.set_damage(Some("a block".to_owned()));
         different.set_different();
-        assert_eq!(distrust(&healthy), None);
-        assert!(distrust(&damaged).is_some() && distrust(&different).is_some());
+        assert_eq!(healthy.distrust(), None);
+        assert!(damaged.distrust().is_some() && different.distrust().is_some());
     }
 }

@@ -43,6 +43,7 @@ const CANCELLED: &str = "the call has ended";
 const BLOB_TAG: u8 = (3 << 3) | 2;
 
 pub async fn snapshot(call: Call, _request: pb::SnapshotRequest) -> Result<ResponseStream, Status> {
+    check_trust(&call)?;
     let permit = STREAMS.try_acquire().map_err(|_none| {
         Status::resource_exhausted(
             "metastore: this member is sending two snapshots already; try again when one has ended",
@@ -68,9 +69,16 @@ pub async fn snapshot(call: Call, _request: pb::SnapshotRequest) -> Result<Respo
             return outcome.await.unwrap_or_else(|_| Err(status::STOPPED.into())).map(|()| None);
         };
         call.authorize_rpc().await?;
+        check_trust(call)?;
         Ok(Some((response, state)))
     });
     Ok(Box::pin(stream))
+}
+
+/// Wrong rows would get a valid hash, and no restore would notice them.
+fn check_trust(call: &Call) -> Result<(), Status> {
+    let refuse = |why| Status::failed_precondition(format!("metastore: {why}; ask another member"));
+    call.worker.context.replica.status.distrust().map(refuse).map_or(Ok(()), Err)
 }
 
 /// Runs on the thread. Its files are gone on return.

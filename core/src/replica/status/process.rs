@@ -15,6 +15,7 @@ pub enum Phase {
     Draining = 5,
     Faulted = 6,
     Migrating = 7,
+    Restoring = 8,
 }
 
 impl MemberStatus {
@@ -26,6 +27,7 @@ impl MemberStatus {
             5 => Phase::Draining,
             6 => Phase::Faulted,
             7 => Phase::Migrating,
+            8 => Phase::Restoring,
             _ => Phase::Starting,
         }
     }
@@ -35,7 +37,7 @@ impl MemberStatus {
     }
 
     /// While the log is replayed: the entries that are applied, and all that have to be. During a
-    /// migration: the same for rows.
+    /// migration: the same for rows. During a restore: for bytes.
     pub fn replay(&self) -> (u64, u64) {
         let (done, total) = (&self.process.replay_done, &self.process.replay_total);
         (done.load(Ordering::Relaxed), total.load(Ordering::Relaxed))
@@ -96,6 +98,15 @@ impl MemberStatus {
     /// wrong as its data.
     pub fn has_diverged(&self) -> bool {
         self.process.has_diverged.load(Ordering::Relaxed)
+    }
+
+    /// Why the data of this member must not get into a backup or a client's snapshot.
+    pub fn distrust(&self) -> Option<&'static str> {
+        if self.integrity.is_damaged() {
+            return Some("the files of this member are damaged; see docs/operations/recovery.md");
+        }
+        (self.is_different() || self.has_diverged())
+            .then_some("the data of this member differs from the majority's, and is being replaced")
     }
 
     pub(in crate::replica) fn set_diverged(&self) {

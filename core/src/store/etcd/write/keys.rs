@@ -68,10 +68,10 @@ pub(super) fn add_all(
     tree: &mut Tree<'_, '_>,
     check: &mut dyn FnMut() -> Result<(), WriteError>,
 ) -> Result<u64, WriteError> {
-    let mut rows = 0;
+    let mut rows = 0_u64;
     runs.merge(&mut |at, body| {
         rows += 1;
-        if rows % CHECK_ROWS == 0 {
+        if rows.is_multiple_of(CHECK_ROWS) {
             check()?;
         }
         add(reads, at, body, tree)

@@ -1,0 +1,15 @@
+//! etcd's files, written and read: what `etcdctl snapshot save` gets is restored by a real etcd,
+//! and what a real etcd wrote is restored by `metastore-core restore`.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    clippy::print_stderr,
+    reason = "a test fails by panicking, and says what it measured"
+)]
+
+mod interop;
+mod programs;
+mod restore;
+mod save;

@@ -13,7 +13,6 @@
 //! ```
 
 pub mod admin;
-pub mod app;
 pub mod cli;
 pub mod server;
 pub mod validate;

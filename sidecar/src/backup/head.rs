@@ -28,6 +28,8 @@ pub struct Tip {
     /// Only of a backup. The checksum of an entry covers its term, but a backup may lack it.
     pub term: Option<u64>,
     pub revision: i64,
+    /// The number of the next segment.
+    pub next_number: u32,
 }
 
 impl Head {
@@ -72,7 +74,13 @@ impl Head {
 impl Tip {
     pub fn of(segment: &SegmentName) -> Self {
         let position = Position { index: segment.last, checksum: segment.checksum };
-        Self { timeline: segment.timeline, position, term: None, revision: segment.revision }
+        Self {
+            timeline: segment.timeline,
+            position,
+            term: None,
+            revision: segment.revision,
+            next_number: segment.number.saturating_add(1),
+        }
     }
 
     fn of_backup(archive: &Archive, name: &BackupName) -> Result<Option<Self>> {
@@ -82,6 +90,7 @@ impl Tip {
                 position: manifest.position(),
                 term: Some(manifest.term),
                 revision: name.revision,
+                next_number: 0,
             })),
             Err(error) if error.kind == ErrorKind::Damaged => Ok(None),
             Err(error) => Err(error),
@@ -145,6 +154,7 @@ pub fn read_after(log: &impl Log, position: Position, term: Option<u64>) -> Resu
     Ok(Following { relation, entries, applied_index: response.applied_index })
 }
 
+/// Copies the data, because a part of a response would keep its whole buffer in memory.
 pub fn entry(LogEntry { index, term, revision, unix_ms, payload }: LogEntry) -> Entry {
-    Entry { index, term, unix_ms, revision, data: payload }
+    Entry { index, term, unix_ms, revision, data: payload.to_vec().into() }
 }

@@ -12,6 +12,7 @@ use metastore_proto::config::BackupSettings;
 
 use super::head::{Head, Relation, entry, read_after};
 use super::member::{Checkpoint, Log, Member};
+use super::policy::Own;
 
 /// A follower applies what the uploader has stored within this time, unless it lags.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(250);
@@ -24,6 +25,8 @@ pub struct Job<'a> {
     pub settings: &'a BackupSettings,
     /// The member's id; 0 for the command, which must not make its member the uploader.
     pub author: Id,
+    /// Names the lock. It differs between processes, also on copies of one volume.
+    pub holder: Id,
     /// What the caller knows of the object store.
     pub head: Head,
     /// Whether a stored log that is ahead of the member is of another history. Otherwise the member
@@ -36,9 +39,8 @@ pub struct Job<'a> {
 impl Job<'_> {
     /// Also returns the uploaded bytes, which a failed backup has too.
     pub fn run(self) -> (Result<Manifest>, u64) {
-        let holder = if self.author == Id(0) { Id(rand::random()) } else { self.author };
         // This comes first, so an object store that is down costs core no checkpoint.
-        match Upload::begin(self.archive, &self.settings.recipients, holder) {
+        match Upload::begin(self.archive, &self.settings.recipients, self.holder) {
             Ok(mut upload) => (self.upload(&mut upload), upload.uploaded_bytes()),
             Err(error) => (Err(error), 0),
         }
@@ -49,7 +51,9 @@ impl Job<'_> {
             upload.reuse_nothing();
         }
         let checkpoint = self.member.checkpoint(|| upload.renew())?;
-        let manifest = self.describe(&checkpoint)?;
+        let head = Head::read(self.archive, &self.head)?;
+        let (newest, timeline) = (head.backups.last().map(|it| it.timeline), self.timeline(&head)?);
+        let manifest = self.describe(&checkpoint, timeline)?;
         for file in &checkpoint.held.files {
             let end_hash = hex(&file.end_hash);
             if !upload.reuse(&file.name, file.bytes, &end_hash) {
@@ -61,18 +65,25 @@ impl Job<'_> {
         }
         checkpoint.check()?;
         drop(checkpoint);
+        upload.flush()?;
+        // The other timeline may have later writes, which this one would hide.
+        if Some(timeline) != newest
+            && self.archive.backups()?.last().map(|it| it.timeline) != newest
+        {
+            return Err(unavailable("another backup was stored meanwhile: try again"));
+        }
         upload.finish(manifest)
     }
 
     /// The manifest without its files.
-    fn describe(&self, Checkpoint { held, .. }: &Checkpoint) -> Result<Manifest> {
+    fn describe(&self, Checkpoint { held, .. }: &Checkpoint, timeline: Id) -> Result<Manifest> {
         if held.cluster_id != self.archive.cluster_id() {
             return Err(unavailable("core has restarted as a member of another cluster"));
         }
         let last = self.member.read_log(held.applied_index)?.entries.into_iter().next();
         Ok(Manifest {
             name: BackupName {
-                timeline: self.timeline()?,
+                timeline,
                 index: held.applied_index,
                 unix_ms: held.unix_ms.max(0),
                 revision: held.revision,
@@ -94,21 +105,33 @@ impl Job<'_> {
     }
 
     /// The newest timeline if the member's log continues it, and otherwise a new one.
-    fn timeline(&self) -> Result<Id> {
-        let head = Head::read(self.archive, &self.head)?;
-        let new = next_timeline(head.backups.last().map(|it| it.timeline), rand::random());
-        let Some(tip) = head.tip.filter(|_| self.settings.stores_log()) else { return Ok(new) };
+    fn timeline(&self, head: &Head) -> Result<Id> {
+        let Some(tip) = head.tip.filter(|_| self.settings.stores_log()) else {
+            return self.new_timeline(head);
+        };
         for _ in 0..CATCH_UP_ATTEMPTS {
             match read_after(self.member, tip.position, tip.term)?.relation {
                 Relation::Continues => return Ok(tip.timeline),
-                Relation::Gone | Relation::Differs => return Ok(new),
+                Relation::Gone | Relation::Differs => return self.new_timeline(head),
                 Relation::Behind => sleep(CATCH_UP_PAUSE),
             }
         }
         if (self.is_rewound)(tip.position.index) {
-            return Ok(new);
+            return self.new_timeline(head);
         }
         Err(unavailable("this member lags behind the stored log: back up another one"))
+    }
+
+    /// A restore takes the newest timeline, so only a member with the cluster's data may start one.
+    fn new_timeline(&self, head: &Head) -> Result<Id> {
+        let newest = head.backups.last().map(|it| it.timeline);
+        if newest.is_some() && !Own::of(&self.member.observe()?).is_some_and(|own| own.is_current) {
+            return Err(unavailable(
+                "this member has no leader or lags, so its backup could hide newer ones: back up \
+                another member, or set another METASTORE_BACKUP_URL",
+            ));
+        }
+        Ok(next_timeline(newest, rand::random()))
     }
 }
 

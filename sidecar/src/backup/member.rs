@@ -73,7 +73,7 @@ impl Member {
     /// Core keeps the entries from `stored_index` on; all of them for 0.
     pub fn keep_log(&self, stored_index: u64) -> Result<()> {
         let mut client = self.client.clone();
-        let call = client.keep_log(KeepLogRequest { is_enabled: true, stored_index });
+        let call = client.keep_log(KeepLogRequest { stored_index });
         self.runtime.block_on(within(KEEP_DEADLINE, call)).map(drop).map_err(failed)
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use metastore_proto::backup::{Archive, Id, now_ms};
+use metastore_proto::backup::{Archive, BackupName, Id, now_ms};
 use tracing::{debug, info};
 
 use super::context::Context;
@@ -19,34 +19,39 @@ pub(super) struct Backup {
     pub(super) head: Head,
     pub(super) is_rewound: bool,
     pub(super) prunes: bool,
+    /// A full object store needs that. It also deletes the pieces of the failed attempt.
+    pub(super) prunes_after_failure: bool,
 }
 
 impl Backup {
     /// Returns whether the backup is stored.
     pub(super) fn run(self) -> bool {
         let Context { settings, member, report, .. } = &*self.context;
-        let (started, author) = (Instant::now(), Id(self.own.id));
+        let (started, holder) = (Instant::now(), Id(self.own.boot_id));
         let job = Job {
             member,
             member_name: &self.own.name,
             archive: &self.archive,
             settings,
-            author,
+            author: Id(self.own.id),
+            holder,
             head: self.head,
             is_rewound: &|_| self.is_rewound,
             is_full: false,
         };
         let (made, uploaded_bytes) = job.run();
         report.metrics.uploaded_bytes.inc_by(uploaded_bytes);
-        let Some(manifest) = report.record(Step::Backup, made) else { return false };
-        let (revision, bytes, took) = (manifest.name.revision, manifest.bytes(), started.elapsed());
-        let timeline = manifest.name.timeline;
-        info!(revision, bytes, uploaded_bytes, %timeline, ?took, "a backup is stored");
-        if self.prunes {
-            let pruned = self.archive.prune(&settings.keep, now_ms(), author);
+        let stored = report.record(Step::Backup, made);
+        if let Some(manifest) = &stored {
+            let BackupName { revision, timeline, .. } = manifest.name;
+            let (bytes, took) = (manifest.bytes(), started.elapsed());
+            info!(revision, bytes, uploaded_bytes, %timeline, ?took, "a backup is stored");
+        }
+        if self.prunes && (stored.is_some() || self.prunes_after_failure) {
+            let pruned = self.archive.prune(&settings.keep, now_ms(), holder);
             let pruned = report.record(Step::Retention, pruned);
             debug!(?pruned, "retention has run");
         }
-        true
+        stored.is_some()
     }
 }

@@ -88,6 +88,7 @@ impl Shipper {
         Some(Segment {
             timeline: self.tip.timeline,
             member: Id(member),
+            number: self.tip.next_number,
             follows: self.tip.position,
             until_ms: self.complete_ms,
             entries: self.entries.get(..=last)?.to_vec(),

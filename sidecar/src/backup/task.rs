@@ -38,6 +38,8 @@ pub(super) struct Task {
     followed: Option<(u64, Id)>,
     /// When a newer timeline of another history last appeared.
     rivalled: Option<Instant>,
+    /// When a backup last started that runs retention even if it fails.
+    pruned: Option<Instant>,
     /// Returns whether the backup succeeded.
     running: Option<JoinHandle<bool>>,
     /// When the last backup of this process ended, and the failures in a row until then.
@@ -64,6 +66,7 @@ impl Task {
             shipped: None,
             followed: None,
             rivalled: None,
+            pruned: None,
             running: None,
             ended: None,
         }
@@ -134,20 +137,23 @@ impl Task {
     fn list(&mut self, own: &Own) -> Result<()> {
         self.head = Head::read(&self.archive, &self.head)?;
         if self.waits.is_backup_due() && self.running.is_none() {
-            let activity = self.archive.last_upload_activity(Id(own.id))?;
+            let activity = self.archive.last_upload_activity(Id(own.boot_id))?;
             if activity > self.upload_activity {
                 self.upload_activity = activity;
                 self.waits.note_upload(Instant::now());
             }
         }
         if is_older(self.proof_read, self.poll_interval().max(DUE_POLL)) {
-            // A damaged proof is no proof, and no reason to stop the backups.
-            let proof = match self.archive.proof() {
-                Err(error) if error.kind == ErrorKind::Damaged => None,
-                read => read?,
-            };
             self.proof_read = Some(Instant::now());
-            self.context.report.update(|state| state.verified_ms = proof.map(|it| it.verified_ms));
+            match self.archive.proof() {
+                Ok(proof) => {
+                    self.context
+                        .report
+                        .update(|it| it.verified_ms = proof.map(|it| it.verified_ms));
+                }
+                // The proof grows old then, which the alert reports. Backups do not need it.
+                Err(error) => debug!(%error, "the sidecar cannot read the last proof"),
+            }
         }
         Ok(())
     }
@@ -271,7 +277,13 @@ impl Task {
         if self.relation != Some(Relation::Continues) {
             self.context.keep_from.store(0, Ordering::Relaxed);
         }
+        let prunes_after_failure =
+            !self.head.backups.is_empty() && is_older(self.pruned, self.context.settings.interval);
+        if prunes_after_failure {
+            self.pruned = Some(Instant::now());
+        }
         let backup = Backup {
+            prunes_after_failure,
             context: Arc::clone(&self.context),
             archive: self.archive.clone(),
             own: own.clone(),

@@ -30,6 +30,7 @@ fn make(settings: &Settings, repository: &Repository, is_full: bool) -> Result<S
         archive: &archive,
         settings: &settings.backup,
         author: Id(0),
+        holder: Id(rand::random()),
         head: Head::default(),
         is_rewound: &|index| observe().is_ok_and(|own| own.is_current && own.commit_index < index),
         is_full,

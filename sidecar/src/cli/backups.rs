@@ -78,10 +78,7 @@ fn cluster(archive: &Archive) -> Result<Cluster> {
         to_revision: span.last_revision,
         timeline: span.timeline,
     };
-    let proof = match archive.proof() {
-        Err(error) if error.kind == ErrorKind::Damaged => None,
-        read => read?,
-    };
+    let proof = archive.proof().unwrap_or_default();
     Ok(Cluster {
         cluster_id: id(archive.cluster_id()),
         source: archive.location().to_string(),

@@ -7,4 +7,5 @@ pub mod serve;
 pub mod status;
 pub mod validate;
 
+pub mod app;
 mod process;

@@ -8,8 +8,8 @@ use metastore_proto::config::{self, ConfigError, LogFormat, Review, Settings, Wa
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{error, info, warn};
 
-use crate::app::telemetry::{self, Verbosity};
-use crate::app::{Start, tasks};
+use crate::cli::app::telemetry::{self, Verbosity};
+use crate::cli::app::{Start, tasks};
 use crate::cli::process::{EXIT_CONFIGURATION, EXIT_SOFTWARE, EXIT_UNAVAILABLE, refuse, runtime};
 use crate::reload::Warnings;
 use crate::server::listen;

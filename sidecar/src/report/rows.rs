@@ -120,7 +120,7 @@ fn backups(backup: &Backup) -> Vec<Row> {
         row("last backup", ago(backup.backup_age_ms), note).at(level),
         match backup.log_interval_ms {
             0 => row("log", "not stored", ""),
-            ms => row("log stored until", ago(backup.log_age_ms), every(ms)),
+            ms => row("log stored", ago(backup.log_age_ms), every(ms)),
         },
         row("last proof", ago(backup.verified_age_ms), "by metastore-core verify"),
         row("uploader", if backup.is_uploader { "this member" } else { uploader }, ""),

@@ -84,7 +84,10 @@ impl BackupName {
     }
 }
 
-/// What the name of a log segment says. Within a timeline, names sort by their last index.
+/// Segments in one directory. A file system lists only whole directories.
+const SEGMENTS_PER_DIRECTORY: u32 = 1000;
+
+/// What the name of a log segment says. Values sort by their last index, and paths by `number`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SegmentName {
     pub timeline: Id,
@@ -95,27 +98,42 @@ pub struct SegmentName {
     pub follows: Id,
     /// The checksum of the entry `last`.
     pub checksum: Id,
-    /// The time of the entry `first`.
+    /// The time of the first entry with data; 0: it has none.
     pub first_ms: i64,
     /// The member knew no later entry until this time.
     pub until_ms: i64,
     /// The store has at least this revision after the entry `last`.
     pub revision: i64,
     pub member: Id,
+    /// One more than that of the segment that it follows; 0 after a backup.
+    pub number: u32,
 }
 
 impl SegmentName {
+    /// The directory of this segment, and those after it.
+    pub(crate) fn directories(&self) -> impl Iterator<Item = String> + use<> {
+        let timeline = self.timeline;
+        let numbers = self.number / SEGMENTS_PER_DIRECTORY..;
+        numbers.map(move |thousands| format!("{LOG}/{timeline}/{thousands:07}"))
+    }
+
     pub fn path(&self) -> String {
-        let Self { timeline, last, first, follows, checksum, first_ms, until_ms, .. } = self;
+        let Self { last, first, follows, checksum, first_ms, until_ms, .. } = self;
         let Self { revision, member, .. } = self;
-        let range = format!("{last:020}-{first}-{follows}-{checksum}");
-        format!("{LOG}/{timeline}/{range}-{first_ms}-{until_ms}-{revision}-{member}")
+        let directory = self.directories().next().unwrap_or_default();
+        let number = self.number % SEGMENTS_PER_DIRECTORY;
+        let range = format!("{number:03}-{last:020}-{first}-{follows}-{checksum}");
+        format!("{directory}/{range}-{first_ms}-{until_ms}-{revision}-{member}")
     }
 
     pub(crate) fn parse(path: &str) -> Option<Self> {
         let mut fields = Fields::of(path.strip_prefix(LOG)?);
         let name = Self {
             timeline: fields.id()?,
+            number: fields
+                .number::<u32>()?
+                .checked_mul(SEGMENTS_PER_DIRECTORY)?
+                .checked_add(fields.number()?)?,
             last: fields.number()?,
             first: fields.number()?,
             follows: fields.id()?,
@@ -158,8 +176,8 @@ mod tests {
 
     const BACKUP: &str = "backups/00000001000000aa-00000000000000000042-1772366400000-7-\
         0000000000000000-00000000000000bb.json";
-    const SEGMENT: &str = "log/00000001000000aa/00000000000000000050-43-00000000000000cc-\
-        00000000000000dd-1772366401000-1772366410000-15-00000000000000bb";
+    const SEGMENT: &str = "log/00000001000000aa/0000002/007-00000000000000000050-43-\
+        00000000000000cc-00000000000000dd-1772366401000-1772366410000-15-00000000000000bb";
 
     #[test]
     fn names_of_format_1_are_read() {
@@ -167,7 +185,7 @@ mod tests {
         assert_eq!((backup.index, backup.revision, backup.member), (42, 7, Id(0xbb)));
         let segment = SegmentName::parse(SEGMENT).unwrap();
         assert_eq!((segment.first, segment.last, segment.follows), (43, 50, Id(0xcc)));
-        assert_eq!(segment.timeline, backup.timeline);
+        assert_eq!((segment.timeline, segment.number), (backup.timeline, 2007));
     }
 
     #[test]

@@ -22,7 +22,7 @@ const ENTRY_HEADER_BYTES: usize = 28;
 pub struct Entry {
     pub index: u64,
     pub term: u64,
-    /// The wall clock when the entry was made.
+    /// The leader's wall clock when it took the entry; 0: the entry has no time.
     pub unix_ms: i64,
     /// The store's revision after the entry; 0: not known.
     pub revision: i64,
@@ -59,6 +59,8 @@ impl Position {
 pub struct Segment {
     pub timeline: Id,
     pub member: Id,
+    /// See [`SegmentName::number`].
+    pub number: u32,
     /// The entry before the first one.
     pub follows: Position,
     /// The member knew no later entry until this time; 0: it has later ones.
@@ -75,16 +77,18 @@ impl Segment {
         else {
             return Err(Error::usage("a log segment needs consecutive entries"));
         };
+        let with_data = self.entries.iter().find(|entry| !entry.data.is_empty());
         Ok(SegmentName {
             timeline: self.timeline,
             last: last.index,
             first: first.index,
             follows: self.follows.checksum,
             checksum: last.position().checksum,
-            first_ms: first.unix_ms.max(0),
+            first_ms: with_data.map_or(0, |entry| entry.unix_ms.max(0)),
             until_ms: self.until_ms.max(last.unix_ms).max(0),
             revision: self.entries.iter().map(|entry| entry.revision).fold(0, i64::max),
             member: self.member,
+            number: self.number,
         })
     }
 

@@ -70,13 +70,13 @@ impl Catalog {
     /// segment that ends with the entry that the next one follows, or else one that has this index.
     /// The reader compares the checksums at each joint again.
     pub(super) fn chain(&self, timeline: Id) -> Vec<Link> {
-        let mut rest = self.segments_of(timeline);
+        let all = self.segments_of(timeline);
         let mut chain = Vec::new();
-        let mut next = rest.last().map(|&segment| Link { segment, last: segment.last });
+        let mut next = all.last().map(|&segment| Link { segment, last: segment.last });
         while let Some(link) = next {
             chain.push(link);
             let (index, checksum) = (link.segment.first.saturating_sub(1), link.segment.follows);
-            let (before, after) = rest.split_at(rest.partition_point(|it| it.last < index));
+            let (before, after) = all.split_at(all.partition_point(|it| it.last < index));
             let mut ends_there = after.iter().take_while(|it| it.last == index);
             let exact = ends_there.find(|it| it.checksum == checksum || checksum == Id(0));
             let around = || after.iter().find(|it| it.first <= index && index < it.last);
@@ -84,9 +84,6 @@ impl Catalog {
                 Some(&segment) => Some(Link { segment, last: index }),
                 None => before.last().map(|&segment| Link { segment, last: segment.last }),
             };
-            if exact.is_some() {
-                rest = before;
-            }
         }
         chain.reverse();
         chain

@@ -15,6 +15,9 @@ pub struct Plan {
 
 /// Takes the newest timeline that has the moment, and its last backup that is not later.
 pub fn plan(catalog: &Catalog, until: Until) -> Result<Plan> {
+    if until == Until::Newest {
+        check_newest(&catalog.spans())?;
+    }
     for backups in catalog.timelines().rev() {
         let is_before = |backup: &&BackupName| match until {
             Until::Newest => true,
@@ -42,6 +45,23 @@ pub fn plan(catalog: &Catalog, until: Until) -> Result<Plan> {
         }
     }
     Err(not_stored(&catalog.spans(), until))
+}
+
+/// Refuses to take the newest timeline if an older one has later writes.
+fn check_newest(spans: &[Span]) -> Result<()> {
+    let Some(newest) = spans.last() else { return Ok(()) };
+    let is_later = |span: &&Span| {
+        span.timeline != newest.timeline
+            && span.last_ms > newest.last_ms
+            && span.last_revision > newest.last_revision
+    };
+    let Some(later) = spans.iter().rfind(is_later) else { return Ok(()) };
+    Err(Error::usage(format!(
+        "the newest moment is not clear: the newest timeline ends at {}, and an older one at {}; \
+        name the time to restore",
+        end_of(newest),
+        end_of(later)
+    )))
 }
 
 fn needed(backup: &BackupName, links: &[Link], until: Until) -> Vec<Link> {

@@ -8,6 +8,7 @@ use crate::backup::format::names::{BackupName, SegmentName};
 
 const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;
+const CLOCK_SKEW_MS: i64 = 600_000;
 /// The epoch was a Thursday, and weeks begin on Monday.
 const MONDAY_MS: i64 = 4 * DAY_MS;
 
@@ -32,9 +33,14 @@ pub fn expired(catalog: &Catalog, keep: &Retention, now_ms: i64) -> Expired {
     let backups = catalog.backups();
     let Some(newest) = backups.last() else { return Expired::default() };
     let mut kept = BTreeSet::from([*newest]);
-    kept.extend(last_of_periods(backups, HOUR_MS, keep.hourly));
-    kept.extend(last_of_periods(backups, DAY_MS, keep.daily));
-    kept.extend(last_of_periods(backups, 7 * DAY_MS, keep.weekly));
+    // Backups of a clock that was ahead must not take the places of the others.
+    let (past, future): (Vec<_>, Vec<_>) =
+        backups.iter().partition(|it| it.unix_ms <= now_ms.saturating_add(CLOCK_SKEW_MS));
+    for backups in [past, future] {
+        kept.extend(last_of_periods(&backups, HOUR_MS, keep.hourly));
+        kept.extend(last_of_periods(&backups, DAY_MS, keep.daily));
+        kept.extend(last_of_periods(&backups, 7 * DAY_MS, keep.weekly));
+    }
 
     let start_ms = now_ms.saturating_sub(i64::try_from(keep.log.as_millis()).unwrap_or(i64::MAX));
     // For each timeline whose log is kept: the index of the backup from which the log starts.
@@ -55,7 +61,7 @@ pub fn expired(catalog: &Catalog, keep: &Retention, now_ms: i64) -> Expired {
         }
     }
     // The next segment is chained to this one.
-    let tip = catalog.segments_of(newest.timeline).last();
+    let tip = catalog.segments_of(newest.timeline).iter().max_by_key(|it| it.number);
     let is_expired = |segment: &&SegmentName| match starts.get(&segment.timeline) {
         Some(start) => segment.last <= *start && Some(*segment) != tip,
         // A timeline may have started since the backups were listed.

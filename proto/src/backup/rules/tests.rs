@@ -36,6 +36,7 @@ fn segment(timeline: u64, first: u64, last: u64) -> SegmentName {
         until_ms: at(last),
         revision: last as i64,
         member: Id(1),
+        number: 0,
     }
 }
 
@@ -182,4 +183,20 @@ fn an_earlier_timeline_keeps_its_log_for_the_same_time() {
     let catalog = Catalog::new(vec![backup(1, 1), backup(2, 30)], vec![segment(1, 2, 20)]);
     assert_eq!(pruned(&catalog, &keep, at(187)), catalog);
     assert_eq!(pruned(&catalog, &keep, at(188)), Catalog::new(vec![backup(2, 30)], Vec::new()));
+}
+
+#[test]
+fn backups_of_a_clock_that_was_ahead_take_no_other_backups_place() {
+    let keep = Retention { hourly: 2, daily: 0, weekly: 0, log: Duration::ZERO };
+    let ahead = |index| BackupName { unix_ms: at(1000 + index), ..backup(1, index) };
+    let backups = vec![ahead(1), ahead(2), ahead(3), backup(1, 4), backup(1, 5), backup(1, 6)];
+    assert_eq!(indexes(&pruned(&Catalog::new(backups, Vec::new()), &keep, at(6))), [2, 3, 5, 6]);
+}
+
+#[test]
+fn a_newer_timeline_with_older_data_is_not_restored_in_silence() {
+    let catalog = Catalog::new(vec![backup(1, 10), backup(2, 12)], vec![segment(1, 11, 30)]);
+    let error = plan(&catalog, Until::Newest).unwrap_err();
+    assert!(error.message.contains("an older one at 2026-03-03T06:00:00.000Z"), "{error}");
+    assert_eq!(planned(&catalog, Until::Time(at(30))), (1, 10, vec![(11, 30)]));
 }

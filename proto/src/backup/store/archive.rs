@@ -48,19 +48,34 @@ impl Archive {
         Ok(Catalog::new(backups, segments))
     }
 
-    /// The last segment of a timeline. With `known`, only later names are listed.
+    /// The segment of a timeline whose path sorts last. With `known`, the listing is short.
     pub fn last_segment(
         &self,
         timeline: Id,
         known: Option<SegmentName>,
     ) -> Result<Option<SegmentName>> {
-        let mut last = known.filter(|known| known.timeline == timeline);
-        let after = last.map(|known| known.path());
-        self.objects.list(&format!("{LOG}/{timeline}"), after.as_deref(), |it| {
-            last = last.max(SegmentName::parse(&it.name));
+        let whole = format!("{LOG}/{timeline}");
+        let Some(known) = known.filter(|known| known.timeline == timeline) else {
+            return self.last_in(&whole, None);
+        };
+        if self.location().directory().is_none() {
+            return self.last_in(&whole, Some(&known.path()));
+        }
+        // A file system would walk all directories to find the later names.
+        let found = known.directories().map(|directory| self.last_in(&directory, None));
+        let found = found.map_while(Result::transpose).try_fold(None, |_, last| last.map(Some))?;
+        if found.is_some() { Ok(found) } else { self.last_in(&whole, None) }
+    }
+
+    fn last_in(&self, directory: &str, after: Option<&str>) -> Result<Option<SegmentName>> {
+        let mut last = after.unwrap_or_default().to_owned();
+        self.objects.list(directory, after, |it| {
+            if it.name > last && SegmentName::parse(&it.name).is_some() {
+                last = it.name;
+            }
             None::<()>
         })?;
-        Ok(last)
+        Ok(SegmentName::parse(&last))
     }
 
     pub fn manifest(&self, name: &BackupName) -> Result<Manifest> {

@@ -6,6 +6,7 @@ use std::io::Write;
 use std::path::Path;
 
 use bytes::Bytes;
+use prost::Message;
 
 use super::archive::Archive;
 use super::objects::{Objects, Pending};
@@ -18,6 +19,8 @@ use crate::backup::format::segment::{self, Entry, Position};
 use crate::backup::moment::Until;
 use crate::backup::rules::catalog::Link;
 use crate::backup::rules::plan::Plan;
+use crate::replicated::Envelope;
+use crate::replicated::envelope::Command;
 
 /// Objects that are requested ahead. Each has about 8 MiB at most.
 const AHEAD: usize = 4;
@@ -115,6 +118,8 @@ impl Archive {
             until: plan.until,
             position: manifest.position(),
             backup_term: Some(manifest.term),
+            revision: manifest.name.revision,
+            without_time: None,
         }
     }
 }
@@ -132,6 +137,10 @@ pub struct LogReader<'a> {
     position: Position,
     /// Until the first segment is read.
     backup_term: Option<u64>,
+    /// For a restore to a time: the highest revision so far, and that before the last writes, if
+    /// these have no time.
+    revision: i64,
+    without_time: Option<i64>,
 }
 
 impl LogReader<'_> {
@@ -158,15 +167,47 @@ impl LogReader<'_> {
             return Err(Error::new(ErrorKind::Damaged, message));
         }
         entries.retain(|entry| index < entry.index && entry.index <= link.last);
-        if let Until::Time(unix_ms) = self.until
-            && let Some(later) = entries.iter().position(|entry| entry.unix_ms > unix_ms)
-        {
-            entries.truncate(later);
-            self.links = &[];
+        if let Until::Time(unix_ms) = self.until {
+            self.cut(&mut entries, unix_ms, link)?;
         }
         self.position = entries.last().map_or(self.position, Entry::position);
         Ok(entries)
     }
+
+    /// Removes the entries from the first one on that is later than `unix_ms`. Fails if a write
+    /// without a time is just before the cut: it may belong on either side.
+    fn cut(&mut self, entries: &mut Vec<Entry>, unix_ms: i64, link: &Link) -> Result<()> {
+        let later = entries.iter().position(|it| !it.data.is_empty() && it.unix_ms > unix_ms);
+        if let Some(later) = later {
+            entries.truncate(later);
+            self.links = &[];
+        }
+        for entry in entries.iter().filter(|entry| !entry.data.is_empty()) {
+            if entry.unix_ms > 0 {
+                self.without_time = None;
+            } else if !changes_members(entry) {
+                self.without_time.get_or_insert(self.revision);
+            }
+            self.revision = self.revision.max(entry.revision);
+        }
+        if later.is_none() && (1..=unix_ms).contains(&link.segment.until_ms) {
+            self.without_time = None;
+        }
+        match self.without_time.filter(|_| self.links.is_empty()) {
+            None => Ok(()),
+            Some(before) => Err(Error::usage(format!(
+                "cannot restore {}: the writes after revision {before} have no time, because the \
+                leader's sidecar did not run; restore a revision, or another time",
+                self.until
+            ))),
+        }
+    }
+}
+
+/// Such an entry never has a time, and a restore drops the members.
+fn changes_members(entry: &Entry) -> bool {
+    let command = Envelope::decode(entry.data.clone()).ok().and_then(|it| it.command);
+    matches!(command, Some(Command::ChangeMember(_)))
 }
 
 impl Iterator for LogReader<'_> {

@@ -25,6 +25,8 @@ pub(super) struct Lock {
     archive: Archive,
     name: String,
     renewed: Instant,
+    /// When it was taken, by the object store's clock.
+    pub(super) taken_ms: i64,
     /// The locks of processes that have ended.
     pub(super) expired: Vec<String>,
 }
@@ -46,13 +48,15 @@ impl Lock {
         let own = format!("{LOCKS}/{holder}");
         let (name, renewed) = (format!("{own}{kind}"), Instant::now());
         write(archive, &name)?;
-        let mut lock = Self { archive: archive.clone(), name, renewed, expired: Vec::new() };
+        let mut lock =
+            Self { archive: archive.clone(), name, renewed, taken_ms: 0, expired: Vec::new() };
         let locks = archive.objects.list(LOCKS, None, Some)?;
         let Some(now_ms) = locks.iter().find(|it| it.name == lock.name).map(|it| it.modified_ms)
         else {
             let message = format!("{} does not list an object just written", archive.location());
             return Err(Error::new(ErrorKind::Unavailable, message));
         };
+        lock.taken_ms = now_ms;
         let is_expired = |it: &&Listed| now_ms.saturating_sub(it.modified_ms) > EXPIRED_AFTER_MS;
         lock.expired = locks.iter().filter(is_expired).map(|it| it.name.clone()).collect();
         let mut held = locks.iter().filter(|it| it.bytes > 0 && !is_expired(it));

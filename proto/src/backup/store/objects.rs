@@ -20,7 +20,8 @@ use object_store::{ObjectStore, ObjectStoreExt, PutPayload, RetryConfig};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::runtime::{Builder, Runtime};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinError, JoinHandle};
+use tokio::time::timeout;
 
 use super::location::{Location, Service};
 use super::redact;
@@ -66,9 +67,23 @@ pub(super) struct Pending<T> {
 
 impl<T> Pending<T> {
     pub(super) fn wait(mut self) -> Result<T> {
-        let ended = |_| Error::new(ErrorKind::Unavailable, "a request was cancelled");
-        self.runtime.block_on(&mut self.task).map_err(ended)?
+        self.runtime.block_on(&mut self.task).map_err(cancelled)?
     }
+
+    /// Calls `meanwhile` each second, and gives up if that fails.
+    pub(super) fn wait_with(mut self, mut meanwhile: impl FnMut() -> Result<()>) -> Result<T> {
+        loop {
+            let slice = async { timeout(Duration::from_secs(1), &mut self.task).await };
+            match self.runtime.block_on(slice) {
+                Ok(ended) => return ended.map_err(cancelled)?,
+                Err(_) => meanwhile()?,
+            }
+        }
+    }
+}
+
+fn cancelled(_: JoinError) -> Error {
+    Error::new(ErrorKind::Unavailable, "a request was cancelled")
 }
 
 impl<T> Drop for Pending<T> {

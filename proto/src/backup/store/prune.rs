@@ -13,6 +13,9 @@ use crate::backup::rules::retention::{Retention, expired};
 /// Objects that are deleted between two renewals of the lock.
 const BATCH: usize = 256;
 
+/// Keeps the lock, if there is one.
+type Renew<'a> = &'a mut dyn FnMut() -> Result<()>;
+
 /// The numbers of deleted objects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pruned {
@@ -24,30 +27,57 @@ pub struct Pruned {
 impl Archive {
     /// `None`: another process uploads a backup, so nothing was deleted. Nothing is deleted either
     /// if a manifest that is kept cannot be read: it may name any piece.
+    ///
+    /// The object store's time counts if it is earlier than `now_ms`: a clock that is ahead must
+    /// not expire the log.
     pub fn prune(&self, keep: &Retention, now_ms: i64, holder: Id) -> Result<Option<Pruned>> {
-        let Some(mut lock) = Lock::for_prune(self, holder)? else { return Ok(None) };
+        let lock = Lock::for_prune(self, holder).or_else(|_| {
+            // A full object store takes no lock. Only the deletion of pieces needs one.
+            let written = self.objects.list(BACKUPS, None, |it| Some(it.modified_ms))?;
+            let now_ms = now_ms.min(written.into_iter().max().unwrap_or_default());
+            self.delete_expired(keep, now_ms, &mut || Ok(()))?;
+            Lock::for_prune(self, holder)
+        });
+        let Some(mut lock) = lock? else { return Ok(None) };
+        let now_ms = now_ms.min(lock.taken_ms);
+        let (pruned, named) = self.delete_expired(keep, now_ms, &mut || lock.renew())?;
+        let unnamed = self.objects.list(FILES, None, |it| {
+            let is_piece = it.name.rsplit('/').next().is_some_and(is_hash);
+            (is_piece && !named.contains(&it.name)).then_some(it.name)
+        })?;
+        let pieces = self.delete(unnamed.into_iter(), &mut || lock.renew())?;
+        self.objects.delete(&lock.expired)?;
+        Ok(Some(Pruned { pieces, ..pruned }))
+    }
+
+    /// Deletes manifests and segments. Also returns the pieces that the other manifests name.
+    fn delete_expired(
+        &self,
+        keep: &Retention,
+        now_ms: i64,
+        renew: Renew<'_>,
+    ) -> Result<(Pruned, HashSet<String>)> {
         let expired = expired(&self.catalog()?, keep, now_ms);
-        let named = self.named_pieces(&expired.backups, &mut lock).map_err(|error| {
+        let named = self.named_pieces(&expired.backups, renew).map_err(|error| {
             let remedy = match error.kind {
                 ErrorKind::Damaged => "; no old backup is deleted until that object is removed",
                 _ => "",
             };
             Error::new(error.kind, format!("{error}{remedy}"))
         })?;
-        let unnamed = self.objects.list(FILES, None, |it| {
-            let is_piece = it.name.rsplit('/').next().is_some_and(is_hash);
-            (is_piece && !named.contains(&it.name)).then_some(it.name)
-        })?;
-        let pruned = Pruned {
-            backups: self.delete(expired.backups.iter().map(BackupName::path), &mut lock)?,
-            segments: self.delete(expired.segments.iter().map(SegmentName::path), &mut lock)?,
-            pieces: self.delete(unnamed.into_iter(), &mut lock)?,
-        };
-        self.objects.delete(&lock.expired)?;
-        Ok(Some(pruned))
+        let backups = self.delete(expired.backups.iter().map(BackupName::path), renew)?;
+        let segments = self.delete(expired.segments.iter().map(SegmentName::path), renew)?;
+        if let Some(root) = self.location().directory() {
+            let directories = expired.segments.iter().filter_map(|it| it.directories().next());
+            // This fails for a directory that still has segments.
+            for directory in directories.collect::<HashSet<_>>() {
+                drop(std::fs::remove_dir(root.join(directory)));
+            }
+        }
+        Ok((Pruned { backups, segments, pieces: 0 }, named))
     }
 
-    fn named_pieces(&self, expired: &[BackupName], lock: &mut Lock) -> Result<HashSet<String>> {
+    fn named_pieces(&self, expired: &[BackupName], renew: Renew<'_>) -> Result<HashSet<String>> {
         let mut named = HashSet::new();
         for path in self.objects.list(BACKUPS, None, |it| Some(it.name))? {
             let Some(name) = BackupName::parse(&path) else {
@@ -58,7 +88,7 @@ impl Archive {
                 continue;
             };
             if !expired.contains(&name) {
-                lock.renew()?;
+                renew()?;
                 let hashes = self.manifest(&name)?.files.into_iter().flat_map(|file| file.pieces);
                 named.extend(hashes.map(|hash| piece_path(name.recipients, &hash)));
             }
@@ -66,14 +96,14 @@ impl Archive {
         Ok(named)
     }
 
-    fn delete(&self, mut names: impl Iterator<Item = String>, lock: &mut Lock) -> Result<usize> {
+    fn delete(&self, mut names: impl Iterator<Item = String>, renew: Renew<'_>) -> Result<usize> {
         let mut count = 0;
         loop {
             let batch: Vec<_> = names.by_ref().take(BATCH).collect();
             if batch.is_empty() {
                 return Ok(count);
             }
-            lock.renew()?;
+            renew()?;
             self.objects.delete(&batch)?;
             count += batch.len();
         }

@@ -132,6 +132,8 @@ impl Repository {
         match self.objects.size("") {
             Ok(bytes) => Ok(Some(bytes).filter(|bytes| *bytes > 0)),
             Err(error) if error.kind == ErrorKind::Missing => Ok(None),
+            // A policy for `prefix/*` does not cover an object named `prefix`.
+            Err(_) if self.objects.directories().is_ok_and(|it| !it.is_empty()) => Ok(None),
             Err(error) => Err(error),
         }
     }

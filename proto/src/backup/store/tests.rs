@@ -14,7 +14,7 @@ use crate::backup::format::documents::{Manifest, PIECE_BYTES, UsedToken};
 use crate::backup::format::keys::{Identities, Recipients, generate};
 use crate::backup::format::names::{BackupName, Id};
 use crate::backup::format::segment::{Entry, Segment};
-use crate::backup::moment::Until;
+use crate::backup::moment::{Until, now_ms};
 use crate::backup::rules::plan::plan;
 use crate::backup::rules::retention::Retention;
 
@@ -196,4 +196,50 @@ fn of_several_clusters_one_must_be_named() {
     assert_eq!(named.only_archive().unwrap().cluster_id(), 0xb);
     assert_eq!(repository.used_token("once"), Ok(Some(UsedToken::default())));
     assert_eq!(repository.used_token("other"), Ok(None));
+}
+
+#[test]
+fn a_clock_that_is_ahead_expires_no_log() {
+    let (archive, plain) = (repository().archive(1), Recipients::default());
+    let hour = (now_ms() / HOUR) as u64 - 5;
+    back_up(&archive, &plain, hour, &[]);
+    for index in hour + 1..hour + 4 {
+        store_log(&archive, index, index, "a");
+        back_up(&archive, &plain, index, &[]);
+    }
+    let keep = Retention { log: Duration::from_secs(24 * 3600), ..ONLY_NEWEST };
+    let pruned = archive.prune(&keep, now_ms() + 200 * HOUR, Id(1)).unwrap().unwrap();
+    assert_eq!(pruned.segments, 0);
+}
+
+#[test]
+fn the_last_segment_is_found_across_directories() {
+    let directory = tempfile::tempdir().unwrap();
+    let location = Location::parse(directory.path().to_str().unwrap()).unwrap();
+    for repository in [repository(), Repository::open_with(&location, []).unwrap()] {
+        let archive = repository.archive(1);
+        let put = |number: u32| {
+            let follows = entry(number.into(), "a").position();
+            let entries = vec![entry(follows.index + 1, "a")];
+            let segment = Segment { number, follows, entries, ..Segment::default() };
+            archive.put_segment(segment, &Recipients::default()).unwrap().0
+        };
+        let stored = [998, 999, 1000, 2000].map(put);
+        for known in stored.map(Some).into_iter().chain([None]) {
+            assert_eq!(archive.last_segment(Id(0), known), Ok(Some(stored[3])));
+        }
+    }
+}
+
+#[test]
+fn a_time_among_writes_without_a_time_is_refused() {
+    let archive = repository().archive(1);
+    let follows = back_up(&archive, &Recipients::default(), 1, &[]).position();
+    let mut entries: Vec<_> = (2..=6).map(|index| entry(index, "a")).collect();
+    (entries[1].unix_ms, entries[2].unix_ms) = (0, 0);
+    let segment = Segment { timeline: Id(1), follows, entries, ..Segment::default() };
+    archive.put_segment(segment, &Recipients::default()).unwrap();
+    let restore = |hour| restore(&archive, &Identities::default(), Until::Time(hour * HOUR));
+    assert!(restore(3).unwrap_err().message.contains("after revision 2 have no time"));
+    assert_eq!(restore(5), Ok(vec![2, 3, 4, 5]));
 }

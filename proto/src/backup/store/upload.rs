@@ -130,16 +130,22 @@ impl Upload {
     fn wait_until(&mut self, in_flight: usize) -> Result<()> {
         while self.in_flight.len() > in_flight {
             let Some((request, bytes)) = self.in_flight.pop_front() else { break };
-            request.wait()?;
+            // The renewals show other members that this one still uploads.
+            request.wait_with(|| self.lock.renew())?;
             self.uploaded_bytes += bytes;
             self.lock.renew()?;
         }
         Ok(())
     }
 
+    /// Waits until all pieces have arrived.
+    pub fn flush(&mut self) -> Result<()> {
+        self.wait_until(0)
+    }
+
     /// Writes `manifest`, with the cluster id, the recipients and the files of this upload.
     pub fn finish(&mut self, mut manifest: Manifest) -> Result<Manifest> {
-        self.wait_until(0)?;
+        self.flush()?;
         manifest.cluster_id = Id(self.archive.cluster_id);
         manifest.name.recipients = self.recipients.id();
         manifest.files = std::mem::take(&mut self.files);

@@ -16,9 +16,9 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info};
 
 use crate::admin::client::SocketCore;
-use crate::app::grace::shutdown_grace;
-use crate::app::telemetry::Verbosity;
 use crate::backup::Backups;
+use crate::cli::app::grace::shutdown_grace;
+use crate::cli::app::telemetry::Verbosity;
 use crate::compaction::{CompactionMetrics, CompactionState, Scheduler};
 use crate::disk::{DiskMetrics, DiskState, DiskWatch};
 use crate::health::{Observation, Observer};

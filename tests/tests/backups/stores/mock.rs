@@ -1,0 +1,190 @@
+//! As much of S3 as backups use, in memory, with faults that a test turns on.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
+use std::time::Duration;
+
+use metastore_proto::backup::{now_ms, shown_time};
+use parking_lot::Mutex;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Fault {
+    #[default]
+    None,
+    /// Each response has this status. Its body repeats the request's headers, as S3 does.
+    Status(&'static str),
+    /// An upload of a file gets no response while this lasts.
+    Hangs,
+    /// Each response comes 200 ms late.
+    Slow,
+    /// The connection closes in the middle of each upload of a file or a segment.
+    CutsUploads,
+    RefusesDeletes,
+    /// As with a quota that is used up.
+    RefusesWrites,
+    RefusesProof,
+    /// As with a policy for `some/prefix/*`.
+    RefusesPrefix,
+    /// An upload of a file waits while this lasts.
+    Stalls,
+}
+
+#[derive(Default)]
+struct State {
+    /// The bytes of each object, and when it was written.
+    objects: BTreeMap<String, (Vec<u8>, i64)>,
+    fault: Fault,
+    /// The requests that a fault has hit.
+    hits: usize,
+    puts: usize,
+}
+
+/// Its threads end with the test program.
+#[derive(Clone)]
+pub(super) struct Mock {
+    pub address: String,
+    state: Arc<Mutex<State>>,
+}
+
+impl Mock {
+    pub(super) fn start() -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mock =
+            Self { address: listener.local_addr().unwrap().to_string(), state: Arc::default() };
+        let server = mock.clone();
+        std::thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                let server = server.clone();
+                std::thread::spawn(move || server.serve(&stream));
+            }
+        });
+        mock
+    }
+
+    pub(super) fn set(&self, fault: Fault) {
+        let mut state = self.state.lock();
+        (state.fault, state.hits) = (fault, 0);
+    }
+
+    pub(super) fn hits(&self) -> usize {
+        self.state.lock().hits
+    }
+
+    pub(super) fn puts(&self) -> usize {
+        self.state.lock().puts
+    }
+
+    /// Adds an object, as another member would.
+    pub(super) fn put(&self, name: &str) {
+        self.state.lock().objects.insert(name.to_owned(), (Vec::new(), now_ms()));
+    }
+
+    pub(super) fn names(&self, part: &str) -> Vec<String> {
+        self.state.lock().objects.keys().filter(|name| name.contains(part)).cloned().collect()
+    }
+
+    /// One request on each connection.
+    fn serve(&self, mut stream: &TcpStream) -> io::Result<()> {
+        let (mut reader, mut head) = (BufReader::new(stream), String::new());
+        while !head.ends_with("\r\n\r\n") && reader.read_line(&mut head)? > 0 {}
+        let [method, target, ..] = head.split(' ').collect::<Vec<_>>()[..] else { return Ok(()) };
+        let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+        let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
+        let is_upload = |folder| method == "PUT" && target.contains(folder);
+        let fault = match self.state.lock().fault {
+            Fault::Hangs if !is_upload("/files/") => Fault::None,
+            Fault::CutsUploads if !is_upload("/files/") && !is_upload("/log/") => Fault::None,
+            Fault::RefusesDeletes if method != "POST" => Fault::None,
+            Fault::RefusesWrites if method != "PUT" => Fault::None,
+            Fault::RefusesProof if !target.ends_with("proof.json") => Fault::None,
+            Fault::RefusesPrefix if !target.ends_with("/some/prefix") => Fault::None,
+            Fault::Stalls if !is_upload("/files/") => Fault::None,
+            fault => fault,
+        };
+        self.state.lock().hits += usize::from(fault != Fault::None);
+        let arrives = if fault == Fault::CutsUploads { body.len() / 2 } else { body.len() };
+        reader.read_exact(&mut body[..arrives])?;
+        let refusal =
+            || format!("<Error><Code>Refused</Code><Request>{head}</Request></Error>").into();
+        let (status, body) = match fault {
+            Fault::CutsUploads => return Ok(()),
+            Fault::Hangs => return reader.read(&mut [0]).map(drop),
+            Fault::Status(status) => (status, refusal()),
+            Fault::RefusesDeletes
+            | Fault::RefusesWrites
+            | Fault::RefusesProof
+            | Fault::RefusesPrefix => ("403 Forbidden", refusal()),
+            Fault::Slow | Fault::Stalls | Fault::None => {
+                while fault == Fault::Stalls && self.state.lock().fault == fault {
+                    std::thread::sleep(Duration::from_millis(20));
+                }
+                std::thread::sleep(Duration::from_millis(if fault == Fault::Slow {
+                    200
+                } else {
+                    0
+                }));
+                self.state.lock().respond(method, target, body)
+            }
+        };
+        let headers =
+            "ETag: \"1\"\r\nLast-Modified: Sun, 01 Mar 2026 12:00:00 GMT\r\nConnection: close";
+        let head =
+            format!("HTTP/1.1 {status}\r\n{headers}\r\nContent-Length: {}\r\n\r\n", body.len());
+        stream.write_all(&[head.as_bytes(), if method == "HEAD" { &[] } else { &body }].concat())
+    }
+}
+
+impl State {
+    fn respond(&mut self, method: &str, target: &str, body: Vec<u8>) -> (&'static str, Vec<u8>) {
+        let target = target.replace("%2F", "/");
+        let (path, query) = target.split_once('?').unwrap_or((&target, ""));
+        let name = path.strip_prefix("/bucket").unwrap().trim_start_matches('/');
+        let found = match method {
+            "PUT" => {
+                self.puts += 1;
+                self.objects.insert(name.to_owned(), (body, now_ms()));
+                Some(Vec::new())
+            }
+            "POST" => Some(self.delete(&String::from_utf8(body).unwrap()).into()),
+            _ if name.is_empty() => Some(self.list(query).into()),
+            _ => self.objects.get(name).map(|(bytes, _)| bytes.clone()),
+        };
+        found.map_or(("404 Not Found", Vec::new()), |body| ("200 OK", body))
+    }
+
+    fn delete(&mut self, request: &str) -> String {
+        let mut deleted = String::new();
+        for name in request.split("<Key>").skip(1).filter_map(|rest| rest.split('<').next()) {
+            self.objects.remove(name);
+            write!(deleted, "<Deleted><Key>{name}</Key></Deleted>").unwrap();
+        }
+        format!("<DeleteResult>{deleted}</DeleteResult>")
+    }
+
+    fn list(&self, query: &str) -> String {
+        let parameter = |name| query.split('&').find_map(|it| it.strip_prefix(name)).unwrap_or("");
+        let (prefix, after) = (parameter("prefix="), parameter("start-after="));
+        let (mut listed, mut folders) = (String::new(), BTreeSet::new());
+        for (name, (bytes, unix_ms)) in
+            self.objects.iter().filter(|(name, _)| name.as_str() > after)
+        {
+            let Some(rest) = name.strip_prefix(prefix) else { continue };
+            match rest.split_once('/').filter(|_| !parameter("delimiter=").is_empty()) {
+                Some((folder, _)) => drop(folders.insert(folder)),
+                None => {
+                    let (size, time) = (bytes.len(), shown_time(*unix_ms));
+                    let facts = format!("<Size>{size}</Size><LastModified>{time}</LastModified>");
+                    write!(listed, "<Contents><Key>{name}</Key>{facts}</Contents>").unwrap();
+                }
+            }
+        }
+        for folder in folders {
+            write!(listed, "<CommonPrefixes><Prefix>{prefix}{folder}/</Prefix></CommonPrefixes>")
+                .unwrap();
+        }
+        format!("<ListBucketResult>{listed}</ListBucketResult>")
+    }
+}

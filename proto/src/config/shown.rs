@@ -85,6 +85,10 @@ pub(super) fn without_users(variable: &Variable, text: &str) -> String {
     if let Some((before, _)) = text.split_once(&format!("{PASSWORD_NAME}=")) {
         return format!("{}{PASSWORD_NAME}={HIDDEN}", without_users(variable, before));
     }
+    // A private key of age, in place of a public key or of a path.
+    if text.to_ascii_uppercase().contains("AGE-SECRET-KEY-") {
+        return HIDDEN.to_owned();
+    }
     // Its name suggests that this variable takes a token, so a wrong value may be one.
     let may_be_token = variable.name == "METASTORE_AUTH_TOKEN"
         && !matches!(text.split(',').next(), Some("simple" | "jwt"));

@@ -245,7 +245,7 @@ fn a_restore_with_progress_passes_the_startup_probe() {
     };
     let why = Some("restoring its data: importing, 1 MiB");
     check(vec![
-        ("no progress", Situation::of(restored(5)).after(restored(5)), only_live(why)),
+        ("no progress", Situation::of(restored(5)).after(restored(5)), [why, None, why, why]),
         ("progress", Situation::of(restored(5)).after(restored(4)), [None, None, why, why]),
     ]);
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::auth::AuthSettings;
+use super::backup::BackupSettings;
 use super::pod::PodSettings;
 use super::rates::{self, Exempt, RateRule};
 use super::sidecar::SidecarSettings;
@@ -55,6 +56,7 @@ pub struct Settings {
     pub log: LogSettings,
     pub admin: AdminSettings,
     pub sidecar: SidecarSettings,
+    pub backup: BackupSettings,
     /// The file of METASTORE_ENV_FILE, for a process that watches it for changes.
     pub env_file: Option<PathBuf>,
     /// Every variable with its effective text and where it comes from, in the table's order.
@@ -240,6 +242,7 @@ impl Settings {
             log: LogSettings::parse(fields, errors),
             admin: AdminSettings::parse(fields, errors),
             sidecar: SidecarSettings::parse(fields, capacity_bytes, errors),
+            backup: BackupSettings::parse(fields, errors),
             env_file: fields.env_file.take_optional(errors, parse::text).map(PathBuf::from),
             effective,
             suspects: Suspects::default(),

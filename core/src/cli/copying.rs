@@ -28,6 +28,7 @@ pub(crate) fn make_fast() {
     if let Some(program) = std::env::current_exe().ok().filter(|program| !is_loader(program)) {
         let name = std::env::args_os().next().unwrap_or_else(|| OsString::from("metastore-core"));
         let mut again = Command::new(program);
+        again.args(std::env::args_os().skip(1));
         // This returns only if it fails. Slow copies are no reason not to start.
         let _error = again.arg0(name).env(TUNABLES, WITHOUT_REP_MOVSB).env(IS_TUNED, "1").exec();
     }

@@ -44,6 +44,7 @@ pub fn import(
             batch: Batch::default(),
             threads,
             writing: None,
+            spare: Batch::default(),
         };
         import.write_changes(progress)?;
         import.finish(if keeps_history { contents.compacted } else { contents.revision })
@@ -59,8 +60,10 @@ struct Import<'i, 'e> {
     totals: Totals,
     batch: Batch,
     threads: &'i Scope<'i, 'e>,
-    /// Writes the last group, while the next one is read.
-    writing: Option<ScopedJoinHandle<'i, Result<(), Fault>>>,
+    /// Writes the last group, while the next one is read. Returns its batch, empty.
+    writing: Option<ScopedJoinHandle<'i, Result<Batch, Fault>>>,
+    /// A batch whose memory is used again.
+    spare: Batch,
 }
 
 impl Import<'_, '_> {
@@ -85,23 +88,28 @@ impl Import<'_, '_> {
 
     /// Returns when all groups so far are written.
     fn wait(&mut self) -> Result<(), Fault> {
-        match self.writing.take() {
-            Some(thread) => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),
-            None => Ok(()),
+        if let Some(thread) = self.writing.take() {
+            self.spare = thread.join().unwrap_or_else(|panic| resume_unwind(panic))?;
         }
+        Ok(())
     }
 
     fn write(&mut self, group: &mut Vec<Change>) -> Result<(), Fault> {
         let store = self.store;
         let ended = group.iter().filter(|it| it.ends_a_version()).map(|it| it.kv.key.clone());
         let ended: Vec<_> = ended.collect();
-        if !ended.is_empty() {
+        let has_lookups = !ended.is_empty();
+        if has_lookups {
             self.wait()?;
         }
         let fetched = store.prefetch(ended)?;
         let rows = store.newest().with_prefetched(&fetched);
         let mut overlay = Overlay::new(&rows);
         for change in group.drain(..) {
+            if !has_lookups {
+                // No change of the group reads an earlier one, so the overlay need not grow.
+                overlay = Overlay::new(&rows);
+            }
             let is_forgotten = change.at.main <= self.events_from;
             for mutation in self.decide(&mut overlay, change)? {
                 self.add(&mutation);
@@ -111,10 +119,12 @@ impl Import<'_, '_> {
             }
         }
         self.wait()?;
-        let mut batch = std::mem::take(&mut self.batch);
+        let mut batch = std::mem::replace(&mut self.batch, std::mem::take(&mut self.spare));
         let thread = Builder::new().spawn_scoped(self.threads, move || {
-            batch.sort();
-            store.engine().write(&batch)
+            // Not sorted: in all columns with positions as keys the rows ascend already.
+            store.engine().write(&batch)?;
+            batch.clear();
+            Ok(batch)
         });
         let refused =
             |error| Fault::system(format!("cannot start a thread: {error}; raise the limit"));

@@ -66,8 +66,14 @@ pub fn stamp(payload: &Bytes, proposed_at: i64) -> Bytes {
     stamped.into()
 }
 
-/// Adds the leader's time of day to an entry, for a restore to a time. A change of members gets
-/// none: [`check`] would refuse it.
+/// The entry of a leader's own proposal. It may still be forwarded to the next leader, where
+/// [`check`] would refuse a change of members with a time of day.
+pub fn dated_entry(proposal: &Proposal, unix_ms: Option<i64>) -> EntryData {
+    let is_change = matches!(proposal.command, Command::ChangeMember(_));
+    with_time_of_day(entry(proposal), unix_ms.filter(|_| !is_change))
+}
+
+/// Adds the leader's time of day to an entry, for a restore to a time.
 pub fn with_time_of_day(entry: EntryData, unix_ms: Option<i64>) -> EntryData {
     const UNIX_MS: u32 = 10;
     let Some(unix_ms) = unix_ms.filter(|_| !entry.changes_members) else { return entry };

@@ -222,3 +222,19 @@ fn what_would_stop_every_member_is_refused() {
         assert!(check(&wrong).is_err(), "{wrong:?}");
     }
 }
+
+proptest! {
+    #[test]
+    fn a_dated_entry_can_be_forwarded_and_decodes_as_before(command in command()) {
+        let update = MemberChange::Update { id: 1, peer_urls: vec!["http://a:1".to_owned()] };
+        for command in [command, Command::ChangeMember(update)] {
+            let time = (!matches!(command, Command::ChangeMember(_))).then_some(7);
+            let id = ProposalId { member: 1, boot: 2, counter: 3 };
+            let proposal = Proposal { id, proposed_at: 4, trace: None, caller: Caller::Member, command };
+            let dated = dated_entry(&proposal, Some(7));
+            prop_assert!(check(&dated).is_ok());
+            prop_assert_eq!(encode(&read(&dated).unwrap()), encode(&proposal));
+            prop_assert_eq!(time_of_day(&dated.payload), time);
+        }
+    }
+}

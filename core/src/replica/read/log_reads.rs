@@ -43,45 +43,23 @@ pub struct DatedEntry {
     pub term: u64,
     /// The revision after it. `None`: it was applied before the log was kept for backups.
     pub revision: Option<i64>,
-    pub unix_ms: i64,
+    /// `None`: the leader has added no time of day.
+    pub unix_ms: Option<i64>,
     pub payload: Bytes,
 }
 
 impl Reader {
-    /// Adds revisions and times to entries without gaps. `now_ms` is the time of day.
-    pub fn date(&self, entries: Vec<Committed>, now_ms: i64) -> Result<Vec<DatedEntry>, Fault> {
+    /// Adds revisions and times to entries without gaps.
+    pub fn date(&self, entries: Vec<Committed>) -> Result<Vec<DatedEntry>, Fault> {
         let Some((first, last)) = entries.first().zip(entries.last()) else {
             return Ok(Vec::new());
         };
         let reads = self.store.engine().newest();
         let revisions = entry_revisions::read(reads, first.index..=last.index)?;
-        let stamps: Vec<_> = entries.iter().map(|it| payload::time_of_day(&it.payload)).collect();
-        let dated = entries.into_iter().zip(revisions).zip(times(&stamps, now_ms));
-        let dated = dated.map(|((Committed { index, term, payload }, revision), unix_ms)| {
-            DatedEntry { index, term, revision, unix_ms, payload }
+        let dated = entries.into_iter().zip(revisions).map(|(entry, revision)| {
+            let Committed { index, term, payload } = entry;
+            DatedEntry { index, term, revision, unix_ms: payload::time_of_day(&payload), payload }
         });
         Ok(dated.collect())
-    }
-}
-
-/// An entry without a time gets that of the next entry with one, or the present. So a restore to a
-/// time never has a change that was made later.
-fn times(stamps: &[Option<i64>], now_ms: i64) -> Vec<i64> {
-    let newest_first = stamps.iter().rev().scan(now_ms, |next, stamp| {
-        *next = stamp.unwrap_or(*next);
-        Some(*next)
-    });
-    let mut times: Vec<_> = newest_first.collect();
-    times.reverse();
-    times
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_entry_without_a_time_never_looks_older_than_it_is() {
-        assert_eq!(times(&[None, Some(5), None, None, Some(8), None], 20), [5, 5, 8, 8, 8, 20]);
     }
 }

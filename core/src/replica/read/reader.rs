@@ -19,7 +19,7 @@ use crate::domain::txn::{Context, compare, evaluate};
 use crate::domain::{Fault, Overlay, Rejection, Version, View};
 use crate::replica::status::MemberStatus;
 use crate::store::read::hash::{KvHash, hash_kv};
-use crate::store::snapshot::Checkpoint;
+use crate::store::snapshot::{Checkpoint, has_unfinished_change};
 use crate::store::{Kept, Rows, Store};
 
 /// Counting the keys of an older revision reads the births and deaths of keys since then. Up to
@@ -80,6 +80,11 @@ impl Reader {
     /// Makes a directory with the files of the store at this moment.
     pub fn checkpoint(&self, data_dir: &Path, id: u64) -> Result<Checkpoint, Fault> {
         Checkpoint::create(&self.store, data_dir, id)
+    }
+
+    /// Whether a large delete is being written. A checkpoint of this moment would have a part of it.
+    pub fn has_unfinished_change(&self) -> Result<bool, Fault> {
+        has_unfinished_change(self.store.engine().snapshot().as_ref())
     }
 
     /// Reads and checks every block of the store. Damage does not stop the member.

@@ -17,17 +17,15 @@ pub struct StoredLog {
 }
 
 impl StoredLog {
-    /// The sidecar reports. `None`: it stores no log.
-    pub fn report(&self, stored_index: Option<u64>, now_ms: i64) {
-        self.stored_index.store(stored_index.unwrap_or_default(), Ordering::Relaxed);
-        let until_ms = stored_index.map_or(-1, |_| now_ms + SILENCE_MS_MAX);
-        self.until_ms.store(until_ms, Ordering::Relaxed);
+    /// The sidecar reports the newest stored entry.
+    pub fn report(&self, stored_index: u64, now_ms: i64) {
+        self.stored_index.store(stored_index, Ordering::Relaxed);
+        self.until_ms.store(now_ms + SILENCE_MS_MAX, Ordering::Relaxed);
     }
 
     /// The log was stored before this start. All entries are kept until the sidecar reports.
     pub(in crate::replica) fn resume(&self) {
-        let order = Ordering::Relaxed;
-        let _has_reported = self.until_ms.compare_exchange(0, SILENCE_MS_MAX, order, order);
+        self.until_ms.fetch_max(SILENCE_MS_MAX, Ordering::Relaxed);
     }
 
     pub fn is_enabled(&self, now_ms: i64) -> bool {
@@ -66,17 +64,9 @@ mod tests {
     fn entries_are_kept_until_an_hour_after_the_last_report() {
         let log = StoredLog::default();
         assert!(!log.is_enabled(0));
-        log.report(Some(7), 1000);
+        log.report(7, 1000);
         assert!(log.is_enabled(SILENCE_MS_MAX) && !log.is_enabled(SILENCE_MS_MAX + 1000));
         log.set_checkpoint(20);
         assert_eq!(log.not_needed(), [6, 19]);
-    }
-
-    #[test]
-    fn a_report_counts_more_than_what_was_before_the_start() {
-        let [silent, reported] = [(); 2].map(|()| StoredLog::default());
-        reported.report(None, 0);
-        [&silent, &reported].into_iter().for_each(StoredLog::resume);
-        assert!(silent.is_enabled(0) && !reported.is_enabled(0));
     }
 }

@@ -154,7 +154,7 @@ impl Replica {
         proposal.proposed_at = self.time.now_ms();
         let arrival = Arrival { at_ms: self.now_ms, stamped_in: self.leads_in() };
         let time_of_day = arrival.stamped_in.and(self.time_of_day);
-        let entry = payload::with_time_of_day(payload::entry(&proposal), time_of_day);
+        let entry = payload::dated_entry(&proposal, time_of_day);
         self.own.add(proposal.id.counter, entry, arrival);
     }
 }

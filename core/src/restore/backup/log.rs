@@ -17,7 +17,7 @@ const RECLAIM_BYTES: u64 = 256 << 20;
 /// A value is written when it is put, and again when it is replaced.
 const DISK_BYTES_PER_BYTE: u64 = 2;
 
-/// Applies entries up to `until` to the store in `state`. Returns the time of the last one.
+/// Applies entries up to `until` to the store in `state`. Returns the last time that they have.
 pub(super) fn apply(
     log: LogReader<'_>,
     until: Until,
@@ -48,7 +48,7 @@ pub(super) fn apply(
     Ok(last_ms)
 }
 
-/// Stops after the entry that makes `last_revision`. Returns the time of the last applied entry.
+/// Stops after the entry that makes `last_revision`. Returns the last time that they have.
 fn apply_segment(
     mut entries: &[Entry],
     last_revision: i64,
@@ -70,6 +70,7 @@ fn apply_segment(
                 "entry {index} leads to revision {reached}, but the cluster had {revision} then"
             )));
         }
-        (entries, last_ms) = (rest, Some(last.unix_ms));
+        last_ms = part.iter().map(|it| it.unix_ms).rfind(|it| *it != 0).or(last_ms);
+        entries = rest;
     }
 }

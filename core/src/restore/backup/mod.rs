@@ -1,4 +1,4 @@
-//! Makes a store of a backup in an object store and of the log after it, and proves that this works.
+//! Makes a store of a backup and of the log after it, and proves that this works.
 //!
 //! `metastore_proto::backup` knows the objects, and chooses those that a moment needs. Everything
 //! here blocks.

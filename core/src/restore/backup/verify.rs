@@ -3,14 +3,12 @@
 use std::fs;
 use std::path::Path;
 
-use metastore_proto::backup::{self, Manifest, Until};
+use metastore_proto::backup::{self, Until};
 
 use super::fetch::{Fetch, Fetched};
 use super::source::{BackupSource, fault};
 use crate::disk::directories::remove_if_exists;
 use crate::domain::Fault;
-use crate::store::Store;
-use crate::store::snapshot::Summary;
 
 /// What was restored. The object store has it, too.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,7 +19,7 @@ pub struct Proof {
 
 impl std::fmt::Display for Proof {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Fetched { cluster_id, backup, index, revision, unix_ms } = self.fetched;
+        let Fetched { cluster_id, backup, index, revision, unix_ms, .. } = self.fetched;
         write!(
             f,
             "the backup of cluster {cluster_id:x} from {} (revision {}) has the hash of its \
@@ -48,7 +46,7 @@ pub fn verify(source: &BackupSource, scratch: &Path) -> Result<Proof, Fault> {
     })?;
     let (state, progress) = (&own.join("state"), &|_done, _total| {});
     let fetch = Fetch { archive: &archive, identities: &identities, state, progress };
-    let (fetched, removed) = (fetch.run(Until::Newest, compare), remove_if_exists(&own));
+    let (fetched, removed) = (fetch.run(Until::Newest, 0), remove_if_exists(&own));
     let (fetched, verified_ms) = (fetched?, backup::now_ms());
     removed?;
     let Fetched { backup, index, revision, .. } = fetched;
@@ -58,24 +56,4 @@ pub fn verify(source: &BackupSource, scratch: &Path) -> Result<Proof, Fault> {
         fault(error)
     })?;
     Ok(Proof { fetched, verified_ms })
-}
-
-/// Compares the rows with what the member has computed when it made the backup.
-fn compare(store: &Store, manifest: &Manifest) -> Result<(), Fault> {
-    // The hash reads no large value, and a table may have been damaged before it was uploaded.
-    store.engine().verify()?;
-    let Summary { state, keys, users } = Summary::of(store.engine().newest(), None)?;
-    let numbers: [(&str, i128, i128); 5] = [
-        ("HashKV", keys.hash.into(), manifest.hash_kv.into()),
-        ("compacted revision", state.compacted.into(), manifest.compacted_revision.into()),
-        ("number of keys", state.totals.live_rows.into(), manifest.keys.into()),
-        ("number of changes of users", users.0.into(), manifest.auth_changes.into()),
-        ("checksum of users", users.1.into(), manifest.auth_checksum.into()),
-    ];
-    match numbers.into_iter().find(|(_, found, expected)| found != expected) {
-        Some((name, found, expected)) => {
-            Err(Fault::corrupt(format!("its {name} is {found}, and its manifest says {expected}")))
-        }
-        None => Ok(()),
-    }
 }

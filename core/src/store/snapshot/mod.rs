@@ -15,4 +15,4 @@ pub mod tables;
 pub use checkpoint::Checkpoint;
 pub use frozen::Frozen;
 pub use incoming::{Incoming, Marker};
-pub use summary::Summary;
+pub use summary::{Summary, has_unfinished_change};

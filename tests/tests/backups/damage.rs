@@ -1,0 +1,127 @@
+//! A backup that is damaged or incomplete is refused, and the error names the place.
+
+use std::path::{Path, PathBuf};
+
+use aws_lc_rs::digest::{SHA256, digest};
+use metastore_proto::backup::hex;
+use metastore_tests::data::Values;
+use metastore_tests::member::{Core, core_binary};
+use metastore_tests::volume::Volume;
+use serde_json::Value;
+
+use crate::harness::{Bucket, bytes_of, refused_restore, restore, run, text, verify};
+
+/// A backup and three segments after it, of a cluster that has ended. Returns the revision of each
+/// segment, too.
+async fn stored(large_values: usize) -> (Bucket, Vec<i64>) {
+    let (bucket, core) = (Bucket::new(), Core::start().await);
+    let client = core.client();
+    Values::of(100_000).fill(&client, "large", 0..large_values, |_| 0).await;
+    let _sidecar = bucket.sidecar(&core, &[]).await;
+    bucket.has(client.revision().await).await;
+    let mut revisions = Vec::new();
+    for number in 0..3 {
+        revisions.push(client.set("key", number.to_string()).await);
+        bucket.has(revisions[number]).await;
+    }
+    (bucket, revisions)
+}
+
+fn name(file: &Path) -> &str {
+    file.file_name().unwrap().to_str().unwrap()
+}
+
+async fn assert_both_refuse(bucket: &Bucket, parts: &[&str]) {
+    refused_restore(&bucket.url, &[]).await.assert_refused(65, parts);
+    verify(&bucket.url, &[]).await.assert_refused(65, parts);
+    assert!(!bucket.files().iter().any(|file| name(file) == "proof.json"));
+}
+
+/// Flips a bit of the file, and cuts it short. Then it is as before.
+async fn assert_damage_is_named(bucket: &Bucket, file: &PathBuf) {
+    let whole = std::fs::read(file).unwrap();
+    let mut flipped = whole.clone();
+    flipped[whole.len() / 2] ^= 1;
+    for bytes in [&flipped, &whole[..whole.len() - 1]] {
+        std::fs::write(file, bytes).unwrap();
+        assert_both_refuse(bucket, &[name(file), "damaged"]).await;
+    }
+    std::fs::write(file, whole).unwrap();
+}
+
+#[tokio::test]
+async fn a_damaged_or_missing_table_or_manifest_is_named() {
+    let (bucket, _) = stored(2).await;
+    let table = bucket.files_in("files").into_iter().max_by_key(|it| bytes_of([it])).unwrap();
+    assert_damage_is_named(&bucket, &table).await;
+    assert_damage_is_named(&bucket, &bucket.files_in("backups")[0]).await;
+    std::fs::remove_file(&table).unwrap();
+    assert_both_refuse(&bucket, &[name(&table)]).await;
+}
+
+#[tokio::test]
+async fn a_damaged_or_missing_segment_is_named_and_the_moments_before_it_restore() {
+    let (bucket, revisions) = stored(2).await;
+    let segments = bucket.files_in("log");
+    // The third field of a name is the first index, and the eighth the revision.
+    let fields = |file| name(file).split('-').collect::<Vec<_>>();
+    let middle = segments.iter().find(|it| fields(it)[7] == revisions[1].to_string()).unwrap();
+    assert_damage_is_named(&bucket, middle).await;
+    std::fs::remove_file(middle).unwrap();
+    let gap = format!("gap from entry {}", fields(middle)[2]);
+    assert_both_refuse(&bucket, &[&gap, &format!("(revision {})", revisions[0])]).await;
+
+    let restored = restore(&bucket.url, &["--to-revision", &revisions[0].to_string()], &[]).await;
+    assert_eq!(restored.core.client().value("key").await, "0");
+}
+
+#[tokio::test]
+async fn the_rows_must_have_the_hashes_of_the_manifest_and_then_a_proof_is_stored() {
+    let (bucket, revisions) = stored(2).await;
+    let manifest = &bucket.files_in("backups")[0];
+    let whole = std::fs::read_to_string(manifest).unwrap();
+    let document =
+        |text: &str| serde_json::from_str::<Value>(text.lines().next().unwrap()).unwrap();
+    for (field, shown) in [("hash_kv", "HashKV"), ("auth_checksum", "checksum of users")] {
+        let mut other = document(&whole);
+        other[field] = (other[field].as_u64().unwrap() ^ 1).into();
+        let hash = hex(digest(&SHA256, other.to_string().as_bytes()).as_ref());
+        std::fs::write(manifest, format!("{other}\n{{\"sha256\":\"{hash}\"}}\n")).unwrap();
+        assert_both_refuse(&bucket, &[name(manifest), shown]).await;
+    }
+    std::fs::write(manifest, whole).unwrap();
+    verify(&bucket.url, &[]).await.succeeded();
+    let proof = bucket.files().into_iter().find(|file| name(file) == "proof.json").unwrap();
+    assert_eq!(document(&std::fs::read_to_string(proof).unwrap())["revision"], revisions[2]);
+}
+
+#[tokio::test]
+async fn an_earlier_backup_and_its_log_replace_a_damaged_backup_but_not_in_a_proof() {
+    let (bucket, core) = (Bucket::new(), Core::start().await);
+    let (client, sidecar) = (core.client(), bucket.sidecar(&core, &[]).await);
+    bucket.has(1).await;
+    bucket.has(client.set("key", "newest").await).await;
+    bucket.back_up(&core, &sidecar, &[]).await;
+    drop(sidecar);
+    let newest = bucket.files_in("backups").pop().unwrap();
+    std::fs::write(&newest, "other bytes").unwrap();
+
+    verify(&bucket.url, &[]).await.assert_refused(65, &[name(&newest)]);
+    let restored = restore(&bucket.url, &[], &[]).await;
+    assert!(restored.output.contains(name(&newest)), "{}", restored.output);
+    assert_eq!(restored.core.client().value("key").await, "newest");
+    for segment in bucket.files_in("log") {
+        std::fs::remove_file(segment).unwrap();
+    }
+    refused_restore(&bucket.url, &[]).await.assert_refused(65, &[name(&newest)]);
+}
+
+#[tokio::test]
+async fn a_volume_that_is_too_small_is_refused_with_both_numbers() {
+    let Some(volume) = Volume::new(16, "a restore without space") else { return };
+    let (bucket, _) = stored(100).await;
+    let data = volume.path().join("data");
+    let ran = run(&core_binary(), &["restore", &bucket.url, "--data-dir", text(&data)], &[]).await;
+    ran.assert_refused(74, &["the data needs", "the volume has"]);
+    assert!(!data.exists());
+}

@@ -1,0 +1,102 @@
+//! The kept samples of the backup format, in `tests/released/backup-<format>`.
+//!
+//! An archive has a plain and an encrypted backup, each with a log, and the key of the second. A
+//! text beside it has what the cluster had, at the backup and at the end of the log.
+
+use std::fmt::Write;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use age::secrecy::ExposeSecret;
+use metastore_proto::backup::FORMAT;
+use metastore_proto::etcdserverpb as pb;
+use metastore_tests::client::Client;
+use metastore_tests::client::requests::{Operation, delete, put, txn};
+use metastore_tests::member::{Core, copy_directory};
+
+use crate::harness::{Bucket, CHEAP_LOGINS, Contents, add_user, restore, temporary, text, verify};
+
+const KINDS: [&str; 2] = ["plain", "encrypted"];
+
+fn kept(format: u32) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("released/backup-{format}"))
+}
+
+fn tar(arguments: &[&str]) {
+    assert!(Command::new("tar").args(arguments).status().unwrap().success());
+}
+
+async fn describe(client: &Client) -> String {
+    let Contents { revision, keys, hash, leases, users } = Contents::of(client).await;
+    let mut lines =
+        format!("revision {revision}, HashKV {hash}\nleases {leases:?}\nusers {users:?}\n");
+    for kv in keys {
+        let numbers = (kv.create_revision, kv.mod_revision, kv.version, kv.lease);
+        let (key, sum) = (kv.key.escape_ascii(), crc32c::crc32c(&kv.value));
+        writeln!(lines, "key {key}: {numbers:?}, {} bytes, CRC {sum}", kv.value.len()).unwrap();
+    }
+    lines
+}
+
+#[tokio::test]
+async fn the_sample_of_each_format_restores_and_verifies() {
+    for sample in (1..=FORMAT).map(kept) {
+        let dir = temporary();
+        tar(&["-xzf", text(&sample.join("sample.tar.gz")), "-C", text(dir.path())]);
+        let expected = std::fs::read_to_string(sample.join("sample.txt")).unwrap();
+        let first = expected.split([' ', ',']).nth(1).unwrap();
+        let key = dir.path().join("identity");
+        for source in KINDS.map(|kind| dir.path().join(kind)) {
+            let (mut found, identity) = (String::new(), ["--identity", text(&key)]);
+            for target in [&["--to-revision", first][..], &[]] {
+                let restored = restore(text(&source), &[&identity, target].concat(), &[]).await;
+                found += &describe(&restored.core.client()).await;
+            }
+            assert_eq!(found, expected, "{}", source.display());
+            verify(text(&source), &identity).await.succeeded();
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "writes to the tree: make keep-backup"]
+async fn the_programs_write_the_sample() {
+    let (dir, sample, identity) = (temporary(), kept(FORMAT), age::pq::Identity::generate());
+    std::fs::write(dir.path().join("identity"), identity.to_string().expose_secret()).unwrap();
+    let plain = back_up("", &dir.path().join(KINDS[0])).await;
+    let encrypted = back_up(&identity.to_public().to_string(), &dir.path().join(KINDS[1])).await;
+    assert_eq!(plain, encrypted);
+    std::fs::create_dir_all(&sample).unwrap();
+    std::fs::write(sample.join("sample.txt"), plain).unwrap();
+    let (archive, from) = (sample.join("sample.tar.gz"), text(dir.path()));
+    tar(&["-czf", text(&archive), "--owner=0", "--group=0", "--numeric-owner", "-C", from, "."]);
+}
+
+/// Leaves a backup and two segments in `to`. Returns what the cluster had.
+async fn back_up(recipients: &str, to: &Path) -> String {
+    let (bucket, core) = (Bucket::new(), Core::start_with(&[CHEAP_LOGINS]).await);
+    let client = core.client();
+    let lease = |id| pb::LeaseGrantRequest { id, ttl: 86_400 };
+    client.grant(lease(1)).await.unwrap();
+    add_user(&client, "early").await;
+    client.put(pb::PutRequest { lease: 1, ..put("leased", "1") }).await.unwrap();
+    client.set("large", "x".repeat(5000)).await;
+    client.set("changed", "1").await;
+    let revision = client.set("changed", "2").await;
+    let mut lines = describe(&client).await;
+    let mut sidecar = bucket.sidecar(&core, &[("METASTORE_BACKUP_RECIPIENTS", recipients)]).await;
+    bucket.has(revision).await;
+
+    client.grant(lease(2)).await.unwrap();
+    add_user(&client, "late").await;
+    client.txn(txn([put("a\0b", "3").op(), delete("changed").op()])).await.unwrap();
+    bucket.has(client.revision().await).await;
+    client.compact_to(revision).await;
+    client.revoke(pb::LeaseRevokeRequest { id: 1 }).await.unwrap();
+    client.put(pb::PutRequest { lease: 2, ..put("last", "4") }).await.unwrap();
+    bucket.has(client.revision().await).await;
+    lines += &describe(&client).await;
+    assert!(sidecar.process().stop().await.success());
+    copy_directory(&bucket.path(), to);
+    lines
+}

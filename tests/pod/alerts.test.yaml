@@ -590,7 +590,7 @@ tests:
         alertname: MetastoreCertificateReloadFailed
         exp_alerts:
           - exp_labels: {namespace: shop, pod: store-metastore-0, port: peer, severity: warning}
-  - name: backups, log and proof stop after four hours; a member that has just started knows no times
+  - name: backups, log and proof stop after four hours; one member knows of no backup
     interval: 5m
     input_series:
       - {series: 'metastore_backup_enabled{namespace="shop",pod="store-metastore-0"}', values: '1x100'}
@@ -614,12 +614,10 @@ tests:
         alertname: MetastoreBackupNotVerified
         exp_alerts:
           - exp_labels: {namespace: shop, severity: warning}
-  - name: backups are off for four hours, and then on without ever succeeding
+  - name: backups are off for four hours, and then on without ever reaching the store
     interval: 5m
     input_series:
       - {series: 'metastore_backup_enabled{namespace="shop",pod="store-metastore-0"}', values: '0x48 1x52'}
-      - {series: 'metastore_backup_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-0"}', values: '0x100'}
-      - {series: 'metastore_backup_last_verified_timestamp_seconds{namespace="shop",pod="store-metastore-0"}', values: '0x100'}
     alert_rule_test:
       - {eval_time: 4h, alertname: MetastoreBackupStale, exp_alerts: []}
       - {eval_time: 7h, alertname: MetastoreBackupNotVerified, exp_alerts: []}

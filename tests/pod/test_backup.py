@@ -1,5 +1,7 @@
 """Backups and restores: who gets credentials and keys, the way to the store, the job that verifies, and refusals."""
 
+import re
+
 import pytest
 from restricted import breaches
 from test_values import merged
@@ -126,7 +128,11 @@ def test_alerts_follow_the_intervals_and_are_left_out_with_their_subject() -> No
         return {it["alert"].removeprefix("MetastoreBackup"): it["expr"] for it in rules if "Backup" in it["alert"]}
 
     slow = expressions({"interval": "6h", "logInterval": "10m", "verify": {"maxAge": "200h"}})
-    assert "> 43200\n" in slow["Stale"] and "> 1800\n" in slow["LogStale"] and "> 720000\n" in slow["NotVerified"]
+    assert {name: re.findall(r"<= (\d+)", it) for name, it in slow.items()} == {
+        "Stale": ["43200"],
+        "LogStale": ["1800"],
+        "NotVerified": ["720000"],
+    }
     assert list(expressions({"logInterval": 0, "verify": {"enabled": False}})) == ["Stale"]
 
 

@@ -47,6 +47,9 @@ def exists(name: str) -> bool:
     name = re.sub(r"_(bucket|count|sum)$", "", name)
     if name.startswith("process_"):
         return "ProcessCollector" in CORE
+    if name.startswith("metastore_backup_"):
+        own = name.removeprefix("metastore_backup_").removesuffix("_timestamp_seconds")
+        return f'"{own}"' in (ROOT / "sidecar" / "src" / "backup" / "metrics.rs").read_text()
     own = name.removeprefix("metastore_sidecar_")
     return f'"{own}"' in SIDECAR if own != name else f'"{name}"' in CORE + SIDECAR
 

@@ -268,12 +268,13 @@ alerts:
     summary: Changed TLS files are not usable.
     description: "{{ $labels.pod }}: the {{ $labels.port }} port serves the previous files, and core would not start with the new ones."
 
-  # Every member reads these times from the object store, and shows 0 until it has. So the newest of the last day counts.
+  # Every member reads these times from the object store, and has no series until it has. So the newest of the last day
+  # counts, and a store that was never reached fires, too.
   - alert: MetastoreBackupStale
     age: backup
     expr: |
-      time() - max by (namespace) (max_over_time(metastore_backup_last_success_timestamp_seconds{WHERE}[1d])) > MAX_AGE
-      and on (namespace) metastore_backup_enabled{WHERE} == 1
+      max by (namespace) (metastore_backup_enabled{WHERE}) == 1
+      unless on (namespace) time() - max by (namespace) (max_over_time(metastore_backup_last_success_timestamp_seconds{WHERE}[1d])) <= MAX_AGE
     for: 30m
     severity: critical
     summary: The last backup is too old.
@@ -282,8 +283,8 @@ alerts:
   - alert: MetastoreBackupLogStale
     age: log
     expr: |
-      time() - max by (namespace) (max_over_time(metastore_backup_log_last_success_timestamp_seconds{WHERE}[1d])) > MAX_AGE
-      and on (namespace) metastore_backup_enabled{WHERE} == 1
+      max by (namespace) (metastore_backup_enabled{WHERE}) == 1
+      unless on (namespace) time() - max by (namespace) (max_over_time(metastore_backup_log_last_success_timestamp_seconds{WHERE}[1d])) <= MAX_AGE
     for: 10m
     severity: warning
     summary: The log does not reach the object store.
@@ -293,8 +294,8 @@ alerts:
   - alert: MetastoreBackupNotVerified
     age: proof
     expr: |
-      time() - max by (namespace) (max_over_time(metastore_backup_last_verified_timestamp_seconds{WHERE}[MAX_AGEs])) > MAX_AGE
-      and on (namespace) metastore_backup_enabled{WHERE} == 1
+      max by (namespace) (metastore_backup_enabled{WHERE}) == 1
+      unless on (namespace) time() - max by (namespace) (max_over_time(metastore_backup_last_verified_timestamp_seconds{WHERE}[MAX_AGEs])) <= MAX_AGE
       and on (namespace) metastore_backup_enabled{WHERE} offset MAX_AGEs == 1
     for: 30m
     severity: warning

@@ -12,8 +12,8 @@ use super::scratch::{Scratch, open_stopped, unreadable};
 use super::snapshot;
 use crate::domain::Fault;
 use crate::store::Store;
+use crate::store::etcd::read::Bolt;
 use crate::store::etcd::read::wal::Tail;
-use crate::store::etcd::read::{Bolt, voters};
 
 const DATABASE: &str = "snap/db";
 const CLEAN_COPY: &str = "start etcd on this directory, and then either save a snapshot with \
@@ -30,12 +30,11 @@ pub(super) fn find(path: &Path) -> Option<PathBuf> {
     }
 }
 
-/// Returns the store, and a warning if the log has changes that only other members can judge.
 pub(super) fn load(
     member: &Path,
     keeps_history: bool,
     scratch: Scratch<'_>,
-) -> Result<(Store, Option<String>), Fault> {
+) -> Result<Store, Fault> {
     let path = member.join(DATABASE);
     let file = open_stopped(&path, "etcd")?;
     let len = file.metadata().map_err(|error| unreadable(&path, &error))?.len();
@@ -43,34 +42,25 @@ pub(super) fn load(
     let contents = snapshot::check(&bolt, scratch)?;
     let applied = contents.applied_index;
     let tail = read_log(member, applied)?;
-    // A member that votes alone commits an entry by writing it, and records that later.
-    let commit = if voters(&bolt)? <= 1 { tail.commit.max(tail.last) } else { tail.commit };
-    let commit = commit.max(newest_snapshot(&member.join("snap"))?);
+    // etcd acknowledges a write before its log says that it is committed. So each entry counts.
+    let last = tail.commit.max(tail.last).max(newest_snapshot(&member.join("snap"))?);
     let lacks = || {
         Fault::corrupt(format!(
-            "{}: etcd's log has committed entries up to {commit}, and its db ends with entry \
-             {applied}, so writes would be lost; {CLEAN_COPY}",
+            "{}: etcd's log has entries up to {last}, and its db ends with entry {applied}, so \
+             writes would be lost; {CLEAN_COPY}",
             member.display()
         ))
     };
-    let count = usize::try_from(commit.saturating_sub(applied)).unwrap_or(usize::MAX);
-    let committed = tail.entries.get(..count).ok_or_else(lacks)?;
-    if committed.iter().any(always_changes) {
+    let count = usize::try_from(last.saturating_sub(applied)).unwrap_or(usize::MAX);
+    let entries = tail.entries.get(..count).ok_or_else(lacks)?;
+    if entries.iter().any(always_changes) {
         return Err(lacks());
     }
     let store = snapshot::write(&bolt, &contents, keeps_history, scratch)?;
-    if would_change(committed, &store, contents.compacted)? {
+    if would_change(entries, &store, contents.compacted)? {
         return Err(lacks());
     }
-    let is_open = tail.last > commit && would_change(&tail.entries, &store, contents.compacted)?;
-    let warning = is_open.then(|| {
-        format!(
-            "etcd's log has changes after entry {commit} that this member did not know to be \
-             committed, and they are left out; if other members ran longer, restore from the one \
-             that stopped last"
-        )
-    });
-    Ok((store, warning))
+    Ok(store)
 }
 
 fn read_log(member: &Path, applied: u64) -> Result<Tail, Fault> {

@@ -28,8 +28,12 @@ pub fn export(
 ) -> Result<(Exported, Option<String>), Fault> {
     let (part, scratch) = (beside(file, ".part"), beside(file, ".metastore-scratch"));
     [file, &part].into_iter().try_for_each(|path| sources::refuse_inside(source, path))?;
-    if file.is_dir() {
-        return Err(Fault::setting(format!("{}: it is a directory; name a file", file.display())));
+    // The rename would replace a device, or a link such as /dev/stdout.
+    if file.symlink_metadata().is_ok_and(|it| !it.is_file()) {
+        let file = file.display();
+        return Err(Fault::setting(format!(
+            "{file}: it is no regular file; name one, or a new one"
+        )));
     }
     let out = create_locked(&part)?;
     let written = write_part(source, (&out, &part), Scratch { path: &scratch, progress });

@@ -12,6 +12,7 @@ use super::{etcd_member, stopped};
 use crate::disk::faults::io_fault;
 use crate::domain::Fault;
 use crate::store::Store;
+use crate::store::snapshot::has_unfinished_change;
 
 /// An open store in the scratch directory. It has the members of its source, if any.
 pub(super) struct Loaded {
@@ -69,6 +70,16 @@ pub(super) fn load(
     keeps_history: bool,
     scratch: Scratch<'_>,
 ) -> Result<Loaded, Fault> {
+    let loaded = load_kind(source, keeps_history, scratch)?;
+    if has_unfinished_change(loaded.store.engine().newest())? {
+        return Err(Fault::corrupt(
+            "the source ends in the middle of a large delete; use a later moment, or another member",
+        ));
+    }
+    Ok(loaded)
+}
+
+fn load_kind(source: &Source, keeps_history: bool, scratch: Scratch<'_>) -> Result<Loaded, Fault> {
     let Source { location, until, identity_file, skip_hash_check } = source.clone();
     let reading = Reading { name: &location, skip_hash_check, keeps_history };
     let downloaded = |done, total| scratch.report(Stage::Downloading, done, total);
@@ -77,7 +88,7 @@ pub(super) fn load(
             let source = BackupSource { location, identity_file };
             let fetched = backup::fetch(&source, until, &scratch.state(), &downloaded)?;
             let (store, unix_ms) = (scratch.open(false)?, Some(fetched.unix_ms));
-            return Ok(Loaded { store, unix_ms, warning: None });
+            return Ok(Loaded { store, unix_ms, warning: fetched.warning });
         }
         _ if until != Until::Newest => {
             return Err(Fault::setting(format!(
@@ -93,7 +104,7 @@ pub(super) fn load(
             std::fs::remove_file(&path).map_err(|error| io_fault(&path, "remove", &error))?;
             (store, None)
         }
-        Kind::Etcd(member) => etcd_member::load(&member, keeps_history, scratch)?,
+        Kind::Etcd(member) => (etcd_member::load(&member, keeps_history, scratch)?, None),
         Kind::Stopped(path) => stopped::load(&path, scratch)?,
     };
     Ok(Loaded { store, unix_ms: None, warning })

@@ -42,11 +42,11 @@ pub(super) fn load(path: &Path, scratch: Scratch<'_>) -> Result<(Store, Option<S
     let store = scratch.open(false)?;
     store.engine().verify()?;
     let mut log = FileLog::open(&log, Arc::new(Ballast::new(scratch.path, 0)))?;
-    let left_out = replay(&store, &mut log, member)?;
-    let warning = (left_out > 0).then(|| {
+    let open = replay(&store, &mut log, member)?;
+    let warning = (open > 0).then(|| {
         format!(
-            "the last {left_out} entries of the log were not known to be committed, and are left \
-             out; if other members ran longer, use the one that stopped last"
+            "the last {open} entries of the log were not known to be committed, and are applied \
+             too; if other members ran longer, use the one that stopped last"
         )
     });
     Ok((store, warning))
@@ -102,30 +102,21 @@ fn copy(from: &Path, to: &Path, scratch: Scratch<'_>) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Applies the committed entries that the rows lack. Returns the number of entries after them.
+/// Applies all entries that the rows lack: a write is acknowledged before the log records that it
+/// is committed. Returns the number of those that other members may have replaced.
 fn replay(store: &Store, log: &mut FileLog, member: u64) -> Result<u64, Fault> {
     let LogStart { hard_state, terms } = log.load()?;
     let (mut replay, last) = (Replay::open(store)?, terms.last().index);
     if replay.applied().index < terms.base().index {
         return Err(damaged("the raft log does not continue the data of this member"));
     }
-    let mut entries = Vec::new().into_iter();
+    let commit = hard_state.commit.max(replay.applied().index);
     while replay.applied().index < last {
-        let next = replay.applied().index + 1;
-        // The only voter commits an entry by writing it, and records that later. An entry may add a
-        // voter, so this is decided for one at a time.
-        let votes_alone = replay.machine().membership.roles().0 == [member];
-        let count = hard_state.commit.saturating_sub(next - 1).max(votes_alone.into());
-        if count == 0 {
-            break;
-        }
-        if entries.len() == 0 {
-            entries = log.read(next, last + 1, READ_BYTES)?.into_iter();
-        }
-        let due = entries.by_ref().take(usize::try_from(count).unwrap_or(usize::MAX));
-        replay.apply(due.map(committed).collect::<Result<_, _>>()?)?;
+        let entries = log.read(replay.applied().index + 1, last + 1, READ_BYTES)?;
+        replay.apply(entries.into_iter().map(committed).collect::<Result<_, _>>()?)?;
     }
-    Ok(last.saturating_sub(replay.applied().index))
+    let votes_alone = replay.machine().membership.roles().0 == [member];
+    Ok(if votes_alone { 0 } else { last.saturating_sub(commit) })
 }
 
 fn committed(LogEntry { index, term, kind, data }: LogEntry) -> Result<Committed, Fault> {

@@ -278,6 +278,7 @@ async fn open_data(start: &Start<'_>) -> Result<Opened, Fault> {
     let Start { directory, status, ballast, .. } = *start;
     let settings = &recover::for_opening(start.settings)?;
     restore::discard_unfinished(settings, directory)?;
+    discovery::wait_if_restored(start).await;
     restored::prepare(start).await?;
     force::check(settings, directory)?;
     force::renew_if_lost(settings, directory, status, ballast).await?;

@@ -9,7 +9,7 @@ use libfuzzer_sys::fuzz_target;
 use metastore_core::store::Store;
 use metastore_core::store::engine::memory::MemoryEngine;
 use metastore_core::store::etcd::read::wal::Tail;
-use metastore_core::store::etcd::read::{Bolt, Contents, import, voters};
+use metastore_core::store::etcd::read::{Bolt, Contents, import};
 use metastore_core::store::read::hash::hash_kv;
 
 fuzz_target!(|data: &[u8]| {
@@ -27,7 +27,6 @@ fn log(mut data: &[u8]) {
 fn database(data: &Vec<u8>) {
     let Ok(bolt) = Bolt::open(data, data.len() as u64, "db") else { return };
     let Ok(contents) = Contents::read(&bolt, &drop) else { return };
-    let _voters = voters(&bolt);
     for keeps_history in [true, false] {
         let store = Store::new(Arc::new(MemoryEngine::default()));
         if import(&bolt, &contents, keeps_history, &store, &drop).is_ok() {

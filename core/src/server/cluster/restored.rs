@@ -42,9 +42,9 @@ pub(crate) async fn prepare(start: &Start<'_>) -> Result<(), Fault> {
             directory.path().display()
         )));
     }
-    let identity = directory.identity()?.filter(|_| directory.state().join(RESTORED).exists());
+    let identity = directory.identity()?.filter(|_| is_pending(directory));
     let Some(identity) = identity else { return Ok(()) };
-    // A pod asks its siblings in `pod/discovery.rs`.
+    // A pod has asked its siblings, in `pod/discovery.rs`.
     if settings.pod.is_none() {
         let mut logged = String::new();
         while let Some(reason) = obstacle(&others(settings)).await {
@@ -59,6 +59,11 @@ pub(crate) async fn prepare(start: &Start<'_>) -> Result<(), Fault> {
     named.await.unwrap_or_else(|error| {
         Err(Fault::system(format!("the data was not opened: {error}; start core again")))
     })
+}
+
+/// Whether the directory has restored data, and no cluster has begun with it.
+pub(crate) fn is_pending(directory: &Directory) -> bool {
+    directory.state().join(RESTORED).exists()
 }
 
 /// The members to announce. Pods whose sidecars manage the members need no announcement.

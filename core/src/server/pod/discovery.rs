@@ -14,6 +14,7 @@ use crate::domain::Fault;
 use crate::domain::cluster::siblings::{self, Replicas, Sibling, Siblings, Step};
 use crate::replica::MemberStatus;
 use crate::server::cluster::bootstrap::{self, Round, Start};
+use crate::server::cluster::restored;
 use crate::store::aside::Aside;
 use crate::store::directory::{make_mark, remove_mark};
 
@@ -47,6 +48,29 @@ pub(crate) async fn first_members(start: &Start<'_>, pod: &PodSettings) -> Resul
     start.status.set_waiting("");
     restore::finish(start)?;
     remove_mark(start.directory.path(), JOINING).map(|()| incarnations)
+}
+
+/// A pod with restored data waits as if it were to bootstrap: until no other pod can have data.
+/// Otherwise several restored claims would become several clusters behind one Service.
+pub(crate) async fn wait_if_restored(start: &Start<'_>) {
+    let pod = start.settings.pod.as_ref().filter(|_| restored::is_pending(start.directory));
+    let Some(pod) = pod else { return };
+    let mut logged = String::new();
+    loop {
+        let siblings = survey(pod, SURVEY_TIMEOUT).await;
+        let why = match siblings::next(pod.ordinal, &[], &replicas(pod, start.status), &siblings) {
+            Step::Join(members) => {
+                let names: Vec<_> = members.into_iter().map(|at| pod.name_of(at)).collect();
+                format!("delete the claims and the pods of {}", names.join(", "))
+            }
+            Step::WaitFor(silent) => described(pod, &silent, &siblings),
+            Step::WaitForReplicas(why) => why,
+            _none_has_data => return start.status.set_waiting(""),
+        };
+        let reason = format!("this pod was restored, and all others must run without data: {why}");
+        bootstrap::report_wait(start.status, reason, &mut logged);
+        sleep(ROUND).await;
+    }
 }
 
 async fn round(

@@ -3,10 +3,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use metastore_tests::client::requests::key;
+use metastore_proto::backup::{Location, Repository, Until, plan};
+use metastore_tests::client::requests::{key, put};
 use metastore_tests::cluster::LIMIT;
 use metastore_tests::eventually::eventually;
 use tempfile::TempDir;
+use tokio::task::spawn_blocking;
 
 use super::stateful_set::StatefulSet;
 
@@ -113,5 +115,55 @@ async fn unmanaged_pods_are_announced_by_the_restored_one() {
     restore_from(&mut set, &directory.path().join("a.db"), "one");
     set.variables.extend([("METASTORE_MANAGE_MEMBERS", "false"), ("METASTORE_REPLICAS", "3")]);
     set.scale(3).await;
+    set.settled(3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backups_go_back_to_a_revision_and_have_one_place_for_tokens() {
+    let (mut set, directory) = (StatefulSet::new().await, tempfile::tempdir().unwrap());
+    let url = &*directory.path().display().to_string().leak();
+    set.variables = vec![("METASTORE_BACKUP_URL", url), ("METASTORE_BACKUP_LOG_INTERVAL", "100ms")];
+    set.scale(1).await;
+    set.settled(1).await;
+    let stored = async |revision: Option<i64>| {
+        let look = move || {
+            let archive =
+                Repository::open(&Location::parse(url).ok()?).ok()?.only_archive().ok()?;
+            let until = revision.map_or(Until::Newest, Until::Revision);
+            plan(&archive.catalog().ok()?, until).ok().map(|_| archive.location().clone())
+        };
+        eventually("it is stored", LIMIT, async || spawn_blocking(look).await.unwrap()).await
+    };
+    stored(None).await;
+    let wanted = set.client(0).put(put("a", "wanted")).await.unwrap().header.unwrap().revision;
+    set.client(0).put(put("a", "later")).await.unwrap();
+    let of_cluster = stored(Some(wanted + 1)).await.directory().unwrap();
+
+    set.lose_volume(0);
+    restore_from(&mut set, &of_cluster, "one");
+    set.variables.push(("METASTORE_RESTORE_TO", wanted.to_string().leak()));
+    set.start(0);
+    set.settled(1).await;
+    assert_eq!(set.client(0).range(key("a")).await.unwrap().kvs[0].value, b"wanted"[..]);
+
+    set.lose_volume(0);
+    restore_from(&mut set, directory.path(), "one");
+    set.start(0);
+    set.logs(0, USED).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_claims_that_were_restored_by_hand_do_not_become_two_clusters() {
+    let (mut set, directory) = lost().await;
+    for ordinal in [0, 1] {
+        let mut restore = std::process::Command::new(metastore_tests::member::core_binary());
+        restore.arg("restore").arg(directory.path().join("a.db"));
+        assert!(restore.arg("--data-dir").arg(set.volume(ordinal)).status().unwrap().success());
+    }
+    set.scale(3).await;
+    set.logs(0, "must run without data: store-1 (it is starting)").await;
+    set.logs(1, "must run without data: store-0 (it is starting)").await;
+    set.lose_volume(1);
+    set.start(1);
     set.settled(3).await;
 }

@@ -112,6 +112,11 @@ async fn the_last_write_of_a_killed_etcd_is_never_lost_in_silence() {
     let old = fs::read(database(&site)).unwrap();
     etcd.client().set("last", "1").await;
     etcd.process.kill();
+    fs::write(database(&site), &old).unwrap();
+    // With a second voter the log alone cannot tell whether the entry was committed.
+    let second = [("members", &b"2"[..], Some(&br#"{"id":2}"#[..]))];
+    fs::rename(site.rewrite(&database(&site), 4096, &second).await, database(&site)).unwrap();
+    site.restore(&site.path("etcd"), &target, &[]).await.assert(65, LACKS);
     fs::write(database(&site), old).unwrap();
     site.restore(&site.path("etcd"), &target, &[]).await.assert(65, LACKS);
     site.etcd().await.process.stop().await;

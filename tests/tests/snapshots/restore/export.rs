@@ -3,6 +3,10 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
+use metastore_core::domain::effects::LoggedEvent;
+use metastore_core::domain::{Mutation, Revision};
+use metastore_core::store::engine::rocks::RocksEngine;
+use metastore_core::store::{Batch, Engine};
 use metastore_proto::etcdserverpb as pb;
 use metastore_tests::client::requests::{key, put};
 use metastore_tests::cluster::Members;
@@ -48,6 +52,9 @@ async fn a_failed_export_leaves_the_older_file() {
     fs::remove_file(core.data().join("state/CURRENT")).unwrap();
     site.core(&["export", text(core.data()), text(&file)]).await.assert(65, "CURRENT");
     assert_eq!(fs::read(&file).unwrap(), b"older");
+    let link = site.path("link");
+    std::os::unix::fs::symlink(&file, &link).unwrap();
+    site.core(&["export", text(core.data()), text(&link)]).await.assert(64, "no regular file");
     let part = site.path("other.db.part");
     fs::write(&part, "source").unwrap();
     site.core(&["export", text(&part), text(&site.path("other.db"))]).await.assert(64, "source");
@@ -88,4 +95,35 @@ async fn a_member_of_a_cluster_is_restored_without_its_members_alarms_and_tokens
     assert_eq!(core.client().alarms(AlarmAction::Get, pb::AlarmType::None).await, []);
     let listed = core.client().member_list(pb::MemberListRequest::default()).await.unwrap();
     assert_eq!(listed.members.len(), 1);
+}
+
+#[tokio::test]
+async fn entries_that_are_not_known_to_be_committed_are_applied_with_a_warning() {
+    let Some(site) = Site::new() else { return };
+    let mut members = Members::start(2, &[("METASTORE_ELECTION_TIMEOUT", "2000")]).await;
+    let leader = members.leader().await;
+    members.cores[1 - leader].pause();
+    members.client(leader).put(put("open", "1")).await.unwrap_err();
+    members.cores[leader].kill();
+    let target = site.path("data");
+    site.restore(members.cores[leader].data(), &target, MOVE).await.assert(0, "warning: the last");
+    let mut core = Core::launch_on(&target, &[]);
+    core.ready().await;
+    assert_eq!(core.client().value("open").await, "1");
+}
+
+#[tokio::test]
+async fn the_early_rows_of_a_large_delete_without_its_entry_are_refused() {
+    let Some(site) = Site::new() else { return };
+    let mut core = Core::start().await;
+    let at = Revision::start_of(core.client().set("a", "1").await + 1);
+    core.stop().await;
+    let mut batch = Batch::default();
+    let (key, ended) = ("a".into(), None);
+    let event = LoggedEvent { at, key, is_delete: true, dead_rows: 0, dead_bytes: 0, ended };
+    batch.add(&Mutation::LogEvent(event));
+    let engine = RocksEngine::open(&core.data().join("state"), false, 1 << 20).unwrap();
+    engine.write(&batch).and_then(|()| engine.flush()).unwrap();
+    drop(engine);
+    site.assert_refused(core.data(), &[], 65, "in the middle of a large delete").await;
 }

@@ -52,6 +52,7 @@ pub struct Bolt<'i> {
 #[derive(Debug)]
 pub(super) struct Row {
     pub page: u64,
+    pub page_bytes: usize,
     pub key: Bytes,
     pub value: Bytes,
     is_bucket: bool,
@@ -221,7 +222,7 @@ impl Walk<'_> {
                 }
                 Element::Row { key, value, is_bucket } if key > self.last && key >= self.floor => {
                     self.last = key.clone();
-                    (self.visit)(Row { page: id, key, value, is_bucket })?;
+                    (self.visit)(Row { page: id, page_bytes: page.len(), key, value, is_bucket })?;
                 }
                 _ => return Err(self.bolt.damaged_at(id, "its keys are out of order")),
             }

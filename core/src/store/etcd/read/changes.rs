@@ -16,6 +16,8 @@ pub const REVISION_MAX: i64 = i64::MAX / 2;
 #[derive(Debug)]
 pub(super) struct Change {
     pub page: u64,
+    /// The memory that key and value keep alive.
+    pub page_bytes: usize,
     pub at: Revision,
     pub is_delete: bool,
     /// A delete has only the key.
@@ -42,7 +44,7 @@ pub(super) fn visit_changes(
     visit: &mut dyn FnMut(Change) -> Result<(), Fault>,
 ) -> Result<i64, Fault> {
     let mut last = Revision::default();
-    bolt.rows(BUCKET_KEY, &mut |Row { page, key, value, .. }| {
+    bolt.rows(BUCKET_KEY, &mut |Row { page, page_bytes, key, value, .. }| {
         let position = decode_position(&key).filter(|(at, _)| *at > last);
         let (at, is_delete) =
             position.ok_or_else(|| bolt.damaged_at(page, "the key of a row is no revision"))?;
@@ -62,7 +64,7 @@ pub(super) fn visit_changes(
             let what = format!("the row of revision {} does not decode", at.main);
             return Err(bolt.damaged_at(page, what));
         };
-        visit(Change { page, at, is_delete, kv })
+        visit(Change { page, page_bytes, at, is_delete, kv })
     })?;
     Ok(last.main)
 }

@@ -9,8 +9,8 @@ use crate::domain::lease::Leases;
 use crate::domain::{Fault, Revision, auth};
 use crate::store::codec::decode_number;
 use crate::store::etcd::layout::{
-    BUCKET_LEASE, BUCKET_MEMBERS, BUCKET_META, CONSISTENT_INDEX, FINISHED_COMPACTION, Lease,
-    SCHEDULED_COMPACTION, STORAGE_VERSION,
+    BUCKET_LEASE, BUCKET_META, CONSISTENT_INDEX, FINISHED_COMPACTION, Lease, SCHEDULED_COMPACTION,
+    STORAGE_VERSION,
 };
 
 /// The newest minor version of etcd 3 whose files are known.
@@ -98,15 +98,4 @@ impl Contents {
         self.leases.grant(id, ttl.max(1)).ok()?;
         self.leases.checkpoint(id, remaining_ttl).map(drop)
     }
-}
-
-/// The number of etcd's members that vote.
-pub fn voters(bolt: &Bolt<'_>) -> Result<usize, Fault> {
-    let mut voters = 0;
-    bolt.rows(BUCKET_MEMBERS, &mut |row| {
-        let member = serde_json::from_slice::<serde_json::Value>(&row.value).unwrap_or_default();
-        voters += usize::from(member.get("isLearner").is_none_or(|it| it != true));
-        Ok(())
-    })?;
-    Ok(voters)
 }

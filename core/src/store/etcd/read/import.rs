@@ -19,10 +19,9 @@ use crate::store::read::counts;
 use crate::store::read::prefetch::KEYS_MAX;
 use crate::store::{Applied, Batch, Column, Rows, Store};
 
-/// A group has at most [`KEYS_MAX`] changes, and about this many bytes.
-const GROUP_BYTES: u64 = 4 << 20;
-/// A change keeps its page in memory until its group is decided.
-const GROUP_PAGES: usize = 512;
+/// A group has at most [`KEYS_MAX`] changes, in pages of about this many bytes. A change keeps its
+/// whole page in memory until its group is decided.
+const GROUP_BYTES: usize = 4 << 20;
 
 /// Imports `contents`, which were read from `bolt`. Without `keeps_history` the store is compacted
 /// to its newest revision. `progress` gets the bytes of changes that are written.
@@ -68,16 +67,16 @@ struct Import<'i, 'e> {
 
 impl Import<'_, '_> {
     fn write_changes(&mut self, progress: &dyn Fn(u64)) -> Result<(), Fault> {
-        let (mut group, mut done) = (Vec::<Change>::new(), 0);
-        let (mut bytes, mut pages) = (0, 0);
+        let (mut group, mut done, mut page_bytes) = (Vec::<Change>::new(), 0, 0);
         visit_changes(self.bolt, self.contents.compacted, &mut |change| {
-            bytes += change.bytes();
-            pages += usize::from(group.last().is_none_or(|last| last.page != change.page));
+            done += change.bytes();
+            if group.last().is_none_or(|last| last.page != change.page) {
+                page_bytes += change.page_bytes;
+            }
             group.push(change);
-            if group.len() == KEYS_MAX || bytes >= GROUP_BYTES || pages == GROUP_PAGES {
+            if group.len() == KEYS_MAX || page_bytes >= GROUP_BYTES {
                 self.write(&mut group)?;
-                done += bytes;
-                (bytes, pages) = (0, 0);
+                page_bytes = 0;
                 progress(done);
             }
             Ok(())

@@ -18,5 +18,5 @@ pub mod wal;
 pub use bolt::{Bolt, Input};
 pub use changes::REVISION_MAX;
 pub use checksum::check_hash;
-pub use contents::{Contents, voters};
+pub use contents::Contents;
 pub use import::import;

@@ -82,7 +82,7 @@ impl Reader {
         Checkpoint::create(&self.store, data_dir, id)
     }
 
-    /// Whether a large delete is being written. A checkpoint of this moment would have a part of it.
+    /// Whether a large delete is being written. A checkpoint would have a part of it now.
     pub fn has_unfinished_change(&self) -> Result<bool, Fault> {
         has_unfinished_change(self.store.engine().snapshot().as_ref())
     }

@@ -32,8 +32,8 @@ impl Summary {
     }
 }
 
-/// Whether the rows have the early part of a large delete (`store/mod.rs`). Such rows are right only
-/// for a store that applies this very entry next. A restore may not.
+/// Whether the rows have the early part of a large delete (`store/mod.rs`). Such rows are right
+/// only for a store that applies this very entry next. A restore may not.
 pub fn has_unfinished_change(reads: &dyn Reads) -> Result<bool, Fault> {
     let next = encode_position(Revision::start_of(StateRow::read(reads)?.revision + 1));
     Ok(reads.cursor(Column::Events, &next, None)?.row().is_some())

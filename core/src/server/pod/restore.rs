@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use metastore_proto::backup::shown_time;
 use metastore_proto::config::{RestoreSettings, Settings};
 use metastore_proto::data_dir::RESTORING;
 use tokio::task::spawn_blocking;
@@ -49,14 +50,14 @@ impl Attempts {
         start.status.set_phase(Phase::Starting);
         start.status.set_replay(0, 0);
         match outcome.map_err(|error| Fault::system(format!("the restore has ended: {error}")))? {
-            Ok(Restored { source_revision, revision, keys, warnings, .. }) => {
-                tracing::info!(source_revision, revision, keys, "the data is restored");
+            Ok(Restored { source_revision, revision, keys, unix_ms, warnings, .. }) => {
+                let moment = unix_ms.map(shown_time);
+                tracing::info!(source_revision, moment, revision, keys, "the data is restored");
                 for warning in warnings {
                     tracing::warn!("{warning}");
                     start.status.warn(warning);
                 }
                 start.status.set_waiting("");
-                restored::prepare(start).await?;
             }
             Err(why) => {
                 self.pause = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
@@ -64,6 +65,10 @@ impl Attempts {
                 self.failure = Some((Instant::now(), why));
             }
         }
+        // A restore may fail after it has written the identity. That data is whole, and must not
+        // serve before its members are named: a later start would drop those that have joined.
+        discard_unfinished(start.settings, start.directory)?;
+        restored::prepare(start).await?;
         Ok(Round::Again)
     }
 }
@@ -88,7 +93,11 @@ fn attempt(
     status.set_waiting("no pod has data, and this one records the restore token");
     token.claim(directory)?;
     let Source { location, until, .. } = &request.source;
-    tracing::info!(from = location, to = %until, "no pod has data, so this one restores it");
+    tracing::info!(
+        from = location,
+        to = until.to_string(),
+        "no pod has data, so this one restores it"
+    );
     status.set_waiting("opening the source");
     status.set_phase(Phase::Restoring);
     let show = |progress: Progress| {

@@ -107,7 +107,7 @@ impl Main {
                 Ok(Ok(())) => return,
                 Ok(failed) => _ = self.report.record(Step::List, failed),
                 Err(_) => {
-                    error!("the backup thread has failed and starts again; please report this bug")
+                    error!("the backup thread has failed and starts again; please report this bug");
                 }
             }
             let ticks = 0..RESTART.as_millis() / TICK.as_millis();

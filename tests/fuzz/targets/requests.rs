@@ -100,7 +100,13 @@ fn reading(range: Range) -> Txn {
 }
 
 fn comes_back(command: Command) {
-    let proposal = Proposal { id: ProposalId::default(), proposed_at: 0, trace: None, caller: Caller::Anonymous, command };
+    let proposal = Proposal {
+        id: ProposalId::default(),
+        proposed_at: 0,
+        trace: None,
+        caller: Caller::Anonymous,
+        command,
+    };
     let decoded = payload::decode(payload::encode(&proposal).into()).expect("it is in the log");
     assert_eq!(decoded, proposal);
 }

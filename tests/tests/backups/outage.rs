@@ -70,6 +70,7 @@ async fn so_does_an_outage_of_five_minutes() {
     outlast(Duration::from_secs(300)).await;
 }
 
+#[expect(clippy::cognitive_complexity, reason = "a straight story: each await counts")]
 async fn outlast(outage: Duration) {
     let (bucket, core) = (Bucket::new(), Core::start_with(&[CAPACITY, NO_CATCHUP]).await);
     let (client, values) = (core.client(), Values::of(256 << 10));

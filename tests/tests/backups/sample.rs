@@ -73,6 +73,7 @@ async fn the_programs_write_the_sample() {
 }
 
 /// Leaves a backup and two segments in `to`. Returns what the cluster had.
+#[expect(clippy::cognitive_complexity, reason = "a straight story: each await counts")]
 async fn back_up(recipients: &str, to: &Path) -> String {
     let (bucket, core) = (Bucket::new(), Core::start_with(&[CHEAP_LOGINS]).await);
     let client = core.client();

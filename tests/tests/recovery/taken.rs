@@ -54,7 +54,9 @@ async fn a_socket_path_that_is_too_long_is_a_configuration_error() {
 
 #[tokio::test]
 async fn the_data_of_another_program_is_refused_and_left_alone() {
-    for (name, said) in [("member", "metastore-core restore"), ("base", "METASTORE_DATA_DIR must be")] {
+    for (name, said) in
+        [("member", "metastore-core restore"), ("base", "METASTORE_DATA_DIR must be")]
+    {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join(name)).unwrap();
         let (code, output) = refused(Core::launch_on(dir.path(), &[])).await;

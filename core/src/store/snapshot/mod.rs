@@ -5,8 +5,8 @@
 //! `api/peer/snapshot.rs`, and fetch them in `server/cluster/transfer.rs`.
 
 mod checkpoint;
-mod frozen;
 pub mod entry_revisions;
+mod frozen;
 mod incoming;
 pub mod origin;
 mod summary;

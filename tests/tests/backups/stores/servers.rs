@@ -78,6 +78,7 @@ impl Server {
 }
 
 /// A backup of several pieces, the log, retention, a proof and a restore, by the real programs.
+#[expect(clippy::cognitive_complexity, reason = "a straight story: each await counts")]
 async fn round_trip(remote: &Remote) {
     let core = Core::start().await;
     for number in 0..10 {

@@ -60,7 +60,7 @@ fn switch(bolt: &Bolt<'_>) -> Result<Switch, Fault> {
         match (row.key.as_ref(), row.value.as_ref(), number) {
             (AUTH_ENABLED, [is_on @ (0 | 1)], _) => switch.is_enabled = *is_on == 1,
             (AUTH_REVISION, _, Ok(revision @ 0..)) => {
-                switch.revision = revision.max(1).unsigned_abs()
+                switch.revision = revision.max(1).unsigned_abs();
             }
             // Read as "auth is off", a damaged row would open every key to every client.
             _ => return Err(bolt.damaged_at(row.page, "a row of the bucket auth is unknown")),
@@ -101,7 +101,7 @@ fn role(name: &[u8], row: &[u8]) -> Option<Role> {
             Some(earlier) if earlier.access != access => earlier.access = Access::ReadWrite,
             Some(_same) => {}
             None => {
-                permissions.push(Permission { access, range: KeyRange::from_wire(key, range_end) })
+                permissions.push(Permission { access, range: KeyRange::from_wire(key, range_end) });
             }
         }
     }

@@ -112,13 +112,21 @@ impl Restore {
             let Self { source, data_dir, bump_revision } = self;
             let request = Request { source: source.into_source()?, bump_revision };
             let display = Display::new();
-            let restored = restore::run(&request, &data_dir, &|it| display.show(it))?;
+            let restored = restore::run(&request, &data_dir, &|it| display.show(it));
+            let restored = restored.map_err(naming_the_option)?;
             let Restored { cluster_id, source_revision, revision, keys, leases, users, .. } =
                 restored;
             let moment = restored.unix_ms.map(|it| format!(" of {}", shown_time(it)));
+            let (keys, leases, users) =
+                (counted(keys, "key"), counted(leases, "lease"), counted(users, "user"));
+            let history = if bump_revision == 0 {
+                ""
+            } else {
+                "The history was dropped, so that clients list again; --bump-revision 0 keeps it.\n"
+            };
             let summary = format!(
-                "restored revision {source_revision}{} into {}: {keys} keys, {leases} leases, \
-                 {users} users\n\
+                "restored revision {source_revision}{} into {}: {keys}, {leases}, {users}\n\
+                 {history}\
                  The new cluster {cluster_id:x} is at revision {revision}. Start one member on this \
                  directory, and all others on empty ones.",
                 moment.unwrap_or_default(),
@@ -129,14 +137,24 @@ impl Restore {
     }
 }
 
+/// The faults of a data directory are worded for a core that serves. This command ignores the
+/// variable that they name.
+fn naming_the_option(fault: Fault) -> Fault {
+    Fault { detail: fault.detail.replace("METASTORE_DATA_DIR", "--data-dir"), ..fault }
+}
+
+fn counted<N: std::fmt::Display + PartialEq + From<u8>>(number: N, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == N::from(1) { "" } else { "s" })
+}
+
 impl Export {
     pub(crate) fn execute(self) -> ExitCode {
         finish("export", || {
             let (source, display) = (self.source.into_source()?, Display::new());
             let (exported, warning) = restore::export(&source, &self.file, &|it| display.show(it))?;
             let (Exported { revision, keys, bytes, .. }, file) = (exported, self.file.display());
-            let size = HumanBytes(bytes);
-            let summary = format!("exported revision {revision} to {file}: {keys} keys, {size}");
+            let (keys, size) = (counted(keys, "key"), HumanBytes(bytes));
+            let summary = format!("exported revision {revision} to {file}: {keys}, {size}");
             Ok((summary, warning.into_iter().collect()))
         })
     }

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::FlockOperation;
@@ -13,6 +13,7 @@ use super::sources::{self, Loaded};
 use crate::disk::directories::remove_if_exists;
 use crate::domain::Fault;
 use crate::store::directory::sync;
+use crate::store::etcd::layout::{MAGIC, PAGE_HEADER_LEN};
 use crate::store::etcd::write::{self, Exported};
 
 /// The file has all keys, and the hashes of all passwords.
@@ -28,13 +29,7 @@ pub fn export(
 ) -> Result<(Exported, Option<String>), Fault> {
     let (part, scratch) = (beside(file, ".part"), beside(file, ".metastore-scratch"));
     [file, &part].into_iter().try_for_each(|path| sources::refuse_inside(source, path))?;
-    // The rename would replace a device, or a link such as /dev/stdout.
-    if file.symlink_metadata().is_ok_and(|it| !it.is_file()) {
-        let file = file.display();
-        return Err(Fault::setting(format!(
-            "{file}: it is no regular file; name one, or a new one"
-        )));
-    }
+    check_target(file)?;
     let out = create_locked(&part)?;
     let written = write_part(source, (&out, &part), Scratch { path: &scratch, progress });
     let renamed = written.and_then(|written| {
@@ -45,6 +40,32 @@ pub fn export(
     // The next export removes what stays.
     drop(remove_if_exists(&scratch));
     renamed.inspect_err(|_fault| drop(fs::remove_file(&part)))
+}
+
+/// An export replaces only an empty file, or an earlier snapshot.
+fn check_target(file: &Path) -> Result<(), Fault> {
+    let name = file.display();
+    if file.extension().is_some_and(|it| it == "gz") {
+        return Err(Fault::setting(format!(
+            "{name}: export does not compress; leave .gz out, and run gzip afterwards"
+        )));
+    }
+    match file.symlink_metadata() {
+        // The rename would replace a device, or a link such as /dev/stdout.
+        Ok(about) if !about.is_file() => {
+            Err(Fault::setting(format!("{name}: it is no regular file; name one, or a new one")))
+        }
+        Ok(about) if about.len() > 0 && !is_snapshot(file) => Err(Fault::taken(format!(
+            "{name}: it exists, and is no snapshot; remove it, or name a new file"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+fn is_snapshot(file: &Path) -> bool {
+    let mut magic = [0; 4];
+    let read = File::open(file).and_then(|it| it.read_exact_at(&mut magic, PAGE_HEADER_LEN as u64));
+    read.is_ok() && u32::from_le_bytes(magic) == MAGIC
 }
 
 fn write_part(

@@ -19,6 +19,12 @@ pub fn run(
     progress: &dyn Fn(Progress),
 ) -> Result<Restored, Fault> {
     sources::refuse_inside(&request.source, data_dir)?;
+    if data_dir.metadata().is_ok_and(|it| !it.is_dir()) {
+        return Err(Fault::taken(format!(
+            "{}: it is a file, which a restore never replaces; name an empty directory",
+            data_dir.display()
+        )));
+    }
     let lock = data_dir.join("LOCK");
     let (had_directory, had_lock) = (data_dir.exists(), lock.exists());
     let directory = Directory::take(data_dir)?;

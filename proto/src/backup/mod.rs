@@ -18,7 +18,7 @@ mod store;
 
 pub use error::{Error, ErrorKind, Result};
 pub use format::digest::hex;
-pub use format::documents::{Manifest, PIECE_BYTES, Proof, StoredFile, UsedToken};
+pub use format::documents::{Damage, Manifest, PIECE_BYTES, Proof, StoredFile, UsedToken};
 pub use format::keys::{Identities, Recipients};
 pub use format::names::{BackupName, Id, SegmentName, next_timeline};
 pub use format::segment::{Entry, FORMAT, Position, SEGMENT_BYTES, Segment};

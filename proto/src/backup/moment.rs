@@ -42,9 +42,16 @@ pub fn shown_time(unix_ms: i64) -> String {
     }
 }
 
-/// The milliseconds since the epoch of a time in RFC 3339.
+/// The milliseconds since the epoch of a time in RFC 3339. The seconds and the colon of the zone
+/// may be left out, as ISO 8601 allows.
 pub fn parse_time(text: &str) -> Option<i64> {
-    let time = OffsetDateTime::parse(text, &Rfc3339).ok()?;
+    let (local, zone) = text.split_at(text.rfind(['Z', 'z', '+', '-'])?);
+    let seconds = if local.matches(':').count() == 1 { ":00" } else { "" };
+    let zone = match zone.split_at_checked("+00".len()) {
+        Some((hours, minutes)) if minutes.len() == 2 => format!("{hours}:{minutes}"),
+        _ => zone.to_owned(),
+    };
+    let time = OffsetDateTime::parse(&format!("{local}{seconds}{zone}"), &Rfc3339).ok()?;
     i64::try_from(time.unix_timestamp_nanos().div_euclid(1_000_000)).ok()
 }
 
@@ -58,5 +65,19 @@ mod tests {
         assert_eq!(parse_time("2026-03-01T12:00:00.050Z"), Some(1_772_366_400_050));
         assert_eq!(parse_time("2026-03-01T13:00:00+01:00"), Some(1_772_366_400_000));
         assert_eq!(parse_time("2026-03-01 noon"), None);
+    }
+
+    #[test]
+    fn the_seconds_and_the_colon_of_the_zone_are_optional_but_not_the_zone() {
+        for time in ["12:00Z", "12:00:00+0000", "13:30+0130", "11:00-01:00"] {
+            assert_eq!(
+                parse_time(&format!("2026-03-01T{time}")),
+                Some(1_772_366_400_000),
+                "{time}"
+            );
+        }
+        for time in ["", "T12:00", "T12:00:00", "T12Z", "T12:00+0é"] {
+            assert_eq!(parse_time(&format!("2026-03-01{time}")), None, "{time}");
+        }
     }
 }

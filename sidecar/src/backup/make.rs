@@ -6,7 +6,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use metastore_proto::backup::{
-    Archive, BackupName, Error, ErrorKind, Id, Manifest, Result, Upload, hex, next_timeline,
+    Archive, BackupName, Damage, Error, ErrorKind, Id, Manifest, Result, Upload, hex, next_timeline,
 };
 use metastore_proto::config::BackupSettings;
 
@@ -47,7 +47,9 @@ impl Job<'_> {
     }
 
     fn upload(&self, upload: &mut Upload) -> Result<Manifest> {
-        if self.is_full {
+        // Backups go on if the record cannot be read.
+        let damage = self.archive.damage().unwrap_or_default().filter(|it| !it.has_full_backup);
+        if self.is_full || damage.is_some() {
             upload.reuse_nothing();
         }
         let checkpoint = self.member.checkpoint(|| upload.renew())?;
@@ -72,7 +74,11 @@ impl Job<'_> {
         {
             return Err(unavailable("another backup was stored meanwhile: try again"));
         }
-        upload.finish(manifest)
+        let manifest = upload.finish(manifest)?;
+        if let Some(damage) = damage {
+            self.archive.put_damage(&Damage { has_full_backup: true, ..damage })?;
+        }
+        Ok(manifest)
     }
 
     /// The manifest without its files.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use metastore_proto::backup::{Damage, shown_time};
 use metastore_proto::config::BackupSettings;
 
 use crate::words::{duration, id};
@@ -61,6 +62,8 @@ pub struct BackupState {
     /// Every write until this time is stored.
     pub log_ms: Option<i64>,
     pub verified_ms: Option<i64>,
+    /// What the last `verify` has found.
+    pub damage: Option<Damage>,
     /// The steps whose last attempt has failed, and why.
     pub failures: BTreeMap<Step, String>,
     /// The cluster id, if another cluster with the same id writes to the same prefix.
@@ -96,7 +99,15 @@ impl BackupState {
                 id(cluster)
             )
         });
-        failures.chain(late).chain(shared).collect()
+        let damage = self.damage.map(|Damage { found_ms, has_full_backup }| {
+            let next = if has_full_backup {
+                "a full backup was stored since: run verify again"
+            } else {
+                "a full backup is due"
+            };
+            format!("verify has found a damaged backup at {}; {next}", shown_time(found_ms))
+        });
+        failures.chain(damage).chain(late).chain(shared).collect()
     }
 }
 

@@ -135,6 +135,9 @@ impl Task {
     }
 
     fn list(&mut self, own: &Own) -> Result<()> {
+        if !self.context.report.state.borrow().is_listed {
+            self.archive.create_root()?;
+        }
         self.head = Head::read(&self.archive, &self.head)?;
         if self.waits.is_backup_due() && self.running.is_none() {
             let activity = self.archive.last_upload_activity(Id(own.boot_id))?;
@@ -154,6 +157,8 @@ impl Task {
                 // The proof grows old then, which the alert reports. Backups do not need it.
                 Err(error) => debug!(%error, "the sidecar cannot read the last proof"),
             }
+            let damage = self.archive.damage().unwrap_or_default();
+            self.context.report.update(|it| it.damage = damage);
         }
         Ok(())
     }
@@ -257,7 +262,9 @@ impl Task {
             age(last.unix_ms, now_ms()) >= interval
                 || (is_uploader && last.recipients != recipients)
         });
-        self.waits.note_backup(needs_timeline || is_scheduled, Instant::now());
+        let damage = self.context.report.state.borrow().damage;
+        let needs_full = damage.is_some_and(|it| !it.has_full_backup);
+        self.waits.note_backup(needs_timeline || needs_full || is_scheduled, Instant::now());
         let pause = match self.ended {
             Some((_, failures @ 1..)) => retry_after(failures, interval),
             // Two clusters would otherwise answer each other's backup with another one.
@@ -307,7 +314,7 @@ impl Task {
         let failures = self.ended.map_or(0, |(_, failures)| failures).saturating_add(1);
         let has_succeeded = thread.join().unwrap_or(false);
         self.ended = Some((Instant::now(), if has_succeeded { 0 } else { failures }));
-        self.listed = None;
+        (self.listed, self.proof_read) = (None, None);
     }
 
     fn publish(&self, own: &Own) {

@@ -62,6 +62,7 @@ pub fn execute(is_json: bool) -> ExitCode {
 }
 
 fn list(repository: &Repository) -> Result<Listing> {
+    repository.check_root()?;
     let mut clusters = repository.archives()?.iter().map(cluster).collect::<Result<Vec<_>>>()?;
     clusters.retain(|cluster| !cluster.backups.is_empty());
     clusters.sort_by_key(|cluster| cluster.backups.last().map(|backup| backup.time.clone()));

@@ -122,7 +122,7 @@ fn backups(backup: &Backup) -> Vec<Row> {
             0 => row("log", "not stored", ""),
             ms => row("log stored", ago(backup.log_age_ms), every(ms)),
         },
-        row("last proof", ago(backup.verified_age_ms), "by metastore-core verify"),
+        row("last verified", ago(backup.verified_age_ms), "by metastore-core verify"),
         row("uploader", if backup.is_uploader { "this member" } else { uploader }, ""),
     ]
 }

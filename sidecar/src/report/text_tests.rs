@@ -45,7 +45,8 @@ fn backups_show_their_ages_and_failures() {
     };
     let report = sample.report();
     let text = render(&report, Colour::Off);
-    for (label, value) in [("last backup", "12"), ("log stored", "40"), ("last proof", "never")] {
+    for (label, value) in [("last backup", "12"), ("log stored", "40"), ("last verified", "never")]
+    {
         assert!(text.lines().any(|it| it.contains(label) && it.contains(value)), "{text}");
     }
     assert!(report.healthy && text.contains("the log is not being stored: 403"), "{text}");

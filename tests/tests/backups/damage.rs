@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 use aws_lc_rs::digest::{SHA256, digest};
 use metastore_proto::backup::hex;
 use metastore_tests::data::Values;
-use metastore_tests::member::{Core, core_binary};
+use metastore_tests::eventually::eventually;
+use metastore_tests::member::{Core, Sidecar, core_binary, sidecar_binary};
 use metastore_tests::volume::Volume;
 use serde_json::Value;
 
-use crate::harness::{Bucket, bytes_of, refused_restore, restore, run, text, verify};
+use crate::harness::{Bucket, LIMIT, bytes_of, refused_restore, restore, run, text, verify};
 
 /// A backup and three segments after it, of a cluster that has ended. Returns the revision of each
 /// segment, too.
@@ -68,7 +69,8 @@ async fn a_damaged_or_missing_segment_is_named_and_the_moments_before_it_restore
     let middle = segments.iter().find(|it| fields(it)[7] == revisions[1].to_string()).unwrap();
     assert_damage_is_named(&bucket, middle).await;
     std::fs::remove_file(middle).unwrap();
-    let gap = format!("gap from entry {}", fields(middle)[2]);
+    let (first, last) = (fields(middle)[2], fields(middle)[1].trim_start_matches('0'));
+    let gap = format!("gap {} entry {first}", if first == last { "at" } else { "from" });
     assert_both_refuse(&bucket, &[&gap, &format!("(revision {})", revisions[0])]).await;
 
     let restored = restore(&bucket.url, &["--to-revision", &revisions[0].to_string()], &[]).await;
@@ -124,4 +126,56 @@ async fn a_volume_that_is_too_small_is_refused_with_both_numbers() {
     let ran = run(&core_binary(), &["restore", &bucket.url, "--data-dir", text(&data)], &[]).await;
     ran.assert_refused(74, &["the data needs", "the volume has"]);
     assert!(!data.exists());
+}
+
+/// Waits until `metastore-sidecar status` has this text, or no longer has it.
+async fn status_has(sidecar: &Sidecar, part: &str, is_expected: bool) {
+    let listen = [("METASTORE_SIDECAR_LISTEN", &*sidecar.address())];
+    eventually(&format!("the status has {part:?}: {is_expected}"), LIMIT, async || {
+        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+        let output = run(&sidecar_binary(), &["status", "--format=json"], &listen).await.output;
+        (output.starts_with('{') && output.contains(part) == is_expected).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn after_a_failed_verify_the_page_warns_and_a_full_backup_is_made() {
+    let (bucket, core) = (Bucket::new(), Core::start().await);
+    let revision = core.client().set("key", "value").await;
+    let sidecar = bucket.sidecar(&core, &[]).await;
+    bucket.has(revision).await;
+    for file in bucket.files_in("files") {
+        let mut bytes = std::fs::read(&file).unwrap();
+        bytes[0] ^= 1;
+        std::fs::write(file, bytes).unwrap();
+    }
+    verify(&bucket.url, &[]).await.assert_refused(65, &["damaged", "backup --full"]);
+    status_has(&sidecar, "a full backup was stored since", true).await;
+    verify(&bucket.url, &[]).await.succeeded();
+    status_has(&sidecar, "a damaged backup", false).await;
+}
+
+#[tokio::test]
+async fn a_directory_is_made_at_the_start_but_not_after_it_has_vanished() {
+    let (bucket, core) = (Bucket::new(), Core::start().await);
+    let (root, away) = (bucket.path(), bucket.path().with_file_name("unmounted"));
+    std::fs::remove_dir(&root).unwrap();
+    let sidecar = bucket.sidecar(&core, &[]).await;
+    bucket.has(1).await;
+    bucket.has(core.client().set("key", "before").await).await;
+    std::fs::rename(&root, &away).unwrap();
+    let revision = core.client().set("key", "meanwhile").await;
+    status_has(&sidecar, "its volume is mounted", true).await;
+    let own = [("METASTORE_BACKUP_URL", &*bucket.url), ("METASTORE_DATA_DIR", text(core.data()))];
+    for command in ["backup", "backups"] {
+        run(&sidecar_binary(), &[command], &own).await.assert_refused(69, &["does not exist"]);
+    }
+    assert!(!root.exists());
+    std::fs::write(&root, "a file").unwrap();
+    run(&sidecar_binary(), &["backups"], &own).await.assert_refused(69, &["is no directory"]);
+    verify(&bucket.url, &[]).await.assert_refused(64, &["takes only backups"]);
+    std::fs::remove_file(&root).unwrap();
+    std::fs::rename(away, root).unwrap();
+    bucket.has(revision).await;
 }

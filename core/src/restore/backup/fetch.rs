@@ -145,7 +145,7 @@ fn compare(store: &Store, manifest: &Manifest) -> Result<(), Fault> {
     }
 }
 
-fn is_damage(fault: &Fault) -> bool {
+pub(super) fn is_damage(fault: &Fault) -> bool {
     matches!(fault.kind, FaultKind::Corrupt | FaultKind::DamagedRows)
 }
 

@@ -1,4 +1,4 @@
-//! The objects that are JSON: manifests, the proof, and the markers of restore tokens.
+//! The objects that are JSON: manifests, the results of `verify`, and the markers of tokens.
 //!
 //! Each is two lines: the document, and the SHA-256 of that line. None has user data.
 
@@ -103,6 +103,14 @@ pub struct Proof {
     /// Where the log ended that was applied to the backup.
     pub index: u64,
     pub revision: i64,
+}
+
+/// A `metastore-core verify` that has found damage. The next successful one deletes it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Damage {
+    pub found_ms: i64,
+    /// Whether a full backup was stored since. Until then no backup may reuse a piece.
+    pub has_full_backup: bool,
 }
 
 /// Records that a restore token was used.

@@ -110,6 +110,7 @@ impl Identities {
         let reader = age::Decryptor::new_buffered(encrypted).and_then(|it| it.decrypt(keys));
         let mut reader = reader.map_err(|error| match error {
             age::DecryptError::NoMatchingKeys => {
+                let remedy = "add the private key of that time to the identity file";
                 Error::usage(format!("{object} is encrypted to another key: {remedy}"))
             }
             error => Error::damaged(object, error),

@@ -12,6 +12,7 @@ pub(crate) const FILES: &str = "files";
 pub(crate) const LOG: &str = "log";
 pub(crate) const LOCKS: &str = "locks";
 pub(crate) const TOKENS: &str = "tokens";
+pub(crate) const DAMAGE: &str = "damage.json";
 pub(crate) const PROOF: &str = "proof.json";
 
 /// A number that names and documents have as 16 hexadecimal digits: tools round JSON's numbers.

@@ -36,9 +36,14 @@ pub fn plan(catalog: &Catalog, until: Until) -> Result<Plan> {
             return Ok(Plan { backup: *backup, links: needed(backup, reach.links, until), until });
         }
         if let Some((first, last)) = reach.gap {
+            let gap = if first == last {
+                format!("at entry {first}")
+            } else {
+                format!("from entry {first} to entry {last}")
+            };
             let message = format!(
-                "cannot restore {until}: the stored log has a gap from entry {first} to entry \
-                {last}; the last moment before it is {}",
+                "cannot restore {until}: the stored log has a gap {gap}; the last moment before \
+                it is {}",
                 end_of(&reach.span)
             );
             return Err(Error::new(ErrorKind::Damaged, message));

@@ -5,9 +5,9 @@ use std::fmt;
 use super::location::Location;
 use super::objects::{DOCUMENT_BYTES_MAX, Objects};
 use crate::backup::error::Result;
-use crate::backup::format::documents::{Manifest, Proof};
+use crate::backup::format::documents::{Damage, Manifest, Proof};
 use crate::backup::format::keys::Recipients;
-use crate::backup::format::names::{BACKUPS, BackupName, Id, LOG, PROOF, SegmentName};
+use crate::backup::format::names::{BACKUPS, BackupName, DAMAGE, Id, LOG, PROOF, SegmentName};
 use crate::backup::format::segment::Segment;
 use crate::backup::rules::catalog::Catalog;
 
@@ -107,5 +107,28 @@ impl Archive {
 
     pub fn put_proof(&self, proof: &Proof) -> Result<()> {
         self.objects.put_document(PROOF, proof).map(drop)
+    }
+
+    pub fn damage(&self) -> Result<Option<Damage>> {
+        self.objects.document(DAMAGE)
+    }
+
+    pub fn put_damage(&self, damage: &Damage) -> Result<()> {
+        self.objects.put_document(DAMAGE, damage).map(drop)
+    }
+
+    /// Needs the permission to delete only if damage is recorded.
+    pub fn clear_damage(&self) -> Result<()> {
+        match self.damage() {
+            Ok(Some(_)) => self.objects.delete(&[DAMAGE.to_owned()]),
+            // A record that cannot be read has no effect.
+            Ok(None) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Creates the repository's local directory. Only for a process that has never seen it: one
+    /// that has vanished is a share that is no longer mounted.
+    pub fn create_root(&self) -> Result<()> {
+        self.objects.create_root()
     }
 }

@@ -6,6 +6,7 @@
 use std::fs::DirBuilder;
 use std::ops::Range;
 use std::os::unix::fs::DirBuilderExt;
+use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -55,6 +56,8 @@ pub(super) struct Listed {
 pub(super) struct Objects {
     store: Arc<dyn ObjectStore>,
     location: Location,
+    /// The local directory of the repository. Without it nothing is listed or written.
+    root: Option<PathBuf>,
     secrets: Arc<[String]>,
     runtime: &'static Runtime,
 }
@@ -141,6 +144,14 @@ fn lacks_allow_http(variables: &[(String, String)]) -> bool {
     variables.iter().any(is_plain) && !variables.iter().any(|(name, _)| name == "AWS_ALLOW_HTTP")
 }
 
+/// For its owner only: backups have all the store's data.
+fn create_private(directory: &std::path::Path) -> Result<()> {
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
+    let parent = directory.parent().unwrap_or(directory);
+    let synced = created.and_then(|()| std::fs::File::open(parent)?.sync_all());
+    synced.map_err(|error| Error::local("create", directory, &error))
+}
+
 impl Objects {
     /// Sends no request.
     pub(super) fn open(location: &Location, variables: &[(String, String)]) -> Result<Self> {
@@ -167,7 +178,7 @@ impl Objects {
                 format!("cannot start the object store's threads: {error}"),
             )
         })?;
-        Ok(Self { store, location, secrets: secrets.into(), runtime })
+        Ok(Self { store, root: location.directory(), location, secrets: secrets.into(), runtime })
     }
 
     pub(super) fn location(&self) -> &Location {
@@ -176,11 +187,12 @@ impl Objects {
 
     /// The same store with another prefix.
     pub(super) fn at(&self, location: Location) -> Self {
-        Self { location, ..self.clone() }
+        Self { root: location.directory(), location, ..self.clone() }
     }
 
     pub(super) fn below(&self, name: &str) -> Self {
-        self.at(Location { prefix: self.path(name), ..self.location.clone() })
+        let location = Location { prefix: self.path(name), ..self.location.clone() };
+        Self { location, ..self.clone() }
     }
 
     fn path(&self, name: &str) -> Path {
@@ -209,19 +221,36 @@ impl Objects {
         Pending { task: self.runtime.spawn(request), runtime: self.runtime }
     }
 
-    /// Creates a local directory, for its owner only: backups have all the store's data.
+    /// `object_store` would list a missing directory as empty, and create it with the next write.
+    pub(super) fn check_root(&self) -> Result<()> {
+        let Some(root) = &self.root else { return Ok(()) };
+        let what = match root.metadata() {
+            Ok(about) if about.is_dir() => return Ok(()),
+            Ok(_) => "is no directory: name the directory of the backups".to_owned(),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                "does not exist: check the path, and that its volume is mounted".to_owned()
+            }
+            Err(error) => format!("cannot be read: {error}"),
+        };
+        Err(Error::new(ErrorKind::Unavailable, format!("{} {what}", root.display())))
+    }
+
+    pub(super) fn create_root(&self) -> Result<()> {
+        self.root.as_deref().filter(|root| !root.exists()).map_or(Ok(()), create_private)
+    }
+
+    /// Creates the local directory of the prefix, but never the root.
     pub(super) fn create_directory(&self) -> Result<()> {
-        let Some(directory) = self.location.directory() else { return Ok(()) };
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(&directory);
-        let parent = directory.parent().unwrap_or(&directory);
-        let synced = created.and_then(|()| std::fs::File::open(parent)?.sync_all());
-        synced.map_err(|error| Error::local("create", &directory, &error))
+        self.check_root()?;
+        self.location.directory().as_deref().map_or(Ok(()), create_private)
     }
 
     /// The object appears whole or not at all.
     pub(super) fn put(&self, name: &str, parts: Vec<Bytes>) -> Pending<()> {
         let (this, name) = (self.clone(), name.to_owned());
+        let checked = self.check_root();
         self.spawn(async move {
+            checked?;
             let put = this.store.put(&this.path(&name), PutPayload::from_iter(parts)).await;
             put.map(drop).map_err(|error| this.failed("write", &name, &error))
         })
@@ -275,6 +304,7 @@ impl Objects {
         after: Option<&str>,
         mut keep: impl FnMut(Listed) -> Option<T>,
     ) -> Result<Vec<T>> {
+        self.check_root()?;
         let prefix = self.path(directory);
         let listed = self.runtime.block_on(async {
             let mut objects = match after {

@@ -53,6 +53,11 @@ impl Repository {
         self.objects.location()
     }
 
+    /// Fails if the location is a local path, and no directory is there.
+    pub fn check_root(&self) -> Result<()> {
+        self.objects.check_root()
+    }
+
     /// The directory of a cluster. It need not exist.
     pub fn archive(&self, cluster_id: u64) -> Archive {
         Archive { objects: self.objects.below(&format!("{cluster_id:x}")), cluster_id }
@@ -115,7 +120,7 @@ impl Repository {
     }
 
     pub fn put_used_token(&self, token: &str, used: &UsedToken) -> Result<()> {
-        self.objects.create_directory()?;
+        self.objects.create_root()?;
         self.objects.put_document(&token_path(token), used).map(drop)
     }
 

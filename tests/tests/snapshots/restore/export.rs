@@ -48,10 +48,11 @@ async fn a_failed_export_leaves_the_older_file() {
     let Some(site) = Site::new() else { return };
     let (mut core, file) = (Core::start().await, site.path("out.db"));
     core.stop().await;
-    fs::write(&file, "older").unwrap();
+    site.core(&["export", text(core.data()), text(&file)]).await.assert(0, "exported");
+    let older = fs::read(&file).unwrap();
     fs::remove_file(core.data().join("state/CURRENT")).unwrap();
     site.core(&["export", text(core.data()), text(&file)]).await.assert(65, "CURRENT");
-    assert_eq!(fs::read(&file).unwrap(), b"older");
+    assert!(fs::read(&file).unwrap() == older);
     let link = site.path("link");
     std::os::unix::fs::symlink(&file, &link).unwrap();
     site.core(&["export", text(core.data()), text(&link)]).await.assert(64, "no regular file");
@@ -126,4 +127,24 @@ async fn the_early_rows_of_a_large_delete_without_its_entry_are_refused() {
     engine.write(&batch).and_then(|()| engine.flush()).unwrap();
     drop(engine);
     site.assert_refused(core.data(), &[], 65, "in the middle of a large delete").await;
+}
+
+#[tokio::test]
+async fn an_export_replaces_only_an_empty_file_or_a_snapshot() {
+    let Some(site) = Site::new() else { return };
+    let (mut core, file) = (Core::start().await, site.path("out.db"));
+    core.client().set("a", "1").await;
+    core.stop().await;
+    let export = ["export", text(core.data()), text(&file)];
+    let notes = "the notes of an operator";
+    fs::write(&file, notes).unwrap();
+    site.core(&export).await.assert(69, "is no snapshot");
+    assert_eq!(fs::read_to_string(&file).unwrap(), notes);
+    fs::write(&file, "").unwrap();
+    site.core(&export).await.assert(0, "exported");
+    site.core(&export).await.assert(0, "exported");
+    let packed = site.path("out.db.gz");
+    site.core(&["export", text(core.data()), text(&packed)]).await.assert(64, "does not compress");
+    assert!(!packed.exists());
+    site.restore(core.data(), &file, &[]).await.assert(69, "it is a file");
 }

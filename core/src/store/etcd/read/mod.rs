@@ -4,7 +4,7 @@
 //! the page. Reads are bounded; there is no memory map.
 //!
 //! [`Bolt::open`] finds the trees, [`Contents::read`] checks all rows and measures them, and
-//! [`import`] reads them again and writes them into a store.
+//! [`import()`] reads them again and writes them into a store.
 
 mod bolt;
 mod changes;

@@ -156,6 +156,8 @@ impl Quota {
     /// Reserves bytes for a scratch file, if the disk has ample space afterwards. The error is the
     /// number of bytes that could be reserved.
     pub(super) fn reserve_scratch(&self, bytes: u64) -> Result<(), u64> {
+        // The last measurement lacks the writes of up to a second.
+        self.measure_store();
         self.measure();
         let space = &self.status.space;
         let left = space.left_for_growth().saturating_sub(self.share.load().keep_free_bytes / 2);
@@ -218,8 +220,7 @@ impl Quota {
     /// Measures the disk, and makes the ballast if there is space for it. The thread `upkeep` calls
     /// this each second.
     pub fn check_disk(&self) {
-        let physical = self.store.engine().physical_bytes();
-        self.physical.store(i64::try_from(physical).unwrap_or(i64::MAX), Ordering::Relaxed);
+        let physical = self.measure_store();
         let (inodes, free) = self.measure();
         let share = self.share.load();
         self.status.set_writable(is_writable(&share.disk.directory));
@@ -245,6 +246,12 @@ impl Quota {
     /// Bytes of the store's files at the last [`Self::check_disk`].
     pub fn physical_bytes(&self) -> i64 {
         self.physical.load(Ordering::Relaxed)
+    }
+
+    fn measure_store(&self) -> u64 {
+        let physical = self.store.engine().physical_bytes();
+        self.physical.store(i64::try_from(physical).unwrap_or(i64::MAX), Ordering::Relaxed);
+        physical
     }
 
     /// Measures the free inodes and bytes, publishes them, and returns both. So the disk's alarm

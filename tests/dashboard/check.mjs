@@ -1,9 +1,11 @@
 // The chart's dashboard against a real Prometheus: every query of every panel, about real programs under a load.
 //   node check.mjs TOOLS CORE SIDECAR SECONDS
+import { spawnSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 
 import { freePort, Pod } from '../page/pod.mjs';
 import { askAll } from './answers.mjs';
@@ -35,6 +37,7 @@ const [tools, core, sidecar, seconds] = process.argv.slice(2);
 
 // However and whenever this ends, what was started is stopped, also what is only starting, and the directory goes.
 const place = mkdtempSync(join(tmpdir(), 'ms-dashboard-'));
+const backups = `file://${join(place, 'backups')}`;
 const started = [];
 let finishing;
 const finish = () => (finishing ??= stopAll());
@@ -61,7 +64,7 @@ async function startMembers({ Etcd3 }, count) {
     const [name, url] = [`store-metastore-${pods.size}`, `http://127.0.0.1:${await freePort()}`];
     await client?.cluster.memberAdd({ peerURLs: [url] });
     list.push(`${name}=${url}`);
-    const variables = { ...SETTINGS, METASTORE_NAME: name, METASTORE_INITIAL_CLUSTER: list.join() };
+    const variables = { ...SETTINGS, METASTORE_NAME: name, METASTORE_INITIAL_CLUSTER: list.join(), METASTORE_BACKUP_URL: backups };
     pods.set(name, await start(Pod.start(core, sidecar, variables)));
     client ??= new Etcd3({ hosts: pods.get(name).client });
   }
@@ -69,9 +72,21 @@ async function startMembers({ Etcd3 }, count) {
   return pods;
 }
 
+// Verifies the first backup, and waits until the sidecar has read the proof: one panel shows its age.
+async function verifyBackup({ url }) {
+  let isVerified = false;
+  for (const until = Date.now() + 150_000; Date.now() < until; await sleep(1000)) {
+    isVerified ||= spawnSync(core, ['verify', backups, '--scratch', place], { timeout: 30_000 }).status === 0;
+    const metrics = await (await fetch(new URL('/metrics', url))).text();
+    if (/^metastore_backup_last_verified_timestamp_seconds [1-9]/m.test(metrics)) return;
+  }
+  throw new Error(isVerified ? 'the sidecar does not show the proof' : 'no backup could be verified');
+}
+
 try {
   const etcd3 = createRequire(join(tools, 'package.json'))('etcd3');
   const pods = await startMembers(etcd3, 3);
+  await verifyBackup(pods.get('store-metastore-0'));
   const targets = new Map([...pods].map(([name, { url }]) => [name, new URL(url).host]));
   const prometheus = await start(Prometheus.start(join(tools, 'prometheus'), place, targets));
   const from = Date.now() / 1000 + WARM_UP;

@@ -13,14 +13,14 @@ use crate::health::response::lag_behind_leader;
 use crate::health::trend::LAG_MAX;
 
 /// How long the first of the other members waits for the uploader, after the log is due.
-const LOG_PATIENCE: Duration = Duration::from_secs(10);
+const LOG_GRACE: Duration = Duration::from_secs(10);
 /// The same for a backup, counted from the last sign of an upload.
-const BACKUP_PATIENCE: Duration = Duration::from_secs(15);
+const BACKUP_GRACE: Duration = Duration::from_secs(15);
 /// Each further member waits this much longer, so that one takes over and not all.
 const STAGGER: Duration = Duration::from_secs(5);
 const RANK_MAX: usize = 4;
 /// Longer than a partitioned leader believes that it leads.
-const REWIND_PATIENCE: Duration = Duration::from_secs(10);
+const REWIND_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_MIN: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(300);
 
@@ -62,15 +62,15 @@ impl Own {
         })
     }
 
-    /// How long this member leaves due work to others; `patience` is for the uploader.
-    fn delay(&self, uploader: Option<u64>, patience: Duration) -> Duration {
+    /// How long this member leaves due work to others; the uploader gets `grace`.
+    fn delay(&self, uploader: Option<u64>, grace: Duration) -> Duration {
         if uploader == Some(self.id) {
             return Duration::ZERO;
         }
         let ids = || self.voters.iter().map(|(id, _)| *id);
         let rank = ids().filter(|id| Some(*id) != uploader).take_while(|id| *id != self.id).count();
         let stagger = STAGGER * u32::try_from(rank.min(RANK_MAX)).unwrap_or_default();
-        if ids().any(|id| Some(id) == uploader) { patience + stagger } else { stagger }
+        if ids().any(|id| Some(id) == uploader) { grace + stagger } else { stagger }
     }
 }
 
@@ -121,7 +121,7 @@ impl Waits {
     /// Whether the cluster has gone back to before the stored log's end, as after a restore of its
     /// volumes.
     pub fn is_rewound(&self, now: Instant) -> bool {
-        self.rewound.is_some_and(|since| now >= since + REWIND_PATIENCE)
+        self.rewound.is_some_and(|since| now >= since + REWIND_TIMEOUT)
     }
 
     /// Whether this member stores the log. The uploader does so without a leader, too: what it has
@@ -133,13 +133,13 @@ impl Waits {
         interval: Duration,
         now: Instant,
     ) -> bool {
-        let delay = own.delay(uploader, interval.saturating_add(LOG_PATIENCE));
+        let delay = own.delay(uploader, interval.saturating_add(LOG_GRACE));
         uploader == Some(own.id) || self.log.is_some_and(|(_, since)| now - since >= delay)
     }
 
     pub fn makes_backup(&self, own: &Own, uploader: Option<u64>, now: Instant) -> bool {
-        let delay = own.delay(uploader, BACKUP_PATIENCE);
-        let is_under_way = self.upload.is_some_and(|sign| now - sign < BACKUP_PATIENCE);
+        let delay = own.delay(uploader, BACKUP_GRACE);
+        let is_under_way = self.upload.is_some_and(|sign| now - sign < BACKUP_GRACE);
         own.is_current && !is_under_way && self.backup.is_some_and(|since| now - since >= delay)
     }
 }
@@ -221,8 +221,8 @@ mod tests {
         let (start, mut waits) = (Instant::now(), Waits::default());
         waits.note_backup(true, start);
         waits.note_upload(start);
-        assert!(!waits.makes_backup(&own(1), None, start + BACKUP_PATIENCE / 2));
-        assert!(waits.makes_backup(&own(1), None, start + BACKUP_PATIENCE));
+        assert!(!waits.makes_backup(&own(1), None, start + BACKUP_GRACE / 2));
+        assert!(waits.makes_backup(&own(1), None, start + BACKUP_GRACE));
     }
 
     #[test]
@@ -232,7 +232,7 @@ mod tests {
 
     #[test]
     fn only_a_current_member_concludes_that_its_cluster_went_back() {
-        let (start, later) = (Instant::now(), Instant::now() + 2 * REWIND_PATIENCE);
+        let (start, later) = (Instant::now(), Instant::now() + 2 * REWIND_TIMEOUT);
         for (is_current, stored, expected) in
             [(true, 101, true), (true, 100, false), (false, 101, false)]
         {

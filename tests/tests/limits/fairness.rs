@@ -127,8 +127,10 @@ async fn a_client_with_thousands_of_addresses_takes_little_memory_and_locks_no_o
 async fn a_client_over_a_limit_for_all_clients_locks_no_other_out() {
     // 500 puts may wait: a second. The greedy client has four times as many.
     let core = Core::start_with(&[("METASTORE_RATE_LIMITS", "Put=500/500")]).await;
+    // Until the limit has seen a second client, the first may fill the whole wait. How often the
+    // others are refused meanwhile depends only on how fast they try again.
+    compete(&core, 2000).await;
     let (puts, others) = compete(&core, 2000).await;
     assert!(puts.refused > 0 && puts.well > 0, "{puts:?}");
-    // The first ones may come before the limit has seen a second client.
     assert!(others.refused * 10 < others.well, "{others:?} beside {puts:?}");
 }

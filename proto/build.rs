@@ -3,6 +3,8 @@
 //! Clients for everything (tests and tools use them); servers for the admin API and for peers:
 //! core serves etcd's services from its own handlers.
 
+mod commit;
+
 use std::error::Error;
 
 const ETCD: [&str; 6] = [
@@ -26,6 +28,7 @@ const WITH_SECRETS: [&str; 4] = [
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
+    commit::hand_to_compiler();
     for changed in ["build.rs", "etcd", "metastore"] {
         println!("cargo:rerun-if-changed={changed}");
     }

@@ -19,6 +19,10 @@ pub use generated::{
     admin, authpb, etcdserverpb, health, mvccpb, peer, replicated, stored, v3electionpb, v3lockpb,
 };
 
+/// The commit that the programs were built from, as 12 hex digits, or `unknown`: without git and
+/// `METASTORE_BUILD_COMMIT`, and in a debug build of a clone.
+pub const COMMIT: &str = env!("BUILT_FROM");
+
 // The modules are siblings because generated code names other packages as `super::mvccpb`.
 #[allow(
     clippy::all,

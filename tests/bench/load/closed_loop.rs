@@ -3,7 +3,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
@@ -13,12 +13,22 @@ use tokio::time::sleep;
 
 use crate::Failure;
 use crate::measure::{Latencies, Stretch};
-use crate::options::{Mix, Options};
-use crate::wire::Connection;
-use crate::work::Work;
+use crate::options::Options;
 
 /// The pause after an error, so that a dead server does not get millions of requests.
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(5);
+
+/// The calls of one worker.
+pub(crate) trait Client {
+    /// Makes the `number`-th call of the load.
+    async fn call(&mut self, number: u64, rng: &mut SmallRng) -> Result<Done, Failure>;
+}
+
+/// A call that has succeeded.
+pub(crate) struct Done {
+    pub(crate) latency: Duration,
+    pub(crate) response_bytes: usize,
+}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
@@ -29,7 +39,6 @@ enum Phase {
 
 /// What all workers see; they share one thread.
 struct Shared {
-    work: Work,
     /// The number of requests after which the load ends; `None`: it ends by time.
     total: Option<u64>,
     phase: Cell<Phase>,
@@ -41,11 +50,13 @@ struct Shared {
     latencies: RefCell<Latencies>,
 }
 
-pub(crate) async fn run(mix: Mix, options: Options) -> Result<Value, Failure> {
-    let options = Rc::new(options);
-    let total = (mix == Mix::Fill).then_some(options.total);
+/// Runs a worker for each client: for `total` calls, or else for the time that the options name.
+pub(crate) async fn run(
+    clients: Vec<impl Client + 'static>,
+    total: Option<u64>,
+    options: &Options,
+) -> Result<Value, Failure> {
     let shared = Rc::new(Shared {
-        work: Work::new(mix, Rc::clone(&options))?,
         total,
         phase: Cell::new(Phase::Warmup),
         issued: Cell::new(0),
@@ -56,13 +67,8 @@ pub(crate) async fn run(mix: Mix, options: Options) -> Result<Value, Failure> {
         latencies: RefCell::default(),
     });
     let mut workers = JoinSet::new();
-    let mut connections = Vec::new();
-    for _ in 0..options.connections {
-        connections.push(Connection::open(&options).await?);
-    }
-    let assigned = connections.iter().cycle().take(options.in_flight);
-    for (seed, connection) in (options.seed << 32..).zip(assigned) {
-        workers.spawn_local(work(seed, connection.clone(), Rc::clone(&shared)));
+    for (seed, client) in (options.seed << 32..).zip(clients) {
+        workers.spawn_local(work(seed, client, Rc::clone(&shared)));
     }
 
     if total.is_none() {
@@ -88,30 +94,18 @@ pub(crate) async fn run(mix: Mix, options: Options) -> Result<Value, Failure> {
     Ok(report.into())
 }
 
-async fn work(seed: u64, connection: Connection, shared: Rc<Shared>) {
+async fn work(seed: u64, mut client: impl Client, shared: Rc<Shared>) {
     let mut rng = SmallRng::seed_from_u64(seed);
-    let mut is_checked = false;
     while shared.phase.get() != Phase::Over {
         let number = shared.issued.get();
         if shared.total.is_some_and(|total| number >= total) {
             return;
         }
         shared.issued.set(number + 1);
-        let prepared = shared.work.prepare(number, &mut rng);
-        let begin = Instant::now();
-        let response = connection.call(&prepared.method, prepared.message.clone()).await;
-        let latency = begin.elapsed();
-        let outcome = response.and_then(|response| {
-            if !is_checked {
-                prepared.check(&response)?;
-                is_checked = true;
-            }
-            Ok(response.bytes())
-        });
-        match outcome {
-            Ok(bytes) if shared.phase.get() == Phase::Measured => {
+        match client.call(number, &mut rng).await {
+            Ok(Done { latency, response_bytes }) if shared.phase.get() == Phase::Measured => {
                 shared.done.set(shared.done.get() + 1);
-                shared.response_bytes.set(shared.response_bytes.get() + bytes);
+                shared.response_bytes.set(shared.response_bytes.get() + response_bytes);
                 shared.latencies.borrow_mut().add(latency);
             }
             Ok(_) => {}

@@ -10,7 +10,9 @@
 mod closed_loop;
 mod crowd;
 mod flood;
+mod gateway;
 mod keyspace;
+mod locking;
 mod measure;
 mod options;
 mod probe;
@@ -50,7 +52,9 @@ fn run(options: Options) -> Result<Value, Failure> {
     let local = tokio::task::LocalSet::new();
     let work = local.run_until(async move {
         match options.operation {
-            Operation::Load(mix) => closed_loop::run(mix, options).await,
+            Operation::Load(mix) => work::run(mix, options).await,
+            Operation::Json(call) => gateway::run(call, &options).await,
+            Operation::Lock => locking::run(&options).await,
             Operation::Watch => watching::fan_out(&options).await,
             Operation::Resume => watching::resume(&options).await,
             Operation::Crowd => crowd::run(&options).await,

@@ -16,6 +16,8 @@ usage: metastore-load OPERATION [--name value]...
   put get serializable-get range page list txn hash   one kind of call, closed loop
   mix                                       20 % put, 80 % get
   fill                                      put --total keys in order
+  json-get json-put                         through the JSON gateway; a connection for each in flight
+  lock                                      --in-flight clients lock and unlock one name
   watch                                     --streams watches of all keys; counts events
   resume                                    --watchers on --streams from --revision, until each has --events
   crowd                                     --connections clients that list everything once, slowly
@@ -38,6 +40,8 @@ usage: metastore-load OPERATION [--name value]...
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Operation {
     Load(Mix),
+    Json(JsonCall),
+    Lock,
     Watch,
     Resume,
     Crowd,
@@ -50,6 +54,13 @@ pub(crate) enum Operation {
     Compact,
     Delete,
     FirstRead,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum JsonCall {
+    /// Linearizable.
+    Get,
+    Put,
 }
 
 /// What a load consists of.
@@ -144,6 +155,9 @@ fn operation_named(name: &str) -> Result<Operation, Failure> {
         "mix" => Operation::Load(Mix::PutAndGet),
         "fill" => Operation::Load(Mix::Fill),
         "login" => Operation::Load(Mix::Login),
+        "json-get" => Operation::Json(JsonCall::Get),
+        "json-put" => Operation::Json(JsonCall::Put),
+        "lock" => Operation::Lock,
         "watch" => Operation::Watch,
         "resume" => Operation::Resume,
         "crowd" => Operation::Crowd,

@@ -14,7 +14,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method as HttpMethod, Request, Ur
 use prost::Message;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpSocket;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::TlsConnector;
 use tonic::Code;
 
@@ -97,12 +97,17 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// A connection from `--source`: the server takes each address for another client.
+    /// Opens `--connections`, and spreads the calls in flight over them.
+    pub(crate) async fn for_each_in_flight(options: &Options) -> Result<Vec<Self>, Failure> {
+        let mut connections = Vec::new();
+        for _ in 0..options.connections {
+            connections.push(Self::open(options).await?);
+        }
+        Ok(connections.into_iter().cycle().take(options.in_flight).collect())
+    }
+
     pub(crate) async fn open(options: &Options) -> Result<Self, Failure> {
-        let socket = TcpSocket::new_v4()?;
-        socket.bind((options.source, 0).into())?;
-        let socket = socket.connect(options.endpoint).await?;
-        socket.set_nodelay(true)?;
+        let socket = connect(options).await?;
         let sender = match &options.tls {
             Some(config) => {
                 let name = ServerName::from(options.endpoint.ip());
@@ -164,6 +169,15 @@ impl Connection {
         let messages = Messages { body, rest: BytesMut::new() };
         Ok((requests, messages))
     }
+}
+
+/// A connection from `--source`: the server takes each address for another client.
+pub(crate) async fn connect(options: &Options) -> Result<TcpStream, Failure> {
+    let socket = TcpSocket::new_v4()?;
+    socket.bind((options.source, 0).into())?;
+    let socket = socket.connect(options.endpoint).await?;
+    socket.set_nodelay(true)?;
+    Ok(socket)
 }
 
 async fn http2(

@@ -1,6 +1,7 @@
 //! The request of each kind of work, and how its response is checked.
 
 use std::rc::Rc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use metastore_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -11,12 +12,43 @@ use metastore_proto::etcdserverpb::{
 };
 use rand::Rng;
 use rand::rngs::SmallRng;
+use serde_json::Value;
 
 use crate::Failure;
+use crate::closed_loop::{self, Client, Done};
 use crate::keyspace::Keyspace;
 use crate::options::{Mix, Options};
 use crate::users::{auth_method, login};
-use crate::wire::{Method, Response, encode};
+use crate::wire::{Connection, Method, Response, encode};
+
+pub(crate) async fn run(mix: Mix, options: Options) -> Result<Value, Failure> {
+    let options = Rc::new(options);
+    let work = Rc::new(Work::new(mix, Rc::clone(&options))?);
+    let client = |connection| GrpcClient { work: Rc::clone(&work), connection, is_checked: false };
+    let clients = Connection::for_each_in_flight(&options).await?.into_iter().map(client);
+    let total = (mix == Mix::Fill).then_some(options.total);
+    closed_loop::run(clients.collect(), total, &options).await
+}
+
+struct GrpcClient {
+    work: Rc<Work>,
+    connection: Connection,
+    is_checked: bool,
+}
+
+impl Client for GrpcClient {
+    async fn call(&mut self, number: u64, rng: &mut SmallRng) -> Result<Done, Failure> {
+        let prepared = self.work.prepare(number, rng);
+        let begin = Instant::now();
+        let response = self.connection.call(&prepared.method, prepared.message.clone()).await?;
+        let latency = begin.elapsed();
+        if !self.is_checked {
+            prepared.check(&response)?;
+            self.is_checked = true;
+        }
+        Ok(Done { latency, response_bytes: response.bytes() })
+    }
+}
 
 #[derive(Clone, Copy, Debug)]
 enum Call {
@@ -28,14 +60,14 @@ enum Call {
 }
 
 /// A request ready to send, and how to check its response.
-pub(crate) struct Prepared {
+struct Prepared {
     call: Call,
-    pub(crate) method: Method,
-    pub(crate) message: Bytes,
+    method: Method,
+    message: Bytes,
 }
 
 /// Makes the requests of a mix.
-pub(crate) struct Work {
+struct Work {
     mix: Mix,
     options: Rc<Options>,
     keyspace: Keyspace,
@@ -47,7 +79,7 @@ pub(crate) struct Work {
 }
 
 impl Work {
-    pub(crate) fn new(mix: Mix, options: Rc<Options>) -> Result<Self, Failure> {
+    fn new(mix: Mix, options: Rc<Options>) -> Result<Self, Failure> {
         let method = |path| Method::new(&options, path);
         Ok(Self {
             mix,
@@ -62,7 +94,7 @@ impl Work {
     }
 
     /// The `number`-th request of the load.
-    pub(crate) fn prepare(&self, number: u64, rng: &mut SmallRng) -> Prepared {
+    fn prepare(&self, number: u64, rng: &mut SmallRng) -> Prepared {
         let keys = self.options.keys;
         let any = rng.random_range(0..keys);
         match self.mix {
@@ -168,7 +200,7 @@ pub(crate) fn range_method(options: &Options) -> Result<Method, Failure> {
 
 impl Prepared {
     /// Decodes the response: speed counts only if the response is right.
-    pub(crate) fn check(&self, response: &Response) -> Result<(), Failure> {
+    fn check(&self, response: &Response) -> Result<(), Failure> {
         match self.call {
             Call::Put => {
                 let header = response.decode::<PutResponse>()?.header;

@@ -22,7 +22,7 @@ before = $(abspath $(or $(BEFORE),$(cache)/released/$(released)/metastore-core))
 
 .PHONY: help run build test test-pod test-replicas test-chart test-run test-builds test-kubernetes test-cluster test-upgrade
 .PHONY: test-migration keep-data test-etcd verify lint fix sim crashes abuse fuzz bench image tidy
-.PHONY: test-backups keep-backup
+.PHONY: test-backups test-programs keep-backup test-dist
 
 help: ## Print this list.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -58,9 +58,16 @@ test-run: build ## Follow README.md with the debug programs: `make run` with one
 	@echo "step: make run"; . .ci/env; \
 	PROGRAMS="$$CARGO_TARGET_DIR/debug" tests/first_run.py
 
-test-builds: ## Test the builds that users run: that of `make run`, and the Dockerfile's with its pod (needs root).
+test-dist: build ## Pack the debug programs, and test the archive, the .deb and the units outside the checkout.
+	@echo "step: the packages"; . .ci/env; \
+	tests/dist/run --programs "$$CARGO_TARGET_DIR/debug"
+
+test-builds: ## Test the builds that users run: `make run`, the Dockerfile's images, and `cargo install` (needs root).
 	@tests/first_run.py
 	@tests/pod/run --scenarios
+	@tests/dist/run --image
+	@# A target directory of its own, because cargo builds in another checkout.
+	@. .ci/env; CARGO_TARGET_DIR="$$CARGO_TARGET_DIR/install" tests/dist/run --cargo-install quick
 
 test-kubernetes: ## Run a Kubernetes API server on the pod, and on three members that fail (needs root and Go).
 	@tests/pod/run --cluster
@@ -153,11 +160,15 @@ $(abspath $(cache))/released/%/metastore-core $(abspath $(cache))/released/%/met
 	mv "$$CARGO_TARGET_DIR"/debug/metastore-{core,sidecar} "$(@D)"
 	@rm -rf "$(@D)/source" "$(@D)/target"
 
-test-etcd: build ## Run etcd's own tests of clusters, users and TLS against core (needs Go).
+test-etcd: build ## Run etcd's own tests of clusters, users, TLS, the gateway and locks against core (needs Go).
 	@. .ci/env; \
 	export $(call binaries,debug); \
 	echo "step: etcd's own tests"; \
 	tests/etcd/run "$$METASTORE_CORE_BIN"
+
+test-programs: build ## Run programs that use etcd against core, such as Patroni, jetcd and CoreDNS; ONLY=a,b selects.
+	@echo "step: programs that use etcd"; . .ci/env; \
+	tests/programs/run "$$CARGO_TARGET_DIR/debug/metastore-core" "$(ONLY)"
 
 crashes: ## Kill core under load ROUNDS (200) times, and cut its power as often (needs root).
 	@. .ci/env; \
@@ -181,12 +192,12 @@ bench: ## Measure the server, beside etcd (needs Go) or beside the core that BEF
 	cargo build --release --bins --locked; \
 	tests/bench/run $(if $(BEFORE),--before "$(BEFORE)") $(if $(ONLY),--only "$(ONLY)")
 
-image: ## Build the images metastore-core and metastore-sidecar with docker, podman or buildah.
+image: ## Build the images of core, of the sidecar, and of core in etcd's place, with docker, podman or buildah.
 	@version=$$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1); \
 	for tool in docker podman buildah none; do "$$tool" info >/dev/null 2>&1 && break; done; \
 	[[ $$tool != none ]] || { echo "make image: no docker, podman or buildah works here" >&2; exit 1; }; \
-	for part in core sidecar; do \
-	  "$$tool" build --target "$$part" --tag "metastore-$$part:$$version" --build-arg VERSION="$$version" \
+	for image in core=core:$$version sidecar=sidecar:$$version etcd=core:$$version-etcd; do \
+	  "$$tool" build --target "$${image%=*}" --tag "metastore-$${image#*=}" --build-arg VERSION="$$version" \
 	    --build-arg REVISION="$$(git rev-parse HEAD)" --build-arg CREATED="$$(date -u +%Y-%m-%dT%H:%M:%SZ)" .; \
 	done
 

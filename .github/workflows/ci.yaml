@@ -97,3 +97,50 @@ jobs:
           TAG: ${{ github.ref_name }}
           REGISTRY_USER: ${{ github.actor }}
           REGISTRY_PASSWORD: ${{ github.token }}
+
+  packages:
+    if: github.ref_type == 'tag'
+    needs: test
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 120
+    container:
+      # Its glibc decides on which hosts the programs run.
+      image: rust:1.95-bookworm
+      volumes: [/cache]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: make dist
+      - run: tests/dist/run --packages target/dist
+        env:
+          METASTORE_REQUIRE_ALL: "1"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages-${{ matrix.runner }}
+          path: target/dist/metastore*
+          if-no-files-found: error
+
+  release:
+    needs: [packages, publish]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: packages-*
+          merge-multiple: true
+          path: target/dist
+      - run: make release-packages
+        env:
+          TAG: ${{ github.ref_name }}
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}

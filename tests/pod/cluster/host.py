@@ -38,13 +38,13 @@ class Host:
             "ETCD_ADVERTISE_CLIENT_URLS": self.url,
             "ETCD_LISTEN_PEER_URLS": peer,
         }
-        self.units = {"etcd": etcd, "metastore@core": ours, "metastore@sidecar": ours}
+        self.units = {"etcd": etcd, "metastore-core": ours, "metastore-sidecar": ours}
 
     def start(self, *units: str) -> None:
         for unit in units:
             with open(self.directory / f"{unit}.log", "ab") as log:
-                program, variables = unit.replace("@", "-"), self.environment | self.units[unit]
-                self.running[unit] = subprocess.Popen([program], stdout=log, stderr=log, env=variables)
+                variables = self.environment | self.units[unit]
+                self.running[unit] = subprocess.Popen([unit], stdout=log, stderr=log, env=variables)
         until(self.is_ready, SECONDS, f"{units} is not ready")
 
     def is_ready(self) -> bool:

@@ -53,10 +53,10 @@ impl Host {
         match command {
             "systemctl disable --now etcd" => drop(self.etcd.take().unwrap().process.stop().await),
             "systemctl enable --now etcd" => self.etcd = Some(site.etcd().await),
-            "systemctl disable --now metastore@core metastore@sidecar" => {
+            "systemctl disable --now metastore-core metastore-sidecar" => {
                 assert!(self.core.take().unwrap().stop().await.success());
             }
-            "systemctl enable --now metastore@core metastore@sidecar" => {
+            "systemctl enable --now metastore-core metastore-sidecar" => {
                 self.core.insert(Core::launch_on(&site.path("metastore"), &[])).ready().await;
             }
             _ => {

@@ -1,0 +1,26 @@
+"""`cargo install --git`, as docs/operations/packages.md has it, from this repository's last commit."""
+
+import os
+import subprocess
+from pathlib import Path
+
+from serving import NAMES, ROOT, Store, run
+
+
+def check(profile: str, work: Path) -> None:
+    assert "ROCKSDB_LIB_DIR" in os.environ, "run `. .ci/env` first, or cargo compiles RocksDB again"
+    commit = run("git", "-C", ROOT, "rev-parse", "HEAD").strip()
+    # As in .cargo/config.toml, which `cargo install --git` does not read.
+    flags = {"CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUSTFLAGS": "-Ctarget-cpu=x86-64-v2"}
+    command = ["cargo", "install", "--locked", "--git", ROOT.as_uri(), "--rev", commit, "--profile", profile]
+    subprocess.run([*command, "--root", work / "cargo", *NAMES], env=os.environ | flags, cwd=work, check=True)
+
+    programs = [work / "cargo/bin" / name for name in NAMES]
+    assert sorted((work / "cargo/bin").iterdir()) == programs
+    for program in programs:
+        version = subprocess.check_output([program, "--version"], env={}, text=True)
+        assert commit[:12] in version, f"{program.name} does not name {commit}: {version}"
+    store = Store(work / "store", work / "data")
+    with store.running([[str(it)] for it in programs]):
+        store.check_serving()
+    print(f"cargo install: both programs name {commit[:12]}, serve a put and are healthy")

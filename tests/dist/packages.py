@@ -1,0 +1,165 @@
+"""The archive and the .deb: what they have, that their units start a store, and what dpkg does with the data."""
+
+import os
+import re
+import shlex
+import shutil
+import stat
+import subprocess
+from pathlib import Path
+
+from serving import NAMES, ROOT, Store, run, skip
+
+# The tools of dpkg and of systemd are here.
+PATH = f"{os.environ['PATH']}:/usr/sbin:/sbin"
+
+
+def pack(programs: Path, dist: Path) -> None:
+    said = run("make", "-C", ROOT, "dist", f"PROGRAMS={programs}", f"DIST={dist}", "LEVEL=1")
+    assert re.search(r"need glibc 2\.\d+ or later", said), said
+
+
+def check_the_packing(work: Path) -> None:
+    """With small programs in place of ours, because this packs three times."""
+    programs = work / "programs"
+    programs.mkdir(parents=True)
+    for name in NAMES:
+        shutil.copy("/bin/echo", programs / name)
+    sums = []
+    for number, mask in enumerate((0o022, 0o077)):
+        before = os.umask(mask)
+        pack(programs, work / str(number))
+        os.umask(before)
+        sums.append(one(work / str(number), "*.sha256").read_text())
+        for name in NAMES:
+            os.utime(programs / name, (1, 1))
+    assert sums[0] == sums[1], f"the same programs give other packages: {sums}"
+
+    # This program needs libraries for compression.
+    shutil.copy("/usr/bin/dpkg-deb", programs / NAMES[0])
+    words = ["make", "-C", str(ROOT), "dist", f"PROGRAMS={programs}", f"DIST={work / 'refused'}"]
+    refused = subprocess.run(words, capture_output=True, text=True)
+    assert refused.returncode != 0 and "libz.so.1" in refused.stderr, refused
+    assert not (work / "refused").exists()
+    print("make dist: the same programs give the same bytes, and one that needs another library is refused")
+
+
+def check(dist: Path, work: Path) -> None:
+    run(ROOT / ".ci/need", "systemd-analyze", "systemd-sysusers")
+    checked = run("sha256sum", "--check", one(dist, "*.sha256"), directory=dist)
+    assert checked.count(": OK") == 2, checked
+    check_the_archive(one(dist, "*.tar.gz"), work / "archive")
+    if os.geteuid() == 0:
+        check_the_deb(one(dist, "*.deb"), work / "deb")
+    else:
+        skip("deb", "dpkg needs root to give the data directory to its user")
+
+
+def one(directory: Path, pattern: str) -> Path:
+    [path] = directory.glob(pattern)
+    return path
+
+
+def check_the_archive(archive: Path, work: Path) -> None:
+    root = work / "root"
+    prefix = root / "usr/local"
+    prefix.mkdir(parents=True)
+    run("tar", "-xf", archive, "-C", prefix, "--strip-components=1", "--no-overwrite-dir")
+    check_the_files(prefix, "site-functions", "LICENSE")
+    store = Store(work / "store", work / "data", prefix / "share/metastore/metastore.env")
+    with store.running(commands_of_units(root, prefix)):
+        store.check_serving()
+    print("the archive: its units are valid, and their programs say READY=1, serve a put and are healthy")
+
+
+def check_the_files(prefix: Path, zsh: str, licence: str) -> None:
+    assert (prefix / "share/doc/metastore" / licence).read_text() == (ROOT / "LICENSE").read_text()
+    for name in NAMES:
+        assert "libstdc++" not in run("ldd", prefix / "bin" / name)
+        bash = prefix / "share/bash-completion/completions" / name
+        assert name in run("bash", "-c", f'. "$0" && complete -p {name}', bash)
+        assert (prefix / "share/zsh" / zsh / f"_{name}").read_text().startswith(f"#compdef {name}")
+        assert f"complete -c {name}" in (prefix / f"share/fish/vendor_completions.d/{name}.fish").read_text()
+
+
+def commands_of_units(root: Path, prefix: Path) -> list[list[str]]:
+    """Verifies both units, and returns their ExecStart, moved below `root`."""
+    commands, moved = [], root.parent / "units"
+    moved.mkdir()
+    for name in NAMES:
+        text = (prefix / f"lib/systemd/system/{name}.service").read_text()
+        text = text.replace("\nExecStart=/", f"\nExecStart={root}/")
+        (moved / f"{name}.service").write_text(text)
+        unit = dict(re.findall(r"^(\w+)=(.*)$", text, re.MULTILINE))
+        assert unit["Type"] == "notify" and unit["Environment"] == "METASTORE_ENV_FILE=/etc/default/metastore", unit
+        commands.append(shlex.split(unit["ExecStart"]))
+        # Wrong settings must end with a code after which the unit does not restart.
+        wrong = subprocess.run(commands[-1], env={"METASTORE_NAME": "a,b"}, cwd=moved, capture_output=True, timeout=60)
+        assert str(wrong.returncode) in unit["RestartPreventExitStatus"].split(), wrong
+    # For a line that it ignores, it only warns. Other units of this machine may have warnings, too.
+    verified = subprocess.run(["systemd-analyze", "verify", *moved.glob("*.service")], capture_output=True, text=True)
+    assert verified.returncode == 0 and "metastore" not in verified.stderr, verified.stderr
+    return commands
+
+
+class Debian:
+    """An empty root for dpkg, in which systemd seems to run. Its systemctl only notes what it is asked."""
+
+    def __init__(self, work: Path) -> None:
+        self.root, self.tools = work / "root", work / "tools"
+        for directory in ("var/lib/dpkg", "run/systemd/system", "etc/systemd/system/multi-user.target.wants"):
+            (self.root / directory).mkdir(parents=True)
+        self.tools.mkdir()
+        (self.tools / "systemctl").write_text('#!/bin/sh\necho "$*" >>"$0.log"\n')
+        (self.tools / "systemctl").chmod(0o755)
+
+    def dpkg(self, *words: object) -> list[str]:
+        """Returns the calls of systemctl."""
+        calls = self.tools / "systemctl.log"
+        calls.write_text("")
+        options = [f"--root={self.root}", f"--log={self.tools}/dpkg.log", "--force-script-chrootless,depends,unsafe-io"]
+        run("dpkg", *options, *words, environment={"PATH": f"{self.tools}:{PATH}"})
+        return calls.read_text().splitlines()
+
+    def user(self) -> tuple[int, int]:
+        [(user, group)] = re.findall(r"^metastore:x:(\d+):(\d+):", (self.root / "etc/passwd").read_text(), re.M)
+        return int(user), int(group)
+
+
+def owner_and_mode(path: Path) -> tuple[int, int, int]:
+    found = path.stat()
+    return found.st_uid, found.st_gid, stat.S_IMODE(found.st_mode)
+
+
+def check_the_deb(deb: Path, work: Path) -> None:
+    host = Debian(work)
+    data, settings = host.root / "var/lib/metastore", host.root / "etc/default/metastore"
+    assert re.match(r"libc6 \(>= 2\.\d+\)", run("dpkg-deb", "--field", deb, "Depends"))
+    assert host.dpkg("--install", deb) == ["daemon-reload"], "an install starts nothing"
+    user, group = host.user()
+    assert owner_and_mode(data) == (user, group, 0o750) and owner_and_mode(settings) == (0, group, 0o640)
+    check_the_files(host.root / "usr", "vendor-completions", "copyright")
+    commands, store = commands_of_units(host.root, host.root / "usr"), Store(work / "store", data, settings)
+
+    edited = f"{settings.read_text()}METASTORE_LOG_LEVEL=warn\n"
+    settings.write_text(edited)
+    with store.running(commands):
+        store.check_serving()
+        # dpkg runs the scripts of an upgrade also for the same version.
+        assert host.dpkg("--install", deb) == ["daemon-reload"], "an upgrade restarts nothing"
+        store.put("after the upgrade")
+    assert settings.read_text() == edited and owner_and_mode(settings) == (0, group, 0o640)
+
+    enabled = host.root / "etc/systemd/system/multi-user.target.wants/metastore-core.service"
+    enabled.symlink_to("/usr/lib/systemd/system/metastore-core.service")
+    stopped = ["stop metastore-sidecar.service", "stop metastore-core.service", "daemon-reload"]
+    assert host.dpkg("--remove", "metastore") == stopped
+    assert settings.read_text() == edited and not Path(commands[0][0]).exists()
+    assert host.dpkg("--purge", "metastore") == []
+    assert not settings.exists() and not enabled.is_symlink()
+
+    host.dpkg("--install", deb)
+    assert host.user() == (user, group)
+    with store.running(commands):
+        assert store.get() == "after the upgrade"
+    print("the .deb: the same, and its data outlives an upgrade, a removal and a purge")

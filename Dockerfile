@@ -10,10 +10,14 @@
 #
 # Both programs run without a shell, as user 65532, on a read-only root. They write only to the data volume
 # and to the directory of the admin socket.
+#
+# The targets etcd and etcd-prebuilt give core the shape of etcd's image (docs/operations/images.md).
 ARG BUILD_IMAGE=docker.io/library/rust:1.95-bookworm
-# Has only the libraries that the programs are linked to: glibc, libstdc++, libgcc. It also has the
+# Has the libraries that the programs are linked to, glibc and libgcc, and little else. It also has the
 # CA certificates in /etc/ssl/certs, without which no object store of a cloud can be reached.
 ARG BASE_IMAGE=gcr.io/distroless/cc-debian12:nonroot
+# Only for etcdctl and etcdutl.
+ARG ETCD_IMAGE=gcr.io/etcd-development/etcd:v3.7.1
 
 FROM ${BUILD_IMAGE} AS builder
 # hadolint ignore=DL3008
@@ -46,10 +50,14 @@ RUN --mount=type=cache,id=metastore-rocksdb,target=/cache/rocksdb \
 COPY proto proto
 COPY core core
 COPY sidecar sidecar
+# For --version: the context has no .git.
+ARG REVISION=unknown
 # Keeps function names for backtraces, and removes the other debugging information.
 RUN --mount=type=cache,id=metastore-rocksdb,target=/cache/rocksdb \
+    METASTORE_BUILD_COMMIT="$REVISION" \
     bash -euc '. .ci/env; cargo build --profile "$PROFILE" --locked --bin metastore-core --bin metastore-sidecar' \
- && mkdir /out \
+ && mkdir /out /links \
+ && ln -s metastore-core /links/etcd \
  && for program in metastore-core metastore-sidecar; do \
       strip --strip-debug -o "/out/$program" "$CARGO_TARGET_DIR/$PROFILE/$program"; \
     done
@@ -71,10 +79,10 @@ STOPSIGNAL SIGTERM
 FROM runtime AS core-image
 LABEL org.opencontainers.image.title="metastore-core" \
       org.opencontainers.image.description="A durable store that speaks etcd's v3 API"
-# For a container that is started alone; the chart sets its own values. Copying the empty /tmp makes a
-# directory that the user of the image may write to: there is no shell for mkdir.
-ENV METASTORE_LISTEN_CLIENT_URLS=http://0.0.0.0:2379 \
-    METASTORE_DATA_DIR=/var/lib/metastore/data
+# Defaults for a container that is started alone: flags and ETCD_ variables win over them. Copying the empty
+# /tmp makes a directory that the user of the image may write to: there is no shell for mkdir.
+ENV METASTORE_DEFAULT_LISTEN_CLIENT_URLS=http://0.0.0.0:2379 \
+    METASTORE_DEFAULT_DATA_DIR=/var/lib/metastore/data
 COPY --from=runtime --chown=65532:65532 /tmp /var/lib/metastore
 VOLUME /var/lib/metastore
 EXPOSE 2379
@@ -86,8 +94,32 @@ LABEL org.opencontainers.image.title="metastore-sidecar" \
 EXPOSE 2381
 ENTRYPOINT ["/usr/local/bin/metastore-sidecar"]
 
+FROM ${ETCD_IMAGE} AS etcd-tools
+
+# What compose files and manifests for etcd rely on: root, which owns their volumes and keys, no entrypoint
+# before their `etcdctl …`, the working directory, etcd's defaults, and etcdctl for health checks.
+FROM runtime AS etcd-image
+LABEL org.opencontainers.image.title="metastore-core" \
+      org.opencontainers.image.description="metastore's core, to run in place of etcd's image"
+# hadolint ignore=DL3002
+USER 0:0
+WORKDIR /var/lib/etcd
+COPY --from=etcd-tools /usr/local/bin/etcdctl /usr/local/bin/etcdutl /usr/local/bin/
+EXPOSE 2379 2380
+CMD ["/usr/local/bin/etcd"]
+
+FROM etcd-image AS etcd-prebuilt
+COPY --chmod=755 metastore-core /usr/local/bin/metastore-core
+# A second copy: there is no shell to make a link.
+COPY --chmod=755 metastore-core /usr/local/bin/etcd
+
+FROM etcd-image AS etcd
+COPY --from=builder /out/metastore-core /usr/local/bin/metastore-core
+COPY --from=builder /links/ /usr/local/bin/
+
 FROM core-image AS core-prebuilt
 COPY --chmod=755 metastore-core /usr/local/bin/metastore-core
+COPY --chmod=755 metastore-core /usr/local/bin/etcd
 
 FROM sidecar-image AS sidecar-prebuilt
 COPY --chmod=755 metastore-sidecar /usr/local/bin/metastore-sidecar
@@ -97,3 +129,4 @@ COPY --from=builder /out/metastore-sidecar /usr/local/bin/metastore-sidecar
 
 FROM core-image AS core
 COPY --from=builder /out/metastore-core /usr/local/bin/metastore-core
+COPY --from=builder /links/ /usr/local/bin/

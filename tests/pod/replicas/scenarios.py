@@ -401,7 +401,9 @@ def upgrade_released(at: Release) -> None:
     for name in ("metastore-core", "metastore-sidecar"):
         container = node.podman("create", node.full(f"{name}:{images.NEXT}")).strip()
         node.podman("cp", programs / name, f"{container}:/usr/local/bin/{name}")
-        node.podman("commit", "--quiet", container, node.full(f"{name}:{RELEASED}"))
+        # The released programs do not know these variables of today's image. An empty one is not set.
+        unset = [f"--change=ENV METASTORE_DEFAULT_{it}=" for it in ("DATA_DIR", "LISTEN_CLIENT_URLS")]
+        node.podman("commit", "--quiet", *unset, container, node.full(f"{name}:{RELEASED}"))
     command("git", "-C", CHART.parents[1], "archive", f"--output={archive}", f"{RELEASED}:helm", CHART.name)
     at.install(1, {"image": {"tag": RELEASED}}, archive)
     with at.step(f"`helm upgrade` from one member of {RELEASED} to three"):

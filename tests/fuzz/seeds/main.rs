@@ -41,6 +41,7 @@ fn write_all() {
     let commands = commands();
     let with_users = store(&users::commands());
     let store = store(&commands);
+    write(&directory, "authority", header_blocks());
     write(&directory, "environment", environment());
     write(&directory, "etcd_files", etcd_files(&store));
     write(&directory, "format1", format1());
@@ -250,6 +251,19 @@ fn framed() -> Vec<Vec<u8>> {
     let two = [message(3), message(200)].concat();
     let (head, tail) = two.split_at(10);
     vec![frames(300, &[&two]), frames(100, &[head, tail]), frames(0, &[&message(0)])]
+}
+
+/// Two calls with a good or a bad authority. The first has padding, a priority and a CONTINUATION.
+fn header_blocks() -> Vec<Vec<u8>> {
+    let frame = |kind: u8, flags: u8, stream: u8, payload: &[u8]| {
+        [&[0, 0, payload.len() as u8, kind, flags, 0, 0, 0, stream], payload].concat()
+    };
+    let seed = |authority: u8| {
+        let first = frame(1, 0x28, 1, b"\x01\0\0\0\0\x10\x3f\xe1\x1f\x83\0");
+        let rest = frame(9, 4, 1, &[0x41, 1, authority, 0x10, 1, b'k', 0x81, 0x1f]);
+        [vec![6], first, rest, frame(0, 1, 1, b"data"), frame(1, 5, 3, b"\x83\xbe")].concat()
+    };
+    vec![seed(b'a'), seed(b'/')]
 }
 
 fn environment() -> Vec<Vec<u8>> {

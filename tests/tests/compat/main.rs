@@ -22,4 +22,5 @@ mod lease;
 mod cluster;
 mod maintenance;
 
+mod authority;
 mod http;

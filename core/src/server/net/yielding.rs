@@ -11,20 +11,18 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::coop;
 
-use crate::tls::Connection;
-
 /// tokio's cooperative budget gives a task 128 steps before the task must yield. A read takes 32 of
 /// them, so the task yields after 4 reads of about 8 KiB: some hundred small requests, which take a
 /// few milliseconds.
 const STEPS: usize = 32;
 
-pub(super) fn yielding(stream: Connection) -> impl AsyncRead + AsyncWrite + Unpin {
+pub(super) fn yielding<S>(stream: S) -> Yielding<S> {
     Yielding(stream)
 }
 
-struct Yielding(Connection);
+pub(super) struct Yielding<S>(S);
 
-impl AsyncRead for Yielding {
+impl<S: AsyncRead + Unpin> AsyncRead for Yielding<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -41,7 +39,7 @@ impl AsyncRead for Yielding {
     }
 }
 
-impl AsyncWrite for Yielding {
+impl<S: AsyncWrite + Unpin> AsyncWrite for Yielding<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -76,6 +76,8 @@ def check_the_files(prefix: Path, zsh: str, licence: str) -> None:
     assert (prefix / "share/doc/metastore" / licence).read_text() == (ROOT / "LICENSE").read_text()
     for name in NAMES:
         assert "libstdc++" not in run("ldd", prefix / "bin" / name)
+        imported = run("nm", "--dynamic", "--undefined-only", prefix / "bin" / name)
+        assert "arc4random" not in imported, f"{name} needs glibc 2.36: see core/src/cli/old_glibc.rs"
         bash = prefix / "share/bash-completion/completions" / name
         assert name in run("bash", "-c", f'. "$0" && complete -p {name}', bash)
         assert (prefix / "share/zsh" / zsh / f"_{name}").read_text().startswith(f"#compdef {name}")

@@ -7,10 +7,12 @@ pub(crate) mod probe;
 pub(crate) mod restore;
 pub(crate) mod root_password;
 pub(crate) mod serve;
+pub(crate) mod settings;
+pub(crate) mod validate;
 
 mod admin_call;
 mod copying;
 mod log;
+mod old_glibc;
 mod output;
 mod progress;
-mod start_log;

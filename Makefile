@@ -111,6 +111,8 @@ test-cluster: ## Start clusters 100 times, kill all members 50 times, then rando
 	echo "step: 100 first starts"; \
 	METASTORE_TESTS_ROUNDS=100 cargo test --workspace --locked --test cluster -- \
 	  --nocapture members_on_machines_of_their_own; \
+	echo "step: a fight for a lock while 50 leaders are killed"; \
+	METASTORE_TESTS_ROUNDS=50 cargo test --workspace --locked --test locks -- --nocapture fight; \
 	echo "step: all members killed at once, 50 times"; \
 	METASTORE_TESTS_ROUNDS=50 cargo test --workspace --locked --test cluster -- \
 	  --nocapture all_members_may_be_killed; \

@@ -6,6 +6,9 @@
 mod commit;
 
 use std::error::Error;
+use std::path::Path;
+
+use prost::Message;
 
 const ETCD: [&str; 6] = [
     "etcd/kv.proto",
@@ -32,6 +35,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     for changed in ["build.rs", "etcd", "metastore"] {
         println!("cargo:rerun-if-changed={changed}");
     }
+    let descriptors = Path::new(&std::env::var("OUT_DIR")?).join("etcd.descriptors");
+    let mut etcd = protox::compile(ETCD, ["."])?;
+    etcd.file.iter_mut().for_each(|file| file.source_code_info = None);
+    std::fs::write(descriptors, etcd.encode_to_vec())?;
     generate(ETCD.into_iter().chain([RAFT, STORE]), Serve::No)?;
     generate([ADMIN, PEER], Serve::Yes)
 }

@@ -423,6 +423,13 @@ core:
   # -- The most requests and streams that one connection may have open; 0: no limit. (METASTORE_MAX_CONCURRENT_STREAMS; `4294967295`)
   # @schema count
   maxConcurrentStreams: ""
+  # -- Whether core serves its API as JSON too, below `/v3/`. (METASTORE_ENABLE_GRPC_GATEWAY; `true`)
+  # @schema switch
+  enableGrpcGateway: ""
+  # -- The origins of web pages that may call core, separated by commas. (METASTORE_CORS; `*`)
+  cors: ""
+  # -- The names and addresses that HTTP requests without TLS may have in `Host`, separated by commas. (METASTORE_HOST_WHITELIST; `*`)
+  hostWhitelist: ""
   # -- Threads that serve clients; 0: chosen from the number of processors. (METASTORE_SERVING_THREADS; `0`)
   # @schema count
   servingThreads: ""

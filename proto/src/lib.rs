@@ -1,19 +1,25 @@
 //! What core, the sidecar and their clients agree on.
 //!
 //! The messages and services of the `.proto` files, the table of environment variables with the one
-//! way to read it ([`config`]), whose data a directory has ([`data_dir`]), how much of a volume
-//! stays free ([`free_space`]), the table of etcd's RPCs ([`rpcs`]), what an error of the admin
-//! socket means ([`cause`]), and the request with which programs of the same machine ask the
+//! way to read it ([`config`]), whose data a directory has ([`data_dir`]), when history may go
+//! ([`compaction`]), how a socket with a long path is reached ([`socket_path`]), how much of a
+//! volume stays free ([`free_space`]), the table of etcd's RPCs ([`rpcs`]), what an error of the
+//! admin socket means ([`cause`]), and the request with which programs of the same machine ask the
 //! sidecar ([`http`]).
 
 pub mod backup;
 pub mod cause;
+pub mod compaction;
 pub mod config;
 pub mod data_dir;
 pub mod free_space;
 pub mod http;
 pub mod rpcs;
 mod secrets;
+pub mod socket_path;
+
+/// The release of etcd whose API is served.
+pub const ETCD_VERSION: &str = "3.7.1";
 
 pub use generated::{
     admin, authpb, etcdserverpb, health, mvccpb, peer, replicated, stored, v3electionpb, v3lockpb,
@@ -22,6 +28,9 @@ pub use generated::{
 /// The commit that the programs were built from, as 12 hex digits, or `unknown`: without git and
 /// `METASTORE_BUILD_COMMIT`, and in a debug build of a clone.
 pub const COMMIT: &str = env!("BUILT_FROM");
+
+/// etcd's messages and services, as an encoded `FileDescriptorSet`.
+pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/etcd.descriptors"));
 
 // The modules are siblings because generated code names other packages as `super::mvccpb`.
 #[allow(

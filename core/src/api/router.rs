@@ -2,24 +2,29 @@
 //! plain HTTP.
 
 use std::convert::Infallible;
-use std::pin::Pin;
+use std::future::ready;
 use std::sync::Arc;
 
 use http::request::Parts;
 use http::{Request, Response, Version, header};
 use hyper::body::Incoming;
-use metastore_proto::rpcs::{AUTH, CLUSTER, HEALTH, KV, LEASE, MAINTENANCE, Rpc, WATCH};
+use metastore_proto::rpcs::{
+    AUTH, CLUSTER, ELECTION, HEALTH, KV, LEASE, LOCK, MAINTENANCE, Rpc, WATCH,
+};
 use tonic::Status;
-use tonic::body::Body;
 
 use super::auth::Remote;
 use super::etcd::auth::{changes, login, reads};
+use super::etcd::locks::{election, lock};
 use super::etcd::{cluster, health, kv, lease, maintenance, range_stream, snapshot, watch};
-use super::grpc::counted::{Counted, CountedBody};
+pub use super::grpc::counted::CountedBody;
+use super::grpc::counted::{Counted, ResponseFuture, Started};
 use super::grpc::request_body::RequestBody;
 use super::grpc::rpc;
 use super::http as plain;
+use super::http::gateway::Exchange;
 use super::status;
+use super::telemetry::rpc_metrics::RpcMetrics;
 use super::worker::call::Call;
 use super::worker::state::Worker;
 use crate::replica::Unfit;
@@ -32,32 +37,45 @@ pub async fn serve(
 ) -> Result<Response<CountedBody>, Infallible> {
     let (head, incoming) = request.into_parts();
     if !is_grpc(&head) {
-        let response = Box::pin(plain::serve(&worker, &remote.connection, &head)).await;
-        return Ok(response.map(CountedBody::from));
+        let exchange = Exchange { worker, remote, head, start };
+        return Ok(Box::pin(plain::serve(exchange, incoming)).await.map(CountedBody::from));
     }
-    let mut body = RequestBody::new(&worker, &remote.connection, incoming);
-    let Some(rpc) = worker.context.telemetry.metrics.find(head.uri.path()) else {
+    let body = RequestBody::new(&worker, &remote.connection, incoming);
+    let found = worker.context.telemetry.metrics.find(head.uri.path());
+    let Some(rpc) = found.filter(|_| remote.serves.allows(true, head.uri.path())) else {
         let text = format!("unknown method {}", head.uri.path());
         return Ok(Status::unimplemented(text).into_http());
     };
+    Ok(start(worker, remote, rpc, head, body).await)
+}
+
+/// Starts a call of gRPC or of the JSON gateway.
+fn start(
+    worker: Arc<Worker>,
+    remote: Arc<Remote>,
+    rpc: &'static RpcMetrics,
+    head: Parts,
+    mut body: RequestBody,
+) -> Started {
+    let refuse = |status: Status| -> ResponseFuture { Box::pin(ready(status.into_http())) };
     let call = match Call::new(worker, remote, rpc, head) {
         Ok(call) => call,
-        Err(fault) => return Ok(fault.into_http()),
+        Err(fault) => return Started { response: refuse(fault), call: None },
     };
     body.charge_to(&call.record.connection);
     let counted = Counted::start(&call);
     let context = &call.worker.context;
     let member = &context.replica.status;
     let response = if context.serves_as_learner() && !is_for_learners(rpc.rpc) {
-        Status::from(status::NOT_FOR_LEARNER).into_http()
+        refuse(status::NOT_FOR_LEARNER.into())
     } else if call.needs_leader() && member.leader() == 0 {
-        Status::from(status::NO_LEADER).into_http()
+        refuse(status::NO_LEADER.into())
     } else if let Some(refused) = member.unfit().and_then(|why| refusal_when_unfit(rpc.rpc, why)) {
-        refused.into_http()
+        refuse(refused)
     } else {
-        dispatch(call, body).await
+        dispatch(call, body)
     };
-    Ok(counted.attach(response))
+    Started { response, call: Some(counted) }
 }
 
 /// Whether a learner serves this RPC, as in etcd. The handler of `Range` refuses linearizable reads
@@ -79,18 +97,12 @@ fn refusal_when_unfit(rpc: &Rpc, why: Unfit) -> Option<Status> {
     }
 }
 
-/// gRPC needs HTTP/2, as in etcd. A watch over HTTP/1.1 might be on the thread `http`, which gets
-/// no events.
+/// gRPC needs HTTP/2, as in etcd.
 fn is_grpc(head: &Parts) -> bool {
     let kind = head.headers.get(header::CONTENT_TYPE);
     head.version == Version::HTTP_2
         && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
-
-/// A handler's future, boxed so that a call takes only the memory of its own RPC. Unboxed, the
-/// future of `serve` would be as large as the largest RPC's, and the HTTP library moves it several
-/// times.
-type ResponseFuture = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
 
 fn dispatch(call: Call, body: RequestBody) -> ResponseFuture {
     let Rpc { service, method, .. } = *call.record.rpc.rpc;
@@ -138,6 +150,15 @@ fn dispatch(call: Call, body: RequestBody) -> ResponseFuture {
         (AUTH, "RoleRevokePermission") => Box::pin(rpc::unary(call, body, changes::revoke)),
         (HEALTH, "Check") => Box::pin(rpc::unary(call, body, health::check)),
         (HEALTH, "Watch") => Box::pin(rpc::server_stream(call, body, health::watch)),
-        _ => Box::pin(rpc::unserved(call)),
+        (LOCK, "Lock") => Box::pin(rpc::unary(call, body, lock::lock)),
+        (LOCK, "Unlock") => Box::pin(rpc::unary(call, body, lock::unlock)),
+        (ELECTION, "Campaign") => Box::pin(rpc::unary(call, body, election::campaign)),
+        (ELECTION, "Proclaim") => Box::pin(rpc::unary(call, body, election::proclaim)),
+        (ELECTION, "Leader") => Box::pin(rpc::unary(call, body, election::leader)),
+        (ELECTION, "Observe") => Box::pin(rpc::server_stream(call, body, election::observe)),
+        (ELECTION, "Resign") => Box::pin(rpc::unary(call, body, election::resign)),
+        (MAINTENANCE, "Downgrade") => Box::pin(rpc::unary(call, body, maintenance::downgrade)),
+        // Not reached: a test calls each RPC of the table.
+        _ => Box::pin(ready(Status::from(status::UNKNOWN_METHOD).into_http())),
     }
 }

@@ -15,6 +15,9 @@ variables:
   METASTORE_NAME: {chart: it is the name of the pod}
   METASTORE_DATA_DIR: {chart: it is the directory `data` in persistence.mountPath}
   METASTORE_ENV_FILE: {chart: it is the file of settings that may change at run time}
+  METASTORE_CONFIG_FILE: {chart: the values take the place of etcd's file, extra: true}
+  METASTORE_DEFAULT_DATA_DIR: {chart: it has no effect beside METASTORE_DATA_DIR}
+  METASTORE_DEFAULT_LISTEN_CLIENT_URLS: {chart: it has no effect beside METASTORE_LISTEN_CLIENT_URLS}
   METASTORE_ADMIN_SOCKET: {value: adminSocket, into: start}
   METASTORE_DISK_CAPACITY_BYTES: {chart: it is persistence.size if persistence.sharedFilesystem is true}
   METASTORE_LOG_LEVEL: {value: logLevel, into: run}
@@ -58,6 +61,9 @@ variables:
   METASTORE_MAX_REQUEST_BYTES: {value: core.maxRequestBytes, into: start}
   METASTORE_MAX_TXN_OPS: {value: core.maxTxnOps, into: start}
   METASTORE_MAX_CONCURRENT_STREAMS: {value: core.maxConcurrentStreams, into: start}
+  METASTORE_ENABLE_GRPC_GATEWAY: {value: core.enableGrpcGateway, into: start, extra: true}
+  METASTORE_CORS: {value: core.cors, into: start, extra: true}
+  METASTORE_HOST_WHITELIST: {value: core.hostWhitelist, into: start, extra: true}
   METASTORE_SERVING_THREADS: {value: core.servingThreads, into: start}
   METASTORE_WATCH_PROGRESS_NOTIFY_INTERVAL: {value: core.watchProgressNotifyInterval, into: start}
   METASTORE_METRICS: {value: metrics.detail, into: start}

@@ -45,6 +45,7 @@ fn write_all() {
     write(&directory, "environment", environment());
     write(&directory, "etcd_files", etcd_files(&store));
     write(&directory, "format1", format1());
+    write(&directory, "gateway", gateway());
     write(&directory, "framing", framed());
     write(&directory, "identity", identity());
     write(&directory, "jwt", users::jwts());
@@ -264,6 +265,13 @@ fn header_blocks() -> Vec<Vec<u8>> {
         [vec![6], first, rest, frame(0, 1, 1, b"data"), frame(1, 5, 3, b"\x83\xbe")].concat()
     };
     vec![seed(b'a'), seed(b'/')]
+}
+
+/// Two transactions in JSON, and a text frame, a ping and a close frame.
+fn gateway() -> Vec<Vec<u8>> {
+    let json = r#"5{"compare":[{"result":"LESS","version":"1e2","x":"\""}],
+        "success":[{"requestPut":{"key":"YQ==","lease":-1,"prev_kv":true}},{"request_txn":{}}]} {}"#;
+    vec![json.into(), b"\x02\x81\x82mask{}\x89\x81maskp\x88\x80mask".into()]
 }
 
 fn environment() -> Vec<Vec<u8>> {

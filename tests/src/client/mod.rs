@@ -1,6 +1,7 @@
-//! Clients for tests: etcd's API, raw gRPC frames and plain HTTP.
+//! Clients for tests: etcd's API, raw gRPC frames, the JSON gateway and plain HTTP.
 
 pub mod etcd;
+pub mod gateway;
 pub mod http;
 pub mod raw;
 pub mod requests;

@@ -125,10 +125,7 @@ async fn only_get_is_allowed_on_health() {
     let response = request(&store.address, "POST", "/health", "").await.unwrap();
     assert_eq!(response.status, 405);
     assert_eq!(fetch(&store, "/nothing").await.status, 404);
-    if store.is_ours("what is not served yet") {
-        let gateway = fetch(&store, "/v3/kv/range").await;
-        assert!(gateway.body.contains("the JSON gateway is not served yet"), "{gateway:?}");
-    }
+    assert_eq!(fetch(&store, "/v3/kv/range").await.status, 501);
 }
 
 #[tokio::test]

@@ -1,12 +1,12 @@
 //! The holes that were published for etcd and its libraries, each under the name of its advisory.
 //!
 //! These cannot exist here:
-//! * CVE-2018-1098, CVE-2018-1099: no HTTP route reads or changes a key, as the JSON gateway does.
 //! * CVE-2020-15114, CVE-2020-15136, GHSA-j86v-2vjr-fg8f, GHSA-h8g9-6gvh-5mrc: there is no TCP
 //!   gateway.
 //! * CVE-2022-34038: it is in the page writer of etcd's log.
 //!
 //! These have their tests elsewhere:
+//! * CVE-2018-1098, CVE-2018-1099, and CVE-2018-16886 for the JSON gateway: `gateway`.
 //! * CVE-2021-28235, GHSA-528j-9r78-wffx: `auth::secrets`.
 //! * CVE-2026-73500: `tls::connections`.
 

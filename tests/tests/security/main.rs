@@ -14,5 +14,6 @@
 
 mod advisories;
 mod auth;
+mod gateway;
 mod harness;
 mod tls;

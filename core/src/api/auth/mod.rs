@@ -16,5 +16,6 @@ pub mod simple;
 mod throttle;
 
 pub use authenticator::Authenticator;
-pub use remote::{Credentials, Remote};
+pub(crate) use remote::FROM_GATEWAY;
+pub use remote::{Credentials, Remote, Serves};
 pub use secrets::{Secrets, read_password};

@@ -16,13 +16,40 @@ use crate::replica::Reader;
 
 static TOKEN: HeaderName = HeaderName::from_static("token");
 /// A JSON gateway in front of the member sets it. The certificate is then the gateway's.
-static FROM_GATEWAY: HeaderName = HeaderName::from_static("grpcgateway-accept");
+pub(crate) static FROM_GATEWAY: HeaderName = HeaderName::from_static("grpcgateway-accept");
+
+/// What a listener serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Serves {
+    Everything,
+    Grpc,
+    Http,
+    /// Metrics and health.
+    Metrics,
+}
+
+impl Serves {
+    pub fn allows(self, is_grpc: bool, path: &str) -> bool {
+        match self {
+            Self::Everything => true,
+            Self::Grpc => is_grpc,
+            Self::Http => !is_grpc,
+            Self::Metrics => {
+                let root = path.split('/').nth(1).unwrap_or_default();
+                !is_grpc && ["metrics", "health", "livez", "readyz"].contains(&root)
+            }
+        }
+    }
+}
 
 pub struct Remote {
+    /// What the listener of this connection serves.
+    pub serves: Serves,
     /// The identity of calls without a token.
     caller: Caller,
     /// The limits of such calls: by the certificate, else by the address.
     pub connection: Arc<Connection>,
+    pub has_tls: bool,
     /// The newest valid token. Most connections have only one, so most calls verify none.
     session: Mutex<Option<Session>>,
 }
@@ -60,7 +87,18 @@ impl Remote {
             ),
             None => (Caller::Anonymous, rates.connect(address)),
         };
-        Self { caller, connection: Arc::new(connection), session: Mutex::default() }
+        let connection = Arc::new(connection);
+        Self {
+            serves: Serves::Everything,
+            caller,
+            connection,
+            has_tls: false,
+            session: Mutex::default(),
+        }
+    }
+
+    pub fn served_only(self, serves: Serves) -> Self {
+        Self { serves, ..self }
     }
 
     /// The credentials of a call, and the connection under which its limits count. A token wins

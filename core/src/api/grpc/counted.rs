@@ -4,7 +4,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
+use crate::api::limits::Connection;
 use crate::api::telemetry::record::{CallRecord, Stage};
 use crate::api::telemetry::traces;
 use crate::api::worker::call::Call;
@@ -45,14 +46,38 @@ impl Counted {
         }
         Self { worker, record, since, code: Code::Cancelled }
     }
+}
+
+/// A handler's future, boxed so that a call takes only the memory of its own RPC. Unboxed, the
+/// future of the router would be as large as the largest RPC's, and the HTTP library moves it
+/// several times.
+pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
+
+/// A call, until the head of its response is there.
+pub(crate) struct Started {
+    pub response: ResponseFuture,
+    /// `None`: it has failed before it could be counted.
+    pub call: Option<Counted>,
+}
+
+impl Started {
+    /// The connection under which the limits of the call count.
+    pub(crate) fn connection(&self) -> Option<&Connection> {
+        self.call.as_ref().map(|call| &*call.record.connection)
+    }
+}
+
+impl Future for Started {
+    type Output = Response<CountedBody>;
 
     /// A response that is only an error ends the call here. Every other one ends it with its last
     /// byte.
-    pub(crate) fn attach(self, response: Response<Body>) -> Response<CountedBody> {
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let response = ready!(self.response.as_mut().poll(cx));
         let code = code(response.headers());
-        let mut response = response.map(|body| CountedBody { body, call: Some(self) });
+        let mut response = response.map(|body| CountedBody { body, call: self.call.take() });
         response.body_mut().end(code);
-        response
+        Poll::Ready(response)
     }
 }
 

@@ -1,4 +1,5 @@
-//! The body of a gRPC request: its messages, in the order in which they arrive.
+//! The body of a request, of gRPC or of the JSON gateway: its messages, in the order in which they
+//! arrive.
 
 use std::future::poll_fn;
 use std::marker::PhantomData;
@@ -12,6 +13,7 @@ use http_body::Body;
 use hyper::body::Incoming;
 use prost::Message;
 use tokio::runtime::Handle;
+use tokio::sync::mpsc;
 use tonic::Status;
 
 use super::txn_kind::only_reads;
@@ -19,6 +21,7 @@ use crate::api::limits::{Connection, READING_TXN};
 use crate::api::status::{self, StaticStatus};
 use crate::api::telemetry::rpc_metrics::RpcMetrics;
 use crate::api::wire::framing::Framing;
+use crate::api::wire::json::requests::JsonRequests;
 use crate::api::wire::partial_requests::Permit;
 use crate::api::worker::state::Worker;
 
@@ -26,18 +29,30 @@ use crate::api::worker::state::Worker;
 /// away: frames for a stream that the server has forgotten count as misuse in HTTP/2, and after a
 /// thousand of them the connection would be closed, with all other calls on it.
 pub struct RequestBody {
-    framing: Framing,
+    codec: Codec,
     /// `None` at the end of the body.
     rest: Option<Rest>,
     /// The call cannot continue without another message.
     is_due: bool,
 }
 
+enum Codec {
+    Grpc(Framing),
+    Json(JsonRequests),
+}
+
+/// Where the bytes of a body come from.
+pub enum Source {
+    Http(Incoming),
+    /// The data of its frames.
+    Websocket(mpsc::Receiver<Bytes>),
+}
+
 /// The part of the body that has not arrived yet.
 struct Rest {
     worker: Arc<Worker>,
     connection: Arc<Connection>,
-    incoming: Incoming,
+    source: Source,
     /// Taken while the call waits for more bytes.
     permit: Option<Permit>,
 }
@@ -45,9 +60,27 @@ struct Rest {
 impl RequestBody {
     pub fn new(worker: &Arc<Worker>, connection: &Arc<Connection>, incoming: Incoming) -> Self {
         let framing = Framing::new(worker.context.max_message_bytes());
+        Self::of(worker, connection, Source::Http(incoming), Codec::Grpc(framing))
+    }
+
+    pub fn json(
+        worker: &Arc<Worker>,
+        connection: &Arc<Connection>,
+        source: Source,
+        requests: JsonRequests,
+    ) -> Self {
+        Self::of(worker, connection, source, Codec::Json(requests))
+    }
+
+    fn of(
+        worker: &Arc<Worker>,
+        connection: &Arc<Connection>,
+        source: Source,
+        codec: Codec,
+    ) -> Self {
         let connection = Arc::clone(connection);
-        let rest = Rest { worker: Arc::clone(worker), connection, incoming, permit: None };
-        Self { framing, rest: Some(rest), is_due: false }
+        let rest = Rest { worker: Arc::clone(worker), connection, source, permit: None };
+        Self { codec, rest: Some(rest), is_due: false }
     }
 
     /// Counts the bytes for the client of `connection`.
@@ -67,16 +100,16 @@ impl RequestBody {
 
     fn poll_message(&mut self, cx: &mut Task<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         loop {
-            if let Some(message) = self.framing.take_message()? {
+            if let Some(message) = self.codec.take_message()? {
                 if let Some(rest) = &mut self.rest {
                     rest.permit = None;
                 }
                 return Poll::Ready(Some(Ok(message)));
             }
             let Some(rest) = &mut self.rest else { return Poll::Ready(None) };
-            let held = self.framing.held();
+            let held = self.codec.held();
             match ready!(rest.poll(cx, (self.is_due || held > 0).then_some(held))) {
-                Some(Ok(bytes)) => self.framing.push(&bytes),
+                Some(Ok(bytes)) => self.codec.push(&bytes),
                 Some(Err(refused)) => {
                     if refused != status::CANCELLED {
                         let abuse = &rest.worker.context.telemetry.abuse;
@@ -86,19 +119,66 @@ impl RequestBody {
                 }
                 None => {
                     self.rest = None;
-                    if held > 0 {
-                        let text = "Unexpected EOF decoding stream.";
-                        return Poll::Ready(Some(Err(Status::internal(text))));
-                    }
+                    return Poll::Ready(self.codec.finish().transpose());
                 }
             }
         }
     }
 }
 
+impl Codec {
+    fn held(&self) -> usize {
+        match self {
+            Self::Grpc(framing) => framing.held(),
+            Self::Json(requests) => requests.held(),
+        }
+    }
+
+    fn push(&mut self, bytes: &[u8]) {
+        match self {
+            Self::Grpc(framing) => framing.push(bytes),
+            Self::Json(requests) => requests.push(bytes),
+        }
+    }
+
+    fn take_message(&mut self) -> Result<Option<Bytes>, Status> {
+        match self {
+            Self::Grpc(framing) => framing.take_message(),
+            Self::Json(requests) => requests.take_message(),
+        }
+    }
+
+    /// The last message, or the error, when the body has ended.
+    fn finish(&mut self) -> Result<Option<Bytes>, Status> {
+        match self {
+            Self::Grpc(framing) if framing.held() == 0 => Ok(None),
+            Self::Grpc(_) => Err(Status::internal("Unexpected EOF decoding stream.")),
+            Self::Json(requests) => requests.finish(),
+        }
+    }
+}
+
+impl Source {
+    fn poll(&mut self, cx: &mut Task<'_>) -> Poll<Option<Result<Bytes, StaticStatus>>> {
+        match self {
+            Self::Http(incoming) => Pin::new(incoming).poll_frame(cx).map(|frame| match frame? {
+                // Nothing follows trailers.
+                Ok(frame) => frame.into_data().ok().map(Ok),
+                Err(_broken) => Some(Err(status::CANCELLED)),
+            }),
+            Self::Websocket(data) => data.poll_recv(cx).map(|bytes| bytes.map(Ok)),
+        }
+    }
+
+    /// A websocket drops the data for a call that has ended by itself.
+    fn has_unread(&self) -> bool {
+        matches!(self, Self::Http(incoming) if !incoming.is_end_stream())
+    }
+}
+
 impl Drop for RequestBody {
     fn drop(&mut self) {
-        if let Some(rest) = self.rest.take().filter(|rest| !rest.incoming.is_end_stream()) {
+        if let Some(rest) = self.rest.take().filter(|rest| rest.source.has_unread()) {
             rest.discard();
         }
     }
@@ -113,7 +193,7 @@ impl Rest {
         cx: &mut Task<'_>,
         due: Option<usize>,
     ) -> Poll<Option<Result<Bytes, StaticStatus>>> {
-        let Poll::Ready(frame) = Pin::new(&mut self.incoming).poll_frame(cx) else {
+        let Poll::Ready(next) = self.source.poll(cx) else {
             let Some(held) = due else { return Poll::Pending };
             let context = &self.worker.context;
             let permit = self.permit.get_or_insert_with(|| {
@@ -121,10 +201,7 @@ impl Rest {
             });
             return permit.poll_refused(held, cx).map(|reason| Some(Err(reason)));
         };
-        let Some(frame) = frame else { return Poll::Ready(None) };
-        let Ok(frame) = frame else { return Poll::Ready(Some(Err(status::CANCELLED))) };
-        // Nothing follows trailers.
-        let Ok(bytes) = frame.into_data() else { return Poll::Ready(None) };
+        let Some(Ok(bytes)) = next else { return Poll::Ready(next) };
         self.worker.context.telemetry.metrics.received_bytes.inc_by(bytes.len() as u64);
         self.connection.carried(bytes.len());
         if let Some(permit) = &mut self.permit {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use http::{HeaderName, HeaderValue, Response, header};
-use metastore_proto::rpcs::Right;
 use tonic::Status;
 use tonic::body::Body;
 
@@ -18,7 +17,6 @@ use crate::api::wire::response::EncodedResponse;
 use crate::api::wire::response_body::{ResponseBody, ResponseStream, StreamBody};
 use crate::api::worker::call::Call;
 use crate::clock;
-use crate::domain::auth::Need;
 
 static ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
@@ -76,13 +74,6 @@ where
         Ok(StreamBody::new(responses, Box::new(move |bytes| sent(&record, &admission, bytes))))
     };
     responding.await.map_or_else(Status::into_http, |body| served(Body::new(body)))
-}
-
-/// An RPC without a handler.
-pub async fn unserved(call: Call) -> Response<Body> {
-    let need = if call.record.rpc.rpc.right == Right::Root { Need::Root } else { Need::User };
-    let refused = call.authorize(&need).await.err();
-    refused.unwrap_or_else(|| status::not_served(call.record.rpc.rpc.method)).into_http()
 }
 
 /// Counts a message that goes out: in the metrics, for the client, and against its limits.

@@ -88,6 +88,13 @@ impl Share {
         missing == 0 || self.grow(missing.next_multiple_of(STEP))
     }
 
+    /// Frees what this share has more than `bytes`.
+    pub fn shrink_to(&mut self, bytes: usize) {
+        let mut freed = self.another();
+        freed.bytes = self.bytes.saturating_sub(bytes);
+        self.bytes -= freed.bytes;
+    }
+
     pub fn is_empty(&self) -> bool {
         self.bytes == 0
     }

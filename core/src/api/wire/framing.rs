@@ -60,10 +60,7 @@ impl Framing {
         let Some([compressed, len @ ..]) = self.prefix() else { return Ok(None) };
         let len = u32::from_be_bytes(len) as usize;
         if len > self.limit {
-            return Err(Status::resource_exhausted(format!(
-                "grpc: received message larger than max ({len} vs. {})",
-                self.limit
-            )));
+            return Err(too_long(len, self.limit));
         }
         if compressed != 0 {
             let text = "grpc: compressed flag set with identity or empty encoding";
@@ -106,6 +103,12 @@ impl Framing {
         }
         taken
     }
+}
+
+pub(super) fn too_long(len: usize, limit: usize) -> Status {
+    Status::resource_exhausted(format!(
+        "grpc: received message larger than max ({len} vs. {limit})"
+    ))
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
-//! gRPC's framing, in both directions. Knows no RPC.
+//! gRPC's framing and the gateway's JSON, in both directions. Knows no RPC.
 
 pub(super) mod fields;
 pub mod framing;
+pub mod json;
 pub(super) mod partial_requests;
 pub mod response;
 pub mod response_body;

@@ -24,7 +24,7 @@ use crate::domain::rejection::AuthError;
 use crate::domain::{Command, Rejection};
 use crate::replica::Unreadable;
 
-static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
+pub(crate) static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 /// Metadata by which etcd's clients ask for an error when the member knows no leader.
 static HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 
@@ -193,7 +193,7 @@ fn identify(
 }
 
 /// When the client stops waiting for the response.
-fn deadline(metadata: &HeaderMap) -> Option<Instant> {
+pub(crate) fn deadline(metadata: &HeaderMap) -> Option<Instant> {
     let timeout = metadata.get(&TIMEOUT).and_then(timeout)?;
     Instant::now().checked_add(timeout)
 }

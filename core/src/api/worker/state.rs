@@ -43,6 +43,7 @@ pub struct Worker {
     reads: WaitingReads,
     /// Finite calls in flight, so no watch or keep-alive streams. A shutdown waits for these calls.
     pub finite_calls: AtomicUsize,
+    is_stopping: tokio::sync::watch::Sender<bool>,
 }
 
 impl Worker {
@@ -56,7 +57,19 @@ impl Worker {
             proposals: Waiting::new(number),
             reads: WaitingReads::default(),
             finite_calls: AtomicUsize::new(0),
+            is_stopping: tokio::sync::watch::Sender::new(false),
         })
+    }
+
+    /// Ends the watch streams and the streams of the JSON gateway, because the member stops.
+    pub fn end_streams(&self) {
+        self.watching.end();
+        self.is_stopping.send_replace(true);
+    }
+
+    /// Returns after [`Self::end_streams`].
+    pub async fn stopped(&self) {
+        drop(self.is_stopping.subscribe().wait_for(|it| *it).await);
     }
 
     /// Passes events from the mailbox to the watchers, and outcomes to the waiting requests. Never
@@ -73,6 +86,11 @@ impl Worker {
                 self.watching.deliver(batch);
             }
             self.watching.end_revoked();
+            // The first worker always gets events, and one copy is enough for the whole member.
+            if self.thread == 0 {
+                let auth_changes = self.context.replica.status.auth().switch().changes;
+                self.context.queues.follow(mail.gap, &mail.batches, auth_changes);
+            }
             for ProposalOutcome { counter, outcome } in mail.outcomes {
                 self.proposals.complete(counter, outcome);
             }

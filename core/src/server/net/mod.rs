@@ -1,7 +1,12 @@
 //! The sockets of both ports, their TLS, and the threads that serve the connections of clients.
 
+pub(super) mod authority;
 pub(super) mod handshake;
+mod http1;
 pub(super) mod listener;
 pub(super) mod serving;
+pub(super) mod sockets;
+pub(super) mod srv;
+pub(super) mod systemd;
 pub(super) mod tls;
 mod yielding;

@@ -1,5 +1,5 @@
 //! The serving threads. Each has a runtime of its own, and a connection stays on its thread until
-//! it ends.
+//! it ends. Only one of HTTP/1 may move, once (`http1.rs`).
 
 use std::error::Error;
 use std::sync::Arc;
@@ -12,8 +12,10 @@ use hyper_util::server::conn::auto;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::authority::reader::AnyAuthority;
+use super::http1::Http1;
 use super::yielding::yielding;
-use crate::api::auth::Remote;
+use crate::api::auth::{Remote, Serves};
 use crate::api::{Context, Mailbox, Worker, router};
 use crate::domain::Fault;
 use crate::replica::Outputs;
@@ -87,8 +89,20 @@ struct Serving {
 /// An accepted connection, and the counters of open connections.
 struct Accepted {
     stream: Connection,
+    is_http2: bool,
+    serves: Serves,
     counted: [Open; 2],
 }
+
+/// The way from the thread `http` to a gRPC thread. Its queue does not keep that thread running.
+#[derive(Clone)]
+struct Target {
+    connections: Arc<AtomicUsize>,
+    sender: mpsc::Sender<Moved>,
+}
+
+/// A connection with a request for the JSON gateway, and the counters of open connections.
+type Moved = (Http1, [Open; 2]);
 
 /// Counts a connection until it is dropped.
 pub(crate) struct Open(Arc<AtomicUsize>);
@@ -108,14 +122,20 @@ impl Drop for Open {
 
 impl ServingThreads {
     /// Hands a detached connection to a thread. HTTP/2 goes to the gRPC thread with the fewest
-    /// connections. All else goes to the thread `http`, so that probes and metrics do not wait
+    /// connections. HTTP/1 begins on the thread `http`, so that probes and metrics do not wait
     /// behind thousands of gRPC calls.
-    pub(crate) async fn take(&self, stream: Connection, is_http2: bool, open: Open) {
+    pub(crate) async fn take(
+        &self,
+        stream: Connection,
+        is_http2: bool,
+        serves: Serves,
+        open: Open,
+    ) {
         let least = self.grpc.iter().min_by_key(|it| it.connections.load(Ordering::Relaxed));
-        let thread = least.filter(|_| is_http2).unwrap_or(&self.http);
+        let thread = least.filter(|_| is_http2 && serves != Serves::Metrics).unwrap_or(&self.http);
         let counted = [open, Open::count(&thread.connections)];
         // Sending fails only if the thread has ended. The connection is then closed.
-        drop(thread.sender.send(Accepted { stream, counted }).await);
+        drop(thread.sender.send(Accepted { stream, is_http2, serves, counted }).await);
     }
 }
 
@@ -134,21 +154,22 @@ pub(crate) fn start(configured: usize, context: &Arc<Context>) -> Result<Workers
         Worker::new(mailboxes.len() - 1, Arc::clone(context), mailbox)
     };
     let mut ended = Vec::new();
-    let mut start = |name: String, worker| {
-        let (sender, receiver) = mpsc::channel(QUEUE);
+    let mut start = |name: String, worker, targets| {
+        let ((sender, accepted), (mover, moved)) = (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
         let (end, ending) = oneshot::channel();
-        let connections = Arc::default();
-        let thread =
-            Thread { worker, connections: Arc::clone(&connections), stopping: stopping.clone() };
+        let (connections, stopping) = (Arc::<AtomicUsize>::default(), stopping.clone());
+        let thread = Thread { worker, connections: Arc::clone(&connections), stopping, targets };
         spawn_serving(name, context.admission.read_pools.threads, move |runtime| {
-            thread.run(runtime, receiver, end);
+            Arc::new(thread).run(runtime, (accepted, moved), end);
         })?;
         ended.push(ending);
-        Ok(Serving { connections, sender })
+        let target = Target { connections: Arc::clone(&connections), sender: mover };
+        Ok::<_, Fault>((Serving { connections, sender }, target))
     };
-    let grpc: Result<_, Fault> =
-        (0..count).map(|number| start(format!("serve-{number}"), next_worker())).collect();
-    let threads = ServingThreads { grpc: grpc?, http: start("http".to_owned(), next_worker())? };
+    let grpc = (0..count).map(|number| start(format!("serve-{number}"), next_worker(), Vec::new()));
+    let (grpc, targets) = grpc.collect::<Result<(Vec<_>, Vec<_>), _>>()?;
+    let threads =
+        ServingThreads { grpc, http: start("http".to_owned(), next_worker(), targets)?.0 };
     let (admin, peers) = (next_worker(), next_worker());
     let mailboxes = Mailboxes { all: mailboxes, grpc: count };
     Ok(Workers { threads, mailboxes, admin, peers, ended, stop })
@@ -182,32 +203,106 @@ struct Thread {
     worker: Arc<Worker>,
     connections: Arc<AtomicUsize>,
     stopping: watch::Receiver<bool>,
+    /// The gRPC threads, if this is the thread `http`.
+    targets: Vec<Target>,
 }
 
+type Arrivals = (mpsc::Receiver<Accepted>, mpsc::Receiver<Moved>);
+
 impl Thread {
-    fn run(self, runtime: Runtime, receiver: mpsc::Receiver<Accepted>, end: oneshot::Sender<()>) {
-        runtime.block_on(self.serve(receiver));
+    fn run(self: Arc<Self>, runtime: Runtime, arrivals: Arrivals, end: oneshot::Sender<()>) {
+        runtime.block_on(self.serve(arrivals));
         runtime.shutdown_timeout(Duration::from_millis(100));
         // The receiver is gone if the grace period is over.
         let _late = end.send(());
     }
 
-    async fn serve(self, mut receiver: mpsc::Receiver<Accepted>) {
+    async fn serve(self: Arc<Self>, (mut accepted, mut moved): Arrivals) {
         let interval = self.worker.context.settings().watch.progress_notify_interval;
         tokio::spawn(Arc::clone(&self.worker).dispatch_mail());
         tokio::spawn(catch_up(Arc::clone(&self.worker)));
         tokio::spawn(notify_progress(Arc::clone(&self.worker), interval));
-        while let Some(accepted) = receiver.recv().await {
-            tokio::spawn(connection(Arc::clone(&self.worker), accepted, self.stopping.clone()));
+        let thread = Arc::clone(&self);
+        tokio::spawn(async move {
+            while let Some((connection, counted)) = moved.recv().await {
+                connection.arrive(&thread.worker);
+                tokio::spawn(Arc::clone(&thread).serve_http1(connection, counted));
+            }
+        });
+        while let Some(Accepted { stream, is_http2, serves, counted }) = accepted.recv().await {
+            let (client, common_name) = (stream.address(), stream.common_name());
+            tracing::debug!(%client, ?common_name, "a client has connected");
+            let mut remote = Remote::new(&self.worker.context.admission.rates, client, common_name);
+            remote.has_tls = stream.has_tls();
+            let (thread, remote) = (Arc::clone(&self), Arc::new(remote.served_only(serves)));
+            if is_http2 {
+                tokio::spawn(thread.serve_http2(stream, remote, counted));
+            } else {
+                let connection = Http1::new(stream, Arc::clone(&self.worker), remote);
+                tokio::spawn(thread.serve_http1(connection, counted));
+            }
         }
         self.drain().await;
+    }
+
+    async fn serve_http1(self: Arc<Self>, connection: Http1, [open, _here]: [Open; 2]) {
+        let Some(connection) = connection.serve(self.goes_away()).await else { return };
+        let least = self.targets.iter().min_by_key(|it| it.connections.load(Ordering::Relaxed));
+        if let Some(Target { connections, sender }) = least {
+            // Sending fails only if the thread has ended. The connection is then closed.
+            drop(sender.send((connection, [open, Open::count(connections)])).await);
+        }
+    }
+
+    async fn serve_http2(
+        self: Arc<Self>,
+        stream: Connection,
+        remote: Arc<Remote>,
+        _counted: [Open; 2],
+    ) {
+        let (worker, client) = (&self.worker, stream.address());
+        let builder = protocol(worker.context.settings().listen.max_concurrent_streams);
+        let service =
+            service_fn(|request| router::serve(Arc::clone(worker), Arc::clone(&remote), request));
+        let stream = yielding(AnyAuthority::new(stream, HEADER_BYTES_MAX));
+        let serving = builder.serve_connection(TokioIo::new(stream), service);
+        tokio::pin!(serving);
+        tokio::select! {
+            ended = serving.as_mut() => {
+                if let Err(error) = ended && is_misuse(&*error) {
+                    let abuse = &worker.context.telemetry.abuse;
+                    abuse.log(client, "its connection broke a limit of HTTP/2");
+                }
+            }
+            () = self.goes_away() => {
+                let since = tokio::time::Instant::now();
+                serving.as_mut().graceful_shutdown();
+                drop(serving.as_mut().await);
+                // While the client reads its last responses it may still send. If the connection
+                // were closed now, it would be reset, and the client would lose what it has not
+                // read.
+                if since.elapsed() > ROUND {
+                    tokio::time::sleep(LINGER).await;
+                }
+            }
+        }
+    }
+
+    /// Returns when a connection that begins now is to take no further request.
+    async fn goes_away(&self) {
+        let mut stopping = self.stopping.clone();
+        tokio::select! {
+            () = async { drop(stopping.wait_for(|it| *it).await) } => {}
+            () = self.worker.context.sheds_connection() => {}
+        }
     }
 
     /// Ends the watch streams, and waits for the finite calls. Then the remaining connections are
     /// closed: idle ones, and those with keep-alive streams, whose clients continue at another
     /// member.
     async fn drain(&self) {
-        self.worker.watching.end();
+        self.worker.end_streams();
+        self.worker.context.queues.stop();
         let mut left = QUIET_ROUNDS;
         while self.connections.load(Ordering::Relaxed) > 0 && left > 0 {
             tokio::time::sleep(ROUND).await;
@@ -236,42 +331,6 @@ async fn notify_progress(worker: Arc<Worker>, interval: Duration) {
     }
 }
 
-async fn connection(worker: Arc<Worker>, accepted: Accepted, mut stopping: watch::Receiver<bool>) {
-    let Accepted { stream, counted: _counted } = accepted;
-    let (client, common_name) = (stream.address(), stream.common_name());
-    tracing::debug!(%client, ?common_name, "a client has connected");
-    let builder = protocol(worker.context.settings().listen.max_concurrent_streams);
-    let remote = Arc::new(Remote::new(&worker.context.admission.rates, client, common_name));
-    let service =
-        service_fn(|request| router::serve(Arc::clone(&worker), Arc::clone(&remote), request));
-    let serving = builder.serve_connection(TokioIo::new(yielding(stream)), service);
-    tokio::pin!(serving);
-    let goes_away = async {
-        tokio::select! {
-            () = async { drop(stopping.wait_for(|it| *it).await) } => {}
-            () = worker.context.sheds_connection() => {}
-        }
-    };
-    tokio::select! {
-        ended = serving.as_mut() => {
-            if let Err(error) = ended && is_misuse(&*error) {
-                worker.context.telemetry.abuse.log(client, "its connection broke a limit of HTTP/2");
-            }
-        }
-        () = goes_away => {
-            let since = tokio::time::Instant::now();
-            serving.as_mut().graceful_shutdown();
-            drop(serving.as_mut().await);
-            // While the client reads its last responses it may still send. If the connection
-            // were closed now, it would be reset, and the client would lose what it has not
-            // read.
-            if since.elapsed() > ROUND {
-                tokio::time::sleep(LINGER).await;
-            }
-        }
-    }
-}
-
 /// Whether the HTTP/2 library has closed the connection because of what the client sent.
 fn is_misuse(error: &(dyn Error + 'static)) -> bool {
     let mut cause = Some(error);
@@ -284,9 +343,8 @@ fn is_misuse(error: &(dyn Error + 'static)) -> bool {
     false
 }
 
-/// HTTP/2 for gRPC, and HTTP/1.1 for curl and probes, on one port.
 fn protocol(streams_max: u32) -> auto::Builder<TokioExecutor> {
-    let mut builder = auto::Builder::new(TokioExecutor::new());
+    let mut builder = auto::Builder::new(TokioExecutor::new()).http2_only();
     builder
         .http2()
         .timer(TokioTimer::new())
@@ -297,7 +355,6 @@ fn protocol(streams_max: u32) -> auto::Builder<TokioExecutor> {
         .keep_alive_interval(PING_AFTER)
         .keep_alive_timeout(PONG_WITHIN)
         .max_pending_accept_reset_streams(PENDING_RESETS_MAX);
-    builder.http1().timer(TokioTimer::new());
     builder
 }
 

@@ -1,0 +1,64 @@
+//! Keeps foreign web pages away: the host whitelist against DNS rebinding, and CORS.
+
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
+use metastore_proto::config::{Allowed, HttpSettings};
+use tonic::Status;
+use tonic::body::Body;
+
+use super::gateway;
+use super::response::text;
+
+const FOREIGN_HOST: &str = "metastore: the Host header of the request is not allowed; use TLS, or \
+    add the name to --host-whitelist (METASTORE_HOST_WHITELIST), which guards against DNS rebinding\n";
+const FOREIGN_ORIGIN: &str =
+    "metastore: the origin of the request is not allowed; add it to --cors (METASTORE_CORS)";
+
+pub(super) enum Access {
+    /// With the value for `Access-Control-Allow-Origin`, if the response gets one.
+    Granted(Option<HeaderValue>),
+    Refused(Response<Body>),
+}
+
+/// A name that was rebound fails the check of the certificate, so TLS needs no whitelist.
+pub(super) fn check(settings: &HttpSettings, head: &Parts, has_tls: bool) -> Access {
+    let HttpSettings { cors, host_whitelist, .. } = settings;
+    let is_listed = || host(head).is_some_and(|host| host_whitelist.has(host));
+    if !(has_tls || *host_whitelist == Allowed::Any || is_listed()) {
+        return Access::Refused(text(StatusCode::MISDIRECTED_REQUEST, FOREIGN_HOST));
+    }
+    if *cors == Allowed::Any {
+        return Access::Granted(Some(HeaderValue::from_static("*")));
+    }
+    match head.headers.get(header::ORIGIN) {
+        Some(origin) if origin.to_str().is_ok_and(|it| cors.has(it)) => {
+            Access::Granted(Some(origin.clone()))
+        }
+        // A browser sends some POST requests, and opens websockets, without asking first. To
+        // withhold the headers would only hide the answer from the page.
+        Some(_) if head.method != Method::OPTIONS => {
+            Access::Refused(gateway::error(&Status::permission_denied(FOREIGN_ORIGIN), false))
+        }
+        _ => Access::Granted(None),
+    }
+}
+
+pub(super) fn allow_origin(headers: &mut HeaderMap, origin: HeaderValue) {
+    if origin != "*" {
+        headers.insert(header::VARY, HeaderValue::from_static("Origin"));
+    }
+    headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+    let methods = HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE");
+    headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, methods);
+    let allowed = HeaderValue::from_static("accept, content-type, authorization");
+    headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, allowed);
+}
+
+/// The name or address that the request is for, without port and brackets.
+fn host(head: &Parts) -> Option<&str> {
+    let authority = head.uri.host().or_else(|| head.headers.get(header::HOST)?.to_str().ok())?;
+    match authority.strip_prefix('[') {
+        Some(address) => address.split(']').next(),
+        None => authority.split(':').next(),
+    }
+}

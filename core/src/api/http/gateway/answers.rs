@@ -1,0 +1,150 @@
+//! The responses of a call, as pieces of JSON.
+//!
+//! A long message goes out in pieces, so that a slow client holds little memory. But some clients
+//! parse each chunk of an HTTP/1.1 stream by itself. There a message is joined into one piece,
+//! which is charged to the response budget until it is sent.
+
+use std::pin::Pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use tokio::time::timeout;
+use tonic::{Code, Status};
+
+use super::routes::Route;
+use crate::api::grpc::counted::CountedBody;
+use crate::api::limits::Share;
+use crate::api::wire::json::responses::{JsonResponses, Progress, SHORT_MAX};
+
+/// A piece of a long message goes out when it has this many bytes.
+const PIECE_BYTES: usize = 64 << 10;
+/// A message with more JSON than this is not joined.
+const JOINED_MAX: usize = 16 << 20;
+/// JSON takes up to five times the bytes of protobuf, for the events of deleted short keys.
+const GROWTH_MAX: usize = 5;
+/// A message waits this long for memory to be joined in. Then it goes out in pieces.
+const MEMORY_WAIT: Duration = Duration::from_secs(10);
+
+/// Returns the error that ends a stream between two messages.
+pub(super) type Interruption = Pin<Box<dyn Future<Output = Status> + Send>>;
+
+pub(super) struct Piece {
+    pub json: Bytes,
+    /// It ends its message. In a stream it then ends with a newline.
+    pub is_last: bool,
+}
+
+pub(super) struct Answers {
+    pub is_stream: bool,
+    /// A message has gone out in part, so no error can be written as JSON.
+    pub is_inside_message: bool,
+    body: CountedBody,
+    responses: JsonResponses,
+    interruption: Option<Interruption>,
+    /// An empty share of the client, if messages are joined.
+    memory: Option<Share>,
+}
+
+/// A joined message, and the memory that counts for it.
+struct Joined {
+    json: Vec<u8>,
+    _memory: Share,
+}
+
+impl AsRef<[u8]> for Joined {
+    fn as_ref(&self) -> &[u8] {
+        &self.json
+    }
+}
+
+impl Answers {
+    pub(super) fn new(
+        route: &Route,
+        body: CountedBody,
+        interruption: Option<Interruption>,
+        memory: Option<Share>,
+    ) -> Self {
+        let (is_stream, responses) = (route.is_stream(), JsonResponses::new(route.method.response));
+        Self { is_stream, is_inside_message: false, body, responses, interruption, memory }
+    }
+
+    /// `None`: the call has ended well. Must not be called again after that, or after an error.
+    pub(super) async fn next(&mut self) -> Result<Option<Piece>, Status> {
+        let (mut json, mut joined) = (Vec::new(), None);
+        let mut has_begun = self.is_inside_message;
+        let is_last = loop {
+            match self.responses.write(&mut json)? {
+                Progress::Begins(len) => {
+                    has_begun = true;
+                    json.reserve(2 * len.min(PIECE_BYTES) + 128);
+                    if self.is_stream {
+                        json.extend_from_slice(br#"{"result":"#);
+                    }
+                    if let Some(memory) = self.memory.as_ref().filter(|_| len > SHORT_MAX) {
+                        joined = Box::pin(memory_to_join(memory.another(), len)).await;
+                    }
+                }
+                Progress::Ended => break true,
+                Progress::NeedsBytes => {
+                    let piece_max = if joined.is_some() { JOINED_MAX } else { PIECE_BYTES };
+                    if json.len() >= piece_max {
+                        break false;
+                    }
+                    if !self.read(has_begun).await? {
+                        return Ok(None);
+                    }
+                }
+            }
+        };
+        match (is_last, self.is_stream) {
+            (true, true) => json.extend_from_slice(b"}\n"),
+            // The status follows the message at once. With it the call is counted.
+            (true, false) => drop(self.read(false).await?),
+            (false, _) => {}
+        }
+        self.is_inside_message = !is_last;
+        let json = match joined {
+            Some(mut memory) => {
+                json.shrink_to_fit();
+                memory.shrink_to(json.len());
+                Bytes::from_owner(Joined { json, _memory: memory })
+            }
+            None => json.into(),
+        };
+        Ok(Some(Piece { json, is_last }))
+    }
+
+    /// Takes the next frame of the call. Returns `false` at its end.
+    async fn read(&mut self, has_begun: bool) -> Result<bool, Status> {
+        let frame = match self.interruption.as_mut().filter(|_| !has_begun) {
+            Some(interruption) => tokio::select! {
+                biased;
+                status = interruption => return Err(status),
+                frame = self.body.frame() => frame,
+            },
+            None => self.body.frame().await,
+        };
+        let Some(frame) = frame.transpose()? else { return Ok(false) };
+        match frame.into_data() {
+            Ok(bytes) => {
+                self.responses.push(&bytes);
+                Ok(true)
+            }
+            Err(frame) => {
+                let status = frame.trailers_ref().and_then(Status::from_header_map);
+                status.filter(|it| it.code() != Code::Ok).map_or(Ok(false), Err)
+            }
+        }
+    }
+}
+
+/// Memory for the JSON of a message of `len` bytes. `None`: it goes out in pieces.
+async fn memory_to_join(mut memory: Share, len: usize) -> Option<Share> {
+    if len > JOINED_MAX / 4 * 3 {
+        return None;
+    }
+    let waiting = memory.wait_for((GROWTH_MAX * len).min(JOINED_MAX));
+    let is_granted = timeout(MEMORY_WAIT, waiting).await == Ok(true);
+    is_granted.then_some(memory)
+}

@@ -1,0 +1,62 @@
+//! gRPC's errors as HTTP statuses and JSON. They have the keys of etcd 3.7, and also those of etcd
+//! 3.5, which clients still read.
+
+use http::{HeaderName, HeaderValue, Response, StatusCode, header};
+use serde_json::Value;
+use tonic::body::Body;
+use tonic::{Code, Status};
+
+use crate::api::http::response::{json_bytes, retry_after};
+
+fn http_status(code: Code) -> StatusCode {
+    match code {
+        Code::Ok => StatusCode::OK,
+        // nginx's "client closed request".
+        Code::Cancelled => StatusCode::from_u16(499).unwrap_or(StatusCode::BAD_REQUEST),
+        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => {
+            StatusCode::BAD_REQUEST
+        }
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unknown | Code::Internal | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+    }
+}
+
+/// The body of a unary call's error, or the last line of a stream.
+pub(super) fn json(status: &Status, is_stream: bool) -> String {
+    let (code, message) = (status.code() as i32, Value::from(status.message()));
+    if !is_stream {
+        return format!(r#"{{"code":{code},"message":{message},"error":{message}}}"#);
+    }
+    let http = http_status(status.code());
+    let (number, text) = (http.as_u16(), http.canonical_reason().unwrap_or_default());
+    let older = format!(r#""grpc_code":{code},"http_code":{number},"http_status":"{text}""#);
+    format!("{{\"error\":{{\"code\":{code},\"message\":{message},{older}}}}}\n")
+}
+
+pub(in crate::api) fn response(status: &Status, is_stream: bool) -> Response<Body> {
+    let mut response = json_bytes(http_status(status.code()), json(status, is_stream).into());
+    let headers = response.headers_mut();
+    if status.code() == Code::Unauthenticated
+        && let Ok(message) = HeaderValue::from_str(status.message())
+    {
+        headers.insert(header::WWW_AUTHENTICATE, message);
+    }
+    let metadata = status.metadata().clone().into_headers();
+    let pushback = metadata.get("grpc-retry-pushback-ms");
+    if let Some(millis) = pushback.and_then(|it| it.to_str().ok()?.parse().ok()) {
+        headers.insert(header::RETRY_AFTER, retry_after(std::time::Duration::from_millis(millis)));
+    }
+    for (name, value) in metadata.iter().filter(|(name, _)| *name != header::CONTENT_TYPE) {
+        if let Ok(name) = HeaderName::try_from(format!("grpc-metadata-{name}")) {
+            headers.append(name, value.clone());
+        }
+    }
+    response
+}

@@ -1,0 +1,126 @@
+//! Reads a client's websocket frames while their bytes arrive.
+//!
+//! The library's reader keeps a whole message, and afterwards its buffer, where the budget for
+//! unfinished requests does not see them. Here it only parses the headers, and data is passed on at
+//! once.
+
+use std::io::Cursor;
+
+use bytes::{Buf, Bytes, BytesMut};
+use tokio_tungstenite::tungstenite::protocol::frame::FrameHeader;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{Control, Data, OpCode};
+
+/// The longest payload of a control frame (RFC 6455, 5.5).
+const CONTROL_MAX: u64 = 125;
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Received {
+    /// A part of a text or binary message.
+    Data(Bytes),
+    Ping(Bytes),
+    Close,
+    /// The client has broken the protocol.
+    Invalid,
+}
+
+#[derive(Debug, Default)]
+pub struct Frames {
+    bytes: BytesMut,
+    open: Option<Open>,
+}
+
+/// A frame whose header has been read.
+#[derive(Debug)]
+struct Open {
+    opcode: OpCode,
+    /// Begins with the byte for the next byte of the payload.
+    mask: [u8; 4],
+    left: u64,
+}
+
+impl Frames {
+    pub fn push(&mut self, bytes: &[u8]) {
+        self.bytes.extend_from_slice(bytes);
+    }
+
+    /// `None`: more bytes are needed.
+    pub fn take(&mut self) -> Option<Received> {
+        loop {
+            let Some(open) = &mut self.open else {
+                let mut cursor = Cursor::new(&*self.bytes);
+                let parsed = FrameHeader::parse(&mut cursor).transpose()?;
+                self.open = parsed.ok().and_then(|(header, len)| Open::of(&header, len));
+                if self.open.is_none() {
+                    return Some(Received::Invalid);
+                }
+                self.bytes.advance(cursor.position() as usize);
+                continue;
+            };
+            let (opcode, len) = (open.opcode, open.left.min(self.bytes.len() as u64));
+            if len < open.left && (len == 0 || matches!(opcode, OpCode::Control(_))) {
+                return None;
+            }
+            let mut payload = self.bytes.split_to(len as usize);
+            payload.iter_mut().zip(open.mask.iter().cycle()).for_each(|(byte, mask)| *byte ^= mask);
+            open.mask.rotate_left(payload.len() % 4);
+            open.left -= len;
+            if open.left == 0 {
+                self.open = None;
+            }
+            match opcode {
+                OpCode::Data(_) if len > 0 => return Some(Received::Data(payload.freeze())),
+                OpCode::Control(Control::Ping) => return Some(Received::Ping(payload.freeze())),
+                OpCode::Control(Control::Close) => return Some(Received::Close),
+                _ => {}
+            }
+        }
+    }
+}
+
+impl Open {
+    fn of(header: &FrameHeader, len: u64) -> Option<Self> {
+        let is_valid = match header.opcode {
+            OpCode::Data(Data::Reserved(_)) | OpCode::Control(Control::Reserved(_)) => false,
+            OpCode::Data(_) => true,
+            OpCode::Control(_) => header.is_final && len <= CONTROL_MAX,
+        };
+        let has_extension = header.rsv1 || header.rsv2 || header.rsv3;
+        let open = Self { opcode: header.opcode, mask: header.mask?, left: len };
+        (is_valid && !has_extension).then_some(open)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// "Hel", a ping "x", and the continuation "lo!!!", each masked with 1, 2, 3, 4.
+    const BYTES: &[u8] = b"\x01\x83\x01\x02\x03\x04Igo\x89\x81\x01\x02\x03\x04y\
+        \x80\x85\x01\x02\x03\x04mm\x22\x25\x20";
+
+    #[test]
+    fn frames_are_the_same_for_every_length_of_reads() {
+        for len in 1..=BYTES.len() {
+            let (mut frames, mut data, mut others) = (Frames::default(), Vec::new(), Vec::new());
+            for read in BYTES.chunks(len) {
+                frames.push(read);
+                while let Some(received) = frames.take() {
+                    match received {
+                        Received::Data(bytes) => data.extend(bytes),
+                        other => others.push(other),
+                    }
+                }
+            }
+            assert_eq!((data, others), (b"Hello!!!".into(), vec![Received::Ping("x".into())]));
+        }
+    }
+
+    #[test]
+    fn a_frame_without_a_mask_or_a_long_ping_is_invalid() {
+        for bytes in [&b"\x81\x01a"[..], b"\x89\xfe\x01\x00\0\0\0\0", b"\xc1\x80\0\0\0\0"] {
+            let mut frames = Frames::default();
+            frames.push(bytes);
+            assert_eq!(frames.take(), Some(Received::Invalid), "{bytes:?}");
+        }
+    }
+}

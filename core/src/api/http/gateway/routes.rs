@@ -1,0 +1,169 @@
+//! The paths of the gateway, as in etcd.
+
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+use metastore_proto::rpcs::{Kind, RPCS, Rpc, WATCH};
+use tonic::Status;
+
+use crate::api::wire::json::requests::{INVALID_JSON, IfEmpty};
+use crate::api::wire::json::schema::Method;
+
+/// The path below `/v3/`, and the method. The first method of that name in `RPCS` is meant.
+const PATHS: &[(&str, &str)] = &[
+    ("kv/range", "Range"),
+    ("kv/put", "Put"),
+    ("kv/deleterange", "DeleteRange"),
+    ("kv/txn", "Txn"),
+    ("kv/compaction", "Compact"),
+    ("watch", "Watch"),
+    ("lease/grant", "LeaseGrant"),
+    ("lease/revoke", "LeaseRevoke"),
+    ("lease/keepalive", "LeaseKeepAlive"),
+    ("lease/timetolive", "LeaseTimeToLive"),
+    ("lease/leases", "LeaseLeases"),
+    ("kv/lease/revoke", "LeaseRevoke"),
+    ("kv/lease/timetolive", "LeaseTimeToLive"),
+    ("kv/lease/leases", "LeaseLeases"),
+    ("cluster/member/add", "MemberAdd"),
+    ("cluster/member/remove", "MemberRemove"),
+    ("cluster/member/update", "MemberUpdate"),
+    ("cluster/member/list", "MemberList"),
+    ("cluster/member/promote", "MemberPromote"),
+    ("maintenance/alarm", "Alarm"),
+    ("maintenance/status", "Status"),
+    ("maintenance/defragment", "Defragment"),
+    ("maintenance/hash", "Hash"),
+    ("maintenance/hashkv", "HashKV"),
+    ("maintenance/snapshot", "Snapshot"),
+    ("maintenance/transfer-leadership", "MoveLeader"),
+    ("maintenance/downgrade", "Downgrade"),
+    ("auth/enable", "AuthEnable"),
+    ("auth/disable", "AuthDisable"),
+    ("auth/status", "AuthStatus"),
+    ("auth/authenticate", "Authenticate"),
+    ("auth/user/add", "UserAdd"),
+    ("auth/user/get", "UserGet"),
+    ("auth/user/list", "UserList"),
+    ("auth/user/delete", "UserDelete"),
+    ("auth/user/changepw", "UserChangePassword"),
+    ("auth/user/grant", "UserGrantRole"),
+    ("auth/user/revoke", "UserRevokeRole"),
+    ("auth/role/add", "RoleAdd"),
+    ("auth/role/get", "RoleGet"),
+    ("auth/role/list", "RoleList"),
+    ("auth/role/delete", "RoleDelete"),
+    ("auth/role/grant", "RoleGrantPermission"),
+    ("auth/role/revoke", "RoleRevokePermission"),
+    ("lock/lock", "Lock"),
+    ("lock/unlock", "Unlock"),
+    ("election/campaign", "Campaign"),
+    ("election/proclaim", "Proclaim"),
+    ("election/leader", "Leader"),
+    ("election/observe", "Observe"),
+    ("election/resign", "Resign"),
+];
+
+/// Such a stream could never answer.
+const NO_WATCH: &str = "metastore: the body has no request; send {\"create_request\":{\"key\":…}}";
+
+pub(super) struct Route {
+    pub rpc: &'static Rpc,
+    pub grpc_path: String,
+    pub method: Method,
+}
+
+static ROUTES: LazyLock<HashMap<&str, Route>> = LazyLock::new(|| {
+    let route = |&(path, name): &(&'static str, &str)| {
+        let rpc = RPCS.iter().find(|rpc| rpc.method == name)?;
+        let grpc_path = format!("/{}/{name}", rpc.service);
+        Some((path, Route { rpc, method: Method::find(&grpc_path)?, grpc_path }))
+    };
+    PATHS.iter().filter_map(route).collect()
+});
+
+fn below_root(path: &str) -> Option<&str> {
+    path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"))
+}
+
+pub fn is_gateway_path(path: &str) -> bool {
+    below_root(path).is_some()
+}
+
+impl Route {
+    pub(super) fn find(path: &str) -> Option<&'static Self> {
+        ROUTES.get(below_root(path)?)
+    }
+
+    pub(super) fn is_stream(&self) -> bool {
+        self.rpc.kind != Kind::Unary
+    }
+
+    /// Whether an error has the form of a stream's last line. As in etcd, a stream with a single
+    /// request begins when that has been read.
+    pub(super) fn ends_stream(&self, error: &Status) -> bool {
+        match self.rpc.kind {
+            Kind::Unary => false,
+            Kind::ServerStream => !error.message().starts_with(INVALID_JSON),
+            Kind::BidiStream => true,
+        }
+    }
+
+    pub(super) fn if_empty(&self) -> IfEmpty {
+        match self.rpc.kind {
+            Kind::BidiStream if self.rpc.service == WATCH => IfEmpty::Refuse(NO_WATCH),
+            Kind::BidiStream => IfEmpty::Nothing,
+            Kind::Unary | Kind::ServerStream => IfEmpty::Default,
+        }
+    }
+}
+
+/// The gateway's path that `path` means, if it has doubled slashes or dots, or is `/v3`.
+pub(super) fn cleaned(path: &str) -> Option<String> {
+    if path == "/v3" {
+        return Some("/v3/".to_owned());
+    }
+    if !path.as_bytes().windows(2).any(|pair| matches!(pair, b"//" | b"/.")) {
+        return None;
+    }
+    let mut segments = Vec::new();
+    for segment in path.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => drop(segments.pop()),
+            _ => segments.push(segment),
+        }
+    }
+    let clean = format!("/{}{}", segments.join("/"), if path.ends_with('/') { "/" } else { "" });
+    (clean != path && is_gateway_path(&clean)).then_some(clean)
+}
+
+#[cfg(test)]
+mod tests {
+    use metastore_proto::rpcs::HEALTH;
+
+    use super::*;
+
+    #[test]
+    fn every_rpc_has_a_route_except_health_and_range_stream() {
+        assert_eq!(ROUTES.len(), PATHS.len());
+        for rpc in RPCS {
+            let is_expected = rpc.service != HEALTH && rpc.method != "RangeStream";
+            assert_eq!(ROUTES.values().any(|route| route.rpc == rpc), is_expected, "{rpc:?}");
+        }
+    }
+
+    #[test]
+    fn only_paths_of_the_gateway_are_cleaned() {
+        for (path, expected) in [
+            ("/v3", Some("/v3/")),
+            ("//v3//kv/./x/../put", Some("/v3/kv/put")),
+            ("/v3//", Some("/v3/")),
+            ("/v3/kv/put", None),
+            ("/v3/.put", None),
+            ("/v3/..//example.org", None),
+        ] {
+            assert_eq!(cleaned(path).as_deref(), expected, "{path}");
+        }
+    }
+}

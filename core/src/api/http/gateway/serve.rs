@@ -1,0 +1,84 @@
+//! Serves one request of the gateway over HTTP.
+
+use bytes::Bytes;
+use futures_util::stream::{self, Stream, StreamExt};
+use http::request::Parts;
+use http::{HeaderName, HeaderValue, Method, Response, StatusCode, Version, header};
+use http_body::Frame;
+use http_body_util::StreamBody;
+use hyper::body::Incoming;
+use tonic::Status;
+use tonic::body::Body;
+
+use super::answers::{Answers, Piece};
+use super::call::{Exchange, not_found};
+use super::routes::{self, Route};
+use super::{errors, websocket};
+use crate::api::grpc::request_body::Source;
+use crate::api::http::response::{json_body, json_bytes};
+
+static GRPC_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
+
+pub(in crate::api) async fn serve(exchange: Exchange, body: Incoming) -> Response<Body> {
+    let head = &exchange.head;
+    if websocket::is_requested(head) {
+        return websocket::accept(exchange);
+    }
+    let Some(route) = Route::find(head.uri.path()) else {
+        return errors::response(&not_found(), false);
+    };
+    if head.method != Method::POST {
+        return errors::response(&Status::unimplemented("Method Not Allowed"), false);
+    }
+    let has_chunks = route.is_stream() && head.version == Version::HTTP_11;
+    // The status of a stream goes out with its first message.
+    let responding = async {
+        let mut answers = exchange.call(route, Source::Http(body), has_chunks).await?;
+        Ok(match answers.next().await? {
+            None => json_bytes(StatusCode::OK, Bytes::new()),
+            Some(Piece { json, is_last: true }) if !answers.is_stream => {
+                json_bytes(StatusCode::OK, json)
+            }
+            Some(first) => {
+                let chunks = stream::iter([Ok(first.json)]).chain(chunks(answers));
+                let frames = chunks.map(|chunk| chunk.map(Frame::data));
+                json_body(StatusCode::OK, Body::new(StreamBody::new(frames)))
+            }
+        })
+    };
+    match responding.await {
+        Ok(mut response) => {
+            let kind = HeaderValue::from_static("application/grpc");
+            response.headers_mut().insert(&GRPC_CONTENT_TYPE, kind);
+            response
+        }
+        Err(status) => errors::response(&status, route.ends_stream(&status)),
+    }
+}
+
+/// An error is the last line. Inside a message it breaks the response off instead, so that the
+/// client does not take a part for the whole.
+fn chunks(answers: Answers) -> impl Stream<Item = Result<Bytes, Status>> + Send {
+    stream::unfold(Some(answers), |answers| async {
+        let mut answers = answers?;
+        Some(match answers.next().await.transpose()? {
+            Ok(Piece { json, is_last }) => {
+                (Ok(json), (answers.is_stream || !is_last).then_some(answers))
+            }
+            Err(status) if answers.is_inside_message => (Err(status), None),
+            Err(status) => (Ok(errors::json(&status, true).into()), None),
+        })
+    })
+}
+
+/// Sends the client to the clean form of its path, if that is a path of the gateway.
+pub(in crate::api) fn redirect(head: &Parts) -> Option<Response<Body>> {
+    let mut location = routes::cleaned(head.uri.path())?;
+    if let Some(query) = head.uri.query() {
+        location = format!("{location}?{query}");
+    }
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = StatusCode::TEMPORARY_REDIRECT;
+    response.headers_mut().insert(header::LOCATION, location.try_into().ok()?);
+    Some(response)
+}

@@ -1,0 +1,189 @@
+//! A call over a websocket. The data of the client's frames is the body of the request, and each
+//! answer is one text message.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
+use hyper::upgrade::{OnUpgrade, Upgraded};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::sync::{Mutex, mpsc};
+use tokio::time::timeout;
+use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
+use tokio_tungstenite::tungstenite::protocol::frame::FrameHeader;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
+use tonic::body::Body;
+
+use super::answers::Piece;
+use super::call::{Exchange, not_found};
+use super::errors;
+use super::frames::{Frames, Received};
+use super::routes::Route;
+use crate::api::grpc::request_body::Source;
+use crate::api::http::response::text;
+
+const READ_BYTES: usize = 4 << 10;
+/// After the last answer, the client has this time to close its side.
+const CLOSING: Duration = Duration::from_secs(1);
+
+type Socket = TokioIo<Upgraded>;
+
+pub(super) fn is_requested(head: &Parts) -> bool {
+    head.method == Method::GET
+        && listed(&head.headers, &header::UPGRADE).any(|it| it.eq_ignore_ascii_case("websocket"))
+}
+
+/// The elements of a header that is a list.
+fn listed<'h>(
+    headers: &'h HeaderMap,
+    name: &HeaderName,
+) -> impl Iterator<Item = &'h str> + use<'h> {
+    let lines = headers.get_all(name).into_iter().filter_map(|line| line.to_str().ok());
+    lines.flat_map(|line| line.split(',')).map(str::trim)
+}
+
+pub(super) fn accept(mut exchange: Exchange) -> Response<Body> {
+    let Parts { headers, extensions, .. } = &mut exchange.head;
+    let key = headers.get(header::SEC_WEBSOCKET_KEY).map(|it| derive_accept_key(it.as_bytes()));
+    let key = key.and_then(|key| HeaderValue::try_from(key).ok());
+    let is_known = listed(headers, &header::SEC_WEBSOCKET_VERSION).any(|it| it == "13");
+    let (Some(key), Some(upgrade), true) = (key, extensions.remove::<OnUpgrade>(), is_known) else {
+        let reason = "a websocket needs HTTP/1.1, Sec-WebSocket-Key and version 13\n";
+        let mut response = text(StatusCode::BAD_REQUEST, reason);
+        response.headers_mut().insert(header::SEC_WEBSOCKET_VERSION, 13.into());
+        return response;
+    };
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+    let accepted = response.headers_mut();
+    accepted.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+    accepted.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+    accepted.insert(header::SEC_WEBSOCKET_ACCEPT, key);
+    if let Some(token) = bearer(headers) {
+        accepted.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("Bearer"));
+        headers.insert(header::AUTHORIZATION, token);
+    }
+    tokio::spawn(async move {
+        if let Ok(socket) = upgrade.await {
+            converse(TokioIo::new(socket), exchange).await;
+        }
+    });
+    response
+}
+
+/// A browser cannot set headers, so it sends the protocols `Bearer, <token>`. No cookie is taken: a
+/// browser sends it for any page.
+fn bearer(headers: &HeaderMap) -> Option<HeaderValue> {
+    let protocols = listed(headers, &header::SEC_WEBSOCKET_PROTOCOL);
+    protocols.skip_while(|it| *it != "Bearer").nth(1)?.parse().ok()
+}
+
+/// The call ends with the socket, and the socket with the call.
+async fn converse(socket: Socket, exchange: Exchange) {
+    let (reading, writing) = tokio::io::split(socket);
+    let writer = Writer(Mutex::new(Some(writing)));
+    let (requests, body) = mpsc::channel(1);
+    let receiving = receive(reading, requests, &writer);
+    tokio::pin!(receiving);
+    tokio::select! {
+        _closed = &mut receiving => {}
+        sent = answer(exchange, body, &writer) => {
+            // Closing a socket with unread bytes resets it, and the client may lose the answers.
+            let closing = async { tokio::join!(writer.close(CloseCode::Normal), receiving) };
+            if sent.is_ok() {
+                drop(timeout(CLOSING, closing).await);
+            }
+        }
+    }
+}
+
+/// Returns when the client has closed the socket, or broken the protocol.
+async fn receive(
+    mut socket: ReadHalf<Socket>,
+    requests: mpsc::Sender<Bytes>,
+    writer: &Writer,
+) -> io::Result<()> {
+    let (mut frames, mut buffer) = (Frames::default(), vec![0; READ_BYTES]);
+    let code = loop {
+        match frames.take() {
+            // A call that takes no further request has dropped the receiver.
+            Some(Received::Data(bytes)) => drop(requests.send(bytes).await),
+            Some(Received::Ping(bytes)) => {
+                writer.send(OpCode::Control(Control::Pong), true, &bytes).await?;
+            }
+            Some(Received::Close) => break CloseCode::Normal,
+            Some(Received::Invalid) => break CloseCode::Protocol,
+            None => match socket.read(&mut buffer).await? {
+                0 => return Ok(()),
+                len => frames.push(buffer.get(..len).unwrap_or_default()),
+            },
+        }
+    };
+    timeout(CLOSING, writer.close(code)).await?
+}
+
+/// A long answer is one message of several frames.
+async fn answer(
+    exchange: Exchange,
+    body: mpsc::Receiver<Bytes>,
+    writer: &Writer,
+) -> io::Result<()> {
+    let refuse = async |status, is_stream| {
+        let json = errors::json(&status, is_stream);
+        writer.send(OpCode::Data(Data::Text), true, json.trim_end().as_bytes()).await
+    };
+    let Some(route) = Route::find(exchange.head.uri.path()) else {
+        return refuse(not_found(), false).await;
+    };
+    let mut answers = match exchange.call(route, Source::Websocket(body), false).await {
+        Ok(answers) => answers,
+        Err(status) => {
+            let is_line = route.ends_stream(&status);
+            return refuse(status, is_line).await;
+        }
+    };
+    loop {
+        let kind = if answers.is_inside_message { Data::Continue } else { Data::Text };
+        match answers.next().await {
+            Ok(Some(Piece { json, is_last })) => {
+                let json = json.strip_suffix(b"\n").unwrap_or(&json);
+                writer.send(OpCode::Data(kind), is_last, json).await?;
+                if is_last && !answers.is_stream {
+                    return Ok(());
+                }
+            }
+            Ok(None) => return Ok(()),
+            Err(_) if answers.is_inside_message => return writer.close(CloseCode::Error).await,
+            Err(status) => return refuse(status, answers.is_stream).await,
+        }
+    }
+}
+
+/// Writes one frame at a time. `None` after the close frame, which is the last.
+struct Writer(Mutex<Option<WriteHalf<Socket>>>);
+
+impl Writer {
+    async fn send(&self, opcode: OpCode, is_final: bool, payload: &[u8]) -> io::Result<()> {
+        let mut socket = self.0.lock().await;
+        let socket = socket.as_mut().ok_or(io::ErrorKind::NotConnected)?;
+        write(socket, FrameHeader { opcode, is_final, ..FrameHeader::default() }, payload).await
+    }
+
+    async fn close(&self, code: CloseCode) -> io::Result<()> {
+        let Some(mut socket) = self.0.lock().await.take() else { return Ok(()) };
+        let opcode = OpCode::Control(Control::Close);
+        let header = FrameHeader { opcode, is_final: true, ..FrameHeader::default() };
+        write(&mut socket, header, &u16::from(code).to_be_bytes()).await?;
+        socket.shutdown().await
+    }
+}
+
+async fn write(to: &mut WriteHalf<Socket>, header: FrameHeader, payload: &[u8]) -> io::Result<()> {
+    let mut head = Vec::new();
+    header.format(payload.len() as u64, &mut head).map_err(io::Error::other)?;
+    to.write_all_buf(&mut Buf::chain(head.as_slice(), payload)).await?;
+    to.flush().await
+}

@@ -1,0 +1,135 @@
+//! Cuts the bytes of a client's stream into JSON objects, and encodes each as a protobuf message.
+//! An object is parsed only when all of it has arrived and it is not too long.
+
+use bytes::{Buf, Bytes, BytesMut};
+use tonic::Status;
+
+use super::schema::Schema;
+use super::to_protobuf;
+use crate::api::wire::framing::too_long;
+
+/// How the error for a request that cannot be read begins.
+pub const INVALID_JSON: &str = "metastore: invalid JSON";
+/// What the names of fields and the blanks of one request may take.
+const NAMES_BYTES: usize = 64 << 10;
+
+/// What a body without a request means.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum IfEmpty {
+    /// One message without fields.
+    Default,
+    /// No message.
+    Nothing,
+    /// This error. A message without any known field counts as no request.
+    Refuse(&'static str),
+}
+
+/// The bytes that have arrived and belong to no complete object yet.
+pub struct JsonRequests {
+    schema: &'static Schema,
+    /// The longest accepted protobuf message, in bytes.
+    limit: usize,
+    if_empty: IfEmpty,
+    bytes: BytesMut,
+    scan: Scan,
+}
+
+/// How far the first object has been searched for its end.
+#[derive(Default)]
+struct Scan {
+    /// Behind a backslash at the end of the bytes, this is one more than their length.
+    at: usize,
+    depth: usize,
+    is_in_string: bool,
+}
+
+impl JsonRequests {
+    pub fn new(schema: &'static Schema, limit: usize, if_empty: IfEmpty) -> Self {
+        Self { schema, limit, if_empty, bytes: BytesMut::new(), scan: Scan::default() }
+    }
+
+    /// The number of bytes in memory.
+    pub fn held(&self) -> usize {
+        if self.bytes.is_empty() { 0 } else { self.bytes.capacity() }
+    }
+
+    pub fn push(&mut self, bytes: &[u8]) {
+        self.bytes.extend_from_slice(bytes);
+    }
+
+    /// The first message, if all of it has arrived.
+    pub fn take_message(&mut self) -> Result<Option<Bytes>, Status> {
+        if self.scan.at == 0 {
+            self.skip(0);
+            match self.bytes.first() {
+                None => return Ok(None),
+                Some(b'{') => {}
+                Some(_) => return Err(invalid("a request is an object, and begins with {")),
+            }
+        }
+        let end = self.scan.find_end(&self.bytes);
+        // base64 takes four bytes for three.
+        let json_max = self.limit.div_ceil(3) * 4 + NAMES_BYTES;
+        if end.unwrap_or(self.bytes.len()) > json_max {
+            return Err(Status::resource_exhausted(format!(
+                "grpc: received message larger than max (more than {json_max} bytes of JSON)"
+            )));
+        }
+        let Some(json) = end.and_then(|end| self.bytes.get(..end)) else { return Ok(None) };
+        let message = to_protobuf::encode(self.schema, json).map_err(invalid)?;
+        self.skip(json.len());
+        self.scan = Scan::default();
+        if message.len() > self.limit {
+            return Err(too_long(message.len(), self.limit));
+        }
+        if self.if_empty == IfEmpty::Default || !message.is_empty() {
+            self.if_empty = IfEmpty::Nothing;
+        }
+        Ok(Some(message.into()))
+    }
+
+    /// The last message, or the error, when the body has ended.
+    pub fn finish(&mut self) -> Result<Option<Bytes>, Status> {
+        if !self.bytes.is_empty() {
+            return Err(invalid("the body ends inside an object"));
+        }
+        match self.if_empty {
+            IfEmpty::Default => Ok(Some(Bytes::new())),
+            IfEmpty::Nothing => Ok(None),
+            IfEmpty::Refuse(text) => Err(Status::invalid_argument(text)),
+        }
+    }
+
+    /// Drops `len` bytes and the blanks after them.
+    fn skip(&mut self, len: usize) {
+        let is_blank = |byte: &&u8| matches!(byte, b' ' | b'\t' | b'\r' | b'\n');
+        let len = len + self.bytes.iter().skip(len).take_while(is_blank).count();
+        self.bytes.advance(len);
+        // The rest would keep the memory of a long object, which `held` no longer counts.
+        if len > self.bytes.len() {
+            self.bytes = BytesMut::from(&*self.bytes);
+        }
+    }
+}
+
+impl Scan {
+    /// The length of the object with which `bytes` begin. Only the parser checks what is inside.
+    fn find_end(&mut self, bytes: &[u8]) -> Option<usize> {
+        while let Some(byte) = bytes.get(self.at) {
+            self.at += 1;
+            match (self.is_in_string, byte) {
+                (_, b'"') => self.is_in_string = !self.is_in_string,
+                (true, b'\\') => self.at += 1,
+                (false, b'{' | b'[') => self.depth += 1,
+                (false, b'}' | b']') if self.depth <= 1 => return Some(self.at),
+                (false, b'}' | b']') => self.depth -= 1,
+                _ => {}
+            }
+        }
+        None
+    }
+}
+
+fn invalid(reason: impl std::fmt::Display) -> Status {
+    Status::invalid_argument(format!("{INVALID_JSON}: {reason}"))
+}

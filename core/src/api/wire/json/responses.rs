@@ -1,0 +1,257 @@
+//! Writes gRPC's messages as JSON while their bytes arrive, by protobuf's JSON mapping.
+//!
+//! A short message is written when all of it is there, with its fields in the order of their
+//! declaration. A long one is written field by field, in the order of the wire. Zero values are
+//! left out: clients test whether a key is there.
+
+use std::io::Write;
+
+use base64::engine::general_purpose::STANDARD;
+use base64::{Engine, encoded_len};
+use bytes::{Buf, BytesMut};
+use prost::encoding::{WireType, decode_key, decode_varint};
+use tonic::Status;
+
+use super::schema::{Field, Kind, Schema};
+use crate::api::wire::framing::PREFIX_LEN;
+
+/// The longest message or bytes field that is written in one step.
+pub const SHORT_MAX: usize = 64 << 10;
+/// A field's key and its length or number take at most this many bytes.
+const HEAD_MAX: usize = 15;
+
+/// The result of [`JsonResponses::write`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// A message of this many encoded bytes follows. Nothing of it has been written.
+    Begins(usize),
+    Ended,
+    NeedsBytes,
+}
+
+/// The bytes of a response that have not been written as JSON yet.
+pub struct JsonResponses {
+    schema: &'static Schema,
+    bytes: BytesMut,
+    /// The length of the message whose prefix has been read, until its first byte is written.
+    next_len: Option<usize>,
+    /// The long messages that are being written, the outermost first.
+    open: Vec<Open>,
+    /// What is left of a long bytes field.
+    base64_left: usize,
+}
+
+struct Open {
+    schema: &'static Schema,
+    /// Bytes of its fields that have not been begun.
+    left: usize,
+    object: Object,
+}
+
+impl JsonResponses {
+    pub fn new(schema: &'static Schema) -> Self {
+        Self { schema, bytes: BytesMut::new(), next_len: None, open: Vec::new(), base64_left: 0 }
+    }
+
+    pub fn push(&mut self, frame: &[u8]) {
+        self.bytes.extend_from_slice(frame);
+    }
+
+    /// Appends to `out` what can be written of one message.
+    pub fn write(&mut self, out: &mut Vec<u8>) -> Result<Progress, Status> {
+        let progress = self.advance(out).ok_or_else(|| {
+            Status::internal("metastore: a response cannot be decoded; please report this bug")
+        });
+        // An idle stream keeps no buffer.
+        if self.bytes.is_empty() {
+            self.bytes = BytesMut::new();
+        }
+        progress
+    }
+
+    /// `None`: the bytes are no message of the schema.
+    fn advance(&mut self, out: &mut Vec<u8>) -> Option<Progress> {
+        match self.next_len {
+            None if self.open.is_empty() => {
+                let Some(&[_, len @ ..]) = self.bytes.first_chunk::<PREFIX_LEN>() else {
+                    return Some(Progress::NeedsBytes);
+                };
+                self.bytes.advance(PREFIX_LEN);
+                let len = u32::from_be_bytes(len) as usize;
+                self.next_len = Some(len);
+                return Some(Progress::Begins(len));
+            }
+            None => {}
+            Some(len) if len <= SHORT_MAX => {
+                let Some(bytes) = self.bytes.get(..len) else { return Some(Progress::NeedsBytes) };
+                message(self.schema, bytes, out)?;
+                self.bytes.advance(len);
+                self.next_len = None;
+            }
+            Some(left) => {
+                self.open.push(Open { schema: self.schema, left, object: Object::begin(out) });
+                self.next_len = None;
+            }
+        }
+        while !self.open.is_empty() {
+            if !self.step(out)? {
+                return Some(Progress::NeedsBytes);
+            }
+        }
+        Some(Progress::Ended)
+    }
+
+    /// Writes the next field of a long message, or its end. `Some(false)`: bytes are missing.
+    fn step(&mut self, out: &mut Vec<u8>) -> Option<bool> {
+        if self.base64_left > 0 {
+            return self.continue_base64(out);
+        }
+        let open = self.open.last_mut()?;
+        if open.left == 0 {
+            self.open.pop()?.object.end(out);
+            return Some(true);
+        }
+        let arrived = self.bytes.get(..open.left).unwrap_or(&self.bytes);
+        if arrived.len() < open.left.min(HEAD_MAX) {
+            return Some(false);
+        }
+        let mut rest = arrived;
+        let (field, number, len) = head(open.schema, &mut rest)?;
+        let head_len = arrived.len() - rest.len();
+        let left = open.left.checked_sub(head_len.checked_add(len)?)?;
+        if len <= SHORT_MAX || matches!(field.kind, Kind::String) {
+            let Some(bytes) = rest.get(..len) else { return Some(false) };
+            open.object.field(Entry { field, number, bytes }, out)?;
+            open.left = left;
+            self.bytes.advance(head_len + len);
+            return Some(true);
+        }
+        open.object.key(field, out);
+        open.left = left;
+        self.bytes.advance(head_len);
+        if let Kind::Message(schema) = field.kind {
+            self.open.push(Open { schema, left: len, object: Object::begin(out) });
+        } else {
+            out.push(b'"');
+            self.base64_left = len;
+        }
+        Some(true)
+    }
+
+    fn continue_base64(&mut self, out: &mut Vec<u8>) -> Option<bool> {
+        let is_last = self.bytes.len() >= self.base64_left;
+        // Only the end may have padding.
+        let len = if is_last { self.base64_left } else { self.bytes.len() / 3 * 3 };
+        base64(self.bytes.get(..len)?, out)?;
+        self.bytes.advance(len);
+        self.base64_left -= len;
+        if is_last {
+            out.push(b'"');
+        }
+        Some(is_last)
+    }
+}
+
+/// A field of an encoded message, with its number or its bytes.
+struct Entry<'b> {
+    field: &'static Field,
+    number: u64,
+    bytes: &'b [u8],
+}
+
+/// Reads a field up to its bytes. Returns it, its varint, and the length of its bytes.
+fn head(schema: &'static Schema, bytes: &mut &[u8]) -> Option<(&'static Field, u64, usize)> {
+    let (tag, wire_type) = decode_key(bytes).ok()?;
+    let (field, number) = (schema.by_number(tag)?, decode_varint(bytes).ok()?);
+    let has_bytes = matches!(field.kind, Kind::String | Kind::Bytes | Kind::Message(_));
+    match (wire_type, has_bytes) {
+        (WireType::Varint, false) => Some((field, number, 0)),
+        (WireType::LengthDelimited, true) => Some((field, number, usize::try_from(number).ok()?)),
+        _ => None,
+    }
+}
+
+fn entry<'b>(schema: &'static Schema, rest: &mut &'b [u8]) -> Option<Entry<'b>> {
+    let (field, number, len) = head(schema, rest)?;
+    Some(Entry { field, number, bytes: rest.split_off(..len)? })
+}
+
+/// Writes a whole message.
+fn message(schema: &'static Schema, bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    let (mut object, mut rest) = (Object::begin(out), bytes);
+    if std::iter::from_fn(|| entry(schema, &mut rest)).is_sorted_by_key(|it| it.field.index) {
+        rest = bytes;
+        while !rest.is_empty() {
+            object.field(entry(schema, &mut rest)?, out)?;
+        }
+    } else {
+        let (mut entries, mut rest) = (Vec::new(), bytes);
+        while !rest.is_empty() {
+            entries.push(entry(schema, &mut rest)?);
+        }
+        entries.sort_by_key(|it| it.field.index);
+        entries.into_iter().try_for_each(|entry| object.field(entry, out))?;
+    }
+    object.end(out);
+    Some(())
+}
+
+/// A JSON object that is being written. The elements of a list must follow each other.
+struct Object {
+    last: Option<&'static Field>,
+}
+
+impl Object {
+    fn begin(out: &mut Vec<u8>) -> Self {
+        out.push(b'{');
+        Self { last: None }
+    }
+
+    /// Writes what comes before a value of `field`.
+    fn key(&mut self, field: &'static Field, out: &mut Vec<u8>) {
+        match self.last.replace(field) {
+            Some(last) if last.is_list && last.index == field.index => return out.push(b','),
+            Some(last) if last.is_list => out.extend_from_slice(b"],\""),
+            Some(_) => out.extend_from_slice(b",\""),
+            None => out.push(b'"'),
+        }
+        out.extend_from_slice(field.name.as_bytes());
+        out.extend_from_slice(if field.is_list { b"\":[" } else { b"\":" });
+    }
+
+    fn field(&mut self, entry: Entry<'_>, out: &mut Vec<u8>) -> Option<()> {
+        let Entry { field, number, bytes } = entry;
+        let has_presence =
+            field.is_list || field.oneof.is_some() || matches!(field.kind, Kind::Message(_));
+        if number == 0 && !has_presence {
+            return Some(());
+        }
+        self.key(field, out);
+        match &field.kind {
+            Kind::Int64 => write!(out, "\"{}\"", number.cast_signed()).ok(),
+            Kind::Uint64 => write!(out, "\"{number}\"").ok(),
+            Kind::Uint32 => write!(out, "{}", number as u32).ok(),
+            Kind::Bool => write!(out, "{}", number != 0).ok(),
+            Kind::String => serde_json::to_writer(out, &String::from_utf8_lossy(bytes)).ok(),
+            Kind::Bytes => {
+                out.push(b'"');
+                base64(bytes, out).map(|()| out.push(b'"'))
+            }
+            Kind::Enum(names) => match names.iter().find(|(_, it)| *it == number as i32) {
+                Some((name, _)) => write!(out, "\"{name}\"").ok(),
+                None => write!(out, "{}", number as i32).ok(),
+            },
+            Kind::Message(schema) => message(schema, bytes, out),
+        }
+    }
+
+    fn end(self, out: &mut Vec<u8>) {
+        out.extend_from_slice(if self.last.is_some_and(|it| it.is_list) { b"]}" } else { b"}" });
+    }
+}
+
+fn base64(bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    let start = out.len();
+    out.resize(start + encoded_len(bytes.len(), true)?, 0);
+    STANDARD.encode_slice(bytes, out.get_mut(start..)?).ok().map(drop)
+}

@@ -4,21 +4,28 @@ mod cli;
 
 use std::process::ExitCode;
 
-use crate::cli::arguments::{self, Command};
-use crate::cli::{prestop, probe, root_password, serve};
+use crate::cli::arguments::{self, Command, Invocation};
+use crate::cli::{prestop, probe, root_password, serve, settings, validate};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    match arguments::parse(std::env::args_os()) {
-        Ok(None) => serve::execute(),
-        Ok(Some(Command::Probe { probe })) => probe::execute(probe),
-        Ok(Some(Command::Prestop { seconds, .. })) => prestop::execute(seconds.as_deref()),
-        Ok(Some(Command::RootPassword { file })) => root_password::execute(file.as_deref()),
-        Ok(Some(Command::Restore(command))) => command.execute(),
-        Ok(Some(Command::Export(command))) => command.execute(),
-        Ok(Some(Command::Verify(command))) => command.execute(),
-        Err(error) => arguments::report(&error),
+    let Invocation { flags, command } = match arguments::parse(std::env::args_os()) {
+        Ok(invocation) => invocation,
+        Err(error) => return arguments::report(&error),
+    };
+    settings::keep_flags(flags);
+    match command {
+        None => serve::execute(),
+        Some(Command::Validate { explain }) => validate::execute(explain),
+        Some(Command::Probe { probe }) => probe::execute(probe),
+        Some(Command::Prestop { seconds, .. }) => prestop::execute(seconds.as_deref()),
+        Some(Command::RootPassword { file }) => root_password::execute(file.as_deref()),
+        Some(Command::Restore(command)) => command.execute(),
+        Some(Command::Export(command)) => command.execute(),
+        Some(Command::Verify(command)) => command.execute(),
+        Some(Command::Completions { shell }) => arguments::completions(shell),
+        Some(Command::Version) => arguments::version(),
     }
 }

@@ -2,18 +2,22 @@
 
 use std::process::ExitCode;
 
-use metastore_sidecar::cli::arguments::{self, Command, Format};
-use metastore_sidecar::cli::{backup, backups, serve, status, validate};
+use metastore_sidecar::cli::arguments::{self, Command, Format, Invocation};
+use metastore_sidecar::cli::{backup, backups, serve, settings, status, validate};
 
 fn main() -> ExitCode {
-    match arguments::parse(std::env::args_os()) {
-        Ok(None) => serve::execute(),
-        Ok(Some(Command::Validate { explain, format })) => validate::execute(explain, format),
-        Ok(Some(Command::Status { watch, format })) => status::execute(watch, format),
-        Ok(Some(Command::Backup { full })) => backup::execute(full),
-        Ok(Some(Command::Backups { json, format })) => {
-            backups::execute(json || format == Format::Json)
-        }
-        Err(error) => arguments::report(&error),
+    let Invocation { flags, command } = match arguments::parse(std::env::args_os()) {
+        Ok(invocation) => invocation,
+        Err(error) => return arguments::report(&error),
+    };
+    settings::keep_flags(flags);
+    match command {
+        None => serve::execute(),
+        Some(Command::Validate { explain, format }) => validate::execute(explain, format),
+        Some(Command::Status { watch, format }) => status::execute(watch, format),
+        Some(Command::Backup { full }) => backup::execute(full),
+        Some(Command::Backups { json, format }) => backups::execute(json || format == Format::Json),
+        Some(Command::Completions { shell }) => arguments::completions(shell),
+        Some(Command::Version) => arguments::version(),
     }
 }

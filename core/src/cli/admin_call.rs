@@ -1,19 +1,23 @@
 //! Calls a running core: a command reads its settings, and makes one call to its admin socket.
 
 use std::future::Future;
+use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
 use metastore_proto::admin::admin_client::AdminClient;
 use metastore_proto::cause::{nothing_listens, root};
-use metastore_proto::config::{self, Settings};
+use metastore_proto::config::Settings;
+use metastore_proto::socket_path::ShortPath;
 use tonic::transport::{self, Channel, Endpoint};
 use tonic::{Response, Status};
+
+use crate::cli::settings;
 
 /// The settings of the running core; `None` if they are wrong. That core reports the errors
 /// itself.
 pub(crate) fn settings() -> Option<Settings> {
-    let read = config::read(std::env::vars_os(), config::read_file);
+    let read = settings::review(None).into_result();
     read.ok().map(|(settings, _warnings)| settings)
 }
 
@@ -56,7 +60,11 @@ async fn connect(socket: &Path) -> Result<Channel, NoResponse> {
         Some(_kind) => NoResponse::NotRunning,
         None => NoResponse::Unknown(root(&error).to_string()),
     };
+    let socket = ShortPath::of(socket).map_err(|error| match error.kind() {
+        ErrorKind::NotFound => NoResponse::NotRunning,
+        _ => NoResponse::Unknown(error.to_string()),
+    })?;
     let endpoint =
-        Endpoint::from_shared(format!("unix:{}", socket.display())).map_err(no_response)?;
+        Endpoint::from_shared(format!("unix:{}", socket.path().display())).map_err(no_response)?;
     endpoint.connect().await.map_err(no_response)
 }

@@ -1,25 +1,40 @@
 //! The command line. The doc comments of its types are the text of `--help`.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::LazyLock;
 
-use clap::error::{ContextKind, ContextValue};
-use clap::{Parser, Subcommand};
-use metastore_proto::config::{self, Process};
+use clap::builder::PossibleValuesParser;
+use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand, ValueHint};
+use clap_complete::Shell;
+use metastore_proto::config::{self, Kind, Process};
 
-use crate::cli::output::EX_USAGE;
+use crate::cli::output::{EX_USAGE, print_line};
 use crate::cli::probe::Probe;
 use crate::cli::restore::{Export, Restore, Verify};
 
-const SETTINGS_TIP: &str = "settings are environment variables, and --help lists them";
-/// For these commands the tip would mislead.
-const WITH_OPTIONS: [&str; 3] = ["restore", "export", "verify"];
+const PROGRAM: &str = "metastore-core";
+const USAGE: &str = "metastore-core [FLAGS OF ETCD]\n       metastore-core <COMMAND>";
+const EXAMPLES: &str = "\
+Examples:
+  metastore-core --name a --data-dir /var/lib/metastore --listen-client-urls http://127.0.0.1:2379
+  metastore-core --config-file /etc/etcd/etcd.yml
+  METASTORE_DATA_DIR=/var/lib/metastore metastore-core
+  metastore-core validate --explain --config-file /etc/etcd/etcd.yml
+
+Exit codes:
+  0   stopped by SIGTERM or SIGINT
+  64  a wrong flag, variable or file
+  65  the data is damaged or of another program, or the member was removed
+  69  a port or the data directory is in use
+  71  the limits of the process are too low
+  74  the disk is full or fails
+";
 
 /// Serves etcd's v3 API. The commands that call a running core need the same settings.
 #[derive(Debug, Parser)]
-#[command(name = "metastore-core", bin_name = "metastore-core", version)]
-#[command(disable_help_subcommand = true, after_help = config::help(Process::Core))]
+#[command(name = PROGRAM, bin_name = PROGRAM, override_usage = USAGE)]
 struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,
@@ -27,6 +42,13 @@ struct Arguments {
 
 #[derive(Debug, PartialEq, Eq, Subcommand)]
 pub(crate) enum Command {
+    /// Check the settings without serving; exit with code 0, or 64 if there is an error
+    #[command(override_usage = "metastore-core validate [--explain] [FLAGS OF ETCD]")]
+    Validate {
+        /// Also print each setting with its value and source
+        #[arg(long)]
+        explain: bool,
+    },
     /// Probe the sidecar, or core if the sidecar does not respond; exit with code 0 or 1
     Probe {
         /// The probe to run
@@ -51,28 +73,81 @@ pub(crate) enum Command {
     Export(Export),
     /// Restore the newest backup and its log into scratch space, and compare the hash
     Verify(Verify),
+    /// Print the script that completes commands and flags in a shell
+    Completions {
+        /// The shell
+        shell: Shell,
+    },
+    /// Print the version, the commit, and the version of etcd that clients are told
+    Version,
 }
 
-/// Parses `words`, which begin with the program's name. `None`: no command, so core serves.
-pub(crate) fn parse(
-    words: impl IntoIterator<Item = OsString>,
-) -> Result<Option<Command>, clap::Error> {
-    let mut words: Vec<_> = words.into_iter().collect();
+/// A command line: etcd's flags, and the command, if there is one.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Invocation {
+    pub(crate) flags: Vec<OsString>,
+    /// `None`: the program serves.
+    pub(crate) command: Option<Command>,
+}
+
+fn command() -> clap::Command {
+    static VERSION: LazyLock<String> = LazyLock::new(config::version);
+    let after_help = format!("{EXAMPLES}\n{}", config::help(Process::Core));
+    Arguments::command()
+        .version(VERSION.as_str())
+        .term_width(config::HELP_WIDTH)
+        .after_help(after_help)
+}
+
+/// Parses `words`, which begin with the program's name.
+pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Invocation, clap::Error> {
+    let mut words = words.into_iter().peekable();
+    let program = words.next().unwrap_or_default();
+    // The program may be a link with etcd's name, and a container's command may begin with it.
+    let is_etcd = |word: &OsString| Path::new(word).file_name().is_some_and(|it| it == "etcd");
+    let stands_for_etcd = words.next_if(is_etcd).is_some() || is_etcd(&program);
+    let (mut flags, mut words) = config::divide(words.collect(), |command, name| match command {
+        "validate" => !["explain", "help", "h"].contains(&name),
+        "probe" | "prestop" | "root-password" => config::is_flag(name),
+        _ => false,
+    });
+    if stands_for_etcd && flags.is_empty() {
+        // A command line of etcd without a flag. It gives etcd's defaults.
+        flags.push("--".into());
+    }
     // The commands that kubelet runs have no options but help, which counts in any position. All
     // else is a value, so that `prestop -1` does not fail.
-    let is_for_kubelet = words.get(1).is_some_and(|it| it == "probe" || it == "prestop");
-    if is_for_kubelet {
-        let wants_help = words.iter().skip(2).any(|it| it == "--help" || it == "-h");
-        words.insert(2, if wants_help { "--help" } else { "--" }.into());
+    if words.first().is_some_and(|it| it == "probe" || it == "prestop") {
+        let wants_help = words.iter().any(|it| it == "--help" || it == "-h");
+        words.insert(1, if wants_help { "--help" } else { "--" }.into());
     }
-    let has_options = words.get(1).is_some_and(|it| WITH_OPTIONS.iter().any(|name| it == name));
-    Arguments::try_parse_from(words).map(|it| it.command).map_err(|mut error| {
-        if !is_for_kubelet && !has_options {
-            let tips = ContextValue::StyledStrs(vec![SETTINGS_TIP.into()]);
-            error.insert(ContextKind::Suggested, tips);
-        }
-        error
-    })
+    let matches = command().try_get_matches_from([program].into_iter().chain(words))?;
+    Ok(Invocation { flags, command: Arguments::from_arg_matches(&matches)?.command })
+}
+
+pub(crate) fn version() -> ExitCode {
+    print_line(command().render_version().trim_end());
+    ExitCode::SUCCESS
+}
+
+/// The script that completes the commands, and etcd's flags, in a shell.
+pub(crate) fn completions(shell: Shell) -> ExitCode {
+    let flags = || {
+        config::flags().map(|flag| {
+            let arg = Arg::new(flag.name).long(flag.name).help(flag.summary);
+            match flag.kind {
+                Kind::Bool => arg.action(ArgAction::SetTrue),
+                Kind::Path => arg.value_hint(ValueHint::AnyPath),
+                Kind::Choice(names) => arg.value_parser(PossibleValuesParser::new(names)),
+                _ => arg.value_hint(ValueHint::Other),
+            }
+        })
+    };
+    let mut command = command().args(flags()).mut_subcommand("validate", |it| it.args(flags()));
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut command, PROGRAM, &mut script);
+    print_line(String::from_utf8_lossy(&script).trim_end());
+    ExitCode::SUCCESS
 }
 
 /// Prints a usage error on standard error, or the help or the version on standard output.
@@ -90,6 +165,7 @@ mod tests {
 
     fn parsed(line: &str) -> Result<Option<Command>, clap::Error> {
         parse(["core"].into_iter().chain(line.split_whitespace()).map(OsString::from))
+            .map(|it| it.command)
     }
 
     #[test]
@@ -114,7 +190,7 @@ mod tests {
         for word in words.map(OsString::from).into_iter().chain([OsString::from_vec(vec![0xff])]) {
             let line = ["core".into(), "prestop".into(), word.clone(), word.clone()];
             let expected = Command::Prestop { seconds: Some(word.clone()), ignored: vec![word] };
-            assert_eq!(parse(line).unwrap(), Some(expected));
+            assert_eq!(parse(line).unwrap().command, Some(expected));
         }
         let bare = Command::Prestop { seconds: None, ignored: Vec::new() };
         assert_eq!(parsed("prestop").unwrap(), Some(bare));
@@ -125,6 +201,9 @@ mod tests {
         let version = concat!("metastore-core ", env!("CARGO_PKG_VERSION"), "\n");
         for (line, expected) in [
             ("--help", "METASTORE_DATA_DIR="),
+            ("help", "Exit codes:"),
+            ("--name a -help", "Examples:"),
+            ("-version", "\netcd Version: 3.7.1\n"),
             ("-h wrong", "METASTORE_DATA_DIR="),
             ("probe dead --help", "Usage: metastore-core probe"),
             ("prestop 5 now -h", "Usage: metastore-core prestop"),
@@ -139,9 +218,8 @@ mod tests {
     #[test]
     fn a_usage_error_says_what_is_expected() {
         for (line, expected) in [
-            ("--data-dir=/data", SETTINGS_TIP),
-            ("--wrong --help", SETTINGS_TIP),
-            ("help", SETTINGS_TIP),
+            ("prob", "'probe'"),
+            ("restore --name a", "'--name'"),
             ("probe", "Usage: metastore-core probe"),
             ("probe dead", "startup, ready, live"),
             ("probe live now", "Usage: metastore-core probe"),

@@ -1,6 +1,7 @@
 //! `metastore-core` without a command: reads the settings or reports every error in them, runs the
 //! server, and exits.
 
+use std::io::IsTerminal;
 use std::process::ExitCode;
 
 use metastore_core::api::auth::Secrets;
@@ -8,26 +9,31 @@ use metastore_core::api::worker::context::{Hooks, Reading, Variables};
 use metastore_proto::config::{self, ConfigError, LogFormat, Review, Settings, Warning};
 
 use crate::cli::output::EX_USAGE;
-use crate::cli::{copying, log, start_log};
+use crate::cli::{copying, log, settings};
 
 pub(crate) fn execute() -> ExitCode {
     copying::make_fast();
-    let Review { settings, mut errors, warnings } =
-        config::review(std::env::vars_os(), config::read_file);
-    log::init(&settings.log);
+    let Review { settings, mut errors, warnings } = settings::review(None);
+    log::init(&settings);
     errors.extend(config::wrong_store(&settings));
-    match Secrets::load(&settings) {
+    let secrets = Secrets::load(&settings);
+    if errors.is_empty() && secrets.is_ok() {
+        errors.extend(log::outputs::open(&settings).err());
+    }
+    match secrets {
         Ok(secrets) if errors.is_empty() => run(&settings, &secrets, &warnings),
         loaded => {
-            errors.extend(loaded.err().into_iter().flatten());
-            refuse_settings(settings.log.format, &errors)
+            errors.extend(loaded.err().into_iter().flatten().map(|it| settings.respelled(it)));
+            refuse_settings(&settings, &errors)
         }
     }
 }
 
-/// Reports the errors in the format of the log: a reader of JSON logs cannot parse plain lines.
-fn refuse_settings(format: LogFormat, errors: &[ConfigError]) -> ExitCode {
-    if format == LogFormat::Text {
+/// Reports the errors in the format of the log: a reader of JSON logs cannot parse plain lines. A
+/// person who mistypes a flag gets plain lines, although JSON is etcd's default.
+fn refuse_settings(settings: &Settings, errors: &[ConfigError]) -> ExitCode {
+    let is_typed = settings.is_like_etcd() && std::io::stderr().is_terminal();
+    if settings.log.format == LogFormat::Text || is_typed {
         return refuse(errors);
     }
     for error in errors {
@@ -40,7 +46,7 @@ fn refuse_settings(format: LogFormat, errors: &[ConfigError]) -> ExitCode {
 fn abort_on_panic() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        start_log::release();
+        log::start::release();
         report(panic);
         std::process::abort();
     }));
@@ -48,16 +54,19 @@ fn abort_on_panic() {
 
 fn run(settings: &Settings, secrets: &Secrets, warnings: &[Warning]) -> ! {
     abort_on_panic();
-    start_log::hold(settings);
-    let replayed = |revision| start_log::announce(Some(revision));
+    log::start::hold(settings);
+    let replayed = |revision| log::start::announce(Some(revision));
     let hooks = Hooks { read: read_again, log_level: log::set_level, replayed };
     let ended = metastore_core::server::run(settings, secrets, warnings, hooks);
-    start_log::announce(None);
+    log::start::announce(None);
     let code = match ended {
         Ok(()) => 0,
         Err(fault) => {
             // The fault may have the name of a foreign file, with control characters.
-            tracing::error!("core stops: {}", config::harmless(&fault.to_string()));
+            tracing::error!(
+                "core stops: {}",
+                config::harmless(&settings.reworded(&fault.to_string()))
+            );
             fault.kind.exit_code()
         }
     };
@@ -83,8 +92,5 @@ fn refuse(errors: &[ConfigError]) -> ExitCode {
 
 /// Reads the settings again while core runs. `lines` replace the settings file.
 fn read_again(lines: Option<Variables>) -> Reading {
-    match lines {
-        Some(lines) => config::read_with(std::env::vars_os(), lines),
-        None => config::read(std::env::vars_os(), config::read_file),
-    }
+    settings::review(lines).into_result()
 }

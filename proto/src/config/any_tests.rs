@@ -68,7 +68,9 @@ fn name() -> impl Strategy<Value = OsString> {
     let unknown = ["METASTORE_KEEP_REVISION", "METASTORE_PORT", "ETCD_NAME", "ETCD_CERT", "HOME"];
     let names = prop_oneof![9 => select(ours), 1 => select(unknown.to_vec())];
     names
-        .prop_filter("another test has the file", |name| *name != "METASTORE_ENV_FILE")
+        .prop_filter("another test has the file", |name| {
+            !["METASTORE_ENV_FILE", "METASTORE_CONFIG_FILE"].contains(name)
+        })
         .prop_map(OsString::from)
 }
 
@@ -107,7 +109,7 @@ proptest! {
 
     #[test]
     fn the_value_of_an_unknown_variable_is_never_printed(flag in "[A-Z_]{0,20}", is_etcd in any::<bool>()) {
-        let name = format!("{}{flag}", if is_etcd { "ETCD_" } else { "METASTORE_X" });
+        let name = format!("{}{flag}", if is_etcd { "ETCD_X" } else { "METASTORE_X" });
         let vars = [(OsString::from(&name), OsString::from(SECRET))];
         let found = review(vars, |_| Ok(String::new()));
         let printed = format!("{:?} {:?} {:?}", found.errors, found.warnings, found.settings);

@@ -41,15 +41,15 @@ impl Settings {
                 (it.text, it.source) = (urls.join(","), Source::Data);
             }
         }
-        Self::of(effective)
+        self.with(effective)
     }
 
     /// Parses values that were validated before, and so reports no errors.
-    fn of(effective: Vec<Effective>) -> Self {
+    fn with(&self, effective: Vec<Effective>) -> Self {
         let given = effective.iter().filter(|it| it.source != Source::Default);
         let texts = given.map(|it| (it.variable.name.to_owned(), it.text.clone()));
         let fields = fields(texts);
-        Self::parse(&fields, effective, &mut Vec::new())
+        Self::parse(&fields, effective, self.way, &mut Vec::new())
     }
 
     /// Takes from `fresh` what may change while a process runs.
@@ -59,7 +59,7 @@ impl Settings {
         let pairs = self.effective.iter().zip(&fresh.effective);
         let merged = pairs.map(|(old, new)| {
             let is_reloadable = new.variable.is_at_run_time();
-            if old != new && old.source != Source::Data {
+            if (old.source, &old.text) != (new.source, &new.text) && old.source != Source::Data {
                 if is_reloadable {
                     now.push(new.variable.name);
                 } else if old.text != new.text && self.needs_restart(fresh, new.variable.name) {
@@ -68,7 +68,7 @@ impl Settings {
             }
             if is_reloadable { new } else { old }.clone()
         });
-        let settings = Self::of(merged.collect());
+        let settings = self.with(merged.collect());
         let lost = self.effective.iter().zip(&fresh.effective).filter_map(lost).collect();
         Change { settings, now, later, lost }
     }
@@ -95,7 +95,8 @@ impl Settings {
 /// meant to be removed.
 fn lost((old, new): (&Effective, &Effective)) -> Option<Warning> {
     // A secret and that variable are meant to be removed.
-    let is_lost = (old.source, new.source) == (Source::File, Source::Default)
+    let is_lost = matches!(old.source, Source::File | Source::ConfigFile)
+        && !new.source.is_given()
         && old.text != new.text
         && !new.variable.is_secret()
         && new.variable.name != "METASTORE_RECOVER_FROM";
@@ -104,7 +105,9 @@ fn lost((old, new): (&Effective, &Effective)) -> Option<Warning> {
         let when = if new.variable.is_at_run_time() { "now" } else { "from the next start on" };
         let reason =
             format!("the settings file no longer sets it: it was {was}, and is {is} {when}");
-        Warning::of_name(new.variable.name, reason, "restore the line if that was not meant")
+        let warning =
+            Warning::of_name(new.variable.name, reason, "restore the line if that was not meant");
+        Warning { written_as: old.written_as(), ..warning }
     })
 }
 

@@ -1,20 +1,20 @@
-//! The table as people read it: `docs/reference/configuration.md` and `--help`.
-
-use std::fmt::Write;
+//! The table as people read it: `docs/reference/configuration.md`.
 
 use super::table::TABLE;
 use super::table::etcd::{self, Fate};
+use super::table::flags::Flag;
 use super::table::retired::RETIRED;
-use super::variable::{Kind, Process, Variable};
+use super::variable::{Process, Variable};
 
 const INTRODUCTION: &str = "\
 # Configuration
 
 <!-- Generated from proto/src/config/docs.rs by `cargo run -p metastore-proto --example configuration`. -->
 
-All settings are environment variables, and all of them are optional. Core and the sidecar accept the
+Each setting is an environment variable, and all are optional. Those that etcd has are also
+[its flags, its variables and keys of its YAML file](#etcds-flags-variables-and-file). Core and the sidecar accept the
 whole table. Both refuse to start, with exit code 64 and a list of the errors (the first 20, and a
-count), if they cannot read a value or do not know a `METASTORE_` variable. An invalid `METASTORE_METRICS`,
+count), if they cannot read a value or do not know a flag or a `METASTORE_` variable. An invalid `METASTORE_METRICS`,
 an invalid tracing setting while tracing is off, and invalid `METASTORE_LISTEN_PEER_URLS` of a single
 member are only warnings.
 
@@ -26,16 +26,63 @@ member are only warnings.
 * As in etcd, a number without a unit may be written `4_096` or `0x1000`, and a leading 0 makes it octal.
   Only the retention is always decimal.
 * A setting that etcd also has is named after etcd's flag, and takes the same values.
-  URLs are the exception: core takes no Unix socket and no IPv6 zone.
+  Core takes no IPv6 zone in a URL.
   [Below](#settings-of-etcd-that-metastore-does-not-have) are the settings that metastore does not have.
-* Variables that begin with `ETCD_` are not read. Each is a warning that names ours, or an error
-  where it [could create an empty store](#settings-that-could-create-an-empty-store).
-  `ETCD_ROOT_PASSWORD` and `ETCD_ROOT_PASSWORD_FILE` are errors until one of ours is set.
-* Kubernetes sets variables such as `METASTORE_PORT` for a Service named `metastore`. They are ignored.
+* Kubernetes sets variables such as `METASTORE_PORT` or `ETCD_PORT` for a Service of that name. They are ignored.
 * ↻: core and the sidecar reload the value without a restart. The sidecar reloads the file when
   it changes, and sends core its part. On SIGHUP each process reads the file itself. A
   variable that is removed from the file returns to its default, and a warning names both values.
 ";
+
+const WAYS_OF_ETCD: &str = r#"
+## etcd's flags, variables and file
+
+These three mean the same. Give the sidecar, `validate`, `probe`, `prestop` and `root-password` what core has.
+
+```sh
+metastore-core --name a --data-dir=/srv/a
+ETCD_NAME=a ETCD_DATA_DIR=/srv/a metastore-core
+metastore-core --config-file a.yml      # with the lines "name: a" and "data-dir: /srv/a"
+```
+
+The first source that has a setting decides it. An overridden value is a warning.
+
+1. A flag.
+2. A `METASTORE_` variable: in the environment, then in the settings file.
+3. The YAML file, or an `ETCD_` variable: in the environment, then in the settings file.
+4. A `METASTORE_DEFAULT_` variable, which images and units set.
+5. The default.
+
+As in etcd, a YAML file silences all other flags and `ETCD_` variables, and a flag beside its own `ETCD_` variable is an error.
+
+* **Flags** are written as for Go: `-name` or `--name`, with `=` or a space before the value. A boolean stands alone, or has its
+  value behind `=`. Of a repeated flag the last counts. All flags of etcd 3.4 to 3.7 are known, and `--experimental-X` means `--X`.
+* **Variables** include Bitnami's `ETCD_ROOT_PASSWORD` and `ETCD_ROOT_PASSWORD_FILE`. An unknown one is a warning. The lines that
+  `etcdctl member add` prints work in the environment and in the settings file.
+* **The YAML file** has the names of flags as keys, and TLS in the blocks `client-transport-security` and `peer-transport-security`.
+  A number for a duration counts nanoseconds, except where the flag takes a plain number. An unknown key is a warning.
+  `allowed-cn` for clients is an error. The file has at most 1 MiB, 16 levels, and about 8,000 keys and values with its aliases
+  expanded. Each program reads it again on SIGHUP.
+* **A pod of the chart** reads no `ETCD_` variable: the chart has [values](../operations/bitnami.md) in their place. Each is a warning,
+  or an error where it asks for TLS, a password or other members and ours is not set.
+
+### etcd's defaults
+
+They apply if a program has a flag, or if core is started under the name `etcd`. With a YAML file or an `ETCD_` variable alone, they
+apply unless `METASTORE_DATA_DIR` is set.
+
+| setting | etcd's default | otherwise |
+|---|---|---|
+| data directory | `NAME.etcd` | `./data` |
+| log format | `json`, with etcd's keys | `text` |
+| initial cluster token | `etcd-cluster` | `metastore-cluster` |
+| service name in traces | `etcd` | `metastore` |
+| automatic compaction | only with a retention or a `METASTORE_KEEP_` variable | by the sidecar |
+
+Members that bootstrap together need the same token. The quota, the corruption check and the advertised URLs keep the defaults
+of the table, so `--listen-client-urls` needs no `--advertise-client-urls`. Where etcd's defaults do not apply,
+`ETCD_FORCE_NEW_CLUSTER` has no effect: older releases ignore it, so it may have been forgotten there.
+"#;
 
 const FILE: &str = r#"
 ## The settings file
@@ -68,12 +115,16 @@ Any other line is an error that names its number:
 
 These are errors while the data directory has no store, and warnings when it has one:
 
-* `ETCD_CONFIG_FILE`, and `ETCD_DATA_DIR` without `METASTORE_DATA_DIR`.
+* `ETCD_CONFIG_FILE` in a pod of the chart.
 * `METASTORE_DATA_DIR` is not set, and the file sets nothing, leaves it empty, or has a line without effect.
 * One of our variables in lower case in the process environment.
 * A control character in the name, the data directory or the token. In the process environment also quotes,
   a comment or a `$VARIABLE` there: systemd and `docker run --env-file` pass these on.
 * A data directory that begins with `~`, `$` or `%`.
+
+Older releases ignore `ETCD_` variables and YAML files. If those, or etcd's defaults, name an empty directory while there is a
+store in `./data` or in `METASTORE_DEFAULT_DATA_DIR`, core does not start, and names both. The same holds for an empty `./data`
+beside a store in `NAME.etcd`. Set the data directory to the one that you mean, or move the store.
 
 An older release keeps comments, `~` and `$` in a value, and so may have created a store in a directory such as
 `/srv/store  # on the SSD` or `./~/store`. Core does not start beside such a store. It names both directories:
@@ -95,18 +146,20 @@ These variables of older releases are accepted with a warning.
 const VALIDATION: &str = "
 ## Check the settings
 
-`metastore-sidecar validate` reads the same environment, looks at the machine, and prints all errors
+`metastore-sidecar validate` takes the same flags and variables as core, looks at the machine, and prints all errors
 and warnings at once. Each has the variable, its value, the reason, and what to do. It exits with 0, or
 with 64 if there is an error. The sidecar does the same when it starts. In a pod it starts first, so core
-does not start with wrong settings.
+does not start with wrong settings. `metastore-core validate [--explain]` needs no sidecar: it checks the settings, the
+files of TLS and whose data the directory has, but not ports or limits. A message names a setting as you wrote it.
 
-* `--explain` also prints every variable, its value, and where that comes from (`default`, `environment`
-  or `file`), what each size and duration means, and how large the quota is if its variable is 0.
+* `--explain` also prints every variable, its value, and where that comes from (`default`, `etcd's default`,
+  `installation`, `environment`, `file`, `flag` or `config file`), what each size and duration means, and how large the quota is if its variable is 0.
   Values of unknown variables are not printed, and a secret is printed as `<hidden>`.
 * `--format json` prints one object: `valid`, `errors` and `warnings` (lists of `variable`, `value`,
   `reason`, `remedy`), `core` (its `state`: `absent`, `silent`, `answers`, or `unknown` if this user may
   not use its socket; and its own `warnings`), and with `--explain` the list `settings` (`variable`,
-  `value`, `source`, `at_run_time`, and for sizes and durations their `meaning`). A value that is empty, or must not
+  `value`, `source`, `at_run_time`, and for sizes and durations their `meaning`). Both kinds of lists have
+  `written_as` for a flag, an `ETCD_` variable or a key. A value that is empty, or must not
   be printed, is `null`. Later versions may add keys, and remove none.
 * URLs with a user or a password are refused, and printed as `http://…@host:port`. Control characters
   are printed as `\\u{1b}`.
@@ -121,7 +174,7 @@ than 10ms to sync a write. With fewer than about 760 open files it does not star
 const OF_ETCD: &str = "
 ## Settings of etcd that metastore does not have
 
-Each is a warning with this reason, with either prefix. Those marked **error** are errors, unless they
+Each is a warning with this reason: as a flag, as a key, and with either prefix. Those marked **error** are errors, unless they
 are set to `false`: it would be unsafe to ignore them.
 
 | setting | reason |
@@ -138,12 +191,13 @@ pub fn markdown() -> String {
     let mut text = INTRODUCTION.to_owned();
     for (process, title) in sections {
         text += &format!(
-            "\n## {title}\n\n| variable | type | default | meaning |\n|---|---|---|---|\n"
+            "\n## {title}\n\n| variable | type | default | meaning | flag |\n|---|---|---|---|---|\n"
         );
         text.extend(TABLE.iter().filter(|row| row.process == process).map(markdown_row));
     }
     let retired = RETIRED.iter().map(|(name, instead)| format!("| `{name}` | {instead} |\n"));
-    text + FILE
+    text + WAYS_OF_ETCD
+        + FILE
         + VALIDATION
         + OF_RELEASES
         + &retired.collect::<String>()
@@ -163,47 +217,13 @@ fn markdown_row_of_etcd((fate, names): &(Fate, &str)) -> String {
 fn markdown_row(row: &Variable) -> String {
     let default = if row.default.is_empty() { String::new() } else { format!("`{}`", row.default) };
     let mark = if row.is_at_run_time() { " ↻" } else { "" };
-    format!("| `{}`{mark} | {} | {default} | {} |\n", row.name, row.kind.words(), row.sentence)
-}
-
-/// The variables of a process, as `--help` shows them.
-pub fn help(process: Process) -> String {
-    let mut text = "Environment variables (all optional):\n".to_owned();
-    for row in TABLE.iter().filter(|row| row.process.concerns(process)) {
-        let (name, default) = (row.name, row.default);
-        let (words, sentence) = (row.kind.words(), row.sentence.replace('`', ""));
-        writeln!(text, "\n  {name}={default}\n      {sentence} ({words})")
-            .expect("writing to a string cannot fail");
-    }
-    text
-}
-
-impl Kind {
-    /// How a value is written, in a few words.
-    fn words(self) -> String {
-        match self {
-            Self::Text => "text".to_owned(),
-            Self::Secret => "secret text".to_owned(),
-            Self::Path => "path".to_owned(),
-            Self::Urls => "URLs, separated by commas".to_owned(),
-            Self::Members => "name=URL pairs, separated by commas".to_owned(),
-            Self::Address => "IP address:port".to_owned(),
-            Self::Endpoint => "host:port, or URL".to_owned(),
-            Self::Rates => "limits, separated by commas".to_owned(),
-            Self::Clients => {
-                "users, certificates, IP addresses and networks, separated by commas".to_owned()
-            }
-            Self::Part => "number in a million, percentage or fraction".to_owned(),
-            Self::Bytes => "size".to_owned(),
-            Self::Share => "percentage or size".to_owned(),
-            Self::Duration => "duration".to_owned(),
-            Self::Milliseconds => "duration, or milliseconds".to_owned(),
-            Self::Seconds => "duration, or seconds".to_owned(),
-            Self::Count(what) => format!("number of {what}"),
-            Self::Bool => "true or false".to_owned(),
-            Self::Choice(names) => names.join(", "),
-        }
-    }
+    let flag = Flag::of_variable(row).map(|flag| format!("`--{}`", flag.name)).unwrap_or_default();
+    format!(
+        "| `{}`{mark} | {} | {default} | {} | {flag} |\n",
+        row.name,
+        row.kind.words(),
+        row.sentence
+    )
 }
 
 #[cfg(test)]
@@ -218,21 +238,5 @@ mod tests {
             page == markdown(),
             "run: cargo run -p metastore-proto --example configuration > docs/reference/configuration.md"
         );
-    }
-
-    #[test]
-    fn help_shows_what_concerns_the_process() {
-        let core = help(Process::Core);
-        assert!(core.contains("METASTORE_NAME=default\n"));
-        assert!(core.contains("METASTORE_ELECTION_TIMEOUT=1000ms\n"));
-        assert!(!core.contains("METASTORE_KEEP_REVISIONS"));
-        assert!(help(Process::Sidecar).contains("METASTORE_KEEP_REVISIONS=100000\n"));
-    }
-
-    #[test]
-    fn help_is_plain_text() {
-        let text = help(Process::Both);
-        assert!(!text.contains('`') && !text.contains("]("), "{text}");
-        assert!(text.contains("docs/operations/limits.md has more. (limits"), "{text}");
     }
 }

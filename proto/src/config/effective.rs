@@ -1,8 +1,10 @@
 //! The effective text of a variable, and where it comes from.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
-use super::shown::{harmless, without_users};
+use super::finding::Finding;
+use super::shown::{harmless, shortened, without_users};
 use super::variable::Variable;
 
 /// Where the effective text comes from.
@@ -13,9 +15,58 @@ pub enum Source {
     File,
     /// The data directory, which keeps the URLs of the member's last start.
     Data,
+    Flag,
+    /// etcd's YAML file.
+    ConfigFile,
+    /// The default of a program that was started in one of etcd's ways.
+    EtcdDefault,
+    /// The default that an image or a unit sets.
+    Installation,
 }
 
+/// How a program was configured. That decides its defaults, and how messages name a setting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Way {
+    /// With `METASTORE_` variables, or with nothing.
+    Own,
+    Flags,
+    Variables,
+    File,
+}
+
+/// One of etcd's spellings of a setting, as the operator wrote it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Written {
+    /// `--data-dir`, `ETCD_DATA_DIR` or `data-dir`.
+    pub(crate) name: String,
+    /// The file and the line of a key.
+    pub(crate) place: Option<String>,
+}
+
+impl Written {
+    pub(crate) fn named(name: String) -> Self {
+        Self { name, place: None }
+    }
+}
+
+impl fmt::Display for Written {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.place {
+            Some(place) => write!(f, "{place}: {}", self.name),
+            None => f.write_str(&self.name),
+        }
+    }
+}
+
+/// The variables of the table that do not have its default.
+pub(crate) type Known = BTreeMap<&'static str, Effective>;
+
 impl Source {
+    /// Whether the operator wrote the value.
+    pub fn is_given(self) -> bool {
+        matches!(self, Self::Process | Self::File | Self::Flag | Self::ConfigFile)
+    }
+
     /// The name of the source, as `validate --explain` prints it.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -23,6 +74,10 @@ impl Source {
             Self::Process => "environment",
             Self::File => "file",
             Self::Data => "data directory",
+            Self::Flag => "flag",
+            Self::ConfigFile => "config file",
+            Self::EtcdDefault => "etcd's default",
+            Self::Installation => "installation",
         }
     }
 }
@@ -33,14 +88,30 @@ pub struct Effective {
     pub variable: &'static Variable,
     pub source: Source,
     pub(super) text: String,
+    /// `None` unless it was given in one of etcd's spellings.
+    pub(crate) written: Option<Written>,
 }
 
 impl Effective {
-    /// The given text, or the default.
-    pub(super) fn new(variable: &'static Variable, given: Option<&(String, Source)>) -> Self {
-        let default = || (variable.default.to_owned(), Source::Default);
-        let (text, source) = given.cloned().unwrap_or_else(default);
-        Self { variable, source, text }
+    pub(super) fn new(variable: &'static Variable, text: String, source: Source) -> Self {
+        Self { variable, source, text, written: None }
+    }
+
+    /// The name under which it was given: a variable, a flag or a key.
+    pub fn name(&self) -> &str {
+        self.written.as_ref().map_or(self.variable.name, |written| &written.name)
+    }
+
+    /// The flag, etcd's variable, or the file with the line and the key, if it was given so.
+    pub fn written_as(&self) -> Option<String> {
+        self.written.as_ref().map(Written::to_string)
+    }
+
+    /// A finding about this variable, with its value.
+    pub(super) fn finding(&self, reason: impl Into<String>, remedy: impl Into<String>) -> Finding {
+        let value = self.redacted().as_deref().map(shortened);
+        let finding = Finding::of_name(self.variable.name, reason, remedy);
+        Finding { value, written_as: self.written_as(), ..finding }
     }
 
     /// The raw value. It may contain a password: print [`Self::redacted`] instead.
@@ -61,7 +132,8 @@ impl Effective {
 impl fmt::Display for Effective {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = harmless(&self.shown().unwrap_or_default());
-        write!(f, "{}={text} ({})", self.variable.name, self.source.as_str())
+        let written = self.written_as().map(|it| format!(" {}", harmless(&it))).unwrap_or_default();
+        write!(f, "{}={text} ({}{written})", self.variable.name, self.source.as_str())
     }
 }
 

@@ -14,6 +14,10 @@ pub struct Finding {
     /// The name of the variable, or of the machine's limit, that the finding is about.
     #[serde(serialize_with = "shown::serialize")]
     pub variable: String,
+    /// The flag, etcd's variable, or the file with the line and the key. The line shows it in place
+    /// of `variable`.
+    #[serde(serialize_with = "shown::serialize_optional", skip_serializing_if = "Option::is_none")]
+    pub written_as: Option<String>,
     /// The effective value, without the user and the password of a URL; `None` if there is none, or
     /// if it must not be printed.
     #[serde(serialize_with = "shown::serialize_optional")]
@@ -92,6 +96,7 @@ impl Finding {
     ) -> Self {
         Self {
             variable: variable.into(),
+            written_as: None,
             value: None,
             reason: reason.into(),
             remedy: remedy.into(),
@@ -101,8 +106,9 @@ impl Finding {
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = self.written_as.as_ref().unwrap_or(&self.variable);
         let [variable, reason, remedy] =
-            [&self.variable, &self.reason, &self.remedy].map(|text| harmless(text));
+            [name, &self.reason, &self.remedy].map(|text| harmless(text));
         match &self.value {
             Some(value) => write!(f, "{variable}={value:?}: {reason}; {remedy}"),
             None => write!(f, "{variable}: {reason}; {remedy}"),

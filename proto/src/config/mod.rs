@@ -5,6 +5,7 @@
 //! whether a directory can be written or a port is free is checked by the process that needs it.
 //!
 //! `read.rs` takes the variables of `table/` from the process and from the settings file (`file/`),
+//! adds etcd's flags, variables and YAML file (`etcd/`),
 //! parses them (`value/`) into the structs of `settings/`, and applies the rules of `check/`.
 //! `change.rs` decides which new values a reload applies.
 
@@ -12,8 +13,10 @@ mod change;
 mod check;
 mod docs;
 mod effective;
+mod etcd;
 mod file;
 mod finding;
+mod help;
 mod read;
 mod settings;
 mod shown;
@@ -23,15 +26,20 @@ mod variable;
 
 pub use change::Change;
 pub use check::stores::wrong_store;
-pub use docs::{help, markdown};
+pub use docs::markdown;
 pub use effective::{Effective, Source};
+pub use etcd::flags::{divide, is_flag};
 pub use file::read_file;
 pub use finding::{ConfigError, Finding, Warning};
-pub use read::{Review, read, read_with, review};
+pub use help::{FlagHelp, HELP_WIDTH, flags, help, version};
+pub use read::{Input, Review, read, read_with, review};
 pub use settings::auth::{
     AuthSettings, JwtSettings, PASSWORD_BYTES_MAX, RootPassword, Secret, SignMethod,
 };
 pub use settings::backup::BackupSettings;
+pub use settings::discovery::DiscoverySettings;
+pub use settings::http::{Allowed, HttpSettings};
+pub use settings::log::{LogOutput, LogRotation, LogSettings};
 pub use settings::pod::PodSettings;
 pub use settings::rates::{Exempt, Limited, RateRule, Unit};
 pub use settings::restore::RestoreSettings;
@@ -39,8 +47,8 @@ pub use settings::sidecar::{CompactionSettings, DiskSettings, HealthSettings, Si
 pub use settings::tls::{PortTlsSettings, TlsFile, TlsSettings};
 pub use settings::traces::TraceSettings;
 pub use settings::{
-    AdminSettings, DEFAULT_QUOTA, LimitSettings, ListenSettings, LogSettings, MemberSettings,
-    RaftSettings, RateSettings, Settings, StoreSettings, Suspects, WarningSettings, WatchSettings,
+    AdminSettings, DEFAULT_QUOTA, LimitSettings, ListenSettings, MemberSettings, RaftSettings,
+    RateSettings, Settings, StoreSettings, Suspects, WarningSettings, WatchSettings,
 };
 pub use shown::{harmless, harmless_json};
 pub use table::TABLE;

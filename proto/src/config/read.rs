@@ -1,4 +1,4 @@
-//! From the variables of a process to settings, or to every error in them.
+//! From the flags, the variables and the files of a process to settings, or to every error in them.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -8,12 +8,18 @@ use std::path::{Path, PathBuf};
 use super::check::advice;
 use super::check::rules;
 use super::check::suspects;
-use super::effective::{Effective, Source};
+use super::effective::{Effective, Known, Source, Way, Written};
+use super::etcd::entry::Entry;
+use super::etcd::merge::Merge;
+use super::etcd::{defaults, flags};
 use super::file::lines::{self, Lines};
 use super::finding::{ConfigError, Finding, Findings, Warning};
 use super::settings::{Settings, Suspects};
-use super::table::unknown::{self, ETCD_PREFIX, Verdict};
-use super::table::{DATA_DIR, ENV_FILE, Fields, PREFIX, TABLE, Texts};
+use super::table::flags::{ETCD_PREFIX, Flag};
+use super::table::unknown::{self, Verdict};
+use super::table::{
+    CONFIG_FILE, DATA_DIR, DEFAULT_DATA_DIR, ENV_FILE, Fields, PREFIX, TABLE, Texts,
+};
 use super::value::urls;
 use super::variable::Variable;
 
@@ -26,44 +32,73 @@ pub struct Review {
     pub warnings: Vec<Warning>,
 }
 
+impl Review {
+    /// The settings and their warnings, or the errors.
+    pub fn into_result(self) -> Result<(Settings, Vec<Warning>), Vec<ConfigError>> {
+        if self.errors.is_empty() { Ok((self.settings, self.warnings)) } else { Err(self.errors) }
+    }
+}
+
+/// What either process was started with. It has no `Debug`, because a value may be a secret.
+#[derive(Default)]
+pub struct Input {
+    /// etcd's flags, with their values.
+    pub flags: Vec<OsString>,
+    /// The process environment.
+    pub vars: Vec<(OsString, OsString)>,
+    /// Replaces the file of METASTORE_ENV_FILE: the variables that the sidecar sends to core.
+    pub lines: Option<Vec<(String, String)>>,
+}
+
+impl Input {
+    /// `file` reads the settings file and the YAML file. An empty value counts as not set.
+    /// Passwords and the values of unknown settings are never part of a finding.
+    pub fn review(self, file: impl Fn(&Path) -> io::Result<String>) -> Review {
+        let mut environment = Environment::of_process(self.vars);
+        if let Some(lines) = self.lines {
+            environment.add_lines(lines);
+        } else if let Some((Some(path), _)) = environment.given.get(ENV_FILE) {
+            let path = Path::new(path);
+            environment.file = lines::read(path, file(path), &mut environment.findings);
+            let variables = std::mem::take(&mut environment.file.variables);
+            environment.add_lines(variables.into_iter().map(|(name, (_, text))| (name, text)));
+        }
+        let flags =
+            (!self.flags.is_empty()).then(|| flags::read(&self.flags, &mut environment.findings));
+        let variables = environment.take_etcd_variables();
+        let mut known = environment.known();
+        let Environment { findings, file: Lines { refused, .. }, .. } = &mut environment;
+        let way = Merge { known: &mut known, findings, refused }.run(flags, variables, file);
+        let given = fields_of(&known);
+        defaults::add(&mut known, &given, way);
+        environment.into_review(&known, way)
+    }
+}
+
+/// [`Input::review`] of an environment without flags.
+pub fn review(
+    vars: impl IntoIterator<Item = (OsString, OsString)>,
+    file: impl Fn(&Path) -> io::Result<String>,
+) -> Review {
+    Input { vars: vars.into_iter().collect(), ..Input::default() }.review(file)
+}
+
 /// The settings and their warnings, or the errors. The arguments are those of [`review`].
 pub fn read(
     vars: impl IntoIterator<Item = (OsString, OsString)>,
     file: impl Fn(&Path) -> io::Result<String>,
 ) -> Result<(Settings, Vec<Warning>), Vec<ConfigError>> {
-    let Review { settings, errors, warnings } = review(vars, file);
-    if errors.is_empty() { Ok((settings, warnings)) } else { Err(errors) }
+    review(vars, file).into_result()
 }
 
-/// Reads the environment of either process.
-///
-/// `vars` is the process environment. `file` reads the file that METASTORE_ENV_FILE names; the
-/// process environment overrides it. An empty value counts as not set. Passwords and the values of
-/// unknown variables are never part of a finding.
-pub fn review(
-    vars: impl IntoIterator<Item = (OsString, OsString)>,
-    file: impl Fn(&Path) -> io::Result<String>,
-) -> Review {
-    let mut environment = Environment::of_process(vars);
-    if let Some((Some(path), _)) = environment.given.get(ENV_FILE) {
-        let path = Path::new(path);
-        environment.file = lines::read(path, file(path), &mut environment.findings);
-        let variables = std::mem::take(&mut environment.file.variables);
-        environment.add_lines(variables.into_iter().map(|(name, (_, text))| (name, text)));
-    }
-    environment.into_review()
-}
-
-/// Like [`read`], but `lines` replaces the file. Core uses it for the variables that the sidecar
-/// sends.
+/// Like [`read`], but `lines` replaces the settings file, and no other file is read.
 pub fn read_with(
     vars: impl IntoIterator<Item = (OsString, OsString)>,
     lines: impl IntoIterator<Item = (String, String)>,
 ) -> Result<(Settings, Vec<Warning>), Vec<ConfigError>> {
-    let mut environment = Environment::of_process(vars);
-    environment.add_lines(lines);
-    let Review { settings, errors, warnings } = environment.into_review();
-    if errors.is_empty() { Ok((settings, warnings)) } else { Err(errors) }
+    let (vars, lines) = (vars.into_iter().collect(), Some(lines.into_iter().collect()));
+    let input = Input { flags: Vec::new(), vars, lines };
+    input.review(|_| Err(io::ErrorKind::NotFound.into())).into_result()
 }
 
 /// Assigns each name and value to its field of [`Fields`], with the crate `envy`.
@@ -73,11 +108,20 @@ pub(super) fn fields(texts: impl Iterator<Item = (String, String)>) -> Fields {
     Fields::from(texts)
 }
 
+fn fields_of(known: &Known) -> Fields {
+    fields(known.iter().map(|(name, it)| ((*name).to_owned(), it.text.clone())))
+}
+
 /// The value and the source of each given variable; the value is `None` if it is not UTF-8.
 type AllGiven = BTreeMap<String, (Option<String>, Source)>;
 
-/// The texts of variables of the table.
-type Known = BTreeMap<&'static str, (String, Source)>;
+/// The variables that each release of the chart sets.
+const OF_THE_CHART: [&str; 4] = [
+    "METASTORE_ADMIN_SOCKET",
+    DATA_DIR,
+    "METASTORE_LISTEN_CLIENT_URLS",
+    "METASTORE_SIDECAR_LISTEN",
+];
 
 /// What has been read so far.
 #[derive(Default)]
@@ -86,6 +130,7 @@ struct Environment {
     file: Lines,
     findings: Findings,
     suspicious: Vec<Finding>,
+    is_in_kubernetes: bool,
 }
 
 impl Environment {
@@ -94,9 +139,10 @@ impl Environment {
         let mut environment = Self::default();
         for (name, text) in vars {
             let name = name.to_string_lossy().into_owned();
+            environment.is_in_kubernetes |= name == "KUBERNETES_SERVICE_HOST";
             environment.suspicious.extend(suspects::of_spelling(&name));
             // A shell variable that is not set, or an empty key of a Secret.
-            if text.is_empty() && Variable::find(&name).is_some_and(|row| row.is_secret()) {
+            if text.is_empty() && is_secret(&name) {
                 let reason = "it is empty, so it does not turn auth on";
                 let remedy = "give it a password, or remove it";
                 environment.findings.warning(Finding::of_name(name.clone(), reason, remedy));
@@ -112,14 +158,42 @@ impl Environment {
         }
     }
 
+    /// The chart translates the `ETCD_` variables that it sees, and its pods never read one. Those
+    /// in a ConfigMap or a Secret were written for another chart, with its paths and its members.
+    fn is_pod_of_the_chart(&self) -> bool {
+        let is_set = |name: &str| self.given.contains_key(name);
+        is_set("METASTORE_STATEFUL_SET")
+            || self.is_in_kubernetes && OF_THE_CHART.into_iter().all(is_set)
+    }
+
+    /// Takes the variables that are settings of etcd out of the given ones.
+    fn take_etcd_variables(&mut self) -> Vec<Entry> {
+        if self.is_pod_of_the_chart() {
+            return Vec::new();
+        }
+        let mut entries = Vec::new();
+        self.given.retain(|name, (text, source)| {
+            let Some(flag) = Flag::of_etcd_variable(name) else { return true };
+            let written = Written::named(name.clone());
+            let text = match self.file.unreadable.remove(name).filter(|_| *source == Source::File) {
+                Some(error) => Err(error),
+                None => text.take().ok_or_else(|| written.not_utf8()),
+            };
+            entries.push(Entry { flag, text, source: *source, written });
+            false
+        });
+        entries
+    }
+
     /// The settings, and what is wrong with them.
-    fn into_review(mut self) -> Review {
-        let known = self.known();
-        let effective = TABLE.iter().map(|row| Effective::new(row, known.get(row.name))).collect();
-        let texts = known.into_iter().map(|(name, (text, _))| (name.to_owned(), text));
-        let fields = fields(texts);
+    fn into_review(mut self, known: &Known, way: Way) -> Review {
+        let effective = TABLE.iter().map(|row| {
+            let default = || Effective::new(row, row.default.to_owned(), Source::Default);
+            known.get(row.name).cloned().unwrap_or_else(default)
+        });
+        let fields = fields_of(known);
         let mut of_values = Vec::new();
-        let mut settings = Settings::parse(&fields, effective, &mut of_values);
+        let mut settings = Settings::parse(&fields, effective.collect(), way, &mut of_values);
         // An invalid variable has its default here, about which another finding would mislead.
         let mut invalid: Vec<_> = self.file.refused.iter().map(|&it| it.to_owned()).collect();
         invalid.extend(of_values.iter().map(|it| it.variable.clone()));
@@ -130,15 +204,17 @@ impl Environment {
         };
         self.suspicious.extend(suspects::of_values(&settings));
         settings.suspects = self.finish_suspects(&settings, is_right);
+        settings.suspects.other_data_dir = self.other_data_dir(known);
         let harmless: Vec<_> =
             of_values.extract_if(.., |it| is_unused(&it.variable, &settings)).collect();
-        of_values.into_iter().for_each(|error| self.findings.error(|| error));
+        of_values.into_iter().for_each(|error| self.findings.error(|| settings.respelled(error)));
         let (errors, mut warnings) = self.findings.finish();
         warnings.extend(settings.suspects.findings.iter().cloned());
-        warnings.extend(advice::warnings(&fields, &settings).into_iter().filter(is_right));
+        let advice = advice::warnings(&fields, &settings).into_iter().filter(is_right);
         let without_effect =
             |it: ConfigError| Warning { reason: it.reason + ", so it has no effect", ..it };
-        warnings.extend(harmless.into_iter().map(without_effect));
+        let others = advice.chain(harmless.into_iter().map(without_effect));
+        warnings.extend(others.map(|warning| settings.respelled(warning)));
         Review { settings, errors, warnings }
     }
 
@@ -147,28 +223,54 @@ impl Environment {
         settings: &Settings,
         is_right: impl Fn(&Finding) -> bool,
     ) -> Suspects {
-        let source = self.given.get(DATA_DIR).map(|(_, source)| *source);
-        let lack = self.file.lacks_data_dir.take().filter(|_| source.is_none());
+        let data_dir = settings.effective.iter().find(|it| it.variable.name == DATA_DIR);
+        let source = data_dir.map_or(Source::Default, |it| it.source);
+        let has_own = source.is_given() || source == Source::Installation;
+        let lack = self.file.lacks_data_dir.take().filter(|_| !has_own);
         let findings = self.suspicious.drain(..).chain(lack).filter(is_right).collect();
-        if source == Some(Source::Process) {
+        let is_in_file =
+            data_dir.is_some_and(|it| it.source == Source::File && it.written.is_none());
+        if source != Source::Default && !is_in_file && !self.file.refused.contains(&DATA_DIR) {
             return Suspects { findings, ..Suspects::default() };
         }
         let is_data_dir_unknown = self.file.refused.contains(&DATA_DIR);
-        let default = Variable::find(DATA_DIR).map_or("", |row| row.default);
-        let legacy = self.file.legacy_data_dir.as_deref();
-        let legacy = legacy.map(|text| PathBuf::from(if text.is_empty() { default } else { text }));
+        let legacy = self.file.legacy_data_dir.as_deref().filter(|_| source != Source::Process);
+        let legacy =
+            legacy.map(|text| PathBuf::from(if text.is_empty() { own_default() } else { text }));
         let legacy_data_dir =
             legacy.filter(|it| is_data_dir_unknown || *it != settings.member.data_dir);
-        Suspects { findings, legacy_data_dir, is_data_dir_unknown }
+        Suspects { findings, legacy_data_dir, is_data_dir_unknown, other_data_dir: None }
+    }
+
+    /// Where the store is if settings that older releases ignore were added, or if the last of
+    /// etcd's settings was removed. `None` where the operator has chosen the directory knowingly.
+    fn other_data_dir(&self, known: &Known) -> Option<PathBuf> {
+        let source = |name| known.get(name).map_or(Source::Default, |it| it.source);
+        let installed = known.get(DEFAULT_DATA_DIR).map(Effective::text);
+        let own = self.given.get(DATA_DIR).map(|(_, source)| *source);
+        let path = match source(DATA_DIR) {
+            Source::Default => return Some(defaults::data_dir(known).into()),
+            // Older releases refuse flags.
+            Source::Flag | Source::Installation => None,
+            Source::ConfigFile if source(CONFIG_FILE) == Source::Flag => None,
+            // In an older image, the image's variable overrides the settings file.
+            _ if own == Some(Source::File) => installed,
+            _ if own.is_some() => None,
+            _ => installed.or(Some(own_default())),
+        };
+        path.map(PathBuf::from)
     }
 
     fn known(&mut self) -> Known {
         let mut known = Known::new();
+        let is_pod = self.is_pod_of_the_chart();
         let Self { given, findings, suspicious, .. } = self;
         let has_peers = has_peers(given);
         for (name, (text, source)) in &*given {
             match (Variable::find(name), text) {
-                (Some(row), Some(text)) => _ = known.insert(row.name, (text.clone(), *source)),
+                (Some(row), Some(text)) => {
+                    known.insert(row.name, Effective::new(row, text.clone(), *source));
+                }
                 (Some(row), None) => {
                     let reason = "the value is not valid UTF-8";
                     findings.error(|| Finding::of_name(row.name, reason, "write it in UTF-8"));
@@ -189,6 +291,14 @@ impl Environment {
                     {
                         Verdict::Silence => {}
                         Verdict::Warning(warning) => findings.warning(warning),
+                        // Pods of older releases start with these.
+                        Verdict::ConfigError(error)
+                            if is_pod
+                                && ["ETCD_PROXY", "ETCD_START_FROM_SNAPSHOT"]
+                                    .contains(&name.as_str()) =>
+                        {
+                            findings.warning(error);
+                        }
                         Verdict::ConfigError(error) => findings.error(|| error),
                     }
                 }
@@ -219,14 +329,24 @@ fn has_peers(given: &AllGiven) -> bool {
 
 /// Adds a variable unless it is another program's, empty, or set already.
 fn add(given: &mut AllGiven, name: String, text: Option<String>, source: Source) {
-    let text = text.map(|text| match Variable::find(&name) {
+    let text = text.map(|text| match is_secret(&name) {
         // The spaces belong to a password. The line break that `echo` leaves in a Secret does not.
-        Some(row) if row.is_secret() => text.trim_end_matches(['\r', '\n']).to_owned(),
-        _ => text.trim().to_owned(),
+        true => text.trim_end_matches(['\r', '\n']).to_owned(),
+        false => text.trim().to_owned(),
     });
     if has_prefix(&name) && text.as_deref() != Some("") {
         given.entry(name).or_insert((text, source));
     }
+}
+
+fn is_secret(name: &str) -> bool {
+    let row = Variable::find(name).or_else(|| Flag::of_etcd_variable(name)?.variable());
+    row.is_some_and(Variable::is_secret)
+}
+
+/// The data directory of a program that is told nothing.
+fn own_default() -> &'static str {
+    Variable::find(DATA_DIR).map_or("", |row| row.default)
 }
 
 fn has_prefix(name: &str) -> bool {

@@ -155,7 +155,7 @@ fn an_empty_root_password_is_a_warning() {
 #[test]
 fn a_value_that_is_not_utf8_is_an_error_where_it_is_ours() {
     let broken = || OsString::from_vec(vec![b'x', 0xff]);
-    let vars = ["METASTORE_NAME", "LC_ALL", "ETCD_NAME"].map(|name| (name.into(), broken()));
+    let vars = ["METASTORE_NAME", "LC_ALL", "ETCD_DREAMS"].map(|name| (name.into(), broken()));
     let reported = printed(read(vars, |_| unreachable!()));
     assert_eq!(reported, ["METASTORE_NAME: the value is not valid UTF-8; write it in UTF-8"]);
 }
@@ -258,7 +258,8 @@ fn the_setting_that_keeps_most_counts() {
 
 #[test]
 fn errors_do_not_stop_the_review_of_other_variables() {
-    let vars = [("METASTORE_NAME", "a=b"), ("METASTORE_METRICS", "extensive"), ("ETCD_NAME", "x")];
+    let vars =
+        [("METASTORE_NAME", "a=b"), ("METASTORE_METRICS", "extensive"), ("ETCD_DREAMS", "x")];
     let found = review(owned(&vars), |_| unreachable!("no file is named"));
     assert_eq!((found.errors.len(), found.warnings.len()), (1, 1));
     assert_eq!(found.settings.member.name, "default");

@@ -71,3 +71,31 @@ pub enum Kind {
     Bool,
     Choice(&'static [&'static str]),
 }
+
+impl Kind {
+    /// How a value is written, in a few words.
+    pub(crate) fn words(self) -> String {
+        match self {
+            Self::Text => "text".to_owned(),
+            Self::Secret => "secret text".to_owned(),
+            Self::Path => "path".to_owned(),
+            Self::Urls => "URLs, separated by commas".to_owned(),
+            Self::Members => "name=URL pairs, separated by commas".to_owned(),
+            Self::Address => "IP address:port".to_owned(),
+            Self::Endpoint => "host:port, or URL".to_owned(),
+            Self::Rates => "limits, separated by commas".to_owned(),
+            Self::Clients => {
+                "users, certificates, IP addresses and networks, separated by commas".to_owned()
+            }
+            Self::Part => "number in a million, percentage or fraction".to_owned(),
+            Self::Bytes => "size".to_owned(),
+            Self::Share => "percentage or size".to_owned(),
+            Self::Duration => "duration".to_owned(),
+            Self::Milliseconds => "duration, or milliseconds".to_owned(),
+            Self::Seconds => "duration, or seconds".to_owned(),
+            Self::Count(what) => format!("number of {what}"),
+            Self::Bool => "true or false".to_owned(),
+            Self::Choice(names) => names.join(", "),
+        }
+    }
+}

@@ -2,17 +2,37 @@
 
 use std::ffi::OsString;
 use std::process::ExitCode;
+use std::sync::LazyLock;
 
-use clap::{Parser, Subcommand, ValueEnum};
-use metastore_proto::config::{self, Process};
+use clap::builder::PossibleValuesParser;
+use clap::{
+    Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum, ValueHint,
+};
+use clap_complete::Shell;
+use metastore_proto::config::{self, Kind, Process};
 
 use crate::cli::process::{output, refuse};
 
+const PROGRAM: &str = "metastore-sidecar";
+const USAGE: &str = "metastore-sidecar [COMMAND] [FLAGS OF ETCD]";
+const EXAMPLES: &str = "\
+Examples:
+  METASTORE_DATA_DIR=/var/lib/metastore metastore-sidecar
+  metastore-sidecar --config-file /etc/etcd/etcd.yml
+  metastore-sidecar validate --explain --name a --data-dir /var/lib/metastore
+  metastore-sidecar status --watch
+
+Exit codes:
+  0   stopped by SIGTERM or SIGINT
+  64  a wrong flag, variable or file
+  69  the port is in use
+  70  the system refuses threads or signal handlers
+";
+
 /// Without a command, serves the probes and metrics of a metastore core, compacts its history,
-/// and stores its backups.
+/// and stores its backups. Give it the flags, variables or file of that core.
 #[derive(Debug, Parser)]
-#[command(name = "metastore-sidecar", bin_name = "metastore-sidecar", version)]
-#[command(disable_help_subcommand = true, after_help = config::help(Process::Sidecar))]
+#[command(name = PROGRAM, bin_name = PROGRAM, override_usage = USAGE)]
 // An option may be repeated, and its last value counts.
 #[command(args_override_self = true)]
 struct Arguments {
@@ -63,6 +83,13 @@ pub enum Command {
         #[arg(long, value_enum, default_value_t)]
         format: Format,
     },
+    /// Print the script that completes commands and flags in a shell
+    Completions {
+        /// The shell
+        shell: Shell,
+    },
+    /// Print the version, the commit, and the version of etcd that clients are told
+    Version,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -72,9 +99,56 @@ pub enum Format {
     Json,
 }
 
-/// Parses `words`, which begin with the program's name. `None`: no command, so the sidecar serves.
-pub fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Option<Command>, clap::Error> {
-    Arguments::try_parse_from(words).map(|it| it.command)
+/// A command line: etcd's flags, and the command, if there is one.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Invocation {
+    pub flags: Vec<OsString>,
+    /// `None`: the program serves.
+    pub command: Option<Command>,
+}
+
+fn command() -> clap::Command {
+    static VERSION: LazyLock<String> = LazyLock::new(config::version);
+    let after_help = format!("{EXAMPLES}\n{}", config::help(Process::Sidecar));
+    Arguments::command()
+        .version(VERSION.as_str())
+        .term_width(config::HELP_WIDTH)
+        .after_help(after_help)
+}
+
+/// Parses `words`, which begin with the program's name.
+pub fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Invocation, clap::Error> {
+    let mut words = words.into_iter();
+    let program = words.next().unwrap_or_default();
+    let (flags, words) = config::divide(words.collect(), |command, name| match command {
+        "validate" => !["explain", "format", "help", "h"].contains(&name),
+        _ => config::is_flag(name),
+    });
+    let matches = command().try_get_matches_from([program].into_iter().chain(words))?;
+    Ok(Invocation { flags, command: Arguments::from_arg_matches(&matches)?.command })
+}
+
+pub fn version() -> ExitCode {
+    output(&command().render_version())
+}
+
+/// The script that completes the commands, and etcd's flags, in a shell.
+pub fn completions(shell: Shell) -> ExitCode {
+    let flags = || {
+        config::flags().map(|flag| {
+            let arg = Arg::new(flag.name).long(flag.name).help(flag.summary);
+            match flag.kind {
+                Kind::Bool => arg.action(ArgAction::SetTrue),
+                Kind::Path => arg.value_hint(ValueHint::AnyPath),
+                Kind::Choice(names) => arg.value_parser(PossibleValuesParser::new(names)),
+                _ => arg.value_hint(ValueHint::Other),
+            }
+        })
+    };
+    let mut command = command().args(flags()).mut_subcommand("validate", |it| it.args(flags()));
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut command, PROGRAM, &mut script);
+    output(&String::from_utf8_lossy(&script))
 }
 
 /// Prints a usage error on standard error, or the help or the version on standard output.
@@ -89,6 +163,7 @@ mod tests {
 
     fn parsed(line: &str) -> Result<Option<Command>, clap::Error> {
         parse(["sidecar"].into_iter().chain(line.split_whitespace()).map(OsString::from))
+            .map(|it| it.command)
     }
 
     #[test]
@@ -102,6 +177,8 @@ mod tests {
             ("validate --format json", validate(false, Json)),
             ("validate --format=json --explain", validate(true, Json)),
             ("validate --explain --format json --explain --format=text", validate(true, Text)),
+            ("validate --name --format --auto-tls --explain", validate(true, Text)),
+            ("status --data-dir x -w", status(true, Text)),
             ("backup --full", Some(Command::Backup { full: true })),
             ("backups --json", Some(Command::Backups { json: true, format: Text })),
             ("status", status(false, Text)),
@@ -132,8 +209,7 @@ mod tests {
     #[test]
     fn the_first_line_of_an_error_names_the_argument() {
         for (line, expected) in [
-            ("--wrong", "'--wrong'"),
-            ("help", "'help'"),
+            ("wrong", "'wrong'"),
             ("status --explain", "'--explain'"),
             ("validate now", "'now'"),
             ("status --format yaml", "'yaml'"),

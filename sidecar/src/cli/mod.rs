@@ -4,6 +4,7 @@ pub mod arguments;
 pub mod backup;
 pub mod backups;
 pub mod serve;
+pub mod settings;
 pub mod status;
 pub mod validate;
 

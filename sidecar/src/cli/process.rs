@@ -4,8 +4,10 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use metastore_proto::backup::{self, ErrorKind, Repository};
-use metastore_proto::config::{self, Settings, harmless};
+use metastore_proto::config::{Settings, harmless};
 use tokio::runtime::Runtime;
+
+use crate::cli::settings;
 
 /// `EX_USAGE`: the environment or the command line is wrong.
 pub(super) const EXIT_CONFIGURATION: u8 = 64;
@@ -39,7 +41,7 @@ pub(super) fn refuse(text: &str) -> ExitCode {
 pub(super) fn with_repository(
     command: impl FnOnce(&Settings, &Repository) -> backup::Result<String>,
 ) -> ExitCode {
-    let settings = match config::read(std::env::vars_os(), config::read_file) {
+    let settings = match settings::review().into_result() {
         Ok((settings, _)) => settings,
         Err(errors) => {
             return refuse(&errors.iter().map(|it| format!("{it}\n")).collect::<String>());

@@ -1,7 +1,6 @@
 //! `metastore-sidecar` without a command: reads the settings or reports every error in them, and
 //! runs the app until a signal stops it.
 
-use std::env;
 use std::process::ExitCode;
 
 use metastore_proto::config::{self, ConfigError, LogFormat, Review, Settings, Warning};
@@ -11,13 +10,13 @@ use tracing::{error, info, warn};
 use crate::cli::app::telemetry::{self, Verbosity};
 use crate::cli::app::{Start, tasks};
 use crate::cli::process::{EXIT_CONFIGURATION, EXIT_SOFTWARE, EXIT_UNAVAILABLE, refuse, runtime};
+use crate::cli::settings;
 use crate::reload::Warnings;
 use crate::server::listen;
 use crate::validate::report;
 
 pub fn execute() -> ExitCode {
-    let Review { settings, mut errors, warnings } =
-        config::review(env::vars_os(), config::read_file);
+    let Review { settings, mut errors, warnings } = settings::review();
     let (verbosity, _writer) = telemetry::start(&settings.log);
     if !errors.is_empty() {
         // In a pod core does not start after this, and so cannot name a store that is elsewhere.
@@ -91,5 +90,5 @@ async fn run(settings: Settings, of_settings: Vec<Warning>, verbosity: Verbosity
 }
 
 fn read_environment() -> Result<(Settings, Vec<Warning>), Vec<ConfigError>> {
-    config::read(env::vars_os(), config::read_file)
+    settings::review().into_result()
 }

@@ -1,17 +1,15 @@
 //! `metastore-sidecar validate`: checks the settings and the machine, and prints the findings.
 
-use std::env;
 use std::process::ExitCode;
-
-use metastore_proto::config;
 
 use crate::cli::arguments::Format;
 use crate::cli::process::{EXIT_CONFIGURATION, EXIT_SOFTWARE, output, runtime};
+use crate::cli::settings;
 use crate::validate::{print, report};
 
 pub fn execute(explain: bool, format: Format) -> ExitCode {
     let Ok(runtime) = runtime() else { return ExitCode::from(EXIT_SOFTWARE) };
-    let review = config::review(env::vars_os(), config::read_file);
+    let review = settings::review();
     let report = runtime.block_on(report::report(review));
     runtime.shutdown_background();
     let printed = output(&match format {

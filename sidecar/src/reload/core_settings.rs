@@ -3,6 +3,7 @@
 //! effective.
 
 use std::future::pending;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,13 +33,13 @@ pub type ForCore = Arc<[Setting]>;
 /// core reads only at its start.
 pub fn of_core(content: &str) -> ForCore {
     let only_the_file = [("METASTORE_ENV_FILE".into(), "the file".into())];
-    let review = config::review(only_the_file, |_| Ok(content.to_owned()));
+    // Core reads a YAML file itself.
+    let file = |path: &Path| Ok(if path == "the file" { content } else { "" }.to_owned());
+    let review = config::review(only_the_file, file);
     let all = review.settings.effective.iter();
     let given = all.filter(|it| it.source == Source::File && !it.variable.is_secret());
     let of_core = given.filter(|it| it.variable.process.concerns(Process::Core));
-    of_core
-        .map(|it| Setting { name: it.variable.name.to_owned(), text: it.text().to_owned() })
-        .collect()
+    of_core.map(|it| Setting { name: it.name().to_owned(), text: it.text().to_owned() }).collect()
 }
 
 /// The only task that changes the settings of core.

@@ -105,6 +105,8 @@ struct Setting {
     variable: &'static str,
     value: Option<String>,
     source: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    written_as: Option<String>,
     at_run_time: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     meaning: Option<String>,
@@ -116,6 +118,7 @@ impl Setting {
             variable: effective.variable.name,
             value: effective.redacted().as_deref().map(harmless),
             source: effective.source.as_str(),
+            written_as: effective.written_as().as_deref().map(harmless),
             at_run_time: effective.variable.is_at_run_time(),
             meaning: meaning(effective, report),
         }

@@ -42,7 +42,7 @@ fn an_error_of_the_machine_counts_only_while_core_does_not_run() {
 
 #[test]
 fn a_configuration_error_always_counts() {
-    let vars = [("METASTORE_LISTEN_CLIENT_URLS", "nowhere"), ("ETCD_NAME", "x")];
+    let vars = [("METASTORE_LISTEN_CLIENT_URLS", "nowhere"), ("ETCD_DREAMS", "x")];
     let report = combine(reviewed(&vars), machine(), CoreState::Absent);
     // The finding about the default port is left out.
     assert_eq!(counts(&report), (1, 2), "{report:?}");
@@ -59,14 +59,14 @@ async fn the_sidecar_starts_with_the_warnings_that_concern_it() {
         ("METASTORE_ADVERTISE_CLIENT_URLS", "http://a:1"),
         ("METASTORE_BALLAST_BYTES", "0"),
         ("METASTORE_LIVENESS_WINDOW", "5s"),
-        ("ETCD_NAME", "x"),
+        ("ETCD_DREAMS", "x"),
     ];
     let Review { settings, warnings, .. } = reviewed(&vars);
     assert_eq!(warnings.len(), 3);
     let of_machine = at_start(&settings).await.unwrap();
     let text: Vec<_> = Warnings { of_settings: warnings, of_machine }.texts().collect();
     let mentions = |name: &str| text.iter().any(|it| it.starts_with(name));
-    assert!(mentions("METASTORE_LIVENESS_WINDOW") && mentions("ETCD_NAME"), "{text:?}");
+    assert!(mentions("METASTORE_LIVENESS_WINDOW") && mentions("ETCD_DREAMS"), "{text:?}");
     assert!(!mentions("METASTORE_BALLAST_BYTES"), "core warns of it: {text:?}");
 }
 
@@ -98,7 +98,7 @@ async fn a_process_that_listens_on_the_socket_is_a_core() {
 
 #[test]
 fn the_json_has_a_form_that_stays() {
-    let vars = [("METASTORE_LOG_LEVEL", "loud"), ("ETCD_AUTH_TOKEN", "hunter2")];
+    let vars = [("METASTORE_LOG_LEVEL", "loud"), ("ETCD_DISCOVERY_PASSWORD", "hunter2")];
     let core = CoreState::Responding(vec!["slow".to_owned()]);
     let report = combine(reviewed(&vars), machine(), core);
     let json = print::json(&report, true);
@@ -114,7 +114,7 @@ fn the_json_has_a_form_that_stays() {
             "remedy": "write one of error, warn, info, debug, trace",
         }])
     );
-    assert_eq!(json["warnings"][0]["variable"], "ETCD_AUTH_TOKEN");
+    assert_eq!(json["warnings"][0]["variable"], "ETCD_DISCOVERY_PASSWORD");
     assert_eq!(json["warnings"][0]["value"], serde_json::Value::Null);
     assert_eq!(json["core"], serde_json::json!({ "state": "answers", "warnings": ["slow"] }));
     let settings = json["settings"].as_array().unwrap();

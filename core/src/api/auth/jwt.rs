@@ -45,7 +45,7 @@ impl Jwt {
             let (reason, remedy) = error.rsplit_once("; ").unwrap_or((&error, "correct the keys"));
             let [variable, reason, remedy] =
                 ["METASTORE_AUTH_TOKEN", reason, remedy].map(str::to_owned);
-            ConfigError { variable, value: None, reason, remedy }
+            ConfigError::of_name(variable, reason, remedy)
         })?;
         let ttl_s = i64::try_from(settings.ttl.as_secs()).unwrap_or(i64::MAX);
         Ok(Self { method: settings.sign_method, ttl_s, keys })

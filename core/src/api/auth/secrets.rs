@@ -34,6 +34,7 @@ impl Secrets {
 fn password_file(path: &Path) -> Result<Secret, ConfigError> {
     let read = File::open(path).map_err(|error| error.to_string()).and_then(read_password);
     read.map_err(|reason| ConfigError {
+        written_as: None,
         variable: "METASTORE_ROOT_PASSWORD_FILE".to_owned(),
         value: Some(path.display().to_string()),
         reason,

@@ -121,12 +121,14 @@ fn is_public_and_plain(url: &ListenUrl) -> bool {
 }
 
 fn public_without_tls(fields: &Fields, settings: &Settings) -> Option<Warning> {
-    settings.listen.client_urls.iter().any(is_public_and_plain).then(|| {
+    let for_grpc = settings.listen.client_urls.iter().any(is_public_and_plain);
+    let field = if for_grpc { &fields.listen_client_urls } else { &fields.listen_client_http_urls };
+    settings.listen.for_clients().iter().any(is_public_and_plain).then(|| {
         let reason =
             "core serves other hosts without TLS: the network can read and change requests";
         let remedy = "restrict access to the port (a NetworkPolicy or a firewall), or listen on \
                       localhost";
-        fields.listen_client_urls.finding(reason, remedy)
+        field.finding(reason, remedy)
     })
 }
 

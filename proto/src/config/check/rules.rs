@@ -16,9 +16,8 @@ use crate::config::table::{Field, Fields};
 use crate::config::value::ListenUrl;
 use crate::config::value::parse::shown;
 use crate::config::value::urls;
+use crate::socket_path::BYTES_MAX;
 
-/// The longest path of a Unix socket in bytes, without the terminating NUL.
-const SOCKET_PATH_MAX: usize = 107;
 pub(super) const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(50);
 
 type Rule = fn(&Fields, &Settings) -> Vec<ConfigError>;
@@ -26,9 +25,10 @@ type Rule = fn(&Fields, &Settings) -> Vec<ConfigError>;
 /// The errors that concern several variables. `known` names the variables that are invalid.
 pub(crate) fn errors(f: &Fields, settings: &Settings, known: &[String]) -> Vec<ConfigError> {
     // The variables that a rule uses, and the rule.
-    let rules: [(&[&Field], Rule); 11] = [
+    let rules: [(&[&Field], Rule); 12] = [
         (&[&f.initial_cluster, &f.name, &f.initial_advertise_peer_urls], initial_cluster),
-        (&[&f.admin_socket, &f.data_dir], socket_path),
+        (&[&f.admin_socket], socket_path),
+        (&[], one_listener_a_file),
         (&[&f.initial_cluster, &f.initial_advertise_peer_urls], advertised_peers),
         (&[&f.listen_client_urls, &f.auto_tls, &f.client_cert_auth], tls::client_errors),
         (&[&f.listen_peer_urls, &f.peer_auto_tls, &f.peer_client_cert_auth], tls::peer_errors),
@@ -77,19 +77,38 @@ fn pace(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     Vec::new()
 }
 
+/// The socket in the data directory may have any length: `ShortPath` reaches it.
 fn socket_path(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let len = settings.admin.socket.as_os_str().as_bytes().len();
-    if len <= SOCKET_PATH_MAX {
-        return Vec::new();
-    }
-    let limit = format!("a path of at most {SOCKET_PATH_MAX} bytes");
-    vec![if fields.admin_socket.is_given() {
+    when(fields.admin_socket.is_given() && len > BYTES_MAX, || {
         let reason = format!("{len} bytes are too many for the path of a socket");
-        fields.admin_socket.finding(reason, format!("write {limit}"))
-    } else {
-        let reason = format!("the path of the admin socket in it would have {len} bytes");
-        fields.data_dir.finding(reason, format!("set METASTORE_ADMIN_SOCKET to {limit}"))
-    }]
+        fields.admin_socket.finding(reason, format!("write a path of at most {BYTES_MAX} bytes"))
+    })
+}
+
+/// The variables with the listen URLs for clients and for metrics.
+fn listened<'f>(fields: &'f Fields, settings: &'f Settings) -> [(&'f Field, &'f [ListenUrl]); 3] {
+    let listen = &settings.listen;
+    [
+        (&fields.listen_client_urls, &listen.client_urls),
+        (&fields.listen_client_http_urls, &listen.client_http_urls),
+        (&fields.listen_metrics_urls, &listen.metrics_urls),
+    ]
+}
+
+fn one_listener_a_file(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
+    let mut owners = BTreeMap::from([(settings.admin.socket.as_path(), &fields.admin_socket)]);
+    let mut found = Vec::new();
+    for (field, urls) in listened(fields, settings) {
+        for path in urls.iter().filter_map(ListenUrl::socket_path) {
+            let owner = owners.entry(path).or_insert(field).variable.name;
+            if owner != field.variable.name {
+                let reason = format!("{owner} has the same socket");
+                found.push(field.finding(reason, "write another path"));
+            }
+        }
+    }
+    found
 }
 
 /// Other members must be able to connect to this one.
@@ -121,18 +140,24 @@ impl<'f> Listener<'f> {
 
 fn one_listener_a_port(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let listen = &settings.listen;
-    // `http` and `https` with the same host and port are one listener.
-    let is_shared = |url: &ListenUrl| {
-        let is_plain_twin =
-            |it: &ListenUrl| !it.has_tls() && (it.host, it.port) == (url.host, url.port);
-        url.has_tls() && listen.client_urls.iter().any(is_plain_twin)
-    };
-    let clients = listen.client_urls.iter().filter(|url| !is_shared(url));
-    let mut urls: Vec<_> =
-        clients.map(|url| Listener::all(&fields.listen_client_urls, url)).collect();
+    let mut urls = Vec::new();
+    for (field, all) in listened(fields, settings) {
+        // `http` and `https` with the same host and port are one listener.
+        let is_shared = |url: &ListenUrl| {
+            let is_plain_twin =
+                |it: &ListenUrl| !it.has_tls() && (it.host, it.port) == (url.host, url.port);
+            url.has_tls() && all.iter().any(is_plain_twin)
+        };
+        urls.extend(all.iter().filter(|url| !is_shared(url)).map(|url| Listener::all(field, url)));
+    }
     let address = settings.sidecar.listen;
     let sidecar = Listener { field: &fields.sidecar_listen, text: address.to_string(), address };
-    urls.push(vec![sidecar]);
+    // kubeadm serves etcd's metrics on the sidecar's default port, and runs no sidecar.
+    let mut others = listen.metrics_urls.iter().chain(&listen.client_http_urls);
+    let is_replaced = others.any(|url| url.port == address.port());
+    if fields.sidecar_listen.is_given() || !is_replaced {
+        urls.push(vec![sidecar]);
+    }
     if settings.expects_peers() {
         let given = &fields.listen_peer_urls;
         let field = if given.is_given() { given } else { &fields.initial_cluster };

@@ -113,10 +113,7 @@ fn the_admin_socket_must_fit_its_address() {
     let found = errors(&[("METASTORE_ADMIN_SOCKET", &long)]);
     assert!(found[0].reason.starts_with("108 bytes are too many"), "{}", found[0]);
     assert_eq!(found[0].remedy, "write a path of at most 107 bytes");
-    let found = errors(&[("METASTORE_DATA_DIR", &fits)]);
-    assert_eq!(found[0].variable, "METASTORE_DATA_DIR");
-    assert_eq!(found[0].remedy, "set METASTORE_ADMIN_SOCKET to a path of at most 107 bytes");
-    assert_eq!(errors(&[("METASTORE_DATA_DIR", &fits), ("METASTORE_ADMIN_SOCKET", "/s")]), []);
+    assert_eq!(errors(&[("METASTORE_DATA_DIR", &long)]), []);
 }
 
 #[test]

@@ -39,7 +39,25 @@ pub fn wrong_store(settings: &Settings) -> Vec<ConfigError> {
         ),
         ..finding.clone()
     });
-    found.map(|found| left_behind(&found, Some(&meant))).into_iter().chain(empty).collect()
+    let other = suspects.other_data_dir.as_ref().map(|path| absolute(path));
+    let other = other.filter(|path| is_empty && found.is_none() && has_store(path));
+    let found = found.map(|found| left_behind(&found, Some(&meant)));
+    found.into_iter().chain(other.map(|it| elsewhere(settings, &it, &meant))).chain(empty).collect()
+}
+
+/// The settings have moved the data directory from `found`, which has a store, to `meant`.
+fn elsewhere(settings: &Settings, found: &Path, meant: &Path) -> ConfigError {
+    let why = match settings.is_like_etcd() {
+        true => "which core uses without etcd's settings",
+        false => "which core uses with etcd's settings",
+    };
+    let (found, meant) = (shown(found), shown(meant));
+    let reason =
+        format!("core would create an empty store in {meant}, and there is one in {found}, {why}");
+    let remedy = format!(
+        "to use that one, write {DATA_DIR}={found}, or move it; to begin a new one, move it away"
+    );
+    settings.finding(DATA_DIR, reason, remedy)
 }
 
 fn absolute(path: &Path) -> PathBuf {

@@ -5,24 +5,18 @@ use crate::config::effective::{Effective, Source};
 use crate::config::file::syntax;
 use crate::config::finding::Finding;
 use crate::config::settings::Settings;
+use crate::config::table::unknown::UNREAD;
 use crate::config::table::{DATA_DIR, PREFIX};
 use crate::config::variable::Variable;
 
-/// A variable that is not read, and may say where the data is.
+/// A variable that a pod of the chart does not read, and that may say where the data is.
 pub(crate) fn of_unread(name: &str, has_data_dir: bool) -> Option<Finding> {
-    let (reason, remedy) = match name {
-        "ETCD_DATA_DIR" if !has_data_dir => {
-            ("variables of etcd are not read", format!("set {DATA_DIR}"))
-        }
-        "ETCD_CONFIG_FILE" | "METASTORE_CONFIG_FILE" => (
-            "etcd's YAML file is not read, so its data directory and its TLS have no effect",
-            "write its settings as METASTORE_ variables, for example in METASTORE_ENV_FILE, and \
-             remove this one"
-                .to_owned(),
-        ),
+    let remedy = match name {
+        "ETCD_DATA_DIR" if !has_data_dir => format!("set {DATA_DIR}"),
+        "ETCD_CONFIG_FILE" => "write its settings as values of the chart, and remove it".to_owned(),
         _ => return None,
     };
-    Some(Finding::of_name(name, reason, remedy))
+    Some(Finding::of_name(name, UNREAD, remedy))
 }
 
 /// A variable of the process that is one of ours but for its case or its hyphens.
@@ -37,7 +31,8 @@ pub(crate) fn of_spelling(name: &str) -> Option<Finding> {
 pub(crate) fn of_values(settings: &Settings) -> Vec<Finding> {
     let names = [DATA_DIR, "METASTORE_NAME", "METASTORE_INITIAL_CLUSTER_TOKEN"];
     let values = settings.effective.iter().filter(|it| names.contains(&it.variable.name));
-    let own = values.filter_map(|it| {
+    // etcd's default directory would repeat a finding about the name.
+    let own = values.filter(|it| it.source != Source::EtcdDefault).filter_map(|it| {
         let (reason, remedy) = suspicion(it)?;
         Some(settings.finding(it.variable.name, reason, remedy))
     });

@@ -21,9 +21,17 @@ struct Port<'f> {
 
 impl<'f> Port<'f> {
     fn client(f: &'f Fields, settings: &'f Settings) -> Self {
+        let listen = &settings.listen;
+        let sources = [
+            (&f.listen_client_urls, &listen.client_urls),
+            (&f.listen_client_http_urls, &listen.client_http_urls),
+            (&f.listen_metrics_urls, &listen.metrics_urls),
+        ];
+        let with_tls = sources.into_iter().find(|(_, urls)| urls.iter().any(|it| it.has_tls()));
+        let lacks_certificate = !settings.tls.client.has_certificate();
         Self {
             settings: &settings.tls.client,
-            urls: &f.listen_client_urls,
+            urls: with_tls.filter(|_| lacks_certificate).map_or(&f.listen_client_urls, |it| it.0),
             cert: &f.cert_file,
             key: &f.key_file,
             auto: &f.auto_tls,
@@ -57,7 +65,12 @@ impl<'f> Port<'f> {
     fn lacks_certificate(&self) -> Option<Finding> {
         let lacks = self.settings.serves_tls && !self.settings.has_certificate();
         (lacks && !self.key.is_given()).then(|| {
-            let reason = format!("{} has https://, which needs a certificate", name(self.urls));
+            let mut reason = format!("{} has https://, which needs a certificate", name(self.urls));
+            if name(self.urls) == "METASTORE_LISTEN_METRICS_URLS" {
+                // etcd's text, which scripts look for.
+                reason += ": client TLS key/cert (--cert-file, --key-file) must be provided for \
+                           metrics secure url";
+            }
             let remedy = format!("set it and {}, or {}=true", name(self.key), name(self.auto));
             Finding::of_name(name(self.cert), reason, remedy)
         })

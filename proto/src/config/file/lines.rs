@@ -8,7 +8,8 @@ use super::legacy;
 use super::syntax::{self, Line};
 use crate::config::finding::{Finding, Findings};
 use crate::config::shown::without_url_users;
-use crate::config::table::unknown::{self, ETCD_PREFIX};
+use crate::config::table::flags::ETCD_PREFIX;
+use crate::config::table::unknown;
 use crate::config::table::{DATA_DIR, ENV_FILE, PREFIX, TABLE};
 use crate::config::value::parse::{Refusal, refusal};
 use crate::config::value::urls;
@@ -21,6 +22,8 @@ pub(crate) struct Lines {
     pub(crate) variables: BTreeMap<String, (usize, String)>,
     /// Variables of the table whose line is invalid.
     pub(crate) refused: Vec<&'static str>,
+    /// Why the value of a variable of etcd cannot be read. It is an error only if the value counts.
+    pub(crate) unreadable: BTreeMap<String, Finding>,
     /// Why the file may have been meant to set METASTORE_DATA_DIR, and does not.
     pub(crate) lacks_data_dir: Option<Finding>,
     /// See [`legacy::data_dir`].
@@ -78,9 +81,15 @@ pub(crate) fn read(path: &Path, content: io::Result<String>, findings: &mut Find
 
 impl Reader<'_> {
     fn assign(&mut self, number: usize, name: &str, raw: &str) {
+        self.lines.unreadable.remove(name);
         let text = match syntax::value(raw) {
             Ok(text) => text,
             Err(refusal) if name.starts_with(PREFIX) => return self.refuse(number, name, refusal),
+            Err(Refusal { reason, remedy }) if name.starts_with(ETCD_PREFIX) => {
+                let error = self.finding(format!("line {number} ({name}) {reason}"), remedy);
+                self.lines.unreadable.insert(name.to_owned(), error);
+                raw.trim().to_owned()
+            }
             // Another program reads this value, by its own rules.
             Err(_) => raw.trim().to_owned(),
         };
@@ -107,7 +116,7 @@ impl Reader<'_> {
         }
         self.open_list = match name {
             _ if text.ends_with(',') => Some(OpenList::EndsWithComma),
-            "METASTORE_INITIAL_CLUSTER" => Some(OpenList::Members),
+            "METASTORE_INITIAL_CLUSTER" | "ETCD_INITIAL_CLUSTER" => Some(OpenList::Members),
             _ => None,
         };
         let before = self.lines.variables.insert(name.to_owned(), (number, text.clone()));
@@ -122,7 +131,10 @@ impl Reader<'_> {
 
     /// Whether the line is an item of the list before it: `b=http://host-b:2380,` or `write=500`.
     fn continues_list(&self, name: &str, text: &str) -> bool {
-        let is_variable = name.starts_with(PREFIX) || name.ends_with("_URLS") || is_proxy(name);
+        let is_variable = name.starts_with(PREFIX)
+            || name.starts_with(ETCD_PREFIX)
+            || name.ends_with("_URLS")
+            || is_proxy(name);
         let first = text.split(',').next().unwrap_or(text);
         let is_url = || urls::urls(first).is_ok();
         match self.open_list.filter(|_| !is_variable) {

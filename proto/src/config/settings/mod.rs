@@ -2,17 +2,21 @@
 
 pub(super) mod auth;
 pub(super) mod backup;
+pub(super) mod discovery;
+pub(super) mod http;
+pub(super) mod log;
 mod meaning;
 pub(super) mod pod;
 pub(super) mod rates;
 pub(super) mod restore;
 mod sections;
 pub(super) mod sidecar;
+mod spelling;
 pub(super) mod tls;
 pub(super) mod traces;
 
 pub(crate) use sections::TXN_OPS_MAX;
 pub use sections::{
-    AdminSettings, DEFAULT_QUOTA, LimitSettings, ListenSettings, LogSettings, MemberSettings,
-    RaftSettings, RateSettings, Settings, StoreSettings, Suspects, WarningSettings, WatchSettings,
+    AdminSettings, DEFAULT_QUOTA, LimitSettings, ListenSettings, MemberSettings, RaftSettings,
+    RateSettings, Settings, StoreSettings, Suspects, WarningSettings, WatchSettings,
 };

@@ -63,6 +63,10 @@ impl PodSettings {
         if survivor.is_some() && pod.recover_from.is_none() {
             errors.push(fields.recover_from.finding(&no_pod, &example));
         }
+        if fields.discovery_srv.is_given() {
+            let reason = "a pod of a StatefulSet finds the other members by itself";
+            errors.push(fields.discovery_srv.finding(reason, "remove it"));
+        }
         if !fields.initial_cluster.text().is_empty() {
             let reason = "the members are the pods of METASTORE_STATEFUL_SET";
             errors.push(fields.initial_cluster.finding(reason, "remove one of the two variables"));

@@ -5,20 +5,21 @@ use std::time::Duration;
 
 use super::auth::AuthSettings;
 use super::backup::BackupSettings;
+use super::discovery::DiscoverySettings;
+use super::http::HttpSettings;
+use super::log::LogSettings;
 use super::pod::PodSettings;
 use super::rates::{self, Exempt, RateRule};
 use super::sidecar::SidecarSettings;
 use super::tls::TlsSettings;
 use super::traces::TraceSettings;
-use crate::config::effective::{Effective, Source};
+use crate::config::effective::{Effective, Source, Way};
 use crate::config::finding::{ConfigError, Finding};
 use crate::config::shown::shortened;
 use crate::config::table::Fields;
 use crate::config::value::parse;
 use crate::config::value::urls;
-use crate::config::value::{
-    ClusterState, ListedMember, ListenUrl, LogFormat, LogLevel, MetricsDetail, Share,
-};
+use crate::config::value::{ClusterState, ListedMember, ListenUrl, MetricsDetail, Share};
 
 /// The default peer URL, as in etcd.
 const PEER_URL: &str = "http://localhost:2380";
@@ -43,6 +44,7 @@ pub struct Settings {
     /// `None` outside a StatefulSet.
     pub pod: Option<PodSettings>,
     pub listen: ListenSettings,
+    pub http: HttpSettings,
     pub tls: TlsSettings,
     pub raft: RaftSettings,
     pub store: StoreSettings,
@@ -59,9 +61,12 @@ pub struct Settings {
     pub backup: BackupSettings,
     /// The file of METASTORE_ENV_FILE, for a process that watches it for changes.
     pub env_file: Option<PathBuf>,
+    /// etcd's YAML file.
+    pub config_file: Option<PathBuf>,
     /// Every variable with its effective text and where it comes from, in the table's order.
     pub effective: Vec<Effective>,
     pub suspects: Suspects,
+    pub(crate) way: Way,
 }
 
 /// What `check/stores.rs` compares with the disk before core starts.
@@ -73,6 +78,9 @@ pub struct Suspects {
     pub(crate) legacy_data_dir: Option<PathBuf>,
     /// The line that was to set the data directory is invalid.
     pub(crate) is_data_dir_unknown: bool,
+    /// The data directory without etcd's settings, or with etcd's defaults: a store there is the
+    /// one that is meant.
+    pub(crate) other_data_dir: Option<PathBuf>,
 }
 
 /// The name, the ids and the addresses of this member.
@@ -87,6 +95,8 @@ pub struct MemberSettings {
     /// The first members of the cluster, by name: this one, and those that
     /// METASTORE_INITIAL_CLUSTER lists.
     pub cluster: Vec<ListedMember>,
+    /// With it, `cluster` has only this member, and DNS lists the first members.
+    pub discovery: Option<DiscoverySettings>,
     /// Gives clusters with the same URLs different ids.
     pub initial_cluster_token: String,
     pub initial_cluster_state: ClusterState,
@@ -99,6 +109,10 @@ pub struct MemberSettings {
 pub struct ListenSettings {
     /// At least one.
     pub client_urls: Vec<ListenUrl>,
+    /// For HTTP only. If there is one, `client_urls` are for gRPC only.
+    pub client_http_urls: Vec<ListenUrl>,
+    /// For metrics and health only.
+    pub metrics_urls: Vec<ListenUrl>,
     /// For other members. At least one.
     pub peer_urls: Vec<ListenUrl>,
     /// Threads; 0: choose from the cores.
@@ -170,20 +184,20 @@ pub struct WatchSettings {
     pub progress_notify_interval: Duration,
 }
 
-#[derive(Clone, Debug)]
-pub struct LogSettings {
-    pub level: LogLevel,
-    pub format: LogFormat,
-}
-
 /// The socket between core and the sidecar.
 #[derive(Clone, Debug)]
 pub struct AdminSettings {
-    /// At most 107 bytes long.
+    /// It may be too long for a socket's address: use `socket_path`.
     pub socket: PathBuf,
 }
 
 impl Settings {
+    /// Whether the program was started as etcd is: with a flag, or, unless METASTORE_DATA_DIR is
+    /// set, with a YAML file or an `ETCD_` variable.
+    pub fn is_like_etcd(&self) -> bool {
+        self.way != Way::Own
+    }
+
     /// Whether the peer port is open from the start, and not only once a second member is added.
     pub fn expects_peers(&self) -> bool {
         self.member.cluster.len() > 1 || self.pod.is_some()
@@ -209,7 +223,7 @@ impl Settings {
     ) -> Finding {
         let effective = self.effective.iter().find(|it| it.variable.name == variable);
         let value = effective.and_then(Effective::redacted).as_deref().map(shortened);
-        Finding { value, ..Finding::of_name(variable, reason, remedy) }
+        self.respelled(Finding { value, ..Finding::of_name(variable, reason, remedy) })
     }
 
     /// Parses each variable separately. An invalid value is added to `errors`, and replaced by
@@ -217,6 +231,7 @@ impl Settings {
     pub(crate) fn parse(
         fields: &Fields,
         effective: Vec<Effective>,
+        way: Way,
         errors: &mut Vec<ConfigError>,
     ) -> Self {
         let mut listen = ListenSettings::parse(fields, errors);
@@ -227,9 +242,16 @@ impl Settings {
         }
         let settings = Self {
             pod: PodSettings::parse(fields, &member.name, &member.advertise_peer_urls, errors),
-            tls: TlsSettings::parse(fields, &listen.client_urls, &listen.peer_urls, errors),
+            tls: TlsSettings::parse(
+                fields,
+                &listen.for_clients(),
+                &listen.metrics_urls,
+                &listen.peer_urls,
+                errors,
+            ),
             member,
             listen,
+            http: HttpSettings::parse(fields, errors),
             raft: RaftSettings::parse(fields, errors),
             store: StoreSettings::parse(fields, capacity_bytes, errors),
             limits: LimitSettings::parse(fields, errors),
@@ -244,8 +266,10 @@ impl Settings {
             sidecar: SidecarSettings::parse(fields, capacity_bytes, errors),
             backup: BackupSettings::parse(fields, errors),
             env_file: fields.env_file.take_optional(errors, parse::text).map(PathBuf::from),
+            config_file: fields.config_file.take_optional(errors, parse::text).map(PathBuf::from),
             effective,
             suspects: Suspects::default(),
+            way,
         };
         settings.with_computed_defaults()
     }
@@ -293,7 +317,7 @@ impl MemberSettings {
         let me = || ListedMember { name: name.clone(), peer_urls: advertise_peer_urls.clone() };
         let told = fields
             .advertise_client_urls
-            .take_optional(errors, urls::advertised_urls)
+            .take_optional(errors, urls::advertised_client_urls)
             .unwrap_or_else(listened);
         Self {
             // Clients of other members must reach this one, too.
@@ -302,6 +326,7 @@ impl MemberSettings {
                 _ => urls::without_wildcards(told, &advertise_peer_urls),
             },
             cluster: if listed.is_empty() { vec![me()] } else { listed },
+            discovery: DiscoverySettings::parse(fields, errors),
             name: name.clone(),
             data_dir: fields.data_dir.take(errors, parse::text).into(),
             advertise_peer_urls,
@@ -313,12 +338,25 @@ impl MemberSettings {
 }
 
 impl ListenSettings {
+    /// The URLs at which clients reach the data, over gRPC or HTTP.
+    pub fn for_clients(&self) -> Vec<ListenUrl> {
+        [self.client_urls.as_slice(), &self.client_http_urls].concat()
+    }
+
     fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
         Self {
             client_urls: fields.listen_client_urls.take(errors, urls::listen_urls),
+            client_http_urls: fields
+                .listen_client_http_urls
+                .take_optional(errors, urls::listen_urls)
+                .unwrap_or_default(),
+            metrics_urls: fields
+                .listen_metrics_urls
+                .take_optional(errors, urls::listen_urls)
+                .unwrap_or_default(),
             peer_urls: fields
                 .listen_peer_urls
-                .take_optional(errors, urls::listen_urls)
+                .take_optional(errors, urls::listen_peer_urls)
                 .unwrap_or_default(),
             serving_threads: fields.serving_threads.take(errors, parse::count(0..=1024)),
             max_concurrent_streams: match fields
@@ -403,15 +441,6 @@ impl WatchSettings {
                 Duration::ZERO => PROGRESS_INTERVAL,
                 interval => interval.max(PROGRESS_INTERVAL_MIN),
             },
-        }
-    }
-}
-
-impl LogSettings {
-    fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
-        Self {
-            level: fields.log_level.take(errors, LogLevel::parse),
-            format: fields.log_format.take(errors, LogFormat::parse),
         }
     }
 }

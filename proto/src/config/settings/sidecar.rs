@@ -1,4 +1,4 @@
-//! The settings that only the sidecar uses.
+//! The settings of the sidecar. A core without one uses those of compaction.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -50,6 +50,8 @@ pub struct DiskSettings {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CompactionSettings {
     pub auto_compact: bool,
+    /// METASTORE_AUTO_COMPACTION_RETENTION is above 0. Only then does a core compact by itself.
+    pub has_retention: bool,
     /// The number of the newest revisions; at least 1.
     pub keep_revisions: i64,
     /// Revisions that are younger than this; zero: none.
@@ -113,6 +115,7 @@ impl CompactionSettings {
         let is_default = !fields.check_interval.is_given();
         Self {
             auto_compact: fields.auto_compact.take(errors, parse::boolean),
+            has_retention: is_asked,
             keep_revisions: revisions.max(keep_revisions),
             keep_duration: time.max(keep_duration),
             check_interval: match is_asked && is_default {

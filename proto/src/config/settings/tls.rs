@@ -77,6 +77,7 @@ impl TlsSettings {
     pub(crate) fn parse(
         f: &Fields,
         client_urls: &[ListenUrl],
+        metrics_urls: &[ListenUrl],
         peer_urls: &[ListenUrl],
         errors: &mut Vec<ConfigError>,
     ) -> Self {
@@ -88,6 +89,8 @@ impl TlsSettings {
             client_cert_auth: f.client_cert_auth.take(errors, parse::boolean),
             allowed_hostname: list(&f.client_cert_allowed_hostname),
             auto_tls: f.auto_tls.take(errors, parse::boolean) && !f.cert_file.is_given(),
+            // Metrics in plain text give no caller access to the data.
+            serves_tls: client_urls.iter().chain(metrics_urls).any(ListenUrl::has_tls),
             ..PortTlsSettings::listening_on(client_urls)
         };
         let peer = PortTlsSettings {

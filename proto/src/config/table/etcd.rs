@@ -1,5 +1,5 @@
 //! Settings of etcd that metastore does not have, and what becomes of each. The settings that
-//! metastore has are in `variables.rs`. Names are those of etcd 3.7.1 and of Bitnami's image,
+//! metastore has are in `variables.rs`. Names are those of etcd 3.4 to 3.7 and of Bitnami's image,
 //! without their prefix.
 
 use Fate::{Ignored, Missing, Moved};
@@ -20,23 +20,39 @@ pub(crate) enum Fate {
 pub(crate) const SETTINGS: &[(Fate, &str)] = &[
     (
         Missing("there is no discovery service", "list the members in METASTORE_INITIAL_CLUSTER"),
-        "DISCOVERY DISCOVERY_ENDPOINTS DISCOVERY_SRV DISCOVERY_TOKEN",
+        "DISCOVERY DISCOVERY_ENDPOINTS DISCOVERY_TOKEN",
     ),
+    (Missing("there is no proxy mode", "give clients the URLs of the members"), "PROXY"),
     (
-        Moved("METASTORE_SIDECAR_LISTEN", "the sidecar serves metrics and health checks"),
-        "LISTEN_METRICS_URLS",
-    ),
-    (
-        Moved("METASTORE_LISTEN_CLIENT_URLS", "each of its URLs serves both gRPC and HTTP"),
-        "LISTEN_CLIENT_HTTP_URLS",
-    ),
-    (
-        Moved(
-            "METASTORE_ENV_FILE",
-            "etcd's YAML file is not read, only a file of NAME=VALUE lines",
+        Missing(
+            "core would start without the snapshot's data",
+            "run metastore-core restore first, and remove it",
         ),
-        "CONFIG_FILE",
+        "START_FROM_SNAPSHOT",
     ),
+    (Moved("METASTORE_CONFIG_FILE", "only Bitnami's scripts read it"), "CONF_FILE"),
+    (
+        Ignored("only the scripts of Bitnami's image read it"),
+        "BASE_DIR BIN_DIR CLUSTER_DOMAIN CONF_DIR DAEMON_GROUP DAEMON_USER DEFAULT_CONF_DIR \
+         DISABLE_PRESTOP DISABLE_STORE_MEMBER_ID DISASTER_RECOVERY EXTRA_AUTH_FLAGS \
+         INIT_SNAPSHOTS_DIR INIT_SNAPSHOT_FILENAME NEW_MEMBERS_ENV_FILE ON_K8S SNAPSHOTS_DIR \
+         SNAPSHOT_HISTORY_LIMIT TMP_DIR VOLUME_DIR",
+    ),
+    (
+        Ignored("there is no proxy mode"),
+        "PROXY_DIAL_TIMEOUT PROXY_FAILURE_WAIT PROXY_READ_TIMEOUT PROXY_REFRESH_INTERVAL \
+         PROXY_WRITE_TIMEOUT",
+    ),
+    (
+        Ignored("etcd ignores it, too"),
+        "CLUSTER_ACTIVE_SIZE CLUSTER_REMOVE_DELAY CLUSTER_SYNC_INTERVAL CONFIG FORCE \
+         MAX_RESULT_BUFFER MAX_RETRY_ATTEMPTS PEER_ELECTION_TIMEOUT PEER_HEARTBEAT_INTERVAL \
+         RETRY_INTERVAL SNAPSHOT V VERSION VV",
+    ),
+    (Ignored("core runs on each architecture for which it is built"), "UNSUPPORTED_ARCH"),
+    (Ignored("core serves /health from its start"), "WAIT_CLUSTER_READY_TIMEOUT"),
+    (Moved("METASTORE_LOG_OUTPUTS", "etcd 3.4 renamed it"), "LOG_OUTPUT"),
+    (Moved("METASTORE_LOG_LEVEL", "the log has one level"), "LOG_PACKAGE_LEVELS"),
     (Moved("METASTORE_LOG_LEVEL", "debug is one of the levels of the log"), "DEBUG"),
     (
         Ignored("core sets the timeouts of connections between members itself"),
@@ -52,9 +68,9 @@ pub(crate) const SETTINGS: &[(Fate, &str)] = &[
     (Ignored("core always checks the quorum before the members change"), "STRICT_RECONFIG_CHECK"),
     (
         Ignored("the members compare checksums of their data after every 1,024 log entries"),
-        "COMPACT_HASH_CHECK_TIME",
+        "COMPACT_HASH_CHECK_ENABLED COMPACT_HASH_CHECK_TIME INITIAL_CORRUPT_CHECK",
     ),
-    (Ignored("downgrades are not supported yet"), "DOWNGRADE_CHECK_TIME"),
+    (Ignored("there is no version of etcd to downgrade to"), "DOWNGRADE_CHECK_TIME"),
     (
         Ignored("core chooses the time of the first election itself"),
         "INITIAL_ELECTION_TICK_ADVANCE",
@@ -64,7 +80,7 @@ pub(crate) const SETTINGS: &[(Fate, &str)] = &[
         "DISCOVERY_CACERT DISCOVERY_CERT DISCOVERY_DIAL_TIMEOUT DISCOVERY_FALLBACK \
          DISCOVERY_INSECURE_SKIP_TLS_VERIFY DISCOVERY_INSECURE_TRANSPORT DISCOVERY_KEEPALIVE_TIME \
          DISCOVERY_KEEPALIVE_TIMEOUT DISCOVERY_KEY DISCOVERY_PASSWORD DISCOVERY_PROXY \
-         DISCOVERY_REQUEST_TIMEOUT DISCOVERY_SRV_NAME DISCOVERY_USER",
+         DISCOVERY_REQUEST_TIMEOUT DISCOVERY_USER",
     ),
     (
         Ignored("auth is off until a root password is set or a client enables it"),
@@ -75,7 +91,7 @@ pub(crate) const SETTINGS: &[(Fate, &str)] = &[
         "MAX_SNAPSHOTS MAX_WALS SNAPSHOT_COUNT",
     ),
     (Ignored("the log is in the data directory"), "WAL_DIR"),
-    (Ignored("metastore has no v2 store"), "V2_DEPRECATION"),
+    (Ignored("metastore has no v2 store"), "ENABLE_V2 ENABLE_V2V3 V2_DEPRECATION"),
     (
         Ignored("the store is not bbolt"),
         "BACKEND_BATCH_INTERVAL BACKEND_BATCH_LIMIT BACKEND_BBOLT_FREELIST_TYPE \
@@ -93,14 +109,13 @@ pub(crate) const SETTINGS: &[(Fate, &str)] = &[
         Ignored("core chooses the options of its sockets itself"),
         "SOCKET_REUSE_ADDRESS SOCKET_REUSE_PORT",
     ),
-    (Ignored("the JSON gateway is not supported yet"), "CORS ENABLE_GRPC_GATEWAY"),
-    (Ignored("core serves requests for any host name"), "HOST_WHITELIST"),
     (Ignored("core has no profiler"), "ENABLE_PPROF"),
-    (Ignored("metastore has no feature gates"), "FEATURE_GATES"),
     (
-        Ignored("all messages go to standard error"),
-        "DISABLE_LOG_SAMPLING ENABLE_LOG_ROTATION LOGGER LOG_OUTPUTS LOG_ROTATION_CONFIG_JSON",
+        Ignored("metastore has no feature gates"),
+        "ENABLE_LEASE_CHECKPOINT ENABLE_LEASE_CHECKPOINT_PERSIST FEATURE_GATES \
+         STOP_GRPC_SERVICE_ON_DEFRAG TXN_MODE_WRITE_WITH_SHARED_BUFFER",
     ),
+    (Ignored("core has one logger, which does not sample"), "DISABLE_LOG_SAMPLING LOGGER"),
 ];
 
 /// What becomes of the setting with this name, without a prefix.

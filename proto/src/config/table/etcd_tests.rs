@@ -1,10 +1,9 @@
 //! metastore accepts every flag of etcd 3.7.1, with its default and another value that
 //! etcd accepts.
 
-use super::unknown::unread_tls;
 use std::ffi::OsString;
 
-use crate::config::{Variable, review};
+use crate::config::{Input, Variable, review};
 
 /// Flag, default (empty: none), and a second valid value. metastore refuses the second value of the
 /// flags in `REFUSED`.
@@ -147,15 +146,10 @@ fn what_etcd_takes_metastore_takes() {
             assert_eq!(errors, usize::from(refused), "{ours}={text}");
             let is_silent = is_read || refused || text.is_empty();
             assert!(is_silent || warnings == 1, "{ours}={text} has no effect, and no warning");
-            // If metastore reads the `METASTORE_` name, the `ETCD_` name causes only a warning,
-            // unless it says that there is another store, or protects a port.
-            let is_elsewhere =
-                text == other && ["initial-cluster", "initial-cluster-state"].contains(flag);
-            let is_unsafe = is_elsewhere
-                || unread_tls(&etcds, text, false, |_| false).is_some() && !text.is_empty();
-            let (errors, warnings) = tried(&etcds, text);
-            assert_eq!(errors, usize::from(refused && !is_read || is_unsafe), "{etcds}={text}");
-            assert_eq!(errors + warnings, usize::from(!text.is_empty()), "{etcds}={text}");
+            assert_eq!(tried(&etcds, text).0, errors, "{etcds}={text}");
+            let flags = vec![format!("--{flag}={text}").into()];
+            let review = Input { flags, ..Input::default() }.review(|_| Ok(String::new()));
+            assert_eq!(review.errors.len(), errors, "--{flag}={text}");
         }
     }
 }

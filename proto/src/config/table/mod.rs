@@ -2,6 +2,9 @@
 //! names.
 
 pub(super) mod etcd;
+mod field;
+pub(super) mod flags;
+pub(super) mod keys;
 pub(super) mod retired;
 pub(super) mod unknown;
 mod variables;
@@ -9,5 +12,8 @@ mod variables;
 #[cfg(test)]
 mod etcd_tests;
 
+pub(crate) use field::Field;
 pub use variables::TABLE;
-pub(crate) use variables::{DATA_DIR, ENV_FILE, Field, Fields, PREFIX, Texts};
+pub(crate) use variables::{
+    CONFIG_FILE, DATA_DIR, DEFAULT_DATA_DIR, ENV_FILE, Fields, PREFIX, Texts,
+};

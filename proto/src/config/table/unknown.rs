@@ -1,6 +1,7 @@
 //! How to treat a variable with our prefix, or with etcd's, that is not in the table.
 
 use super::etcd::{self, Fate};
+use super::flags::{ETCD_PREFIX, Flag};
 use super::retired;
 use super::variables::{PREFIX, TABLE};
 use crate::config::finding::{ConfigError, Finding, Warning};
@@ -9,8 +10,8 @@ use crate::config::value::parse;
 use crate::config::value::urls;
 use crate::config::variable::Variable;
 
-/// The beginning of all of etcd's variables.
-pub(crate) const ETCD_PREFIX: &str = "ETCD_";
+/// Why a variable of etcd has no effect. The chart has values in their place.
+pub(crate) const UNREAD: &str = "variables of etcd are not read in a pod of the chart";
 /// The prefix of etcd's former experimental flags.
 const EXPERIMENTAL: &str = "EXPERIMENTAL_";
 
@@ -54,7 +55,8 @@ pub(crate) fn classify(name: &str, text: &str) -> Verdict {
         None => name.strip_prefix(PREFIX).unwrap_or(name),
     };
     if let Some(ours) = of_etcd.and_then(|_| Variable::find(&format!("{PREFIX}{setting}"))) {
-        let reason = "variables of etcd are not read";
+        let is_of_etcd = Flag::of_etcd_variable(name).is_some();
+        let reason = if is_of_etcd { UNREAD } else { "etcd has no such variable" };
         return Verdict::Warning(Finding::of_name(name, reason, format!("set {}", ours.name)));
     }
     let (reason, remedy) = match etcd::fate(setting) {
@@ -66,7 +68,11 @@ pub(crate) fn classify(name: &str, text: &str) -> Verdict {
         Some(Fate::Missing(reason, remedy)) => {
             return Verdict::ConfigError(Finding::of_name(name, reason, remedy));
         }
-        None if of_etcd.is_some() => ("metastore has no such setting", "remove it".to_owned()),
+        None if of_etcd.is_some() => {
+            let nearest = Flag::nearest(setting).map(|it| it.with_prefix(ETCD_PREFIX));
+            let remedy = nearest.map(|nearest| format!("did you mean {nearest}?"));
+            ("metastore has no such setting", remedy.unwrap_or_else(|| "remove it".to_owned()))
+        }
         None => {
             let remedy = nearest(name).map(|nearest| format!("did you mean {nearest}?"));
             let remedy = remedy.unwrap_or_else(|| "remove it".to_owned());
@@ -91,7 +97,7 @@ pub(crate) fn other_store(
         _ => false,
     };
     let ours = format!("{PREFIX}{setting}");
-    let reason = "variables of etcd are not read, so core could create an empty store of its own";
+    let reason = format!("{UNREAD}, so core could create an empty store of its own");
     (is_elsewhere && !is_set(&ours)).then(|| Finding::of_name(name, reason, format!("set {ours}")))
 }
 
@@ -107,7 +113,7 @@ pub(crate) fn unread_password(name: &str, is_set: impl Fn(&str) -> bool) -> Opti
         let remedy = format!("write {}=VALUE or {}=PATH", ours(""), ours("_FILE"));
         return Some(Finding::of_name(beginning, "there is no such variable", remedy));
     }
-    let reason = "variables of etcd are not read, so every client could read and write all keys";
+    let reason = format!("{UNREAD}, so every client could read and write all keys");
     (!is_set(&ours("")) && !is_set(&ours("_FILE")))
         .then(|| Finding::of_name(name, reason, format!("set {}", ours(rest))))
 }
@@ -127,7 +133,7 @@ pub(crate) fn unread_tls(
     let guards =
         GUARDS.iter().any(|end| setting.ends_with(end)) || setting.contains("CERT_ALLOWED");
     let is_on = parse::boolean(text) != Ok(false) && (has_peers || !setting.starts_with("PEER_"));
-    let reason = "variables of etcd are not read, so the port would lack this protection";
+    let reason = format!("{UNREAD}, so the port would lack this protection");
     (guards && is_on && !is_set(ours))
         .then(|| Finding::of_name(name, reason, format!("set {ours}")))
 }

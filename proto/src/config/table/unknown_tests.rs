@@ -114,10 +114,10 @@ fn both_prefixes_are_treated_alike() {
 #[test]
 fn a_variable_of_etcd_is_a_warning_that_names_ours() {
     for (name, expected) in [
-        ("ETCD_NAME", "variables of etcd are not read; set METASTORE_NAME"),
+        ("ETCD_NAME", "variables of etcd are not read in a pod of the chart; set METASTORE_NAME"),
         (
             "ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL",
-            "variables of etcd are not read; set METASTORE_WATCH_PROGRESS_NOTIFY_INTERVAL",
+            "variables of etcd are not read in a pod of the chart; set METASTORE_WATCH_PROGRESS_NOTIFY_INTERVAL",
         ),
         ("ETCD_DREAMS", "metastore has no such setting; remove it"),
     ] {

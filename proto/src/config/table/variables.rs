@@ -2,13 +2,9 @@
 //!
 //! Names after the prefix are etcd's flag names where etcd has the same setting.
 
-use std::fmt;
-
 use serde::Deserialize;
 
-use crate::config::finding::{ConfigError, Finding};
-use crate::config::shown::{shortened, without_users};
-use crate::config::value::parse::{Parsed, Refusal};
+use super::field::{Field, variables};
 use crate::config::value::{
     ClusterState, CompactionMode, LogFormat, LogLevel, MetricsDetail, ReadinessMode,
 };
@@ -17,6 +13,8 @@ use crate::config::variable::{Kind, Process, Variable};
 /// The beginning of all our variables.
 pub(crate) const PREFIX: &str = "METASTORE_";
 pub(crate) const DATA_DIR: &str = "METASTORE_DATA_DIR";
+pub(crate) const DEFAULT_DATA_DIR: &str = "METASTORE_DEFAULT_DATA_DIR";
+pub(crate) const CONFIG_FILE: &str = "METASTORE_CONFIG_FILE";
 pub(crate) const ENV_FILE: &str = "METASTORE_ENV_FILE";
 
 /// The variables that a process reloads: when METASTORE_ENV_FILE has changed, or on SIGHUP.
@@ -64,110 +62,6 @@ impl Variable {
     }
 }
 
-/// A variable with the text that was given for it.
-pub(crate) struct Field {
-    pub(crate) variable: Variable,
-    text: Option<String>,
-}
-
-impl fmt::Debug for Field {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = self.text.as_deref().map(|text| without_users(&self.variable, text));
-        f.debug_struct("Field").field("variable", &self.variable).field("text", &text).finish()
-    }
-}
-
-impl Field {
-    /// The given text or the default.
-    pub(crate) fn text(&self) -> &str {
-        self.text.as_deref().unwrap_or(self.variable.default)
-    }
-
-    /// Whether it was set.
-    pub(crate) fn is_given(&self) -> bool {
-        self.text.is_some()
-    }
-
-    /// Parses the value. If it is invalid, records the error and returns the default, so that the
-    /// remaining variables are checked too.
-    pub(crate) fn take<T>(
-        &self,
-        errors: &mut Vec<ConfigError>,
-        parse: impl Fn(&str) -> Parsed<T>,
-    ) -> T {
-        parse(self.text()).unwrap_or_else(|refusal| {
-            errors.push(self.refused(refusal));
-            parse(self.variable.default).expect("the defaults of the table are valid (tested)")
-        })
-    }
-
-    /// The value, or `None` where the text is empty or invalid.
-    pub(crate) fn take_optional<T>(
-        &self,
-        errors: &mut Vec<ConfigError>,
-        parse: impl Fn(&str) -> Parsed<T>,
-    ) -> Option<T> {
-        if self.text().is_empty() {
-            return None;
-        }
-        parse(self.text()).map_err(|refusal| errors.push(self.refused(refusal))).ok()
-    }
-
-    fn refused(&self, refusal: Refusal) -> ConfigError {
-        self.finding(refusal.reason, refusal.remedy)
-    }
-
-    /// An error or a warning about this variable, with the effective value.
-    pub(crate) fn finding(&self, reason: impl Into<String>, remedy: impl Into<String>) -> Finding {
-        let value = shortened(&without_users(&self.variable, self.text()));
-        Finding {
-            variable: self.variable.name.to_owned(),
-            value: (!self.variable.is_secret()).then_some(value),
-            reason: reason.into(),
-            remedy: remedy.into(),
-        }
-    }
-}
-
-/// Makes [`TABLE`], [`Texts`] and [`Fields`] from one row per variable. A field's name is the
-/// variable's name in lower case, without the prefix: `envy` matches them that way.
-macro_rules! variables {
-    ( $(
-        $field:ident $name:literal $process:ident $kind:ident $(($about:expr))? = $default:literal
-        $sentence:literal
-    )+ ) => {
-        /// Every variable, in the order of the documentation.
-        pub static TABLE: &[Variable] = &[ $( Fields::$field($name), )+ ];
-
-        /// The struct that `envy` fills. The fields are strings, because with typed fields `envy`
-        /// would stop at the first invalid value.
-        #[derive(Default, Deserialize)]
-        pub(crate) struct Texts { $( $field: Option<String>, )+ }
-
-        /// All variables with their texts.
-        #[derive(Debug)]
-        pub(crate) struct Fields { $( pub(crate) $field: Field, )+ }
-
-        impl Fields {
-            $( const fn $field(name: &'static str) -> Variable {
-                Variable {
-                    name,
-                    process: Process::$process,
-                    kind: Kind::$kind $(($about))?,
-                    default: $default,
-                    sentence: $sentence,
-                }
-            } )+
-        }
-
-        impl From<Texts> for Fields {
-            fn from(texts: Texts) -> Self {
-                Self { $( $field: Field { variable: Self::$field($name), text: texts.$field }, )+ }
-            }
-        }
-    };
-}
-
 variables! {
     name "METASTORE_NAME" Both Text = "default"
     "The name of the member, as clients list it. It has no comma, equals sign or control character."
@@ -178,9 +72,18 @@ variables! {
     env_file "METASTORE_ENV_FILE" Both Path = ""
     "A file of `NAME=VALUE` lines with more variables, of at most 1MiB. The process environment overrides it."
 
+    config_file "METASTORE_CONFIG_FILE" Both Path = ""
+    "A YAML file as etcd reads it, of at most 1MiB. With it, other flags and `ETCD_` variables have no effect."
+
+    default_data_dir "METASTORE_DEFAULT_DATA_DIR" Both Path = ""
+    "For images and units: the data directory if no flag, variable or file names one."
+
+    default_listen_client_urls "METASTORE_DEFAULT_LISTEN_CLIENT_URLS" Core Urls = ""
+    "For images: where core serves clients if no variable says it. With flags or a YAML file it has no effect."
+
     admin_socket "METASTORE_ADMIN_SOCKET" Both Path = ""
     "The Unix socket between core and the sidecar; its path has at most 107 bytes. Empty: \
-    `admin.sock` in the data directory."
+    `admin.sock` in the data directory, whose path may be longer."
 
     disk_capacity_bytes "METASTORE_DISK_CAPACITY_BYTES" Both Bytes = "0"
     "How much of the file system this member may use, if other programs use it too (a directory of \
@@ -192,9 +95,29 @@ variables! {
     log_format "METASTORE_LOG_FORMAT" Both Choice(LogFormat::NAMES) = "text"
     "How a log line is written. etcd's `console` means `text`."
 
+    log_outputs "METASTORE_LOG_OUTPUTS" Core Text = "default"
+    "Where core logs, separated by commas: `stderr` (or `default`), `stdout`, `systemd/journal`, or the path of a \
+    file, to which it appends."
+
+    enable_log_rotation "METASTORE_ENABLE_LOG_ROTATION" Core Bool = "false"
+    "Whether core rotates the file of METASTORE_LOG_OUTPUTS, which must name exactly one."
+
+    log_rotation_config_json "METASTORE_LOG_ROTATION_CONFIG_JSON" Core Text = ""
+    "How the file is rotated, as a JSON object: `maxsize` in MiB (100), `maxage` in days and `maxbackups` in files \
+    (0: no limit), and `compress` (false)."
+
     listen_client_urls "METASTORE_LISTEN_CLIENT_URLS" Core Urls = "http://localhost:2379"
     "Where core serves clients, over gRPC and HTTP: IP addresses, or `localhost`, which means both \
-    127.0.0.1 and ::1. `https://` serves TLS, and may share its host and port with `http://`."
+    127.0.0.1 and ::1. `https://` serves TLS, and may share its host and port with `http://`. \
+    `unix://PATH` is a Unix socket, and `unixs://PATH` one with TLS."
+
+    listen_client_http_urls "METASTORE_LISTEN_CLIENT_HTTP_URLS" Core Urls = ""
+    "Where core serves only HTTP: the JSON gateway, metrics and health. If it is set, \
+    METASTORE_LISTEN_CLIENT_URLS serve only gRPC."
+
+    listen_metrics_urls "METASTORE_LISTEN_METRICS_URLS" Core Urls = ""
+    "Where core also serves `/metrics`, `/health`, `/livez` and `/readyz`, and nothing else. `https://` has the \
+    TLS settings of clients."
 
     advertise_client_urls "METASTORE_ADVERTISE_CLIENT_URLS" Core Urls = ""
     "The URLs that core tells its clients to use. Empty: the \
@@ -218,6 +141,13 @@ variables! {
     initial_cluster_state "METASTORE_INITIAL_CLUSTER_STATE" Core Choice(ClusterState::NAMES) = "new"
     "What core does if the data directory is empty: with `new` it finds out by itself whether the listed \
     members bootstrap a cluster or have one. With `existing` it never bootstraps one."
+
+    discovery_srv "METASTORE_DISCOVERY_SRV" Core Text = ""
+    "A DNS domain whose SRV records `_etcd-server-ssl._tcp` and `_etcd-server._tcp` list the members, instead of \
+    METASTORE_INITIAL_CLUSTER. Core looks them up only while it has no data."
+
+    discovery_srv_name "METASTORE_DISCOVERY_SRV_NAME" Core Text = ""
+    "A suffix for these records, for several clusters in one domain: `a` means `_etcd-server-a._tcp`."
 
     force_new_cluster "METASTORE_FORCE_NEW_CLUSTER" Core Bool = "false"
     "For one start, when a majority of the members is lost for good: this member becomes the only one, with the data \
@@ -372,6 +302,15 @@ variables! {
     max_concurrent_streams "METASTORE_MAX_CONCURRENT_STREAMS" Core Count("streams") = "4294967295"
     "The most requests and streams that one connection may have open. 0: no limit."
 
+    enable_grpc_gateway "METASTORE_ENABLE_GRPC_GATEWAY" Core Bool = "true"
+    "Whether core serves its API as JSON too, below `/v3/`."
+
+    cors "METASTORE_CORS" Core Text = "*"
+    "The origins of web pages that may call core, separated by commas, as in `https://ui.example`. `*`: all."
+
+    host_whitelist "METASTORE_HOST_WHITELIST" Core Text = "*"
+    "The names and addresses that HTTP requests without TLS may have in `Host`, separated by commas. `*`: all."
+
     serving_threads "METASTORE_SERVING_THREADS" Core Count("threads") = "0"
     "Threads that serve clients. 0: chosen from the number of processors."
 
@@ -485,13 +424,14 @@ variables! {
     "How much of the newest history stays readable after a compaction, even if it has more revisions \
     than that. 0: no time."
 
-    auto_compaction_mode "METASTORE_AUTO_COMPACTION_MODE" Sidecar Choice(CompactionMode::NAMES) = "periodic"
+    auto_compaction_mode "METASTORE_AUTO_COMPACTION_MODE" Both Choice(CompactionMode::NAMES) = "periodic"
     "What `METASTORE_AUTO_COMPACTION_RETENTION` counts, as in etcd: time (`periodic`) or revisions."
 
-    auto_compaction_retention "METASTORE_AUTO_COMPACTION_RETENTION" Sidecar Text = ""
+    auto_compaction_retention "METASTORE_AUTO_COMPACTION_RETENTION" Both Text = ""
     "History that stays readable after a compaction, written as for etcd: hours or a duration, or a \
     number of revisions. It replaces the default of `METASTORE_KEEP_REVISIONS`; if both are set, the \
-    one that keeps more counts. Empty or 0: not used."
+    one that keeps more counts. With it, a core without a sidecar compacts by itself, by all variables of \
+    compaction. Empty or 0: not used."
 
     check_interval "METASTORE_CHECK_INTERVAL" Sidecar Duration = "1h"
     "How often the sidecar checks whether to compact, with up to a tenth added at random. The default \
@@ -525,36 +465,5 @@ variables! {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_variable_is_found_by_envy_under_its_own_name() {
-        for row in TABLE {
-            let texts: Texts = envy::prefixed(PREFIX)
-                .from_iter([(row.name.to_owned(), "a marker".to_owned())])
-                .unwrap();
-            let debug = format!("{:?}", Fields::from(texts));
-            let field = row.name.trim_start_matches(PREFIX).to_lowercase();
-            let text = without_users(row, "a marker");
-            let expected = format!("{field}: Field {{ variable: {row:?}, text: Some({text:?}) }}");
-            assert!(debug.contains(&expected), "{field}");
-        }
-    }
-
-    #[test]
-    fn names_are_unique_and_upper_case() {
-        for (at, row) in TABLE.iter().enumerate() {
-            assert_eq!(row.name, row.name.to_uppercase());
-            assert!(row.name.starts_with(PREFIX));
-            assert!(!TABLE[..at].iter().any(|other| other.name == row.name), "{}", row.name);
-        }
-    }
-
-    #[test]
-    fn what_may_change_at_run_time_exists() {
-        for name in AT_RUN_TIME {
-            assert!(Variable::find(name).is_some(), "{name}");
-        }
-    }
-}
+#[path = "variables_tests.rs"]
+mod tests;

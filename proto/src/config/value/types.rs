@@ -1,13 +1,14 @@
 //! Values that are more than a number or a text.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::Path;
 
 use super::parse::{self, Parsed, refusal};
 
 /// An address to listen on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenUrl {
-    /// Normalised: `http://host:port`, or with `https`.
+    /// Normalised: `http://host:port` or `unix://path`, or with `https` or `unixs`.
     pub text: String,
     pub host: ListenHost,
     /// 0: the system chooses.
@@ -19,12 +20,21 @@ pub enum ListenHost {
     /// Both loopback addresses, as far as the machine has them.
     Localhost,
     Ip(IpAddr),
+    /// A Unix socket. It has no port.
+    Unix,
 }
 
 impl ListenUrl {
     /// Whether TLS is asked for.
     pub fn has_tls(&self) -> bool {
-        self.text.starts_with("https://")
+        self.text.starts_with("https://") || self.text.starts_with("unixs://")
+    }
+
+    /// The file of a Unix socket. As in etcd, `unix://name:1` is the file `name:1` in the working
+    /// directory.
+    pub fn socket_path(&self) -> Option<&Path> {
+        let (_scheme, path) = self.text.split_once("://")?;
+        (self.host == ListenHost::Unix).then(|| Path::new(path))
     }
 
     /// The addresses to bind, IPv4 first. Of two, one may be missing on the machine.
@@ -32,6 +42,7 @@ impl ListenUrl {
         let hosts = match self.host {
             ListenHost::Localhost => vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()],
             ListenHost::Ip(ip) => vec![ip],
+            ListenHost::Unix => Vec::new(),
         };
         hosts.into_iter().map(|host| SocketAddr::new(host, self.port)).collect()
     }

@@ -5,10 +5,20 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use super::parse::{Parsed, refusal};
 use super::types::{ListedMember, ListenHost, ListenUrl};
+use crate::socket_path;
 
 /// URLs that core tells others, as etcd prints them: without a trailing slash, sorted, each once.
 pub(crate) fn advertised_urls(text: &str) -> Parsed<Vec<String>> {
-    let mut urls: Vec<_> = urls(text)?.into_iter().map(|url| url.text).collect();
+    advertised(text, |item| Ok(url(item)?.text))
+}
+
+/// Like [`advertised_urls`], with Unix sockets.
+pub(crate) fn advertised_client_urls(text: &str) -> Parsed<Vec<String>> {
+    advertised(text, |item| if is_unix(item) { unix_url(item) } else { Ok(url(item)?.text) })
+}
+
+fn advertised(text: &str, parse: impl Fn(&str) -> Parsed<String>) -> Parsed<Vec<String>> {
+    let mut urls = each(text, parse)?;
     urls.sort();
     urls.dedup();
     Ok(urls)
@@ -30,10 +40,38 @@ pub(crate) fn listen_urls(text: &str) -> Parsed<Vec<ListenUrl>> {
     Ok(urls)
 }
 
+/// Like [`listen_urls`], with only those Unix sockets that members can call.
+pub(crate) fn listen_peer_urls(text: &str) -> Parsed<Vec<ListenUrl>> {
+    urls(text).and_then(|_callable| listen_urls(text))
+}
+
+fn is_unix(text: &str) -> bool {
+    let scheme = text.split_once(':').map_or("", |(scheme, _)| scheme);
+    ["unix", "unixs"].iter().any(|it| scheme.eq_ignore_ascii_case(it))
+}
+
+/// `unix://path` or `unixs://path`, normalised.
+fn unix_url(text: &str) -> Parsed<String> {
+    let remedy = "write for example unix:///run/metastore/client.sock";
+    let is_file =
+        |path: &str| !(path.is_empty() || path.ends_with('/') || path.contains(char::is_control));
+    let Some((scheme, path)) = text.split_once("://").filter(|(it, _)| !it.contains(':')) else {
+        return Err(refusal("not the URL of a Unix socket", remedy));
+    };
+    if !is_file(path) {
+        return Err(refusal("the URL of a Unix socket must name a file", remedy));
+    }
+    if path.len() > socket_path::BYTES_MAX {
+        let reason = format!("{} bytes are too many for the path of a socket", path.len());
+        let remedy = format!("write a path of at most {} bytes", socket_path::BYTES_MAX);
+        return Err(refusal(reason, remedy));
+    }
+    Ok(format!("{}://{path}", scheme.to_ascii_lowercase()))
+}
+
 fn listen_url(text: &str) -> Parsed<ListenUrl> {
-    if text.starts_with("unix") {
-        let reason = "core listens on TCP only, not on a Unix socket";
-        return Err(refusal(reason, "write http://localhost:PORT, which only this host reaches"));
+    if is_unix(text) {
+        return Ok(ListenUrl { text: unix_url(text)?, host: ListenHost::Unix, port: 0 });
     }
     let url = url(text)?;
     let host = match url.host.parse::<IpAddr>() {
@@ -102,6 +140,10 @@ pub(crate) fn moved_to_tls(
 pub(crate) fn listened_for_peers(advertised: &[String]) -> Vec<ListenUrl> {
     let mut listened: Vec<ListenUrl> = Vec::new();
     for url in advertised.iter().filter_map(|text| url(text).ok()) {
+        if is_unix(&url.text) {
+            listened.push(ListenUrl { text: url.text, host: ListenHost::Unix, port: 0 });
+            continue;
+        }
         let (host, name) = match url.host.parse::<IpAddr>() {
             Ok(ip @ IpAddr::V6(_)) => (ListenHost::Ip(ip), format!("[{ip}]")),
             Ok(ip) => (ListenHost::Ip(ip), url.host),
@@ -121,7 +163,8 @@ pub(crate) fn listened_for_peers(advertised: &[String]) -> Vec<ListenUrl> {
 /// Whether only programs on the same host reach this URL.
 pub(crate) fn is_local(text: &str) -> bool {
     let is_loopback = |host: &str| host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-    url(text).is_ok_and(|it| it.host.eq_ignore_ascii_case("localhost") || is_loopback(&it.host))
+    let is_own = |it: Url| it.host.eq_ignore_ascii_case("localhost") || is_loopback(&it.host);
+    is_unix(text) || url(text).is_ok_and(is_own)
 }
 
 /// Why others cannot connect to an advertised URL. `None` unless it has a wildcard address or port
@@ -136,7 +179,7 @@ pub(crate) fn unreachable(text: &str) -> Option<String> {
 /// Replaces a wildcard address (`0.0.0.0`, `[::]`) in each URL with the host of the first peer URL,
 /// so that clients can connect to it.
 pub(crate) fn without_wildcards(listened: Vec<String>, peer_urls: &[String]) -> Vec<String> {
-    let authority = peer_urls.first().and_then(|text| text.split_once("://"));
+    let authority = peer_urls.iter().find(|it| !is_unix(it)).and_then(|it| it.split_once("://"));
     let Some((host, _)) = authority.and_then(|(_, authority)| authority.rsplit_once(':')) else {
         return listened;
     };
@@ -174,6 +217,9 @@ pub(crate) struct Url {
 fn url(text: &str) -> Parsed<Url> {
     let refused =
         || refusal("not the URL of a host and a port", "write for example http://localhost:2379");
+    if is_unix(text) {
+        return unix_peer_url(text);
+    }
     if text.contains('@') {
         let reason = "a URL with a user or a password";
         return Err(refusal(reason, "write http://host:port"));
@@ -193,6 +239,17 @@ fn url(text: &str) -> Parsed<Url> {
         None => return Err(refused()),
     };
     Ok(Url { host: bare.to_owned(), port, text: format!("{scheme}://{host}:{port}") })
+}
+
+/// As in etcd, members name a Unix socket like a host and a port.
+fn unix_peer_url(text: &str) -> Parsed<Url> {
+    let name = text.strip_prefix("unix://").filter(|name| !name.ends_with('/'));
+    let parsed = name.and_then(|name| url(&format!("http://{name}")).ok());
+    parsed.map(|it| Url { text: text.to_owned(), ..it }).ok_or_else(|| {
+        let reason =
+            "a member's Unix socket is a file NAME:NUMBER in the working directory, without TLS";
+        refusal(reason, "write for example unix://member-a:2380, or http://localhost:2380")
+    })
 }
 
 fn ipv6(opened: &str) -> Option<&str> {

@@ -20,7 +20,6 @@ fn a_url_that_is_not_a_host_and_a_port_is_refused() {
         "http://[a]:1",
         "http://[::1",
         "http://a b:1",
-        "unix:///tmp/socket:1",
     ];
     for text in bad {
         assert!(
@@ -36,8 +35,29 @@ fn core_listens_on_tcp_with_or_without_tls() {
     assert_eq!(advertised_urls("HTTPS://a:2/,http://a:1").unwrap(), ["http://a:1", "https://a:2"]);
     let both = listen_urls("http://127.0.0.1:1,https://127.0.0.1:1").unwrap();
     assert_eq!(both.iter().map(|url| url.has_tls()).collect::<Vec<_>>(), [false, true]);
-    let refused = listen_urls("unix:///run/etcd.sock").unwrap_err();
-    assert!(refused.reason.starts_with("core listens on TCP only"), "{refused:?}");
+}
+
+#[test]
+fn a_unix_socket_is_a_path_and_for_members_a_name_and_a_number() {
+    let urls = listen_urls("UNIX:///run/E.sock,unixs://name:1").unwrap();
+    let parsed: Vec<_> = urls.iter().map(|it| (it.socket_path().unwrap(), it.has_tls())).collect();
+    assert_eq!(parsed, [("/run/E.sock".as_ref(), false), ("name:1".as_ref(), true)]);
+    assert_eq!(
+        advertised_client_urls("unix:///a,http://a:1").unwrap(),
+        ["http://a:1", "unix:///a"]
+    );
+    for text in ["unix://", "unix:a", "unix:///run/", &format!("unix://{}", "x".repeat(108))] {
+        assert!(listen_urls(text).is_err(), "{text}");
+    }
+    assert_eq!(
+        listened_for_peers(&["unix://a:1".to_owned()]),
+        listen_peer_urls("unix://a:1").unwrap()
+    );
+    for text in ["unix:///run/a.sock", "unixs://a:1"] {
+        for refused in [listen_peer_urls(text).unwrap_err(), advertised_urls(text).unwrap_err()] {
+            assert!(refused.reason.contains("NAME:NUMBER"), "{refused:?}");
+        }
+    }
 }
 
 #[test]

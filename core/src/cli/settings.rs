@@ -1,0 +1,19 @@
+//! The settings of this process: its flags, its environment and the files that they name.
+
+use std::ffi::OsString;
+use std::sync::OnceLock;
+
+use metastore_proto::config::{self, Input, Review};
+
+static FLAGS: OnceLock<Vec<OsString>> = OnceLock::new();
+
+/// Keeps etcd's flags of the command line, for the start and for each reload.
+pub(crate) fn keep_flags(flags: Vec<OsString>) {
+    FLAGS.get_or_init(|| flags);
+}
+
+/// `lines` replace the settings file.
+pub(crate) fn review(lines: Option<Vec<(String, String)>>) -> Review {
+    let flags = FLAGS.get().cloned().unwrap_or_default();
+    Input { flags, vars: std::env::vars_os().collect(), lines }.review(config::read_file)
+}

@@ -1,0 +1,109 @@
+//! A YAML document as a tree with line numbers. Scalars stay text, so `name: 007` keeps its zeros.
+//! An alias shares the node of its anchor, and counts with that node's whole size.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle, StrInput};
+
+/// The size of a document with its aliases expanded: its text, and [`NODE_BYTES`] for each node.
+const BYTES_MAX: usize = 2 << 20;
+const NODE_BYTES: usize = 256;
+/// etcd's own settings have three levels.
+const DEPTH_MAX: usize = 16;
+
+pub(super) struct Node {
+    pub(super) line: usize,
+    pub(super) value: Value,
+}
+
+pub(super) enum Value {
+    Null,
+    Scalar(String),
+    List(Vec<Rc<Node>>),
+    /// Keys and values, in the order of the file.
+    Map(Vec<(Rc<Node>, Rc<Node>)>),
+}
+
+/// Why a text is no document.
+pub(super) struct Malformed {
+    pub(super) line: usize,
+    pub(super) reason: String,
+}
+
+/// The first document of the text; `None` if it has none.
+pub(super) fn parse(text: &str) -> Result<Option<Rc<Node>>, Malformed> {
+    let parser = Parser::new_from_str(text.strip_prefix('\u{feff}').unwrap_or(text));
+    Builder { parser, anchors: BTreeMap::new(), bytes: 0 }.node(0)
+}
+
+struct Builder<'t> {
+    parser: Parser<'t, StrInput<'t>>,
+    /// Each finished node that has an anchor, with its expanded size.
+    anchors: BTreeMap<usize, (Rc<Node>, usize)>,
+    bytes: usize,
+}
+
+impl<'t> Builder<'t> {
+    /// The next node; `None` at the end of a list, a map or the text.
+    fn node(&mut self, depth: usize) -> Result<Option<Rc<Node>>, Malformed> {
+        let Some((event, line)) = self.event()? else { return Ok(None) };
+        let malformed = |reason: &str| Malformed { line, reason: reason.to_owned() };
+        if depth > DEPTH_MAX {
+            return Err(malformed("it has more than 16 levels"));
+        }
+        let before = self.bytes;
+        let (value, anchor) = match event {
+            Event::Alias { anchor_id, .. } => {
+                let anchored = self.anchors.get(&anchor_id).cloned();
+                let (node, bytes) =
+                    anchored.ok_or_else(|| malformed("an alias contains itself"))?;
+                return self.count(bytes, line).map(|()| Some(node));
+            }
+            Event::Scalar { value, style, anchor_id, .. } => {
+                self.count(value.len(), line)?;
+                let is_null = matches!(style, ScalarStyle::Plain { .. })
+                    && matches!(&*value, "" | "~" | "null" | "Null" | "NULL");
+                (if is_null { Value::Null } else { Value::Scalar(value.into_owned()) }, anchor_id)
+            }
+            Event::SequenceStart { anchor_id, .. } => (Value::List(self.items(depth)?), anchor_id),
+            Event::MappingStart { anchor_id, .. } => {
+                let mut items = self.items(depth)?.into_iter();
+                let pairs = std::iter::from_fn(|| items.next().zip(items.next()));
+                (Value::Map(pairs.collect()), anchor_id)
+            }
+            _ => return Ok(None),
+        };
+        self.count(NODE_BYTES, line)?;
+        let node = Rc::new(Node { line, value });
+        // The parser gives a node without an anchor the id 0.
+        if anchor > 0 {
+            self.anchors.insert(anchor, (Rc::clone(&node), self.bytes - before));
+        }
+        Ok(Some(node))
+    }
+
+    fn items(&mut self, depth: usize) -> Result<Vec<Rc<Node>>, Malformed> {
+        std::iter::from_fn(|| self.node(depth + 1).transpose()).collect()
+    }
+
+    /// The next event that begins or ends a node, and its line.
+    fn event(&mut self) -> Result<Option<(Event<'t>, usize)>, Malformed> {
+        for event in self.parser.by_ref() {
+            let (event, span) = event
+                .map_err(|error| Malformed { line: error.marker().line(), reason: error.info() })?;
+            if event.is_node()
+                || matches!(event, Event::SequenceEnd { .. } | Event::MappingEnd { .. })
+            {
+                return Ok(Some((event, span.start.line())));
+            }
+        }
+        Ok(None)
+    }
+
+    fn count(&mut self, bytes: usize, line: usize) -> Result<(), Malformed> {
+        self.bytes += bytes;
+        let reason = || "it has too many values, or aliases that expand to too many".to_owned();
+        if self.bytes > BYTES_MAX { Err(Malformed { line, reason: reason() }) } else { Ok(()) }
+    }
+}

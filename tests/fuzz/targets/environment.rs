@@ -25,7 +25,13 @@ fuzz_target!(|data: &[u8]| {
         Ok(text) if path != Path::new("missing") => Ok(text.clone()),
         _ => Err(io::Error::other("no file")),
     };
+    // The same bytes as a command line, and as etcd's YAML file.
+    let words = data.split(|byte| *byte == b' ').map(|word| OsString::from_vec(word.to_vec()));
+    let flags = ["--config-file=file".into()].into_iter().chain(words).collect();
+    config::Input { flags, ..Default::default() }.review(file);
     match config::read(variables.clone(), file) {
+        // The effective values do not say in which way they were given.
+        Ok((settings, _warnings)) if settings.is_like_etcd() => {}
         Ok((settings, _warnings)) => reads_back(&settings),
         Err(errors) => assert!(!errors.is_empty(), "refused without a reason"),
     }
@@ -49,6 +55,8 @@ fn variables(lines: &[u8]) -> Variables {
 fn reads_back(settings: &Settings) {
     let variables = settings.effective.iter().map(|effective| {
         let (name, source) = (effective.variable.name, effective.source.as_str());
+        let written = effective.written_as().map(|it| format!(" {}", config::harmless(&it)));
+        let source = source.to_owned() + &written.unwrap_or_default();
         let line = effective.to_string();
         assert!(line.starts_with(&format!("{name}=")), "a line is NAME=VALUE: {line}");
         assert!(line.ends_with(&format!(" ({source})")), "a line ends with its source: {line}");

@@ -111,7 +111,7 @@ fn a_right_environment_is_valid_and_explained() {
         ("METASTORE_LISTEN_CLIENT_URLS", "http://127.0.0.1:0"),
         ("METASTORE_ADVERTISE_CLIENT_URLS", "http://here.example:1"),
         ("METASTORE_SIDECAR_LISTEN", "127.0.0.1:0"),
-        ("ETCD_AUTH_TOKEN", "hunter2"),
+        ("ETCD_DISCOVERY_PASSWORD", "hunter2"),
         ("METASTORE_ROOT_PASSWORD", "hunter2"),
     ];
     let (code, printed) = validate(&["--explain"], &variables);
@@ -124,7 +124,7 @@ fn a_right_environment_is_valid_and_explained() {
     ] {
         assert!(printed.lines().any(|it| it == line), "{line}: {printed}");
     }
-    assert!(printed.contains("warning: ETCD_AUTH_TOKEN: "), "{printed}");
+    assert!(printed.contains("warning: ETCD_DISCOVERY_PASSWORD: "), "{printed}");
     assert!(!printed.contains("hunter2"), "{printed}");
     let (code, printed) = validate_as_json(&["--explain"], &variables);
     assert_eq!((code, &printed["valid"]), (Some(0), &true.into()));

@@ -7,9 +7,11 @@
     reason = "a test fails by panicking"
 )]
 
+mod commands;
 mod errors;
 mod file;
 mod machine;
+mod shapes;
 mod site;
 mod stores;
 

@@ -34,9 +34,6 @@ async fn assert_serves_the_store(site: &Site) -> String {
 #[tokio::test]
 async fn a_suspect_setting_is_an_error_without_a_store_and_a_warning_with_one() {
     for (name, value, reason) in [
-        ("ETCD_DATA_DIR", "ROOT/etcd", "variables of etcd are not read"),
-        ("ETCD_CONFIG_FILE", "c.yml", "etcd's YAML file is not read"),
-        ("METASTORE_CONFIG_FILE", "c.yml", "etcd's YAML file is not read"),
         ("metastore_data_dir", "ROOT/x", "it is not read"),
         ("METASTORE_NAME", "a\u{1b}[2Jb", "it has a control character"),
         ("METASTORE_NAME", "${HOSTNAME}", "a comment or a variable"),
@@ -58,10 +55,67 @@ async fn a_data_directory_that_was_not_expanded_is_not_created() {
         site.set("METASTORE_DATA_DIR", value);
         site.assert_refused(&["would create an empty store"]).await;
     }
-    let empty = ["", "METASTORE_DATA_DIR=", "STORE=ROOT/x", "ETCD_DATA_DIR=ROOT/x"];
+    let empty = ["", "METASTORE_DATA_DIR=", "STORE=ROOT/x"];
     for content in ["METASTORE_DATA_DIR=\"~/store\""].into_iter().chain(empty) {
         Site::with_file(content).assert_refused(&["would create an empty store"]).await;
     }
+}
+
+#[tokio::test]
+async fn a_setting_that_begins_to_count_never_leaves_a_store_behind() {
+    let mut site = Site::new();
+    make_store(&site, "data").await;
+    fs::write(site.root.join("c.yml"), "data-dir: of-file").unwrap();
+    let released = site.variables.clone();
+    for (name, value, new) in [
+        ("ETCD_DATA_DIR", "ROOT/etcd", "'ROOT/etcd'"),
+        ("ETCD_NAME", "a", "'ROOT/a.etcd'"),
+        ("ETCD_SNAPSHOT_COUNT", "5", "'ROOT/default.etcd'"),
+        ("ETCD_CONFIG_FILE", "c.yml", "'ROOT/of-file'"),
+        ("METASTORE_CONFIG_FILE", "c.yml", "'ROOT/of-file'"),
+    ] {
+        site.variables.clone_from(&released);
+        site.set(name, value);
+        site.assert_refused(&[new, "there is one in 'ROOT/data'"]).await;
+        site.set("METASTORE_DATA_DIR", "data");
+        assert_serves_the_store(&site).await;
+    }
+    // The way back: the last of etcd's settings is removed.
+    site.variables = released;
+    move_store(&site, "data", "default.etcd");
+    site.assert_refused(&["'ROOT/data'", "there is one in 'ROOT/default.etcd'"]).await;
+}
+
+#[tokio::test]
+async fn the_store_of_an_image_is_named_if_a_file_begins_to_count() {
+    let mut site = Site::with_file("METASTORE_DATA_DIR=of-file");
+    site.set("METASTORE_DEFAULT_DATA_DIR", "ROOT/volume");
+    make_store(&site, "volume").await;
+    site.assert_refused(&["'ROOT/of-file'", "there is one in 'ROOT/volume'"]).await;
+    site.write("ETCD_NAME=a");
+    assert_serves_the_store(&site).await;
+}
+
+#[tokio::test]
+async fn a_pod_of_the_chart_does_not_read_stray_variables_of_etcd() {
+    let mut site = Site::new();
+    make_store(&site, "data").await;
+    for (name, value) in [
+        ("KUBERNETES_SERVICE_HOST", "127.0.0.1"),
+        ("METASTORE_DATA_DIR", "ROOT/data"),
+        ("METASTORE_ADMIN_SOCKET", "ROOT/admin.sock"),
+        ("ETCD_NAME", "$(MY_POD_NAME)"),
+        ("ETCD_DATA_DIR", "ROOT/bitnami"),
+        ("ETCD_CONFIG_FILE", "missing.yml"),
+        ("ETCD_AUTH_TOKEN", "jwt,priv-key=missing.pem,sign-method=RS256"),
+        ("ETCD_HEARTBEAT_INTERVAL", "soon"),
+        ("ETCD_START_FROM_SNAPSHOT", "yes"),
+    ] {
+        site.set(name, value);
+    }
+    let log = assert_serves_the_store(&site).await;
+    assert!(log.contains("WARN ETCD_NAME: variables of etcd are not read in a pod"), "{log}");
+    assert_eq!(site.command("validate").await.0, Some(0));
 }
 
 #[tokio::test]

@@ -1,5 +1,5 @@
-//! The table of all RPCs of etcd's API. Core has the handlers of those that are served
-//! (`core/src/api/router.rs`), and rate limits refer to RPCs by these names.
+//! The table of all RPCs of etcd's API. Core has a handler for each (`core/src/api/router.rs`), and
+//! rate limits refer to RPCs by these names.
 
 /// One RPC. Service, method and kind are its labels in the gRPC metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,8 +100,8 @@ pub const LEASE: &str = "etcdserverpb.Lease";
 pub const CLUSTER: &str = "etcdserverpb.Cluster";
 pub const MAINTENANCE: &str = "etcdserverpb.Maintenance";
 pub const AUTH: &str = "etcdserverpb.Auth";
-const LOCK: &str = "v3lockpb.Lock";
-const ELECTION: &str = "v3electionpb.Election";
+pub const LOCK: &str = "v3lockpb.Lock";
+pub const ELECTION: &str = "v3electionpb.Election";
 pub const HEALTH: &str = "grpc.health.v1.Health";
 
 /// The busiest first: the table is searched from the front.

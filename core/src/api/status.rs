@@ -101,6 +101,17 @@ pub const NOT_A_HASH: StaticStatus = fixed(
 pub const VERIFY_ONLY: StaticStatus =
     fixed(Code::Unknown, "auth: token signing attempted with verify-only key");
 
+pub const SESSION_EXPIRED: StaticStatus = fixed(Code::Unknown, "mutex: session is expired");
+pub const NOT_ELECTED: StaticStatus = fixed(Code::Unknown, "election: not leader");
+pub const NONE_ELECTED: StaticStatus = fixed(Code::Unknown, "election: no leader");
+pub const NO_LEADER_KEY: StaticStatus = fixed(Code::Unknown, "\"leader\" field must be provided");
+
+pub const UNKNOWN_METHOD: StaticStatus = fixed(Code::Unknown, "etcdserver: unknown method");
+pub const DOWNGRADE_FORMAT: StaticStatus =
+    fixed(Code::InvalidArgument, "etcdserver: wrong downgrade target version format");
+pub const DOWNGRADE_TARGET: StaticStatus =
+    fixed(Code::InvalidArgument, "etcdserver: invalid downgrade target version");
+
 pub const MEMBER_EXISTS: StaticStatus =
     fixed(Code::FailedPrecondition, "etcdserver: member ID already exist");
 pub const PEER_URL_EXISTS: StaticStatus =
@@ -274,10 +285,4 @@ pub fn unreadable(unreadable: &Unreadable) -> Status {
 /// The replica returned the outcome of another kind of command: a bug.
 pub fn unexpected() -> Status {
     Status::internal("metastore: the outcome belongs to another command; please report this bug")
-}
-
-/// The error for an RPC that has no handler yet.
-pub fn not_served(method: &str) -> Status {
-    let instead = "docs/reference/compatibility.md lists what is served";
-    Status::unimplemented(format!("metastore: {method} is not served yet; {instead}"))
 }

@@ -1,7 +1,9 @@
-//! The service Maintenance: status, alarms, hashes, and a defragmentation that does nothing.
+//! The service Maintenance: status, alarms, hashes, and a defragmentation and a downgrade that do
+//! nothing.
 
 use metastore_proto::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
+use pb::downgrade_request::DowngradeAction;
 use tonic::Status;
 
 use super::convert;
@@ -121,6 +123,22 @@ pub async fn defragment(
     _request: pb::DefragmentRequest,
 ) -> Result<EncodedResponse, Status> {
     Ok(EncodedResponse::of(&pb::DefragmentResponse { header: None }))
+}
+
+/// No target is valid: the version 3.7 is a level of the API here, and no format on disk. So there
+/// is never a downgrade to cancel.
+pub async fn downgrade(
+    call: Call,
+    request: pb::DowngradeRequest,
+) -> Result<EncodedResponse, Status> {
+    match DowngradeAction::try_from(request.action).map_err(|_unknown| status::UNKNOWN_METHOD)? {
+        DowngradeAction::Cancel => Ok(EncodedResponse::of(&pb::DowngradeResponse {
+            header: Some(header::now(&call.worker.context)),
+            version: version::CLUSTER.to_owned(),
+        })),
+        _ if version::is_well_formed(&request.version) => Err(status::DOWNGRADE_TARGET.into()),
+        _ => Err(status::DOWNGRADE_FORMAT.into()),
+    }
 }
 
 pub async fn hash(call: Call, _request: pb::HashRequest) -> Result<EncodedResponse, Status> {

@@ -13,7 +13,7 @@ pub mod convert;
 pub mod health;
 pub mod kv;
 pub mod lease;
-mod lease_keys;
+pub mod locks;
 pub mod maintenance;
 pub mod range_stream;
 pub mod responses;

@@ -29,6 +29,8 @@ pub enum Held {
     Requests,
     /// Urgent requests that wait for a permit.
     Urgent,
+    /// Calls that wait for a lock, or observe an election.
+    Waiters,
 }
 
 /// One client.
@@ -47,7 +49,7 @@ pub struct Client {
     /// ([`super::Permits`]).
     pub permits: AtomicUsize,
     pub waiting_for_permit: AtomicUsize,
-    held: [AtomicUsize; 3],
+    held: [AtomicUsize; 4],
     /// Held by the one response of this client that may ask for memory. Other responses queue for
     /// it.
     pub(super) memory_queue: tokio::sync::Mutex<()>,
@@ -103,11 +105,12 @@ impl Client {
 
     /// The bytes that this client holds of a budget.
     pub fn held(&self, of: Held) -> &AtomicUsize {
-        let [responses, requests, urgent] = &self.held;
+        let [responses, requests, urgent, waiters] = &self.held;
         match of {
             Held::Responses => responses,
             Held::Requests => requests,
             Held::Urgent => urgent,
+            Held::Waiters => waiters,
         }
     }
 

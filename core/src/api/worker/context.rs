@@ -13,6 +13,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
+use super::queues::Queues;
 use super::read_pools::ReadPools;
 use super::read_rounds::ReadRounds;
 use crate::api::auth::Authenticator;
@@ -47,6 +48,8 @@ pub struct Context {
     pub admission: AdmissionControl,
     pub telemetry: Telemetry,
     pub peers: Peers,
+    /// The calls that wait for a lock, or observe an election.
+    pub queues: Arc<Queues>,
     /// Held by the leader from the check of a change of members until its outcome.
     pub(crate) changing_members: tokio::sync::Mutex<()>,
     is_leaderless: Notify,
@@ -141,6 +144,7 @@ impl Context {
             admission,
             telemetry,
             peers: Peers::default(),
+            queues: Arc::default(),
             changing_members: tokio::sync::Mutex::default(),
             is_leaderless: Notify::new(),
             is_unfit: Notify::new(),

@@ -1,7 +1,9 @@
-//! Leases: which exist (`table.rs`), and when they end (`expiry.rs`).
+//! Leases: which exist (`table.rs`), when they end (`expiry.rs`), and the locks and elections that
+//! clients build on them (`locks/`).
 
 pub mod clock;
 pub mod expiry;
+pub mod locks;
 mod table;
 
 pub use table::Leases;

@@ -4,6 +4,7 @@ pub(super) mod event_log;
 mod event_reads;
 pub(super) mod log_reads;
 pub(super) mod long_events;
+mod queues;
 mod reader;
 mod rights;
 pub(super) mod slices;

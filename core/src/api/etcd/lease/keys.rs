@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use prost::encoding::bytes as field;
 use tonic::Status;
 
-use super::builder::UNCOUNTED_BYTES;
+use crate::api::etcd::builder::UNCOUNTED_BYTES;
 use crate::api::limits::Share;
 use crate::api::status;
 use crate::api::wire::response::{EncodedResponse, LATER_PART_BYTES, Later};

@@ -9,7 +9,7 @@ use rand::Rng;
 use tokio_stream::StreamExt;
 use tonic::Status;
 
-use super::lease_keys;
+use super::keys as lease_keys;
 use crate::api::grpc::request_body::Messages;
 use crate::api::leader::leases;
 use crate::api::status;
@@ -32,7 +32,7 @@ pub async fn grant(call: Call, request: pb::LeaseGrantRequest) -> Result<Encoded
     if request.ttl > TTL_MAX {
         return Err(status::LEASE_TTL_TOO_LARGE.into());
     }
-    let id = if request.id == 0 { rand::rng().random_range(1..=i64::MAX) } else { request.id };
+    let id = if request.id == 0 { random_id() } else { request.id };
     let context = &call.worker.context;
     let ttl = request.ttl.max(context.min_lease_ttl());
     let (response, revision) = call.propose(Command::LeaseGrant { id, ttl }).await?;
@@ -41,6 +41,10 @@ pub async fn grant(call: Call, request: pb::LeaseGrantRequest) -> Result<Encoded
     };
     let header = Some(header::at(context, revision));
     Ok(EncodedResponse::of(&pb::LeaseGrantResponse { header, id, ttl, error: String::new() }))
+}
+
+pub fn random_id() -> i64 {
+    rand::rng().random_range(1..=i64::MAX)
 }
 
 pub async fn revoke(

@@ -1,0 +1,100 @@
+//! What the handlers of both services share.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::time::sleep_until;
+use tonic::{Code, Status};
+
+use crate::api::etcd::lease;
+use crate::api::status;
+use crate::api::worker::call::Call;
+use crate::api::worker::context::Context;
+use crate::api::worker::queues::Seat;
+use crate::api::worker::read_pools::ReadPool;
+use crate::domain::command::Txn;
+use crate::domain::effects::{Response, TxnResponse};
+use crate::domain::lease::locks::Place;
+use crate::domain::{Command, KeyRange, Version};
+use crate::replica::Reader;
+
+/// The time to live, in seconds, of the lease that a request without one gets. Nothing renews it.
+const DEFAULT_TTL: i64 = 60;
+/// About the bytes of a command in the raft log besides its keys and values.
+const COMMAND_BYTES: usize = 100;
+/// What a call that waits is charged besides its metadata and the copies of its name.
+const CALL_BYTES: usize = 5 << 10;
+const NAME_COPIES: usize = 8;
+
+/// An error as these services send it. As in etcd, an error of the store keeps its text and gets
+/// the code Unknown. Errors after which a client should try again keep their code.
+pub(super) fn uncoded(error: Status) -> Status {
+    let is_of_store = match error.code() {
+        Code::ResourceExhausted => error.message() == status::NO_SPACE.text,
+        Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Internal => false,
+        _ => true,
+    };
+    if is_of_store { Status::unknown(error.message()) } else { error }
+}
+
+/// Refuses a command whose keys and values take `bytes`, if that is more than a request may have.
+pub(super) fn check_size(call: &Call, bytes: usize) -> Result<(), Status> {
+    let fits = bytes + COMMAND_BYTES <= call.worker.context.settings().limits.max_request_bytes;
+    if fits { Ok(()) } else { Err(status::REQUEST_TOO_LARGE.into()) }
+}
+
+/// The lease of the request, or a new one if it has none.
+pub(super) async fn lease_or_new(call: &Call, lease: i64) -> Result<i64, Status> {
+    if lease != 0 {
+        return Ok(lease);
+    }
+    let id = lease::random_id();
+    let ttl = DEFAULT_TTL.max(call.worker.context.min_lease_ttl());
+    call.propose(Command::LeaseGrant { id, ttl }).await.map(|_granted| id)
+}
+
+pub(super) async fn propose(call: &Call, txn: Txn) -> Result<(TxnResponse, i64), Status> {
+    match call.propose(Command::Txn(txn)).await? {
+        (Response::Txn(response), revision) => Ok((response, revision)),
+        _ => Err(status::unexpected()),
+    }
+}
+
+/// Registers the call with the name of `range`. It is charged `more_bytes` beyond the usual.
+pub(super) fn join(
+    call: &Call,
+    range: &KeyRange,
+    key: Option<Bytes>,
+    more_bytes: usize,
+) -> Result<Seat, Status> {
+    let headers = call.metadata.headers.iter();
+    let metadata: usize = headers.map(|(name, value)| name.as_str().len() + value.len()).sum();
+    let bytes = CALL_BYTES + metadata + NAME_COPIES * range.start().len() + more_bytes;
+    call.worker.context.queues.join(range, key, (&call.record.connection.client, bytes))
+}
+
+/// Where a queue is read from.
+pub(super) fn store(context: &Context) -> (&Reader, &ReadPool) {
+    (&context.replica.reader, &context.admission.read_pools.lists)
+}
+
+/// The key's newest version if it still has this place, and the revision of the read.
+pub(super) fn read(context: &Context, place: &Place) -> Result<(Option<Version>, i64), Status> {
+    let found = context.replica.reader.get(&place.key);
+    let (version, revision) = found.map_err(|fault| status::fault(&fault))?;
+    Ok((version.filter(|version| version.fields().create == place.create), revision))
+}
+
+/// Returns the error that ends a wait: the deadline has passed, or the client should go to another
+/// member. Not every client cancels its call at the deadline.
+pub(super) async fn interruption(call: Arc<Call>) -> Status {
+    let deadline = call.record.deadline;
+    let passed = async {
+        sleep_until(deadline?).await;
+        Some(())
+    };
+    tokio::select! {
+        Some(()) = passed => status::DEADLINE_EXCEEDED.into(),
+        error = call.worker.context.dismissal(call.needs_leader()) => error,
+    }
+}

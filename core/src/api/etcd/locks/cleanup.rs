@@ -1,0 +1,91 @@
+//! Deletes the key of a waiter that has given up, so that it does not block those behind it.
+//!
+//! The member does that itself, so it needs no user. The client may meanwhile have asked again at
+//! another member, with the same lease and so with the same key. If that call is granted the lock
+//! and the key is then deleted, there are two holders. So a key is deleted while an older one
+//! exists. The first key of a queue is deleted only by the call that made it, and only at once.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+use tonic::Status;
+
+use super::calls;
+use crate::api::worker::queues::Seat;
+use crate::api::worker::state::Worker;
+use crate::domain::Command;
+use crate::domain::lease::locks::{Place, commands};
+
+/// A clean-up gives up after this time. The key then stays until its lease ends.
+const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
+const RETRY_AFTER: Duration = Duration::from_millis(50);
+
+/// A call's place in a queue. Dropping it deletes the key, unless [`Self::keep`] was called.
+pub(super) struct Queued {
+    worker: Arc<Worker>,
+    /// `None` after [`Self::keep`].
+    seat: Option<Seat>,
+    pub place: Place,
+    /// This call has made the key, and was still there when it was made.
+    pub is_own: bool,
+}
+
+impl Queued {
+    pub(super) fn new(worker: &Arc<Worker>, seat: Seat, place: Place) -> Self {
+        Self { worker: Arc::clone(worker), seat: Some(seat), place, is_own: false }
+    }
+
+    pub(super) fn seat(&mut self) -> Option<(&mut Seat, &Place)> {
+        self.seat.as_mut().map(|seat| (seat, &self.place))
+    }
+
+    pub(super) fn keep(&mut self) {
+        self.seat = None;
+    }
+}
+
+impl Drop for Queued {
+    fn drop(&mut self) {
+        let Some(mut seat) = self.seat.take() else { return };
+        // A member that stops closes connections whose clients then ask at another member.
+        if self.worker.context.queues.is_stopping() || !seat.leave(&self.place) {
+            return;
+        }
+        let (worker, place) = (Arc::clone(&self.worker), self.place.clone());
+        let deleting = delete(worker, seat, place, self.is_own);
+        tokio::spawn(async move {
+            if !matches!(timeout(GIVE_UP_AFTER, deleting).await, Ok(Ok(()))) {
+                tracing::debug!("the key of a cancelled waiter stays until its lease ends");
+            }
+        });
+    }
+}
+
+async fn delete(
+    worker: Arc<Worker>,
+    mut seat: Seat,
+    place: Place,
+    is_own: bool,
+) -> Result<(), Status> {
+    let context = &worker.context;
+    let status = &context.replica.status;
+    let leaders = status.leader_changes();
+    let _permit = context.queues.cleanups.acquire().await;
+    let prompt_until = Instant::now() + context.settings().raft.election_timeout;
+    while !context.queues.is_stopping() && calls::read(context, &place)?.0.is_some() {
+        let store = calls::store(context);
+        let ahead = seat.ask(store, |mirror| mirror.queue().ahead_of(&place)).await?;
+        let is_led = status.leader() != 0 && status.leader_changes() == leaders;
+        let txn = match ahead.is_empty() {
+            false => commands::withdraw(&place, &ahead),
+            true if is_own && is_led && Instant::now() < prompt_until => commands::resign(&place),
+            true => break,
+        };
+        // Boxed, so that the clean-ups that wait for a permit stay small.
+        if Box::pin(worker.propose(Command::Txn(txn))).await.is_err() {
+            sleep(RETRY_AFTER).await;
+        }
+    }
+    Ok(())
+}

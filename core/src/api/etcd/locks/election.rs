@@ -1,0 +1,97 @@
+//! The service Election.
+
+use std::sync::Arc;
+
+use futures_util::{StreamExt, stream};
+use metastore_proto::v3electionpb as pb;
+use tonic::Status;
+
+use super::calls::{self, uncoded};
+use super::observer::{self, Observer};
+use super::waiter::{self, Granted, Request};
+use crate::api::status;
+use crate::api::wire::response::EncodedResponse;
+use crate::api::wire::response_body::ResponseStream;
+use crate::api::worker::call::Call;
+use crate::api::worker::header;
+use crate::domain::auth::Need;
+use crate::domain::command::Access;
+use crate::domain::kv::key::detached;
+use crate::domain::lease::locks::{Place, commands};
+
+/// As in etcd, the header has the revision at which the candidate entered the queue.
+pub async fn campaign(call: Call, request: pb::CampaignRequest) -> Result<EncodedResponse, Status> {
+    let (call, name) = (Arc::new(call), detached(&request.name));
+    let acquiring = waiter::acquire(&call, candidate(request));
+    let Granted { place, lease, entered_at, .. } = acquiring.await.map_err(uncoded)?;
+    Ok(EncodedResponse::of(&pb::CampaignResponse {
+        header: Some(header::at(&call.worker.context, entered_at)),
+        leader: Some(pb::LeaderKey { name, key: place.key, rev: place.create, lease }),
+    }))
+}
+
+fn candidate(request: pb::CampaignRequest) -> Request {
+    let pb::CampaignRequest { name, lease, value } = request;
+    Request { name, lease, value: Some(value), gone: status::NOT_ELECTED }
+}
+
+/// As in etcd, a candidate that still waits may change its value too.
+pub async fn proclaim(call: Call, request: pb::ProclaimRequest) -> Result<EncodedResponse, Status> {
+    let proclaiming = async {
+        let (place, lease) = named_place(&call, request.leader, request.value.len())?;
+        // A key that does not exist has the create revision 0, and would be created.
+        if place.create == 0 {
+            call.authorize_write(&Need::Key(Access::ReadWrite, &place.key)).await?;
+            return Err(Status::from(status::NOT_ELECTED));
+        }
+        let lease = calls::lease_or_new(&call, lease).await?;
+        let txn = commands::proclaim(&place, request.value, lease);
+        let (response, revision) = calls::propose(&call, txn).await?;
+        if response.succeeded { Ok(revision) } else { Err(status::NOT_ELECTED.into()) }
+    };
+    let revision = proclaiming.await.map_err(uncoded)?;
+    let header = Some(header::at(&call.worker.context, revision));
+    Ok(EncodedResponse::of(&pb::ProclaimResponse { header }))
+}
+
+/// Succeeds also if the key is gone.
+pub async fn resign(call: Call, request: pb::ResignRequest) -> Result<EncodedResponse, Status> {
+    let (place, _lease) = named_place(&call, request.leader, 0).map_err(uncoded)?;
+    let (_response, revision) =
+        calls::propose(&call, commands::resign(&place)).await.map_err(uncoded)?;
+    let header = Some(header::at(&call.worker.context, revision));
+    Ok(EncodedResponse::of(&pb::ResignResponse { header }))
+}
+
+/// The place and the lease that a request names.
+fn named_place(
+    call: &Call,
+    leader: Option<pb::LeaderKey>,
+    value_len: usize,
+) -> Result<(Place, i64), Status> {
+    let pb::LeaderKey { key, rev, lease, name: _ } = leader.ok_or(status::NO_LEADER_KEY)?;
+    if key.is_empty() {
+        return Err(status::EMPTY_KEY.into());
+    }
+    // The transaction has the key twice.
+    calls::check_size(call, 2 * key.len() + value_len)?;
+    Ok((Place { create: rev, key }, lease))
+}
+
+pub async fn leader(call: Call, request: pb::LeaderRequest) -> Result<EncodedResponse, Status> {
+    let found = observer::leader(&call, &request.name).await.map_err(uncoded)?;
+    Ok(found.ok_or(status::NONE_ELECTED)?)
+}
+
+/// As in etcd, not even the head of the response is sent before there is a leader.
+pub async fn observe(call: Call, request: pb::LeaderRequest) -> Result<ResponseStream, Status> {
+    let mut observer = Observer::start(call, &request.name).await.map_err(uncoded)?;
+    let first = observer.next().await.map_err(uncoded)?;
+    let later = stream::unfold(Some(observer), |observer| async {
+        let mut observer = observer?;
+        let next = observer.next().await.map_err(uncoded);
+        let goes_on = next.is_ok();
+        Some((next, goes_on.then_some(observer)))
+    });
+    Ok(Box::pin(stream::iter([Ok(first)]).chain(later)))
+}

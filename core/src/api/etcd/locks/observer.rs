@@ -1,0 +1,145 @@
+//! Tells a client who leads an election: once, or whenever that changes.
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use metastore_proto::v3electionpb as pb;
+use prost::Message;
+use tonic::Status;
+
+use super::calls;
+use crate::api::etcd::builder::UNCOUNTED_BYTES;
+use crate::api::limits::Share;
+use crate::api::status;
+use crate::api::wire::response::{COUNTED_MAX, EncodedResponse};
+use crate::api::worker::call::Call;
+use crate::api::worker::header;
+use crate::api::worker::queues::Seat;
+use crate::domain::auth::Need;
+use crate::domain::command::Access;
+use crate::domain::lease::locks::{News, Place, commands};
+use crate::domain::mvcc::range::{framed_len, put_framed};
+use crate::domain::{KeyRange, KeyValue, Revision};
+
+/// The tag of the field `kv` of a `LeaderResponse`.
+const KV_TAG: u8 = (2 << 3) | 2;
+/// What an observer is charged for the versions that the mirror keeps for it.
+const RECENT_BYTES: usize = 8 << 10;
+
+/// The leader now, if there is one.
+pub(super) async fn leader(call: &Call, name: &[u8]) -> Result<Option<EncodedResponse>, Status> {
+    let (context, range) = (&call.worker.context, commands::range(name));
+    call.linearize().await?;
+    loop {
+        call.authorize(&Need::Range(Access::Read, &range)).await?;
+        let (reader, pool) = calls::store(context);
+        let is_short = reader.is_short_queue(&range).map_err(|it| status::fault(&it))?;
+        let (reader, all) = (reader.clone(), range.clone());
+        let read = move || Ok(reader.first_in_queue(&all)?);
+        let first = pool.read_here_if(is_short, call.record.deadline, read).await?;
+        let Some(first) = first else {
+            return call.authorize(&Need::Range(Access::Read, &range)).await.map(|_caller| None);
+        };
+        if let Some((kv, revision, memory)) = read_version(call, &first).await? {
+            return respond(call, &range, (&kv, revision), memory).await.map(Some);
+        }
+    }
+}
+
+/// One call of Observe.
+pub(super) struct Observer {
+    call: Arc<Call>,
+    seat: Seat,
+    /// The revision when the call began.
+    floor: i64,
+    /// The client knows the leader of this revision; 0 before the first message.
+    seen: i64,
+    /// Where the version of the last message was written.
+    sent: Option<Revision>,
+    _token: Option<Arc<()>>,
+}
+
+impl Observer {
+    pub(super) async fn start(call: Call, name: &[u8]) -> Result<Self, Status> {
+        let range = commands::range(name);
+        call.linearize().await?;
+        call.authorize(&Need::Range(Access::Read, &range)).await?;
+        let seat = calls::join(&call, &range, None, RECENT_BYTES)?;
+        let floor = call.worker.context.replica.status.visible_revision();
+        let token = call.hold_token();
+        Ok(Self { call: Arc::new(call), seat, floor, seen: 0, sent: None, _token: token })
+    }
+
+    /// Waits for the next message. An error ends the call.
+    pub(super) async fn next(&mut self) -> Result<EncodedResponse, Status> {
+        let interruption = calls::interruption(Arc::clone(&self.call));
+        tokio::select! {
+            biased;
+            error = interruption => Err(error),
+            response = self.news() => response,
+        }
+    }
+
+    async fn news(&mut self) -> Result<EncodedResponse, Status> {
+        let Self { call, seat, floor, seen, sent, .. } = self;
+        let context = &call.worker.context;
+        loop {
+            let news = seat.ask(calls::store(context), |mirror| mirror.news(*seen, *floor)).await?;
+            if context.queues.is_stopping() {
+                return Err(status::STOPPED.into());
+            }
+            let found = match news {
+                Some(News::Put(kv)) => Some((kv.clone(), kv.version.modified.main, None)),
+                // If the key is gone, its event is on the way and wakes this call.
+                Some(News::Leads(place)) => Box::pin(read_version(call, &place)).await?,
+                None => None,
+            };
+            if let Some((kv, revision, memory)) = found {
+                *seen = revision;
+                if sent.replace(kv.version.modified) != Some(kv.version.modified) {
+                    return Box::pin(respond(call, &seat.range, (&kv, revision), memory)).await;
+                }
+            }
+            Box::pin(call.authorize(&Need::Range(Access::Read, &seat.range))).await?;
+            seat.woken().await;
+        }
+    }
+}
+
+/// The key's newest version if it still has this place, the revision of the read, and the memory
+/// for a long response. The value is not held while the call waits for that memory.
+async fn read_version(
+    call: &Call,
+    place: &Place,
+) -> Result<Option<(KeyValue, i64, Option<Share>)>, Status> {
+    let context = &call.worker.context;
+    let mut memory = context.admission.response_memory.share(&call.record.connection.client);
+    loop {
+        let (Some(version), revision) = calls::read(context, place)? else { return Ok(None) };
+        let kv = KeyValue { key: place.key.clone(), version };
+        let bytes = framed_len(kv.as_row()).saturating_sub(UNCOUNTED_BYTES).min(COUNTED_MAX);
+        if memory.reach(bytes) {
+            return Ok(Some((kv, revision, Some(memory))));
+        }
+        drop(kv);
+        memory = memory.another();
+        if !memory.wait_for(bytes).await {
+            return Err(status::overloaded());
+        }
+    }
+}
+
+/// Checks the rights after the read, which may have seen a value from after a revocation.
+async fn respond(
+    call: &Call,
+    range: &KeyRange,
+    (kv, revision): (&KeyValue, i64),
+    memory: Option<Share>,
+) -> Result<EncodedResponse, Status> {
+    call.authorize(&Need::Range(Access::Read, range)).await?;
+    let header = Some(header::at(&call.worker.context, revision));
+    let head = pb::LeaderResponse { header, kv: None }.encode_to_vec();
+    let mut row = BytesMut::new();
+    put_framed(&mut row, KV_TAG, kv.as_row());
+    Ok(EncodedResponse { memory, ..EncodedResponse::new(head.into(), row.freeze()) })
+}

@@ -1,0 +1,198 @@
+//! Enters the queue of a name, and waits until the key is its first.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tonic::{Code, Status};
+
+use super::calls;
+use super::cleanup::Queued;
+use crate::api::status::{self, StaticStatus};
+use crate::api::telemetry::record::{CallRecord, Stage};
+use crate::api::worker::call::Call;
+use crate::api::worker::queues::Seat;
+use crate::domain::KeyRange;
+use crate::domain::auth::{Need, Needs};
+use crate::domain::command::Access;
+use crate::domain::effects::{OperationResponse, TxnResponse};
+use crate::domain::lease::locks::{Mirror, Place, commands};
+use crate::domain::view::Detail;
+use crate::replica::{Kept, Slices, Taken};
+
+/// A call that wants to be the first of a queue.
+pub(super) struct Request {
+    pub name: Bytes,
+    pub lease: i64,
+    /// A candidate's value. `None` for a lock: a key that exists keeps its value.
+    pub value: Option<Bytes>,
+    /// The error if the key goes before it is the first.
+    pub gone: StaticStatus,
+}
+
+/// A key that is the first of its queue.
+pub(super) struct Granted {
+    pub place: Place,
+    pub lease: i64,
+    /// The revision at which the call entered the queue.
+    pub entered_at: i64,
+    /// The same if the key was the first then; else the revision at which the wait ended.
+    pub granted_at: i64,
+}
+
+/// A waiter reads the whole queue, and writes its own key.
+struct Rights<'r>(&'r KeyRange, &'r [u8]);
+
+impl Needs for Rights<'_> {
+    fn needs<'r>(&'r self, all: &mut Vec<Need<'r>>) {
+        all.extend([Need::Range(Access::Read, self.0), Need::Key(Access::Write, self.1)]);
+    }
+}
+
+/// Returns when the call's key is the first. The key is deleted if the call is cancelled, passes
+/// its deadline or loses its rights. It stays if the client is told to ask another member.
+pub(super) async fn acquire(call: &Arc<Call>, request: Request) -> Result<Granted, Status> {
+    let gone = request.gone;
+    // Boxed, so that it does not make every waiting call larger.
+    let (mut queued, lease, entered_at) = Box::pin(enter(call, request)).await?;
+    let _token = call.hold_token();
+    let ended = tokio::select! {
+        biased;
+        ended = wait(call, &mut queued, entered_at) => ended,
+        error = calls::interruption(Arc::clone(call)) => Err(error),
+    };
+    if ended.as_ref().err().is_none_or(|error| error.code() == Code::Unavailable) {
+        queued.keep();
+    }
+    let granted_at = ended?.ok_or(gone)?;
+    Ok(Granted { place: queued.place.clone(), lease, entered_at, granted_at })
+}
+
+/// Returns the call's place, its lease, and the revision at which it has entered.
+async fn enter(call: &Arc<Call>, request: Request) -> Result<(Queued, i64, i64), Status> {
+    let Request { name, lease, value, gone } = request;
+    // The transaction has the key three times.
+    calls::check_size(call, 3 * name.len() + value.as_ref().map_or(0, Bytes::len))?;
+    let range = commands::range(&name);
+    call.authorize_write(&Need::Range(Access::Read, &range)).await?;
+    let lease = calls::lease_or_new(call, lease).await?;
+    let key = commands::key(&name, lease);
+    let mut seat = calls::join(call, &range, Some(key.clone()), 0)?;
+    let context = &call.worker.context;
+    // The mirror is read before the key is put, so that it knows whether the lock was free. The key
+    // of an earlier call with this lease goes first: this call would lose its place with it.
+    seat.ask(calls::store(context), |_| ()).await?;
+    while seat.is_being_deleted() {
+        if context.queues.is_stopping() {
+            return Err(status::STOPPED.into());
+        }
+        tokio::select! {
+            () = seat.woken() => {}
+            error = calls::interruption(Arc::clone(call)) => return Err(error),
+        }
+    }
+    // In a task of its own: if the call is cancelled meanwhile, its key is still cleaned up.
+    let putting = tokio::spawn(put(Arc::clone(call), seat, (key, value.clone()), lease));
+    let (mut queued, found, revision) = putting.await.map_err(|_stopping| status::STOPPED)??;
+    queued.is_own = found == Found::Nothing;
+    if let (Found::OtherValue, Some(value)) = (found, value) {
+        let txn = commands::proclaim(&queued.place, value, lease);
+        let proclaimed = calls::propose(call, txn).await.inspect_err(|_error| queued.keep())?;
+        if !proclaimed.0.succeeded {
+            return Err(gone.into());
+        }
+    }
+    Ok((queued, lease, revision))
+}
+
+/// What the queue had under a call's key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Found {
+    Nothing,
+    SameValue,
+    OtherValue,
+}
+
+async fn put(
+    call: Arc<Call>,
+    seat: Seat,
+    (key, value): (Bytes, Option<Bytes>),
+    lease: i64,
+) -> Result<(Queued, Found, i64), Status> {
+    let (kept, value) = (call.worker.context.replica.reader.keep(), value.unwrap_or_default());
+    let txn = commands::enter(&key, value.clone(), lease);
+    let (response, revision) = calls::propose(&call, txn).await?;
+    let (create, found) = match response.succeeded {
+        true => (revision, Found::Nothing),
+        false => existing(&call, response, &kept, &value)?,
+    };
+    Ok((Queued::new(&call.worker, seat, Place { create, key }), found, revision))
+}
+
+/// The create revision of the key that the transaction has found, and whether it has `value`.
+fn existing(
+    call: &Call,
+    mut response: TxnResponse,
+    kept: &Kept,
+    value: &[u8],
+) -> Result<(i64, Found), Status> {
+    let Some(OperationResponse::Range(range)) = response.results.pop().map(|it| it.response) else {
+        return Err(status::unexpected());
+    };
+    let (mut rows, mut found) = (call.worker.context.replica.reader.list_at(range, kept), None);
+    let read = rows.read(Detail::Whole, &mut |row| {
+        let fields = row.fields();
+        let kind = if fields.value == value { Found::SameValue } else { Found::OtherValue };
+        found = Some((fields.create, kind));
+        Taken::More
+    });
+    read.map_err(|error| status::unreadable(&error))?;
+    found.ok_or_else(status::unexpected)
+}
+
+/// Returns the revision at which the key is the first, or `None` if it is gone.
+///
+/// The mirror tells that the place has been the first, and a read after that tells that the key
+/// still has this place. Then it is the first at the revision of the read, as no key can pass it.
+async fn wait(call: &Call, queued: &mut Queued, entered_at: i64) -> Result<Option<i64>, Status> {
+    let context = &call.worker.context;
+    let (seat, place) = queued.seat().ok_or_else(status::unexpected)?;
+    loop {
+        let first = |mirror: &Mirror| mirror.first().map(|(it, since)| (it.cmp(place), since));
+        let first = seat.ask(calls::store(context), first).await?;
+        let first_since = first.and_then(|(order, since)| order.is_eq().then_some(since));
+        let was_free = first_since.is_some_and(|since| since <= entered_at);
+        if context.queues.is_stopping() && !was_free {
+            return Err(status::STOPPED.into());
+        }
+        if first_since.is_some() && !was_free {
+            // This member may be far behind, and the lease may have ended long ago.
+            let _waiting = Waiting(&call.record);
+            tokio::select! {
+                linear = Box::pin(call.worker.linearize()) => match linear {
+                    // The call waits on while there is no quorum.
+                    Err(error) if error.message() == status::TIMED_OUT.text => continue,
+                    linear => linear?,
+                },
+                () = seat.woken() => continue,
+            }
+        }
+        Box::pin(call.authorize(&Rights(&seat.range, &place.key))).await?;
+        let (Some(_), revision) = calls::read(context, place)? else { return Ok(None) };
+        if first_since.is_some() && seat.grant(place) {
+            return Ok(Some(if was_free { entered_at } else { revision }));
+        }
+        // The event of a put on a free lock may still be on its way: that is no wait for a turn.
+        let is_behind = first.is_some_and(|(order, _)| order.is_lt());
+        let _waiting = is_behind.then(|| Waiting(&call.record));
+        seat.woken().await;
+    }
+}
+
+/// Records a wait for the lock as a wait for the call's turn, which does not make a call slow.
+struct Waiting<'r>(&'r CallRecord);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.pass(Stage::Admitted);
+    }
+}

@@ -1,0 +1,366 @@
+//! The calls of this member that wait for a lock or observe an election, by name.
+//!
+//! Each name with such a call has one [`Mirror`], whichever threads its calls are on. The first
+//! worker gives the events to all mirrors, and an event wakes only the calls that it concerns.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, watch};
+use tonic::Status;
+
+use super::read_pools::ReadPool;
+use crate::api::limits::{Budget, Client, Held, Share};
+use crate::api::status;
+use crate::domain::lease::locks::{Mirror, Place};
+use crate::domain::watch::{Registry, Spec, WatcherId};
+use crate::domain::{Event, KeyRange};
+use crate::replica::{EventBatch, Reader, Unreadable};
+
+/// Memory for the calls that wait. A client gets at most half; a further call is refused.
+const CALLS_BYTES: usize = 128 << 20;
+/// Memory for the keys of all mirrors, and of one. A mirror that lacks memory has only the oldest
+/// keys, and reads the store again when those are gone.
+const MIRRORS_BYTES: usize = 32 << 20;
+const MIRROR_BYTES: usize = 8 << 20;
+/// What a mirror gets besides the length of its name, however much the others take.
+const MIRROR_BYTES_ALWAYS: usize = 512;
+/// Clean-ups that are proposed at the same time. Others wait.
+const CLEANUPS_MAX: usize = 256;
+/// The key of a [`Group`] of observers. No key in the store is empty.
+const OBSERVERS: Bytes = Bytes::new();
+
+#[derive(Debug)]
+pub struct Queues {
+    inner: Mutex<Inner>,
+    memory: Arc<Budget>,
+    is_stopping: AtomicBool,
+    /// Bounds the share of the proposal queue that the clean-ups of cancelled calls take.
+    pub cleanups: Semaphore,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    /// Finds the names of a key. A key can be below several names.
+    registry: Registry,
+    ids: HashMap<KeyRange, WatcherId>,
+    names: HashMap<WatcherId, Name>,
+    last_id: u64,
+    /// Of all mirrors.
+    bytes: usize,
+    /// The number of changes of users and roles for which all calls were woken.
+    checked_changes: u64,
+}
+
+#[derive(Debug)]
+struct Name {
+    range: KeyRange,
+    mirror: Mirror,
+    /// Held while the mirror is read from the store.
+    loading: Arc<tokio::sync::Mutex<()>>,
+    groups: HashMap<Bytes, Group>,
+}
+
+/// The calls that wait with one key, because they have one lease.
+#[derive(Debug, Default)]
+struct Group {
+    wake: watch::Sender<()>,
+    seats: usize,
+    /// Calls that were cancelled, and are deleting the key.
+    leaving: usize,
+    /// The create revision with which a call was told that it holds the lock.
+    granted: i64,
+}
+
+impl Default for Queues {
+    fn default() -> Self {
+        Self {
+            inner: Mutex::default(),
+            memory: Budget::new(CALLS_BYTES, 0, Held::Waiters),
+            is_stopping: AtomicBool::new(false),
+            cleanups: Semaphore::new(CLEANUPS_MAX),
+        }
+    }
+}
+
+impl Queues {
+    /// Registers a call that takes `bytes` of memory: a waiter with its key, or an observer.
+    pub fn join(
+        self: &Arc<Self>,
+        range: &KeyRange,
+        key: Option<Bytes>,
+        (client, bytes): (&Arc<Client>, usize),
+    ) -> Result<Seat, Status> {
+        let Some(memory) = self.memory.take(client, bytes) else {
+            client.refused.fetch_add(1, Ordering::Relaxed);
+            return Err(status::overloaded());
+        };
+        let key = key.unwrap_or(OBSERVERS);
+        let Inner { registry, ids, names, last_id, .. } = &mut *self.inner.lock();
+        let id = *ids.entry(range.clone()).or_insert_with(|| {
+            *last_id += 1;
+            registry.add(&spec(range), WatcherId(*last_id));
+            WatcherId(*last_id)
+        });
+        let name = names.entry(id).or_insert_with(|| Name {
+            range: range.clone(),
+            mirror: Mirror::default(),
+            loading: Arc::default(),
+            groups: HashMap::new(),
+        });
+        let group = name.groups.entry(key.clone()).or_default();
+        group.seats += 1;
+        Ok(Seat {
+            queues: Arc::clone(self),
+            id,
+            range: name.range.clone(),
+            key,
+            loading: Arc::clone(&name.loading),
+            woken: group.wake.subscribe(),
+            is_leaving: false,
+            _memory: memory,
+        })
+    }
+
+    /// Takes a worker's mail: dropped events up to the revision `gap`, the events after them, and
+    /// the number of changes of users and roles.
+    pub fn follow(&self, gap: i64, batches: &[Arc<EventBatch>], auth_changes: u64) {
+        let inner = &mut *self.inner.lock();
+        inner.registry.settle();
+        let rights_have_changed = inner.checked_changes != auth_changes;
+        inner.checked_changes = auth_changes;
+        if inner.names.is_empty() {
+            return;
+        }
+        if gap > 0 {
+            inner.gap(gap);
+        }
+        for batch in batches {
+            match batch.is_spilled {
+                true => inner.gap(batch.revision),
+                false => inner.follow(&batch.events),
+            }
+        }
+        if rights_have_changed {
+            inner.names.values().for_each(Name::wake_all);
+        }
+    }
+
+    /// Wakes all calls, because the member stops.
+    pub fn stop(&self) {
+        self.is_stopping.store(true, Ordering::Release);
+        self.inner.lock().names.values().for_each(Name::wake_all);
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Acquire)
+    }
+
+    /// Reads a name's queue from the store into its mirror. Returns `false` if there is no memory
+    /// even for its first key.
+    fn load(&self, id: WatcherId, range: &KeyRange, reader: &Reader) -> Result<bool, Unreadable> {
+        let begun = self.inner.lock().change(id, |name, bytes_max| {
+            name.mirror.begin_load();
+            bytes_max
+        });
+        let Some(bytes_max) = begun else { return Ok(true) };
+        let read = reader.queue(range, bytes_max);
+        let mut inner = self.inner.lock();
+        let (queue, revision) = read.inspect_err(|_fault| {
+            inner.change(id, |name, _| name.mirror.invalidate());
+        })?;
+        let fits = !queue.is_exhausted();
+        inner.change(id, |name, bytes_max| name.mirror.finish_load(queue, revision, bytes_max));
+        Ok(fits)
+    }
+}
+
+impl Inner {
+    /// Changes a name's mirror, whose keys may take the bytes that `change` gets.
+    fn change<T>(
+        &mut self,
+        id: WatcherId,
+        change: impl FnOnce(&mut Name, usize) -> T,
+    ) -> Option<T> {
+        let name = self.names.get_mut(&id)?;
+        let (own, was_current) = (name.mirror.queue().bytes(), name.mirror.is_current());
+        self.bytes -= own;
+        let always = MIRROR_BYTES_ALWAYS + name.range.start().len();
+        let free = MIRRORS_BYTES.saturating_sub(self.bytes).min(MIRROR_BYTES);
+        let changed = change(name, free.max(always).max(own));
+        self.bytes += name.mirror.queue().bytes();
+        if was_current && !name.mirror.is_current() {
+            // Any of them reads the store again.
+            name.wake_all();
+        }
+        Some(changed)
+    }
+
+    fn follow(&mut self, events: &[Event]) {
+        let (mut found, mut ids) = (Vec::new(), Vec::new());
+        for event in events {
+            self.registry.find(&event.key, &mut found);
+            ids.extend(found.iter().flat_map(|group| self.registry.watchers(*group)));
+            for id in ids.drain(..) {
+                self.change(id, |name, bytes_max| name.follow(event, bytes_max));
+            }
+        }
+    }
+
+    fn gap(&mut self, revision: i64) {
+        for id in self.names.keys().copied().collect::<Vec<_>>() {
+            self.change(id, |name, _| name.mirror.gap(revision));
+        }
+    }
+
+    fn forget(&mut self, id: WatcherId) {
+        if let Some(name) = self.names.remove(&id) {
+            self.bytes -= name.mirror.queue().bytes();
+            self.registry.remove(&spec(&name.range), id);
+            self.ids.remove(&name.range);
+        }
+    }
+}
+
+impl Name {
+    fn follow(&mut self, event: &Event, bytes_max: usize) {
+        if self.mirror.follow(event, self.groups.contains_key(&OBSERVERS), bytes_max) {
+            self.wake(&OBSERVERS);
+            if let Some((first, _)) = self.mirror.first() {
+                self.wake(&first.key);
+            }
+        }
+        if event.is_delete() {
+            self.wake(&event.key);
+        }
+    }
+
+    fn wake(&self, key: &[u8]) {
+        if let Some(group) = self.groups.get(key) {
+            group.wake.send_replace(());
+        }
+    }
+
+    fn wake_all(&self) {
+        self.groups.values().for_each(|group| group.wake.send_replace(()));
+    }
+}
+
+fn spec(range: &KeyRange) -> Spec {
+    Spec { range: range.clone(), skip_puts: false, skip_deletes: false, prev_kv: false }
+}
+
+/// One call's registration with a name. The name's mirror is kept while it has a seat.
+#[derive(Debug)]
+pub struct Seat {
+    queues: Arc<Queues>,
+    id: WatcherId,
+    pub range: KeyRange,
+    key: Bytes,
+    loading: Arc<tokio::sync::Mutex<()>>,
+    woken: watch::Receiver<()>,
+    is_leaving: bool,
+    _memory: Share,
+}
+
+impl Seat {
+    /// Asks the mirror, after reading it from the store if it is not current. Whatever changes
+    /// after this question ends the next [`Self::woken`].
+    pub async fn ask<T>(
+        &mut self,
+        (reader, pool): (&Reader, &ReadPool),
+        question: impl Fn(&Mirror) -> T,
+    ) -> Result<T, Status> {
+        let mut loading = None;
+        loop {
+            self.woken.mark_unchanged();
+            let answer = |name: &Name| name.mirror.is_current().then(|| question(&name.mirror));
+            if let Some(answer) = self.queues.inner.lock().names.get(&self.id).and_then(answer) {
+                return Ok(answer);
+            }
+            match loading.take() {
+                None => loading = Some(Arc::clone(&self.loading).lock_owned().await),
+                // Boxed, so that it does not make every waiting call larger.
+                Some(loading) => Box::pin(self.load(loading, reader, pool)).await?,
+            }
+        }
+    }
+
+    async fn load(
+        &self,
+        loading: tokio::sync::OwnedMutexGuard<()>,
+        reader: &Reader,
+        pool: &ReadPool,
+    ) -> Result<(), Status> {
+        let is_short = reader.is_short_queue(&self.range).map_err(|it| status::fault(&it))?;
+        let (queues, id) = (Arc::clone(&self.queues), self.id);
+        let (range, reader) = (self.range.clone(), reader.clone());
+        let load = move || {
+            // Held until the read ends, even if this call is cancelled before.
+            let _loading = loading;
+            queues.load(id, &range, &reader)
+        };
+        let fits = pool.read_here_if(is_short, None, load).await?;
+        if fits { Ok(()) } else { Err(status::overloaded()) }
+    }
+
+    /// Returns when this call should look again: the first place, its own key or rights have
+    /// changed, or the member stops.
+    pub async fn woken(&mut self) {
+        // The sender lives as long as a seat of its group.
+        let _alive = self.woken.changed().await;
+    }
+
+    /// Whether a cancelled call of this member is deleting the key.
+    pub fn is_being_deleted(&self) -> bool {
+        self.group(|group| group.leaving > 0)
+    }
+
+    /// Notes that the client is told that `place` holds the lock, so that no other call with its
+    /// lease deletes it. Returns `false` if one is deleting it already.
+    pub fn grant(&self, place: &Place) -> bool {
+        self.group(|group| {
+            if group.leaving == 0 {
+                group.granted = place.create;
+            }
+            group.leaving == 0
+        })
+    }
+
+    /// Notes that this call deletes `place`. Returns `false` if it must not, because another call
+    /// was granted it.
+    pub fn leave(&mut self, place: &Place) -> bool {
+        self.is_leaving = self.group(|group| {
+            let may_leave = group.granted != place.create;
+            group.leaving += usize::from(may_leave);
+            may_leave
+        });
+        self.is_leaving
+    }
+
+    fn group(&self, change: impl FnOnce(&mut Group) -> bool) -> bool {
+        let names = &mut self.queues.inner.lock().names;
+        names.get_mut(&self.id).and_then(|name| name.groups.get_mut(&self.key)).is_some_and(change)
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        let mut inner = self.queues.inner.lock();
+        let Some(name) = inner.names.get_mut(&self.id) else { return };
+        let Some(group) = name.groups.get_mut(&self.key) else { return };
+        group.seats -= 1;
+        group.leaving -= usize::from(self.is_leaving);
+        if group.seats == 0 {
+            name.groups.remove(&self.key);
+        } else if self.is_leaving && group.leaving == 0 {
+            group.wake.send_replace(());
+        }
+        if name.groups.is_empty() {
+            inner.forget(self.id);
+        }
+    }
+}

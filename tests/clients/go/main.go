@@ -6,6 +6,7 @@
 //	check storm --core target/release/metastore-core      limits under load, with a core that is killed (storm.go)
 //	check rolling --core target/release/metastore-core    three members that restart under load (rolling.go)
 //	check load --endpoints FILE                           200 writes a second through a Service (load.go)
+//	check contend --endpoints A,B --name N --fenced K     takes a lock again and again (contend.go)
 //	check hashkv --a http://… --b http://… [--seed 7]     two fresh stores, the same writes, the same hashes
 package main
 
@@ -41,6 +42,9 @@ func main() {
 	}
 	if len(os.Args) > 1 && os.Args[1] == "rolling" {
 		os.Exit(rolling(os.Args[2:]))
+	}
+	if len(os.Args) > 1 && os.Args[1] == "contend" {
+		os.Exit(contend(os.Args[2:]))
 	}
 	if len(os.Args) > 1 && os.Args[1] == "load" {
 		os.Exit(load(os.Args[2:]))

@@ -1,12 +1,11 @@
-//! The member list, gRPC's health, and what is not served yet.
+//! The member list, gRPC's health, and downgrades.
 
 use metastore_proto::etcdserverpb as pb;
 use metastore_proto::health::HealthCheckRequest;
 use metastore_proto::health::health_check_response::ServingStatus;
 use metastore_proto::health::health_client::HealthClient;
-use metastore_proto::{v3electionpb, v3lockpb};
-use metastore_tests::client::requests::{bytes, key};
-use metastore_tests::client::{CallResult, assert_refused};
+use metastore_tests::client::assert_refused;
+use metastore_tests::client::requests::key;
 use metastore_tests::store::Store;
 use tonic::Code;
 
@@ -115,49 +114,27 @@ async fn health_is_serving() {
     assert_eq!((refused.code(), refused.message()), (Code::NotFound, "unknown service"));
 }
 
-/// The RPCs whose response is not `Unimplemented`.
-#[derive(Default)]
-struct Served(Vec<String>);
-
-impl Served {
-    fn check<T>(&mut self, rpc: &str, result: CallResult<T>) {
-        let seen = result.err().map(|status| (status.code(), status.message().to_owned()));
-        match seen {
-            Some((Code::Unimplemented, text)) if !text.is_empty() => {}
-            other => self.0.push(format!("{rpc}: {other:?}")),
+#[tokio::test]
+async fn a_downgrade_checks_its_target_and_can_always_be_cancelled() {
+    let store = Store::start().await;
+    let downgrade = async |action, version: &str| {
+        store.client.downgrade(pb::DowngradeRequest { action, version: version.into() }).await
+    };
+    let (validate, enable, cancel) = (0, 1, 2);
+    let mut invalid = vec!["3.0", "3.7", "3.5.9", "3.5.0-rc.1", "4.0"];
+    // A difference: etcd can go back one minor version.
+    invalid.extend(store.core.as_ref().map(|_| "3.6"));
+    for action in [validate, enable] {
+        for version in ["", "3", "v3.6", "3.6.0.1", "3.x"] {
+            let text = "etcdserver: wrong downgrade target version format";
+            assert_refused(downgrade(action, version).await, Code::InvalidArgument, text);
+        }
+        for version in &invalid {
+            let text = "etcdserver: invalid downgrade target version";
+            assert_refused(downgrade(action, version).await, Code::InvalidArgument, text);
         }
     }
-}
-
-#[tokio::test]
-async fn what_comes_later_says_so() {
-    let store = Store::start().await;
-    if !store.is_ours("what etcd serves and we do not yet") {
-        return;
-    }
-    let client = &store.client;
-    let mut served = Served::default();
-    served.check("Downgrade", client.downgrade(Default::default()).await);
-    assert!(served.0.is_empty(), "{:#?}", served.0);
-}
-
-#[tokio::test]
-async fn locks_and_elections_come_later() {
-    let store = Store::start().await;
-    if !store.is_ours("what etcd serves and we do not yet") {
-        return;
-    }
-    let channel = store.client.channel();
-    let mut served = Served::default();
-    let mut lock = v3lockpb::lock_client::LockClient::new(channel.clone());
-    let request = v3lockpb::LockRequest { name: bytes("l"), ..Default::default() };
-    served.check("Lock", lock.lock(request).await);
-    served.check("Unlock", lock.unlock(v3lockpb::UnlockRequest::default()).await);
-    let mut election = v3electionpb::election_client::ElectionClient::new(channel);
-    served.check("Campaign", election.campaign(v3electionpb::CampaignRequest::default()).await);
-    served.check("Proclaim", election.proclaim(v3electionpb::ProclaimRequest::default()).await);
-    served.check("Leader", election.leader(v3electionpb::LeaderRequest::default()).await);
-    served.check("Resign", election.resign(v3electionpb::ResignRequest::default()).await);
-    served.check("Observe", election.observe(v3electionpb::LeaderRequest::default()).await);
-    assert!(served.0.is_empty(), "{:#?}", served.0);
+    assert_refused(downgrade(7, "3.6").await, Code::Unknown, "etcdserver: unknown method");
+    let cancelled = downgrade(cancel, "anything").await.unwrap();
+    assert_eq!((cancelled.version.as_str(), cancelled.header.is_some()), ("3.7", true));
 }

@@ -103,11 +103,6 @@ impl Row {
     }
 }
 
-/// A difference: core answers these with Unimplemented, after the check of their right.
-fn is_unserved(rpc: &Rpc) -> bool {
-    !is_etcd() && (is_recipe(rpc) || rpc.method == "Downgrade")
-}
-
 /// Lock and Election.
 fn is_recipe(rpc: &Rpc) -> bool {
     rpc.service.starts_with("v3")
@@ -178,9 +173,13 @@ impl Fixture {
             ],
             "Defragment" | "Hash" | "HashKV" | "Snapshot" => vec![row(Right::Root, ())],
             "MoveLeader" => vec![row(Right::Root, pb::MoveLeaderRequest { target_id: id })],
-            "Downgrade" => {
-                vec![row(Right::Root, pb::DowngradeRequest { action: 0, version: "3.6".into() })]
-            }
+            "Downgrade" => vec![
+                row(Right::Root, pb::DowngradeRequest { action: 0, version: "3.0".into() })
+                    .answered(
+                        Code::InvalidArgument,
+                        "etcdserver: invalid downgrade target version",
+                    ),
+            ],
             _ => return None,
         })
     }
@@ -201,8 +200,7 @@ impl Fixture {
             "Resign" => row(Right::ReadWrite, election::ResignRequest { leader }),
             _ => return None,
         };
-        // Core does not read the keys of a request that it does not serve.
-        Some(vec![if is_etcd() { row } else { Row { right: Right::AnyUser, ..row } }])
+        Some(vec![row])
     }
 }
 
@@ -318,7 +316,6 @@ impl Matrix {
 }
 
 const SUCCESS: &str = "success";
-const UNIMPLEMENTED: &str = "not served";
 
 async fn answer(caller: &Caller, rpc: &Rpc, row: &Row) -> String {
     if rpc.service == WATCH {
@@ -329,7 +326,6 @@ async fn answer(caller: &Caller, rpc: &Rpc, row: &Row) -> String {
     let first = async { caller.begin::<()>(&path, row.request.clone(), true).await?.next().await };
     match first.await {
         Ok(()) => SUCCESS.to_owned(),
-        Err(status) if status.code() == Code::Unimplemented => UNIMPLEMENTED.to_owned(),
         Err(status) => format!("{:?} {:?}", status.code(), status.message()),
     }
 }
@@ -343,8 +339,7 @@ fn expected(rpc: &Rpc, row: &Row, who: Who) -> String {
         }
         // etcd drops the error.
         (Some(_), _) if is_etcd() && rpc.method == "Observe" => format!("Ok {ENDED:?}"),
-        (Some((_, text)), _) if is_etcd() && is_recipe(rpc) => format!("Unknown {text:?}"),
-        (None, _) if is_unserved(rpc) => UNIMPLEMENTED.to_owned(),
+        (Some((_, text)), _) if is_recipe(rpc) => format!("Unknown {text:?}"),
         (Some((code, text)), _) | (None, Some((code, text))) => format!("{code:?} {text:?}"),
         (None, None) => SUCCESS.to_owned(),
     }

@@ -5,6 +5,7 @@ mod first_start;
 mod jwt;
 mod keys;
 mod limits;
+mod locks;
 mod logins;
 mod matrix;
 mod members;

@@ -138,7 +138,7 @@ async fn long_answers_for_slow_clients_are_not_held_whole() {
     assert_eq!(range["count"], KEYS.to_string());
     assert!(range["kvs"][KEYS - 1]["value"] == base64(&value));
 
-    client.(delete_everything()).await.unwrap();
+    client.delete(delete_everything()).await.unwrap();
     let mut line = String::new();
     while !line.ends_with('\n') {
         let chunk = watch.chunk().await.unwrap();

@@ -34,7 +34,7 @@ async fn a_watch_after_another_request_has_one_message_in_each_chunk() {
     for (event, value) in events.iter().zip(&values) {
         assert!(event["kv"]["value"] == base64(value) && event.get("type").is_none());
     }
-    client.(delete_everything()).await.unwrap();
+    client.delete(delete_everything()).await.unwrap();
     assert_eq!(gateway.message().await["result"]["events"][0]["type"], "DELETE");
 }
 

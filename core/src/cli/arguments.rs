@@ -218,7 +218,7 @@ mod tests {
     #[test]
     fn a_usage_error_says_what_is_expected() {
         for (line, expected) in [
-            ("prob", "'probe'"),
+            ("prob", "unrecognized subcommand 'prob'"),
             ("restore --name a", "'--name'"),
             ("probe", "Usage: metastore-core probe"),
             ("probe dead", "startup, ready, live"),

@@ -64,6 +64,13 @@ variables:
   METASTORE_ENABLE_GRPC_GATEWAY: {value: core.enableGrpcGateway, into: start, extra: true}
   METASTORE_CORS: {value: core.cors, into: start, extra: true}
   METASTORE_HOST_WHITELIST: {value: core.hostWhitelist, into: start, extra: true}
+  METASTORE_LOG_OUTPUTS: {chart: a pod logs to standard error, extra: true}
+  METASTORE_ENABLE_LOG_ROTATION: {chart: kubelet rotates the log, extra: true}
+  METASTORE_LOG_ROTATION_CONFIG_JSON: {chart: kubelet rotates the log, extra: true}
+  METASTORE_LISTEN_CLIENT_HTTP_URLS: {chart: the client port serves HTTP too, extra: true}
+  METASTORE_LISTEN_METRICS_URLS: {chart: the sidecar serves metrics and health, extra: true}
+  METASTORE_DISCOVERY_SRV: {chart: the members are the pods of the StatefulSet, extra: true}
+  METASTORE_DISCOVERY_SRV_NAME: {chart: the members are the pods of the StatefulSet, extra: true}
   METASTORE_SERVING_THREADS: {value: core.servingThreads, into: start}
   METASTORE_WATCH_PROGRESS_NOTIFY_INTERVAL: {value: core.watchProgressNotifyInterval, into: start}
   METASTORE_METRICS: {value: metrics.detail, into: start}

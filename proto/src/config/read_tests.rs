@@ -112,12 +112,20 @@ fn each_variable_is_checked() {
     let long = "x".repeat(108);
     // They take any text.
     let free = [
+        "METASTORE_DATA_DIR",
+        "METASTORE_DEFAULT_DATA_DIR",
+        "METASTORE_HOST_WHITELIST",
+        "METASTORE_LOG_OUTPUTS",
         "METASTORE_INITIAL_CLUSTER_TOKEN",
         "METASTORE_SERVICE_ACCOUNT_DIR",
         "METASTORE_ROOT_PASSWORD",
         "METASTORE_RESTORE_TOKEN",
         "METASTORE_DISTRIBUTED_TRACING_SERVICE_NAME",
         "METASTORE_DISTRIBUTED_TRACING_INSTANCE_ID",
+        // These are checked only beside another variable, or under its name.
+        "METASTORE_DEFAULT_LISTEN_CLIENT_URLS",
+        "METASTORE_DISCOVERY_SRV_NAME",
+        "METASTORE_LOG_ROTATION_CONFIG_JSON",
     ];
     // Core checks these files when it opens them, and a certificate may have any name.
     let is_for_core = |name: &str| {

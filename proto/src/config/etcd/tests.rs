@@ -226,7 +226,7 @@ fn a_finding_about_yaml_names_key_and_line() {
             "line 2: client-transport-security.allowed-cn",
         ),
         ("proxy: on", "c.yml line 1: proxy: there is no proxy mode"),
-        ("name: a\n\tb: 'c", "--config-file=\"c.yml\": line 2 is not valid"),
+        ("name: a\nb: 'c", "--config-file=\"c.yml\": line 2 is not valid"),
         ("- a", "line 1 begins no map"),
         ("a: &a [*a]", "line 1 is not valid"),
     ] {

@@ -119,10 +119,12 @@ fn two_passwords_or_a_long_one_are_refused() {
 }
 
 #[test]
-fn the_password_of_etcd_is_an_error_until_ours_is_set() {
+fn bitnamis_password_counts_except_in_a_pod_of_the_chart() {
     for name in ["ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"] {
-        assert!(error(&[(name, "no")]).contains("every client could read and write"));
+        assert!(auth(&[(name, "no")]).root_password.is_some());
         assert!(auth(&[(name, "no"), (PASSWORD_FILE, "/a")]).root_password.is_some());
+        let in_a_pod = with(&[(name, "no"), ("METASTORE_STATEFUL_SET", "store")]).errors;
+        assert!(in_a_pod.iter().any(|it| it.reason.contains("every client could read and write")));
     }
 }
 

@@ -122,10 +122,10 @@ const FLAGS: &[(&str, &str, &str)] = &[
     ("watch-progress-notify-interval", "0s", "50ms"),
 ];
 
-/// What cannot work yet, or would be unsafe to drop in silence. Each is an error with the other
-/// value.
+/// What needs another setting, or would be unsafe to drop in silence. Each is an error with the
+/// other value.
 const REFUSED: &[&str] =
-    &["discovery-endpoints", "discovery-srv", "discovery-token", "initial-cluster"];
+    &["discovery-endpoints", "discovery-token", "enable-log-rotation", "initial-cluster"];
 
 /// The numbers of errors, and of warnings about this variable itself.
 fn tried(name: &str, text: &str) -> (usize, usize) {

@@ -95,11 +95,9 @@ fn both_prefixes_are_treated_alike() {
     for (setting, text, outcome) in [
         ("WAL_DIR", "/wal", "warning: the log is in the data directory; remove it".to_owned()),
         (
-            "LISTEN_METRICS_URLS",
-            "http://localhost:2381",
-            "warning: the sidecar serves metrics and health checks; set METASTORE_SIDECAR_LISTEN \
-             instead"
-                .to_owned(),
+            "LOG_OUTPUT",
+            "stdout",
+            "warning: etcd 3.4 renamed it; set METASTORE_LOG_OUTPUTS instead".to_owned(),
         ),
         ("DISCOVERY", "false", "warning: this is off in any case; remove it".to_owned()),
     ] {

@@ -17,9 +17,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::ValueEnum;
+use metastore_core::api::admin::FROM_COMMAND;
 use metastore_proto::admin::{AlarmKind, ObserveRequest, ObserveResponse, Phase, Process, Role};
 use metastore_proto::config::{ReadinessMode, Settings};
 use metastore_proto::http::{self, Response};
+use tonic::Request;
+use tonic::metadata::MetadataValue;
 
 use crate::cli::admin_call::{self, NoResponse, settings};
 use crate::cli::output::print_line;
@@ -86,7 +89,9 @@ fn run(probe: Probe, settings: &Settings) -> Finding {
         return finding;
     }
     let observed = admin_call::call(&settings.admin.socket, CORE_DEADLINE, async |mut client| {
-        client.observe(ObserveRequest {}).await
+        let mut request = Request::new(ObserveRequest {});
+        request.metadata_mut().insert(FROM_COMMAND, MetadataValue::from_static("probe"));
+        client.observe(request).await
     });
     from_core(probe, &observed, settings.sidecar.health.readiness_mode)
 }

@@ -1,8 +1,8 @@
-//! Compacts history: [`policy`] decides up to which revision, and [`scheduler`] decides when.
+//! Compacts history: `proto/src/compaction.rs` decides up to which revision, and [`scheduler`]
+//! decides when.
 
 pub mod metrics;
 pub mod outcome;
-pub mod policy;
 pub mod scheduler;
 pub mod state;
 

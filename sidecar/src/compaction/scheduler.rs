@@ -3,7 +3,7 @@
 //!
 //! A run that is due while core is not ready for it counts as skipped and stays due: it starts as
 //! soon as the reason has ended. A member that becomes leader, or a sidecar that restarts often,
-//! therefore does not wait for a whole interval. `policy.rs` decides which revisions stay.
+//! therefore does not wait for a whole interval. [`policy`] decides which revisions stay.
 //!
 //! While core is short of disk space, a run is due whenever there is something to compact.
 
@@ -11,6 +11,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use metastore_proto::admin::{ObserveResponse, Role};
+use metastore_proto::compaction::{self as policy, FIRST_RUN};
 use metastore_proto::config::CompactionSettings;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -19,7 +20,6 @@ use tracing::{debug, info, warn};
 
 use super::metrics::CompactionMetrics;
 use super::outcome::{Outcome, Skip};
-use super::policy;
 use super::state::{CompactionState, Run};
 use crate::admin::client::{CoreClient, CoreError};
 use crate::health::evaluate;
@@ -29,9 +29,6 @@ use crate::health::verdict::Probe;
 use crate::tunable::Tunable;
 use crate::wall_clock::{WallClock, unix_ms};
 
-/// The time from a start or a change of the settings to the first run, unless the interval is
-/// shorter. Core gets ready meanwhile, and a sidecar that restarts each minute still compacts.
-const FIRST: Duration = Duration::from_secs(30);
 /// The time from a failure to the next run. It doubles with each failure, up to the interval.
 const RETRY: Duration = Duration::from_secs(10);
 /// Committed entries that core may still have to apply when a run starts.
@@ -88,7 +85,7 @@ impl<C: CoreClient> Scheduler<C> {
         }
     }
 
-    /// Changed compaction settings restart the schedule: the next run is due after [`FIRST`].
+    /// Changed compaction settings restart the schedule: the next run is due after [`FIRST_RUN`].
     fn tune(&mut self, schedule: &mut Schedule) {
         let settings = self.tunable.borrow_and_update().compaction.clone();
         if settings == schedule.settings {
@@ -220,7 +217,7 @@ impl<C: CoreClient> Scheduler<C> {
 
 impl Schedule {
     fn begin(settings: CompactionSettings) -> Self {
-        let pause = with_jitter(FIRST).min(settings.check_interval);
+        let pause = with_jitter(FIRST_RUN).min(settings.check_interval);
         Self { settings, due: Instant::now() + pause, failures: 0, skipped: None }
     }
 

@@ -22,6 +22,7 @@ fn wall_clock() -> SystemTime {
 
 fn settings() -> CompactionSettings {
     CompactionSettings {
+        has_retention: false,
         auto_compact: true,
         keep_revisions: 1000,
         keep_duration: Duration::ZERO,
@@ -121,7 +122,7 @@ async fn the_first_run_comes_soon_and_then_one_each_interval() {
     let bench = Bench::new();
     bench.observe(serving());
     let mut calls = bench.core.will_compact([Ok(4000), Ok(4000), Ok(4000)]);
-    assert_within(time_until_call(&mut calls, 4000).await, FIRST, FIRST_MOST);
+    assert_within(time_until_call(&mut calls, 4000).await, FIRST_RUN, FIRST_MOST);
     for _ in 0..2 {
         assert_within(time_until_call(&mut calls, 4000).await, INTERVAL, INTERVAL_MOST);
     }
@@ -199,7 +200,7 @@ async fn a_run_does_not_wait_for_reclaiming() {
     response.operations = vec![LongOperation { name: "reclaim".to_owned(), age_ms: 9 }];
     bench.observe(response);
     let mut calls = bench.core.will_compact([Ok(4000)]);
-    assert_within(time_until_call(&mut calls, 4000).await, FIRST, FIRST_MOST);
+    assert_within(time_until_call(&mut calls, 4000).await, FIRST_RUN, FIRST_MOST);
 }
 
 #[tokio::test(start_paused = true)]
@@ -274,7 +275,7 @@ async fn compaction_can_be_switched_off_and_on() {
     assert_eq!(bench.metrics.shown()[3], 1.0);
 
     bench.set(|settings| settings.auto_compact = true);
-    assert_within(time_until_call(&mut calls, 4000).await, FIRST, FIRST_MOST);
+    assert_within(time_until_call(&mut calls, 4000).await, FIRST_RUN, FIRST_MOST);
     assert!(bench.state.borrow().enabled);
 }
 
@@ -299,7 +300,7 @@ async fn the_state_is_published() {
     wait(SECOND).await;
     let state = bench.state.borrow().clone();
     let soon = state.next_due.unwrap().duration_since(wall_clock()).unwrap();
-    assert_within(soon, FIRST, FIRST_MOST);
+    assert_within(soon, FIRST_RUN, FIRST_MOST);
     assert_eq!((state.enabled, state.lag, state.last), (true, None, None));
     assert!(bench.metrics.shown()[2].is_nan());
 

@@ -7,6 +7,7 @@ mod alarm;
 mod backups;
 mod checkpoints;
 mod clients;
+mod compaction;
 mod members;
 pub mod observe;
 mod requests;
@@ -14,5 +15,6 @@ mod scale;
 mod service;
 
 pub use backups::BackupsService;
+pub use compaction::FROM_COMMAND;
 pub use members::wrong_peer_url;
 pub use service::AdminService;

@@ -140,7 +140,7 @@ fn consensus(status: &MemberStatus, process: &Process) -> pb::Consensus {
     }
 }
 
-fn history(status: &MemberStatus) -> pb::History {
+pub(super) fn history(status: &MemberStatus) -> pb::History {
     pb::History {
         revision: status.visible_revision(),
         compacted_revision: status.compacted().max(0),

@@ -9,6 +9,7 @@ use tonic::{Request, Response, Status};
 
 use super::alarm::Alarms;
 use super::clients;
+use super::compaction::{self, FROM_COMMAND, Sidecar};
 use super::members::{members, wrong_peer_url};
 use super::observe::{Process, observe};
 use super::requests::Requests;
@@ -33,12 +34,13 @@ pub struct AdminService {
     worker: Arc<OnceLock<Arc<Worker>>>,
     requests: Arc<Requests>,
     alarms: Arc<Alarms>,
+    sidecar: Arc<Sidecar>,
 }
 
 impl AdminService {
     pub fn new(status: Arc<MemberStatus>, name: String) -> Self {
-        let (process, worker, requests, alarms) = Default::default();
-        Self { status, name, process, worker, requests, alarms }
+        let (process, worker, requests, alarms, sidecar) = Default::default();
+        Self { status, name, process, worker, requests, alarms, sidecar }
     }
 
     /// Sets the identity of this process, once it has been read from the data directory.
@@ -50,6 +52,11 @@ impl AdminService {
     /// Connects the service with the store, once that is open.
     pub fn connect(&self, worker: Arc<Worker>) {
         drop(self.worker.set(worker));
+    }
+
+    /// Compacts history while no sidecar does. Never returns.
+    pub async fn compact_without_sidecar(self, worker: Arc<Worker>) {
+        compaction::run(worker, &self.sidecar).await;
     }
 
     pub(super) fn worker(&self) -> Result<&Arc<Worker>, Status> {
@@ -79,8 +86,11 @@ fn version_mismatch(sidecar: &str) -> Option<String> {
 impl Admin for AdminService {
     async fn observe(
         &self,
-        _request: Request<pb::ObserveRequest>,
+        request: Request<pb::ObserveRequest>,
     ) -> Result<Response<pb::ObserveResponse>, Status> {
+        if !request.metadata().contains_key(FROM_COMMAND) {
+            self.sidecar.note_call();
+        }
         let now_ms = clock::monotonic_ms();
         self.status.set_admin_call(now_ms);
         let process = self.process.get().cloned().unwrap_or_else(|| unknown(&self.name));
@@ -136,6 +146,7 @@ impl Admin for AdminService {
         request: Request<pb::ConfigureRequest>,
     ) -> Result<Response<pb::ConfigureResponse>, Status> {
         let worker = self.worker()?;
+        self.sidecar.note_settings();
         let pb::ConfigureRequest { settings, sidecar_version } = request.into_inner();
         let lines = settings.into_iter().map(|it| (it.name, it.text));
         let mut response = pb::ConfigureResponse::default();

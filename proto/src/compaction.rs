@@ -1,4 +1,5 @@
-//! The revision up to which history may be compacted. Pure.
+//! The revision up to which history may be compacted. Pure. The sidecar compacts by this rule,
+//! and so does a core without a sidecar.
 //!
 //! Two rules hold at the same time: a number of revisions and a duration. What either of them keeps
 //! stays. Times come from the time marks in the replicated store, and core reports the present time
@@ -13,14 +14,17 @@
 
 use std::time::Duration;
 
-use metastore_proto::admin::{History, TimeMark};
-use metastore_proto::config::CompactionSettings;
+use crate::admin::{History, TimeMark};
+use crate::config::CompactionSettings;
 
 /// The oldest readable revision of a store that was never compacted.
 const FIRST: i64 = 1;
 /// History that stays while core is short of disk space: a watcher that connects again within this
 /// time finds its revision.
 const URGENT_WINDOW: Duration = Duration::from_secs(10);
+/// The time from a start or a change of the settings to the first run, unless the interval is
+/// shorter. Core gets ready meanwhile, and a process that restarts each minute still compacts.
+pub const FIRST_RUN: Duration = Duration::from_secs(30);
 
 /// The policy while core is short of disk space: keep at most 10 s of history. Core refuses deletes
 /// and keeps expired leases until a compaction frees space.
@@ -72,5 +76,5 @@ fn newest_then(marks: &[TimeMark], moment_ms: i64) -> Option<i64> {
 }
 
 #[cfg(test)]
-#[path = "policy_tests.rs"]
+#[path = "compaction_tests.rs"]
 mod tests;

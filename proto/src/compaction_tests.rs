@@ -1,8 +1,7 @@
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use proptest::prelude::RngExt;
+use proptest::test_runner::{RngAlgorithm, TestRng};
 
 use super::*;
-use crate::tunable::Tunable;
 
 const NOW: i64 = 1_000_000;
 
@@ -10,7 +9,8 @@ const NOW: i64 = 1_000_000;
 type Row = (&'static str, (i64, i64), (i64, u64), Option<i64>);
 
 fn keeping(keep_revisions: i64, keep_duration: Duration) -> CompactionSettings {
-    CompactionSettings { keep_revisions, keep_duration, ..Tunable::default().compaction }
+    let (settings, _warnings) = crate::config::read_with([], []).unwrap();
+    CompactionSettings { keep_revisions, keep_duration, ..settings.sidecar.compaction }
 }
 
 /// Marks are (age in seconds, revision), oldest first.
@@ -88,7 +88,7 @@ fn the_time_is_cores_and_only_for_an_older_core_the_wall_clocks() {
 
 /// A store that makes marks as core does, and knows when each revision was written.
 struct Store {
-    random: StdRng,
+    random: TestRng,
     now_ms: i64,
     /// When each revision from 2 on was written.
     written: Vec<i64>,
@@ -100,7 +100,7 @@ const MARK_INTERVAL_MS: i64 = 10_000;
 
 impl Store {
     fn new(seed: u64) -> Self {
-        let random = StdRng::seed_from_u64(seed);
+        let random = TestRng::from_seed(RngAlgorithm::ChaCha, &seed.to_le_bytes().repeat(4));
         Self { random, now_ms: 1_000_000, written: Vec::new(), compacted: 0, marks: Vec::new() }
     }
 

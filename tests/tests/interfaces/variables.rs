@@ -14,6 +14,8 @@ async fn serve(variables: &[(&str, &str)]) -> [String; 2] {
     let is_own = |name: &str| own.contains(&name.trim_start_matches("METASTORE_"));
     let mut variables: Vec<_> = variables.iter().copied().filter(|it| !is_own(it.0)).collect();
     variables.push(("METASTORE_ADMIN_SOCKET", socket.to_str().unwrap()));
+    // A release ignored this variable, so its value there is any text, and would name a file.
+    variables.push(("METASTORE_LOG_OUTPUTS", "stderr"));
     let core = Core::start_with(&variables).await;
     let mut sidecar = Sidecar::start(&core, &variables).await;
     assert_eq!(core.client().set("key", "value").await, 2);

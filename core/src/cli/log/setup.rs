@@ -1,13 +1,14 @@
-//! The log of a serving core: its format, and its level, which can change at run time.
+//! The format of the log, and its level, which can change at run time.
 
 use std::sync::OnceLock;
 
-use metastore_proto::config::{LogFormat, LogLevel, LogSettings};
+use metastore_proto::config::{LogFormat, LogLevel, LogOutput, Settings};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 
-use crate::cli::start_log;
+use super::etcd_json::EtcdJson;
+use super::start;
 
 /// Changes the level of the log. Empty before the log has started.
 static LOG_LEVEL: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
@@ -26,17 +27,22 @@ fn filter(level: LogLevel) -> EnvFilter {
     ))
 }
 
-pub(crate) fn init(log: &LogSettings) {
+pub(crate) fn init(settings: &Settings) {
+    let log = &settings.log;
     let (filter, handle) = reload::Layer::new(filter(log.level));
     // Called once.
     drop(LOG_LEVEL.set(handle));
     // The same format as the sidecar's log lines.
-    let lines = fmt::layer().with_writer(|| start_log::Writer).with_target(false);
+    let lines = fmt::layer().with_writer(start::Lines).with_target(false);
     let log_of = tracing_subscriber::registry().with(filter);
     match log.format {
+        LogFormat::Json if settings.is_like_etcd() => {
+            log_of.with(lines.event_format(EtcdJson)).init();
+        }
         LogFormat::Json => log_of.with(lines.json().flatten_event(true)).init(),
-        LogFormat::Text => log_of
-            .with(lines.with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr())))
-            .init(),
+        LogFormat::Text => {
+            let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stderr());
+            log_of.with(lines.with_ansi(is_terminal && log.outputs == [LogOutput::Stderr])).init();
+        }
     }
 }

@@ -7,13 +7,19 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use metastore_proto::config::{Settings, harmless};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, ReentrantMutex};
+use tracing::{Level, Metadata};
+use tracing_subscriber::fmt::MakeWriter;
+
+use super::outputs;
 
 const HELD_TIME_MAX: Duration = Duration::from_secs(2);
 const HELD_BYTES_MAX: usize = 64 << 10;
 
 /// The lines that wait for the first one. `None`: lines are written at once.
-static HELD: Mutex<Option<Vec<u8>>> = Mutex::new(None);
+static HELD: Mutex<Option<Held>> = Mutex::new(None);
+/// Keeps the lines of other threads behind the first one.
+static ORDER: ReentrantMutex<()> = ReentrantMutex::new(());
 /// Locked while the first line is written, and then `false`.
 static IS_FIRST: Mutex<bool> = Mutex::new(true);
 static MEMBER: OnceLock<Member> = OnceLock::new();
@@ -24,37 +30,67 @@ struct Member {
     settings_file: Option<String>,
 }
 
-/// Standard error, or the lines that are held back.
-pub(crate) struct Writer;
+#[derive(Default)]
+struct Held {
+    lines: Vec<(Level, Vec<u8>)>,
+    bytes: usize,
+}
+
+impl Held {
+    fn write(held: Option<Self>) {
+        for (level, line) in held.unwrap_or_default().lines {
+            outputs::write(level, &line);
+        }
+    }
+}
+
+/// Gives each line a [`Writer`].
+pub(super) struct Lines;
+
+impl MakeWriter<'_> for Lines {
+    type Writer = Writer;
+
+    fn make_writer(&self) -> Writer {
+        Writer(Level::INFO)
+    }
+
+    fn make_writer_for(&self, line: &Metadata<'_>) -> Writer {
+        Writer(*line.level())
+    }
+}
+
+/// The outputs, or the lines that are held back.
+pub(super) struct Writer(Level);
 
 impl Write for Writer {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let _order = ORDER.lock();
         let mut held = HELD.lock();
-        if let Some(lines) = held.as_mut().filter(|it| it.len() < HELD_BYTES_MAX) {
-            lines.extend_from_slice(line);
+        if let Some(held) = held.as_mut().filter(|it| it.bytes < HELD_BYTES_MAX) {
+            held.lines.push((self.0, line.to_vec()));
+            held.bytes += line.len();
             return Ok(line.len());
         }
-        let before = held.take().unwrap_or_default();
-        drop(held);
-        let mut stderr = io::stderr().lock();
-        stderr.write_all(&before)?;
-        stderr.write_all(line).map(|()| line.len())
+        Held::write(held.take());
+        outputs::write(self.0, line);
+        Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        io::stderr().flush()
+        Ok(())
     }
 }
 
 /// Holds the log back until [`announce`].
 pub(crate) fn hold(settings: &Settings) {
-    let file = settings.env_file.as_ref().and_then(|path| std::path::absolute(path).ok());
+    let file = settings.config_file.as_ref().or(settings.env_file.as_ref());
+    let file = file.and_then(|path| std::path::absolute(path).ok());
     MEMBER.get_or_init(|| Member {
         data_dir: settings.member.absolute_data_dir().to_string_lossy().into_owned(),
         name: settings.member.name.clone(),
         settings_file: file.map(|path| path.to_string_lossy().into_owned()),
     });
-    *HELD.lock() = Some(Vec::new());
+    *HELD.lock() = Some(Held::default());
     let timer = std::thread::Builder::new().name("start log".to_owned()).spawn(|| {
         std::thread::sleep(HELD_TIME_MAX);
         announce(None);
@@ -72,13 +108,11 @@ pub(crate) fn announce(revision: Option<i64>) {
     let settings_file = member.settings_file.as_deref().map(harmless);
     let mut is_first = IS_FIRST.lock();
     if std::mem::take(&mut *is_first) {
-        // This lock is reentrant: it keeps the lines of other threads behind the first one.
-        let mut stderr = io::stderr().lock();
-        let held = HELD.lock().take().unwrap_or_default();
+        let _order = ORDER.lock();
+        let held = HELD.lock().take();
         let version = env!("CARGO_PKG_VERSION");
         tracing::info!(version, data_dir, name, settings_file, revision, "metastore-core starts");
-        // A closed standard error is no reason to stop.
-        drop(stderr.write_all(&held));
+        Held::write(held);
     } else if revision.is_some() {
         tracing::info!(data_dir, name, settings_file, revision, "the data is open");
     }
@@ -86,6 +120,5 @@ pub(crate) fn announce(revision: Option<i64>) {
 
 /// Writes the lines that were held back. For a panic, in which no line may be logged.
 pub(crate) fn release() {
-    let held = HELD.try_lock().and_then(|mut held| held.take());
-    drop(io::stderr().write_all(&held.unwrap_or_default()));
+    Held::write(HELD.try_lock().and_then(|mut held| held.take()));
 }

@@ -1,0 +1,110 @@
+//! A file of the log, and its rotation. A line is never split between two files.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::thread::JoinHandle;
+
+use file_rotate::compression::Compression;
+use file_rotate::suffix::{AppendTimestamp, FileLimit};
+use file_rotate::{ContentLimit, FileRotate};
+use flate2::write::GzEncoder;
+use metastore_proto::config::LogRotation;
+
+/// Audit lines name users and keys, so other users may not read the log.
+const MODE: u32 = 0o640;
+
+pub(super) struct LogFile {
+    path: PathBuf,
+    file: File,
+    /// Written since the last attempt to rotate.
+    bytes: u64,
+    rotation: Option<LogRotation>,
+    /// Compression takes seconds, for which no thread that logs may wait.
+    compressing: Option<JoinHandle<()>>,
+}
+
+impl LogFile {
+    pub(super) fn open(path: &Path, rotation: Option<LogRotation>) -> io::Result<Self> {
+        let path = std::path::absolute(path)?;
+        if let Some(directory) = path.parent().filter(|_| rotation.is_some()) {
+            fs::create_dir_all(directory)?;
+        }
+        let file = append(&path)?;
+        let found = file.metadata()?;
+        if rotation.is_some() && !found.is_file() {
+            return Err(io::Error::other("only a regular file can be rotated"));
+        }
+        Ok(Self { path, file, bytes: found.len(), rotation, compressing: None })
+    }
+
+    pub(super) fn write(&mut self, line: &[u8]) -> io::Result<()> {
+        let len = line.len() as u64;
+        if let Some(rotation) = self.rotation.filter(|it| self.bytes + len > it.bytes_max)
+            && self.compressing.as_ref().is_none_or(JoinHandle::is_finished)
+        {
+            self.bytes = 0;
+            if let Err(error) = self.rotate(rotation) {
+                report(&self.path, &error);
+            }
+        }
+        self.bytes += len;
+        self.file.write_all(line)
+    }
+
+    fn rotate(&mut self, rotation: LogRotation) -> io::Result<()> {
+        // The library panics if it cannot list the directory or open the file. It also assumes that
+        // no file was moved since it has looked, so each rotation has a new `FileRotate`.
+        fs::read_dir(self.path.parent().unwrap_or(&self.path))?;
+        append(&self.path)?;
+        let limit = rotation.files_max.map_or(FileLimit::Unlimited, FileLimit::MaxFiles);
+        let (suffix, options) = (AppendTimestamp::default(limit), Some(options()));
+        let mut files =
+            FileRotate::new(&self.path, suffix, ContentLimit::None, Compression::None, options);
+        let rotated = files.rotate();
+        self.file = append(&self.path)?;
+        rotated?;
+        let old = files.log_paths();
+        let tidy = move || {
+            for path in old {
+                if let Err(error) = tidy(&path, rotation) {
+                    report(&path, &error);
+                }
+            }
+        };
+        self.compressing = Some(std::thread::Builder::new().name("log".to_owned()).spawn(tidy)?);
+        Ok(())
+    }
+}
+
+fn options() -> fs::OpenOptions {
+    File::options().create(true).append(true).mode(MODE).clone()
+}
+
+fn append(path: &Path) -> io::Result<File> {
+    options().open(path)
+}
+
+/// Removes a rotated file that is too old, or compresses it.
+fn tidy(path: &Path, rotation: LogRotation) -> io::Result<()> {
+    let age = path.metadata()?.modified()?.elapsed().unwrap_or_default();
+    if rotation.age_max.is_some_and(|most| age > most) {
+        return fs::remove_file(path);
+    }
+    if !rotation.compress || path.extension().is_some_and(|it| it == "gz") {
+        return Ok(());
+    }
+    // This replaces what an interrupted compression has left.
+    let target = path.with_added_extension("gz");
+    let file = File::options().create(true).write(true).truncate(true).mode(MODE).open(target)?;
+    let mut encoder = GzEncoder::new(file, flate2::Compression::default());
+    io::copy(&mut File::open(path)?, &mut encoder)?;
+    encoder.finish()?.sync_all()?;
+    fs::remove_file(path)
+}
+
+/// The log cannot tell of its own failure.
+fn report(path: &Path, error: &io::Error) {
+    drop(writeln!(io::stderr(), "metastore-core: cannot rotate {}: {error}", path.display()));
+}

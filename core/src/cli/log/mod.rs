@@ -1,0 +1,10 @@
+//! The log of a serving core: its format and level (`setup`, `etcd_json`), and where its lines go
+//! (`start`, `outputs`, `file`).
+
+mod etcd_json;
+mod file;
+pub(crate) mod outputs;
+mod setup;
+pub(crate) mod start;
+
+pub(crate) use setup::{init, set_level};

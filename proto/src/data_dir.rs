@@ -1,5 +1,5 @@
-//! Whose data is in METASTORE_DATA_DIR? Core writes nothing into the directory of another program,
-//! and the sidecar reports such a directory before core starts.
+//! Whose data is in METASTORE_DATA_DIR? Core writes nothing into the directory of another store,
+//! and the sidecar reports such a directory before core starts. Other files are left alone.
 
 use std::fmt;
 use std::io;
@@ -22,8 +22,8 @@ pub const RESTORING: &str = "restoring";
 pub const RESTORE_TOKEN: &str = "RESTORE-TOKEN";
 /// The directory with the certificates that core makes itself. It has etcd's name.
 pub const SELF_SIGNED: &str = "fixtures";
-/// Entries that are not the data of another program: core's own files, and `lost+found`.
-const HARMLESS: [&str; 22] = [
+/// What core makes, replaces and removes.
+const OWN: [&str; 21] = [
     IDENTITY,
     CREATING,
     CHECKPOINTS,
@@ -45,7 +45,24 @@ const HARMLESS: [&str; 22] = [
     "set-aside",
     "set-aside.part",
     "state",
-    "lost+found",
+];
+/// Entries by which the data of other stores is known: of etcd's directory `member` and its proxy,
+/// RocksDB and LevelDB, PostgreSQL, MySQL, MongoDB, Redis, ZooKeeper, Consul and Kafka.
+const OF_STORES: [&str; 14] = [
+    "snap",
+    "wal",
+    "proxy",
+    "CURRENT",
+    "PG_VERSION",
+    "base",
+    "ibdata1",
+    "WiredTiger",
+    "dump.rdb",
+    "appendonly.aof",
+    "appendonlydir",
+    "version-2",
+    "raft",
+    "meta.properties",
 ];
 
 /// Data of another program: what it is, and what to do.
@@ -78,17 +95,49 @@ pub fn foreign(directory: &Path) -> io::Result<Option<Foreign>> {
         );
         return Ok(Some(Foreign { reason, remedy }));
     }
+    let mut names = Vec::new();
     for entry in directory.read_dir()? {
-        let entry = entry?;
-        let name = entry.file_name();
-        let name = name.to_string_lossy();
-        // The admin socket may have any name.
-        let is_socket = entry.file_type().is_ok_and(|kind| kind.is_socket());
-        if !(is_socket || name.starts_with('.') || HARMLESS.contains(&&*name)) {
-            let reason = format!("{name} belongs to another program");
-            let remedy = "METASTORE_DATA_DIR must be a directory of metastore, or an empty one";
-            return Ok(Some(Foreign { reason, remedy: remedy.to_owned() }));
-        }
+        names.push(entry?.file_name().to_string_lossy().into_owned());
     }
-    Ok(None)
+    names.retain(|name| !name.starts_with('.') && name != "lost+found");
+    names.sort();
+    let (own, others): (Vec<_>, Vec<_>) = names.iter().partition(|it| OWN.contains(&it.as_str()));
+    let has_store = |name: &str| {
+        [IDENTITY, "member/snap"].iter().any(|it| directory.join(name).join(it).exists())
+    };
+    if let Some(name) = others.iter().find(|name| has_store(name)) {
+        let reason = format!("the directory {name} in it has the data of a member");
+        let remedy = "set METASTORE_DATA_DIR to that directory, or to a new one".to_owned();
+        return Ok(Some(Foreign { reason, remedy }));
+    }
+    // Core makes `LOCK` first. Without it, a `checkpoint` among other files is not core's to
+    // remove.
+    let is_shared = !own.iter().any(|name| *name == "LOCK")
+        && others.iter().any(|name| !is_socket(&directory.join(name)));
+    let of_store = others.iter().find(|name| OF_STORES.contains(&name.as_str()));
+    let in_the_way = own.iter().find(|name| is_shared && name.as_str() != SELF_SIGNED);
+    Ok(of_store.or(in_the_way).map(|name| Foreign {
+        reason: format!("{name} belongs to another program"),
+        remedy: "METASTORE_DATA_DIR must be a directory of metastore, or a new one".to_owned(),
+    }))
+}
+
+/// etcd's directory `member` under another name, as a swap leaves it. A member may join a cluster
+/// beside it. It must not bootstrap one: the restore has failed, or was left out.
+pub fn unconverted(directory: &Path) -> Option<Foreign> {
+    let entries = directory.read_dir().ok()?.flatten().map(|entry| entry.path());
+    let found = entries.filter(|path| path.join("snap/db").is_file()).min()?;
+    let (found, directory) = (found.display(), directory.display());
+    Some(Foreign {
+        reason: format!("{found} has the data of etcd, and a new cluster would be empty"),
+        remedy: format!(
+            "on one member, with core stopped, run `metastore-core restore {found} --data-dir \
+             {directory} --bump-revision 0`; to begin with an empty store, move it away"
+        ),
+    })
+}
+
+/// The admin socket may have any name.
+fn is_socket(path: &Path) -> bool {
+    path.symlink_metadata().is_ok_and(|it| it.file_type().is_socket())
 }

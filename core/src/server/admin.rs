@@ -9,6 +9,7 @@ use std::sync::Arc;
 use metastore_proto::admin::admin_server::AdminServer;
 use metastore_proto::admin::backups_server::BackupsServer;
 use metastore_proto::config::Settings;
+use metastore_proto::socket_path::ShortPath;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -42,11 +43,12 @@ impl AdminThread {
 /// already there belongs to no running core, and is replaced.
 pub(super) fn start(settings: &Settings, status: Arc<MemberStatus>) -> Result<AdminThread, Fault> {
     let listener = bind(&settings.admin.socket)?;
+    let group = std::fs::metadata(&settings.admin.socket).ok().map(|it| it.gid());
     let service = AdminService::new(status, settings.member.name.clone());
     let (worker, connected) = oneshot::channel();
     let served = service.clone();
     spawn_serving("admin".to_owned(), 1, move |runtime| {
-        runtime.block_on(serve(served, listener, connected));
+        runtime.block_on(serve(served, listener, group, connected));
     })?;
     Ok(AdminThread { service, worker })
 }
@@ -72,7 +74,8 @@ fn bind(path: &Path) -> Result<StdListener, Fault> {
         }
         Err(_missing) => {}
     }
-    let listener = StdListener::bind(path).map_err(|error| cannot("bind", &error))?;
+    let listener = ShortPath::of(path).and_then(|short| StdListener::bind(short.path()));
+    let listener = listener.map_err(|error| cannot("bind", &error))?;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(MODE))
         .and_then(|()| listener.set_nonblocking(true))
         .map_err(|error| cannot("prepare", &error))?;
@@ -82,6 +85,7 @@ fn bind(path: &Path) -> Result<StdListener, Fault> {
 async fn serve(
     service: AdminService,
     listener: StdListener,
+    group: Option<u32>,
     connected: oneshot::Receiver<Arc<Worker>>,
 ) {
     let shared = service.clone();
@@ -99,7 +103,7 @@ async fn serve(
         }
     };
     let (sender, accepted) = mpsc::channel(QUEUE);
-    tokio::spawn(accept(listener, sender));
+    tokio::spawn(accept(listener, group, sender));
     let server = tonic::transport::Server::builder()
         .http2_max_pending_accept_reset_streams(Some(1024))
         .add_service(BackupsServer::new(BackupsService::new(service.clone())))
@@ -112,11 +116,7 @@ async fn serve(
 
 type Accepted = Result<UnixStream, std::io::Error>;
 
-async fn accept(listener: UnixListener, sender: mpsc::Sender<Accepted>) {
-    let group = listener
-        .local_addr()
-        .ok()
-        .and_then(|address| Some(std::fs::metadata(address.as_pathname()?).ok()?.gid()));
+async fn accept(listener: UnixListener, group: Option<u32>, sender: mpsc::Sender<Accepted>) {
     loop {
         match listener.accept().await {
             Ok((stream, _)) if may_use(&stream, group) => {

@@ -3,7 +3,7 @@
 //! | thread | file | does |
 //! |---|---|---|
 //! | main | `run.rs`, `net/listener.rs` | starts and stops the others, accepts client connections, samples their rates, waits for signals |
-//! | `serve-N` | `net/serving.rs` | serves the gRPC connections that it was given |
+//! | `serve-N` | `net/serving.rs` | serves the connections of gRPC and of the JSON gateway that it was given |
 //! | `http` | `net/serving.rs` | serves probes, metrics and other plain HTTP |
 //! | `consensus` | `consensus.rs`, `events.rs` | steps the replica: appends to the log, syncs it, applies, returns outcomes; logs changes of leader and members |
 //! | `log-sync` | `raft/log/files/syncer.rs` | syncs the log while `consensus` applies; a single member waits for each sync |
@@ -28,22 +28,23 @@
 //!
 //! | step | file | exit code if it fails |
 //! |---|---|---|
-//! | binds the client port, without listening | `net/listener.rs` | 69 if the port stays taken for 2 s |
+//! | binds the client port and the metrics URLs, without listening | `net/listener.rs` | 69 if the port stays taken for 2 s |
 //! | takes the data directory | `store/directory.rs` | 69 if it is in use, 65 if it is another program's |
 //! | reads the certificates and keys of TLS | `net/tls.rs` | 64 |
 //! | starts the admin socket: from here on the sidecar can call core | `admin.rs` | 69 |
 //! | migrates data of storage format 1 | `format1/steps.rs` | 65 if the data is damaged, 74 without the space |
+//! | without data, with METASTORE_DISCOVERY_SRV: asks DNS for the first members | `net/srv.rs` | 69 without records, 64 without its own |
 //! | with other members: binds the peer port, and serves it | `peers.rs` | 69 if the port stays taken for 2 s |
 //! | with restored data: waits for the other members, and names them | `cluster/restored.rs` | 65 if the restore has not finished |
 //! | without data and with other members: agrees with them on the first members | `cluster/bootstrap.rs` | waits |
 //! | a pod without data, with METASTORE_RESTORE_FROM: restores, or waits for pod 0 | `pod/restore.rs` | waits |
 //! | measures how fast the disk syncs | `disk/write_probe.rs` | 74 |
 //! | installs a complete snapshot; opens the store and the log, or creates them for a new cluster | `open.rs` | 65 if the data is damaged or newer |
-//! | starts the threads | `running.rs` | 71 |
+//! | starts the threads, and serves the metrics URLs | `running.rs` | 71 |
 //! | applies the entries of the log whose changes were not flushed | `consensus.rs` | as for any fault |
 //! | waits for a leader, and proposes the member's name and URLs, if they are new | `cluster/publishing.rs` | 74 |
 //! | with METASTORE_ROOT_PASSWORD and without the user root: adds it, and turns auth on | `cluster/root.rs` | waits |
-//! | listens for clients | `net/listener.rs` | 69 |
+//! | listens for clients, and tells systemd | `net/listener.rs`, `net/systemd.rs` | 69 |
 //!
 //! # A stop
 //!
@@ -69,4 +70,5 @@ mod signals;
 mod threads;
 mod traces;
 
+pub use net::authority::rewriter::Rewriter;
 pub use run::run;

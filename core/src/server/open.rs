@@ -131,7 +131,8 @@ fn reopen(
     let opened = open().or_else(|fault| retry(fault.clone(), free_ballast(ballast, &fault)));
     let opened = opened.or_else(|fault| retry(fault.clone(), free_leftovers(directory, &fault)));
     let (store, log) = opened?;
-    if identity.name != settings.member.name {
+    // A member that DNS has listed is known to its data by its host and port.
+    if identity.name != settings.member.name && settings.member.discovery.is_none() {
         tracing::info!(was = identity.name, is = settings.member.name, "the member has a new name");
     }
     Ok((identity, store, log))

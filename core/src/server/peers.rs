@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use metastore_proto::config::Settings;
 use metastore_proto::peer::Introduction;
-use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
@@ -14,7 +13,7 @@ use tonic::transport::Server;
 
 use super::cluster::{block_check, hash_check, resync};
 use super::net::handshake::Handshakes;
-use super::net::listener::{self, Bound};
+use super::net::sockets::{self, Bound, Listener};
 use super::threads::spawn_serving;
 use crate::api::Worker;
 use crate::api::peer::{LimitedService, PeerService, keep_link};
@@ -60,7 +59,8 @@ pub(super) fn start(settings: &Settings, sockets: Vec<Bound>) -> Result<PeerThre
     let (served, settings) = (service.clone(), settings.clone());
     spawn_serving("peers".to_owned(), POOL, move |runtime| {
         runtime.block_on(async {
-            if !sockets.is_empty() {
+            let is_serving = !sockets.is_empty();
+            if is_serving {
                 tokio::spawn(serve(served.clone(), sockets));
             }
             // This fails only when the process ends.
@@ -70,7 +70,7 @@ pub(super) fn start(settings: &Settings, sockets: Vec<Bound>) -> Result<PeerThre
                 tokio::spawn(hash_check::run(Arc::clone(&worker), every));
                 tokio::spawn(block_check::run(Arc::clone(&worker.context), every));
                 tokio::spawn(resync::remove_origin_when_confirmed(Arc::clone(&worker.context)));
-                follow(worker, served, settings).await;
+                follow(worker, served, settings, is_serving).await;
             }
         });
     })?;
@@ -78,9 +78,13 @@ pub(super) fn start(settings: &Settings, sockets: Vec<Bound>) -> Result<PeerThre
 }
 
 /// Keeps a link to each other member. Never returns.
-async fn follow(worker: Arc<Worker>, service: PeerService, settings: Settings) {
+async fn follow(
+    worker: Arc<Worker>,
+    service: PeerService,
+    settings: Settings,
+    mut is_serving: bool,
+) {
     let context = &worker.context;
-    let mut is_serving = settings.expects_peers();
     let mut known = Arc::default();
     loop {
         let members = context.replica.status.members();
@@ -102,7 +106,7 @@ async fn follow(worker: Arc<Worker>, service: PeerService, settings: Settings) {
 /// Binds the peer port when a single member gets its first peer. Retries until it succeeds.
 async fn bind_late(service: &PeerService, settings: &Settings) {
     loop {
-        match listener::bind(&settings.listen.peer_urls, "METASTORE_LISTEN_PEER_URLS") {
+        match sockets::bind(&settings.listen.peer_urls, "METASTORE_LISTEN_PEER_URLS") {
             Ok(sockets) => {
                 tokio::spawn(serve(service.clone(), sockets));
                 if settings.tls.peer.serves_plain {
@@ -128,8 +132,12 @@ async fn serve(service: PeerService, sockets: Vec<Bound>) {
     let pending = Arc::<PendingConnections>::default();
     let port = tls::port(Side::Peer).filter(|port| port.can_serve());
     let handshakes = port.map(|port| Arc::new(Handshakes::new(Arc::clone(port), HANDSHAKES_MAX)));
-    for Bound { socket, has_plain, has_tls, .. } in sockets {
-        let handshakes = handshakes.clone().filter(|_| has_tls);
+    // The file of a Unix socket stays as long as this task, which the process does not wait for.
+    let mut files = Vec::new();
+    for mut socket in sockets {
+        files.extend(socket.take_file());
+        let has_plain = socket.has_plain;
+        let handshakes = handshakes.clone().filter(|_| socket.has_tls);
         if handshakes.is_none() && !has_plain {
             tracing::error!(
                 "other members cannot connect: https:// needs METASTORE_PEER_CERT_FILE"
@@ -140,7 +148,7 @@ async fn serve(service: PeerService, sockets: Vec<Bound>) {
             handshakes.as_ref().map_or_else(Handle::current, |it| it.port.runtime.clone());
         let _entered = runtime.enter();
         let intake = Intake { pending: Arc::clone(&pending), sender: sender.clone() };
-        match listener::begin(socket) {
+        match socket.begin() {
             Ok(listener) => drop(runtime.spawn(accept(listener, intake, handshakes, has_plain))),
             Err(error) => tracing::error!(%error, "cannot listen for other members"),
         }
@@ -182,16 +190,14 @@ impl Intake {
 
 /// `handshakes` is `None` for a socket that serves only plain text.
 async fn accept(
-    listener: TcpListener,
+    listener: Listener,
     intake: Intake,
     handshakes: Option<Arc<Handshakes>>,
     has_plain: bool,
 ) {
     loop {
         match listener.accept().await {
-            Ok((stream, address)) => {
-                drop(stream.set_nodelay(true));
-                let socket = Socket::new(stream, address);
+            Ok(socket) => {
                 if let Some(handshakes) = handshakes.clone() {
                     tokio::spawn(intake.clone().take_with_tls(handshakes, socket, has_plain));
                     // Handshakes under way come first.

@@ -14,7 +14,7 @@ use super::cluster::leaving::{self, End};
 use super::cluster::publishing::prepare_to_serve;
 use super::cluster::{duplicate, force, repair, restored, resync, root};
 use super::net::listener::Acceptor;
-use super::net::{listener, serving, tls};
+use super::net::{listener, serving, sockets, srv, systemd, tls};
 use super::open::{Opened, free_ballast};
 use super::pod::{discovery, leave, recover, rejoin, restore};
 use super::running::Running;
@@ -74,8 +74,8 @@ async fn serve(
         limits.connections_max(serving::threads(settings.listen.serving_threads))?;
     warnings.iter().chain(&limits.warnings(settings)).for_each(|it| warn(&status, it));
     status.set_memory_limit(limits.memory_bytes.unwrap_or(0));
-    let bind = |urls, variable| take_with_retry(move || listener::bind(urls, variable));
-    let sockets = bind(&settings.listen.client_urls, "METASTORE_LISTEN_CLIENT_URLS").await?;
+    tokio::spawn(systemd::follow_start(Arc::clone(&status)));
+    let (for_clients, for_metrics) = take_with_retry(|| listener::bind(&settings.listen)).await?;
     let directory = take_with_retry(|| Directory::take(&settings.member.data_dir)).await?;
     let directory = Arc::new(directory);
     tls::start(settings)?;
@@ -94,14 +94,13 @@ async fn serve(
             return rejoin::after(fault, settings, &status, is_damaged).map(|()| End::Restart);
         }
     };
-    let peer_sockets = if settings.expects_peers() {
-        bind(&settings.listen.peer_urls, "METASTORE_LISTEN_PEER_URLS").await?
-    } else {
-        Vec::new()
+    let (opening, peers) = tokio::select! {
+        started = start_peers(settings, &directory) => started?,
+        () = stop.recv() => return Ok(End::Stopped),
     };
-    let peers = peers::start(settings, peer_sockets)?;
     let (service, status) = (&peers.service, &status);
-    let start = Start { settings, directory: &directory, service, status, ballast: &ballast };
+    let start =
+        Start { settings: &opening, directory: &directory, service, status, ballast: &ballast };
     let opened = match open_unless_stopped(&start, stop).await {
         Ok(Some(opened)) => opened,
         Ok(None) => return Ok(End::Stopped),
@@ -114,15 +113,18 @@ async fn serve(
         Err(fault) => return failed(fault),
     };
     let admin_worker = running.workers.admin.clone();
+    tokio::spawn(admin.service.clone().compact_without_sidecar(admin_worker.clone()));
     admin.connect(admin_worker.clone());
     let introduction = bootstrap::introduction(settings, &directory.incarnation()?);
     peers.connect(introduction, Arc::clone(&running.workers.peers));
     spawn_tasks(&admin_worker, settings, &directory, hangups);
-    let listen = || listener::listen(sockets, &running.workers.threads, status, connections_max);
+    let listen = |it| listener::listen(it, &running.workers.threads, status, connections_max);
+    let (metrics, listen) = (listen(for_metrics)?, || listen(for_clients));
     let ended = tokio::select! {
         fault = duplicate::found(&admin_worker.context, &directory) => Err(fault),
         ended = prepare_and_serve(&running, settings, &directory, listen, stop, &mut faulted) => ended,
     };
+    drop(metrics);
     match ended {
         Ok(end) => match finish(running, settings, end, &mut faulted).await {
             // A requested stop does not become a restart.
@@ -131,6 +133,23 @@ async fn serve(
         },
         Err(fault) => failed(fault),
     }
+}
+
+/// Starts the thread of the peer port. Returns the settings with which the data is opened: without
+/// data they have the members that DNS lists, if it is to be asked.
+async fn start_peers(
+    settings: &Settings,
+    directory: &Directory,
+) -> Result<(Settings, peers::PeerThread), Fault> {
+    let opening = match &settings.member.discovery {
+        Some(discovery) if !directory.path().join(IDENTITY).exists() => {
+            srv::discover(settings, discovery).await?
+        }
+        _ => settings.clone(),
+    };
+    let urls = if opening.expects_peers() { settings.listen.peer_urls.as_slice() } else { &[] };
+    let sockets = take_with_retry(|| sockets::bind(urls, "METASTORE_LISTEN_PEER_URLS")).await?;
+    Ok((opening, peers::start(settings, sockets)?))
 }
 
 /// Starts the tasks of the main thread that run as long as the process.
@@ -200,7 +219,11 @@ async fn until_end(
 ) -> Result<End, Fault> {
     let context = &running.workers.admin.context;
     context.replica.status.set_phase(Phase::Serving);
-    for url in &settings.listen.client_urls {
+    systemd::ready();
+    for url in &settings.listen.metrics_urls {
+        tracing::info!(url = %url.text, "serving metrics");
+    }
+    for url in settings.listen.for_clients() {
         tracing::info!(url = %url.text, "ready to serve client requests");
     }
     let end = tokio::select! {
@@ -209,10 +232,13 @@ async fn until_end(
         due = leaving::due(context) => due?,
         due = recover::due(context) => due.map(|()| End::Restart)?,
     };
+    if end == End::Stopped {
+        systemd::stopping();
+    }
     context.replica.status.set_phase(Phase::Draining);
     tracing::info!("core is stopping: it finishes the requests that it has");
     leaving::transfer_leadership(context).await;
-    acceptor.stop();
+    drop(acceptor);
     Ok(end)
 }
 

@@ -1,16 +1,17 @@
 //! The one kind of connection of both ports: with or without TLS, accepted or dialled.
 
 use std::io::{self, ErrorKind, IoSlice};
-use std::net::{SocketAddr, TcpStream as StdStream};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use futures_util::task::AtomicWaker;
+use rustix::net::{RecvFlags, recv};
 use rustls::pki_types::{CertificateDer, UnixTime};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Interest, ReadBuf};
+use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsStream;
 
 use super::certificate::Role;
@@ -18,35 +19,81 @@ use super::certificate::Role;
 /// Enough of HTTP/2's preface to tell it from every method of HTTP/1.
 const PREFACE: &[u8] = b"PRI";
 
-/// A TCP socket that can move to the runtime of another thread, also from below TLS.
+/// A TCP or Unix socket that can move to the runtime of another thread, also from below TLS.
 #[derive(Debug)]
 pub struct Socket {
-    attached: Option<TcpStream>,
+    attached: Option<Attached>,
     /// Joins the runtime of the thread that uses it next.
-    detached: Option<StdStream>,
+    detached: Option<Detached>,
     address: SocketAddr,
 }
 
+#[derive(Debug)]
+enum Attached {
+    Tcp(TcpStream),
+    Unix(UnixStream),
+}
+
+#[derive(Debug)]
+enum Detached {
+    Tcp(std::net::TcpStream),
+    Unix(std::os::unix::net::UnixStream),
+}
+
 impl Socket {
+    /// The address of each caller of a Unix socket. It is on this host, so it counts as loopback
+    /// for limits and exemptions. No TCP connection has port 0.
+    pub const UNIX_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+
     /// `address` is that of the other side.
     pub fn new(stream: TcpStream, address: SocketAddr) -> Self {
-        Self { attached: Some(stream), detached: None, address }
+        Self { attached: Some(Attached::Tcp(stream)), detached: None, address }
+    }
+
+    pub fn unix(stream: UnixStream) -> Self {
+        Self { attached: Some(Attached::Unix(stream)), detached: None, address: Self::UNIX_ADDRESS }
     }
 
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    pub fn stream(&mut self) -> io::Result<&mut TcpStream> {
+    /// Waits for the next byte, and leaves it to be read. `None`: the other side has left.
+    pub async fn peek(&mut self) -> io::Result<Option<u8>> {
+        let mut byte = [0];
+        let count = match self.attach()? {
+            Attached::Tcp(stream) => stream.peek(&mut byte).await?,
+            Attached::Unix(stream) => {
+                let peek = || Ok(recv(&*stream, byte.as_mut_slice(), RecvFlags::PEEK)?.0);
+                stream.async_io(Interest::READABLE, peek).await?
+            }
+        };
+        Ok(byte.into_iter().take(count).next())
+    }
+
+    fn attach(&mut self) -> io::Result<&mut Attached> {
         if let Some(stream) = self.detached.take() {
-            self.attached = Some(TcpStream::from_std(stream)?);
+            self.attached = Some(match stream {
+                Detached::Tcp(stream) => Attached::Tcp(TcpStream::from_std(stream)?),
+                Detached::Unix(stream) => Attached::Unix(UnixStream::from_std(stream)?),
+            });
         }
         self.attached.as_mut().ok_or_else(|| ErrorKind::NotConnected.into())
     }
 
+    fn stream(&mut self) -> io::Result<&mut dyn Io> {
+        Ok(match self.attach()? {
+            Attached::Tcp(stream) => stream,
+            Attached::Unix(stream) => stream,
+        })
+    }
+
     pub(super) fn detach(&mut self) -> io::Result<()> {
         if let Some(stream) = self.attached.take() {
-            self.detached = Some(stream.into_std()?);
+            self.detached = Some(match stream {
+                Attached::Tcp(stream) => Detached::Tcp(stream.into_std()?),
+                Attached::Unix(stream) => Detached::Unix(stream.into_std()?),
+            });
         }
         Ok(())
     }
@@ -111,6 +158,10 @@ impl Connection {
             Stream::Plain(socket) => socket.address,
             Stream::Tls(stream) => stream.get_ref().0.address,
         }
+    }
+
+    pub fn has_tls(&self) -> bool {
+        matches!(self.stream, Stream::Tls(_))
     }
 
     /// The CommonName of the caller's verified certificate, possibly empty. `None` unless the

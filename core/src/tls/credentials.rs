@@ -219,8 +219,12 @@ fn trust(
     Ok(Arc::new(trust))
 }
 
-/// Empty if the system has none: then no member is trusted.
+/// Empty if the system has none: then no member is trusted. As for etcd, SSL_CERT_FILE names
+/// another bundle.
 fn system_cas() -> Vec<CertificateDer<'static>> {
-    let bundle = SYSTEM_CAS.iter().find_map(|path| CertificateDer::pem_file_iter(path).ok());
+    let bundle = match std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty()) {
+        Some(path) => CertificateDer::pem_file_iter(path).ok(),
+        None => SYSTEM_CAS.iter().find_map(|path| CertificateDer::pem_file_iter(path).ok()),
+    };
     bundle.into_iter().flatten().map_while(Result::ok).collect()
 }

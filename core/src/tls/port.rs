@@ -50,6 +50,8 @@ pub struct Port {
     /// The CommonName of a caller is its user.
     pub(super) names_users: bool,
     pub(super) addresses: Option<AddressCheck>,
+    /// What the certificate of each called member must name, instead of its host.
+    pub(super) server_name: Option<String>,
     /// At most twice as many as there were open connections at one time.
     pub(super) verified: Mutex<Vec<Weak<Verified>>>,
 }
@@ -100,6 +102,7 @@ impl Port {
         host: &str,
         mut socket: Socket,
     ) -> Result<Connection, String> {
+        let host = self.server_name.as_deref().unwrap_or(host);
         let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
             .map_err(|_| "no certificate can be valid for the host of the URL".to_owned())?;
         socket.detach().map_err(|error| error.to_string())?;

@@ -62,6 +62,7 @@ impl Reloader {
             reload_failure: Mutex::default(),
             names_users: files.client_cert_auth,
             addresses: files.checks_address.then(|| AddressCheck::new(member_hosts(settings))),
+            server_name: server_name(settings),
             verified: Mutex::default(),
         });
         Ok(Self { port, files, settings: settings.tls.clone(), self_signed, used, seen: None })
@@ -141,6 +142,14 @@ fn self_signed(side: Side, settings: &Settings) -> SelfSigned {
     }
 }
 
+/// As in etcd: the system's CAs sign for any host that a forged SRV record may name, so a member
+/// must prove that it belongs to the domain.
+fn server_name(settings: &Settings) -> Option<String> {
+    let discovery = settings.member.discovery.as_ref();
+    let discovery = discovery.filter(|_| settings.tls.peer.trusted_ca_file.is_none())?;
+    Some(discovery.domain.trim_end_matches('.').to_owned())
+}
+
 fn member_hosts(settings: &Settings) -> Vec<String> {
     let pods = settings.pod.as_ref().map(|pod| pod.first_members(ORDINALS));
     let members = pods.as_ref().unwrap_or(&settings.member.cluster);
@@ -149,6 +158,7 @@ fn member_hosts(settings: &Settings) -> Vec<String> {
 
 /// In lower case, and without brackets.
 fn host(url: &str) -> Option<String> {
-    let (host, _port) = url.split_once("://")?.1.rsplit_once(':')?;
+    let (host, _port) =
+        url.split_once("://")?.1.rsplit_once(':').filter(|it| !it.0.contains('/'))?;
     Some(host.trim_matches(['[', ']']).to_ascii_lowercase())
 }

@@ -20,6 +20,7 @@ use metastore_proto::admin::{
 };
 use metastore_proto::cause::{nothing_listens, root};
 use metastore_proto::config::harmless;
+use metastore_proto::socket_path;
 use thiserror::Error as ThisError;
 use tokio::io::{AsyncWriteExt, DuplexStream, copy, duplex, split};
 use tokio::net::UnixStream;
@@ -100,7 +101,7 @@ impl SocketCore {
         let connect = service_fn(move |_: Uri| {
             let (socket, ended) = (Arc::clone(&socket), Arc::clone(&ended));
             async move {
-                let stream = UnixStream::connect(&*socket).await?;
+                let stream = socket_path::connect(&socket).await?;
                 let (near, far) = duplex(PIPE);
                 tokio::spawn(relay(stream, far, ended));
                 Ok::<_, io::Error>(TokioIo::new(near))

@@ -282,7 +282,8 @@ mod tests {
 
     fn start_with(env_file: Option<PathBuf>) -> Bench {
         VARIABLES.lock().unwrap().clear();
-        let current = Settings { env_file, ..read().unwrap().0 };
+        let mut current = read().unwrap().0;
+        current.env_file = env_file;
         let (hangup, signals) = mpsc::channel(1);
         let (tune, tunable) = watch::channel(Tunable::from(&current));
         let (warn, warnings) = watch::channel(Arc::from([]));

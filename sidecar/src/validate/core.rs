@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use metastore_proto::config::{Finding, Settings};
-use tokio::net::UnixStream;
+use metastore_proto::socket_path;
 
 use crate::admin::client::{CoreClient, CoreError, SocketCore};
 
@@ -54,7 +54,7 @@ impl CoreState {
 
 /// Asks core once, which takes at most a second.
 pub async fn ask(socket: &Path) -> CoreState {
-    if let Err(error) = UnixStream::connect(socket).await {
+    if let Err(error) = socket_path::connect(socket).await {
         return without_connection(&error);
     }
     match SocketCore::new(socket.to_owned()).observe().await {

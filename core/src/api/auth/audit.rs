@@ -12,6 +12,7 @@ use tonic::Status;
 use crate::domain::KeyRange;
 use crate::domain::auth::{Caller, ROOT};
 use crate::domain::command::{AuthChange, Permission};
+use crate::tls::Socket;
 
 /// Equal refusals get one line at once, and one with their number after 10 s.
 pub const SUMMARY_SECONDS: u64 = 10;
@@ -45,7 +46,11 @@ impl Actor {
     }
 
     fn address(&self) -> String {
-        self.address.map_or_else(|| "local".to_owned(), |address| address.to_string())
+        match self.address {
+            None => "local".to_owned(),
+            Some(address) if address == Socket::UNIX_ADDRESS => "unix".to_owned(),
+            Some(address) => address.to_string(),
+        }
     }
 }
 

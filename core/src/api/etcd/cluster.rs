@@ -139,7 +139,7 @@ fn checked(urls: Vec<String>) -> Result<Vec<String>, Status> {
     // As in etcd, nothing may follow the port, not even a slash.
     let is_url = |text: &String| {
         let authority = text.parse::<Uri>().ok().and_then(|url| url.into_parts().authority);
-        let rest = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://"));
+        let rest = ["http://", "https://", "unix://"].iter().find_map(|it| text.strip_prefix(it));
         authority.is_some_and(|it| it.port().is_some() && rest == Some(it.as_str()))
     };
     if urls.is_empty() || !urls.iter().all(is_url) {

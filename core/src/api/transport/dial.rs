@@ -11,7 +11,7 @@ use hyper_util::rt::TokioIo;
 use metastore_proto::cause;
 use metastore_proto::peer::Introduction;
 use metastore_proto::peer::peers_client::PeersClient;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 use tonic::codegen::Service;
 use tonic::transport::{Channel, Endpoint};
@@ -36,9 +36,11 @@ const RESPONSE_BYTES_MAX: usize = 8 << 20;
 /// Connects to the member at `url`. The error says why that has failed, without the URL.
 pub async fn dial(url: &str) -> Result<PeersClient<Channel>, String> {
     // tonic would make a handshake of its own for `https`, with credentials that never change.
-    let connector = Connector { has_tls: url.starts_with("https://") };
+    let connector =
+        Connector { has_tls: url.starts_with("https://"), is_unix: url.starts_with("unix://") };
+    let authority = url.split_once("://").map_or(url, |(_scheme, authority)| authority);
     // A host that crashes does not close its connections: pings notice that.
-    let endpoint = Endpoint::from_shared(url.replacen("https://", "http://", 1))
+    let endpoint = Endpoint::from_shared(format!("http://{authority}"))
         .map_err(|error| cause::root(&error).to_string())?
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(WINDOW)
@@ -82,6 +84,7 @@ pub(crate) fn with_cause(status: Status) -> Status {
 /// Opens the connections of a channel, also when it connects again.
 struct Connector {
     has_tls: bool,
+    is_unix: bool,
 }
 
 impl Service<Uri> for Connector {
@@ -95,6 +98,9 @@ impl Service<Uri> for Connector {
 
     fn call(&mut self, uri: Uri) -> Self::Future {
         let has_tls = self.has_tls;
+        if self.is_unix {
+            return Box::pin(async move { connect_unix(&uri).await.map(TokioIo::new) });
+        }
         Box::pin(async move { connect(&uri, has_tls).await.map(TokioIo::new) })
     }
 }
@@ -109,6 +115,19 @@ async fn connect(uri: &Uri, has_tls: bool) -> Result<Connection, String> {
          METASTORE_PEER_CERT_FILE, METASTORE_PEER_KEY_FILE and METASTORE_PEER_TRUSTED_CA_FILE",
     )?;
     port.connect(uri.host().unwrap_or_default(), socket).await
+}
+
+/// The authority is the name of a file in the working directory.
+async fn connect_unix(uri: &Uri) -> Result<Connection, String> {
+    match UnixStream::connect(uri.authority().map_or("", |it| it.as_str())).await {
+        Ok(stream) => Ok(Connection::plain(Socket::unix(stream))),
+        Err(error)
+            if [ErrorKind::NotFound, ErrorKind::ConnectionRefused].contains(&error.kind()) =>
+        {
+            Err(REFUSED.to_owned())
+        }
+        Err(error) => Err(error.to_string()),
+    }
 }
 
 async fn open(uri: &Uri) -> Result<Socket, String> {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_proto::config::{ClusterState, ListedMember, Settings};
+use metastore_proto::data_dir::unconverted;
 use metastore_proto::peer::{FirstMember, Introduction};
 use sha2::{Digest, Sha256};
 use tokio::task::JoinSet;
@@ -67,6 +68,9 @@ pub(crate) async fn first_members(start: &Start<'_>) -> Result<Vec<u64>, Fault> 
     if open::as_agreed(settings, &directory.incarnation()?).member.cluster.len() > 1 {
         return bootstrap_or_join(start).await;
     }
+    if let Some(found) = unconverted(directory.path()) {
+        return Err(Fault::corrupt(found.to_string()));
+    }
     if settings.member.initial_cluster_state == ClusterState::Existing {
         return Err(Fault::corrupt(format!(
             "{}: it is empty, and METASTORE_INITIAL_CLUSTER_STATE=existing allows no new cluster; is the volume \
@@ -120,7 +124,15 @@ pub(crate) async fn round(start: &Start<'_>) -> Result<Round, Fault> {
         .collect();
     let has_cluster = heard.values().any(|response| response.cluster_id != 0);
     let may_begin = has_cluster || settings.member.initial_cluster_state == ClusterState::New;
-    Ok(match bootstrap::next(own, &members) {
+    let step = bootstrap::next(own, &members);
+    if matches!(step, Step::Agree(_) | Step::Begin(_))
+        && !has_cluster
+        && let Some(found) = unconverted(directory.path())
+    {
+        // It waits, because the restore may still run on another member.
+        return Ok(Round::Waits(found.to_string()));
+    }
+    Ok(match step {
         Step::Agree(_) | Step::Begin(_) if !may_begin => Round::Waits(ONLY_EXISTING.to_owned()),
         Step::Agree(list) => {
             let other = heard.values().find(|response| response.agreed == list);

@@ -61,7 +61,7 @@ pub(crate) fn allow_again(data_dir: &Path) -> Result<(), Fault> {
 pub(crate) fn check(settings: &Settings, directory: &Directory) -> Result<(), Fault> {
     if settings.member.force_new_cluster && directory.identity()?.is_none() {
         return Err(Fault::corrupt(format!(
-            "{}: it is empty, and METASTORE_FORCE_NEW_CLUSTER is only for a member that has data: remove the variable",
+            "{}: it is empty, and METASTORE_FORCE_NEW_CLUSTER is only for a member that has data: remove that setting",
             directory.path().display()
         )));
     }

@@ -99,11 +99,7 @@ async fn open(
     allows_plain: bool,
     fail: &impl Fn(&io::Error),
 ) -> Option<Opening> {
-    let mut first = [0];
-    if socket.stream().ok()?.peek(&mut first).await.ok()? == 0 {
-        return None;
-    }
-    if first == [HANDSHAKE] {
+    if socket.peek().await.ok()?? == HANDSHAKE {
         let hello = LazyConfigAcceptor::new(Acceptor::default(), socket).await;
         return hello.inspect_err(fail).ok().map(|hello| Opening::Tls(Box::new(hello)));
     }

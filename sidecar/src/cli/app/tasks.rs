@@ -128,6 +128,9 @@ fn spawn(
     if let Ok(address) = listener.local_addr() {
         info!(%address, "the sidecar serves probes, metrics and its page");
     }
+    if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
+        tracing::warn!(%error, "the sidecar cannot tell systemd that it is ready");
+    }
     let guard = Guard::default();
     let (listener, router) = (Arc::new(listener), router(state, &guard));
     spawn_supervised(&mut tasks, "guard", move || guard.clone().tidy());

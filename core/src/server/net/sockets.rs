@@ -1,0 +1,212 @@
+//! Binds the TCP and Unix sockets of listen URLs, and accepts their connections.
+
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, TcpListener as StdListener};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use metastore_proto::config::ListenUrl;
+use socket2::{Domain, SockAddr, Socket, TcpKeepalive, Type};
+use tokio::net::{TcpListener, UnixListener};
+
+use crate::domain::Fault;
+use crate::tls;
+
+/// Connections that may wait in the kernel to be accepted. Further clients have to retry.
+const BACKLOG: i32 = 1024;
+/// The connection of a client that has acknowledged nothing for this time is closed: the client has
+/// lost its power or its network. TCP sends probes from half of this time on.
+const GONE: Duration = Duration::from_secs(120);
+
+/// A socket, and what the URLs with its address ask for.
+pub(crate) struct Bound {
+    socket: Socket,
+    place: Place,
+    file: Option<SocketFile>,
+    pub has_plain: bool,
+    pub has_tls: bool,
+}
+
+#[derive(PartialEq, Eq)]
+enum Place {
+    Address(SocketAddr),
+    File(PathBuf),
+}
+
+/// Removes the file of a Unix socket when it is dropped, unless another file has replaced it.
+pub(crate) struct SocketFile {
+    path: PathBuf,
+    inode: u64,
+}
+
+impl Drop for SocketFile {
+    fn drop(&mut self) {
+        if self.path.symlink_metadata().is_ok_and(|it| it.ino() == self.inode) {
+            // The next start replaces a file that stays.
+            drop(std::fs::remove_file(&self.path));
+        }
+    }
+}
+
+pub(crate) enum Listener {
+    Tcp(TcpListener),
+    Unix(UnixListener),
+}
+
+impl Listener {
+    pub(crate) async fn accept(&self) -> io::Result<tls::Socket> {
+        match self {
+            Self::Tcp(listener) => {
+                let (stream, address) = listener.accept().await?;
+                // This fails only for a connection that has ended, which its first use notices.
+                drop(stream.set_nodelay(true));
+                Ok(tls::Socket::new(stream, address))
+            }
+            Self::Unix(listener) => Ok(tls::Socket::unix(listener.accept().await?.0)),
+        }
+    }
+}
+
+impl Bound {
+    fn new(socket: Socket, place: Place, url: &ListenUrl, file: Option<SocketFile>) -> Self {
+        Self { socket, place, file, has_plain: !url.has_tls(), has_tls: url.has_tls() }
+    }
+
+    /// The file of a Unix socket, for an owner that ends before the process does.
+    pub(crate) fn take_file(&mut self) -> Option<SocketFile> {
+        self.file.take()
+    }
+
+    /// Listens, on the runtime of this thread.
+    pub(crate) fn begin(self) -> io::Result<Listener> {
+        self.socket.listen(BACKLOG)?;
+        self.socket.set_nonblocking(true)?;
+        match self.place {
+            Place::Address(_) => {
+                TcpListener::from_std(StdListener::from(self.socket)).map(Listener::Tcp)
+            }
+            Place::File(_) => UnixListener::from_std(self.socket.into()).map(Listener::Unix),
+        }
+    }
+}
+
+/// Binds all URLs. `variable` is the setting that has them.
+pub(crate) fn bind(urls: &[ListenUrl], variable: &str) -> Result<Vec<Bound>, Fault> {
+    let mut bound: Vec<Bound> = Vec::new();
+    for url in urls {
+        if let Some(path) = url.socket_path() {
+            let place = Place::File(path.to_owned());
+            if !share(&mut bound, &place, url) {
+                let (socket, file) = bind_file(path).map_err(|why| {
+                    Fault::taken(format!("{}: {why}, or set {variable} to another path", url.text))
+                })?;
+                bound.push(Bound::new(socket, place, url, Some(file)));
+            }
+            continue;
+        }
+        let mut failed = None;
+        for address in url.addresses() {
+            if share(&mut bound, &Place::Address(address), url) {
+                continue;
+            }
+            match bind_one(address) {
+                Ok(socket) => bound.push(Bound::new(socket, Place::Address(address), url, None)),
+                Err(error) if error.kind() == ErrorKind::AddrInUse => {
+                    return Err(Fault::taken(format!(
+                        "{}: another process listens on {address}; stop it, or set {variable} to \
+                         another port",
+                        url.text
+                    )));
+                }
+                Err(error) => failed = Some((address, error)),
+            }
+        }
+        // One of localhost's two addresses may not exist on this machine.
+        let is_bound = url
+            .addresses()
+            .into_iter()
+            .any(|address| bound.iter().any(|it| it.place == Place::Address(address)));
+        if let (Some((address, error)), false) = (failed, is_bound) {
+            let why = match error.kind() {
+                ErrorKind::PermissionDenied => {
+                    format!("core is not allowed to listen on port {}", address.port())
+                }
+                _ => format!("cannot listen on {address}: {error}"),
+            };
+            return Err(Fault::taken(format!(
+                "{}: {why}; set {variable} to another address or port",
+                url.text
+            )));
+        }
+    }
+    Ok(bound)
+}
+
+/// Lets a socket that is bound already serve this URL too. Returns whether there is one.
+fn share(bound: &mut [Bound], place: &Place, url: &ListenUrl) -> bool {
+    let Some(shared) = bound.iter_mut().find(|it| it.place == *place) else { return false };
+    shared.has_plain |= !url.has_tls();
+    shared.has_tls |= url.has_tls();
+    true
+}
+
+fn bind_one(address: SocketAddr) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    socket.set_reuse_address(true)?;
+    if address.is_ipv6() {
+        // `[::]` means both families, as for etcd.
+        socket.set_only_v6(!address.ip().is_unspecified())?;
+    }
+    // Accepted sockets inherit these.
+    let keepalive = TcpKeepalive::new().with_time(GONE / 2).with_interval(GONE / 8);
+    socket.set_tcp_keepalive(&keepalive)?;
+    socket.set_tcp_user_timeout(Some(GONE))?;
+    socket.bind(&address.into())?;
+    Ok(socket)
+}
+
+/// Replaces a socket on which no process listens, and nothing else. The new one listens at once, so
+/// that a second process does not take it for such a socket. Its mode follows the umask, as in
+/// etcd.
+fn bind_file(path: &Path) -> Result<(Socket, SocketFile), String> {
+    let cannot = |error: io::Error| format!("cannot listen there: {error}; check the directory");
+    let address = SockAddr::unix(path).map_err(cannot)?;
+    let new = || Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None).map_err(cannot);
+    if let Ok(found) = path.symlink_metadata() {
+        if !found.file_type().is_socket() {
+            return Err("this file is not a socket; remove it".to_owned());
+        }
+        match new()?.connect(&address) {
+            Err(error) if error.kind() == ErrorKind::ConnectionRefused => {
+                std::fs::remove_file(path).map_err(cannot)?;
+            }
+            Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(cannot(error)),
+            _ => return Err("another process listens on this socket; stop it".to_owned()),
+        }
+    }
+    let socket = new()?;
+    socket.bind(&address).and_then(|()| socket.listen(BACKLOG)).map_err(cannot)?;
+    let inode = path.symlink_metadata().map_err(cannot)?.ino();
+    Ok((socket, SocketFile { path: path.to_owned(), inode }))
+}
+
+#[cfg(test)]
+mod tests {
+    use socket2::SockRef;
+
+    use super::*;
+
+    #[test]
+    fn the_connection_of_a_client_without_power_is_closed() {
+        let socket = bind_one(([127, 0, 0, 1], 0).into()).unwrap();
+        socket.listen(1).unwrap();
+        let address = socket.local_addr().unwrap().as_socket().unwrap();
+        let _client = std::net::TcpStream::connect(address).unwrap();
+        let (accepted, _peer) = StdListener::from(socket).accept().unwrap();
+        let accepted = SockRef::from(&accepted);
+        assert!(accepted.keepalive().unwrap());
+        assert_eq!(accepted.tcp_keepalive_time().unwrap(), GONE / 2);
+        assert_eq!(accepted.tcp_user_timeout().unwrap(), Some(GONE));
+    }
+}

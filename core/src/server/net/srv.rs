@@ -1,0 +1,121 @@
+//! Finds the first members in the SRV records of DNS, for a member without data.
+//!
+//! The first members must agree on one list, and the records have no names. So the list names each
+//! member by its host and port. A member publishes its own name when it has a leader.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use hickory_resolver::Resolver;
+use hickory_resolver::proto::rr::RData;
+use metastore_proto::config::{DiscoverySettings, ListedMember, Settings};
+use tokio::net::lookup_host;
+use tokio::time::timeout;
+
+use crate::domain::Fault;
+
+/// For one name.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// More records are not those of one cluster.
+const RECORDS_MAX: usize = 32;
+
+/// The scheme of each `host:port`.
+type Records = BTreeMap<String, &'static str>;
+
+/// The settings with which the data is created: with the members that DNS lists, and with this
+/// member's name in that list.
+pub(crate) async fn discover(
+    settings: &Settings,
+    discovery: &DiscoverySettings,
+) -> Result<Settings, Fault> {
+    let advertised = &settings.member.advertise_peer_urls;
+    let records = look_up(discovery, advertised).await?;
+    let member = |(name, scheme): (&String, &&str)| ListedMember {
+        name: name.clone(),
+        peer_urls: vec![format!("{scheme}://{name}")],
+    };
+    let cluster: Vec<_> = records.iter().map(member).collect();
+    let listed = cluster.iter().flat_map(|it| it.peer_urls.clone()).collect::<Vec<_>>().join(",");
+    let own = own_records(&records, advertised).await;
+    let [name] = own.as_slice() else {
+        return Err(Fault::setting(format!(
+            "{} of the SRV records of {} ({listed}) lead to this member's peer URL {}, and exactly \
+             one must; correct the records, or METASTORE_INITIAL_ADVERTISE_PEER_URLS",
+            own.len(),
+            discovery.domain,
+            advertised.join(",")
+        )));
+    };
+    tracing::info!(domain = discovery.domain, members = listed, "DNS lists the first members");
+    let mut settings = settings.clone();
+    (settings.member.name, settings.member.cluster) = (name.clone(), cluster);
+    Ok(settings)
+}
+
+/// As in etcd, one of the two names may fail.
+async fn look_up(discovery: &DiscoverySettings, advertised: &[String]) -> Result<Records, Fault> {
+    let resolver = Resolver::builder_tokio().and_then(|it| it.build()).map_err(|error| {
+        Fault::taken(format!("cannot ask DNS: {error}; check /etc/resolv.conf"))
+    })?;
+    let (mut records, mut failures) = (Records::new(), Vec::new());
+    for (scheme, name) in discovery.records() {
+        let found = match timeout(TIMEOUT, resolver.srv_lookup(name.as_str())).await {
+            Ok(Ok(found)) => found,
+            failed => {
+                let why = match failed {
+                    Ok(Err(error)) if error.is_no_records_found() => "no records".to_owned(),
+                    Ok(Err(error)) => error.to_string(),
+                    _ => "no response".to_owned(),
+                };
+                failures.push(format!("{name}: {why}"));
+                continue;
+            }
+        };
+        let is_own_scheme = advertised.iter().any(|it| it.split(':').next() == Some(scheme));
+        for answer in found.answers() {
+            let RData::SRV(srv) = &answer.data else { continue };
+            let host = srv.target.to_ascii().trim_end_matches('.').to_ascii_lowercase();
+            let authority = format!("{host}:{}", srv.port);
+            // The target `.` says that there is no such service.
+            if !host.is_empty() && (is_own_scheme || !records.contains_key(&authority)) {
+                records.insert(authority, scheme);
+            }
+        }
+    }
+    if !(1..=RECORDS_MAX).contains(&records.len()) {
+        return Err(Fault::taken(format!(
+            "DNS lists {} members ({}); add one SRV record for each member, or correct \
+             METASTORE_DISCOVERY_SRV",
+            records.len(),
+            failures.join("; ")
+        )));
+    }
+    Ok(records)
+}
+
+/// The records that are an advertised URL, or else those with its scheme and its address.
+async fn own_records(records: &Records, advertised: &[String]) -> Vec<String> {
+    let mut candidates = Vec::new();
+    for (scheme, authority) in advertised.iter().filter_map(|url| url.split_once("://")) {
+        let of_scheme = records.iter().filter(|(_, it)| **it == scheme);
+        candidates.extend(of_scheme.map(|(record, _)| (record, authority)));
+    }
+    let equal = candidates.iter().filter(|(record, own)| record.eq_ignore_ascii_case(own));
+    let mut own: Vec<_> = equal.map(|(record, _)| (*record).clone()).collect();
+    if own.is_empty() {
+        for (record, authority) in candidates {
+            let (theirs, ours) = tokio::join!(addresses(record), addresses(authority));
+            if theirs.iter().any(|it| ours.contains(it)) && !own.contains(record) {
+                own.push(record.clone());
+            }
+        }
+    }
+    own
+}
+
+/// Empty if the name does not resolve: its member may not run yet.
+async fn addresses(authority: &str) -> Vec<SocketAddr> {
+    let found = timeout(TIMEOUT, lookup_host(authority)).await;
+    found.ok().and_then(Result::ok).into_iter().flatten().collect()
+}

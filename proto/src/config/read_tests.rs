@@ -116,8 +116,6 @@ fn each_variable_is_checked() {
         "METASTORE_DEFAULT_DATA_DIR",
         "METASTORE_HOST_WHITELIST",
         "METASTORE_LOG_OUTPUTS",
-        "METASTORE_DATA_DIR",
-        "METASTORE_LOG_OUTPUTS",
         "METASTORE_INITIAL_CLUSTER_TOKEN",
         "METASTORE_SERVICE_ACCOUNT_DIR",
         "METASTORE_ROOT_PASSWORD",
@@ -140,12 +138,6 @@ fn each_variable_is_checked() {
         };
         let reported = match row.name {
             "METASTORE_METRICS" | "METASTORE_LISTEN_PEER_URLS" => warnings(&[(row.name, bad)]),
-            "METASTORE_LOG_ROTATION_CONFIG_JSON" => {
-                errors(&[(row.name, bad), ("METASTORE_ENABLE_LOG_ROTATION", "true")])
-            }
-            "METASTORE_DISCOVERY_SRV_NAME" => {
-                errors(&[(row.name, bad), ("METASTORE_DISCOVERY_SRV", "example.org")])
-            }
             _ => errors(&[(row.name, bad), ("METASTORE_ENABLE_DISTRIBUTED_TRACING", "true")]),
         };
         assert!(reported.iter().any(|error| error.starts_with(row.name)), "{}", row.name);

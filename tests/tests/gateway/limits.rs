@@ -8,6 +8,7 @@ use metastore_tests::cluster::LIMIT;
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
 use serde_json::{Value, json};
+use tokio::net::TcpStream;
 
 use crate::websocket::Socket;
 
@@ -146,4 +147,36 @@ async fn long_answers_for_slow_clients_are_not_held_whole() {
         line += &chunk;
     }
     assert_eq!(line.matches(r#"{"type":"DELETE","#).count(), KEYS);
+}
+
+/// Their JSON is 240 MB, and the client takes none of it.
+#[tokio::test]
+async fn unread_answers_over_http2_are_charged_to_their_client() {
+    const CALLS: u64 = 3000;
+    const RECEIVED: &str = concat!(
+        "grpc_server_msg_received_total",
+        r#"{grpc_method="Range",grpc_service="etcdserverpb.KV",grpc_type="unary"}"#
+    );
+    let core = Core::start().await;
+    core.client().set("a", "v".repeat(60_000)).await;
+    let stream = TcpStream::connect(core.address()).await.unwrap();
+    let connecting = h2::client::Builder::new().initial_window_size(1).handshake(stream);
+    let (mut sender, connection) = connecting.await.unwrap();
+    tokio::spawn(connection);
+    let (before, mut calls) = (core.rss_bytes(), Vec::new());
+    for _ in 0..CALLS {
+        sender = sender.ready().await.unwrap();
+        let request = http::Request::post("http://localhost/v3/kv/range").body(()).unwrap();
+        let (response, mut body) = sender.send_request(request, false).unwrap();
+        body.send_data(bytes::Bytes::from(r#"{"key":"YQ=="}"#), true).unwrap();
+        calls.push(response);
+    }
+    eventually("all calls have arrived", 3 * LIMIT, async || {
+        core.metric::<u64>(RECEIVED).await.filter(|count| *count >= CALLS)
+    })
+    .await;
+    let grown = core.rss_bytes().saturating_sub(before);
+    assert!(grown < 160 * MIB as u64, "the memory has grown by {grown} bytes");
+    let mut other = Gateway::connect_from([127, 0, 0, 2].into(), &core.address()).await;
+    assert_eq!(other.call("/v3/kv/range", json!({"key": "YQ=="})).await["count"], "1");
 }

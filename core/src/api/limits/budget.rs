@@ -88,11 +88,13 @@ impl Share {
         missing == 0 || self.grow(missing.next_multiple_of(STEP))
     }
 
-    /// Frees what this share has more than `bytes`.
-    pub fn shrink_to(&mut self, bytes: usize) {
-        let mut freed = self.another();
+    /// Gives this share exactly `bytes`, even beyond the budget: the memory is in use already.
+    pub fn resize(&mut self, bytes: usize) {
+        let (mut freed, missing) = (self.another(), bytes.saturating_sub(self.bytes));
+        self.budget.taken.fetch_add(missing, Ordering::Relaxed);
+        self.client.held(self.budget.of).fetch_add(missing, Ordering::Relaxed);
         freed.bytes = self.bytes.saturating_sub(bytes);
-        self.bytes -= freed.bytes;
+        self.bytes = bytes;
     }
 
     pub fn is_empty(&self) -> bool {

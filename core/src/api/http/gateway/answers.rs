@@ -1,8 +1,8 @@
 //! The responses of a call, as pieces of JSON.
 //!
 //! A long message goes out in pieces, so that a slow client holds little memory. But some clients
-//! parse each chunk of an HTTP/1.1 stream by itself. There a message is joined into one piece,
-//! which is charged to the response budget until it is sent.
+//! parse each chunk of an HTTP/1.1 stream by itself. There a message is joined into one piece.
+//! A piece is charged to the response budget until it is sent.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use tonic::{Code, Status};
 
 use super::routes::Route;
+use crate::api::etcd::builder::UNCOUNTED_BYTES;
 use crate::api::grpc::counted::CountedBody;
 use crate::api::limits::Share;
 use crate::api::wire::json::responses::{JsonResponses, Progress, SHORT_MAX};
@@ -42,17 +43,19 @@ pub(super) struct Answers {
     body: CountedBody,
     responses: JsonResponses,
     interruption: Option<Interruption>,
-    /// An empty share of the client, if messages are joined.
+    /// An empty share of the client.
     memory: Option<Share>,
+    /// Each message should be one piece.
+    joins: bool,
 }
 
-/// A joined message, and the memory that counts for it.
-struct Joined {
+/// A piece, and the memory that counts for it.
+struct Charged {
     json: Vec<u8>,
     _memory: Share,
 }
 
-impl AsRef<[u8]> for Joined {
+impl AsRef<[u8]> for Charged {
     fn as_ref(&self) -> &[u8] {
         &self.json
     }
@@ -64,9 +67,10 @@ impl Answers {
         body: CountedBody,
         interruption: Option<Interruption>,
         memory: Option<Share>,
+        joins: bool,
     ) -> Self {
         let (is_stream, responses) = (route.is_stream(), JsonResponses::new(route.method.response));
-        Self { is_stream, is_inside_message: false, body, responses, interruption, memory }
+        Self { is_stream, is_inside_message: false, body, responses, interruption, memory, joins }
     }
 
     /// `None`: the call has ended well. Must not be called again after that, or after an error.
@@ -81,7 +85,8 @@ impl Answers {
                     if self.is_stream {
                         json.extend_from_slice(br#"{"result":"#);
                     }
-                    if let Some(memory) = self.memory.as_ref().filter(|_| len > SHORT_MAX) {
+                    let joins = self.joins && len > SHORT_MAX;
+                    if let Some(memory) = self.memory.as_ref().filter(|_| joins) {
                         joined = Box::pin(memory_to_join(memory.another(), len)).await;
                     }
                 }
@@ -104,15 +109,19 @@ impl Answers {
             (false, _) => {}
         }
         self.is_inside_message = !is_last;
-        let json = match joined {
-            Some(mut memory) => {
-                json.shrink_to_fit();
-                memory.shrink_to(json.len());
-                Bytes::from_owner(Joined { json, _memory: memory })
-            }
-            None => json.into(),
+        Ok(Some(Piece { json: self.charged(json, joined), is_last }))
+    }
+
+    /// The frames of `json` have freed their memory, and `json` takes their place. It does not wait
+    /// for that: the client's next responses do.
+    fn charged(&self, mut json: Vec<u8>, joined: Option<Share>) -> Bytes {
+        let client = self.memory.as_ref().filter(|_| json.len() > UNCOUNTED_BYTES);
+        let Some(mut memory) = joined.or_else(|| client.map(Share::another)) else {
+            return json.into();
         };
-        Ok(Some(Piece { json, is_last }))
+        json.shrink_to_fit();
+        memory.resize(json.len());
+        Bytes::from_owner(Charged { json, _memory: memory })
     }
 
     /// Takes the next frame of the call. Returns `false` at its end.

@@ -53,16 +53,16 @@ impl Exchange {
             return Err(Status::invalid_argument(format!("invalid grpc-timeout: {timeout}")));
         }
         let interruption = route.is_stream().then(|| interruption(Arc::clone(&worker), deadline));
-        let budget = joins.then(|| Arc::clone(&context.admission.response_memory));
+        let budget = Arc::clone(&context.admission.response_memory);
         let started = start(worker, remote, rpc, head, body);
-        let memory = budget.zip(started.connection()).map(|(it, of)| it.share(&of.client));
+        let memory = started.connection().map(|connection| budget.share(&connection.client));
         let response = match deadline {
             Some(at) => timeout_at(at, started).await.map_err(|_late| status::DEADLINE_EXCEEDED)?,
             None => started.await,
         };
         match Status::from_header_map(response.headers()) {
             Some(refusal) => Err(refusal),
-            None => Ok(Answers::new(route, response.into_body(), interruption, memory)),
+            None => Ok(Answers::new(route, response.into_body(), interruption, memory, joins)),
         }
     }
 }

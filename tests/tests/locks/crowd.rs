@@ -1,6 +1,7 @@
 //! Many waiters, and long queues.
 
 use metastore_proto::etcdserverpb as pb;
+use metastore_tests::client::raw::{Raw, framed};
 use metastore_tests::client::requests::{Operation, delete_span, prefix, put, txn};
 use metastore_tests::client::{Client, assert_refused};
 use metastore_tests::cluster::LIMIT;
@@ -91,4 +92,33 @@ async fn a_queue_that_is_too_long_for_memory_keeps_its_order() {
     waiting.assert_waits().await;
     unlock(client, key(0)).await.unwrap();
     waiting.ended().await.unwrap();
+}
+
+/// Each request has the name `e`, and 1 MiB in the unknown field 15.
+#[tokio::test]
+async fn observers_that_wait_for_a_leader_do_not_keep_their_requests() {
+    const OBSERVERS: u64 = 150;
+    const RECEIVED: &str = concat!(
+        r#"grpc_server_msg_received_total{grpc_method="Observe","#,
+        r#"grpc_service="v3electionpb.Election",grpc_type="server_stream"}"#
+    );
+    let core = Core::start().await;
+    let request = framed([&b"\x0a\x01e\x7a\x80\x80\x40"[..], &vec![7; 1 << 20]].concat());
+    let raw = Raw::connect(&core.address()).await.unwrap();
+    let (before, mut calls) = (core.rss_bytes(), Vec::new());
+    for number in 1..=OBSERVERS {
+        let mut call = raw.call("/v3electionpb.Election/Observe").await.unwrap();
+        call.send_last(request.clone()).unwrap();
+        calls.push(call);
+        if number % 10 == 0 {
+            let arrived = async || (core.metric(RECEIVED).await == Some(number)).then_some(());
+            eventually("the requests have arrived", LIMIT, arrived).await;
+        }
+    }
+    let grown = core.rss_bytes().saturating_sub(before);
+    assert!(grown < 100 << 20, "the memory has grown by {grown} bytes");
+    lock(&core.client(), "e", 0).await.unwrap();
+    for call in calls {
+        call.responses().await.unwrap().next().await.unwrap();
+    }
 }

@@ -86,6 +86,8 @@ pub async fn leader(call: Call, request: pb::LeaderRequest) -> Result<EncodedRes
 /// As in etcd, not even the head of the response is sent before there is a leader.
 pub async fn observe(call: Call, request: pb::LeaderRequest) -> Result<ResponseStream, Status> {
     let mut observer = Observer::start(call, &request.name).await.map_err(uncoded)?;
+    // The name keeps all bytes of the request in memory, and the call is not charged for them.
+    drop(request);
     let first = observer.next().await.map_err(uncoded)?;
     let later = stream::unfold(Some(observer), |observer| async {
         let mut observer = observer?;

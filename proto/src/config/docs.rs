@@ -69,7 +69,7 @@ As in etcd, a YAML file silences all other flags and `ETCD_` variables, and a fl
 ### etcd's defaults
 
 They apply if a program has a flag, or if core is started under the name `etcd`. With a YAML file or an `ETCD_` variable alone, they
-apply unless `METASTORE_DATA_DIR` is set.
+apply unless `METASTORE_DATA_DIR` is set. A variable without effect does not bring them.
 
 | setting | etcd's default | otherwise |
 |---|---|---|

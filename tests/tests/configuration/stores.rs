@@ -70,7 +70,7 @@ async fn a_setting_that_begins_to_count_never_leaves_a_store_behind() {
     for (name, value, new) in [
         ("ETCD_DATA_DIR", "ROOT/etcd", "'ROOT/etcd'"),
         ("ETCD_NAME", "a", "'ROOT/a.etcd'"),
-        ("ETCD_SNAPSHOT_COUNT", "5", "'ROOT/default.etcd'"),
+        ("ETCD_MAX_TXN_OPS", "5", "'ROOT/default.etcd'"),
         ("ETCD_CONFIG_FILE", "c.yml", "'ROOT/of-file'"),
         ("METASTORE_CONFIG_FILE", "c.yml", "'ROOT/of-file'"),
     ] {

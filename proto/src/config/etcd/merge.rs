@@ -30,10 +30,12 @@ impl Merge<'_> {
         variables: Vec<Entry>,
         file: impl Fn(&Path) -> io::Result<String>,
     ) -> Way {
-        let way = match (flags.is_none(), variables.is_empty()) {
+        // A variable without effect must not move the data directory or turn compaction off.
+        let is_any_read = variables.iter().any(|entry| entry.flag.variable().is_some());
+        let way = match (flags.is_none(), is_any_read) {
             (false, _) => Way::Flags,
             // With METASTORE_DATA_DIR our defaults stay: older releases started like that.
-            (true, false) if !self.known.contains_key(DATA_DIR) => Way::Variables,
+            (true, true) if !self.known.contains_key(DATA_DIR) => Way::Variables,
             (true, _) => Way::Own,
         };
         let is_path = |entry: &Entry| entry.flag.name == "config-file";

@@ -141,7 +141,12 @@ fn the_defaults_are_etcds_only_in_its_way() {
         assert!(!read.sidecar.compaction.auto_compact);
         assert!(read.change_to(&read).settings.is_like_etcd());
     }
-    for line in ["", "ETCD_PORT=tcp://a:1 ETCD_VER=3", "METASTORE_DATA_DIR=./data ETCD_NAME=a"] {
+    for line in [
+        "",
+        "ETCD_PORT=tcp://a:1 ETCD_VER=3",
+        "ETCD_ENABLE_V2=true ETCD_SNAPSHOT_COUNT=5",
+        "METASTORE_DATA_DIR=./data ETCD_NAME=a",
+    ] {
         let read = settings(line, "");
         assert_eq!(read.member.data_dir.to_str(), Some("./data"), "{line}");
         assert_eq!(read.member.initial_cluster_token, "metastore-cluster");
@@ -209,6 +214,10 @@ peer-transport-security:
     assert_eq!(peer.cert_file.unwrap().path, read.tls.client.cert_file.unwrap().path);
     assert_eq!(peer.key_file.unwrap().path.to_str(), Some("/peer"));
     assert_eq!(peer.allowed_cn, ["a", "b"]);
+    for (letter, is_on) in [("y", true), ("N", false)] {
+        let read = settings(FILE, &format!("force-new-cluster: {letter}"));
+        assert_eq!(read.member.force_new_cluster, is_on);
+    }
     for empty in ["", "# nothing", "---\n", "{}"] {
         assert_eq!(settings(FILE, empty).member.name, "default");
     }

@@ -197,6 +197,9 @@ fn text(flag: Flag, node: &Node) -> Parsed<String> {
     let number = number.filter(|_| text.contains(['e', 'E', '.'])).map(|it| format!("{it:.0}"));
     let whole = number.as_deref().unwrap_or(text);
     Ok(match kind {
+        // etcd reads YAML 1.1, in which these letters are booleans.
+        Kind::Bool if text.eq_ignore_ascii_case("y") => "true".to_owned(),
+        Kind::Bool if text.eq_ignore_ascii_case("n") => "false".to_owned(),
         // Go's durations are numbers of nanoseconds in a file.
         Kind::Duration if parse::is_whole_number(whole.trim_start_matches('-')) => {
             format!("{whole}ns")

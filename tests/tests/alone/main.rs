@@ -14,4 +14,5 @@ mod discovery;
 mod harness;
 mod listeners;
 mod logs;
+mod swap;
 mod systemd;

@@ -93,7 +93,7 @@ impl Flag {
         let most = (typed.len() / 3).max(1);
         let similar = Self::all()
             .filter(|it| it.name.len() > 2 && it.name.len().abs_diff(typed.len()) <= most);
-        let distances = similar.map(|it| (strsim::damerau_levenshtein(typed, it.name), it));
+        let distances = similar.map(|it| (strsim::osa_distance(typed, it.name), it));
         let close = distances.filter(|(distance, _)| *distance <= most);
         close.min_by_key(|(distance, _)| *distance).map(|(_, flag)| flag)
     }

@@ -172,7 +172,7 @@ pub(crate) fn nearest(name: &str) -> Option<&'static str> {
     let most = (typed.len().saturating_sub(PREFIX.len()) / 4).max(1);
     // Comparing the lengths first keeps a file of many unknown names quick to check.
     let similar = TABLE.iter().filter(|row| row.name.len().abs_diff(typed.len()) <= most);
-    let distances = similar.map(|row| (strsim::damerau_levenshtein(&typed, row.name), row.name));
+    let distances = similar.map(|row| (strsim::osa_distance(&typed, row.name), row.name));
     let nearest = distances.filter(|(distance, _)| *distance <= most).min().map(|(_, name)| name);
     nearest.or_else(|| Some(Variable::find(&format!("{typed}_FILE"))?.name))
 }

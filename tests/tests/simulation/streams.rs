@@ -2,7 +2,7 @@
 //! not read.
 
 use metastore_core::domain::auth::Caller;
-use metastore_core::domain::watch::{Spec, WatcherId};
+use metastore_core::domain::watch::{Spec, StreamId, WatcherId};
 use metastore_core::replica::Wanted;
 use metastore_core::replica::read::watch_hub::Delivery;
 use metastore_core::replica::{LongEvents, Reader};
@@ -33,10 +33,7 @@ pub(crate) struct CaughtUp {
 }
 
 /// One pass for the watches that are behind, and whose clients are `ready`.
-pub(crate) fn catch_up(
-    member: &mut Member,
-    ready: &dyn Fn(WatcherId) -> bool,
-) -> Verdict<CaughtUp> {
+pub(crate) fn catch_up(member: &mut Member, ready: &dyn Fn(StreamId) -> bool) -> Verdict<CaughtUp> {
     let caught = member.hub.catch_up(&member.reader, &ready);
     let caught = caught.map_err(|fault| Finding(fault.to_string()))?;
     let mut parcels = parcels(&member.reader, caught.deliveries());
@@ -115,7 +112,7 @@ impl World {
         let asleep = self.rng.roll() % 4;
         let Some(member) = &mut self.member else { return Ok(()) };
         // Some clients do not read at the moment.
-        let ready = |id: WatcherId| id.0 % 4 != asleep;
+        let ready = |stream: StreamId| stream.0 as u64 != asleep;
         let CaughtUp { parcels, compacted } = catch_up(member, &ready)?;
         for (WatcherId(id), compacted) in compacted {
             let stream = self.streams.remove(&id);

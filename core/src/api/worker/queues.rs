@@ -129,7 +129,6 @@ impl Queues {
     /// the number of changes of users and roles.
     pub fn follow(&self, gap: i64, batches: &[Arc<EventBatch>], auth_changes: u64) {
         let inner = &mut *self.inner.lock();
-        inner.registry.settle();
         let rights_have_changed = inner.checked_changes != auth_changes;
         inner.checked_changes = auth_changes;
         if inner.names.is_empty() {
@@ -147,6 +146,14 @@ impl Queues {
         if rights_have_changed {
             inner.names.values().for_each(Name::wake_all);
         }
+    }
+
+    /// A place that has been the first of `range`, if calls of this member wait there. It is still
+    /// the first if its key has that place in the store.
+    pub fn first(&self, range: &KeyRange) -> Option<Place> {
+        let inner = self.inner.lock();
+        let name = inner.names.get(inner.ids.get(range)?)?;
+        name.mirror.first().map(|(place, _since)| place.clone())
     }
 
     /// Wakes all calls, because the member stops.

@@ -56,6 +56,16 @@ impl Tables {
         caller.as_client().is_some_and(|(name, _)| self.has_ended(caller, self.account(name)))
     }
 
+    /// Whether every check for a range that passed for the user `name` with the `earlier` tables
+    /// still passes, because no change since then concerns the user.
+    pub fn is_same_for(&self, name: &str, earlier: &Self) -> bool {
+        let facts = |tables: &Self| {
+            let account = tables.account(name).map(std::ptr::from_ref);
+            (tables.is_enabled(), tables.switch().disabled_at, account)
+        };
+        facts(self) == facts(earlier)
+    }
+
     fn has_ended(&self, caller: &Caller, account: Option<&Account>) -> bool {
         let Caller::User { issued_at: Some(issued_at), .. } = caller else { return false };
         let since = account.map_or(self.switch().revision, |account| account.user.since);

@@ -1,109 +1,162 @@
 //! Finds the ranges that contain a key (an interval tree).
 //!
-//! Ranges are sorted by their start, with a tree over them that has the greatest end of each part.
-//! So a query takes logarithmic time for each match. The sorted part is rebuilt after 64 changes or
-//! more. Until then ranges that were added are scanned one by one, and ranges that were removed are
-//! still found: the registry drops their ids.
+//! It is an AVL tree, sorted by the start of the ranges. Each node has the greatest end below it.
+//! So a change takes logarithmic time, and a query takes logarithmic time for each match.
+
+use std::cmp::Ordering;
 
 use bytes::Bytes;
 
 use super::spec::GroupId;
 use crate::domain::KeyRange;
 
-/// The sorted part is rebuilt after 64 changes, or after changes to a quarter of its entries if
-/// that is more.
-const SLACK_MIN: usize = 64;
-
 #[derive(Debug, Default)]
-pub(super) struct RangeIndex {
-    sorted: Vec<(KeyRange, GroupId)>,
-    /// For each node of the implicit tree over `sorted`: the entry with the greatest end.
-    widest: Vec<u32>,
-    recent: Vec<(KeyRange, GroupId)>,
-    removed: usize,
+pub(super) struct RangeIndex(Option<Box<Node>>);
+
+#[derive(Debug)]
+struct Node {
+    range: KeyRange,
+    id: GroupId,
+    left: RangeIndex,
+    right: RangeIndex,
+    height: u8,
+    /// The greatest end in this subtree; `None` if a range has no end.
+    greatest_end: Option<Bytes>,
 }
 
 impl RangeIndex {
     pub(super) fn add(&mut self, range: KeyRange, id: GroupId) {
-        self.recent.push((range, id));
-    }
-
-    pub(super) fn remove(&mut self, id: GroupId) {
-        match self.recent.iter().position(|(_, other)| *other == id) {
-            Some(index) => {
-                self.recent.swap_remove(index);
-            }
-            None => self.removed += 1,
-        }
-    }
-
-    /// Rebuilds the sorted part if there were enough changes. `is_alive` says whether an id still
-    /// exists.
-    pub(super) fn settle(&mut self, is_alive: impl Fn(GroupId) -> bool) {
-        let slack = SLACK_MIN.max(self.sorted.len() / 4);
-        if self.recent.len() + self.removed <= slack {
+        let Some(node) = &mut self.0 else {
+            let (left, right) = Default::default();
+            let greatest_end = range.end().cloned();
+            self.0 = Some(Box::new(Node { range, id, left, right, height: 1, greatest_end }));
             return;
-        }
-        self.sorted.append(&mut self.recent);
-        self.sorted.retain(|(_, id)| is_alive(*id));
-        self.sorted.sort_by(|(a, _), (b, _)| a.start().cmp(b.start()));
-        self.removed = 0;
-        self.widest = vec![0; 2 * self.sorted.len().next_power_of_two()];
-        if !self.sorted.is_empty() {
-            self.build(1, 0, self.sorted.len());
-        }
-    }
-
-    /// Appends the ids of all ranges that contain `key`. Some of them may be removed already.
-    pub(super) fn find(&self, key: &[u8], found: &mut Vec<GroupId>) {
-        if !self.sorted.is_empty() {
-            self.descend(1, 0, self.sorted.len(), key, found);
-        }
-        let recent = self.recent.iter().filter(|(range, _)| range.contains(key));
-        found.extend(recent.map(|(_, id)| *id));
-    }
-
-    fn build(&mut self, node: usize, from: usize, to: usize) -> u32 {
-        let widest = if to - from == 1 {
-            from as u32
-        } else {
-            let middle = from.midpoint(to);
-            let left = self.build(2 * node, from, middle);
-            let right = self.build(2 * node + 1, middle, to);
-            if ends_after(self.end(left), self.end(right)) { left } else { right }
         };
-        if let Some(slot) = self.widest.get_mut(node) {
-            *slot = widest;
+        match (range.start(), id).cmp(&(node.range.start(), node.id)) {
+            Ordering::Less => node.left.add(range, id),
+            Ordering::Equal | Ordering::Greater => node.right.add(range, id),
         }
-        widest
+        self.balance();
     }
 
-    fn descend(&self, node: usize, from: usize, to: usize, key: &[u8], found: &mut Vec<GroupId>) {
-        let starts_late =
-            self.sorted.get(from).is_none_or(|(range, _)| range.start().as_ref() > key);
-        let widest = self.widest.get(node).copied().unwrap_or_default();
-        if starts_late || self.end(widest).is_some_and(|end| end.as_ref() <= key) {
-            return;
+    pub(super) fn remove(&mut self, range: &KeyRange, id: GroupId) {
+        let Some(node) = &mut self.0 else { return };
+        match (range.start(), id).cmp(&(node.range.start(), node.id)) {
+            Ordering::Less => node.left.remove(range, id),
+            Ordering::Greater => node.right.remove(range, id),
+            Ordering::Equal => match node.right.pop_first() {
+                Some(next) => (node.range, node.id) = next,
+                None => self.0 = node.left.0.take(),
+            },
         }
-        if to - from == 1 {
-            let entry = self.sorted.get(from).filter(|(range, _)| range.contains(key));
-            found.extend(entry.map(|(_, id)| *id));
-            return;
-        }
-        let middle = from.midpoint(to);
-        self.descend(2 * node, from, middle, key, found);
-        self.descend(2 * node + 1, middle, to, key, found);
+        self.balance();
     }
 
-    fn end(&self, entry: u32) -> Option<&Bytes> {
-        self.sorted.get(entry as usize).and_then(|(range, _)| range.end())
+    /// Appends the ids of all ranges that contain `key`.
+    pub(super) fn find(&self, key: &[u8], found: &mut Vec<GroupId>) {
+        let Some(node) = &self.0 else { return };
+        if node.greatest_end.as_ref().is_some_and(|end| end.as_ref() <= key) {
+            return;
+        }
+        node.left.find(key, found);
+        if node.range.start().as_ref() <= key {
+            found.extend(node.range.contains(key).then_some(node.id));
+            node.right.find(key, found);
+        }
+    }
+
+    fn pop_first(&mut self) -> Option<(KeyRange, GroupId)> {
+        if let Some(first) = self.0.as_mut()?.left.pop_first() {
+            self.balance();
+            return Some(first);
+        }
+        let Node { range, id, right, .. } = *self.0.take()?;
+        *self = right;
+        Some((range, id))
+    }
+
+    fn height(&self) -> u8 {
+        self.0.as_ref().map_or(0, |node| node.height)
+    }
+
+    /// How much higher the right subtree is than the left one.
+    fn skew(&self) -> i16 {
+        let skew = |node: &Node| i16::from(node.right.height()) - i16::from(node.left.height());
+        self.0.as_deref().map_or(0, skew)
+    }
+
+    /// To be called after a change in a subtree.
+    fn balance(&mut self) {
+        let skew = self.skew();
+        let Some(node) = &mut self.0 else { return };
+        if skew > 1 {
+            if node.right.skew() < 0 {
+                node.right.rotate(left, right);
+            }
+            self.rotate(right, left);
+        } else if skew < -1 {
+            if node.left.skew() > 0 {
+                node.left.rotate(right, left);
+            }
+            self.rotate(left, right);
+        } else {
+            node.update();
+        }
+    }
+
+    /// Makes the child on the side `rising` the root.
+    fn rotate(&mut self, rising: Side, other: Side) {
+        let Some(mut child) = self.0.as_mut().and_then(|root| rising(root).0.take()) else {
+            return;
+        };
+        if let Some(root) = &mut self.0 {
+            *rising(root) = std::mem::take(other(&mut child));
+            root.update();
+        }
+        *other(&mut child) = std::mem::take(self);
+        child.update();
+        self.0 = Some(child);
     }
 }
 
-fn ends_after(a: Option<&Bytes>, b: Option<&Bytes>) -> bool {
-    match (a, b) {
-        (None, _) => true,
-        (Some(_), None) => false,
-        (Some(a), Some(b)) => a >= b,
+type Side = fn(&mut Node) -> &mut RangeIndex;
+
+fn left(node: &mut Node) -> &mut RangeIndex {
+    &mut node.left
+}
+
+fn right(node: &mut Node) -> &mut RangeIndex {
+    &mut node.right
+}
+
+impl Node {
+    fn update(&mut self) {
+        self.height = 1 + self.left.height().max(self.right.height());
+        let children = self.left.0.iter().chain(&self.right.0);
+        let greatest = children.fold(self.range.end(), |end, child| {
+            end.zip(child.greatest_end.as_ref()).map(|(a, b)| a.max(b))
+        });
+        if greatest != self.greatest_end.as_ref() {
+            self.greatest_end = greatest.cloned();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_height_stays_logarithmic_while_sorted_ranges_come_and_go() {
+        let key = |number: u64| Bytes::from(number.to_be_bytes().to_vec());
+        let range = |number| KeyRange::between(key(number), Some(key(number + 2)));
+        let mut index = RangeIndex::default();
+        (0..4096).for_each(|number| index.add(range(number), GroupId(number)));
+        assert_eq!(index.height(), 13);
+        (0..4090).for_each(|number| index.remove(&range(number), GroupId(number)));
+        assert_eq!(index.height(), 3);
+        let mut found = Vec::new();
+        index.find(&key(4091), &mut found);
+        assert_eq!(found, [GroupId(4090), GroupId(4091)]);
     }
 }

@@ -61,22 +61,15 @@ impl Registry {
         self.groups.get(&id).into_iter().flat_map(|group| group.watchers.iter().copied())
     }
 
-    /// Brings the index of ranges up to date. To be called once before several calls of
-    /// [`Self::find`].
-    pub fn settle(&mut self) {
-        let groups = &self.groups;
-        self.ranges.settle(|id| groups.contains_key(&id));
+    pub fn all_watchers(&self) -> impl Iterator<Item = WatcherId> + '_ {
+        self.groups.values().flat_map(|group| group.watchers.iter().copied())
     }
 
     /// Replaces `found` by the groups whose range contains `key`.
     pub fn find(&self, key: &[u8], found: &mut Vec<GroupId>) {
         found.clear();
         found.extend(self.singles.get(key).into_iter().flatten());
-        let singles = found.len();
         self.ranges.find(key, found);
-        if found.len() > singles {
-            found.retain(|id| self.groups.contains_key(id));
-        }
     }
 
     fn new_group(&mut self, spec: &Spec) -> GroupId {
@@ -93,7 +86,7 @@ impl Registry {
 
     fn forget(&mut self, spec: &Spec, id: GroupId) {
         let Some(key) = spec.range.as_single() else {
-            self.ranges.remove(id);
+            self.ranges.remove(&spec.range, id);
             return;
         };
         if let Some(ids) = self.singles.get_mut(key) {
@@ -136,7 +129,6 @@ mod tests {
                     let (spec, watcher) = model.swap_remove(number % model.len());
                     registry.remove(&spec, watcher);
                 }
-                registry.settle();
             }
             let mut groups = Vec::new();
             registry.find(&[key], &mut groups);

@@ -98,14 +98,14 @@ pub(super) fn whole_revisions(
     pass: &Pass,
     wanted: &mut dyn FnMut(&EventRow<'_>) -> Wanted,
 ) -> Result<(Vec<Logged>, i64), Fault> {
-    let (mut found, mut seen) = (Vec::new(), 0);
+    let (mut found, mut found_bytes, mut seen) = (Vec::new(), 0, 0);
     let (mut reached, mut current, mut bytes) = (until, from, 0);
     visit_logged(rows, Revision::start_of(from), wanted, &mut |at, event| {
         if at.main > until {
             return ControlFlow::Break(());
         }
         if at.main > current {
-            if seen >= pass.events {
+            if seen >= pass.events || found_bytes >= pass.bytes {
                 reached = current;
                 return ControlFlow::Break(());
             }
@@ -117,6 +117,7 @@ pub(super) fn whole_revisions(
             reached = current - 1;
             return ControlFlow::Break(());
         }
+        found_bytes += event.as_ref().map_or(0, Logged::weight);
         found.extend(event);
         ControlFlow::Continue(())
     })?;

@@ -46,11 +46,11 @@ impl Reader {
     }
 
     /// About `bytes_max` bytes of the events of one revision, from the position `from` on, and the
-    /// position after them; `None` at the end of the revision. Events up to the revision
-    /// `compacted` have no previous versions.
+    /// position after them; `None` after the position `last` or at the end of the revision. Events
+    /// up to the revision `compacted` have no previous versions.
     pub(super) fn events_within(
         &self,
-        from: Revision,
+        (from, last): (Revision, Revision),
         compacted: i64,
         bytes_max: usize,
         wanted: &mut dyn FnMut(&EventRow<'_>) -> Wanted,
@@ -59,7 +59,7 @@ impl Reader {
             let (mut logged, mut next) = (Vec::new(), None);
             let (mut bytes, mut seen, mut first) = (0, 0, None);
             visit_logged(rows, from, wanted, &mut |at, event| {
-                if *first.get_or_insert(at) != from || at.main > from.main {
+                if *first.get_or_insert(at) != from || at > last {
                     return ControlFlow::Break(());
                 }
                 if bytes >= bytes_max || seen == SLICE_ROWS {

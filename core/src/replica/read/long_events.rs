@@ -19,6 +19,8 @@ pub struct LongEvents {
     compacted: i64,
     /// Where the next slice begins; `None` at the end.
     next: Option<Revision>,
+    /// No event after this position is read.
+    last: Revision,
     kept: Kept,
 }
 
@@ -26,12 +28,18 @@ impl LongEvents {
     pub fn new(reader: &Reader, revision: i64) -> Self {
         let kept = reader.keep();
         let (next, compacted) = (Some(Revision::start_of(revision)), reader.status.compacted());
-        Self { reader: reader.clone(), revision, compacted, next, kept }
+        let last = Revision::new(revision, i64::MAX);
+        Self { reader: reader.clone(), revision, compacted, next, last, kept }
     }
 
     /// The same events, from the first one on.
     pub fn again(&self) -> Self {
         Self { next: Some(Revision::start_of(self.revision)), ..self.clone() }
+    }
+
+    /// The events from the position `first` to `last`, which an earlier read has returned.
+    pub fn between(&self, (first, last): (Revision, Revision)) -> Self {
+        Self { next: Some(first), last, ..self.clone() }
     }
 
     pub fn revision(&self) -> i64 {
@@ -50,7 +58,7 @@ impl LongEvents {
     ) -> Result<Vec<Event>, Unreadable> {
         let Some(from) = self.next.take() else { return Ok(Vec::new()) };
         let (events, next) =
-            self.reader.events_within(from, self.compacted, SLICE_BYTES, wanted)?;
+            self.reader.events_within((from, self.last), self.compacted, SLICE_BYTES, wanted)?;
         let compacted = self.reader.status.compacted();
         if self.kept.is_over() && self.revision < compacted {
             // The client has stopped reading for long: rows may be missing.

@@ -4,10 +4,12 @@ pub(super) mod event_log;
 mod event_reads;
 pub(super) mod log_reads;
 pub(super) mod long_events;
+mod page_counts;
 mod queues;
 mod reader;
 mod rights;
 pub(super) mod slices;
 pub mod watch_hub;
+mod watch_rights;
 
 pub use reader::{Reader, Unreadable};

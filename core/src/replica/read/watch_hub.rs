@@ -4,27 +4,35 @@
 //! watcher has all events up to [`WatchHub::revision`], and gets new ones at once. A *lagging*
 //! watcher is behind, for example because its client reads slowly. It has only the revision that it
 //! needs next, so it takes no memory for events. All lagging watchers of a thread are served by one
-//! scan of the event log.
+//! scan of the event log, in passes. A pass takes time for its events, for the watchers that get
+//! them and for each stream that lags, but not for any other watcher.
 //!
 //! A change of rights is published before the events that follow it. The hub checks the rights of
 //! its watchers before it looks at events, so a watcher gets none from after its revocation.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::event_log::{Pass, Wanted};
 use super::reader::{Reader, Unreadable};
+use super::watch_rights::WatchRights;
 use crate::domain::auth::{Caller, Need};
 use crate::domain::command::Access;
 use crate::domain::effects::Event;
 use crate::domain::rejection::AuthError;
-use crate::domain::watch::{GroupId, Registry, Spec, WatcherId};
+use crate::domain::watch::{
+    Backlog, GroupId, Registry, Scan, Share, Sharing, Spec, StreamId, WatcherId,
+};
 use crate::domain::{Fault, Rejection, Version};
 use crate::replica::outputs::EventBatch;
 use crate::replica::status::MemberStatus;
 
 /// How much one pass reads for lagging watchers.
 pub const PASS: Pass = Pass { events: 1000, bytes: 4 << 20, revision_bytes: 16 << 20 };
+
+/// A pass reads one event for each 4 streams that lag, if that is more than [`Pass::events`]. Its
+/// time for the streams then stays below its time for the events.
+const STREAMS_PER_EVENT: usize = 4;
 
 /// Events for watchers with the same range and filters.
 #[derive(Debug)]
@@ -52,29 +60,35 @@ pub struct CaughtUp {
     shares: Vec<Share>,
     revision: i64,
     /// A revision with too many events for one pass, and the watchers that need it next. The caller
-    /// (`api/worker/watchers/long.rs`) filters and sends the events of that revision. It leaves
-    /// these watchers out of further passes until it has called [`WatchHub::passed`].
+    /// (`api/worker/watchers/long.rs`) filters and sends the events of that revision. These
+    /// watchers are in no pass until it calls [`WatchHub::passed`] or [`WatchHub::lag`].
     pub long: Option<(i64, Vec<(Spec, WatcherId)>)>,
     /// Watchers whose next event is compacted, with the compacted revision. The hub has removed
     /// them.
     pub compacted: Vec<(WatcherId, i64)>,
-    /// Whether another pass would find something at once.
+    /// The number of events that were read, and that no watcher needed.
+    pub skipped: usize,
+    /// Whether another pass may find something at once.
     pub again: bool,
-}
-
-#[derive(Debug)]
-struct Share {
-    spec: Spec,
-    watchers: Vec<WatcherId>,
-    from: i64,
 }
 
 #[derive(Debug)]
 struct Watcher {
     spec: Spec,
     caller: Caller,
-    /// The next revision that it needs; `None` if it is live.
-    next: Option<i64>,
+    stream: StreamId,
+    state: State,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    Live,
+    /// It starts at this revision, which comes after the hub's next one.
+    Early(i64),
+    /// The backlog has the revision that it needs next.
+    Behind,
+    /// It gets a long revision from the caller.
+    Busy,
 }
 
 /// The watchers of one serving thread.
@@ -82,15 +96,20 @@ struct Watcher {
 pub struct WatchHub {
     status: Arc<MemberStatus>,
     pass: Pass,
-    live: Registry,
-    lagging: Registry,
     watchers: HashMap<WatcherId, Watcher>,
-    lagging_count: usize,
+    live: Registry,
+    /// The number of live watchers of each stream that has any.
+    live_counts: HashMap<StreamId, usize>,
+    early: BTreeSet<(i64, WatcherId)>,
+    /// The watchers that are behind, by their keys and by their next revisions.
+    behind: Registry,
+    backlog: Backlog,
+    scan: Option<Scan>,
+    has_fallen_behind: bool,
     revision: i64,
     next_id: u64,
     found: Vec<GroupId>,
-    /// The number of changes of users and roles with which all watchers were checked.
-    checked_changes: u64,
+    rights: WatchRights,
     revoked: Vec<(WatcherId, AuthError)>,
 }
 
@@ -100,14 +119,18 @@ impl WatchHub {
         Self {
             status,
             pass,
-            live: Registry::default(),
-            lagging: Registry::default(),
             watchers: HashMap::new(),
-            lagging_count: 0,
+            live: Registry::default(),
+            live_counts: HashMap::new(),
+            early: BTreeSet::new(),
+            behind: Registry::default(),
+            backlog: Backlog::default(),
+            scan: None,
+            has_fallen_behind: false,
             revision,
             next_id: 0,
             found: Vec::new(),
-            checked_changes: 0,
+            rights: WatchRights::default(),
             revoked: Vec::new(),
         }
     }
@@ -121,23 +144,21 @@ impl WatchHub {
     /// revision. With an older or a later start it lags. So does a watcher "from now on" while
     /// events for this thread wait, because its start is counted from the member's visible
     /// revision. The right of `caller` must have been checked just before, on this thread.
-    pub fn watch(&mut self, spec: Spec, start: i64, caller: Caller) -> WatcherId {
+    pub fn watch(&mut self, stream: StreamId, spec: Spec, start: i64, caller: Caller) -> WatcherId {
         self.next_id += 1;
         let id = WatcherId(self.next_id);
-        let next = (start != self.revision + 1).then_some(start);
-        self.registry(next.is_some()).add(&spec, id);
-        self.lagging_count += usize::from(next.is_some());
-        self.watchers.insert(id, Watcher { spec, caller, next });
-        self.add_to_gauges(1, i64::from(next.is_some()));
+        self.rights.add(&caller, id);
+        self.watchers.insert(id, Watcher { spec, caller, stream, state: State::Busy });
+        self.add_to_gauges(1, 1);
+        self.place(id, start);
         id
     }
 
     pub fn cancel(&mut self, id: WatcherId) {
+        self.set_busy(id);
         if let Some(watcher) = self.watchers.remove(&id) {
-            let lags = watcher.next.is_some();
-            self.registry(lags).remove(&watcher.spec, id);
-            self.lagging_count -= usize::from(lags);
-            self.add_to_gauges(-1, -i64::from(lags));
+            self.rights.remove(&watcher.caller, id);
+            self.add_to_gauges(-1, -1);
         }
     }
 
@@ -149,53 +170,53 @@ impl WatchHub {
 
     fn follow_rights(&mut self) {
         let tables = self.status.auth();
-        let changes = tables.switch().changes;
-        if std::mem::replace(&mut self.checked_changes, changes) == changes {
-            return;
-        }
-        let refusal = |(id, watcher): (&WatcherId, &Watcher)| {
+        let refusal = |id: WatcherId| {
+            let watcher = self.watchers.get(&id)?;
             let need = Need::Range(Access::Read, &watcher.spec.range);
             // A range needs no lease, so nothing is read, and there is no fault.
             let checked = tables.check(&watcher.caller, &need, &|_lease, _from| Ok(None));
-            Some((*id, checked.unwrap_or(Err(AuthError::Denied)).err()?))
+            Some((id, checked.unwrap_or(Err(AuthError::Denied)).err()?))
         };
-        let mut revoked: Vec<_> = self.watchers.iter().filter_map(refusal).collect();
-        revoked.sort_by_key(|(id, _)| id.0);
+        let mut revoked: Vec<_> =
+            self.rights.due(&tables).into_iter().filter_map(refusal).collect();
         revoked.iter().for_each(|(id, _)| self.cancel(*id));
         self.revoked.append(&mut revoked);
     }
 
     /// Whether the watcher has everything up to [`Self::revision`].
     pub fn is_live(&self, id: WatcherId) -> bool {
-        self.watchers.get(&id).is_some_and(|watcher| watcher.next.is_none())
+        self.watchers.get(&id).is_some_and(|watcher| watcher.state == State::Live)
     }
 
-    pub fn has_lagging(&self) -> bool {
-        self.lagging_count > 0
+    pub fn live_count(&self, stream: StreamId) -> usize {
+        self.live_counts.get(&stream).copied().unwrap_or_default()
     }
 
-    /// The watcher had no space for the events from revision `next` on: it lags now.
+    /// Whether a watcher has fallen behind since the last call. If not, and no stream has become
+    /// ready, there is no new work for a pass.
+    pub fn take_fallen_behind(&mut self) -> bool {
+        std::mem::take(&mut self.has_fallen_behind)
+    }
+
+    /// Whether the next pass continues a scan.
+    pub fn is_scanning(&self) -> bool {
+        self.scan.is_some()
+    }
+
+    /// The watcher did not get the events from revision `next` on: it lags now.
     pub fn lag(&mut self, id: WatcherId, next: i64) {
-        let Some(watcher) = self.watchers.get_mut(&id) else {
-            return;
-        };
-        if watcher.next.replace(next).is_none() {
-            let spec = watcher.spec.clone();
-            self.live.remove(&spec, id);
-            self.lagging.add(&spec, id);
-            self.lagging_count += 1;
-            self.add_to_gauges(0, 1);
-        }
+        self.place(id, next);
     }
 
     /// Events up to `revision` were dropped: all watchers lag now.
     pub fn gap(&mut self, revision: i64) {
-        let live: Vec<_> =
-            self.watchers.iter().filter(|(_, it)| it.next.is_none()).map(|(id, _)| *id).collect();
-        for id in live {
-            self.lag(id, self.revision + 1);
+        if revision <= self.revision {
+            return;
         }
-        self.revision = self.revision.max(revision);
+        let next = std::mem::replace(&mut self.revision, revision) + 1;
+        let live: Vec<_> = self.live.all_watchers().collect();
+        live.into_iter().for_each(|id| self.place(id, next));
+        self.start_early();
     }
 
     /// Finds the live watchers of new events, by their ranges and filters.
@@ -211,10 +232,16 @@ impl WatchHub {
         // A hub that was made while the member was running may have the first of these events
         // already.
         let known = std::mem::replace(&mut self.revision, batch.revision);
+        let deliveries = self.match_live(batch, known);
+        self.start_early();
+        deliveries
+    }
+
+    /// The deliveries of the events after the revision `known`.
+    fn match_live<'b>(&mut self, batch: &'b EventBatch, known: i64) -> Vec<Delivery<'b>> {
         if self.live.is_empty() {
             return Vec::new();
         }
-        self.live.settle();
         let mut shares: BTreeMap<GroupId, Vec<&'b Event>> = BTreeMap::new();
         for event in batch.events.iter().filter(|event| event.at.main > known) {
             self.live.find(&event.key, &mut self.found);
@@ -239,135 +266,143 @@ impl WatchHub {
         light
     }
 
-    /// One pass for the lagging watchers that are `ready` to take events.
+    /// One pass for the lagging watchers whose streams are `ready` to take events.
     pub fn catch_up(
         &mut self,
         reader: &Reader,
-        ready: &dyn Fn(WatcherId) -> bool,
+        ready: &dyn Fn(StreamId) -> bool,
     ) -> Result<CaughtUp, Fault> {
         self.follow_rights();
-        let mut candidates = self.candidates(ready);
-        let mut caught = CaughtUp::default();
-        let Some(from) = candidates.iter().map(|(_, next)| *next).min() else {
-            return Ok(caught);
+        let streams: Vec<_> = self.backlog.streams().filter(|stream| ready(*stream)).collect();
+        let Some(oldest) = self.backlog.oldest(&streams, i64::MIN) else {
+            self.scan = None;
+            return Ok(CaughtUp::default());
         };
-        let (events, reached) = match self.read(reader, from) {
-            Ok(read) => read,
-            Err(Unreadable::Rejected(rejection)) => {
-                self.drop_compacted(&candidates, rejection, &mut caught);
-                return Ok(caught);
+        let compacted = self.status.compacted();
+        if oldest < compacted {
+            return Ok(self.drop_compacted(&streams, compacted));
+        }
+        let scan = self.scan.take().unwrap_or(Scan::new(oldest, self.revision));
+        let Some(from) = self.backlog.oldest(&streams, scan.next) else {
+            // The scan has passed all watchers that are ready. The next pass begins a new one.
+            return Ok(CaughtUp { again: true, ..CaughtUp::default() });
+        };
+        let mut caught = match self.read(reader, &streams, from) {
+            Ok(caught) => caught,
+            Err(Unreadable::Rejected(Rejection::Compacted { compacted, .. })) => {
+                return Ok(self.drop_compacted(&streams, compacted));
             }
             Err(Unreadable::Fault(fault)) => return Err(fault),
-            Err(Unreadable::Unsortable) => return Ok(caught),
+            Err(Unreadable::Rejected(_) | Unreadable::Unsortable) => return Ok(CaughtUp::default()),
         };
+        let reached = caught.revision;
+        self.scan = scan.after(reached, self.revision);
         if reached < from {
             // The revision alone is too large: the caller reads it in slices.
-            let waiting = candidates.iter().filter(|(_, next)| *next == from);
-            let with_spec = |(id, _): &(WatcherId, i64)| {
-                self.watchers.get(id).map(|watcher| (watcher.spec.clone(), *id))
-            };
-            caught.long = Some((from, waiting.filter_map(with_spec).collect()));
-            caught.again = true;
-            return Ok(caught);
+            let waiting = self.backlog.watchers(&streams, from..=from);
+            waiting.iter().for_each(|id| self.set_busy(*id));
+            let with_spec = |id| Some((self.watchers.get(&id)?.spec.clone(), id));
+            caught.long = Some((from, waiting.into_iter().filter_map(with_spec).collect()));
+        } else if reached < self.revision {
+            streams.iter().for_each(|stream| self.backlog.advance(*stream, from, reached + 1));
+        } else {
+            let done = self.backlog.watchers(&streams, from..=reached);
+            done.into_iter().for_each(|id| self.place(id, reached + 1));
         }
-        candidates.retain(|(_, next)| *next <= reached);
-        if !events.is_empty() {
-            caught.shares = self.shares(&candidates, from);
-        }
-        (caught.events, caught.revision) = (events, reached);
-        for (id, _) in candidates {
-            self.advance(id, reached + 1);
-        }
-        caught.again = reached < self.revision;
         Ok(caught)
     }
 
     /// Records that the watcher has all events of `revision`, which was too large for one pass.
     pub fn passed(&mut self, id: WatcherId, revision: i64) {
-        self.advance(id, revision + 1);
+        self.place(id, revision + 1);
     }
 
-    /// Lagging watchers with events to read. A watcher whose start revision has been reached
-    /// becomes live.
-    fn candidates(&mut self, ready: &dyn Fn(WatcherId) -> bool) -> Vec<(WatcherId, i64)> {
-        let lagging = self.watchers.iter().filter_map(|(id, it)| Some((*id, it.next?)));
-        let lagging: Vec<_> = lagging.collect();
-        let mut candidates = Vec::new();
-        for (id, next) in lagging {
-            if next == self.revision + 1 {
-                self.advance(id, next);
-            } else if next <= self.revision && ready(id) {
-                candidates.push((id, next));
-            }
-        }
-        candidates
-    }
-
-    /// Reads the events from the revision `from` on that any lagging watcher wants, and returns the
-    /// last revision that was read. [`CaughtUp::deliveries`] then filters them for each watcher.
-    fn read(&mut self, reader: &Reader, from: i64) -> Result<(Vec<Event>, i64), Unreadable> {
-        self.lagging.settle();
-        let (lagging, found) = (&self.lagging, &mut self.found);
-        reader.events((from, self.revision), &self.pass, &mut |event| {
-            lagging.find(event.key, found);
-            Wanted::by(found.iter().filter_map(|id| lagging.spec(*id)), event.is_delete)
-        })
-    }
-
-    /// Groups the watchers by range, filters and first revision. The events of a group are encoded
-    /// once.
-    fn shares(&self, candidates: &[(WatcherId, i64)], from: i64) -> Vec<Share> {
-        let mut shares: HashMap<(&Spec, i64), Vec<WatcherId>> = HashMap::new();
-        for (id, next) in candidates {
-            if let Some(watcher) = self.watchers.get(id) {
-                shares.entry((&watcher.spec, (*next).max(from))).or_default().push(*id);
-            }
-        }
-        let share = |((spec, from), watchers): ((&Spec, i64), Vec<WatcherId>)| Share {
-            spec: spec.clone(),
-            watchers,
-            from,
+    /// Reads the events from the revision `from` on that a watcher of `streams` needs. Watchers
+    /// that need an older revision first get none. `streams` is sorted.
+    fn read(
+        &self,
+        reader: &Reader,
+        streams: &[StreamId],
+        from: i64,
+    ) -> Result<CaughtUp, Unreadable> {
+        let next_of = |id| {
+            let (stream, next) = self.backlog.position(id)?;
+            (next >= from && streams.binary_search(&stream).is_ok()).then_some(next)
         };
-        shares.into_iter().map(share).collect()
+        let (mut sharing, mut skipped) = (Sharing::new(&self.behind, &next_of), 0);
+        let events = self.pass.events.max(streams.len() / STREAMS_PER_EVENT);
+        let pass = Pass { events, ..self.pass };
+        let (events, revision) = reader.events((from, self.revision), &pass, &mut |event| {
+            let specs = sharing.groups(event.key, event.at.main).map(|(_, spec)| spec);
+            let wanted = Wanted::by(specs, event.is_delete);
+            skipped += usize::from(wanted == Wanted::No);
+            wanted
+        })?;
+        let shares = sharing.shares(&events);
+        Ok(CaughtUp { events, shares, revision, skipped, again: true, ..CaughtUp::default() })
     }
 
-    fn drop_compacted(
-        &mut self,
-        candidates: &[(WatcherId, i64)],
-        rejection: Rejection,
-        caught: &mut CaughtUp,
-    ) {
-        let Rejection::Compacted { compacted, .. } = rejection else {
-            return;
-        };
-        for (id, next) in candidates {
-            if *next < compacted {
-                self.cancel(*id);
-                caught.compacted.push((*id, compacted));
+    fn drop_compacted(&mut self, streams: &[StreamId], compacted: i64) -> CaughtUp {
+        let ended = self.backlog.watchers(streams, i64::MIN..=compacted - 1);
+        ended.iter().for_each(|id| self.cancel(*id));
+        let compacted = ended.into_iter().map(|id| (id, compacted)).collect();
+        CaughtUp { compacted, again: true, ..CaughtUp::default() }
+    }
+
+    /// Places the watchers whose start revision is no longer after the hub's next one.
+    fn start_early(&mut self) {
+        while let Some(&(start, id)) = self.early.first()
+            && start <= self.revision + 1
+        {
+            self.place(id, start);
+        }
+    }
+
+    /// Gives a watcher the state that follows from the revision that it needs next.
+    fn place(&mut self, id: WatcherId, next: i64) {
+        let Some(watcher) = self.watchers.get(&id) else { return };
+        if watcher.state == State::Behind && next <= self.revision {
+            self.backlog.remove(id);
+            return self.backlog.add(id, watcher.stream, next);
+        }
+        self.set_busy(id);
+        let Some(Watcher { spec, stream, state, .. }) = self.watchers.get_mut(&id) else { return };
+        if next <= self.revision {
+            *state = State::Behind;
+            self.behind.add(spec, id);
+            self.backlog.add(id, *stream, next);
+            self.has_fallen_behind = true;
+        } else if next == self.revision + 1 {
+            *state = State::Live;
+            self.live.add(spec, id);
+            *self.live_counts.entry(*stream).or_default() += 1;
+            self.add_to_gauges(0, -1);
+        } else {
+            *state = State::Early(next);
+            self.early.insert((next, id));
+        }
+    }
+
+    /// Takes a watcher out of the indexes of its state. It gets no events, and counts as lagging.
+    fn set_busy(&mut self, id: WatcherId) {
+        let Some(Watcher { spec, stream, state, .. }) = self.watchers.get_mut(&id) else { return };
+        match std::mem::replace(state, State::Busy) {
+            State::Live => {
+                self.live.remove(spec, id);
+                if let Some(count @ 2..) = self.live_counts.remove(stream) {
+                    self.live_counts.insert(*stream, count - 1);
+                }
+                self.add_to_gauges(0, 1);
             }
+            State::Early(start) => {
+                self.early.remove(&(start, id));
+            }
+            State::Behind => {
+                self.behind.remove(spec, id);
+                self.backlog.remove(id);
+            }
+            State::Busy => {}
         }
-        caught.again = self.has_lagging();
-    }
-
-    fn advance(&mut self, id: WatcherId, next: i64) {
-        let revision = self.revision;
-        let Some(watcher) = self.watchers.get_mut(&id) else {
-            return;
-        };
-        if next <= revision {
-            watcher.next = Some(next);
-            return;
-        }
-        watcher.next = None;
-        let spec = watcher.spec.clone();
-        self.lagging.remove(&spec, id);
-        self.live.add(&spec, id);
-        self.lagging_count -= 1;
-        self.add_to_gauges(0, -1);
-    }
-
-    fn registry(&mut self, lags: bool) -> &mut Registry {
-        if lags { &mut self.lagging } else { &mut self.live }
     }
 
     fn add_to_gauges(&self, watchers: i64, lagging: i64) {
@@ -382,19 +417,22 @@ impl WatchHub {
 }
 
 impl CaughtUp {
-    /// The events that were read, for each watcher that wants some: its filters are applied here.
+    /// The events that were read, for each watcher that wants some.
     pub fn deliveries(&self) -> impl Iterator<Item = Delivery<'_>> {
-        self.shares.iter().filter_map(|share| {
-            let of_share = |event: &&Event| {
-                event.at.main >= share.from && share.spec.covers(&event.key, event.is_delete())
-            };
-            let events: Vec<_> = self.events.iter().filter(of_share).collect();
-            (!events.is_empty()).then(|| Delivery {
-                spec: share.spec.clone(),
-                watchers: share.watchers.clone(),
-                events,
-                revision: self.revision,
+        self.shares.iter().flat_map(move |share| {
+            share.watchers.iter().map(move |(known, watchers)| {
+                let indexes = share.events.iter().skip(*known);
+                Delivery {
+                    spec: share.spec.clone(),
+                    watchers: watchers.clone(),
+                    events: indexes.filter_map(|index| self.events.get(*index)).collect(),
+                    revision: self.revision,
+                }
             })
         })
     }
 }
+
+#[cfg(test)]
+#[path = "watch_hub_tests.rs"]
+mod tests;

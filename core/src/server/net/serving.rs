@@ -220,7 +220,8 @@ impl Thread {
     async fn serve(self: Arc<Self>, (mut accepted, mut moved): Arrivals) {
         let interval = self.worker.context.settings().watch.progress_notify_interval;
         tokio::spawn(Arc::clone(&self.worker).dispatch_mail());
-        tokio::spawn(catch_up(Arc::clone(&self.worker)));
+        let worker = Arc::clone(&self.worker);
+        tokio::spawn(async move { worker.watching.catch_up().await });
         tokio::spawn(notify_progress(Arc::clone(&self.worker), interval));
         let thread = Arc::clone(&self);
         tokio::spawn(async move {
@@ -312,16 +313,6 @@ impl Thread {
     }
 }
 
-/// Catches up lagging watchers. Requests are served between two passes.
-async fn catch_up(worker: Arc<Worker>) {
-    loop {
-        worker.watching.lagging.notified().await;
-        while worker.watching.catch_up() {
-            tokio::task::yield_now().await;
-        }
-    }
-}
-
 async fn notify_progress(worker: Arc<Worker>, interval: Duration) {
     let mut ticks = tokio::time::interval(interval);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -348,6 +339,8 @@ fn protocol(streams_max: u32) -> auto::Builder<TokioExecutor> {
     builder
         .http2()
         .timer(TokioTimer::new())
+        // As in etcd, responses of gRPC have no date. The router adds it to the others.
+        .auto_date_header(false)
         .max_concurrent_streams(streams_max)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)

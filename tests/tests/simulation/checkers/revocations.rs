@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use metastore_core::domain::KeyRange;
 use metastore_core::domain::auth::Caller;
-use metastore_core::domain::watch::WatcherId;
+use metastore_core::domain::watch::{StreamId, WatcherId};
 use metastore_proto::mvccpb;
 
 use super::history::History;
@@ -38,8 +38,11 @@ impl Callers {
         if !users::check_read(member, history, &caller, &range)? {
             return Ok(None);
         }
-        let WatcherId(id) = member.hub.watch(stream.spec.clone(), stream.next, caller.clone());
-        self.0.insert(id, Watcher { caller, range, checked: member.replica.applied().index });
+        // Several watchers share each of four streams.
+        let shared = StreamId(self.0.len() % 4);
+        let (spec, next) = (stream.spec.clone(), stream.next);
+        let WatcherId(id) = member.hub.watch(shared, spec, next, caller.clone());
+        self.0.insert(id, Watcher { caller, range, checked: member.position().index });
         Ok(Some(id))
     }
 
@@ -58,7 +61,7 @@ impl Callers {
     ) -> Verdict {
         let Watcher { caller, range, .. } = &self.0[&id];
         let has_right = |index| history.auth_at(index).check_read(caller, range).is_ok();
-        if has_right(member.replica.applied().index) {
+        if has_right(member.position().index) {
             return Ok(());
         }
         events.iter().flat_map(|event| &event.kv).try_for_each(|kv| {
@@ -76,7 +79,7 @@ impl Callers {
         member: &mut Member,
         history: &History,
     ) -> Verdict<Vec<u64>> {
-        let applied = member.replica.applied().index;
+        let applied = member.position().index;
         let mut ended = Vec::new();
         for (WatcherId(id), error) in member.hub.take_revoked() {
             let watcher = self.0.remove(&id);
@@ -95,7 +98,7 @@ impl Callers {
 
     /// Every watcher has its right.
     pub(crate) fn check_rights(&self, member: &Member, history: &History) -> Verdict {
-        let auth = history.auth_at(member.replica.applied().index);
+        let auth = history.auth_at(member.position().index);
         self.0.values().try_for_each(|watcher| {
             require(auth.check_read(&watcher.caller, &watcher.range).is_ok(), || {
                 format!("a watcher has lost its right, and goes on: {watcher:?}")

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use metastore_core::domain::auth::Caller;
-use metastore_core::domain::watch::WatcherId;
+use metastore_core::domain::watch::{StreamId, WatcherId};
 use metastore_core::replica::{EventBatch, Outputs};
 use metastore_tests::model::Model;
 
@@ -36,7 +36,8 @@ impl Watching {
         let next =
             self.stream.as_ref().map_or(member.hub.revision() + 1, |(_, stream)| stream.next);
         let stream = Stream::new(everything(), next);
-        self.stream = Some((member.hub.watch(everything(), next, Caller::Member), stream));
+        let id = member.hub.watch(StreamId(0), everything(), next, Caller::Member);
+        self.stream = Some((id, stream));
     }
 
     /// A user watches, if it has the right.

@@ -1,6 +1,6 @@
 //! New watchers of one stream that a rate limit delays. The queue is bounded in bytes.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet};
 
 use metastore_proto::etcdserverpb as pb;
 
@@ -13,7 +13,11 @@ const BYTES_MAX: usize = 16 << 20;
 /// The requests for the watchers, in their order.
 #[derive(Debug, Default)]
 pub(super) struct DelayedCreates {
-    creates: VecDeque<pb::WatchCreateRequest>,
+    /// By the number of their arrival.
+    creates: BTreeMap<u64, pb::WatchCreateRequest>,
+    /// The id and the number of each request whose id the client has chosen.
+    chosen: BTreeSet<(i64, u64)>,
+    arrivals: u64,
     bytes: usize,
 }
 
@@ -32,21 +36,24 @@ impl DelayedCreates {
         create.key = detached(&create.key);
         create.range_end = detached(&create.range_end);
         self.bytes += bytes(&create);
-        self.creates.push_back(create);
+        self.arrivals += 1;
+        self.chosen.extend((create.watch_id != 0).then_some((create.watch_id, self.arrivals)));
+        self.creates.insert(self.arrivals, create);
     }
 
     pub(super) fn pop(&mut self) -> Option<pb::WatchCreateRequest> {
-        self.remove(0)
+        self.remove(*self.creates.keys().next()?)
     }
 
     /// Removes and returns the waiting request with this client-chosen id. The id 0 never matches.
     pub(crate) fn take(&mut self, watch_id: i64) -> Option<pb::WatchCreateRequest> {
-        let is_chosen = |it: &pb::WatchCreateRequest| watch_id != 0 && it.watch_id == watch_id;
-        self.remove(self.creates.iter().position(is_chosen)?)
+        let (_, number) = *self.chosen.range((watch_id, 0)..=(watch_id, u64::MAX)).next()?;
+        self.remove(number)
     }
 
-    fn remove(&mut self, at: usize) -> Option<pb::WatchCreateRequest> {
-        let create = self.creates.remove(at)?;
+    fn remove(&mut self, number: u64) -> Option<pb::WatchCreateRequest> {
+        let create = self.creates.remove(&number)?;
+        self.chosen.remove(&(create.watch_id, number));
         self.bytes -= bytes(&create);
         Some(create)
     }

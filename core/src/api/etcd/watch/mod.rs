@@ -13,12 +13,12 @@
 //! * if the outbox of its stream is full;
 //! * if its thread was so far behind that events were dropped (`api/worker/mailbox.rs`).
 //!
-//! A lagging watcher keeps only the revision that it needs next. `Watching::catch_up` makes a pass
-//! for all of them when a stream has space again, when new events come, and when a watcher is
-//! created:
+//! A lagging watcher keeps only the revision that it needs next. `Watching::catch_up` makes passes
+//! when a stream has space again, and when a watcher falls behind:
 //!
-//! 1. It takes the watchers whose stream has space, and reads the event log once, from the oldest
-//!    revision that one of them needs.
+//! 1. It takes the watchers whose stream has space, and scans the event log once, from the oldest
+//!    revision that one of them needs. A watcher that the scan has passed waits for the next one
+//!    (`domain/watch/scan.rs`, `api/worker/watchers/pacing.rs`).
 //! 2. Watchers whose next revision is compacted end, and their clients are told the compacted
 //!    revision.
 //! 3. Watchers with the same range, filters and next revision share the encoded events.

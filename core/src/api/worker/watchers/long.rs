@@ -3,7 +3,8 @@
 //! A delete of all keys is one revision, a watcher gets a revision in one message, and gRPC sends
 //! the length of a message first. So the events are read once to find the watchers that get any of
 //! them and the length of each message, and again for each of these watchers while its client takes
-//! the message. A watcher that takes fragments gets a message for each slice.
+//! the message. The second read goes only from the watcher's first event to its last. A watcher
+//! that takes fragments gets a message for each slice.
 
 use std::collections::HashMap;
 
@@ -12,8 +13,8 @@ use bytes::Bytes;
 use super::encode;
 use crate::api::status;
 use crate::api::wire::response::{EncodedResponse, Later};
-use crate::domain::Event;
 use crate::domain::watch::{GroupId, Registry, Spec, WatcherId};
+use crate::domain::{Event, Revision};
 use crate::replica::Wanted;
 use crate::replica::{LongEvents, Reader, Unreadable};
 
@@ -23,8 +24,9 @@ pub(super) struct Measuring {
     /// All watchers that wait for the revision.
     pub watchers: Vec<WatcherId>,
     registry: Registry,
-    /// The encoded length and the number of the events of each group.
-    sizes: HashMap<GroupId, (usize, u64)>,
+    /// The encoded length and the number of the events of each group, and the positions of the
+    /// first and the last one.
+    sizes: HashMap<GroupId, (usize, u64, (Revision, Revision))>,
     events: LongEvents,
 }
 
@@ -36,20 +38,20 @@ pub(super) struct Measured {
     /// Length of the encoded events.
     pub len: usize,
     pub count: u64,
+    pub events: LongEvents,
 }
 
 impl Measuring {
     pub(crate) fn new(reader: &Reader, revision: i64, watchers: Vec<(Spec, WatcherId)>) -> Self {
         let mut registry = Registry::default();
         watchers.iter().for_each(|(spec, id)| registry.add(spec, *id));
-        registry.settle();
         let watchers = watchers.into_iter().map(|(_, id)| id).collect();
         let events = LongEvents::new(reader, revision);
         Self { watchers, registry, sizes: HashMap::new(), events }
     }
 
-    pub(super) fn events(&self) -> &LongEvents {
-        &self.events
+    pub(super) fn revision(&self) -> i64 {
+        self.events.revision()
     }
 
     /// Reads a slice. Returns whether another follows.
@@ -65,7 +67,9 @@ impl Measuring {
             for id in &found {
                 let spec = registry.spec(*id).filter(|spec| spec.wants(event.is_delete()));
                 if let Some(spec) = spec {
-                    let (len, count) = sizes.entry(*id).or_default();
+                    let first = (0, 0, (event.at, event.at));
+                    let (len, count, (_, last)) = sizes.entry(*id).or_insert(first);
+                    *last = event.at;
                     *len += encode::len(event, spec.prev_kv);
                     *count += 1;
                 }
@@ -76,9 +80,10 @@ impl Measuring {
 
     /// The messages to send, after the last slice.
     pub(super) fn finish(&self) -> Vec<Measured> {
-        let measured = self.sizes.iter().filter_map(|(id, &(len, count))| {
+        let measured = self.sizes.iter().filter_map(|(id, &(len, count, span))| {
             let spec = self.registry.spec(*id)?.clone();
-            Some(Measured { watchers: self.registry.watchers(*id).collect(), spec, len, count })
+            let watchers = self.registry.watchers(*id).collect();
+            Some(Measured { watchers, spec, len, count, events: self.events.between(span) })
         });
         measured.collect()
     }
@@ -91,7 +96,7 @@ pub(super) fn whole(
     spec: &Spec,
     len: usize,
 ) -> EncodedResponse {
-    let (mut events, spec) = (events.again(), spec.clone());
+    let (mut events, spec) = (events.clone(), spec.clone());
     let next = move || {
         if !events.has_more() {
             return Ok(None);
@@ -113,7 +118,7 @@ pub(super) struct Fragments {
 
 impl Fragments {
     pub(crate) fn new(watcher: WatcherId, events: &LongEvents, spec: Spec, len: usize) -> Self {
-        Self { watcher, spec, events: events.again(), left: len }
+        Self { watcher, spec, events: events.clone(), left: len }
     }
 
     pub(crate) fn revision(&self) -> i64 {

@@ -3,4 +3,5 @@
 mod encode;
 mod long;
 pub(crate) mod outbox;
+mod pacing;
 pub(crate) mod watching;

@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 use tonic::Status;
 
 use crate::api::wire::response::EncodedResponse;
+use crate::domain::watch::StreamId;
 
 /// An outbox with this many bytes takes no more events. An outbox with fewer takes one more message
 /// of any length.
@@ -32,6 +33,11 @@ struct Inner {
 }
 
 impl Outbox {
+    /// No other outbox has this id while this one exists.
+    pub(crate) fn id(self: &Arc<Self>) -> StreamId {
+        StreamId(Arc::as_ptr(self).addr())
+    }
+
     /// Whether the outbox takes events.
     pub(crate) fn has_space(&self) -> bool {
         self.inner.lock().bytes < BYTES_MAX

@@ -1,17 +1,19 @@
 //! The watchers of one worker, and the streams to which they belong.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use metastore_proto::etcdserverpb as pb;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
 use super::encode::{self, Chunk};
 use super::long::{self, Fragments, Measured, Measuring};
 use super::outbox::Outbox;
+use super::pacing::Pacing;
 use crate::api::auth::audit::Actor;
 use crate::api::status;
 use crate::api::wire::response::EncodedResponse;
@@ -19,7 +21,7 @@ use crate::api::worker::context::Context;
 use crate::api::worker::header;
 use crate::domain::auth::Caller;
 use crate::domain::rejection::AuthError;
-use crate::domain::watch::{Spec, WatcherId};
+use crate::domain::watch::{Spec, StreamId, WatcherId};
 use crate::domain::{Event, Fault};
 use crate::replica::read::watch_hub::{Delivery, PASS, WatchHub};
 use crate::replica::{EventBatch, Unreadable};
@@ -37,6 +39,9 @@ struct Inner {
     context: Arc<Context>,
     hub: WatchHub,
     owners: HashMap<WatcherId, Owner>,
+    /// The streams that have watchers, and how many.
+    outboxes: HashMap<StreamId, (Arc<Outbox>, usize)>,
+    pacing: Pacing,
     /// All open streams. They are ended when the member stops.
     streams: Vec<Weak<Outbox>>,
     /// Revisions with too many events for memory, whose lengths are being added up.
@@ -56,8 +61,6 @@ struct Owner {
     watch_id: i64,
     fragments: bool,
     progress_notify: bool,
-    /// The watcher is getting a long revision, and gets no other events until that is sent.
-    is_busy: bool,
     /// The watcher got events since the last progress notification was due.
     got_events: bool,
 }
@@ -88,6 +91,8 @@ impl Watching {
             context: Arc::clone(context),
             hub: WatchHub::new(Arc::clone(&context.replica.status), PASS),
             owners: HashMap::new(),
+            outboxes: HashMap::new(),
+            pacing: Pacing::default(),
             streams: Vec::new(),
             measuring: VecDeque::new(),
             fragments: VecDeque::new(),
@@ -117,18 +122,22 @@ impl Watching {
     /// it before the first event.
     pub(crate) fn start(&self, outbox: &Arc<Outbox>, request: Request) -> WatcherId {
         let mut inner = self.inner.lock();
-        let id = inner.hub.watch(request.spec, request.start, request.caller);
+        let Inner { hub, outboxes, pacing, .. } = &mut *inner;
+        let id = hub.watch(outbox.id(), request.spec, request.start, request.caller);
+        outboxes.entry(outbox.id()).or_insert_with(|| (Arc::clone(outbox), 0)).1 += 1;
+        if request.start <= hub.revision() {
+            pacing.resumed(outbox.id(), hub.is_scanning());
+        }
         let owner = Owner {
             outbox: Arc::clone(outbox),
             holder: request.holder,
             watch_id: request.watch_id,
             fragments: request.fragments,
             progress_notify: request.progress_notify,
-            is_busy: false,
             got_events: false,
         };
         inner.owners.insert(id, owner);
-        if inner.hub.has_lagging() {
+        if inner.hub.take_fallen_behind() {
             self.lagging.notify_one();
         }
         id
@@ -138,7 +147,7 @@ impl Watching {
         let mut inner = self.inner.lock();
         for id in ids {
             inner.hub.cancel(id);
-            inner.owners.remove(&id);
+            inner.remove(id);
         }
     }
 
@@ -151,9 +160,9 @@ impl Watching {
     pub fn deliver(&self, batch: &EventBatch) {
         let mut inner = self.inner.lock();
         let deliveries = inner.hub.live_deliveries(batch);
-        inner.deliver(deliveries);
+        inner.deliver(deliveries.into_iter());
         inner.answer_progress();
-        if inner.hub.has_lagging() {
+        if inner.hub.take_fallen_behind() {
             self.lagging.notify_one();
         }
     }
@@ -165,23 +174,18 @@ impl Watching {
     /// a new token, resumes the watchers that it still may have, and reports the refusal of the
     /// others.
     pub fn end_revoked(&self) {
-        let Inner { context, hub, owners, .. } = &mut *self.inner.lock();
-        let mut streams = HashMap::new();
-        for (id, error) in hub.take_revoked() {
-            let Some(Owner { outbox, holder, watch_id, .. }) = owners.remove(&id) else { continue };
-            let error = context.refuse(holder.actor.clone(), error);
+        let mut inner = self.inner.lock();
+        for (id, error) in inner.hub.take_revoked() {
+            let Some(Owner { outbox, holder, watch_id, .. }) = inner.remove(id) else { continue };
+            let error = inner.context.refuse(holder.actor.clone(), error);
             if holder.is_go_client {
                 outbox.end(Some(Status::unavailable(status::auth(error).text)));
-            } else {
-                outbox.push(revoked_notice(context, watch_id, error));
-                streams.insert(Arc::as_ptr(&outbox), (outbox, error));
+                continue;
             }
-        }
-        if !streams.is_empty() {
-            owners.values().for_each(|owner| drop(streams.remove(&Arc::as_ptr(&owner.outbox))));
-        }
-        for (outbox, error) in streams.into_values() {
-            outbox.end(Some(status::auth(error).into()));
+            outbox.push(revoked_notice(&inner.context, watch_id, error));
+            if !inner.outboxes.contains_key(&outbox.id()) {
+                outbox.end(Some(status::auth(error).into()));
+            }
         }
     }
 
@@ -215,8 +219,22 @@ impl Watching {
         }
     }
 
+    /// Catches up lagging watchers, and never returns. Requests are served between two passes.
+    pub async fn catch_up(&self) {
+        loop {
+            let until = self.inner.lock().pacing.until();
+            match until {
+                Some(until) => timeout_at(until, self.lagging.notified()).await.unwrap_or_default(),
+                None => self.lagging.notified().await,
+            }
+            while self.pass() {
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
     /// Reads events for the lagging watchers once. Returns whether there is more to read at once.
-    pub fn catch_up(&self) -> bool {
+    fn pass(&self) -> bool {
         let mut inner = self.inner.lock();
         match inner.pass() {
             Ok(again) => again,
@@ -232,27 +250,38 @@ impl Watching {
 }
 
 impl Inner {
+    fn remove(&mut self, id: WatcherId) -> Option<Owner> {
+        let owner = self.owners.remove(&id)?;
+        let stream = owner.outbox.id();
+        if let Some((_, count @ 2..)) = self.outboxes.get_mut(&stream) {
+            *count -= 1;
+        } else {
+            self.outboxes.remove(&stream);
+            self.pacing.forget(stream);
+        }
+        Some(owner)
+    }
+
     fn pass(&mut self) -> Result<bool, Fault> {
+        self.pacing.before_pass(Instant::now());
         let sends_more = self.send_long()?;
-        let Self { context, hub, owners, .. } = self;
-        let is_ready = |owner: &Owner| !owner.is_busy && owner.outbox.has_space();
-        let ready = |id: WatcherId| owners.get(&id).is_some_and(is_ready);
+        let Self { context, hub, outboxes, pacing, .. } = self;
+        let has_space = |stream| outboxes.get(&stream).is_some_and(|(it, _)| it.has_space());
+        let ready = |stream| has_space(stream) && !pacing.holds(stream);
         let caught = hub.catch_up(&context.replica.reader, &ready)?;
+        pacing.after_pass(caught.skipped, hub.is_scanning(), Instant::now());
         for (id, compacted) in &caught.compacted {
-            if let Some(owner) = owners.remove(id) {
-                owner.outbox.push(compacted_notice(context, owner.watch_id, *compacted));
+            if let Some(owner) = self.remove(*id) {
+                owner.outbox.push(compacted_notice(&self.context, owner.watch_id, *compacted));
             }
         }
-        let deliveries = caught.deliveries().collect();
-        self.deliver(deliveries);
+        self.deliver(caught.deliveries());
         self.answer_progress();
-        let again = sends_more || caught.again;
         if let Some((revision, watchers)) = caught.long {
             let measuring = Measuring::new(&self.context.replica.reader, revision, watchers);
-            self.set_busy(&measuring.watchers, true);
             self.measuring.push_back(measuring);
         }
-        Ok(again)
+        Ok(sends_more || caught.again)
     }
 
     /// Reads one slice of a long revision. Returns whether there is more to read at once.
@@ -261,7 +290,7 @@ impl Inner {
             match measuring.step() {
                 Ok(true) => self.measuring.push_front(measuring),
                 Ok(false) => self.send_measured(&measuring),
-                Err(error) => self.give_up(&measuring.watchers, error)?,
+                Err(error) => self.give_up(&measuring.watchers, measuring.revision(), error)?,
             }
             return Ok(true);
         }
@@ -279,24 +308,24 @@ impl Inner {
     /// Starts to send a long revision whose lengths are known. Watchers that get nothing of it
     /// continue.
     fn send_measured(&mut self, measuring: &Measuring) {
-        let (events, mut in_parts) = (measuring.events(), Vec::new());
-        let header = header::at(&self.context, events.revision());
-        for Measured { watchers, spec, len, count } in measuring.finish() {
+        let (revision, mut in_parts) = (measuring.revision(), HashSet::new());
+        let header = header::at(&self.context, revision);
+        for Measured { watchers, spec, len, count, events } in measuring.finish() {
             for id in watchers {
                 let Some(owner) = self.owners.get_mut(&id) else { continue };
                 owner.got_events = true;
                 self.context.telemetry.metrics.events.inc_by(count);
                 if owner.fragments {
-                    self.fragments.push_back(Fragments::new(id, events, spec.clone(), len));
-                    in_parts.push(id);
+                    self.fragments.push_back(Fragments::new(id, &events, spec.clone(), len));
+                    in_parts.insert(id);
                 } else {
                     let response = encode::response(header, owner.watch_id, false, Bytes::new());
-                    owner.outbox.push(long::whole(response, events, &spec, len));
+                    owner.outbox.push(long::whole(response, &events, &spec, len));
                 }
             }
         }
-        let done = measuring.watchers.iter().copied().filter(|id| !in_parts.contains(id));
-        self.passed(&done.collect::<Vec<_>>(), events.revision());
+        let done = measuring.watchers.iter().filter(|id| !in_parts.contains(*id));
+        done.for_each(|id| self.hub.passed(*id, revision));
     }
 
     /// Sends the next fragment. Returns `false` if the outbox is full.
@@ -309,7 +338,7 @@ impl Inner {
         }
         let events = match fragments.next() {
             Ok(events) => events,
-            Err(error) => return self.give_up(&[watcher], error).map(|()| true),
+            Err(error) => return self.give_up(&[watcher], revision, error).map(|()| true),
         };
         let has_more = fragments.has_more();
         if !events.is_empty() {
@@ -318,40 +347,27 @@ impl Inner {
         }
         match has_more {
             true => self.fragments.push_back(fragments),
-            false => self.passed(&[watcher], revision),
+            false => self.hub.passed(watcher, revision),
         }
         Ok(true)
     }
 
-    fn passed(&mut self, watchers: &[WatcherId], revision: i64) {
-        watchers.iter().for_each(|id| self.hub.passed(*id, revision));
-        self.set_busy(watchers, false);
-    }
-
     /// Stops sending a long revision that cannot be read. If it was compacted, the next pass tells
     /// the client.
-    fn give_up(&mut self, watchers: &[WatcherId], error: Unreadable) -> Result<(), Fault> {
-        self.set_busy(watchers, false);
+    fn give_up(&mut self, ids: &[WatcherId], next: i64, error: Unreadable) -> Result<(), Fault> {
+        ids.iter().for_each(|id| self.hub.lag(*id, next));
         match error {
             Unreadable::Fault(fault) => Err(fault),
             Unreadable::Rejected(_) | Unreadable::Unsortable => Ok(()),
         }
     }
 
-    fn set_busy(&mut self, watchers: &[WatcherId], is_busy: bool) {
-        for id in watchers {
-            if let Some(owner) = self.owners.get_mut(id) {
-                owner.is_busy = is_busy;
-            }
-        }
-    }
-
-    fn deliver(&mut self, deliveries: Vec<Delivery<'_>>) {
+    fn deliver<'e>(&mut self, deliveries: impl Iterator<Item = Delivery<'e>>) {
         for delivery in deliveries {
-            let with_values = self.with_previous_values(&delivery);
-            let events = with_values.as_ref().map(|events| events.iter().collect());
-            let events: &Vec<&Event> = events.as_ref().unwrap_or(&delivery.events);
-            let chunks = encode::chunks(events, delivery.spec.prev_kv);
+            let Some(first) = delivery.events.first().map(|event| event.at.main) else { continue };
+            let has_space = |id| self.owners.get(id).is_some_and(|it| it.outbox.has_space());
+            let is_taken = delivery.watchers.iter().any(has_space);
+            let chunks = if is_taken { self.encode(&delivery) } else { Vec::new() };
             let header = header::at(&self.context, delivery.revision);
             for id in delivery.watchers {
                 let Some(owner) = self.owners.get_mut(&id) else {
@@ -366,11 +382,18 @@ impl Inner {
                     }
                     !takes
                 });
-                if let Some(chunk) = left {
-                    self.hub.lag(id, chunk.first);
+                if !is_taken || left.is_some() {
+                    self.hub.lag(id, left.map_or(first, |chunk| chunk.first));
                 }
             }
         }
+    }
+
+    fn encode(&self, delivery: &Delivery<'_>) -> Vec<Chunk> {
+        let with_values = self.with_previous_values(delivery);
+        let events = with_values.as_ref().map(|events| events.iter().collect());
+        let events: &Vec<&Event> = events.as_ref().unwrap_or(&delivery.events);
+        encode::chunks(events, delivery.spec.prev_kv)
     }
 
     /// The events with their previous values, if the watchers want these values and the store keeps
@@ -390,9 +413,8 @@ impl Inner {
         self.progress_requests = later;
         let due: Vec<(Arc<Outbox>, i64)> = due;
         for (outbox, _) in due {
-            let mut own = self.owners.iter().filter(|(_, it)| Arc::ptr_eq(&it.outbox, &outbox));
-            let has_any = own.clone().next().is_some();
-            if has_any && outbox.has_space() && own.all(|(id, _)| self.hub.is_live(*id)) {
+            let count = self.outboxes.get(&outbox.id()).map(|(_, count)| *count);
+            if outbox.has_space() && count == Some(self.hub.live_count(outbox.id())) {
                 outbox.push(progress(header::at(&self.context, revision), -1));
             }
         }

@@ -1,0 +1,101 @@
+//! Lets watchers that resume one after the other share a scan of the event log.
+//!
+//! etcd's Go client resumes a watch when the one before it was created. Without a pause, a worker
+//! would read the same events again and again for as long as that goes on, each time for a few
+//! watchers. So a pause follows each scan, and watchers that resume meanwhile wait for its end.
+//! Other lagging watchers do not wait, unless they share a stream with such a watcher.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::domain::watch::StreamId;
+
+/// The pause for each event that the scan has skipped: about eight times the time to skip it.
+const PAUSE_PER_EVENT: Duration = Duration::from_micros(2);
+/// A shorter pause is left out: timers count in milliseconds.
+const PAUSE_MIN: Duration = Duration::from_micros(200);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The longest pause if no watcher has resumed during the scan.
+const QUIET_PAUSE_MAX: Duration = Duration::from_millis(10);
+
+#[derive(Debug, Default)]
+pub(super) struct Pacing {
+    /// Streams on which a watcher has resumed during the scan, or during the pause after it.
+    late: HashSet<StreamId>,
+    /// Events that the scan has read and no watcher needed.
+    skipped: u32,
+    /// The end of the pause.
+    until: Option<Instant>,
+}
+
+impl Pacing {
+    /// A watcher has started at an old revision.
+    pub(super) fn resumed(&mut self, stream: StreamId, is_scanning: bool) {
+        if is_scanning || self.until.is_some() {
+            self.late.insert(stream);
+        }
+    }
+
+    pub(super) fn forget(&mut self, stream: StreamId) {
+        self.late.remove(&stream);
+    }
+
+    /// Whether the lagging watchers of the stream wait for the end of the pause.
+    pub(super) fn holds(&self, stream: StreamId) -> bool {
+        self.until.is_some() && self.late.contains(&stream)
+    }
+
+    pub(super) fn until(&self) -> Option<Instant> {
+        self.until
+    }
+
+    pub(super) fn before_pass(&mut self, now: Instant) {
+        if self.until.take_if(|until| *until <= now).is_some() {
+            self.late.clear();
+        }
+    }
+
+    pub(super) fn after_pass(&mut self, skipped: usize, is_scanning: bool, now: Instant) {
+        self.skipped = self.skipped.saturating_add(skipped.try_into().unwrap_or(u32::MAX));
+        if is_scanning {
+            return;
+        }
+        let pause = PAUSE_PER_EVENT * std::mem::take(&mut self.skipped);
+        if self.until.is_some() {
+            return;
+        }
+        let longest = if self.late.is_empty() { QUIET_PAUSE_MAX } else { PAUSE_MAX };
+        if pause < PAUSE_MIN {
+            self.late.clear();
+        } else {
+            self.until = Some(now + pause.min(longest));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_streams_that_resume_during_a_scan_or_its_pause_wait() {
+        let (mut pacing, now) = (Pacing::default(), Instant::now());
+        let held = |pacing: &Pacing| [0, 1, 2].map(|stream| pacing.holds(StreamId(stream)));
+        pacing.resumed(StreamId(0), false);
+        pacing.after_pass(1_000_000, false, now);
+        assert_eq!((pacing.until(), held(&pacing)), (Some(now + QUIET_PAUSE_MAX), [false; 3]));
+        pacing.before_pass(now + QUIET_PAUSE_MAX);
+
+        pacing.after_pass(1000, true, now);
+        pacing.resumed(StreamId(1), true);
+        assert_eq!(held(&pacing), [false; 3]);
+        pacing.after_pass(1000, false, now);
+        pacing.resumed(StreamId(2), false);
+        pacing.before_pass(now + PAUSE_PER_EVENT * 1999);
+        assert_eq!(held(&pacing), [false, true, true]);
+        pacing.before_pass(now + PAUSE_PER_EVENT * 2000);
+        assert_eq!(held(&pacing), [false; 3]);
+    }
+}

@@ -1,0 +1,80 @@
+//! Which watchers must be checked again after a change of users or roles.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use crate::domain::auth::{Caller, Tables};
+use crate::domain::watch::WatcherId;
+
+#[derive(Debug, Default)]
+pub(super) struct WatchRights {
+    /// By the name of their user, which is empty if they have none.
+    watchers: HashMap<Arc<str>, BTreeSet<WatcherId>>,
+    /// The tables with which all watchers up to the id `checked_until` have their rights.
+    checked: Arc<Tables>,
+    checked_until: u64,
+    newest: u64,
+}
+
+fn name(caller: &Caller) -> Arc<str> {
+    match caller {
+        Caller::User { name, .. } => Arc::clone(name),
+        Caller::Member | Caller::Anonymous => Arc::default(),
+    }
+}
+
+impl WatchRights {
+    /// Ids must ascend.
+    pub(super) fn add(&mut self, caller: &Caller, id: WatcherId) {
+        self.watchers.entry(name(caller)).or_default().insert(id);
+        self.newest = id.0;
+    }
+
+    pub(super) fn remove(&mut self, caller: &Caller, id: WatcherId) {
+        let name = name(caller);
+        let Some(ids) = self.watchers.get_mut(&name) else { return };
+        ids.remove(&id);
+        if ids.is_empty() {
+            self.watchers.remove(&name);
+        }
+    }
+
+    /// The watchers to check with `tables`, in order: those of the users that have changed since
+    /// the last call, and those that were added since the last change.
+    pub(super) fn due(&mut self, tables: &Arc<Tables>) -> Vec<WatcherId> {
+        let mut due = Vec::new();
+        if tables.switch().changes == self.checked.switch().changes {
+            return due;
+        }
+        for (name, ids) in &self.watchers {
+            let known =
+                if tables.is_same_for(name, &self.checked) { self.checked_until } else { 0 };
+            due.extend(ids.range(WatcherId(known + 1)..).copied());
+        }
+        (self.checked, self.checked_until) = (Arc::clone(tables), self.newest);
+        due.sort_unstable();
+        due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::auth::{Row, Switch};
+
+    #[test]
+    fn a_change_that_concerns_no_watcher_checks_only_new_watchers() {
+        let tables = |changes, is_enabled| {
+            let switch = Switch { changes, is_enabled, ..Switch::default() };
+            Arc::new(Tables::restore(&[Row::Switch(switch)]))
+        };
+        let (mut rights, [first, second]) = (WatchRights::default(), [1, 2].map(WatcherId));
+        rights.add(&Caller::Anonymous, first);
+        assert_eq!(rights.due(&tables(1, false)), [first]);
+        rights.add(&Caller::Anonymous, second);
+        assert_eq!(rights.due(&tables(1, false)), []);
+        assert_eq!(rights.due(&tables(2, false)), [second]);
+        assert_eq!(rights.due(&tables(3, false)), []);
+        assert_eq!(rights.due(&tables(4, true)), [first, second]);
+    }
+}

@@ -7,18 +7,18 @@
 //! one thread, responses checked by status and length, and decoded only once per worker. Loopback
 //! only. `tests/bench/run` drives it.
 
+mod auth;
 mod closed_loop;
 mod crowd;
-mod flood;
 mod gateway;
 mod keyspace;
+mod kubernetes;
 mod locking;
 mod measure;
 mod options;
 mod probe;
 mod steps;
 mod tls;
-mod users;
 mod watching;
 mod wire;
 mod work;
@@ -27,8 +27,13 @@ use std::error::Error;
 use std::io::Write;
 use std::process::ExitCode;
 
+use auth::{flood, users};
 use options::{Operation, Options};
 use serde_json::Value;
+
+/// With glibc's allocator, a put costs this program an eighth more CPU.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Ends the run; the text goes to standard error.
 type Failure = Box<dyn Error>;
@@ -55,6 +60,7 @@ fn run(options: Options) -> Result<Value, Failure> {
             Operation::Load(mix) => work::run(mix, options).await,
             Operation::Json(call) => gateway::run(call, &options).await,
             Operation::Lock => locking::run(&options).await,
+            Operation::Kubernetes => kubernetes::run(&options).await,
             Operation::Watch => watching::fan_out(&options).await,
             Operation::Resume => watching::resume(&options).await,
             Operation::Crowd => crowd::run(&options).await,
@@ -65,7 +71,9 @@ fn run(options: Options) -> Result<Value, Failure> {
             Operation::Probe => probe::run(&options).await,
             Operation::Revision => steps::revision(&options).await,
             Operation::Compact => steps::compact(&options).await,
+            Operation::Defragment => steps::defragment(&options).await,
             Operation::Delete => steps::delete(&options).await,
+            Operation::DeleteBesidePuts => steps::delete_beside_puts(&options).await,
             Operation::FirstRead => steps::first_read(&options).await,
         }
     });

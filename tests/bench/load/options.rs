@@ -15,7 +15,9 @@ usage: metastore-load OPERATION [--name value]...
 
   put get serializable-get range page list txn hash   one kind of call, closed loop
   mix                                       20 % put, 80 % get
-  fill                                      put --total keys in order
+  first-key                                 the first key of the prefix, closed loop
+  fill | drain                              put or delete --total keys in order, --batch in each call
+  kubernetes                                guarded updates, lease renewals, watches and paged lists
   json-get json-put                         through the JSON gateway; a connection for each in flight
   lock                                      --in-flight clients lock and unlock one name
   watch                                     --streams watches of all keys; counts events
@@ -23,7 +25,9 @@ usage: metastore-load OPERATION [--name value]...
   crowd                                     --connections clients that list everything once, slowly
   probe                                     HTTP/1.1 GET --path, a new connection each; --status is right
   delete                                    one call that deletes the first --keys keys
+  delete-beside-puts                        the same; the latencies are those of another client's puts
   revision | compact | first-read           one call; first-read repeats until it is answered
+  defragment                                one call
   add-user                                  --user and its role, with --permissions over the keys
   enable-auth | token                       one call; token logs in as --user
   login                                     logs in as --user, closed loop
@@ -33,7 +37,8 @@ usage: metastore-load OPERATION [--name value]...
   --endpoint 127.0.0.1:2379   --pid PID (server to measure)   --connections 1   --in-flight 1
   --seconds 4   --warmup 1   --deadline 120 (seconds for all)  --seed 1
   --keys 100000   --prefix bench/   --key-bytes 32   --value-bytes 256
-  --limit 1000 (keys of range and page)   --revision 0 (page, compact, resume)   --total 0
+  --limit 1000 (keys of range and page)   --revision 0 (page, compact, resume)
+  --total 0 (ends a closed loop instead of --seconds)   --batch 1   --physical false (compact)
   --streams 100   --watchers 10000   --events 10   --path /readiness   --status 200
   --cacert FILE (turns TLS on)   --token TOKEN   --user NAME   --password TEXT   --permissions 0";
 
@@ -42,6 +47,7 @@ pub(crate) enum Operation {
     Load(Mix),
     Json(JsonCall),
     Lock,
+    Kubernetes,
     Watch,
     Resume,
     Crowd,
@@ -52,7 +58,9 @@ pub(crate) enum Operation {
     Probe,
     Revision,
     Compact,
+    Defragment,
     Delete,
+    DeleteBesidePuts,
     FirstRead,
 }
 
@@ -74,6 +82,8 @@ pub(crate) enum Mix {
     Range,
     /// The first `limit` of (nearly) all keys, at `revision`.
     Page,
+    /// The first key of the prefix, as a queue or a lock reads it.
+    FirstKey,
     /// All keys, without their values, in one response.
     List,
     /// A put under the condition that the key exists.
@@ -82,6 +92,8 @@ pub(crate) enum Mix {
     PutAndGet,
     /// Puts in the order of the keys, `total` of them.
     Fill,
+    /// Deletes of one key each in the order of the keys, `total` of them.
+    Drain,
     /// HashKV of everything.
     Hash,
     /// Authenticate with the right password.
@@ -107,6 +119,9 @@ pub(crate) struct Options {
     pub(crate) limit: u32,
     pub(crate) revision: i64,
     pub(crate) total: u64,
+    /// Above 1, a fill or a drain sends transactions of this many keys.
+    pub(crate) batch: u64,
+    pub(crate) physical: bool,
     pub(crate) streams: usize,
     pub(crate) watchers: u64,
     pub(crate) events: u64,
@@ -132,6 +147,10 @@ pub(crate) fn read(mut arguments: impl Iterator<Item = String>) -> Result<Option
     if options.connections == 0 || options.streams == 0 || options.keys == 0 {
         return Err("connections, streams, keys: at least 1".into());
     }
+    let is_in_order = matches!(options.operation, Operation::Load(Mix::Fill | Mix::Drain));
+    if options.batch != 1 && !(is_in_order && (1..=options.keys).contains(&options.batch)) {
+        return Err("batch: from 1 to keys, and only for fill and drain".into());
+    }
     let takes_many = matches!(options.operation, Operation::Load(Mix::Range | Mix::Page));
     if takes_many && options.keys <= u64::from(options.limit) {
         return Err("keys: more than limit".into());
@@ -154,10 +173,13 @@ fn operation_named(name: &str) -> Result<Operation, Failure> {
         "txn" => Operation::Load(Mix::Txn),
         "mix" => Operation::Load(Mix::PutAndGet),
         "fill" => Operation::Load(Mix::Fill),
+        "drain" => Operation::Load(Mix::Drain),
+        "first-key" => Operation::Load(Mix::FirstKey),
         "login" => Operation::Load(Mix::Login),
         "json-get" => Operation::Json(JsonCall::Get),
         "json-put" => Operation::Json(JsonCall::Put),
         "lock" => Operation::Lock,
+        "kubernetes" => Operation::Kubernetes,
         "watch" => Operation::Watch,
         "resume" => Operation::Resume,
         "crowd" => Operation::Crowd,
@@ -168,7 +190,9 @@ fn operation_named(name: &str) -> Result<Operation, Failure> {
         "probe" => Operation::Probe,
         "revision" => Operation::Revision,
         "compact" => Operation::Compact,
+        "defragment" => Operation::Defragment,
         "delete" => Operation::Delete,
+        "delete-beside-puts" => Operation::DeleteBesidePuts,
         "first-read" => Operation::FirstRead,
         _ => return Err(USAGE.into()),
     })
@@ -194,6 +218,8 @@ impl Options {
             limit: 1000,
             revision: 0,
             total: 0,
+            batch: 1,
+            physical: false,
             streams: 100,
             watchers: 10_000,
             events: 10,
@@ -225,6 +251,8 @@ impl Options {
             "--limit" => self.limit = value.parse()?,
             "--revision" => self.revision = value.parse()?,
             "--total" => self.total = value.parse()?,
+            "--batch" => self.batch = value.parse()?,
+            "--physical" => self.physical = value.parse()?,
             "--streams" => self.streams = value.parse()?,
             "--watchers" => self.watchers = value.parse()?,
             "--events" => self.events = value.parse()?,

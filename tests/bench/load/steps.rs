@@ -1,16 +1,18 @@
-//! Single calls that prepare a measurement.
+//! Single calls: those that prepare a measurement, and those that take long.
 
-use std::time::Duration;
+use std::cell::Cell;
+use std::time::{Duration, Instant};
 
 use metastore_proto::etcdserverpb::{
-    CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, RangeRequest, RangeResponse,
+    CompactionRequest, DefragmentRequest, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
+    RangeRequest, RangeResponse,
 };
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::Failure;
 use crate::keyspace::Keyspace;
-use crate::measure::Stretch;
+use crate::measure::{Latencies, Stretch};
 use crate::options::Options;
 use crate::wire::{Connection, Method, encode};
 use crate::work::range_method;
@@ -28,9 +30,17 @@ pub(crate) async fn revision(options: &Options) -> Result<Value, Failure> {
 pub(crate) async fn compact(options: &Options) -> Result<Value, Failure> {
     let connection = Connection::open(options).await?;
     let method = Method::new(options, "/etcdserverpb.KV/Compact")?;
-    let request = CompactionRequest { revision: options.revision, ..CompactionRequest::default() };
+    let request = CompactionRequest { revision: options.revision, physical: options.physical };
     let stretch = Stretch::begin(options.pid);
     connection.call(&method, encode(&request)).await?;
+    Ok(stretch.report(1).into())
+}
+
+pub(crate) async fn defragment(options: &Options) -> Result<Value, Failure> {
+    let connection = Connection::open(options).await?;
+    let method = Method::new(options, "/etcdserverpb.Maintenance/Defragment")?;
+    let stretch = Stretch::begin(options.pid);
+    connection.call(&method, encode(&DefragmentRequest::default())).await?;
     Ok(stretch.report(1).into())
 }
 
@@ -51,6 +61,41 @@ pub(crate) async fn delete(options: &Options) -> Result<Value, Failure> {
     if u64::try_from(deleted)? != options.keys {
         return Err(format!("deleted {deleted} keys instead of {}", options.keys).into());
     }
+    Ok(report.into())
+}
+
+/// `delete`, while another client puts one key again and again. A delete that fails may still be
+/// applied, so the puts end with one that is sent after the delete's response and succeeds.
+pub(crate) async fn delete_beside_puts(options: &Options) -> Result<Value, Failure> {
+    let connection = Connection::open(options).await?;
+    let method = Method::new(options, "/etcdserverpb.KV/Put")?;
+    let put = encode(&PutRequest { key: Keyspace::new(options).end(), ..PutRequest::default() });
+    let has_response = Cell::new(false);
+    let stretch = Stretch::begin(options.pid);
+    let deleting = async {
+        let outcome = delete(options).await;
+        has_response.set(true);
+        (outcome.err().map(|failure| failure.to_string()), stretch.elapsed())
+    };
+    let putting = async {
+        let mut waits = Latencies::default();
+        loop {
+            let (begin, is_last) = (Instant::now(), has_response.get());
+            while connection.call(&method, put.clone()).await.is_err() {
+                sleep(RETRY).await;
+            }
+            waits.add(begin.elapsed());
+            if is_last {
+                return waits;
+            }
+        }
+    };
+    let ((error, took), waits) = tokio::join!(deleting, putting);
+    let mut report = stretch.report(1);
+    waits.report(&mut report);
+    report.insert("delete_s".into(), json!(took.as_secs_f64()));
+    report.insert("errors".into(), json!(u8::from(error.is_some())));
+    report.insert("first_error".into(), json!(error));
     Ok(report.into())
 }
 

@@ -3,8 +3,10 @@
 //! A response is kept as the chunks that arrived. Its bytes are read only when it is decoded.
 
 use std::error::Error;
-use std::fmt;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::{fmt, io};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use h2::client::SendRequest;
@@ -13,7 +15,7 @@ use http::header::{CONTENT_TYPE, TE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method as HttpMethod, Request, Uri};
 use prost::Message;
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::TlsConnector;
 use tonic::Code;
@@ -24,6 +26,9 @@ use crate::options::Options;
 /// What the server may send before the load reads it.
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 8 << 20;
+
+/// A request with a value up to this size is below 1 KiB, so h2 buffers it for `Unvectored`.
+const BUFFERED_VALUE_BYTES: usize = 768;
 
 /// Compressed or not, and the length.
 const PREFIX_BYTES: usize = 5;
@@ -111,9 +116,10 @@ impl Connection {
         let sender = match &options.tls {
             Some(config) => {
                 let name = ServerName::from(options.endpoint.ip());
-                http2(TlsConnector::from(Arc::clone(config)).connect(name, socket).await?).await?
+                let socket = TlsConnector::from(Arc::clone(config)).connect(name, socket).await?;
+                http2(socket, options).await?
             }
-            None => http2(socket).await?,
+            None => http2(socket, options).await?,
         };
         Ok(Self { sender, token: options.token.clone() })
     }
@@ -180,7 +186,50 @@ pub(crate) async fn connect(options: &Options) -> Result<TcpStream, Failure> {
     Ok(socket)
 }
 
+/// A socket without vectored writes. With them, h2 makes a system call for each DATA frame of 256 B
+/// or more. Without, it writes all waiting small frames at once, as Go's client does.
+struct Unvectored<S>(S);
+
+impl<S: AsyncRead + Unpin> AsyncRead for Unvectored<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(context, buffer)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Unvectored<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(context)
+    }
+}
+
 async fn http2(
+    socket: impl AsyncRead + AsyncWrite + Unpin + 'static,
+    options: &Options,
+) -> Result<SendRequest<Bytes>, Failure> {
+    if options.value_bytes <= BUFFERED_VALUE_BYTES {
+        handshake(Unvectored(socket)).await
+    } else {
+        handshake(socket).await
+    }
+}
+
+async fn handshake(
     socket: impl AsyncRead + AsyncWrite + Unpin + 'static,
 ) -> Result<SendRequest<Bytes>, Failure> {
     let (sender, connection) = h2::client::Builder::new()

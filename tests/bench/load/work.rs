@@ -7,18 +7,18 @@ use bytes::Bytes;
 use metastore_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use metastore_proto::etcdserverpb::request_op::Request;
 use metastore_proto::etcdserverpb::{
-    AuthenticateResponse, Compare, HashKvRequest, HashKvResponse, PutRequest, PutResponse,
-    RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse,
+    AuthenticateResponse, Compare, DeleteRangeRequest, HashKvRequest, HashKvResponse, PutRequest,
+    PutResponse, RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse,
 };
 use rand::Rng;
 use rand::rngs::SmallRng;
 use serde_json::Value;
 
 use crate::Failure;
+use crate::auth::users::{auth_method, login};
 use crate::closed_loop::{self, Client, Done};
 use crate::keyspace::Keyspace;
 use crate::options::{Mix, Options};
-use crate::users::{auth_method, login};
 use crate::wire::{Connection, Method, Response, encode};
 
 pub(crate) async fn run(mix: Mix, options: Options) -> Result<Value, Failure> {
@@ -26,8 +26,9 @@ pub(crate) async fn run(mix: Mix, options: Options) -> Result<Value, Failure> {
     let work = Rc::new(Work::new(mix, Rc::clone(&options))?);
     let client = |connection| GrpcClient { work: Rc::clone(&work), connection, is_checked: false };
     let clients = Connection::for_each_in_flight(&options).await?.into_iter().map(client);
-    let total = (mix == Mix::Fill).then_some(options.total);
-    closed_loop::run(clients.collect(), total, &options).await
+    let is_counted = matches!(mix, Mix::Fill | Mix::Drain) || options.total > 0;
+    let calls = is_counted.then(|| options.total.div_ceil(options.batch));
+    closed_loop::run(clients.collect(), calls, &options).await
 }
 
 struct GrpcClient {
@@ -98,7 +99,15 @@ impl Work {
         let keys = self.options.keys;
         let any = rng.random_range(0..keys);
         match self.mix {
-            Mix::Fill => self.prepare_put(number % keys, rng),
+            Mix::Fill if self.options.batch == 1 => self.prepare_put(number % keys, rng),
+            Mix::Fill => self.prepare_batch(number, |key| {
+                let value = self.keyspace.value(rng);
+                Request::RequestPut(PutRequest { key, value, ..PutRequest::default() })
+            }),
+            Mix::Drain => self.prepare_batch(number, |key| {
+                let delete = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
+                Request::RequestDeleteRange(delete)
+            }),
             Mix::Put => self.prepare_put(any, rng),
             Mix::PutAndGet if rng.random_ratio(1, 5) => self.prepare_put(any, rng),
             Mix::Get | Mix::PutAndGet => self.prepare_range(RangeRequest {
@@ -125,6 +134,12 @@ impl Work {
                 range_end: self.keyspace.end(),
                 limit: self.options.limit.into(),
                 revision: self.options.revision,
+                ..RangeRequest::default()
+            }),
+            Mix::FirstKey => self.prepare_range(RangeRequest {
+                key: self.keyspace.key(0),
+                range_end: self.keyspace.end(),
+                limit: 1,
                 ..RangeRequest::default()
             }),
             Mix::List => self.prepare_range(RangeRequest {
@@ -158,7 +173,7 @@ impl Work {
 
     fn prepare_range(&self, request: RangeRequest) -> Prepared {
         let keys = match &request {
-            one if one.range_end.is_empty() => 1,
+            one if one.range_end.is_empty() || one.limit == 1 => 1,
             all if all.keys_only => self.options.keys,
             _ => self.options.limit.into(),
         };
@@ -169,28 +184,44 @@ impl Work {
         }
     }
 
-    fn prepare_txn(&self, number: u64, rng: &mut SmallRng) -> Prepared {
-        let key = self.keyspace.key(number);
-        let exists = Compare {
-            result: CompareResult::Greater.into(),
-            target: CompareTarget::Mod.into(),
-            key: key.clone(),
-            target_union: Some(TargetUnion::ModRevision(0)),
-            ..Compare::default()
-        };
-        let put = PutRequest {
-            key: key.clone(),
-            value: self.keyspace.value(rng),
-            ..PutRequest::default()
-        };
-        let get = RangeRequest { key, ..RangeRequest::default() };
-        let branch = |request| vec![RequestOp { request: Some(request) }];
-        let request = TxnRequest {
-            compare: vec![exists],
-            success: branch(Request::RequestPut(put)),
-            failure: branch(Request::RequestRange(get)),
-        };
+    /// The `number`-th transaction of a fill or a drain, with a `write` for each of its keys.
+    fn prepare_batch(&self, number: u64, mut write: impl FnMut(Bytes) -> Request) -> Prepared {
+        let Options { batch, total, keys, .. } = *self.options;
+        let success = (number * batch..total.min((number + 1) * batch))
+            .map(|number| RequestOp { request: Some(write(self.keyspace.key(number % keys))) })
+            .collect();
+        let request = TxnRequest { success, ..TxnRequest::default() };
         Prepared { call: Call::Txn, method: self.txn.clone(), message: encode(&request) }
+    }
+
+    fn prepare_txn(&self, number: u64, rng: &mut SmallRng) -> Prepared {
+        let (key, value) = (self.keyspace.key(number), self.keyspace.value(rng));
+        let request = guarded_put(key, value, CompareResult::Greater, 0);
+        Prepared { call: Call::Txn, method: self.txn.clone(), message: encode(&request) }
+    }
+}
+
+/// Puts the key if its mod revision compares to `revision` as `result` says, or else gets it.
+pub(crate) fn guarded_put(
+    key: Bytes,
+    value: Bytes,
+    result: CompareResult,
+    revision: i64,
+) -> TxnRequest {
+    let guard = Compare {
+        result: result.into(),
+        target: CompareTarget::Mod.into(),
+        key: key.clone(),
+        target_union: Some(TargetUnion::ModRevision(revision)),
+        ..Compare::default()
+    };
+    let put = PutRequest { key: key.clone(), value, ..PutRequest::default() };
+    let get = RangeRequest { key, ..RangeRequest::default() };
+    let branch = |request| vec![RequestOp { request: Some(request) }];
+    TxnRequest {
+        compare: vec![guard],
+        success: branch(Request::RequestPut(put)),
+        failure: branch(Request::RequestRange(get)),
     }
 }
 

@@ -12,9 +12,9 @@ use tokio::time::timeout;
 use tonic::Code;
 
 use crate::Failure;
+use crate::auth::users::auth_method;
 use crate::measure::Stretch;
 use crate::options::Options;
-use crate::users::auth_method;
 use crate::wire::{Connection, Method, Status, encode};
 
 /// What all workers see; they share one thread.

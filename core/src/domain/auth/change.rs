@@ -149,8 +149,8 @@ impl Rules<'_> {
         self.keep_root(role == ROOT)?;
         self.role(role)?;
         let mut rows = vec![Row::Role(role.into(), None)];
-        for (name, user) in self.tables.users().filter(|(_, user)| user.roles.contains(role)) {
-            let mut user = user.clone();
+        for name in self.tables.holders(role) {
+            let mut user = self.user(name)?;
             user.roles.remove(role);
             rows.push(Row::User(Arc::clone(name), Some(user)));
         }

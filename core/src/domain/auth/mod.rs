@@ -11,6 +11,7 @@ mod check;
 mod intervals;
 mod needs;
 mod row;
+mod shared_map;
 mod state;
 mod tables;
 mod tokens;

@@ -35,7 +35,13 @@ impl Auth {
         }
         self.tables = Arc::new(self.tables.with(&rows)?);
         if may_end_tokens {
-            rows.extend(self.tokens.end(|token| self.tables.is_outdated(&token.caller())));
+            let is_outdated = |token: &Token| self.tables.is_outdated(&token.caller());
+            let ended = match rows.as_slice() {
+                // No token was outdated before, so only those of this user can be now.
+                [Row::User(user, _), Row::Switch(_)] => self.tokens.end_of(user, is_outdated),
+                _ => self.tokens.end(is_outdated),
+            };
+            rows.extend(ended);
             self.tokens.put(&rows);
         }
         Ok(rows)

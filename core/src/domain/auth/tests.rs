@@ -81,6 +81,17 @@ fn a_token_survives_a_grant_and_ends_with_its_password_its_user_or_auth() {
 }
 
 #[test]
+fn a_new_password_looks_only_at_the_tokens_of_its_user_and_ends_them_by_hash() {
+    let mut auth = enabled();
+    let [first, second] = [1, 2].map(|number| log_in(&mut auth, number));
+    auth.change_tokens(TokenChange::Tick { elapsed_ms: 1, keep_ms: 100 }).unwrap();
+    auth.change_tokens(TokenChange::Renew(vec![first])).unwrap();
+    assert!(auth.tokens.end_of(ROOT, |_| panic!("a token of another user")).is_empty());
+    let rows = auth.change(AuthChange::SetPassword { name: "u".into(), password: password() });
+    assert_eq!(rows.unwrap()[2..], [Row::Token(first, None), Row::Token(second, None)]);
+}
+
+#[test]
 fn a_common_name_without_a_user_has_no_rights() {
     let (auth, stranger) = (enabled(), Caller::client("stranger", 0));
     assert_eq!(check(&auth, &stranger, Need::User), Err(AuthError::Denied));

@@ -98,6 +98,14 @@ impl Tokens {
         rows
     }
 
+    /// As [`Self::end`] and in the same order, but looks only at the tokens of `user`.
+    pub(super) fn end_of(&self, user: &str, has_ended: impl Fn(&Token) -> bool) -> Vec<Row> {
+        let hashes = self.of_user.get(user).into_iter().flatten().map(|(_, _, hash)| hash);
+        let ended: BTreeSet<_> =
+            hashes.filter(|hash| self.all.get(*hash).is_some_and(&has_ended)).collect();
+        ended.into_iter().map(|hash| Row::Token(*hash, None)).collect()
+    }
+
     pub fn end(&self, has_ended: impl Fn(&Token) -> bool) -> Vec<Row> {
         let ended = self.all.iter().filter(|(_, token)| has_ended(token));
         ended.map(|(hash, _)| Row::Token(*hash, None)).collect()

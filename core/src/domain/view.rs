@@ -1,12 +1,13 @@
 //! What the rules may read.
 
 use std::collections::BTreeMap;
-use std::ops::{Bound, ControlFlow};
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
 use super::effects::{Mutation, Spill};
 use super::kv::key::successor;
+use super::kv::spans::Spans;
 use super::kv::version::APART_BYTES;
 use super::mvcc::DeadTotals;
 use super::{Fault, KeyRange, Revision, RowRef, Version};
@@ -107,9 +108,8 @@ pub struct Overlay<'v, V> {
     values: BTreeMap<Revision, Bytes>,
     /// Values of this length and more are stored apart from their rows.
     apart_bytes: usize,
-    /// Disjoint ranges of deleted keys, by first and last key. An entry in `live` is newer and
-    /// takes precedence.
-    removed: Vec<(Bytes, Bytes)>,
+    /// Ranges of deleted keys. An entry in `live` is newer and takes precedence.
+    removed: Spans,
     /// Keys that were attached to a lease (true), or detached from it.
     attached: BTreeMap<(i64, Bytes), bool>,
 }
@@ -128,7 +128,7 @@ impl<'v, V: View> Overlay<'v, V> {
             live: BTreeMap::new(),
             values: BTreeMap::new(),
             apart_bytes: APART_BYTES,
-            removed: Vec::new(),
+            removed: Spans::default(),
             attached: BTreeMap::new(),
         }
     }
@@ -163,7 +163,7 @@ impl<'v, V: View> Overlay<'v, V> {
             Mutation::RemoveLive { key } => {
                 self.live.insert(key.clone(), None);
             }
-            Mutation::RemoveLiveRange { first, last } => self.remove(first.clone(), last.clone()),
+            Mutation::RemoveLiveRange { first, last } => self.remove(first, last),
             // A command that may spill has no command after it in its batch.
             Mutation::Attach { lease, key } | Mutation::Detach { lease, key }
                 if self.spill.is_none() =>
@@ -205,37 +205,17 @@ impl<'v, V: View> Overlay<'v, V> {
         }
     }
 
-    /// Notes a range of deleted keys. Ranges that overlap become one.
-    fn remove(&mut self, mut first: Bytes, mut last: Bytes) {
-        self.live.retain(|key, _| *key < first || *key > last);
-        self.removed.retain(|(other_first, other_last)| {
-            let is_apart = *other_last < first || *other_first > last;
-            if !is_apart {
-                first = first.clone().min(other_first.clone());
-                last = last.clone().max(other_last.clone());
-            }
-            is_apart
-        });
-        self.removed.push((first, last));
+    /// Notes that the keys from `first` to `last` are deleted.
+    fn remove(&mut self, first: &Bytes, last: &Bytes) {
+        let range = KeyRange::spanning(first.clone(), last);
+        let written: Vec<_> = self.pending(&range).map(|(key, _)| key.clone()).collect();
+        written.iter().for_each(|key| _ = self.live.remove(key));
+        self.removed.insert(first.clone(), successor(last));
     }
 
-    fn is_removed(&self, key: &[u8]) -> bool {
-        self.removed.iter().any(|(first, last)| first.as_ref() <= key && key <= last.as_ref())
-    }
-
-    fn pending(&self, range: &KeyRange) -> Vec<(&Bytes, Option<&Version>)> {
-        if range.is_empty() {
-            return Vec::new();
-        }
-        if let Some(key) = range.as_single() {
-            let found = self.live.get_key_value(key);
-            return found.map(|(key, version)| (key, version.as_ref())).into_iter().collect();
-        }
-        let end = range.end().map_or(Bound::Unbounded, Bound::Excluded);
-        self.live
-            .range::<Bytes, _>((Bound::Included(range.start()), end))
-            .map(|(key, version)| (key, version.as_ref()))
-            .collect()
+    fn pending(&self, range: &KeyRange) -> impl Iterator<Item = (&Bytes, Option<&Version>)> {
+        let from = self.live.range::<Bytes, _>(range.start()..);
+        from.map_while(|(key, version)| range.contains(key).then_some((key, version.as_ref())))
     }
 
     /// A pending version: with its value if `detail` asks for it.
@@ -249,7 +229,7 @@ impl<V: View> View for Overlay<'_, V> {
     fn live(&self, key: &[u8]) -> Result<Option<Version>, Fault> {
         match self.live.get(key) {
             Some(pending) => Ok(pending.clone()),
-            None if self.is_removed(key) => Ok(None),
+            None if self.removed.contains(key) => Ok(None),
             None => self.base.live(key),
         }
     }
@@ -270,7 +250,7 @@ impl<V: View> View for Overlay<'_, V> {
             }
             None => ControlFlow::Continue(()),
         };
-        let mut pending = self.pending(range).into_iter().peekable();
+        let mut pending = self.pending(range).peekable();
         let mut stopped = false;
         self.base.scan(range, detail, &mut |row| {
             while let Some((key, version)) = pending.next_if(|(key, _)| key.as_ref() < row.key) {
@@ -281,7 +261,7 @@ impl<V: View> View for Overlay<'_, V> {
             }
             let flow = match pending.next_if(|(key, _)| key.as_ref() == row.key) {
                 Some((key, version)) => visit_pending(key, version, visit),
-                None if self.is_removed(row.key) => ControlFlow::Continue(()),
+                None if self.removed.contains(row.key) => ControlFlow::Continue(()),
                 None => visit(row),
             };
             stopped = flow.is_break();

@@ -9,8 +9,9 @@ use pb::request_op::Request;
 
 use crate::api::status::{self, StaticStatus};
 use crate::api::wire::fields::fields;
-use crate::domain::KeyRange;
 use crate::domain::command::TXN_DEPTH_MAX;
+use crate::domain::kv::key::successor;
+use crate::domain::kv::spans::Spans;
 
 pub fn range(request: &pb::RangeRequest) -> Result<(), StaticStatus> {
     if request.key.is_empty() {
@@ -111,13 +112,7 @@ fn operations(
 #[derive(Default)]
 struct Written {
     puts: HashSet<Bytes>,
-    deletes: Vec<KeyRange>,
-}
-
-impl Written {
-    fn deletes(&self, key: &Bytes) -> bool {
-        self.deletes.iter().any(|range| range.contains(key))
-    }
+    deletes: Spans,
 }
 
 /// Refuses a branch that puts a key twice, or puts and deletes it. The two branches of a nested
@@ -128,9 +123,10 @@ fn written(operations: &[pb::RequestOp]) -> Result<Written, StaticStatus> {
         if let Some(Request::RequestDeleteRange(delete)) = &operation.request {
             // etcd overlooks a range without an end here, so such a delete never collides with a
             // put.
-            if delete.range_end.as_ref() != b"\0" {
-                let range = KeyRange::from_wire(delete.key.clone(), delete.range_end.clone());
-                branch.deletes.push(range);
+            match delete.range_end.as_ref() {
+                [0] => {}
+                [] => branch.deletes.insert(delete.key.clone(), successor(&delete.key)),
+                _ => branch.deletes.insert(delete.key.clone(), delete.range_end.clone()),
             }
         }
     }
@@ -143,7 +139,7 @@ fn written(operations: &[pb::RequestOp]) -> Result<Written, StaticStatus> {
         let Some(Request::RequestPut(put)) = &operation.request else {
             continue;
         };
-        if branch.deletes(&put.key) || !branch.puts.insert(put.key.clone()) {
+        if branch.deletes.contains(&put.key) || !branch.puts.insert(put.key.clone()) {
             return Err(status::DUPLICATE_KEY);
         }
     }
@@ -152,7 +148,7 @@ fn written(operations: &[pb::RequestOp]) -> Result<Written, StaticStatus> {
 
 fn merge(branch: &mut Written, success: Written, failure: Written) -> Result<(), StaticStatus> {
     for key in success.puts.iter().chain(&failure.puts) {
-        if branch.puts.contains(key) || branch.deletes(key) {
+        if branch.puts.contains(key) || branch.deletes.contains(key) {
             return Err(status::DUPLICATE_KEY);
         }
     }

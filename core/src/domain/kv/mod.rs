@@ -2,5 +2,6 @@
 
 pub mod key;
 pub mod revision;
+pub mod spans;
 pub(super) mod totals;
 pub mod version;

@@ -1,5 +1,7 @@
 //! The writes of one transaction. Each gets its position, and changes rows, totals and events.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use crate::domain::effects::{Event, LoggedEvent, Mutation};
@@ -16,6 +18,26 @@ pub struct Writer<'o, 'v, V> {
     /// The lease whose keys are deleted because it ends. They are not detached one by one.
     ending_lease: i64,
     change: Change,
+    first_events: FirstEvents,
+}
+
+/// Finds the first event of a key. Events are indexed only when a key is written twice, which few
+/// transactions do.
+#[derive(Default)]
+struct FirstEvents {
+    by_key: BTreeMap<Bytes, usize>,
+    indexed: usize,
+}
+
+impl FirstEvents {
+    /// `events` must begin with the events of the earlier calls.
+    fn find<'e>(&mut self, events: &'e [Event], key: &Bytes) -> Option<&'e Event> {
+        for (index, event) in events.iter().enumerate().skip(self.indexed) {
+            self.by_key.entry(event.key.clone()).or_insert(index);
+        }
+        self.indexed = events.len();
+        events.get(*self.by_key.get(key)?)
+    }
 }
 
 /// What a rule has changed.
@@ -39,7 +61,8 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
         at: Revision,
     ) -> Self {
         let Revision { main, sub } = at;
-        Self { overlay, totals, main, sub, ending_lease: 0, change: Change::default() }
+        let (change, first_events) = Default::default();
+        Self { overlay, totals, main, sub, ending_lease: 0, change, first_events }
     }
 
     /// The rows as reads inside the transaction see them: with its earlier writes.
@@ -182,8 +205,7 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
             if version.modified.main < at.main {
                 return Some(version);
             }
-            let first = events.iter().find(|event| event.key == key);
-            first.and_then(|event| event.previous.clone())
+            self.first_events.find(events, &key)?.previous.clone()
         });
         events.push(Event { at, key, version, previous });
     }

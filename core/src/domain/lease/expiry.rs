@@ -26,6 +26,8 @@ pub struct Checkpointed;
 pub struct Deadlines {
     running: BTreeMap<i64, Running>,
     order: BTreeSet<(i64, i64)>,
+    /// The lease at which the next search for checkpoints begins.
+    search_from: i64,
 }
 
 impl Deadlines {
@@ -52,7 +54,8 @@ impl Deadlines {
 
     /// Up to `limit` leases that need a checkpoint, with their remaining seconds. A lease needs a
     /// checkpoint if its TTL exceeds `interval_ms` and its last grant, renewal or checkpoint is at
-    /// least `interval_ms` old. The caller writes the checkpoints.
+    /// least `interval_ms` old. The caller writes the checkpoints. Each search goes on where the
+    /// last one ended, so every lease gets its turn however many are due.
     pub fn due_for_checkpoint(
         &mut self,
         now: i64,
@@ -64,13 +67,18 @@ impl Deadlines {
                 && running.deadline > now
                 && now.saturating_sub(running.noted_at) >= interval_ms
         };
-        let due = self.running.iter_mut().filter(|(_, running)| is_due(running)).take(limit);
-        due.map(|(id, running)| {
-            (running.has_checkpoint, running.noted_at) = (true, now);
-            // Rounded up: no lease may end early.
-            (*id, (running.deadline - now + 999) / 1000)
-        })
-        .collect()
+        let all =
+            self.running.range(self.search_from..).chain(self.running.range(..self.search_from));
+        let due = all.filter(|(_, running)| is_due(running)).take(limit);
+        // Rounded up: no lease may end early.
+        let due: Vec<_> = due.map(|(id, it)| (*id, (it.deadline - now + 999) / 1000)).collect();
+        for (id, _) in &due {
+            if let Some(running) = self.running.get_mut(id) {
+                (running.has_checkpoint, running.noted_at) = (true, now);
+            }
+            self.search_from = id.wrapping_add(1);
+        }
+        due
     }
 
     pub fn stop(&mut self, id: i64) {
@@ -175,6 +183,15 @@ mod tests {
             assert!(now < 4_000_000, "it does not end");
         }
         assert!(now >= 3_600_000);
+    }
+
+    #[test]
+    fn each_lease_gets_a_checkpoint_although_more_are_due_than_an_interval_writes() {
+        let mut deadlines = Deadlines::default();
+        (-50..50).for_each(|id| deadlines.start(id, 3600, 0));
+        // Two searches in each interval, of ten leases each.
+        let due = (2..12).flat_map(|half| deadlines.due_for_checkpoint(half * 500, 1000, 10));
+        assert_eq!(due.map(|(id, _)| id).collect::<BTreeSet<_>>().len(), 100);
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! Time marks: which revision was the newest at which time. The sidecar needs them to keep history
 //! for a certain time. They are replicated, so they survive restarts and changes of leader.
 
+use std::sync::Arc;
+
 use crate::domain::Mutation;
 
 /// Marks are at least this far apart.
@@ -14,17 +16,23 @@ const PARTS: i64 = 256;
 /// Points in time, ascending, each with the revision that was the newest then.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Marks {
-    points: Vec<(i64, i64)>,
+    /// Shared with other threads, so that publishing them neither copies nor compares them.
+    points: Arc<Vec<(i64, i64)>>,
 }
 
 impl Marks {
     pub fn restore(points: Vec<(i64, i64)>) -> Self {
-        Self { points }
+        Self { points: Arc::new(points) }
     }
 
     /// Milliseconds since the epoch and revision, oldest first.
     pub fn points(&self) -> &[(i64, i64)] {
         &self.points
+    }
+
+    /// The same points, for another thread.
+    pub fn shared(&self) -> Arc<Vec<(i64, i64)>> {
+        Arc::clone(&self.points)
     }
 
     /// Notes that `revision` is the newest at `now`, in steady time (docs/design/time.md). Makes no
@@ -33,7 +41,7 @@ impl Marks {
         if self.points.last().is_some_and(|(at, _)| now < at.saturating_add(INTERVAL_MS)) {
             return;
         }
-        self.points.push((now, revision));
+        Arc::make_mut(&mut self.points).push((now, revision));
         mutations.push(Mutation::Mark { unix_ms: now, revision });
         let mut parts = PARTS;
         while self.points.len() > MARKS_MAX && parts > 0 {
@@ -70,7 +78,7 @@ impl Marks {
         mutations: &mut Vec<Mutation>,
         mut goes: impl FnMut(i64, i64) -> bool,
     ) {
-        self.points.retain(|(unix_ms, revision)| {
+        Arc::make_mut(&mut self.points).retain(|(unix_ms, revision)| {
             let drops = goes(*unix_ms, *revision);
             if drops {
                 mutations.push(Mutation::Unmark { unix_ms: *unix_ms });
@@ -98,6 +106,16 @@ mod tests {
         assert_eq!(marks.points(), [(24_000, 6), (36_000, 9)]);
         marks.note(0, 50, &mut mutations);
         assert_eq!(marks.points().len(), 2);
+    }
+
+    #[test]
+    fn shared_marks_are_copied_only_when_they_change() {
+        let mut marks = Marks::restore(vec![(0, 1)]);
+        let shared = marks.shared();
+        marks.note(INTERVAL_MS - 1, 2, &mut Vec::new());
+        assert!(Arc::ptr_eq(&shared, &marks.shared()));
+        marks.note(INTERVAL_MS, 3, &mut Vec::new());
+        assert_eq!((shared.len(), marks.points().len()), (1, 2));
     }
 
     /// How long before `now - window` the newest mark is that is not newer than that moment.

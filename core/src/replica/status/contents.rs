@@ -110,8 +110,6 @@ impl MemberStatus {
             lists.members = Arc::new(members.values().cloned().collect());
             lists.removed = Arc::new(machine.membership.removed.clone());
         }
-        if lists.marks.as_slice() != machine.marks.points() {
-            lists.marks = Arc::new(machine.marks.points().to_vec());
-        }
+        lists.marks = machine.marks.shared();
     }
 }

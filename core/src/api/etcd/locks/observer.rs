@@ -30,13 +30,14 @@ const RECENT_BYTES: usize = 8 << 10;
 pub(super) async fn leader(call: &Call, name: &[u8]) -> Result<Option<EncodedResponse>, Status> {
     let (context, range) = (&call.worker.context, commands::range(name));
     call.linearize().await?;
+    // The mirror may be behind, so it is asked only once.
+    let mut mirrored = context.queues.first(&range);
     loop {
         call.authorize(&Need::Range(Access::Read, &range)).await?;
-        let (reader, pool) = calls::store(context);
-        let is_short = reader.is_short_queue(&range).map_err(|it| status::fault(&it))?;
-        let (reader, all) = (reader.clone(), range.clone());
-        let read = move || Ok(reader.first_in_queue(&all)?);
-        let first = pool.read_here_if(is_short, call.record.deadline, read).await?;
+        let first = match mirrored.take() {
+            Some(first) => Some(first),
+            None => first_in_store(call, range.clone()).await?,
+        };
         let Some(first) = first else {
             return call.authorize(&Need::Range(Access::Read, &range)).await.map(|_caller| None);
         };
@@ -44,6 +45,15 @@ pub(super) async fn leader(call: &Call, name: &[u8]) -> Result<Option<EncodedRes
             return respond(call, &range, (&kv, revision), memory).await.map(Some);
         }
     }
+}
+
+/// Reads the whole queue.
+async fn first_in_store(call: &Call, range: KeyRange) -> Result<Option<Place>, Status> {
+    let (reader, pool) = calls::store(&call.worker.context);
+    let is_short = reader.is_short_queue(&range).map_err(|it| status::fault(&it))?;
+    let reader = reader.clone();
+    let read = move || Ok(reader.first_in_queue(&range)?);
+    pool.read_here_if(is_short, call.record.deadline, read).await
 }
 
 /// One call of Observe.

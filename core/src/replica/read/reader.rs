@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::page_counts::PageCounts;
 use crate::domain::command::{Compare, Txn};
 use crate::domain::effects::TxnResponse;
 use crate::domain::kv::key::successor;
@@ -35,6 +36,7 @@ type FaultHook = Arc<dyn Fn(&Fault) + Send + Sync>;
 pub struct Reader {
     pub(crate) store: Store,
     pub(crate) status: Arc<MemberStatus>,
+    pub(super) page_counts: Arc<PageCounts>,
     on_fault: Option<FaultHook>,
 }
 
@@ -93,7 +95,7 @@ impl Reader {
     }
 
     pub fn new(store: Store, status: Arc<MemberStatus>) -> Self {
-        Self { store, status, on_fault: None }
+        Self { store, status, page_counts: Arc::default(), on_fault: None }
     }
 
     /// Calls `on_fault` when a read fails because of the disk or of damaged data. The member must

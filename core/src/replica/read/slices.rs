@@ -123,8 +123,17 @@ impl Listing {
         }
         let more = self.has_more;
         let all = (!more && !self.query.count_only).then_some(self.taken);
-        let count =
-            self.read_rows(|listing, rows, at| Ok(range::count(rows, &listing.query, at, all)?))?;
+        // The position that this reads, if it is a page of a list and another page follows.
+        let is_page = more && self.query.revision > 0 && self.is_unfiltered_by_key();
+        let page = self.before.filter(|_| is_page);
+        let known = page.and_then(|at| self.reader.page_counts.take(at, &self.query.range));
+        let count = match known {
+            Some(count) => count,
+            None => self.read_rows(|it, rows, at| Ok(range::count(rows, &it.query, at, all)?))?,
+        };
+        if let Some(before) = page {
+            self.reader.page_counts.note(before, &self.rest, count - self.taken);
+        }
         Ok((Summary { more, count }, self.newest))
     }
 
@@ -291,5 +300,41 @@ impl Slices for Replaced {
             self.previous = None;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::{Machine, Mutation, Version};
+    use crate::replica::status::MemberStatus;
+    use crate::store::columns::Column;
+    use crate::store::engine::memory::MemoryEngine;
+    use crate::store::{Applied, Batch, Store};
+
+    #[test]
+    fn the_next_page_of_a_list_does_not_count_the_rest_again() {
+        let (store, mut batch) = (Store::new(Arc::new(MemoryEngine::default())), Batch::default());
+        for key in 1..=20 {
+            let at = Revision::start_of(i64::from(key) + 1);
+            let version = Version::encode(at.main, at, 1, b"v", 0);
+            batch.add(&Mutation::SetLive { key: vec![key].into(), version });
+        }
+        let machine = Machine { revision: 21, ..Machine::default() };
+        batch.set_state(&machine, Applied { index: 1, term: 1 });
+        store.engine().write(&batch).unwrap();
+        let reader = Reader::new(store.clone(), Arc::new(MemberStatus::new()));
+        let count = |start: &'static [u8], revision| {
+            let range = KeyRange::between(start.into(), None);
+            let mut page = reader.list(Range { limit: 2, revision, ..Range::of(range) });
+            page.read(Detail::Whole, &mut |_row| Taken::More).unwrap();
+            page.summary().ok().map(|(summary, _)| summary.count)
+        };
+        assert_eq!(count(&[1], 21), Some(20));
+        // A count would fail at this row.
+        batch.put(Column::Latest, &[&[21]], &[b"short"]);
+        store.engine().write(&batch).unwrap();
+        assert_eq!(count(&[2, 0], 20), None, "another revision");
+        assert_eq!([count(&[2, 0], 21), count(&[4, 0], 21)], [Some(18), Some(16)]);
     }
 }

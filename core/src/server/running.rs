@@ -1,7 +1,6 @@
 //! The running member: what its threads share, in which order they start, and how they stop.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -45,8 +44,8 @@ impl Running {
     ) -> Result<Self, Fault> {
         let store = opened.store.clone();
         let Opened { replica, inbox, .. } = opened;
-        let compacted = replica.machine().compacted;
-        let freed = Freed { revision: compacted, lacks_space: false };
+        let compacted = status.compacted();
+        let freed = Freed { revision: compacted, ..Freed::default() };
         let (freed_sender, freed) = watch::channel(freed);
         let is_extensive = settings.metrics == MetricsDetail::Extensive;
         let metrics = Metrics::new(is_extensive, opened.identity.member_id)
@@ -60,7 +59,7 @@ impl Running {
             quota: opened.quota,
             reader: reader(&store, status, &faults),
             reads: ReadRounds::default(),
-            reclaim: Reclaim { wanted: AtomicI64::new(-1), done: freed },
+            reclaim: Reclaim::new(freed),
         };
         let context = Arc::new(Context::new(Parts {
             identity: opened.identity,

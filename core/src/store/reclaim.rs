@@ -7,29 +7,51 @@
 //! Each column frees its space in its own way:
 //!
 //! * `events` and `births` are in the order of revisions. Whole files are deleted.
-//! * `history` is in the order of keys. It is small, so its files are written again without the old
-//!   rows.
+//! * `history` is in the order of keys, so all its files are written again without the old rows.
 //! * `values` is in the order of revisions, but a value of an old revision may still be the live
 //!   one. `garbage` names the values whose versions have ended. A file is written again without
-//!   them when they are many, one file at a time: a full disk has space for one.
+//!   them, one file at a time: a full disk has space for one.
+//!
+//! [`Thoroughness`] says when a rewrite is worth its cost.
+
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
 use super::batch::Batch;
 use super::codec;
 use super::columns::Column;
-use super::engine::{Cursor, TableFile};
+use super::engine::TableFile;
 use super::kept::Kept;
+use super::state::StateRow;
 use super::store::Store;
+use crate::domain::kv::key::successor;
 use crate::domain::{Fault, Revision};
 
-/// Which files of `values` are written again.
+/// A thrifty run scans `garbage` once this many bytes were compacted for each of its rows. A value
+/// has at least 4 KiB, so the scan that waits could find at most a sixteenth more.
+const COMPACTED_BYTES_PER_SCANNED_ROW: u64 = 256;
+
+/// How much work freed space is worth.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Thoroughness {
-    /// Files in which at least half of the rows are garbage.
+    /// A rewrite must drop at least as many rows as it keeps. So the cost follows what was
+    /// compacted, whatever the size of the store.
     Thrifty,
-    /// Every file with any garbage.
+    /// Every file with any unreadable row is written again. That may be the whole store.
     Thorough,
+}
+
+impl Thoroughness {
+    /// Whether to write `rows` again, to drop the `unreadable` ones among them.
+    fn rewrites(self, unreadable: u64, rows: u64) -> bool {
+        self == Self::Thorough || unreadable * 2 >= rows
+    }
+
+    /// Whether to scan `rows` of `garbage`, with `compacted_bytes` since the last scan.
+    fn scans(self, compacted_bytes: u64, rows: u64) -> bool {
+        self == Self::Thorough || compacted_bytes >= rows * COMPACTED_BYTES_PER_SCANNED_ROW
+    }
 }
 
 impl Store {
@@ -39,9 +61,9 @@ impl Store {
         self.readers.keep()
     }
 
-    /// Frees the space of all that no read at the revision `compacted` or later needs. The
-    /// record of that compaction must be durable. May take a minute and more.
-    pub fn reclaim(&self, compacted: i64, thoroughness: Thoroughness) -> Result<(), Fault> {
+    /// Frees the space of rows that no read at the revision `compacted` or later needs. The record
+    /// of that compaction must be durable. May take a minute and more.
+    pub fn reclaim(&self, compacted: i64, how: Thoroughness) -> Result<(), Fault> {
         if compacted <= 0 {
             // Nothing was compacted. The revision below would be negative, and negative numbers
             // sort behind all others: everything would be deleted.
@@ -53,44 +75,71 @@ impl Store {
         let last = codec::encode_position(Revision::new(compacted - 1, i64::MAX));
         self.engine().drop_until(Column::Events, &last)?;
         self.engine().drop_until(Column::Births, &last)?;
-        for file in self.engine().files(Column::Values)? {
-            self.drop_values(compacted, thoroughness, &file)?;
-        }
-        self.engine().drop_released_history()
+        let state = self.durable_state()?;
+        self.reclaim_values(compacted, how, &state)?;
+        self.reclaim_history(how, &state)
     }
 
-    /// Writes a file of `values` again without the values that can go, if there are enough of them.
-    fn drop_values(
+    fn reclaim_values(
         &self,
         compacted: i64,
         how: Thoroughness,
-        file: &TableFile,
+        state: &StateRow,
     ) -> Result<(), Fault> {
-        let unreadable = self.unreadable_values(compacted, file)?;
-        let is_worth_it = match how {
-            Thoroughness::Thrifty => unreadable.len() as u64 * 2 >= file.rows,
-            Thoroughness::Thorough => true,
-        };
-        if unreadable.is_empty() || !is_worth_it {
+        let bytes = state.totals.forgotten.bytes;
+        let unscanned = bytes.abs_diff(self.scanned_bytes.load(Ordering::Relaxed));
+        if !how.scans(unscanned, self.rows_in_files(Column::Garbage)?) {
             return Ok(());
         }
-        if !self.engine().drop_rows(Column::Values, file, unreadable.clone())? {
-            return Ok(());
+        // If `state` has a newer compaction, this scan does not cover all of `bytes`.
+        let mut is_complete = state.compacted == compacted;
+        for file in self.engine().files(Column::Values)? {
+            let unreadable = self.unreadable_values(compacted, &file)?;
+            if !unreadable.is_empty() && how.rewrites(unreadable.len() as u64, file.rows) {
+                is_complete &= self.drop_values(&file, &unreadable)?;
+            }
+        }
+        if is_complete {
+            self.scanned_bytes.store(bytes, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// RocksDB's own compactions of `history` drop released rows too, so this is often needless.
+    fn reclaim_history(&self, how: Thoroughness, state: &StateRow) -> Result<(), Fault> {
+        let kept = state.totals.dead.rows.abs_diff(state.totals.forgotten.rows);
+        let rows = self.rows_in_files(Column::History)?;
+        if how.rewrites(rows.saturating_sub(kept), rows) {
+            self.engine().drop_released_history()?;
+        }
+        Ok(())
+    }
+
+    fn rows_in_files(&self, column: Column) -> Result<u64, Fault> {
+        Ok(self.engine().files(column)?.iter().map(|file| file.rows).sum())
+    }
+
+    /// Writes a file of `values` again without `unreadable`. Returns whether that was possible.
+    fn drop_values(&self, file: &TableFile, unreadable: &[Bytes]) -> Result<bool, Fault> {
+        if !self.engine().drop_rows(Column::Values, file, unreadable.to_vec())? {
+            return Ok(false);
         }
         // A crash may lose this write. Then the next call drops rows that are gone already.
         let mut batch = Batch::default();
-        for position in &unreadable {
+        for position in unreadable {
             batch.delete(Column::Garbage, &[position]);
         }
-        self.engine().write(&batch)
+        self.engine().write(&batch)?;
+        Ok(true)
     }
 
     /// The keys of a file's values whose versions ended at the revision `compacted` or before.
     fn unreadable_values(&self, compacted: i64, file: &TableFile) -> Result<Vec<Bytes>, Fault> {
         let mut found = Vec::new();
-        let newest = self.engine().newest();
-        let mut cursor: Box<dyn Cursor + '_> = newest.cursor(Column::Garbage, &file.first, None)?;
-        while let Some((position, row)) = cursor.row().filter(|(key, _)| *key <= &file.last[..]) {
+        // Without an end, the cursor would step over the deleted rows of all later files.
+        let end = successor(&file.last);
+        let mut cursor = self.engine().newest().cursor(Column::Garbage, &file.first, Some(&end))?;
+        while let Some((position, row)) = cursor.row() {
             let ended = codec::decode_position(row);
             if ended.ok_or_else(|| codec::damaged_row(Column::Garbage, position))?.main <= compacted
             {

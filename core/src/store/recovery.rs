@@ -44,12 +44,16 @@ impl Store {
     /// Says what is durable now. This may be more than at the last flush that was asked for: the
     /// engine also flushes by itself.
     pub fn durable(&self) -> Result<Durable, Fault> {
-        let Some(row) = self.engine().durable(Column::Meta, META_STATE)? else {
-            return Ok(Durable { applied: 0, compacted: -1 });
-        };
-        let state = StateRow::decode(&row);
-        let state = state.ok_or_else(|| codec::damaged_row(Column::Meta, META_STATE))?;
+        let state = self.durable_state()?;
         Ok(Durable { applied: state.applied_index, compacted: state.compacted })
+    }
+
+    /// The state of the rows in files, without those that are only in memory.
+    pub(super) fn durable_state(&self) -> Result<StateRow, Fault> {
+        let Some(row) = self.engine().durable(Column::Meta, META_STATE)? else {
+            return Ok(StateRow::default());
+        };
+        StateRow::decode(&row).ok_or_else(|| codec::damaged_row(Column::Meta, META_STATE))
     }
 
     /// Reads the state machine back. The cost grows with the number of leases, members and chunks

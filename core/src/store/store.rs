@@ -1,6 +1,7 @@
 //! The rows of one member, as other modules use them.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
 
 use bytes::Bytes;
 
@@ -17,6 +18,8 @@ pub struct Store {
     engine: Arc<dyn Engine>,
     counts: Arc<Counts>,
     pub(super) readers: Arc<Readers>,
+    /// The bytes of all compacted history at the last scan of `garbage`; 0 after a start.
+    pub(super) scanned_bytes: Arc<AtomicI64>,
 }
 
 impl std::fmt::Debug for Store {
@@ -27,7 +30,8 @@ impl std::fmt::Debug for Store {
 
 impl Store {
     pub fn new(engine: Arc<dyn Engine>) -> Self {
-        Self { engine, counts: Arc::default(), readers: Arc::default() }
+        let (counts, readers, scanned_bytes) = Default::default();
+        Self { engine, counts, readers, scanned_bytes }
     }
 
     pub fn engine(&self) -> &dyn Engine {

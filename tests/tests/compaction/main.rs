@@ -1,4 +1,5 @@
 //! What compaction by time keeps, whatever happens to the sidecar, to core and to the time of day.
+//! `space.rs` has what it costs to free the space afterwards.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -9,6 +10,7 @@
 )]
 
 mod shifted_clock;
+mod space;
 mod writer;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

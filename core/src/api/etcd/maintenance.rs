@@ -1,4 +1,4 @@
-//! The service Maintenance: status, alarms, hashes, and a defragmentation and a downgrade that do
+//! The service Maintenance: status, alarms, hashes, defragmentation, and a downgrade that does
 //! nothing.
 
 use metastore_proto::etcdserverpb as pb;
@@ -117,11 +117,18 @@ pub async fn move_leader(
     Ok(EncodedResponse::of(&pb::MoveLeaderResponse { header: Some(header::now(context)) }))
 }
 
-/// There is nothing to defragment: RocksDB frees space by itself.
+/// Frees this member's space that compactions have left. Reads and writes continue meanwhile.
 pub async fn defragment(
-    _call: Call,
+    call: Call,
     _request: pb::DefragmentRequest,
 ) -> Result<EncodedResponse, Status> {
+    let replica = &call.worker.context.replica;
+    if replica.status.unfit() == Some(Unfit::DiskHangs) {
+        return Err(status::unfit(Unfit::DiskHangs));
+    }
+    if !replica.reclaim.defragment().await {
+        return Err(status::STOPPED.into());
+    }
     Ok(EncodedResponse::of(&pb::DefragmentResponse { header: None }))
 }
 

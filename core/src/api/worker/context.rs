@@ -2,7 +2,7 @@
 //! requests use.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
@@ -362,9 +362,11 @@ impl Context {
 /// How far the disk space of compacted history has been freed. The thread `reclaim` frees it.
 #[derive(Debug)]
 pub struct Reclaim {
-    /// Requests wait until the space up to this revision is freed. Core frees it at once, even if
-    /// the gain is small.
+    /// Physical compactions wait for a run up to this revision. Core starts it at once, even if the
+    /// gain is small.
     pub wanted: AtomicI64,
+    /// The number of defragmentations that clients have asked for.
+    pub defragmentations: AtomicU64,
     pub done: watch::Receiver<Freed>,
 }
 
@@ -373,13 +375,27 @@ pub struct Reclaim {
 pub struct Freed {
     /// Up to this revision.
     pub revision: i64,
+    /// This many of [`Reclaim::defragmentations`] are finished.
+    pub defragmentations: u64,
     /// The disk was too full to free more. Core tries again each second.
     pub lacks_space: bool,
 }
 
 impl Reclaim {
-    /// Waits until the space up to `revision` has been freed, or until the disk is too full to free
-    /// it, because that wait might never end. Returns `false` if the member stops first.
+    pub fn new(done: watch::Receiver<Freed>) -> Self {
+        Self { wanted: AtomicI64::new(-1), defragmentations: AtomicU64::new(0), done }
+    }
+
+    /// As [`Self::wait`], for all space of compacted history and deleted rows, whatever it costs to
+    /// free it. Requests that arrive during a run share the next one.
+    pub async fn defragment(&self) -> bool {
+        let number = self.defragmentations.fetch_add(1, Ordering::AcqRel) + 1;
+        let is_over = |it: &Freed| it.defragmentations >= number || it.lacks_space;
+        self.done.clone().wait_for(is_over).await.is_ok()
+    }
+
+    /// Waits until the space up to `revision` that is worth freeing is free, or until the disk is
+    /// too full for that, because the wait might never end. Returns `false` if the member stops.
     pub async fn wait(&self, revision: i64) -> bool {
         self.wanted.fetch_max(revision, Ordering::AcqRel);
         self.done.clone().wait_for(|it| it.revision >= revision || it.lacks_space).await.is_ok()

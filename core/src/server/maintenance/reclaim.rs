@@ -1,8 +1,9 @@
 //! Frees the disk space of compacted history. The thread `upkeep` decides when that is due,
 //! and the thread `reclaim` does it, because it may take long.
 
+use std::mem::replace;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use tokio::sync::{mpsc, watch};
@@ -11,8 +12,7 @@ use crate::api::{Context, Freed};
 use crate::clock;
 use crate::domain::Fault;
 use crate::domain::alarm::AlarmKind;
-use crate::replica::MemberStatus;
-use crate::replica::Unfit;
+use crate::replica::{Level, MemberStatus, Unfit};
 use crate::server::threads::spawn;
 use crate::store::{Store, Thoroughness};
 
@@ -32,7 +32,10 @@ struct Task {
     compacted_bytes: AtomicI64,
     /// The `compacted_bytes` of the last finished task.
     reclaimed_bytes: AtomicI64,
-    /// Also reclaim the space of deleted rows, and space that takes much work to free.
+    /// The number of defragmentations that were asked for when the task was given.
+    defragmentations: AtomicU64,
+    /// Space is short. As for a defragmentation, also reclaim the space of deleted rows, and space
+    /// that takes much work to free.
     is_thorough: AtomicBool,
     /// There was no space on the disk to do it: it is to be done again.
     is_to_repeat: AtomicBool,
@@ -44,9 +47,14 @@ pub(super) struct Reclamation {
     task: Arc<Task>,
     wake: SyncSender<()>,
     freed: watch::Sender<Freed>,
-    /// The applied index when all deleted rows were last reclaimed, and when that was, on the
-    /// monotonic clock.
+    /// What clients had asked for before this round's flush. Each request causes one task, however
+    /// long that takes.
+    wanted: i64,
+    defragmentations: u64,
+    /// The applied index when short space last made a task thorough, the bytes of all compacted
+    /// history then, and when that was, on the monotonic clock.
     thorough_index: u64,
+    thorough_bytes: i64,
     thorough_at: i64,
 }
 
@@ -62,6 +70,7 @@ pub(crate) fn start(
         revision: AtomicI64::new(-1),
         compacted_bytes: AtomicI64::new(compacted_bytes),
         reclaimed_bytes: AtomicI64::new(compacted_bytes),
+        defragmentations: AtomicU64::new(0),
         is_thorough: AtomicBool::new(false),
         is_to_repeat: AtomicBool::new(false),
     });
@@ -83,7 +92,10 @@ pub(crate) fn start(
         task,
         wake,
         freed,
+        wanted: -1,
+        defragmentations: 0,
         thorough_index: 0,
+        thorough_bytes: 0,
         thorough_at: clock::monotonic_ms(),
     })
 }
@@ -93,16 +105,18 @@ impl Reclamation {
     /// short, or the last attempt failed. To be called once in each round.
     pub(super) fn is_due(&mut self) -> bool {
         let reclaim = &self.context.replica.reclaim;
-        let is_waited_for = reclaim.wanted.load(Ordering::Acquire) > reclaim.done.borrow().revision;
+        let wanted = reclaim.wanted.load(Ordering::Acquire);
+        let is_physical = replace(&mut self.wanted, wanted) < wanted;
+        let asked = reclaim.defragmentations.load(Ordering::Acquire);
+        let is_waited_for = replace(&mut self.defragmentations, asked) < asked || is_physical;
         let (kept, compacted) = self.context.replica.status.history_bytes();
         let is_worth_it = compacted - self.task.compacted_bytes.load(Ordering::Acquire)
             > WORTH_BYTES.max(kept / 4);
-        let is_short = self.is_space_short();
+        let is_short = self.is_space_short() || is_physical && self.is_disk_short();
         if is_short {
             self.thorough_index = self.context.replica.status.applied_index();
+            self.thorough_bytes = compacted;
             self.thorough_at = clock::monotonic_ms();
-        }
-        if is_short || is_waited_for {
             self.task.is_thorough.store(true, Ordering::Release);
         }
         let is_to_repeat = self.task.is_to_repeat.swap(false, Ordering::AcqRel);
@@ -115,6 +129,8 @@ impl Reclamation {
         self.task
             .compacted_bytes
             .store(self.context.replica.status.history_bytes().1, Ordering::Release);
+        // After the revision, which the thread reads after this number.
+        self.task.defragmentations.store(self.defragmentations, Ordering::Release);
         let _is_awake = self.wake.try_send(());
     }
 
@@ -135,6 +151,12 @@ impl Reclamation {
         self.task.note_no_space(&self.freed);
     }
 
+    /// Whether the disk is so full that a physical compaction must free all that it can.
+    fn is_disk_short(&self) -> bool {
+        let space = &self.context.replica.status.space;
+        space.level() != Level::Ample || space.has_refused_lately(clock::monotonic_ms())
+    }
+
     /// Whether space is short, and there are deleted rows to reclaim.
     ///
     /// Under the alarm NOSPACE the store does not grow, so RocksDB rewrites no files by itself, and
@@ -148,8 +170,7 @@ impl Reclamation {
         let lacks_space =
             status.has_alarm(AlarmKind::NoSpace) || status.unfit() == Some(Unfit::DiskFull);
         let is_full = lacks_space && deleted > WORTH_BYTES.max(kept / 4);
-        let is_compacted =
-            status.history_bytes().1 > self.task.compacted_bytes.load(Ordering::Acquire);
+        let is_compacted = status.history_bytes().1 > self.thorough_bytes;
         (is_full || is_compacted && status.space.has_refused_lately(now))
             && status.applied_index() > self.thorough_index
             && now - self.thorough_at > THOROUGH_MS
@@ -175,15 +196,17 @@ impl Thread {
     fn run(&self, called: &Receiver<()>) -> Result<(), Fault> {
         while called.recv().is_ok() {
             let compacted_bytes = self.task.compacted_bytes.load(Ordering::Acquire);
+            let defragmentations = self.task.defragmentations.load(Ordering::Acquire);
+            let is_defragmentation = defragmentations > self.freed.borrow().defragmentations;
             let revision = self.task.revision.load(Ordering::Acquire);
             let since = clock::monotonic_ms();
             self.status.set_reclaiming(Some(since));
-            let outcome = self.reclaim(revision);
+            let outcome = self.reclaim(revision, is_defragmentation);
             self.status.set_reclaiming(None);
             match outcome {
                 Ok(()) => {
                     self.task.reclaimed_bytes.store(compacted_bytes, Ordering::Release);
-                    self.freed.send_modify(|it| it.revision = revision);
+                    self.freed.send_modify(|it| *it = Freed { revision, defragmentations, ..*it });
                     let took_ms = clock::monotonic_ms() - since;
                     tracing::info!(
                         revision,
@@ -205,9 +228,9 @@ impl Thread {
         Ok(())
     }
 
-    fn reclaim(&self, revision: i64) -> Result<(), Fault> {
+    fn reclaim(&self, revision: i64, is_defragmentation: bool) -> Result<(), Fault> {
         // A request for a thorough run that comes after this swap applies to the next run.
-        let is_thorough = self.task.is_thorough.swap(false, Ordering::AcqRel);
+        let is_thorough = self.task.is_thorough.swap(false, Ordering::AcqRel) || is_defragmentation;
         let how = if is_thorough { Thoroughness::Thorough } else { Thoroughness::Thrifty };
         let reclaimed = self.store.reclaim(revision, how).and_then(|()| match how {
             Thoroughness::Thorough => self.store.engine().reclaim_deleted(),

@@ -79,8 +79,11 @@ impl Batch {
             // Sorting could move a write across a range delete that covers its key.
             return;
         }
-        let sort_key = |write: &Write| (write.column as u8, buffer.get(write.key.clone()));
-        writes.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
+        // Cheap, and after it most columns are sorted already: their keys begin with a revision.
+        writes.sort_by_key(|write| write.column as u8);
+        for column in writes.chunk_by_mut(|a, b| a.column == b.column) {
+            column.sort_by_key(|write| buffer.get(write.key.clone()));
+        }
     }
 
     /// Removes all writes, and frees most of the memory.

@@ -17,10 +17,11 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 
 use super::births::born_between;
+use super::deleted::gaps::Gaps;
+use super::deleted::live::Live;
 use super::fenwick::Fenwick;
 use crate::disk::faults::damaged;
-use crate::domain::kv::key::successor;
-use crate::domain::{Fault, KeyRange, Mutation};
+use crate::domain::{Fault, KeyRange, Mutation, Order};
 use crate::store::batch::Batch;
 use crate::store::codec::{self, encode_number, row_of_latest};
 use crate::store::columns::Column;
@@ -38,6 +39,7 @@ const EMPTY_CHUNKS_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub struct Counts {
     chunks: RwLock<Chunks>,
+    gaps: Gaps,
 }
 
 #[derive(Debug, Default)]
@@ -95,7 +97,13 @@ impl Counts {
         chunks.sums = Fenwick::new(&chunks.keys);
         chunks.may_have_large = true;
         *self.chunks.write() = chunks;
+        self.gaps.clear();
         Ok(())
+    }
+
+    /// Where keys were deleted and none is left. [`Self::track`] keeps them up to date.
+    pub const fn gaps(&self) -> &Gaps {
+        &self.gaps
     }
 
     /// Records in `changes` how a mutation changes the key counts. `reads` sees the rows written so
@@ -107,14 +115,19 @@ impl Counts {
         reads: &dyn Reads,
         batch: &mut Batch,
     ) -> Result<(), Fault> {
-        if let Mutation::LogBirth { key, born, .. } = mutation {
+        if let Mutation::LogBirth { at, key, born } = mutation {
+            self.gaps.track(key, *born, at.main);
             if changes.changes.is_empty() {
                 // Split and merge only while `changes` is empty: both shift the indexes of chunks.
                 self.split_large(reads, batch)?;
                 self.chunks.write().merge_empty(batch);
             }
-            let chunk = self.chunks.read().chunk_of(key);
-            *changes.changes.entry(chunk).or_default() += if *born { 1 } else { -1 };
+            let (chunks, change) = (self.chunks.read(), if *born { 1 } else { -1 });
+            // The keys of a range delete ascend, so most are in the last chunk that has changed.
+            match changes.changes.last_entry().filter(|last| chunks.has(*last.key(), key)) {
+                Some(last) => *last.into_mut() += change,
+                None => *changes.changes.entry(chunks.chunk_of(key)).or_default() += change,
+            }
         }
         Ok(())
     }
@@ -148,11 +161,12 @@ impl Counts {
         revision: i64,
         newest: &dyn Reads,
     ) -> Result<i64, Fault> {
+        let live = Live { reads, gaps: Some(&self.gaps) };
         let cover = self.chunks.read().cover(range);
-        let Some(cover) = cover else { return count_live(reads, range) };
+        let Some(cover) = cover else { return count_live(live, range) };
         let mut count = cover.whole_keys;
         for end in &cover.ends {
-            count += count_live(reads, end)?;
+            count += count_live(live, end)?;
         }
         if cover.revision <= revision {
             count += born_between(reads, &cover.whole, cover.revision, revision)?;
@@ -160,7 +174,7 @@ impl Counts {
             count -= born_between(newest, &cover.whole, revision, cover.revision)?;
             if StateRow::read(newest)?.compacted > revision {
                 // A compaction may have removed rows of `births` that the difference needs.
-                return count_live(reads, range);
+                return count_live(live, range);
             }
         }
         Ok(count)
@@ -173,7 +187,7 @@ impl Counts {
             let Some((chunk, range)) = large else { return Ok(()) };
             let mut starts = Vec::new();
             let mut seen = 0;
-            visit_live(reads, &range, &mut |key| {
+            visit_live(Live { reads, gaps: Some(&self.gaps) }, &range, &mut |key| {
                 if seen > 0 && seen % CHUNK_KEYS == 0 {
                     starts.push(Bytes::copy_from_slice(key));
                 }
@@ -206,22 +220,18 @@ pub(crate) fn write_chunks(engine: &dyn Engine) -> Result<i64, Fault> {
     engine.write(&batch).map(|()| total)
 }
 
-fn count_live(reads: &dyn Reads, range: &KeyRange) -> Result<i64, Fault> {
+fn count_live(live: Live<'_>, range: &KeyRange) -> Result<i64, Fault> {
     let mut count = 0;
-    visit_live(reads, range, &mut |_key| count += 1)?;
+    visit_live(live, range, &mut |_key| count += 1)?;
     Ok(count)
 }
 
-fn visit_live(
-    reads: &dyn Reads,
-    range: &KeyRange,
-    visit: &mut dyn FnMut(&[u8]),
-) -> Result<(), Fault> {
+fn visit_live(live: Live<'_>, range: &KeyRange, visit: &mut dyn FnMut(&[u8])) -> Result<(), Fault> {
     if range.is_empty() {
         return Ok(());
     }
-    let end = range.as_single().map(|key| successor(key)).or_else(|| range.end().cloned());
-    let mut cursor = reads.cursor(Column::Latest, range.start(), end.as_deref())?;
+    let single = range.as_single().map(|key| KeyRange::spanning(key.clone(), key));
+    let mut cursor = live.cursor(Order::Ascending, single.as_ref().unwrap_or(range))?;
     while let Some((key, row)) = cursor.row() {
         visit(row_of_latest(key, row)?.key);
         cursor.advance()?;
@@ -233,6 +243,11 @@ impl Chunks {
     /// The index of the chunk that `key` belongs to.
     fn chunk_of(&self, key: &[u8]) -> usize {
         self.starts.partition_point(|start| start.as_ref() <= key).saturating_sub(1)
+    }
+
+    fn has(&self, chunk: usize, key: &[u8]) -> bool {
+        let begins_after = |chunk| self.starts.get(chunk).is_none_or(|it: &Bytes| it[..] > *key);
+        !begins_after(chunk) && begins_after(chunk + 1)
     }
 
     fn add(&mut self, chunk: usize, change: i64) {

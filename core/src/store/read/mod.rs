@@ -3,6 +3,7 @@
 mod births;
 pub mod counts;
 mod crc;
+pub mod deleted;
 mod fenwick;
 mod fetch;
 pub mod hash;

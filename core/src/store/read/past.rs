@@ -11,9 +11,13 @@
 //! was written at 5 and is live. `history` has "a, ended at 9, made at 3", and `latest` has `b`.
 //! Both count.
 //!
-//! Each column is in the order of keys, and no key is found in both. So the two are merged like
-//! sorted lists.
+//! Each column is in the order of keys, so the two are merged like sorted lists. Neither cursor
+//! runs ahead to its next row that counts: that may be the end of the range, for each page again.
 
+use std::ops::ControlFlow;
+
+use super::deleted::live::Live;
+use super::deleted::recent;
 use super::fetch::Fetcher;
 use crate::domain::{Fault, KeyRange, Order, Revision};
 use crate::store::codec::{self, POSITION_LEN, row_of_latest};
@@ -22,169 +26,130 @@ use crate::store::engine::{Cursor, Reads};
 
 /// Stepping over up to 8 rows costs less than a seek.
 const STEPS_BEFORE_SEEK: usize = 8;
+/// Stepping over up to 16 rows costs less than a new cursor.
+const STEPS_BEFORE_CURSOR: usize = 16;
 
 /// Passes the versions of `range` before the position `before` on to `fetcher`. `newest` is the
 /// newest revision of the rows. The range is not a single key: that is read by itself.
 pub(super) fn scan_before(
-    reads: &dyn Reads,
+    live: Live<'_>,
     order: Order,
     range: &KeyRange,
     (before, newest): (Revision, i64),
     fetcher: &mut Fetcher<'_>,
 ) -> Result<(), Fault> {
-    let end = range.end().map(AsRef::as_ref);
-    let latest = reads.cursor_in(order, Column::Latest, range.start(), end)?;
-    let mut live = LiveBefore::new(latest, before)?;
-    let mut ended = EndedSince::new(reads, order, range, before, newest)?;
-    loop {
-        let flow = match (live.cursor.row(), ended.found.take()) {
-            (None, None) => return Ok(()),
-            (Some((key, row)), None) => {
-                let flow = fetcher.add(row_of_latest(key, row)?);
-                live.next()?;
-                flow
+    let mut latest = live.cursor(order, range)?;
+    let mut history = History::new(live.reads, order, range, (before, newest))?;
+    let mut flow = ControlFlow::Continue(());
+    while flow.is_continue() {
+        let ended_key = history.key.as_deref();
+        let is_next = |key: &[u8]| ended_key.is_none_or(|ended| !order.is_before(ended, key));
+        if let Some((key, row)) = latest.row().filter(|(key, _)| is_next(key)) {
+            let row = row_of_latest(key, row)?;
+            if row.modified < before {
+                flow = fetcher.add(row);
+                if ended_key == Some(key) {
+                    history.next_key()?;
+                }
             }
-            (Some((key, row)), Some(found)) if order.is_before(key, &found.0) => {
-                let flow = fetcher.add(row_of_latest(key, row)?);
-                live.next()?;
-                ended.found = Some(found);
-                flow
+            latest.advance()?;
+        } else if let Some(key) = history.key.take() {
+            if let Some(at) = history.ended_by()? {
+                flow = fetcher.add_ended(&key, at);
             }
-            (_, Some((key, at))) => {
-                ended.next()?;
-                fetcher.add_ended(&key, at)
-            }
-        };
-        if flow.is_break() {
-            return Ok(());
+            history.next_key()?;
+        } else {
+            break;
         }
     }
+    Ok(())
 }
 
-/// Live rows that were written before a position.
-struct LiveBefore<'c> {
-    cursor: Box<dyn Cursor + 'c>,
-    before: Revision,
-}
-
-impl<'c> LiveBefore<'c> {
-    fn new(cursor: Box<dyn Cursor + 'c>, before: Revision) -> Result<Self, Fault> {
-        let mut live = Self { cursor, before };
-        live.skip_newer()?;
-        Ok(live)
-    }
-
-    fn next(&mut self) -> Result<(), Fault> {
-        self.cursor.advance()?;
-        self.skip_newer()
-    }
-
-    fn skip_newer(&mut self) -> Result<(), Fault> {
-        while let Some((key, row)) = self.cursor.row() {
-            if row_of_latest(key, row)?.modified < self.before {
-                break;
-            }
-            self.cursor.advance()?;
-        }
-        Ok(())
-    }
-}
-
-/// Keys whose version at a position has ended since then.
-struct EndedSince<'c> {
-    /// On `history`.
-    cursor: Box<dyn Cursor + 'c>,
+/// The keys that have rows in `history`, one after the other.
+struct History<'r> {
+    reads: &'r dyn Reads,
+    cursor: Box<dyn Cursor + 'r>,
     order: Order,
     before: Revision,
     /// The newest visible revision. Rows of later revisions are ignored: a large delete writes them
     /// before it becomes visible.
     newest: i64,
-    /// The next key, and the change that ended its version.
-    found: Option<(Vec<u8>, Revision)>,
+    /// The current key, `None` behind the last one; and the same as its rows begin.
+    key: Option<Vec<u8>>,
+    escaped: Vec<u8>,
 }
 
-impl<'c> EndedSince<'c> {
+impl<'r> History<'r> {
     fn new(
-        reads: &'c dyn Reads,
+        reads: &'r dyn Reads,
         order: Order,
         range: &KeyRange,
-        before: Revision,
-        newest: i64,
+        (before, newest): (Revision, i64),
     ) -> Result<Self, Fault> {
-        let from = codec::escape_key_start(range.start());
-        let to = range.end().map(|key| codec::escape_key_start(key));
-        let cursor = reads.cursor_in(order, Column::History, &from, to.as_deref())?;
-        let mut ended = Self { cursor, order, before, newest, found: None };
-        ended.next()?;
-        Ok(ended)
+        let cursor = recent::history(reads, order, range, (before, newest))?;
+        let mut history =
+            Self { reads, cursor, order, before, newest, key: None, escaped: Vec::new() };
+        history.read_key()?;
+        Ok(history)
     }
 
-    /// Finds the next key with a version that was written before the position and ended later.
-    fn next(&mut self) -> Result<(), Fault> {
-        match self.order {
-            Order::Ascending => self.next_key(),
-            Order::Descending => self.previous_key(),
-        }
-    }
-
+    /// Passes the remaining rows of the current key.
     fn next_key(&mut self) -> Result<(), Fault> {
-        while let Some((bytes, row)) = self.cursor.row() {
-            let damaged = || codec::damaged_row(Column::History, bytes);
-            let (key, ended_at) = codec::split_history_key(bytes).ok_or_else(damaged)?;
-            let key = key.to_vec();
-            if ended_at < self.before {
-                let mut wanted = key;
-                wanted.extend_from_slice(&codec::encode_position(self.before));
-                self.skip_to(&wanted)?;
-                continue;
-            }
-            let made_at = codec::decode_position(row).ok_or_else(damaged)?;
-            let counts = ended_at.main <= self.newest && made_at < self.before;
-            let (user_key, _) = codec::decode_history_key(bytes).ok_or_else(damaged)?;
-            // The other versions of the key were written after the position.
-            let mut behind = key;
+        let mut behind = std::mem::take(&mut self.escaped);
+        if self.order == Order::Ascending {
             behind.extend_from_slice(&[0xff; POSITION_LEN]);
-            self.skip_to(&behind)?;
-            if counts {
-                self.found = Some((user_key, ended_at));
-                return Ok(());
-            }
         }
-        Ok(())
+        self.skip_to(&behind)?;
+        self.escaped = behind;
+        self.read_key()
     }
 
-    /// Finds the next key in descending order. In this direction the newest version of a key comes
-    /// first. So the cursor passes all versions that ended at the position or later, and the oldest
-    /// of these versions counts.
-    fn previous_key(&mut self) -> Result<(), Fault> {
-        while let Some((bytes, _)) = self.cursor.row() {
+    fn read_key(&mut self) -> Result<(), Fault> {
+        self.key = None;
+        self.escaped.clear();
+        if let Some((bytes, _)) = self.cursor.row() {
             let damaged = || codec::damaged_row(Column::History, bytes);
-            let (user_key, _) = codec::decode_history_key(bytes).ok_or_else(damaged)?;
-            let key = codec::escape_key(&user_key);
-            let mut first = None;
-            while let Some(ended) = self.ended_later(&key)? {
-                first = Some(ended);
-                self.cursor.advance()?;
-            }
-            self.skip_to(&key)?;
-            if let Some((made_at, ended_at)) = first
-                && ended_at.main <= self.newest
-                && made_at < self.before
-            {
-                self.found = Some((user_key, ended_at));
-                return Ok(());
-            }
+            self.escaped.extend_from_slice(codec::split_history_key(bytes).ok_or_else(damaged)?.0);
+            self.key = Some(codec::decode_history_key(bytes).ok_or_else(damaged)?.0);
         }
         Ok(())
     }
 
-    /// Where the version under the cursor was written and where it ended. `None` when it is not one
-    /// of `key`, or ended before the position.
-    fn ended_later(&self, key: &[u8]) -> Result<Option<(Revision, Revision)>, Fault> {
-        let Some((bytes, row)) = self.cursor.row() else { return Ok(None) };
+    /// The change that ended the version which the current key had at the position, if it had one.
+    fn ended_by(&mut self) -> Result<Option<Revision>, Fault> {
+        let wanted = [&self.escaped[..], &codec::encode_position(self.before)].concat();
+        let first = match self.order {
+            Order::Ascending => {
+                self.skip_to(&wanted)?;
+                self.ended_later(self.cursor.as_ref())?
+            }
+            Order::Descending => self.first_backwards(&wanted)?,
+        };
+        let counts = |(made_at, ended_at): &(Revision, Revision)| {
+            *made_at < self.before && ended_at.main <= self.newest
+        };
+        Ok(first.filter(counts).map(|(_, ended_at)| ended_at))
+    }
+
+    /// The first version that ended at the position or later. In descending order the newest comes
+    /// first, and the cursor cannot turn. So another cursor finds it if the key has many.
+    fn first_backwards(&mut self, wanted: &[u8]) -> Result<Option<(Revision, Revision)>, Fault> {
+        let mut first = None;
+        for _ in 0..STEPS_BEFORE_CURSOR {
+            let Some(ended) = self.ended_later(self.cursor.as_ref())? else { return Ok(first) };
+            first = Some(ended);
+            self.cursor.advance()?;
+        }
+        self.ended_later(self.reads.cursor(Column::History, wanted, None)?.as_ref())
+    }
+
+    /// Where the version under `cursor` was written and where it ended. `None` when it is not one
+    /// of the current key, or ended before the position.
+    fn ended_later(&self, cursor: &dyn Cursor) -> Result<Option<(Revision, Revision)>, Fault> {
+        let Some((bytes, row)) = cursor.row() else { return Ok(None) };
         let damaged = || codec::damaged_row(Column::History, bytes);
-        let (other, ended_at) = codec::split_history_key(bytes).ok_or_else(damaged)?;
-        if other != key || ended_at < self.before {
+        let (key, ended_at) = codec::split_history_key(bytes).ok_or_else(damaged)?;
+        if key != self.escaped || ended_at < self.before {
             return Ok(None);
         }
         let made_at = codec::decode_position(row).ok_or_else(damaged)?;

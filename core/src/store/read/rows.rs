@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::births::born_from;
 use super::counts::Counts;
+use super::deleted::live::Live;
 use super::fetch::{Fetcher, fetch_values};
 use super::past::scan_before;
 use super::prefetch::Prefetched;
@@ -46,7 +47,8 @@ impl<'r> Rows<'r> {
         Self { reads, counts: None, prefetched: None }
     }
 
-    /// Rows that count the keys of a range by chunks, without reading each key.
+    /// Rows that count the keys of a range by chunks, without reading each key, and skip deleted
+    /// keys. `reads` is a snapshot, unless the caller is the thread that writes.
     pub fn counted(reads: &'r dyn Reads, counts: &'r Counts, newest: &'r dyn Reads) -> Self {
         Self { counts: Some((counts, newest)), ..Self::new(reads) }
     }
@@ -192,14 +194,17 @@ impl<'r> Rows<'r> {
         Ok(count)
     }
 
+    fn live_rows(&self) -> Live<'r> {
+        Live { reads: self.reads, gaps: self.counts.map(|(counts, _)| counts.gaps()) }
+    }
+
     fn scan_newest(
         &self,
         order: Order,
         range: &KeyRange,
         fetcher: &mut Fetcher<'_>,
     ) -> Result<(), Fault> {
-        let end = range.end().map(AsRef::as_ref);
-        let mut cursor = self.reads.cursor_in(order, Column::Latest, range.start(), end)?;
+        let mut cursor = self.live_rows().cursor(order, range)?;
         while let Some((key, row)) = cursor.row() {
             if fetcher.add(row_of_latest(key, row)?).is_break() {
                 break;
@@ -296,7 +301,7 @@ impl Timeline for Rows<'_> {
                 if position.main > newest {
                     self.scan_newest(order, range, &mut fetcher)?;
                 } else {
-                    scan_before(self.reads, order, range, (position, newest), &mut fetcher)?;
+                    scan_before(self.live_rows(), order, range, (position, newest), &mut fetcher)?;
                 }
             }
         }

@@ -208,6 +208,65 @@ fn the_last_keys_are_read_from_the_end() {
     }
 }
 
+/// Keys that were each written at every revision from 2 to `newest`.
+fn overwritten(keys: i64, newest: i64) -> MemoryEngine {
+    let (engine, mut batch) = (MemoryEngine::default(), Batch::default());
+    for number in 0..keys {
+        let key = Bytes::from(format!("{number:03}"));
+        let version = |main| Version::encode(2, Revision::new(main, number), main - 1, b"x", 0);
+        for main in 3..=newest {
+            batch.add(&Mutation::LogEvent(LoggedEvent {
+                at: Revision::new(main, number),
+                key: key.clone(),
+                is_delete: false,
+                dead_rows: 0,
+                dead_bytes: 0,
+                ended: Some(version(main - 1)),
+            }));
+        }
+        batch.add(&Mutation::SetLive { key, version: version(newest) });
+    }
+    let machine = crate::domain::Machine { revision: newest + 1, ..Default::default() };
+    batch.set_state(&machine, Applied { index: 1, term: 1 });
+    engine.write(&batch).unwrap();
+    engine
+}
+
+#[test]
+fn a_page_at_an_older_revision_does_not_read_the_rest_of_the_range() {
+    let engine = overwritten(500, 3);
+    let ascending = Range { limit: 2, ..Range::of(KeyRange::all()) };
+    // Every key has changed since revision 2, and none since revision 3.
+    for at in [At::after(2), At::after(3)] {
+        for (query, expected) in
+            [(&ascending, ["000", "001"]), (&sorted(SortTarget::Key, 2), ["499", "498"])]
+        {
+            let (keys, rows, _) = read(&engine, query, at);
+            assert_eq!(keys, expected);
+            assert!(rows < 20, "{rows} rows were read");
+        }
+    }
+}
+
+#[test]
+fn a_read_at_an_older_revision_does_not_pass_each_version_of_a_key() {
+    let engine = overwritten(2, 300);
+    for order in [Order::Ascending, Order::Descending] {
+        for revision in [2, 150, 283, 284, 285, 299, 300] {
+            let reads =
+                Counting { reads: engine.newest(), rows: Cell::new(0), values: Cell::new(0) };
+            let (all, at, mut seen) = (KeyRange::all(), At::after(revision), Vec::new());
+            let visit = &mut |row: RowRef<'_>| {
+                seen.push(row.modified.main);
+                ControlFlow::Continue(())
+            };
+            Rows::new(&reads).scan_at(order, &all, at, Detail::Whole, visit).unwrap();
+            assert_eq!(seen, [revision; 2]);
+            assert!(reads.rows.get() < 60, "{} rows were read", reads.rows.get());
+        }
+    }
+}
+
 #[test]
 fn only_rows_of_the_response_get_their_values() {
     let engine = hundred();

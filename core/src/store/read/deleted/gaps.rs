@@ -1,0 +1,246 @@
+//! Gaps: ranges in which many keys were deleted and none is live.
+//!
+//! About every 64th deleted key becomes a border, and the keys from one border to the next are a
+//! *segment*. So segments are short where much was deleted. Each has its number of live keys, and
+//! an empty one the revision since which it is empty. A gap is a run of empty segments.
+//!
+//! A reader at the revision R may skip a segment that is empty since R or earlier, if it asks after
+//! it has taken its snapshot: the writer counts a new key *before* it writes the row.
+//!
+//! Segments are only in memory, and differ from member to member. They change what a read costs,
+//! never what it returns.
+
+use bytes::Bytes;
+use parking_lot::RwLock;
+
+use crate::domain::{Fault, KeyRange, Order};
+use crate::store::columns::Column;
+use crate::store::engine::Reads;
+
+/// Deletes from one border to the next, on average. Stepping over that many tombstones takes about
+/// as long as opening a cursor.
+const DELETES_PER_BORDER: u64 = 64;
+/// With more segments, neighbours are merged in pairs. Old gaps fade in this way, and RocksDB has
+/// removed their tombstones by then.
+const SEGMENTS_MAX: usize = 4096;
+/// New borders of one write. A larger delete gets borders that are further apart.
+const NEW_BORDERS_MAX: usize = SEGMENTS_MAX / 2;
+/// A longer key is cut: any bytes can be a border. So all segments take at most 2.5 MiB.
+const BORDER_BYTES_MAX: usize = 512;
+/// Counting the keys of a segment stops here. It is counted again when as many were deleted.
+const COUNTED_MAX: u64 = 64;
+/// A single empty segment is not worth a second cursor.
+const GAP_SEGMENTS_MIN: usize = 2;
+
+/// The thread that writes changes the segments, and all threads read them.
+#[derive(Debug, Default)]
+pub struct Gaps(RwLock<Segments>);
+
+#[derive(Debug, Default)]
+struct Segments {
+    /// Ascending. Keys before the first border belong to no segment.
+    list: Vec<Segment>,
+    /// Whether a segment may have to be counted.
+    has_uncounted: bool,
+    sampler: Sampler,
+}
+
+#[derive(Debug, Clone)]
+struct Segment {
+    start: Bytes,
+    keys: Keys,
+}
+
+/// The live keys of a segment, with those of the write that is being prepared.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Keys {
+    NoneSince(i64),
+    /// One or more.
+    Exactly(u64),
+    AtLeast(u64),
+}
+
+impl Keys {
+    const UNCOUNTED: Self = Self::AtLeast(0);
+
+    const fn one_more(self) -> Self {
+        match self {
+            Self::NoneSince(_) => Self::Exactly(1),
+            Self::Exactly(keys) => Self::Exactly(keys + 1),
+            Self::AtLeast(keys) => Self::AtLeast(keys + 1),
+        }
+    }
+
+    const fn one_less(self, revision: i64) -> Self {
+        match self {
+            Self::Exactly(1) => Self::NoneSince(revision),
+            Self::Exactly(keys) => Self::Exactly(keys - 1),
+            Self::AtLeast(keys) => Self::AtLeast(keys.saturating_sub(1)),
+            Self::NoneSince(_) => Self::UNCOUNTED,
+        }
+    }
+
+    /// The keys of two segments together.
+    fn plus(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::NoneSince(a), Self::NoneSince(b)) => Self::NoneSince(a.max(b)),
+            (Self::NoneSince(_), keys) | (keys, Self::NoneSince(_)) => keys,
+            (Self::Exactly(a), Self::Exactly(b)) => Self::Exactly(a + b),
+            (Self::Exactly(a) | Self::AtLeast(a), Self::Exactly(b) | Self::AtLeast(b)) => {
+                Self::AtLeast(a + b)
+            }
+        }
+    }
+
+    const fn are_none_at(self, revision: i64) -> bool {
+        matches!(self, Self::NoneSince(since) if since <= revision)
+    }
+}
+
+/// Chooses the deleted keys that become borders.
+#[derive(Debug, Default)]
+struct Sampler {
+    chosen: Vec<Bytes>,
+    /// Deletes to pass before the next one is chosen.
+    left: u64,
+    /// How often `chosen` was halved. The distance of the next borders doubles each time.
+    halvings: u32,
+    random: u64,
+}
+
+impl Sampler {
+    fn add(&mut self, key: &[u8]) {
+        if let Some(left) = self.left.checked_sub(1) {
+            self.left = left;
+            return;
+        }
+        // With a fixed distance, one of two queues that take turns would never be chosen.
+        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let distance = DELETES_PER_BORDER / 2 + (self.random >> 32) % DELETES_PER_BORDER;
+        self.left = distance << self.halvings;
+        if self.chosen.len() == NEW_BORDERS_MAX {
+            self.chosen = self.chosen.drain(..).step_by(2).collect();
+            self.halvings += 1;
+        }
+        self.chosen.push(Bytes::copy_from_slice(key.get(..BORDER_BYTES_MAX).unwrap_or(key)));
+    }
+
+    fn take(&mut self) -> Vec<Bytes> {
+        self.left >>= std::mem::take(&mut self.halvings);
+        std::mem::take(&mut self.chosen)
+    }
+}
+
+impl Gaps {
+    pub(in crate::store::read) fn clear(&self) {
+        *self.0.write() = Segments::default();
+    }
+
+    /// Counts a key that `revision` creates or deletes. To be called before its row is written.
+    pub(in crate::store::read) fn track(&self, key: &[u8], is_born: bool, revision: i64) {
+        let segments = &mut *self.0.write();
+        let index = segments.begun_until(key).checked_sub(1);
+        if let Some(Segment { keys, .. }) = index.and_then(|index| segments.list.get_mut(index)) {
+            *keys = if is_born { keys.one_more() } else { keys.one_less(revision) };
+            segments.has_uncounted |= *keys == Keys::UNCOUNTED;
+        }
+        if !is_born {
+            segments.sampler.add(key);
+        }
+    }
+
+    /// Adds the new borders, and counts the segments that may be empty. To be called by the writer
+    /// when `reads` has all that was tracked. `revision` is the newest one.
+    pub fn settle(&self, reads: &dyn Reads, revision: i64) -> Result<(), Fault> {
+        let uncounted = self.0.write().add_borders();
+        for (index, range) in uncounted {
+            // Readers must not wait for the disk, so this holds no lock.
+            let keys = count(reads, &range, revision)?;
+            if let Some(segment) = self.0.write().list.get_mut(index) {
+                segment.keys = keys;
+            }
+        }
+        Ok(())
+    }
+
+    /// The first gap in `order` that overlaps `range` and has no keys at `revision`. It may reach
+    /// beyond the range.
+    pub(crate) fn first(&self, order: Order, range: &KeyRange, revision: i64) -> Option<KeyRange> {
+        let segments = self.0.read();
+        let list = &segments.list;
+        let from = segments.begun_until(range.start()).saturating_sub(1);
+        let to = range.end().map_or(list.len(), |end| list.partition_point(|it| it.start < *end));
+        let overlapping = list.get(from..to)?;
+        let is_empty = |segment: &Segment| segment.keys.are_none_at(revision);
+        let mut runs = overlapping.chunk_by(|a, b| is_empty(a) && is_empty(b));
+        let is_gap = |run: &&[Segment]| run.len() >= GAP_SEGMENTS_MIN;
+        let run = match order {
+            Order::Ascending => runs.find(is_gap),
+            Order::Descending => runs.rfind(is_gap),
+        }?;
+        let next = list.get(segments.begun_until(&run.last()?.start));
+        Some(KeyRange::between(run.first()?.start.clone(), next.map(|it| it.start.clone())))
+    }
+}
+
+impl Segments {
+    /// The number of segments that begin at or before `key`.
+    fn begun_until(&self, key: &[u8]) -> usize {
+        self.list.partition_point(|segment| segment.start.as_ref() <= key)
+    }
+
+    /// Returns the segments that have to be counted, with their indexes.
+    fn add_borders(&mut self) -> Vec<(usize, KeyRange)> {
+        let borders = self.sampler.take();
+        if self.list.len() + borders.len() > SEGMENTS_MAX {
+            self.merge_pairs();
+        }
+        for border in borders {
+            self.split(border);
+        }
+        if !std::mem::take(&mut self.has_uncounted) {
+            return Vec::new();
+        }
+        let uncounted = self.list.iter().enumerate().filter(|(_, it)| it.keys == Keys::UNCOUNTED);
+        let with_range = |(index, segment): (usize, &Segment)| {
+            let end = self.list.get(index + 1).map(|next| next.start.clone());
+            (index, KeyRange::between(segment.start.clone(), end))
+        };
+        uncounted.map(with_range).collect()
+    }
+
+    fn split(&mut self, start: Bytes) {
+        let index = self.begun_until(&start);
+        let mut keys = Keys::UNCOUNTED;
+        match index.checked_sub(1).and_then(|index| self.list.get_mut(index)) {
+            Some(old) if old.start == start => return,
+            Some(old) if matches!(old.keys, Keys::NoneSince(_)) => keys = old.keys,
+            Some(old) => old.keys = Keys::UNCOUNTED,
+            None => {}
+        }
+        self.has_uncounted |= keys == Keys::UNCOUNTED;
+        self.list.insert(index, Segment { start, keys });
+    }
+
+    fn merge_pairs(&mut self) {
+        let merge = |pair: &[Segment]| {
+            let keys = pair.iter().map(|segment| segment.keys).reduce(Keys::plus)?;
+            Some(Segment { start: pair.first()?.start.clone(), keys })
+        };
+        self.list = self.list.chunks(2).filter_map(merge).collect();
+    }
+}
+
+fn count(reads: &dyn Reads, range: &KeyRange, revision: i64) -> Result<Keys, Fault> {
+    let end = range.end().map(AsRef::as_ref);
+    let mut cursor = reads.cursor(Column::Latest, range.start(), end)?;
+    let mut keys = 0;
+    while cursor.row().is_some() {
+        keys += 1;
+        if keys == COUNTED_MAX {
+            return Ok(Keys::AtLeast(keys));
+        }
+        cursor.advance()?;
+    }
+    Ok(if keys == 0 { Keys::NoneSince(revision) } else { Keys::Exactly(keys) })
+}

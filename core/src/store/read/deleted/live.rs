@@ -1,0 +1,114 @@
+//! Cursors on `latest` that leave out the gaps.
+//!
+//! One step of a RocksDB iterator passes any number of tombstones, and only its bound stops it. So
+//! each piece of a range between two gaps gets an iterator of its own.
+
+use bytes::Bytes;
+
+use super::gaps::Gaps;
+use crate::domain::kv::key::successor;
+use crate::domain::{Fault, KeyRange, Order};
+use crate::store::columns::Column;
+use crate::store::engine::{Cursor, Reads};
+use crate::store::state::StateRow;
+
+/// The live keys. With `gaps`, `reads` must be a snapshot, or belong to the thread that writes.
+#[derive(Clone, Copy)]
+pub(in crate::store::read) struct Live<'r> {
+    pub reads: &'r dyn Reads,
+    pub gaps: Option<&'r Gaps>,
+}
+
+impl<'r> Live<'r> {
+    /// A cursor over the rows of `range`, which is not a single key.
+    pub(in crate::store::read) fn cursor(
+        self,
+        order: Order,
+        range: &KeyRange,
+    ) -> Result<Box<dyn Cursor + 'r>, Fault> {
+        let Self { reads, gaps } = self;
+        // Most ranges have no gap at any revision, and need not read which revision this is.
+        let Some(gaps) = gaps.filter(|gaps| gaps.first(order, range, i64::MAX).is_some()) else {
+            return open(reads, order, range);
+        };
+        let revision = StateRow::read(reads)?.revision;
+        let (range, rest) = (range.clone(), Some(range.clone()));
+        let mut pieces = Pieces { reads, gaps, revision, order, range, piece: None, rest };
+        pieces.find_row()?;
+        Ok(Box::new(pieces))
+    }
+}
+
+fn open<'r>(
+    reads: &'r dyn Reads,
+    order: Order,
+    range: &KeyRange,
+) -> Result<Box<dyn Cursor + 'r>, Fault> {
+    reads.cursor_in(order, Column::Latest, range.start(), range.end().map(AsRef::as_ref))
+}
+
+struct Pieces<'r> {
+    reads: &'r dyn Reads,
+    gaps: &'r Gaps,
+    /// The newest revision of `reads`.
+    revision: i64,
+    order: Order,
+    range: KeyRange,
+    piece: Option<Box<dyn Cursor + 'r>>,
+    /// The part of `range` that comes after `piece` and its gap.
+    rest: Option<KeyRange>,
+}
+
+impl Pieces<'_> {
+    /// Opens pieces until one has a row.
+    fn find_row(&mut self) -> Result<(), Fault> {
+        while self.row().is_none()
+            && let Some(rest) = self.rest.take()
+        {
+            let (piece, rest) = match self.gaps.first(self.order, &rest, self.revision) {
+                None => (Some(rest), None),
+                Some(gap) => {
+                    let lower = below(&rest, gap.start());
+                    let upper = gap.end().and_then(|end| from(&rest, end));
+                    if self.order == Order::Ascending { (lower, upper) } else { (upper, lower) }
+                }
+            };
+            self.rest = rest;
+            self.piece = piece.map(|piece| open(self.reads, self.order, &piece)).transpose()?;
+        }
+        Ok(())
+    }
+}
+
+/// The part of `range` below `key`, unless it is empty.
+fn below(range: &KeyRange, key: &Bytes) -> Option<KeyRange> {
+    let end = range.end().map_or(key, |end| end.min(key));
+    Some(KeyRange::between(range.start().clone(), Some(end.clone()))).filter(|it| !it.is_empty())
+}
+
+/// The part of `range` from `key` on, unless it is empty.
+fn from(range: &KeyRange, key: &Bytes) -> Option<KeyRange> {
+    Some(range.starting_at(range.start().max(key).clone())).filter(|it| !it.is_empty())
+}
+
+impl Cursor for Pieces<'_> {
+    fn row(&self) -> Option<(&[u8], &[u8])> {
+        self.piece.as_ref()?.row()
+    }
+
+    fn advance(&mut self) -> Result<(), Fault> {
+        if let Some(piece) = &mut self.piece {
+            piece.advance()?;
+        }
+        self.find_row()
+    }
+
+    fn seek(&mut self, key: &[u8]) -> Result<(), Fault> {
+        self.piece = None;
+        self.rest = match self.order {
+            Order::Ascending => from(&self.range, &Bytes::copy_from_slice(key)),
+            Order::Descending => below(&self.range, &successor(key)),
+        };
+        self.find_row()
+    }
+}

@@ -5,6 +5,7 @@ pub(super) mod call;
 pub mod context;
 pub mod header;
 pub(super) mod mailbox;
+mod patience;
 pub(super) mod queues;
 pub mod read_pools;
 pub(super) mod read_rounds;

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use metastore_proto::rpcs::Class;
 use tokio::task::yield_now;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tonic::Status;
 
 use super::context::{AdmissionControl, Context, ReplicaHandles};
 use super::mailbox::Mailbox;
+use super::patience;
 use super::read_rounds::{Joined, WaitingReads};
 use super::waiting::Waiting;
 use super::watchers::watching::Watching;
@@ -124,7 +125,8 @@ impl Worker {
             if cause == AlarmCause::Disk && status.is_spare() {
                 return Err(status::unfit_to_write(Unfit::DiskFull));
             }
-            self.raise_no_space(cause).await;
+            // Rare waits are boxed, so that they do not make the future of every write larger.
+            Box::pin(self.raise_no_space(cause)).await;
             return Err(status::rejected(Rejection::NoSpace));
         }
         let needed = self.bytes_for_deletes(&command).await?;
@@ -209,7 +211,8 @@ impl Worker {
                 context.replica.inbox.wake();
             });
         }
-        let unavailable = match timeout(context.request_timeout(), ticket.outcome()).await {
+        let outcome = patience::wait(&replica.status, context.request_timeout(), ticket.outcome());
+        let unavailable = match outcome.await {
             Ok(Some(Outcome::Decided { result, revision, times })) => {
                 timer.succeeded();
                 if let Some(call) = call {
@@ -259,7 +262,7 @@ impl Worker {
         let max_wait = rates.max_wait().max(PERMIT_TIMEOUT).saturating_sub(call.waited());
         let left = call.deadline.map(|deadline| deadline.duration_since(Instant::now()));
         let max_wait = left.map_or(max_wait, |left| left.min(max_wait));
-        let permit = permits.wait(client, bytes, max_wait).await;
+        let permit = Box::pin(permits.wait(client, bytes, max_wait)).await;
         call.pass(Stage::Admitted);
         permit.map_err(status::too_many)
     }
@@ -274,7 +277,7 @@ impl Worker {
         }
         let _memory = rates.reserve_waiting(client, bytes, true).map_err(status::too_many)?;
         let max_wait = self.context.request_timeout();
-        let permit = permits.acquire(client, bytes, true, max_wait).await;
+        let permit = Box::pin(permits.acquire(client, bytes, true, max_wait)).await;
         call.pass(if permit.is_some() { Stage::Admitted } else { Stage::NoOutcome });
         permit.ok_or_else(|| status::unavailable(Unavailable::TimedOut))
     }
@@ -307,7 +310,8 @@ impl Worker {
                 }
             });
         }
-        let ended = timeout(context.request_timeout(), self.reads.until(round)).await;
+        let ended = self.reads.until(round);
+        let ended = patience::wait(&replica.status, context.request_timeout(), ended).await;
         ended.map_err(|_elapsed| {
             context.telemetry.metrics.read_indexes_slow.inc();
             status::unavailable(Unavailable::TimedOut)

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::MemberStatus;
+use crate::clock;
 
 impl MemberStatus {
     /// The newest revision that clients may be told.
@@ -26,6 +27,16 @@ impl MemberStatus {
     /// needs no ReadIndex request.
     pub fn reads_are_linear(&self) -> bool {
         self.revisions.reads_are_linear.load(Ordering::Acquire)
+    }
+
+    /// When a large change last made progress, in milliseconds of the monotonic clock.
+    pub fn large_change_at(&self) -> Option<i64> {
+        Some(self.revisions.large_change_at.load(Ordering::Relaxed)).filter(|at_ms| *at_ms > 0)
+    }
+
+    /// A part of a large change is applied.
+    pub(in crate::replica) fn advance_large_change(&self) {
+        self.revisions.large_change_at.store(clock::monotonic_ms().max(1), Ordering::Relaxed);
     }
 
     /// The rows of `revision` are about to be written.

@@ -116,11 +116,14 @@ impl StoreWriter {
         batch.set_state(machine, applied);
         batch.sort();
         status.begin_write(machine.revision);
-        status.enter(Operation::StoreWrite);
+        status.enter_apply(Operation::StoreWrite);
         store.engine().write(batch)?;
-        status.leave();
+        status.leave_apply();
         batch.clear();
         store.counts().apply_changes(&std::mem::take(births), machine.revision);
+        status.enter_apply(Operation::StoreRead);
+        store.counts().gaps().settle(store.engine().newest(), machine.revision)?;
+        status.leave_apply();
         Ok(())
     }
 
@@ -145,7 +148,11 @@ impl StoreWriter {
                 self.spill()?;
             }
         }
-        self.spill()
+        self.spill()?;
+        // Also if a replay has written nothing: the next part is a new disk call.
+        self.status.enter_apply(Operation::StoreRead);
+        self.status.advance_large_change();
+        Ok(())
     }
 
     /// Writes the batch `to_spill`. Batches are spilled whole and in order. After a crash the first
@@ -161,9 +168,9 @@ impl StoreWriter {
             return Ok(());
         }
         self.to_spill.sort();
-        self.status.enter(Operation::StoreWrite);
+        self.status.enter_apply(Operation::StoreWrite);
         self.store.engine().write(&self.to_spill)?;
-        self.status.enter(Operation::StoreRead);
+        self.status.enter_apply(Operation::StoreRead);
         self.to_spill.clear();
         Ok(())
     }

@@ -134,3 +134,25 @@ fn a_long_change_leaves_the_same_rows_however_it_is_cut() {
         }
     }
 }
+
+#[test]
+fn a_large_delete_reports_its_progress_and_leaves_a_gap() {
+    use crate::domain::{Order, Revision};
+
+    let store = Store::new(Arc::new(MemoryEngine::default()));
+    store.counts().load(store.engine().newest()).unwrap();
+    let status = Arc::new(MemberStatus::new());
+    let checksums = Checksums::new(1000, 0);
+    let mut writer = StoreWriter::new(store.clone(), status.clone(), PartSizes::USUAL, checksums);
+    let death = |sub| {
+        let (at, key) = (Revision::new(2, sub), Bytes::from(format!("{sub:03}")));
+        Mutation::LogBirth { at, key, born: false }
+    };
+    assert_eq!(status.large_change_at(), None);
+    writer.add_part(&(0..500).map(death).collect::<Vec<_>>()).unwrap();
+    assert!(status.large_change_at().is_some());
+    writer.write(&Machine { revision: 2, ..Machine::default() }, Applied::default()).unwrap();
+    let gap_at =
+        |revision| store.counts().gaps().first(Order::Ascending, &KeyRange::all(), revision);
+    assert_eq!((gap_at(1).is_some(), gap_at(2).is_some()), (false, true));
+}

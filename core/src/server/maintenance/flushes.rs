@@ -26,6 +26,8 @@ pub(super) struct Flushes {
     flushed_bytes: u64,
     /// Live keys in the last round.
     keys: i64,
+    /// By how much their number fell, summed over the rounds since a flush was last due.
+    deleted: u64,
     /// Whether the disk was low in the last round.
     was_low: bool,
 }
@@ -33,12 +35,23 @@ pub(super) struct Flushes {
 impl Flushes {
     pub(crate) fn new(status: Arc<MemberStatus>, durable: u64) -> Self {
         let keys = status.keys();
-        Self { status, durable, applied: (0, 0), flushed_bytes: 0, keys, was_low: false }
+        Self {
+            status,
+            durable,
+            applied: (0, 0),
+            flushed_bytes: 0,
+            keys,
+            deleted: 0,
+            was_low: false,
+        }
     }
 
     /// Whether rows should be flushed now. To be called once in each round.
     pub(super) fn are_due(&mut self) -> bool {
         let is_replay_long = self.is_replay_long();
+        if is_replay_long {
+            self.deleted = 0;
+        }
         self.has_become_low() || is_replay_long
     }
 
@@ -48,10 +61,10 @@ impl Flushes {
     }
 
     /// Whether a replay would be long: over 50,000 entries or 256 MiB are not flushed, or the
-    /// number of keys fell by over 50,000 since the last round.
+    /// number of keys fell by over 50,000.
     fn is_replay_long(&mut self) -> bool {
         let before = std::mem::replace(&mut self.keys, self.status.keys());
-        let deleted = before.saturating_sub(self.keys).max(0).cast_unsigned();
+        self.deleted += before.saturating_sub(self.keys).max(0).cast_unsigned();
         let (applied, bytes) = (self.status.applied_index(), self.status.applied_bytes());
         if self.durable >= self.applied.0 {
             self.flushed_bytes = self.applied.1;
@@ -59,7 +72,7 @@ impl Flushes {
         }
         let bytes_max = if self.was_low { LOW_DISK_REPLAY_BYTES_MAX } else { REPLAY_BYTES_MAX };
         applied.saturating_sub(self.durable) > REPLAY_MAX
-            || deleted > REPLAY_MAX
+            || self.deleted > REPLAY_MAX
             || self.replay_bytes() > bytes_max
     }
 

@@ -29,14 +29,15 @@ pub(crate) struct Upkeep {
 
 #[derive(Debug, Default)]
 struct Requests {
-    is_compacted: bool,
+    is_woken: bool,
     stop: bool,
 }
 
 impl Upkeep {
-    /// History was compacted: its space can be reclaimed.
-    pub(crate) fn compacted(&self) {
-        self.requests.lock().is_compacted = true;
+    /// Begins a round now: after a compaction there is space to reclaim, and after a large delete
+    /// a flush may be due.
+    pub(crate) fn wake(&self) {
+        self.requests.lock().is_woken = true;
         self.changed.notify_one();
     }
 
@@ -48,10 +49,10 @@ impl Upkeep {
     /// Waits for the next round. Returns `false` if the thread is to end.
     fn wait(&self) -> bool {
         let mut requests = self.requests.lock();
-        if !requests.stop && !requests.is_compacted {
+        if !requests.stop && !requests.is_woken {
             self.changed.wait_for(&mut requests, INTERVAL);
         }
-        requests.is_compacted = false;
+        requests.is_woken = false;
         !requests.stop
     }
 }
@@ -99,6 +100,7 @@ struct Rounds {
 impl Rounds {
     fn round(&mut self) -> Result<(), Fault> {
         self.check_store()?;
+        self.store.engine().fit_memory();
         self.warn_if_alone();
         let reclaimable = self.reclamation.history_disk_bytes() + self.flushes.replay_bytes();
         self.context.replica.status.space.note_reclaimable(reclaimable);

@@ -1,0 +1,76 @@
+//! How long a request waits for the replica.
+//!
+//! A delete of millions of keys takes longer than the request timeout, and all entries after it
+//! wait. "Timed out" would make clients repeat writes that are about to be applied. So the timeout
+//! counts from the last progress of such a change.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use tokio::time::error::Elapsed;
+use tokio::time::timeout;
+
+use crate::clock;
+use crate::replica::MemberStatus;
+
+/// No request waits longer, whatever is applied. A client with a deadline cancels it earlier.
+const WAIT_MAX: Duration = Duration::from_secs(300);
+
+/// Waits for `outcome` for `usual`, and longer while a large change is applied.
+pub(super) fn wait<T>(
+    status: &MemberStatus,
+    usual: Duration,
+    outcome: impl Future<Output = T>,
+) -> impl Future<Output = Result<T, Elapsed>> {
+    let since_progress = || {
+        // Without a leader nothing new is committed, however long the request waits.
+        let at_ms = status.large_change_at().filter(|_| status.leader() != 0)?;
+        Some(Duration::from_millis((clock::monotonic_ms() - at_ms).max(0).cast_unsigned()))
+    };
+    wait_after_progress(usual, since_progress, outcome)
+}
+
+async fn wait_after_progress<T>(
+    usual: Duration,
+    since_progress: impl Fn() -> Option<Duration>,
+    outcome: impl Future<Output = T>,
+) -> Result<T, Elapsed> {
+    let mut outcome = pin!(outcome);
+    let (mut next, mut waited) = (usual, Duration::ZERO);
+    loop {
+        let result = timeout(next, &mut outcome).await;
+        if result.is_ok() {
+            return result;
+        }
+        waited += next;
+        let left = since_progress().map_or(Duration::ZERO, |since| usual.saturating_sub(since));
+        next = left.min(WAIT_MAX.saturating_sub(waited));
+        if next.is_zero() {
+            return result;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    /// Whether an outcome that takes `takes` seconds is waited for, and the seconds of the wait. A
+    /// large change makes progress for the first `progress` seconds.
+    async fn waited(progress: Option<u64>, takes: u64) -> (bool, u64) {
+        let (start, seconds) = (Instant::now(), Duration::from_secs);
+        let since = || progress.map(|until| start.elapsed().saturating_sub(seconds(until)));
+        let result = wait_after_progress(seconds(7), since, sleep(seconds(takes))).await;
+        (result.is_ok(), start.elapsed().as_secs())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_timeout_counts_from_the_last_progress_of_a_large_change() {
+        assert_eq!(waited(None, 1000).await, (false, 7), "no large change, or no leader");
+        assert_eq!(waited(Some(40), 41).await, (true, 41), "a long delete");
+        assert_eq!(waited(Some(10), 1000).await, (false, 17), "the disk hangs in its middle");
+        assert_eq!(waited(Some(900), 1000).await, (false, 300), "the longest wait");
+    }
+}

@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::future::ready;
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use http::request::Parts;
 use http::{Request, Response, Version, header};
 use hyper::body::Incoming;
@@ -29,24 +30,34 @@ use super::worker::call::Call;
 use super::worker::state::Worker;
 use crate::replica::Unfit;
 
-/// Serves one request on the client port.
-pub async fn serve(
+/// Serves one request on the client port. Not `async`: the future would have room for the request
+/// several times, in the task of each call.
+pub fn serve(
     worker: Arc<Worker>,
     remote: Arc<Remote>,
     request: Request<Incoming>,
-) -> Result<Response<CountedBody>, Infallible> {
+) -> impl Future<Output = Result<Response<CountedBody>, Infallible>> {
+    route(worker, remote, request).map(Ok)
+}
+
+fn route(worker: Arc<Worker>, remote: Arc<Remote>, request: Request<Incoming>) -> Started {
     let (head, incoming) = request.into_parts();
     if !is_grpc(&head) {
         let exchange = Exchange { worker, remote, head, start };
-        return Ok(Box::pin(plain::serve(exchange, incoming)).await.map(CountedBody::from));
+        let response = plain::serve(exchange, incoming).map(plain::dated);
+        return Started { response: Box::pin(response), call: None };
     }
     let body = RequestBody::new(&worker, &remote.connection, incoming);
     let found = worker.context.telemetry.metrics.find(head.uri.path());
     let Some(rpc) = found.filter(|_| remote.serves.allows(true, head.uri.path())) else {
         let text = format!("unknown method {}", head.uri.path());
-        return Ok(Status::unimplemented(text).into_http());
+        return Started { response: refuse(Status::unimplemented(text)), call: None };
     };
-    Ok(start(worker, remote, rpc, head, body).await)
+    start(worker, remote, rpc, head, body)
+}
+
+fn refuse(status: Status) -> ResponseFuture {
+    Box::pin(ready(status.into_http()))
 }
 
 /// Starts a call of gRPC or of the JSON gateway.
@@ -57,7 +68,6 @@ fn start(
     head: Parts,
     mut body: RequestBody,
 ) -> Started {
-    let refuse = |status: Status| -> ResponseFuture { Box::pin(ready(status.into_http())) };
     let call = match Call::new(worker, remote, rpc, head) {
         Ok(call) => call,
         Err(fault) => return Started { response: refuse(fault), call: None },
@@ -159,6 +169,24 @@ fn dispatch(call: Call, body: RequestBody) -> ResponseFuture {
         (ELECTION, "Resign") => Box::pin(rpc::unary(call, body, election::resign)),
         (MAINTENANCE, "Downgrade") => Box::pin(rpc::unary(call, body, maintenance::downgrade)),
         // Not reached: a test calls each RPC of the table.
-        _ => Box::pin(ready(Status::from(status::UNKNOWN_METHOD).into_http())),
+        _ => refuse(status::UNKNOWN_METHOD.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn bytes<A, B, F: Future>(_make: impl Fn(A, B) -> F) -> usize {
+        size_of::<F>()
+    }
+
+    /// A thousand puts in flight should fit into the cache of a core.
+    #[test]
+    fn a_put_in_flight_takes_little_memory() {
+        let task = bytes(|(worker, remote), request| serve(worker, remote, request));
+        assert!(task <= 128, "the future of the router has {task} bytes");
+        let put = bytes(|call, body| rpc::unary(call, body, kv::put));
+        assert!(put <= 2560, "the future of a put has {put} bytes");
     }
 }

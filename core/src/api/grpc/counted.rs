@@ -56,7 +56,7 @@ pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = Response<Body>> + S
 /// A call, until the head of its response is there.
 pub(crate) struct Started {
     pub response: ResponseFuture,
-    /// `None`: it has failed before it could be counted.
+    /// `None`: it is plain HTTP, or has failed before it could be counted.
     pub call: Option<Counted>,
 }
 
@@ -120,12 +120,6 @@ fn code(headers: &HeaderMap) -> Option<Code> {
 pub struct CountedBody {
     body: Body,
     call: Option<Counted>,
-}
-
-impl From<Body> for CountedBody {
-    fn from(body: Body) -> Self {
-        Self { body, call: None }
-    }
 }
 
 impl CountedBody {

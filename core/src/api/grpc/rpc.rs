@@ -5,7 +5,8 @@ use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use http::{HeaderName, HeaderValue, Response, header};
+use futures_util::FutureExt;
+use http::{HeaderMap, HeaderName, HeaderValue, Response, header};
 use tonic::Status;
 use tonic::body::Body;
 
@@ -20,23 +21,31 @@ use crate::clock;
 
 static ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
-/// One message from the client, one response.
-pub async fn unary<M, F, W>(call: Call, body: RequestBody, handler: F) -> Response<Body>
+/// One message from the client, one response. Not `async`: the future would have a second copy of
+/// the arguments.
+pub fn unary<M, F, W>(
+    call: Call,
+    body: RequestBody,
+    handler: F,
+) -> impl Future<Output = Response<Body>>
 where
     M: FromWire,
     F: Fn(Call, M) -> W + Send,
     W: Future<Output = Result<EncodedResponse, Status>> + Send + 'static,
 {
     let record = Arc::clone(&call.record);
-    let responding = async {
+    let handling = async move {
         let (message, admission) = only_message(&call, body).await?;
-        let response = handler(call, message).await?;
-        sent(&record, &admission, response.len());
-        ResponseBody::of(response)
+        Ok::<_, Status>((handler(call, message).await?, admission))
     };
-    let body = responding.await;
-    record.pass(Stage::Answered);
-    body.map_or_else(Status::into_http, |body| served(Body::new(body)))
+    handling.map(move |handled| {
+        let body = handled.and_then(|(response, admission)| {
+            sent(&record, &admission, response.len());
+            ResponseBody::of(response)
+        });
+        record.pass(Stage::Answered);
+        body.map_or_else(Status::into_http, |body| served(Body::new(body)))
+    })
 }
 
 /// One message from the client, a stream of responses.
@@ -86,6 +95,8 @@ fn sent(record: &CallRecord, admission: &Admission, bytes: usize) {
 
 fn served(body: Body) -> Response<Body> {
     let mut response = Response::new(body);
+    // A map that grows by itself takes 600 bytes.
+    *response.headers_mut() = HeaderMap::with_capacity(1);
     let kind = HeaderValue::from_static("application/grpc");
     response.headers_mut().insert(header::CONTENT_TYPE, kind);
     response

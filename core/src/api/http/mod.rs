@@ -7,4 +7,5 @@ mod probes;
 mod response;
 mod serve;
 
+pub(super) use response::dated;
 pub(super) use serve::serve;

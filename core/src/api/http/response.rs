@@ -6,6 +6,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
 use http_body_util::Full;
 use serde_json::Value;
+use time::OffsetDateTime;
 use tonic::body::Body;
 
 pub(super) fn text(code: StatusCode, body: impl Into<String>) -> Response<Body> {
@@ -33,6 +34,20 @@ pub(super) fn retry_after(wait: Duration) -> HeaderValue {
     u64::try_from(wait.as_millis().div_ceil(1000).max(1)).unwrap_or(u64::MAX).into()
 }
 
+/// Adds the header `Date`, which the server of HTTP/2 leaves out for the sake of gRPC.
+pub(in crate::api) fn dated(mut response: Response<Body>) -> Response<Body> {
+    if let Ok(date) = HeaderValue::try_from(date(OffsetDateTime::now_utc())) {
+        response.headers_mut().insert(header::DATE, date);
+    }
+    response
+}
+
+fn date(at: OffsetDateTime) -> String {
+    let (weekday, (year, month, day)) = (at.weekday(), at.to_calendar_date());
+    let (hour, minute, second) = at.to_hms();
+    format!("{weekday:.3}, {day:02} {month:.3} {year} {hour:02}:{minute:02}:{second:02} GMT")
+}
+
 fn respond(code: StatusCode, kind: &'static str, body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     *response.status_mut() = code;
@@ -40,4 +55,15 @@ fn respond(code: StatusCode, kind: &'static str, body: Body) -> Response<Body> {
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_date_has_the_form_of_http() {
+        let at = OffsetDateTime::from_unix_timestamp(1_000_000_000).unwrap();
+        assert_eq!(date(at), "Sun, 09 Sep 2001 01:46:40 GMT");
+    }
 }

@@ -175,12 +175,12 @@ fn put_prefix(out: &mut BytesMut, len: u32) {
     out.put_u32(len);
 }
 
-fn trailers(status: &Status) -> Polled {
-    let mut trailers = HeaderMap::with_capacity(2);
-    if status.code() == Code::Ok {
-        trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
-    } else if let Err(unsendable) = status.add_header(&mut trailers) {
-        return Poll::Ready(Some(Err(unsendable)));
+/// `error` is `None` for success: a `Status` would be an allocation for each call.
+fn trailers(error: Option<&Status>) -> Polled {
+    let mut trailers = HeaderMap::with_capacity(1);
+    match error.filter(|status| status.code() != Code::Ok) {
+        None => drop(trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"))),
+        Some(status) => status.add_header(&mut trailers)?,
     }
     Poll::Ready(Some(Ok(Frame::trailers(trailers))))
 }
@@ -205,13 +205,13 @@ impl Body for ResponseBody {
         if self.has_ended {
             return Poll::Ready(None);
         }
-        let ended = match ready!(self.parts.poll_frame(cx)) {
+        let error = match ready!(self.parts.poll_frame(cx)) {
             Some(Ok(part)) => return Poll::Ready(Some(Ok(Frame::data(part)))),
-            None => Status::ok(""),
-            Some(Err(status)) => status,
+            None => None,
+            Some(Err(status)) => Some(status),
         };
         self.has_ended = true;
-        trailers(&ended)
+        trailers(error.as_ref())
     }
 
     fn is_end_stream(&self) -> bool {
@@ -289,7 +289,7 @@ impl Body for StreamBody {
                 None if self.has_ended => return Poll::Ready(None),
                 None => {
                     let Some(status) = &self.end else { return Poll::Pending };
-                    let last = trailers(status);
+                    let last = trailers(Some(status));
                     self.has_ended = true;
                     return last;
                 }

@@ -35,8 +35,9 @@ pub struct Call {
     /// The RPC, the client's address (`connection`), the deadline, the trace, and the stages that
     /// the call has passed. The record lives until the last byte of the response is sent.
     pub record: Arc<CallRecord>,
-    /// gRPC's metadata are the headers; `:authority` is in the URI.
-    pub metadata: Parts,
+    /// gRPC's metadata are the headers; `:authority` is in the URI. Boxed, because a handler's
+    /// future has several copies of its call.
+    pub metadata: Box<Parts>,
     remote: Arc<Remote>,
     credentials: Mutex<Credentials>,
 }
@@ -59,7 +60,8 @@ impl Call {
         let (credentials, connection) = identify(context, &remote, headers)?;
         let trace = context.telemetry.traces.ids(headers, rpc.rpc);
         let record = Arc::new(CallRecord::new(rpc, connection, deadline(headers), trace));
-        Ok(Self { worker, record, metadata, remote, credentials: Mutex::new(credentials) })
+        let (metadata, credentials) = (Box::new(metadata), Mutex::new(credentials));
+        Ok(Self { worker, record, metadata, remote, credentials })
     }
 
     /// Checks the right that the table of RPCs names, unless it depends on the request.

@@ -1,6 +1,6 @@
 //! Requests of one worker that wait for the outcome of their proposal.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -19,7 +19,8 @@ pub struct Waiting<T, K> {
 #[derive(Debug)]
 struct Inner<T, K> {
     issued: u64,
-    pending: HashMap<u64, Pending<T, K>>,
+    /// Outcomes come in the order of their counters, so a tree touches less memory than a hash map.
+    pending: BTreeMap<u64, Pending<T, K>>,
 }
 
 #[derive(Debug)]
@@ -38,7 +39,7 @@ pub struct Ticket<T> {
 
 impl<T, K> Waiting<T, K> {
     pub fn new(thread: usize) -> Arc<Self> {
-        let inner = Inner { issued: 0, pending: HashMap::new() };
+        let inner = Inner { issued: 0, pending: BTreeMap::new() };
         Arc::new(Self { thread, inner: Mutex::new(inner) })
     }
 

@@ -408,7 +408,7 @@ core:
   # -- The size of the store at which core refuses writes; negative: no limit. Takes effect without a restart. (METASTORE_QUOTA_BACKEND_BYTES; `0`: 80 % of the volume)
   # @schema signed-size
   quotaBackendBytes: ""
-  # -- Memory for blocks of the store that were read. The memory limit of core should be at least 256 MiB more. (METASTORE_BLOCK_CACHE_BYTES; `64MiB`)
+  # -- Memory for blocks of the store that were read. Empty: it follows the data, up to a share of the memory limit of core. That limit should be at least 256 MiB more than a value here. (METASTORE_BLOCK_CACHE_BYTES)
   # @schema size
   blockCacheBytes: ""
   # -- Disk space that core reserves and frees when the disk is full, so that deletes still work; 0: none. (METASTORE_BALLAST_BYTES; `128MiB`)

@@ -9,6 +9,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::thread::disable_transparent_huge_pages;
 
 use crate::domain::Fault;
+use crate::store::engine::budget::{Budget, MEMORY_BESIDES};
 
 /// Below this limit of open files there is a warning: each client needs one.
 const OPEN_FILES_MIN: u64 = 8192;
@@ -22,10 +23,8 @@ const THREAD_FILES: u64 = 4;
 const CLIENTS_MIN: u64 = 64;
 const MORE_FILES: &str =
     "raise it to 65536 (LimitNOFILE= of systemd, ulimits of the container runtime)";
-/// The memory of core besides its cache: 112 MiB for rows and log that are not in files yet, 32 MiB
-/// for the queue to consensus, 96 MiB for requests that wait for it, 64 MiB for requests that
-/// arrive, as much for responses, and the program. They are seldom all in use.
-const MEMORY_BESIDES: u64 = 256 << 20;
+/// Without a memory limit, core sizes itself as if it had a quarter of the machine.
+const MACHINE_SHARE: u64 = 4;
 /// One processor, in thousandths.
 const ONE_CPU: u64 = 1000;
 /// If the median of synced writes is longer, the disk is too slow (etcd's advice for its log).
@@ -49,11 +48,17 @@ impl Limits {
         if let Err(error) = disable_transparent_huge_pages(true) {
             tracing::warn!(%error, "huge pages stay on, so core may need much more memory");
         }
-        let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-        Ok(Self {
-            open_files: raise_open_files(),
-            ..of_cgroup(&groups, Path::new("/sys/fs/cgroup"))
-        })
+        Ok(Self { open_files: raise_open_files(), ..of_own_cgroup() })
+    }
+
+    /// What the store may use within these limits, on a machine of this size.
+    fn budget(&self, settings: &Settings, machine_bytes: u64, processors: u64) -> Budget {
+        let memory = self.memory_bytes.unwrap_or(machine_bytes / MACHINE_SHARE).min(machine_bytes);
+        let Some(cache) = settings.store.block_cache_bytes else {
+            return Budget::of_process(memory, processors);
+        };
+        // The memtables must not grow into the memory that was given to the cache.
+        Budget::of_process(memory.saturating_sub(cache), processors).with_cache(cache)
     }
 
     /// A warning for each limit that is too low.
@@ -88,7 +93,8 @@ impl Limits {
     }
 
     fn little_memory(&self, settings: &Settings) -> Option<Finding> {
-        let needed = settings.store.block_cache_bytes.saturating_add(MEMORY_BESIDES);
+        let cache = self.budget(settings, u64::MAX, 1).cache_bytes_max;
+        let needed = cache.saturating_add(MEMORY_BESIDES);
         let limit = self.memory_bytes.filter(|limit| *limit < needed)?;
         let (limit, needed) = (limit >> 20, needed >> 20);
         let reason = format!(
@@ -107,12 +113,23 @@ impl Limits {
     }
 }
 
+/// What the store may use in this process.
+pub(super) fn store_budget(settings: &Settings) -> Budget {
+    // This count respects the cgroup's CPU quota.
+    let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    of_own_cgroup().budget(settings, machine_bytes(), processors as u64)
+}
+
+fn machine_bytes() -> u64 {
+    let system = rustix::system::sysinfo();
+    system.totalram.saturating_mul(system.mem_unit.into())
+}
+
 /// Refuses a cache that is larger than the memory of the machine. RocksDB maps a table for the
 /// whole cache at once, and aborts if the system refuses that.
 fn check_cache(settings: &Settings) -> Result<(), Fault> {
-    let system = rustix::system::sysinfo();
-    let memory = system.totalram.saturating_mul(system.mem_unit.into());
-    if settings.store.block_cache_bytes <= memory {
+    let memory = machine_bytes();
+    if settings.store.block_cache_bytes.is_none_or(|cache| cache <= memory) {
         return Ok(());
     }
     let reason = format!("this machine has only {}MiB of memory", memory >> 20);
@@ -138,6 +155,11 @@ fn raise_open_files() -> Option<u64> {
         Ok(()) => limit.maximum,
         Err(_) => limit.current,
     }
+}
+
+fn of_own_cgroup() -> Limits {
+    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    of_cgroup(&groups, Path::new("/sys/fs/cgroup"))
 }
 
 /// `groups` is `/proc/self/cgroup`, `root` where cgroups are mounted.
@@ -241,6 +263,20 @@ mod tests {
         }
         assert_eq!(enough.warnings(&settings("64MiB")), []);
         assert_eq!(Limits::default().warnings(&settings("64GiB")), [], "without limits");
+    }
+
+    #[test]
+    fn the_store_is_sized_by_the_limit_or_else_by_the_machine() {
+        let most_mib = |limit_mib: Option<u64>, cache| {
+            let memory_bytes = limit_mib.map(|mib| mib << 20);
+            let limits = Limits { memory_bytes, ..Limits::default() };
+            let budget = limits.budget(&settings(cache), 16 << 30, 8);
+            (budget.cache_bytes_max >> 20, budget.memtable_bytes_max >> 20)
+        };
+        assert_eq!(most_mib(Some(512), ""), (64, 48));
+        assert_eq!(most_mib(None, ""), (960, 192));
+        assert_eq!(most_mib(Some(1 << 20), ""), (4032, 192), "a limit beyond the machine");
+        assert_eq!(most_mib(Some(4096 + 256), "4GiB"), (4096, 48));
     }
 
     #[test]

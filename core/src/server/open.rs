@@ -7,6 +7,7 @@ use metastore_proto::config::{ListedMember, Settings};
 use rand::Rng;
 use sha2::{Digest, Sha256};
 
+use super::limits::store_budget;
 use crate::api::Identity as Ids;
 use crate::disk::ballast::Ballast;
 use crate::disk::faults::damaged;
@@ -243,8 +244,7 @@ fn create(
 
 /// Reads the applied entry and the cluster's members from the store in `state`.
 pub(super) fn peek(settings: &Settings, state: &Path) -> Result<(Applied, Vec<Member>), Fault> {
-    let cache = usize::try_from(settings.store.block_cache_bytes).unwrap_or(usize::MAX);
-    let engine = RocksEngine::open(state, false, cache)?;
+    let engine = RocksEngine::open_within(state, false, store_budget(settings))?;
     let recovered = Store::new(Arc::new(engine)).recover()?;
     Ok((recovered.applied, recovered.machine.membership.members.into_values().collect()))
 }
@@ -304,14 +304,13 @@ pub(super) fn open_parts(
     is_new: bool,
     ballast: &Arc<Ballast>,
 ) -> Result<(Store, FileLog), Fault> {
-    let cache = usize::try_from(settings.store.block_cache_bytes).unwrap_or(usize::MAX);
     for part in [directory.state(), directory.log()] {
         if !is_new && !part.is_dir() {
             let fault = damaged(format!("{}: this directory is missing", part.display()));
             return Err(if directory.log().is_dir() { fault.of_rows() } else { fault });
         }
     }
-    let engine = RocksEngine::open(&directory.state(), is_new, cache)?;
+    let engine = RocksEngine::open_within(&directory.state(), is_new, store_budget(settings))?;
     let log = if is_new {
         // See `FIRST_BASE`: the log does not begin with index 1.
         let base = LogPosition { index: FIRST_BASE.index, term: FIRST_BASE.term };

@@ -62,7 +62,7 @@ fn limits_and_times_of_core_are_those_of_the_table() {
     assert_eq!(raft.heartbeat_interval, Duration::from_millis(100));
     assert_eq!(raft.election_timeout, Duration::from_secs(1));
     assert_eq!(raft.snapshot_catchup_entries, 5000);
-    assert_eq!((store.quota_backend_bytes, store.block_cache_bytes), (0, 64 << 20));
+    assert_eq!((store.quota_backend_bytes, store.block_cache_bytes), (0, None));
     assert_eq!(store.ballast_bytes, 128 << 20);
     assert_eq!((limits.max_request_bytes, limits.max_txn_ops), (1_572_864, 128));
     assert_eq!(watch.progress_notify_interval, Duration::from_secs(600));

@@ -64,6 +64,9 @@ pub trait Engine: Send + Sync {
         Ok(())
     }
 
+    /// Sizes the engine's cache and its memory for new rows by the data that it has now.
+    fn fit_memory(&self) {}
+
     /// Bytes in files and in memory.
     fn physical_bytes(&self) -> u64;
 

@@ -1,5 +1,6 @@
 //! The storage engine: its interface, RocksDB for production, and memory for tests.
 
+pub mod budget;
 pub mod interface;
 pub mod leftovers;
 pub mod memory;

@@ -10,16 +10,18 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::properties::{
-    BACKGROUND_ERRORS, CUR_SIZE_ALL_MEM_TABLES, IS_WRITE_STOPPED, PropName, TOTAL_SST_FILES_SIZE,
+    BACKGROUND_ERRORS, CUR_SIZE_ALL_MEM_TABLES, ESTIMATE_LIVE_DATA_SIZE, IS_WRITE_STOPPED,
+    PropName, TOTAL_SST_FILES_SIZE,
 };
 use rocksdb::{
-    BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB,
-    DBAccess, DBRawIteratorWithThreadMode, FlushOptions, LiveFile, Options, ReadOptions, ReadTier,
+    BottommostLevelCompaction, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB, DBAccess,
+    DBRawIteratorWithThreadMode, FlushOptions, LiveFile, Options, ReadOptions, ReadTier,
     SnapshotWithThreadMode, WriteBatch, WriteOptions,
 };
 
+use super::budget::{Budget, DataBytes};
 use super::interface::{Cursor, Engine, Pinned, Reads, TableFile};
-use super::rocks_options::{Removals, of_column, of_database};
+use super::rocks_options::{Memory, Removals, of_column, of_database};
 use super::rocks_verify::{read_files, read_open};
 use crate::disk::faults::{damaged, disk_fault, newer};
 use crate::disk::volume::volume_bytes;
@@ -36,6 +38,8 @@ const DEFAULT_COLUMN: &str = "default";
 pub struct RocksEngine {
     db: DB,
     removals: Removals,
+    /// `None` if the database was opened for reading, with a cache of its own.
+    memory: Option<Memory>,
 }
 
 impl std::fmt::Debug for RocksEngine {
@@ -45,22 +49,30 @@ impl std::fmt::Debug for RocksEngine {
 }
 
 impl RocksEngine {
-    /// Opens the database at `path`, or creates it when the data directory is new.
+    /// As [`Self::open_within`], with a block cache of a fixed size.
     pub fn open(path: &Path, is_new: bool, cache_bytes: usize) -> Result<Self, Fault> {
-        let removals = Removals::default();
-        let cache = Cache::new_hyper_clock_cache(cache_bytes, 0);
+        Self::open_within(path, is_new, Budget::fixed(cache_bytes as u64))
+    }
+
+    /// Opens the database at `path`, or creates it when the data directory is new.
+    pub fn open_within(path: &Path, is_new: bool, budget: Budget) -> Result<Self, Fault> {
+        let (removals, memory) = (Removals::default(), Memory::new(budget));
         let columns = Column::ALL.iter();
         // The directory itself may not exist yet.
         let volume = path.parent().map_or(0, volume_bytes);
-        let columns = columns.map(|it| Ok((it.name(), of_column(*it, &cache, &removals, volume)?)));
+        let columns =
+            columns.map(|it| Ok((it.name(), of_column(*it, &memory, &removals, volume)?)));
         let columns: Result<Vec<_>, rocksdb::Error> = columns.collect();
-        let db = open_columns(path, is_new, columns.map_err(|error| fault(path, &error))?)?;
-        Ok(Self { db, removals })
+        let columns = columns.map_err(|error| fault(path, &error))?;
+        let db = open_columns(path, is_new, &memory, columns)?;
+        let engine = Self { db, removals, memory: Some(memory) };
+        engine.fit_memory();
+        Ok(engine)
     }
 
     /// The rows of a database that was opened for reading. It may lack columns that are not read.
     pub(crate) fn read_only(db: DB) -> Self {
-        Self { db, removals: Removals::default() }
+        Self { db, removals: Removals::default(), memory: None }
     }
 
     fn family(&self, column: Column) -> Result<&ColumnFamily, Fault> {
@@ -74,7 +86,8 @@ impl RocksEngine {
     fn rewrite(&self, column: Column, file: &TableFile) -> Result<(), Fault> {
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
-        options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
+        // `Force` would write a file twice: on its way to the last level, and again there.
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
         let (first, last) = (Some(&file.first), Some(&file.last));
         self.db.compact_range_cf_opt(self.family(column)?, first, last, &options);
         Ok(())
@@ -145,9 +158,10 @@ pub fn verify_closed(path: &Path) -> Result<(), Fault> {
 fn open_columns(
     path: &Path,
     is_new: bool,
+    memory: &Memory,
     known: Vec<(&'static str, Options)>,
 ) -> Result<DB, Fault> {
-    let options = of_database(is_new);
+    let options = of_database(is_new, memory);
     if !is_new {
         let found = DB::list_cf(&options, path).map_err(|error| fault(path, &error))?;
         let names: Vec<_> = known.iter().map(|(name, _)| *name).collect();
@@ -243,8 +257,12 @@ impl Engine for RocksEngine {
     fn drop_released_history(&self) -> Result<(), Fault> {
         self.flush()?;
         // One file at a time, so that other disk work can run in between.
-        for file in self.files(Column::History)? {
+        let mut left = self.files(Column::History)?;
+        while let Some(file) = left.pop() {
             self.rewrite(Column::History, &file)?;
+            // That has also replaced the files that overlap it: often all of them.
+            let live = self.files(Column::History)?;
+            left.retain(|file| live.contains(file));
         }
         Ok(())
     }
@@ -300,6 +318,15 @@ impl Engine for RocksEngine {
 
     fn verify(&self) -> Result<(), Fault> {
         read_open(&self.db).map_err(|error| fault(self.db.path(), &error))
+    }
+
+    fn fit_memory(&self) {
+        let (Some(memory), Ok(family)) = (&self.memory, self.family(Column::Latest)) else {
+            return;
+        };
+        let latest = self.db.property_int_value_cf(family, ESTIMATE_LIVE_DATA_SIZE);
+        let latest = latest.ok().flatten().unwrap_or_default();
+        memory.fit(DataBytes { latest, all: self.sum(TOTAL_SST_FILES_SIZE) });
     }
 
     fn physical_bytes(&self) -> u64 {

@@ -7,15 +7,17 @@ use bytes::Bytes;
 use metastore_proto::free_space::{keep_free_bytes, rewriting_bytes};
 use parking_lot::RwLock;
 use rocksdb::compaction_filter::Decision;
-use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, LogLevel, Options};
+use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, LogLevel, Options, WriteBufferManager};
 
+use super::budget::{Budget, DataBytes};
 use crate::store::codec;
 use crate::store::columns::Column;
 
 const MIB: usize = 1 << 20;
-/// Memory for rows that are not flushed, of all columns together. They are flushed when it is
-/// nearly full. A restart after a crash applies again what was in it.
-const MEMTABLE_BYTES: usize = 48 * MIB;
+/// RocksDB divides a cache into equal shards, by its size at creation. So a cache is created this
+/// many times smaller than it may become: while it is small, a shard must still hold the Bloom
+/// filter of a file. Its table is made for entries of 450 bytes, and has room for that growth.
+const CACHE_GROWTH: u64 = 16;
 /// Until a compaction is finished, the disk has its old files and its new ones. So it takes at most
 /// 8 files, which together fit into the space that core keeps free for it: 1 to 64 MiB each.
 const FILES_OF_COMPACTION: u64 = 8;
@@ -23,9 +25,12 @@ const FILES_OF_COMPACTION: u64 = 8;
 const COMPACTION_BYTES_MIN: u64 = 8 << 20;
 /// Four times the default of RocksDB: a scan looks up a quarter of the blocks.
 const BLOCK_BYTES: usize = 16 << 10;
-/// The part of a memtable for its Bloom filter, which tells that a key is not there without a
-/// search.
-const MEMTABLE_BLOOM: f64 = 0.02;
+/// The Bloom filter of a memtable, which tells that a key is not there without a search.
+const MEMTABLE_BLOOM_BYTES: f64 = MIB as f64;
+/// Removes the blocks of a deleted file from the cache, which would otherwise fill up with them.
+/// RocksDB gives up on a file when it expects less than 5 % of its blocks there. The crate has no
+/// function for this option.
+const UNCACHE_DELETED: &str = "uncache_aggressiveness=300";
 /// Lets a sorted read of many keys continue from the position of the last one. The crate has no
 /// function for this option.
 const SORTED_LOOKUPS: &str = "memtable_batch_lookup_optimization=true";
@@ -55,16 +60,55 @@ pub(super) struct Removals {
     pub values: Arc<RwLock<Vec<Bytes>>>,
 }
 
+/// The memory that all columns share.
+pub(super) struct Memory {
+    budget: Budget,
+    pub cache: Cache,
+    /// Flushes the memtables when they have nearly filled it.
+    pub memtables: WriteBufferManager,
+}
+
+impl Memory {
+    /// The memory of an empty store.
+    pub(super) fn new(budget: Budget) -> Self {
+        const ALLOW_STALL: bool = false;
+        let empty = DataBytes::default();
+        let created = budget.cache_bytes(empty).max(budget.cache_bytes_max / CACHE_GROWTH);
+        let memtable_bytes = size(budget.memtable_bytes(empty));
+        let memory = Self {
+            budget,
+            cache: Cache::new_hyper_clock_cache(size(created), 0),
+            memtables: WriteBufferManager::new_write_buffer_manager(memtable_bytes, ALLOW_STALL),
+        };
+        memory.fit(empty);
+        memory
+    }
+
+    /// Sets the sizes for this much data. A cache that is too large shrinks as blocks are added.
+    pub(super) fn fit(&self, data: DataBytes) {
+        // The clone is another handle of the same cache.
+        self.cache.clone().set_capacity(size(self.budget.cache_bytes(data)));
+        self.memtables.set_buffer_size(size(self.budget.memtable_bytes(data)));
+    }
+}
+
+fn size(bytes: u64) -> usize {
+    usize::try_from(bytes).unwrap_or(usize::MAX)
+}
+
 /// Options of the whole database.
-pub(super) fn of_database(is_new: bool) -> Options {
+pub(super) fn of_database(is_new: bool, memory: &Memory) -> Options {
     let mut options = Options::default();
     options.create_if_missing(is_new);
     options.create_missing_column_families(true);
     options.set_atomic_flush(true);
-    options.set_db_write_buffer_size(MEMTABLE_BYTES);
+    options.set_write_buffer_manager(&memory.memtables);
     options.set_paranoid_checks(true);
     options.set_bytes_per_sync(1 << 20);
+    // One flush and one compaction at a time: the volume keeps space free for only one. More
+    // threads share the work of that compaction.
     options.set_max_background_jobs(2);
+    options.set_max_subcompactions(u32::try_from(memory.budget.compaction_threads).unwrap_or(1));
     options.set_max_open_files(512);
     // The log file of RocksDB itself.
     options.set_log_level(LogLevel::Warn);
@@ -77,21 +121,22 @@ pub(super) fn of_database(is_new: bool) -> Options {
 /// Options of a column. `volume` is the size of the volume in bytes.
 pub(super) fn of_column(
     column: Column,
-    cache: &Cache,
+    memory: &Memory,
     removals: &Removals,
     volume: u64,
 ) -> Result<Options, rocksdb::Error> {
-    let mut options = Options::default();
+    let memtable_bytes = size(memory.budget.memtable_bytes_max);
+    let mut options = Options::default().get_options_from_string(UNCACHE_DELETED)?;
     if matches!(column, Column::Latest) {
         options = options.get_options_from_string(SORTED_LOOKUPS)?;
-        options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM);
+        options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_BYTES / memtable_bytes as f64);
         options.set_memtable_whole_key_filtering(true);
     }
     if matches!(column, Column::Events | Column::Births | Column::Values) {
         options = options.get_options_from_string(NEVER_REWRITTEN)?;
     }
     let mut table = BlockBasedOptions::default();
-    table.set_block_cache(cache);
+    table.set_block_cache(&memory.cache);
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
     table.set_format_version(5);
@@ -104,7 +149,7 @@ pub(super) fn of_column(
     }
     options.set_block_based_table_factory(&table);
     options.set_max_write_buffer_number(3);
-    options.set_write_buffer_size(MEMTABLE_BYTES);
+    options.set_write_buffer_size(memtable_bytes);
     let level_zero = match column {
         // A range scan reads every file of level 0.
         Column::Latest => 2,
@@ -126,7 +171,11 @@ pub(super) fn of_column(
         }
         _ => options.set_compression_per_level(&COMPRESSION),
     }
-    let removals = removals.clone();
+    filter_compactions(&mut options, column, removals.clone());
+    Ok(options)
+}
+
+fn filter_compactions(options: &mut Options, column: Column, removals: Removals) {
     match column {
         Column::History => {
             options.set_compaction_filter("released-history", move |_level, key, _row| {
@@ -143,7 +192,6 @@ pub(super) fn of_column(
         }
         _ => {}
     }
-    Ok(options)
 }
 
 fn decide(is_removed: bool) -> Decision {

@@ -17,7 +17,8 @@ fn a_program_with_one_column_more_keeps_the_data_and_this_one_refuses_that_colum
 
     let names = Column::ALL.iter().map(|column| column.name()).chain(["later"]);
     let columns = names.map(|name| (name, Options::default())).collect();
-    let newer = open_columns(dir.path(), false, columns).unwrap();
+    let memory = Memory::new(Budget::fixed(1 << 20));
+    let newer = open_columns(dir.path(), false, &memory, columns).unwrap();
     let of = |name: &str| newer.cf_handle(name).unwrap();
     assert_eq!(newer.get_cf(of("latest"), b"key").unwrap().as_deref(), Some(&b"row"[..]));
     newer.put_cf(of("later"), b"new", b"row").unwrap();
@@ -192,4 +193,56 @@ fn rows_come_from_the_end_within_their_bounds() {
     let mut cursor = engine.cursor_in(Order::Descending, Column::Latest, b"", None).unwrap();
     cursor.seek(b"cc").unwrap();
     assert_eq!(cursor.row().unwrap().0, b"c");
+}
+
+/// Writes `count` rows of 4 KiB that do not compress to a file of `latest`, and reads them.
+fn write_and_read(engine: &RocksEngine, count: u32) {
+    let (mut batch, mut row) = (Batch::default(), [0; 4096]);
+    StdRng::seed_from_u64(1).fill(&mut row[..]);
+    (0..count).for_each(|key| batch.put(Column::Latest, &[&key.to_be_bytes()], &[&row]));
+    engine.write(&batch).unwrap();
+    engine.flush().unwrap();
+    engine.fit_memory();
+    for key in 0..count {
+        assert!(engine.get(Column::Latest, &key.to_be_bytes()).unwrap().is_some());
+    }
+}
+
+fn cached_mib(engine: &RocksEngine) -> usize {
+    engine.memory.as_ref().unwrap().cache.get_usage() >> 20
+}
+
+#[test]
+fn blocks_of_replaced_files_leave_the_cache() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), true, 64 << 20).unwrap();
+    write_and_read(&engine, 1024);
+    assert_eq!(cached_mib(&engine), 4);
+    let [file] = &engine.files(Column::Latest).unwrap()[..] else { panic!("one flush, one file") };
+    engine.rewrite(Column::Latest, file).unwrap();
+    // RocksDB deletes the old file after the compaction has returned.
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(30);
+    while cached_mib(&engine) > 0 {
+        assert!(std::time::Instant::now() < deadline, "{} MiB stay", cached_mib(&engine));
+        std::thread::sleep(std::time::Duration::from_millis(10));
+    }
+}
+
+#[test]
+fn the_cache_grows_with_the_live_rows() {
+    let dir = tempfile::tempdir().unwrap();
+    let budget = Budget::of_process(64 << 30, 16);
+    let engine = RocksEngine::open_within(dir.path(), true, budget).unwrap();
+    let capacity_mib = |engine: &RocksEngine| {
+        let bytes = engine.db.property_int_value_cf(
+            engine.family(Column::Latest).unwrap(),
+            rocksdb::properties::BLOCK_CACHE_CAPACITY,
+        );
+        bytes.unwrap().unwrap() >> 20
+    };
+    assert_eq!(capacity_mib(&engine), 32);
+    write_and_read(&engine, 10 * 1024);
+    assert_eq!(capacity_mib(&engine), 40);
+    drop(engine);
+    assert_eq!(capacity_mib(&RocksEngine::open_within(dir.path(), false, budget).unwrap()), 40);
 }

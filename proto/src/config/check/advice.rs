@@ -182,7 +182,7 @@ fn short_progress_interval(fields: &Fields, settings: &Settings) -> Option<Warni
 }
 
 fn small_cache(fields: &Fields, settings: &Settings) -> Option<Warning> {
-    (settings.store.block_cache_bytes < BLOCK_CACHE_MIN).then(|| {
+    (settings.store.block_cache_bytes? < BLOCK_CACHE_MIN).then(|| {
         let reason = "too small for the indices of the store: most reads go to the disk";
         fields.block_cache_bytes.finding(reason, "write 8MiB or more")
     })

@@ -143,8 +143,8 @@ pub struct StoreSettings {
     pub disk_capacity_bytes: u64,
     /// Bytes; 0: [`DEFAULT_QUOTA`]; negative: no quota.
     pub quota_backend_bytes: i64,
-    /// At least 1: RocksDB aborts with a cache of 0.
-    pub block_cache_bytes: u64,
+    /// `None`: core chooses. At least 1: RocksDB aborts with a cache of 0.
+    pub block_cache_bytes: Option<u64>,
     /// 0: no ballast.
     pub ballast_bytes: u64,
 }
@@ -393,7 +393,10 @@ impl StoreSettings {
         Self {
             disk_capacity_bytes: capacity_bytes,
             quota_backend_bytes: fields.quota_backend_bytes.take(errors, parse::signed_bytes),
-            block_cache_bytes: fields.block_cache_bytes.take(errors, parse::bytes).max(1),
+            block_cache_bytes: fields
+                .block_cache_bytes
+                .take_optional(errors, parse::bytes)
+                .map(|bytes| bytes.max(1)),
             ballast_bytes: fields.ballast_bytes.take(errors, parse::bytes),
         }
     }

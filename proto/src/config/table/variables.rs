@@ -286,8 +286,9 @@ variables! {
     "The size of the store at which core refuses writes. 0: 80 % of the data volume; negative: no \
     limit."
 
-    block_cache_bytes "METASTORE_BLOCK_CACHE_BYTES" Core Bytes = "64MiB"
-    "The size of RocksDB's block cache."
+    block_cache_bytes "METASTORE_BLOCK_CACHE_BYTES" Core Bytes = ""
+    "The size of RocksDB's block cache. Empty: it follows the data, from 32MiB up to a share of the \
+    memory limit (64MiB of 512MiB, 960MiB of 4GiB)."
 
     ballast_bytes "METASTORE_BALLAST_BYTES" Core Bytes = "128MiB"
     "Disk space that core reserves and frees when the disk is full, so that deletes still work. \

@@ -15,8 +15,10 @@ use super::checker::{Checker, peak_mib};
 use super::plan::{Attack, Round, VOLUME_MIB, plan};
 use super::quiet::Quiet;
 
-/// The ballast of the default pod; the harness sets a smaller one.
-const SETTINGS: [(&str, &str); 1] = [("METASTORE_BALLAST_BYTES", "128MiB")];
+/// The ballast of the default pod, and its largest cache. The harness sets a smaller ballast, and
+/// no memory limit from which core could derive the cache.
+const SETTINGS: [(&str, &str); 2] =
+    [("METASTORE_BALLAST_BYTES", "128MiB"), ("METASTORE_BLOCK_CACHE_BYTES", "64MiB")];
 const SECONDS: u64 = 20;
 
 /// How long new rounds begin: `METASTORE_TESTS_SECONDS` (`make abuse`), or as usual.

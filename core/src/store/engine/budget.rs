@@ -1,0 +1,126 @@
+//! How much memory and how many threads RocksDB gets. Its memory follows the size of the data, up
+//! to a share of what the process may use.
+
+const MIB: u64 = 1 << 20;
+/// The block cache of a small store.
+const CACHE_BYTES_MIN: u64 = 32 * MIB;
+/// The most that the block cache takes in a small container.
+const CACHE_BYTES_USUAL: u64 = 64 * MIB;
+/// Memory for rows that are not flushed, of all columns together. With less, `latest` would be
+/// flushed and compacted more often, and a put would write more bytes.
+const MEMTABLE_BYTES_MIN: u64 = 48 * MIB;
+/// A restart after a crash applies again what was in the memtables.
+const MEMTABLE_BYTES_MAX: u64 = 192 * MIB;
+/// The memory of core besides its cache: 112 MiB for rows and log that are not in files yet, 32 MiB
+/// for the queue to consensus, 96 MiB for requests that wait for it, 64 MiB for requests that
+/// arrive, as much for responses, and the program. They are seldom all in use.
+pub const MEMORY_BESIDES: u64 = 256 * MIB;
+/// A compaction gets one thread for this many processors, and for this much memory.
+const THREAD_NEEDS: (u64, u64) = (4, 512 * MIB);
+const COMPACTION_THREADS_MAX: u64 = 4;
+
+/// The bounds of what one database may use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Budget {
+    cache_bytes_min: u64,
+    pub cache_bytes_max: u64,
+    pub memtable_bytes_max: u64,
+    /// Threads that share the work of one compaction.
+    pub compaction_threads: u64,
+}
+
+/// The size of the data in files.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct DataBytes {
+    /// The live rows of `latest`, which each put and each get reads.
+    pub latest: u64,
+    pub all: u64,
+}
+
+impl Budget {
+    /// A cache of exactly this size, and the least of everything else.
+    pub fn fixed(cache_bytes: u64) -> Self {
+        Self::of_process(0, 1).with_cache(cache_bytes)
+    }
+
+    /// For a process with this much memory and this many processors. Most of a large memory is left
+    /// to the page cache, which holds the files.
+    pub fn of_process(memory_bytes: u64, processors: u64) -> Self {
+        let spare = memory_bytes.saturating_sub(MEMORY_BESIDES);
+        let threads = (processors / THREAD_NEEDS.0).min(memory_bytes / THREAD_NEEDS.1);
+        Self {
+            cache_bytes_min: CACHE_BYTES_MIN,
+            cache_bytes_max: (spare / 4).max(CACHE_BYTES_USUAL),
+            memtable_bytes_max: (spare / 16).clamp(MEMTABLE_BYTES_MIN, MEMTABLE_BYTES_MAX),
+            compaction_threads: threads.clamp(1, COMPACTION_THREADS_MAX),
+        }
+    }
+
+    /// The same with a cache that does not follow the data.
+    pub fn with_cache(self, cache_bytes: u64) -> Self {
+        Self { cache_bytes_min: cache_bytes, cache_bytes_max: cache_bytes, ..self }
+    }
+
+    /// Space for the live rows, and for the indexes and the most used blocks of all other files.
+    pub(super) fn cache_bytes(&self, data: DataBytes) -> u64 {
+        let others = data.all.saturating_sub(data.latest);
+        (data.latest + others / 16).clamp(self.cache_bytes_min, self.cache_bytes_max)
+    }
+
+    /// Flushed rows are merged with those of `latest`. The larger that is, the more a large flush
+    /// saves.
+    pub(super) fn memtable_bytes(&self, data: DataBytes) -> u64 {
+        (data.latest / 8).clamp(MEMTABLE_BYTES_MIN, self.memtable_bytes_max)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GIB: u64 = 1 << 30;
+
+    /// The cache and the memtables in MiB, for a store of only live rows.
+    fn mib(budget: Budget, latest: u64) -> (u64, u64) {
+        let data = DataBytes { latest, all: latest };
+        (budget.cache_bytes(data) / MIB, budget.memtable_bytes(data) / MIB)
+    }
+
+    #[test]
+    fn a_small_store_is_small_in_any_container() {
+        for memory in [0, 512 * MIB, 64 * GIB, u64::MAX] {
+            assert_eq!(mib(Budget::of_process(memory, 64), 30 * MIB), (32, 48));
+        }
+    }
+
+    #[test]
+    fn a_large_store_grows_within_its_container() {
+        let large = |memory| mib(Budget::of_process(memory, 64), 100 * GIB);
+        assert_eq!(large(512 * MIB), (64, 48));
+        assert_eq!(large(GIB), (192, 48));
+        assert_eq!(large(4 * GIB), (960, 192));
+        assert_eq!(mib(Budget::of_process(4 * GIB, 64), 512 * MIB), (512, 64));
+    }
+
+    #[test]
+    fn history_and_large_values_get_a_sixteenth() {
+        let data = DataBytes { latest: 10 * MIB, all: GIB + 10 * MIB };
+        assert_eq!(Budget::of_process(4 * GIB, 2).cache_bytes(data), 74 * MIB);
+    }
+
+    #[test]
+    fn a_cache_that_was_set_has_that_size() {
+        let budget = Budget::of_process(4 * GIB, 2).with_cache(8 * MIB);
+        assert_eq!([0, 100 * GIB].map(|latest| mib(budget, latest).0), [8, 8]);
+    }
+
+    #[test]
+    fn more_threads_need_both_processors_and_memory() {
+        let threads =
+            |memory, processors| Budget::of_process(memory, processors).compaction_threads;
+        assert_eq!(threads(512 * MIB, 64), 1);
+        assert_eq!(threads(64 * GIB, 2), 1);
+        assert_eq!(threads(4 * GIB, 8), 2);
+        assert_eq!(threads(64 * GIB, 64), 4);
+    }
+}

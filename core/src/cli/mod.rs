@@ -11,6 +11,8 @@ pub(crate) mod settings;
 pub(crate) mod validate;
 
 mod admin_call;
+#[cfg(target_env = "gnu")]
+mod allocator;
 mod copying;
 mod log;
 mod old_glibc;

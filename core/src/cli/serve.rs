@@ -13,6 +13,8 @@ use crate::cli::{copying, log, settings};
 
 pub(crate) fn execute() -> ExitCode {
     copying::make_fast();
+    #[cfg(target_env = "gnu")]
+    crate::cli::allocator::tune();
     let Review { settings, mut errors, warnings } = settings::review(None);
     log::init(&settings);
     errors.extend(config::wrong_store(&settings));

@@ -17,6 +17,9 @@ use crate::domain::Fault;
 
 /// Bytes of entries in memory. Older entries are read from the disk.
 const CACHE_BYTES_MAX: usize = 8 << 20;
+/// Committed entries in memory, unless [`CachedLog::truncate`] is asked to keep more. Followers are
+/// seldom further behind, and a small entry takes several times its bytes.
+const COMMITTED_MIN: u64 = 5000;
 /// Bytes of entries for a read without a limit of its own. The library makes such a read before a
 /// campaign, when it looks for a change of members.
 const UNLIMITED_BYTES_MAX: u64 = 16 << 20;
@@ -38,6 +41,8 @@ pub(crate) struct CachedLog {
     /// The newest entries since the log was opened, without gaps, the newest one last.
     cache: VecDeque<Entry>,
     cache_bytes: usize,
+    /// How many committed entries stay in the cache.
+    committed_max: u64,
     /// Bytes that were read for other members since the iteration began.
     read_for_others: Cell<u64>,
     /// The first read that failed since the last [`Self::check_reads`].
@@ -83,6 +88,7 @@ impl CachedLog {
             terms,
             cache: VecDeque::new(),
             cache_bytes: 0,
+            committed_max: COMMITTED_MIN,
             read_for_others: Cell::new(0),
             read_fault: RefCell::new(None),
             behind: RefCell::default(),
@@ -95,6 +101,8 @@ impl CachedLog {
         entries: Vec<Entry>,
         changed: Option<&eraftpb::HardState>,
     ) -> Result<(), Fault> {
+        // By the commit before this write: entries that it commits are about to be applied.
+        self.drop_until(self.hard_state.commit.saturating_sub(self.committed_max));
         if let Some(state) = changed {
             let &eraftpb::HardState { term, vote, commit, .. } = state;
             self.hard_state = HardState { term, vote, commit };
@@ -120,11 +128,10 @@ impl CachedLog {
 
     /// Removes entries up to `index`. The newest `keep` of them stay, as far as they are in memory.
     pub(crate) fn truncate(&mut self, index: u64, keep: u64) -> Result<(), Fault> {
+        self.committed_max = keep.max(COMMITTED_MIN);
         let not_cached = self.cache.front().map_or(index, |first| first.index.saturating_sub(1));
         let index = index.saturating_sub(keep).max(not_cached.min(index));
-        while self.cache.front().is_some_and(|first| first.index <= index) {
-            self.drop_oldest();
-        }
+        self.drop_until(index);
         let gone = self.store.truncate(index)?;
         self.terms.truncate(gone);
         Ok(())
@@ -159,6 +166,12 @@ impl CachedLog {
             self.cache.push_back(entry);
         }
         while self.cache_bytes > CACHE_BYTES_MAX && self.cache.len() > 1 {
+            self.drop_oldest();
+        }
+    }
+
+    fn drop_until(&mut self, index: u64) {
+        while self.cache.front().is_some_and(|first| first.index <= index) {
             self.drop_oldest();
         }
     }
@@ -298,6 +311,26 @@ fn from_raft(entry: &Entry) -> LogEntry {
 mod tests {
     use super::*;
     use crate::raft::log::memory::MemoryLog;
+
+    #[test]
+    fn old_committed_entries_leave_the_memory_and_can_still_be_read() {
+        let (log, alone) = (MemoryLog::starting_at(1, 1), ConfState::from((vec![1], vec![])));
+        let mut log = CachedLog::open(Box::new(log), alone, &[], 1).unwrap();
+        let append = |log: &mut CachedLog, count, commit| {
+            let first = log.terms.last().index + 1;
+            let entry = |index| LogEntry { index, term: 1, kind: 0, data: "put".into() };
+            let state = eraftpb::HardState { term: 1, commit, ..Default::default() };
+            let entries = (first..first + count).map(entry).map(to_raft).collect();
+            log.append(entries, Some(&state)).unwrap();
+            log.cache.len()
+        };
+        assert_eq!(append(&mut log, 20_000, 10_001), 20_000, "none is applied yet");
+        assert_eq!(append(&mut log, 0, 20_001), 15_000);
+        log.truncate(1, 8000).unwrap();
+        assert_eq!(append(&mut log, 0, 20_001), 8000);
+        let all = log.entries(2, 20_002, None, GetEntriesContext::empty(false)).unwrap();
+        assert!(all.iter().map(|entry| entry.index).eq(2..20_002));
+    }
 
     #[test]
     fn a_member_that_was_away_gets_a_bounded_part_of_the_log_in_an_iteration() {

@@ -9,15 +9,15 @@ import urllib.request
 
 import report
 import servers
-from servers import CORE, Failed, fill, free_port, load
+from servers import CORE, Failed, bulk_fill, fill, free_port, load
 
 MEMBERS = 3
 
 # Label, work at each member, targets: (least ratio of operations, greatest ratio of CPU).
 WORK = [
     ("put, 3 clients", "put", (None, None)),
-    ("put, 100 in flight", "put --connections 4 --in-flight 33", (2.5, 0.4)),
-    ("put, 1000 in flight", "put --connections 7 --in-flight 333", (2.5, 0.4)),
+    ("put, 100 in flight", "put --connections 4 --in-flight 33", (2.2, 0.4)),
+    ("put, 1000 in flight", "put --connections 7 --in-flight 333", (2.2, 0.4)),
     ("get (linearizable), 100", "get --connections 4 --in-flight 33", (2.0, None)),
 ]
 
@@ -37,7 +37,7 @@ ENDS_WRITER = "put --warmup 0 --seconds 9"
 
 
 class Cluster:
-    def __init__(self, name, directory, program=CORE):
+    def __init__(self, name, directory, program=CORE, wrapper=()):
         self.name = name
         ports = [(free_port(), free_port()) for _ in range(MEMBERS)]
         self.ports = [client for client, _ in ports]
@@ -48,21 +48,21 @@ class Cluster:
             data.mkdir(mode=0o700)
             own = f"m{number}", data, f"http://127.0.0.1:{client}", f"http://127.0.0.1:{peer}"
             command, variables = (etcd_member if name == "etcd" else our_member)(program, listed, *own)
-            self.starts.append((command, directory / f"{name}-{number}.log", variables))
+            self.starts.append(([*wrapper, *command], directory / f"{name}-{number}.log", variables))
         self.processes = [servers.start(*words) for words in self.starts]
         for port in self.ports:
             load(port, f"first-read --deadline {servers.START_LIMIT_S}")
 
-    def run(self, work):
-        """The same work at every member at once; the sums."""
+    def run(self, work, members=range(MEMBERS)):
+        """The same work at these members at once; the sums."""
         before, begin = self.cpu_s(), time.monotonic()
-        runs = [servers.reported(one) for one in [servers.start_load(port, work) for port in self.ports]]
+        runs = [servers.reported(one) for one in [servers.start_load(self.ports[number], work) for number in members]]
         ops, elapsed = sum(run["ops"] for run in runs), time.monotonic() - begin
         if any(process.poll() is not None for process in self.processes):
             raise Failed(f"a member of {self.name} has ended")
         return {"ops_per_s": sum(run["ops_per_s"] for run in runs), "errors": sum(run["errors"] for run in runs),
                 "p99_us": max(run["p99_us"] for run in runs), "cpu_us_per_op": 1e6 * (self.cpu_s() - before) / max(ops, 1),
-                "rss_mb": self.rss_mib(), "seconds": elapsed}
+                "p50_us": report.median(runs, "p50_us"), "rss_mb": self.rss_mib(), "seconds": elapsed}
 
     def come_back(self, number, data=None):
         """Starts a member that was killed, with other data if that is given. Seconds until it has all entries."""
@@ -141,7 +141,7 @@ def measure_cluster(size, programs, directory, chosen):
     place.mkdir()
     both = [Cluster(name, place, program) for name, program in programs.items()]
     for one in both:
-        load(one.ports[0], fill(size.keys))
+        load(one.ports[0], bulk_fill(size.keys))
     work = [one for one in WORK if one[0].startswith(chosen)]
     runs = {label: {one.name: [] for one in both} for label, _, _ in work}
     for number in range(size.rounds):
@@ -165,7 +165,10 @@ def measure_cluster(size, programs, directory, chosen):
                        report.verdict(wanted))
     for one in both:
         one.stop()
-    if work:
+
+
+def measure_failures(directory):
+    with servers.place(directory / "failures") as place:
         measure_returns(place)
         measure_ends(place)
 

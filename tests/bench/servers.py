@@ -1,4 +1,5 @@
 """The servers that are measured, and the load generator: started on loopback with data of their own, ended by pid."""
+import contextlib
 import json
 import os
 import pathlib
@@ -39,6 +40,29 @@ def say(text):
 
 def fill(keys, total=None, more=""):
     return f"fill --connections 10 --in-flight 500 --keys {keys} --total {total or keys} --deadline 280 {more}"
+
+
+def bulk_fill(keys, value_bytes=256, more=""):
+    """`fill` by transactions, within etcd's limits of 128 operations and 1.5 MiB."""
+    batch = min(125, keys, 1_000_000 // value_bytes)
+    return fill(keys, more=f"--connections 2 --in-flight 8 --batch {batch} --value-bytes {value_bytes} {more}")
+
+
+@contextlib.contextmanager
+def place(directory):
+    """A directory that is removed when its measurement has succeeded; `run` removes the others."""
+    directory.mkdir()
+    yield directory
+    shutil.rmtree(directory)
+
+
+def in_turns(rounds, both, work):
+    """The reports of each server by its name. `work` is a load to measure, or a function of the server."""
+    runs = {server.name: [] for server in both}
+    for number in range(rounds):
+        for server in both if number % 2 == 0 else reversed(both):
+            runs[server.name].append(work(server) if callable(work) else server.measure(work))
+    return runs
 
 
 def fresh(directory, programs):
@@ -96,8 +120,8 @@ def load(port, work, pid=None):
     if done.returncode != 0:
         raise Failed(f"{' '.join(words[1:])}: {done.stderr.strip()}")
     outcome = json.loads(done.stdout)
-    if work.startswith("fill ") and outcome["errors"]:
-        raise Failed(f"{outcome['errors']} keys were not written: {outcome['first_error']}")
+    if work.startswith(("fill ", "drain ")) and outcome["errors"]:
+        raise Failed(f"{outcome['errors']} writes have failed: {outcome['first_error']}")
     return outcome
 
 
@@ -116,8 +140,9 @@ def reported(process):
 
 
 class Server:
-    def __init__(self, name, directory, program=CORE, variables=None, certificates=None):
-        """`certificates`: a directory with ca.crt, server.crt and server.key, for TLS towards clients."""
+    def __init__(self, name, directory, program=CORE, variables=None, certificates=None, wrapper=()):
+        """`certificates`: a directory with ca.crt, server.crt and server.key, for TLS towards clients. `wrapper`: words before the command."""
+        self.wrapper = wrapper
         self.name, self.program, self.variables = name, program, variables or {}
         self.data, self.log = directory / name, directory / f"{name}.log"
         self.data.mkdir(mode=0o700)
@@ -139,11 +164,11 @@ class Server:
             tls_variables = {"METASTORE_CERT_FILE": cert, "METASTORE_KEY_FILE": key}
         begin = time.monotonic()
         if self.name == "etcd":
-            self.process = start([self.program, "--data-dir", self.data, "--listen-client-urls", client, "--advertise-client-urls", client,
+            self.process = start([*self.wrapper, self.program, "--data-dir", self.data, "--listen-client-urls", client, "--advertise-client-urls", client,
                                   "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", f"default={peer}",
                                   "--quota-backend-bytes", 8 << 30, "--log-level", "error", *tls_flags], self.log)
         else:
-            self.process = start([self.program], self.log, {"METASTORE_DATA_DIR": str(self.data), "METASTORE_LISTEN_CLIENT_URLS": client,
+            self.process = start([*self.wrapper, self.program], self.log, {"METASTORE_DATA_DIR": str(self.data), "METASTORE_LISTEN_CLIENT_URLS": client,
                                                     "METASTORE_INITIAL_ADVERTISE_PEER_URLS": peer, "METASTORE_LOG_LEVEL": "error",
                                                     **tls_variables, **self.variables})
         try:

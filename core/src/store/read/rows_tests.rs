@@ -262,7 +262,7 @@ fn a_read_at_an_older_revision_does_not_pass_each_version_of_a_key() {
             };
             Rows::new(&reads).scan_at(order, &all, at, Detail::Whole, visit).unwrap();
             assert_eq!(seen, [revision; 2]);
-            assert!(reads.rows.get() < 60, "{} rows were read", reads.rows.get());
+            assert!(reads.rows.get() < 120, "{} rows were read", reads.rows.get());
         }
     }
 }

@@ -33,7 +33,8 @@ impl<'r> Live<'r> {
         };
         let revision = StateRow::read(reads)?.revision;
         let (range, rest) = (range.clone(), Some(range.clone()));
-        let mut pieces = Pieces { reads, gaps, revision, order, range, piece: None, rest };
+        let (piece, lowest) = (None, None);
+        let mut pieces = Pieces { reads, gaps, revision, order, range, piece, lowest, rest };
         pieces.find_row()?;
         Ok(Box::new(pieces))
     }
@@ -55,6 +56,8 @@ struct Pieces<'r> {
     order: Order,
     range: KeyRange,
     piece: Option<Box<dyn Cursor + 'r>>,
+    /// In descending order, the last key of `piece`.
+    lowest: Option<Vec<u8>>,
     /// The part of `range` that comes after `piece` and its gap.
     rest: Option<KeyRange>,
 }
@@ -74,8 +77,23 @@ impl Pieces<'_> {
                 }
             };
             self.rest = rest;
-            self.piece = piece.map(|piece| open(self.reads, self.order, &piece)).transpose()?;
+            self.piece = None;
+            if let Some(piece) = piece {
+                self.begin(&piece)?;
+            }
         }
+        Ok(())
+    }
+
+    /// Backwards, RocksDB passes all rows under a range tombstone before it checks its bound. So a
+    /// descending piece must not step beyond its lowest key, which a forward cursor finds.
+    fn begin(&mut self, piece: &KeyRange) -> Result<(), Fault> {
+        if self.order == Order::Descending {
+            let forward = open(self.reads, Order::Ascending, piece)?;
+            let Some((lowest, _)) = forward.row() else { return Ok(()) };
+            self.lowest = Some(lowest.to_vec());
+        }
+        self.piece = Some(open(self.reads, self.order, piece)?);
         Ok(())
     }
 }
@@ -97,7 +115,9 @@ impl Cursor for Pieces<'_> {
     }
 
     fn advance(&mut self) -> Result<(), Fault> {
-        if let Some(piece) = &mut self.piece {
+        if self.row().map(|(key, _)| key) == self.lowest.as_deref() {
+            self.piece = None;
+        } else if let Some(piece) = &mut self.piece {
             piece.advance()?;
         }
         self.find_row()

@@ -199,7 +199,8 @@ impl Tables {
     }
 
     /// What a role counts, once for itself and once for each holder. A user may have the role
-    /// `root` although that does not exist. All releases must count alike: the sum decides an entry.
+    /// `root` although that does not exist. All releases must count alike: the sum can refuse
+    /// an entry.
     fn role_bytes(&self, name: &str) -> usize {
         let of_permission = |Permission { range, .. }: &Permission| {
             ENTRY_BYTES + range.start().len() + range.end().map_or(0, |end| end.len())

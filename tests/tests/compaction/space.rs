@@ -120,6 +120,29 @@ fn history_is_written_again_only_when_half_of_it_goes() {
 }
 
 #[test]
+fn the_rows_of_each_file_are_known_after_a_restart() {
+    let directory = tempfile::tempdir().unwrap();
+    let open = |is_new| {
+        Store::new(Arc::new(RocksEngine::open(directory.path(), is_new, 1 << 20).unwrap()))
+    };
+    let (store, values) = (open(true), Values::of(VALUE_BYTES / 2));
+    // More files than RocksDB looks at. Half of each value compresses away.
+    for file in 0..30 {
+        let mut batch = Batch::default();
+        for number in file * 60..(file + 1) * 60 {
+            let value = [&values.get(number)[..], &[0; VALUE_BYTES / 2]];
+            batch.put(Column::Values, &[&at(i64::try_from(number).unwrap())], &value);
+        }
+        store.engine().write(&batch).unwrap();
+        store.engine().flush().unwrap();
+    }
+    drop(store);
+    let files = open(false).engine().files(Column::Values).unwrap();
+    let rows: Vec<_> = files.iter().map(|file| file.rows).collect();
+    assert!(rows.len() == 30 && rows.iter().all(|rows| (50..=70).contains(rows)), "{rows:?}");
+}
+
+#[test]
 fn garbage_is_scanned_again_only_after_enough_was_compacted() {
     let engine = Arc::new(MemoryEngine::default());
     let store = Store::new(Arc::clone(&engine) as _);

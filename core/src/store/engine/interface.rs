@@ -94,6 +94,7 @@ pub struct TableFile {
     pub first: Bytes,
     /// The highest key.
     pub last: Bytes,
+    /// May be an estimate.
     pub rows: u64,
 }
 

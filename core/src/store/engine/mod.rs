@@ -6,6 +6,7 @@ pub mod leftovers;
 pub mod memory;
 pub mod rocks;
 mod rocks_options;
+mod rocks_rows;
 mod rocks_verify;
 
 pub use interface::{Cursor, Engine, Reads, TableFile};

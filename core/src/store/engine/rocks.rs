@@ -15,13 +15,14 @@ use rocksdb::properties::{
 };
 use rocksdb::{
     BottommostLevelCompaction, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB, DBAccess,
-    DBRawIteratorWithThreadMode, FlushOptions, LiveFile, Options, ReadOptions, ReadTier,
+    DBRawIteratorWithThreadMode, FlushOptions, Options, ReadOptions, ReadTier,
     SnapshotWithThreadMode, WriteBatch, WriteOptions,
 };
 
 use super::budget::{Budget, DataBytes};
 use super::interface::{Cursor, Engine, Pinned, Reads, TableFile};
 use super::rocks_options::{Memory, Removals, of_column, of_database};
+use super::rocks_rows::FileRows;
 use super::rocks_verify::{read_files, read_open};
 use crate::disk::faults::{damaged, disk_fault, newer};
 use crate::disk::volume::volume_bytes;
@@ -38,6 +39,7 @@ const DEFAULT_COLUMN: &str = "default";
 pub struct RocksEngine {
     db: DB,
     removals: Removals,
+    file_rows: FileRows,
     /// `None` if the database was opened for reading, with a cache of its own.
     memory: Option<Memory>,
 }
@@ -65,14 +67,14 @@ impl RocksEngine {
         let columns: Result<Vec<_>, rocksdb::Error> = columns.collect();
         let columns = columns.map_err(|error| fault(path, &error))?;
         let db = open_columns(path, is_new, &memory, columns)?;
-        let engine = Self { db, removals, memory: Some(memory) };
+        let engine = Self { db, removals, file_rows: FileRows::default(), memory: Some(memory) };
         engine.fit_memory();
         Ok(engine)
     }
 
     /// The rows of a database that was opened for reading. It may lack columns that are not read.
     pub(crate) fn read_only(db: DB) -> Self {
-        Self { db, removals: Removals::default(), memory: None }
+        Self { db, removals: Removals::default(), file_rows: FileRows::default(), memory: None }
     }
 
     fn family(&self, column: Column) -> Result<&ColumnFamily, Fault> {
@@ -281,11 +283,15 @@ impl Engine for RocksEngine {
     fn files(&self, column: Column) -> Result<Vec<TableFile>, Fault> {
         let files = self.db.live_files().map_err(|error| self.fault(&error))?;
         let files = files.into_iter().filter(|file| file.column_family_name == column.name());
-        let file = |file: LiveFile| {
-            let (first, last) = (file.start_key?.into(), file.end_key?.into());
-            Some(TableFile { first, last, rows: file.num_entries })
-        };
-        Ok(files.filter_map(file).collect())
+        let mut found = Vec::new();
+        for file in files {
+            let rows = self.file_rows.of(&self.db, self.family(column)?, &file);
+            let rows = rows.map_err(|error| self.fault(&error))?;
+            if let (Some(first), Some(last)) = (file.start_key, file.end_key) {
+                found.push(TableFile { first: first.into(), last: last.into(), rows });
+            }
+        }
+        Ok(found)
     }
 
     fn drop_rows(&self, column: Column, file: &TableFile, keys: Vec<Bytes>) -> Result<bool, Fault> {

@@ -34,6 +34,9 @@ pub const PASS: Pass = Pass { events: 1000, bytes: 4 << 20, revision_bytes: 16 <
 /// time for the streams then stays below its time for the events.
 const STREAMS_PER_EVENT: usize = 4;
 
+/// To look up the versions of an event takes about as long as to skip 16 events.
+const LOOKUP_WEIGHT: usize = 16;
+
 /// Events for watchers with the same range and filters.
 #[derive(Debug)]
 pub struct Delivery<'e> {
@@ -67,7 +70,7 @@ pub struct CaughtUp {
     /// them.
     pub compacted: Vec<(WatcherId, i64)>,
     /// The number of events that were read, and that no watcher needed.
-    pub skipped: usize,
+    skipped: usize,
     /// Whether another pass may find something at once.
     pub again: bool,
 }
@@ -417,6 +420,11 @@ impl WatchHub {
 }
 
 impl CaughtUp {
+    /// About the part of the pass, from 0 to 1, that went into events that no watcher needed.
+    pub fn skipping_share(&self) -> f64 {
+        self.skipped as f64 / (self.skipped + LOOKUP_WEIGHT * self.events.len()).max(1) as f64
+    }
+
     /// The events that were read, for each watcher that wants some.
     pub fn deliveries(&self) -> impl Iterator<Item = Delivery<'_>> {
         self.shares.iter().flat_map(move |share| {

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use crate::domain::watch::StreamId;
 
-/// The pause for each event that the scan has skipped: about eight times the time to skip it.
-const PAUSE_PER_EVENT: Duration = Duration::from_micros(2);
+/// The pause is eight times the time that the scan took for events that no watcher needed.
+const PAUSE_FACTOR: u32 = 8;
 /// A shorter pause is left out: timers count in milliseconds.
 const PAUSE_MIN: Duration = Duration::from_micros(200);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -24,8 +24,8 @@ const QUIET_PAUSE_MAX: Duration = Duration::from_millis(10);
 pub(super) struct Pacing {
     /// Streams on which a watcher has resumed during the scan, or during the pause after it.
     late: HashSet<StreamId>,
-    /// Events that the scan has read and no watcher needed.
-    skipped: u32,
+    /// The time that the scan has taken for events that no watcher needed.
+    skipping: Duration,
     /// The end of the pause.
     until: Option<Instant>,
 }
@@ -57,12 +57,12 @@ impl Pacing {
         }
     }
 
-    pub(super) fn after_pass(&mut self, skipped: usize, is_scanning: bool, now: Instant) {
-        self.skipped = self.skipped.saturating_add(skipped.try_into().unwrap_or(u32::MAX));
+    pub(super) fn after_pass(&mut self, skipping: Duration, is_scanning: bool, now: Instant) {
+        self.skipping += skipping;
         if is_scanning {
             return;
         }
-        let pause = PAUSE_PER_EVENT * std::mem::take(&mut self.skipped);
+        let pause = PAUSE_FACTOR * std::mem::take(&mut self.skipping);
         if self.until.is_some() {
             return;
         }
@@ -82,20 +82,21 @@ mod tests {
     #[test]
     fn only_streams_that_resume_during_a_scan_or_its_pause_wait() {
         let (mut pacing, now) = (Pacing::default(), Instant::now());
+        let ms = Duration::from_millis;
         let held = |pacing: &Pacing| [0, 1, 2].map(|stream| pacing.holds(StreamId(stream)));
         pacing.resumed(StreamId(0), false);
-        pacing.after_pass(1_000_000, false, now);
+        pacing.after_pass(ms(500), false, now);
         assert_eq!((pacing.until(), held(&pacing)), (Some(now + QUIET_PAUSE_MAX), [false; 3]));
         pacing.before_pass(now + QUIET_PAUSE_MAX);
 
-        pacing.after_pass(1000, true, now);
+        pacing.after_pass(ms(10), true, now);
         pacing.resumed(StreamId(1), true);
         assert_eq!(held(&pacing), [false; 3]);
-        pacing.after_pass(1000, false, now);
+        pacing.after_pass(ms(10), false, now);
         pacing.resumed(StreamId(2), false);
-        pacing.before_pass(now + PAUSE_PER_EVENT * 1999);
+        pacing.before_pass(now + ms(159));
         assert_eq!(held(&pacing), [false, true, true]);
-        pacing.before_pass(now + PAUSE_PER_EVENT * 2000);
+        pacing.before_pass(now + ms(160));
         assert_eq!(held(&pacing), [false; 3]);
     }
 }

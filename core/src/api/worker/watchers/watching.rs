@@ -268,8 +268,10 @@ impl Inner {
         let Self { context, hub, outboxes, pacing, .. } = self;
         let has_space = |stream| outboxes.get(&stream).is_some_and(|(it, _)| it.has_space());
         let ready = |stream| has_space(stream) && !pacing.holds(stream);
+        let began = Instant::now();
         let caught = hub.catch_up(&context.replica.reader, &ready)?;
-        pacing.after_pass(caught.skipped, hub.is_scanning(), Instant::now());
+        let skipping = began.elapsed().mul_f64(caught.skipping_share());
+        pacing.after_pass(skipping, hub.is_scanning(), Instant::now());
         for (id, compacted) in &caught.compacted {
             if let Some(owner) = self.remove(*id) {
                 owner.outbox.push(compacted_notice(&self.context, owner.watch_id, *compacted));

@@ -83,7 +83,7 @@ pub struct NotAppended;
 /// Consensus of one member.
 pub struct Driver {
     pub(super) node: RawNode<CachedLog>,
-    unsynced: Unsynced,
+    pub(super) unsynced: Unsynced,
     pub(super) election_ticks: usize,
     /// Ticks since the start.
     pub(super) ticks: usize,
@@ -274,46 +274,6 @@ impl Driver {
             self.node.on_persist_ready(number);
         }
         Ok(Some(iteration))
-    }
-
-    /// Starts to sync what was appended, in the background. Does nothing while a sync is under way.
-    pub fn start_sync(&mut self) -> Result<(), Fault> {
-        if self.unsynced.start() { self.node.mut_store().store.start_sync() } else { Ok(()) }
-    }
-
-    /// Whether something was appended that is not known to be durable.
-    pub fn is_syncing(&self) -> bool {
-        !self.unsynced.is_empty()
-    }
-
-    /// The second half of an iteration: takes the result of the sync. `None`: nothing has become
-    /// durable. Otherwise the microseconds that the sync took; the next iteration returns what is
-    /// committed by it.
-    ///
-    /// With `wait` it returns when all is durable. Then it calls `syncing(true)` before the sync
-    /// and `syncing(false)` after it, so that the caller can publish what the thread waits for.
-    pub fn finish(
-        &mut self,
-        wait: bool,
-        syncing: &mut dyn FnMut(bool),
-    ) -> Result<Option<u64>, Fault> {
-        let store = &mut self.node.mut_store().store;
-        let is_done = if wait && !self.unsynced.is_empty() {
-            self.unsynced.cover_all();
-            syncing(true);
-            store.sync()?;
-            syncing(false);
-            true
-        } else {
-            self.unsynced.is_under_way() && store.is_synced()?
-        };
-        if !is_done {
-            return Ok(None);
-        }
-        let took_us = store.last_sync_us();
-        let number = self.unsynced.synced();
-        self.node.on_persist_ready(number);
-        Ok(Some(took_us))
     }
 
     /// Makes it durable that the entries up to `index` are committed, and waits for the disk. To be

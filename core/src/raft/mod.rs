@@ -13,10 +13,10 @@
 //!    for other members, and the entries that are committed by now. [`Driver::start_sync`] begins
 //!    to sync the log.
 //! 3. Send the messages, and apply the committed entries. The disks of all members sync meanwhile.
-//! 4. [`Driver::finish`] takes the result of the sync. A member that is alone waits for it: nothing
-//!    can be committed before. With other members nothing waits; a later iteration takes the
-//!    result.
-//! 5. [`Driver::applied_to`] names the newest entry whose changes are written to the store.
+//! 4. [`Driver::finish`] takes the results of the syncs that have ended. It need not wait: a later
+//!    iteration takes the others.
+//! 5. [`Driver::applied_to`] names the newest entry whose changes are written to the store. It may
+//!    be from an earlier iteration.
 //!
 //! # What is promised
 //!
@@ -55,6 +55,7 @@ pub mod payload;
 mod proposal;
 mod slog_bridge;
 mod status;
+mod syncs;
 mod unsynced;
 pub mod wire;
 

@@ -15,8 +15,8 @@ pub(super) struct Unsynced {
     appended: u64,
     /// The newest iteration with a new term or vote.
     voted: u64,
-    /// The newest iteration that the sync under way makes durable; `None`: no sync is under way.
-    covered: Option<u64>,
+    /// For each sync under way, the oldest first: the newest iteration that it makes durable.
+    covered: VecDeque<u64>,
     synced: u64,
     /// Messages, each with the iteration that must be durable before it leaves.
     held: VecDeque<(u64, Addressed)>,
@@ -59,28 +59,26 @@ impl Unsynced {
         self.held.drain(..ready).map(|(_, message)| message).collect()
     }
 
-    /// Returns whether a sync is to start: there is something to sync, and none is under way.
-    pub(super) fn start(&mut self) -> bool {
-        let starts = self.covered.is_none() && !self.is_empty();
-        if starts {
-            self.covered = Some(self.appended);
-        }
-        starts
+    /// Whether something was appended that no sync covers.
+    pub(super) fn needs_sync(&self) -> bool {
+        self.appended > self.covered.back().copied().unwrap_or(self.synced)
     }
 
-    pub(super) fn is_under_way(&self) -> bool {
-        self.covered.is_some()
-    }
-
-    /// Records that a blocking sync begins, which covers everything that was appended.
+    /// Records that a sync begins, which covers everything that was appended.
     pub(super) fn cover_all(&mut self) {
-        self.covered = Some(self.appended);
+        self.covered.push_back(self.appended);
     }
 
-    /// The sync has ended. Returns the newest iteration that is durable.
-    pub(super) fn synced(&mut self) -> u64 {
-        self.synced = self.covered.take().unwrap_or(self.synced);
-        self.synced
+    pub(super) fn under_way(&self) -> usize {
+        self.covered.len()
+    }
+
+    /// All syncs but the newest `under_way` have ended. Returns the newest iteration that has
+    /// become durable by that.
+    pub(super) fn synced(&mut self, under_way: usize) -> Option<u64> {
+        let ended = self.covered.len().saturating_sub(under_way);
+        self.synced = self.covered.drain(..ended).next_back()?;
+        Some(self.synced)
     }
 }
 

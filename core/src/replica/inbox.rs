@@ -72,6 +72,8 @@ struct Queue {
     packet_bytes: u64,
     closed: bool,
     is_consumer_waiting: bool,
+    /// The consumer could do nothing with a proposal before it wakes for another reason.
+    are_proposals_early: bool,
     /// [`Inbox::wake`] was called since the last [`Inbox::take`].
     is_woken: bool,
 }
@@ -112,13 +114,16 @@ impl Inbox {
             | Input::Transfer { .. }
             | Input::Unreachable { .. } => {}
         }
+        let is_early = queue.are_proposals_early && matches!(input, Input::Propose(_));
         queue.inputs.push(input);
-        Ok(queue.is_consumer_waiting)
+        Ok(queue.is_consumer_waiting && !is_early)
     }
 
-    /// Takes all inputs. If there are none, waits for one, at most for `timeout`.
-    pub fn take(&self, into: &mut Vec<Input>, timeout: Duration) {
+    /// Takes all inputs. If there are none, waits for one, at most for `timeout`. A proposal ends
+    /// the wait only with `takes_proposals`.
+    pub fn take(&self, into: &mut Vec<Input>, timeout: Duration, takes_proposals: bool) {
         let mut queue = self.queue.lock();
+        queue.are_proposals_early = !takes_proposals;
         let is_woken = std::mem::take(&mut queue.is_woken);
         if queue.inputs.is_empty() && !queue.closed && !is_woken && !timeout.is_zero() {
             queue.is_consumer_waiting = true;
@@ -138,6 +143,9 @@ impl Inbox {
     pub fn wake(&self) {
         let mut queue = self.queue.lock();
         if std::mem::take(&mut queue.is_consumer_waiting) {
+            // Unlocks first. Otherwise the lock may be handed to the consumer before that runs, and
+            // the next producer spins.
+            drop(queue);
             self.arrived.notify_one();
         } else {
             queue.is_woken = true;

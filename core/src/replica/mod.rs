@@ -1,6 +1,6 @@
 //! One member's replicated state machine: proposals and reads go in, outcomes and events come out.
 //!
-//! The thread `consensus` (`server/consensus.rs`) or the simulator steps a [`Replica`]. Nothing
+//! The thread `consensus` (`server/consensus/`) or the simulator steps a [`Replica`]. Nothing
 //! here waits for the network. Other threads submit work through the [`Inbox`], read keys through a
 //! [`Reader`], and read the member's state from [`MemberStatus`].
 //!
@@ -38,6 +38,7 @@ pub use space::transfer_cost::TransferCost;
 pub use status::delays::Late;
 pub use status::reservations::{Level, Measured, SpaceReservations};
 pub use status::{MemberStatus, Operation, Phase, Unfit};
+pub use step::job::Job;
 pub use step::replica::Replica;
 pub use timing::replication_times::Replicated;
 pub use timing::write_times::WriteTimes;

@@ -5,8 +5,9 @@
 //! | main | `run.rs`, `net/listener.rs` | starts and stops the others, accepts client connections, samples their rates, waits for signals |
 //! | `serve-N` | `net/serving.rs` | serves the connections of gRPC and of the JSON gateway that it was given |
 //! | `http` | `net/serving.rs` | serves probes, metrics and other plain HTTP |
-//! | `consensus` | `consensus.rs`, `events.rs` | steps the replica: appends to the log, syncs it, applies, returns outcomes; logs changes of leader and members |
-//! | `log-sync` | `raft/log/files/syncer.rs` | syncs the log while `consensus` applies; a single member waits for each sync |
+//! | `consensus` | `consensus/thread.rs`, `events.rs` | steps the replica: appends to the log, applies small groups, returns outcomes; logs changes of leader and members |
+//! | `apply` | `consensus/apply.rs` | applies large groups, and entries that may delete many keys |
+//! | `log-sync` | `raft/log/files/syncer.rs` | syncs the log; four threads, of which a fast disk uses one |
 //! | `log-retire` | `raft/log/files/retirer.rs` | removes old files of the log |
 //! | `admin` | `admin.rs` | serves the admin socket, also while the store is being opened |
 //! | `peers` | `peers.rs` | serves the port for other members, and keeps a connection to each |
@@ -41,7 +42,7 @@
 //! | measures how fast the disk syncs | `disk/write_probe.rs` | 74 |
 //! | installs a complete snapshot; opens the store and the log, or creates them for a new cluster | `open.rs` | 65 if the data is damaged or newer |
 //! | starts the threads, and serves the metrics URLs | `running.rs` | 71 |
-//! | applies the entries of the log whose changes were not flushed | `consensus.rs` | as for any fault |
+//! | applies the entries of the log whose changes were not flushed | `consensus/thread.rs` | as for any fault |
 //! | waits for a leader, and proposes the member's name and URLs, if they are new | `cluster/publishing.rs` | 74 |
 //! | with METASTORE_ROOT_PASSWORD and without the user root: adds it, and turns auth on | `cluster/root.rs` | waits |
 //! | listens for clients, and tells systemd | `net/listener.rs`, `net/systemd.rs` | 69 |

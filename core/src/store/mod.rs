@@ -48,7 +48,7 @@
 //!
 //! # Traps
 //!
-//! * Only the consensus thread writes batches of changes. The only other batches come from the
+//! * Only one job at a time writes batches of changes. The only other batches come from the
 //!   thread `reclaim`, and delete rows of `garbage`.
 //! * [`Store::reclaim`] removes rows for good, and a RocksDB snapshot does not protect them. The
 //!   record of the compaction must be durable before that. A reader whose response takes several

@@ -143,7 +143,7 @@ impl World {
 
     fn check_machine(&mut self) -> Verdict {
         let Some(member) = &self.member else { return Ok(()) };
-        state::check_machine(member.replica.machine(), &self.history)
+        state::check_machine(member.machine(), &self.history)
     }
 }
 

@@ -142,8 +142,20 @@ impl LogStore for FragileLog {
         self.power.pass(Point::LogSyncStarted)
     }
 
-    fn is_synced(&mut self) -> Result<bool, Fault> {
-        Ok(std::mem::take(&mut self.is_announced_early) || self.log.is_synced()?)
+    fn syncs_under_way(&mut self) -> Result<usize, Fault> {
+        if std::mem::take(&mut self.is_announced_early) {
+            Ok(0)
+        } else {
+            self.log.syncs_under_way()
+        }
+    }
+
+    fn sync_delay(&self) -> Option<std::time::Duration> {
+        self.log.sync_delay()
+    }
+
+    fn is_slow(&self) -> bool {
+        self.log.is_slow()
     }
 
     fn sync(&mut self) -> Result<(), Fault> {

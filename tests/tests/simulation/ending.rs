@@ -25,7 +25,7 @@ impl World {
         self.drain_streams()?;
         let Some(member) = &self.member else { return Ok(()) };
         let model = &self.history.model;
-        state::check_machine(member.replica.machine(), &self.history)?;
+        state::check_machine(member.machine(), &self.history)?;
         users::check_tables(member, &self.history)?;
         let readable = model.compacted.max(1) - 1..=model.revision();
         state::check_rows(&member.reader, &self.history, readable)?;

@@ -4,19 +4,20 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use metastore_core::domain::Fault;
 use metastore_core::domain::cluster::member::Member as ClusterMember;
+use metastore_core::domain::{self, Fault};
 use metastore_core::raft::log::memory::MemoryLog;
 use metastore_core::replica::read::watch_hub::WatchHub;
 use metastore_core::replica::{
-    EventBatch, FIRST_BASE, Inbox, LeaseKeeper, MemberStatus, PartSizes, Pass, Reader, Replica,
-    ReplicaConfig, bootstrap,
+    EventBatch, FIRST_BASE, Inbox, Job, LeaseKeeper, MemberStatus, Outputs, PartSizes, Pass,
+    Reader, Replica, ReplicaConfig, bootstrap,
 };
 use metastore_core::store::engine::memory::MemoryEngine;
-use metastore_core::store::{Durable, Store, Thoroughness};
+use metastore_core::store::{Applied, Durable, Store, Thoroughness};
 
 use crate::disk::{FragileEngine, FragileLog, Ledger, Power};
 use crate::probe::Probe;
+use crate::rng::Rng;
 use crate::run::Plan;
 
 pub(crate) const MEMBER: u64 = 1;
@@ -67,6 +68,10 @@ pub(crate) struct Member {
     pub(crate) announced: i64,
     /// Proposals and reads so far.
     pub(crate) number: u64,
+    /// What the thread `apply` has, and whether it has run.
+    job: Option<(Job, bool)>,
+    /// Decides when that thread runs. `None`: all entries are applied at once.
+    delays: Option<Rng>,
     store: Store,
 }
 
@@ -107,6 +112,9 @@ impl Member {
         }));
         let reader = Reader::new(store.clone(), Arc::clone(&status));
         probe.attach(reader.clone());
+        // A planted bug has a script that counts on prompt syncs and jobs.
+        let is_honest = matches!(machine.plan, Plan::Honest | Plan::Grow | Plan::Operate);
+        machine.log.set_slow(is_honest && config.boot.is_multiple_of(3));
         let log = FragileLog {
             log: machine.log.clone(),
             power: Arc::clone(&machine.power),
@@ -119,7 +127,9 @@ impl Member {
         let replica = Replica::open(config, store.clone(), Box::new(log), its_status, its_leases)?;
         Ok(Self {
             boot: config.boot,
-            announced: replica.machine().compacted,
+            announced: status.compacted(),
+            job: None,
+            delays: (is_honest && config.boot % 5 < 3).then(|| Rng::new(config.boot)),
             replica,
             hub: WatchHub::new(Arc::clone(&status), PASS),
             status,
@@ -133,10 +143,55 @@ impl Member {
         })
     }
 
+    /// Applies committed entries. A job may run and come back in any later call, so that ticks,
+    /// packets, appends, syncs and crashes come in between. Returns whether a job has ended.
+    pub(crate) fn apply(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
+        let Some(delays) = &mut self.delays else { return self.replica.apply_committed(outputs) };
+        while delays.percent(80) {
+            let (job, has_run) = match self.job.take() {
+                None => match self.replica.next_job()? {
+                    None => break,
+                    Some(job) => (job, false),
+                },
+                Some((mut job, false)) => {
+                    job.run()?;
+                    (job, true)
+                }
+                Some((job, true)) => return self.replica.finish_job(job, outputs).map(|()| true),
+            };
+            // The checks compare the state machine with the store.
+            if has_run && !job.is_written() {
+                return self.replica.finish_job(job, outputs).map(|()| true);
+            }
+            self.job = Some((job, has_run));
+        }
+        Ok(false)
+    }
+
+    /// Whether the store has changes that the replica has not published.
+    pub(crate) fn is_ahead(&self) -> bool {
+        self.job.as_ref().is_some_and(|(_, has_run)| *has_run)
+    }
+
+    /// Whether committed entries are not applied, or their outcomes not published.
+    pub(crate) fn is_applying(&self) -> bool {
+        self.replica.machine().is_none() || self.replica.has_backlog()
+    }
+
+    /// The state machine, wherever it is.
+    pub(crate) fn machine(&self) -> &domain::Machine {
+        self.job.as_ref().map_or_else(|| self.replica.machine().unwrap(), |(job, _)| job.state().0)
+    }
+
+    /// The newest entry whose changes are in the store.
+    pub(crate) fn position(&self) -> Applied {
+        self.job.as_ref().map_or(self.replica.applied(), |(job, _)| job.state().1)
+    }
+
     /// What a flush would make durable.
     pub(crate) fn applied(&self) -> Durable {
-        let compacted = self.replica.machine().compacted;
-        Durable { applied: self.replica.applied().index, compacted }
+        let compacted = self.machine().compacted;
+        Durable { applied: self.position().index, compacted }
     }
 
     pub(crate) fn flush(&self) -> Result<(), Fault> {

@@ -135,7 +135,7 @@ impl World {
         self.outcomes.restarted(MEMBER, boot);
         self.linear = LinearReads::default();
         self.stamps.run(&mut member, self.now_ms);
-        let applied = member.replica.applied().index;
+        let applied = member.position().index;
         self.trace.line(format!("start boot {boot:x} applied {applied}"));
         self.is_serving = false;
         self.member = Some(member);
@@ -160,7 +160,7 @@ impl World {
     pub(crate) fn pump_for(&mut self, iterations: usize) -> Verdict {
         let Some(member) = &mut self.member else { return Ok(()) };
         let mut inputs = Vec::new();
-        member.inbox.take(&mut inputs, Duration::ZERO);
+        member.inbox.take(&mut inputs, Duration::ZERO, true);
         self.stamps.run(member, self.now_ms);
         let mut outputs = Outputs::default();
         for input in inputs {
@@ -247,8 +247,12 @@ impl World {
             Ok(began) => began,
             Err(fault) => return Ok(Err(fault)),
         };
-        let applied = member.replica.apply_committed(&mut outputs);
+        let applied = member.apply(&mut outputs);
         let announced = outputs.compacted.take();
+        if applied.is_err() {
+            // The job is lost, and with it how far the store has come.
+            member.probe.take();
+        }
         // Outcomes from before a fault may have reached their clients already.
         if applied.is_ok() || self.rng.percent(50) {
             self.take(outputs)?;
@@ -260,7 +264,7 @@ impl World {
         let mut outputs = Outputs::default();
         let finished = applied.and_then(|applied| {
             let synced = member.replica.finish(&mut outputs)?;
-            Ok(began || applied || synced)
+            Ok(began || applied || synced || member.is_applying() || self.machine.log.is_syncing())
         });
         self.take(outputs)?;
         self.check_linear()?;
@@ -276,7 +280,7 @@ impl World {
     /// Checks the outputs of a step.
     fn take(&mut self, outputs: Outputs) -> Verdict {
         let Some(member) = &self.member else { return Ok(()) };
-        let index = member.replica.applied().index;
+        let index = member.position().index;
         self.advance(index)?;
         let Some(member) = &mut self.member else { return Ok(()) };
         for seen in member.probe.take() {
@@ -309,7 +313,10 @@ impl World {
 
     /// Checked only after the replay, because the member does not know all marks before.
     fn check_ages(&self) -> Verdict {
-        let Some(member) = self.member.as_ref().filter(|_| self.is_serving) else { return Ok(()) };
+        let Some(member) = self.member.as_ref().filter(|it| self.is_serving && !it.is_ahead())
+        else {
+            return Ok(());
+        };
         self.stamps.check_ages(&self.history.marks, member.status.steady_ms(), self.now_ms)
     }
 
@@ -317,7 +324,10 @@ impl World {
     fn check_announced(&mut self, compacted: Option<i64>) -> Verdict {
         let Some(member) = &mut self.member else { return Ok(()) };
         member.announced = compacted.unwrap_or(member.announced);
-        let applied = member.replica.machine().compacted;
+        if member.is_ahead() {
+            return Ok(());
+        }
+        let applied = member.machine().compacted;
         same("the compaction announced", &member.announced, &applied)
     }
 
@@ -336,10 +346,10 @@ impl World {
 
     /// The rows that a crash has left must all be of one moment.
     fn check_opened(&mut self, member: &Member) -> Verdict {
-        let index = member.replica.applied().index;
+        let index = member.position().index;
         // The member may have crashed before it could report these entries.
         self.advance(index)?;
-        let revision = member.replica.machine().revision;
+        let revision = member.machine().revision;
         users::check_tables(member, &self.history)?;
         let wanted = self.history.revision_at(index);
         same(format_args!("the revision at index {index}"), &Some(revision), &wanted)
@@ -347,12 +357,12 @@ impl World {
 
     fn check_recovered(&mut self) -> Verdict {
         let Some(member) = &self.member else { return Ok(()) };
-        let applied = member.replica.applied().index;
+        let applied = member.position().index;
         same("the applied index after recovery", &applied, &self.history.applied)?;
         self.outcomes.check_kept(&self.history)?;
         let known = self.history.model.revision();
         let sample = [self.rng.between(0, known), self.rng.between(0, known), known];
-        state::check_machine(member.replica.machine(), &self.history)?;
+        state::check_machine(member.machine(), &self.history)?;
         users::check_tables(member, &self.history)?;
         state::check_rows(&member.reader, &self.history, sample.into_iter())
     }

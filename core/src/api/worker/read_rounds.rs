@@ -113,7 +113,7 @@ mod tests {
 
     fn requested(inbox: &Inbox) -> Vec<u64> {
         let mut inputs = Vec::new();
-        inbox.take(&mut inputs, Duration::ZERO);
+        inbox.take(&mut inputs, Duration::ZERO, true);
         let round = |input| match input {
             Input::Read { round } => round,
             other => panic!("{other:?}"),

@@ -1,10 +1,15 @@
 //! The interface of the raft log. The log is the only write-ahead log of the whole store: a client
 //! gets its response after the entry of its write is durable here.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use super::terms::{LogPosition, Terms};
 use crate::domain::Fault;
+
+/// The most syncs that are under way at once.
+pub const SYNCS_MAX: usize = 4;
 
 /// What an entry is made of, before it has an index in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,12 +89,19 @@ pub trait LogStore: Send {
     /// Appends entries. They are durable after the next [`Self::sync`].
     fn append(&mut self, write: &LogWrite) -> Result<(), Fault>;
 
-    /// Starts to sync in the background. [`Self::is_synced`] and [`Self::sync`] take the result.
+    /// Starts to sync in the background all that was appended. Fewer than [`SYNCS_MAX`] syncs must
+    /// be under way.
     fn start_sync(&mut self) -> Result<(), Fault>;
 
-    /// Whether all is durable that was appended when [`Self::start_sync`] was called for the last
-    /// time.
-    fn is_synced(&mut self) -> Result<bool, Fault>;
+    /// Takes the results of background syncs, and returns how many of the newest have not ended. A
+    /// sync counts as ended only when all earlier ones have.
+    fn syncs_under_way(&mut self) -> Result<usize, Fault>;
+
+    /// The time until another sync is worth starting. `None`: not before one has ended.
+    fn sync_delay(&self) -> Option<Duration>;
+
+    /// Whether a sync takes so long that a single member should go on meanwhile.
+    fn is_slow(&self) -> bool;
 
     /// Returns when everything that was appended is durable.
     fn sync(&mut self) -> Result<(), Fault>;

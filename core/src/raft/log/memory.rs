@@ -1,15 +1,19 @@
 //! A raft log in memory, for tests and for the simulator. A crash loses what was not synced.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::interface::{HardState, LogEntry, LogStart, LogStore, LogWrite};
+use super::interface::{HardState, LogEntry, LogStart, LogStore, LogWrite, SYNCS_MAX};
 use super::terms::{LogPosition, Terms};
 use crate::domain::Fault;
 
 /// [`LogStore::truncate`] removes groups of four entries, as the log on disk removes whole files.
 const FILE_ENTRIES: u64 = 4;
+/// On a slow disk a sync ends at each third poll.
+const SLOW_POLLS: usize = 3;
 
 /// A handle on the log. The simulator keeps one and gives the driver another.
 #[derive(Debug, Clone, Default)]
@@ -25,11 +29,13 @@ struct Disk {
     unsynced: Vec<Write>,
     /// Whether a sync does nothing.
     skips_syncs: bool,
-    /// How many of the unsynced writes the sync in the background covers; `None`: none is under
-    /// way.
-    covered: Option<usize>,
-    /// Whether a sync in the background does not end.
+    /// For each sync in the background, the oldest first: how many unsynced writes it covers.
+    covered: VecDeque<usize>,
+    /// Whether syncs in the background do not end.
+    is_held: bool,
+    /// Whether syncs overlap. Then each takes several calls of [`LogStore::syncs_under_way`].
     is_slow: bool,
+    polls: usize,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -74,7 +80,7 @@ impl MemoryLog {
         let contents = Contents { start, entries: Vec::new() };
         *disk = Disk { newest: contents.clone(), synced: contents, ..std::mem::take(&mut *disk) };
         disk.unsynced.clear();
-        disk.covered = None;
+        disk.covered.clear();
     }
 
     /// From now on [`LogStore::sync`] does nothing. This is a planted bug, which the simulation
@@ -83,15 +89,25 @@ impl MemoryLog {
         self.disk.lock().skips_syncs = true;
     }
 
-    /// Stalls background syncs if `is_slow` is set, and otherwise lets them finish.
-    pub fn hold_syncs(&self, is_slow: bool) {
+    /// Stalls background syncs if `is_held` is set, and otherwise lets them finish.
+    pub fn hold_syncs(&self, is_held: bool) {
+        self.disk.lock().is_held = is_held;
+    }
+
+    /// Makes this a disk on which syncs overlap, or a fast one.
+    pub fn set_slow(&self, is_slow: bool) {
         self.disk.lock().is_slow = is_slow;
+    }
+
+    /// Whether a sync in the background has not ended.
+    pub fn is_syncing(&self) -> bool {
+        !self.disk.lock().covered.is_empty()
     }
 
     /// A power cut. Of the writes that were not synced, the first `kept` survive.
     pub fn crash(&self, kept: usize) {
         let mut disk = self.disk.lock();
-        disk.covered = None;
+        disk.covered.clear();
         let unsynced = std::mem::take(&mut disk.unsynced);
         let mut survived = disk.synced.clone();
         for write in unsynced.into_iter().take(kept) {
@@ -155,26 +171,38 @@ impl LogStore for MemoryLog {
 
     fn start_sync(&mut self) -> Result<(), Fault> {
         let mut disk = self.disk.lock();
-        disk.covered = disk.covered.or(Some(disk.unsynced.len()));
+        let unsynced = disk.unsynced.len();
+        disk.covered.push_back(unsynced);
         Ok(())
     }
 
-    fn is_synced(&mut self) -> Result<bool, Fault> {
-        let mut disk = self.disk.lock();
-        let is_under_way = disk.is_slow && disk.covered.is_some();
-        if !is_under_way
-            && let Some(covered) = disk.covered.take()
+    fn syncs_under_way(&mut self) -> Result<usize, Fault> {
+        let disk = &mut *self.disk.lock();
+        disk.polls += 1;
+        if !disk.is_held
+            && (!disk.is_slow || disk.polls.is_multiple_of(SLOW_POLLS))
+            && let Some(covered) = disk.covered.pop_front()
             && !disk.skips_syncs
         {
-            let Disk { synced, unsynced, .. } = &mut *disk;
-            unsynced.drain(..covered).for_each(|write| synced.apply(write));
+            disk.unsynced.drain(..covered).for_each(|write| disk.synced.apply(write));
+            disk.covered.iter_mut().for_each(|later| *later -= covered);
         }
-        Ok(!is_under_way)
+        Ok(disk.covered.len())
+    }
+
+    fn sync_delay(&self) -> Option<Duration> {
+        let disk = self.disk.lock();
+        let most = if disk.is_slow { SYNCS_MAX } else { 1 };
+        (disk.covered.len() < most).then_some(Duration::ZERO)
+    }
+
+    fn is_slow(&self) -> bool {
+        self.disk.lock().is_slow
     }
 
     fn sync(&mut self) -> Result<(), Fault> {
         let mut disk = self.disk.lock();
-        disk.covered = None;
+        disk.covered.clear();
         if !disk.skips_syncs {
             disk.synced = disk.newest.clone();
             disk.unsynced.clear();

@@ -31,21 +31,19 @@ pub(crate) const CAUGHT_UP_LAG_MAX: u64 = 1000;
 /// sums. A member that lags further is not compared.
 pub(crate) const SECTIONS_MAX: usize = 16;
 
-/// This member's running checksum of the current section, and its sums of the newest sections.
+/// This member's running checksum of the current section.
 #[derive(Debug, Default)]
 pub(crate) struct Checksums {
+    /// Whether there is another member to compare with.
+    pub(crate) is_on: bool,
     /// Entries in a section.
     length: u64,
     sum: u64,
     /// Whether `sum` has all entries of the section. It lacks some if core has started within the
-    /// section.
+    /// section, or was alone.
     is_whole: bool,
-    /// The newest sections that have ended.
+    /// The sections that have ended since the last [`OwnSums::take_from`].
     ended: Vec<SectionSum>,
-    /// The number of sums at the end of `ended` that were not sent to the leader yet.
-    unsent: usize,
-    /// The term and the id of the leader to which sums were sent last.
-    sent_to: Option<(u64, u64)>,
 }
 
 impl Checksums {
@@ -57,7 +55,39 @@ impl Checksums {
     /// Adds the checksum of a mutation. The sum does not depend on the order, because members may
     /// divide a large change in different ways.
     pub(crate) fn add(&mut self, mutation: &Mutation) {
-        self.sum = self.sum.wrapping_add(u64::from(checksum(mutation)));
+        if self.is_on {
+            self.sum = self.sum.wrapping_add(u64::from(checksum(mutation)));
+        } else {
+            self.is_whole = false;
+        }
+    }
+
+    /// All changes of this entry were added.
+    pub(crate) fn entry_ended(&mut self, index: u64) {
+        if index.is_multiple_of(self.length) {
+            let sum = std::mem::take(&mut self.sum);
+            if std::mem::replace(&mut self.is_whole, true) {
+                self.ended.push(SectionSum { index, sum });
+            }
+        }
+    }
+}
+
+/// This member's sums of the newest sections, and which of them the leader has.
+#[derive(Debug, Default)]
+pub(crate) struct OwnSums {
+    ended: Vec<SectionSum>,
+    /// The number of sums at the end of `ended` that were not sent to the leader yet.
+    unsent: usize,
+    /// The term and the id of the leader to which sums were sent last.
+    sent_to: Option<(u64, u64)>,
+}
+
+impl OwnSums {
+    pub(crate) fn take_from(&mut self, checksums: &mut Checksums) {
+        self.unsent = SECTIONS_MAX.min(self.unsent + checksums.ended.len());
+        self.ended.append(&mut checksums.ended);
+        self.ended.drain(..self.ended.len().saturating_sub(SECTIONS_MAX));
     }
 
     /// Returns the sums that were not yet sent to this leader in this term, and marks them as sent.
@@ -74,20 +104,6 @@ impl Checksums {
     /// last ones may be lost.
     pub(crate) fn connected(&mut self, peer: u64) {
         self.sent_to.take_if(|(_, leader)| *leader == peer);
-    }
-
-    /// All changes of this entry were added.
-    pub(crate) fn entry_ended(&mut self, index: u64) {
-        if index.is_multiple_of(self.length) {
-            let sum = std::mem::take(&mut self.sum);
-            if std::mem::replace(&mut self.is_whole, true) {
-                if self.ended.len() == SECTIONS_MAX {
-                    self.ended.remove(0);
-                }
-                self.ended.push(SectionSum { index, sum });
-                self.unsent = self.ended.len().min(self.unsent + 1);
-            }
-        }
     }
 }
 
@@ -310,10 +326,10 @@ mod tests {
     fn a_section_that_began_before_the_start_is_not_compared() {
         let mut sums = Checksums::new(4, 6);
         (7..=12).for_each(|index| sums.entry_ended(index));
-        assert_eq!(sums.take_unsent(1, 1), [SectionSum { index: 12, sum: 0 }]);
+        assert_eq!(sums.ended, [SectionSum { index: 12, sum: 0 }]);
         let mut sums = Checksums::new(4, 8);
         (9..=12).for_each(|index| sums.entry_ended(index));
-        assert_eq!(sums.take_unsent(1, 1), [SectionSum { index: 12, sum: 0 }]);
+        assert_eq!(sums.ended, [SectionSum { index: 12, sum: 0 }]);
     }
 
     #[test]
@@ -322,7 +338,9 @@ mod tests {
         let mut checksums = [7, 7, 8].map(|sum| {
             let mut sums = Checksums { sum, ..Checksums::new(4, 4) };
             (5..=8).for_each(|index| sums.entry_ended(index));
-            sums
+            let mut own = OwnSums::default();
+            own.take_from(&mut sums);
+            own
         });
         // The leader of the term 1 has got all sums, and is lost.
         for sums in &mut checksums {

@@ -117,7 +117,7 @@ impl Fixture {
 
     /// The leases that exist, and the number of all keys.
     fn left(&self) -> (Vec<i64>, i64) {
-        let machine = self.replica.machine();
+        let machine = self.replica.machine().unwrap();
         (machine.leases.iter().map(|(id, _)| id).collect(), machine.totals.live_rows)
     }
 }
@@ -131,18 +131,18 @@ fn a_lease_without_space_waits_and_smaller_ones_go_on() {
     fixture.pass(5 * SECOND);
     assert_eq!(fixture.left(), (vec![1], MANY as i64));
     assert!(fixture.status.space.has_refused_lately(fixture.now_ms), "a compaction is due");
-    let revision = fixture.replica.machine().revision;
+    let revision = fixture.replica.machine().unwrap().revision;
     fixture.has_space(1 << 30, 0);
     fixture.pass(SECOND);
     assert_eq!(fixture.left(), (vec![], 0));
-    assert_eq!(fixture.replica.machine().revision, revision + 1, "in one revision");
+    assert_eq!(fixture.replica.machine().unwrap().revision, revision + 1, "in one revision");
 }
 
 #[test]
 fn a_lease_that_needs_more_than_all_space_ends_in_several_revisions() {
     let mut fixture = Fixture::new();
     fixture.lease(1, 1, MANY);
-    let before = fixture.replica.machine().revision;
+    let before = fixture.replica.machine().unwrap().revision;
     fixture.has_space(2 * SMALL_BYTES, SMALL_BYTES);
     fixture.pass(2 * SECOND);
     fixture.pass(TIMEOUT_MS);
@@ -157,7 +157,7 @@ fn a_lease_that_needs_more_than_all_space_ends_in_several_revisions() {
         fixture.has_space(2 * SMALL_BYTES, SMALL_BYTES);
         fixture.pass(SECOND);
     }
-    let revisions = fixture.replica.machine().revision - before;
+    let revisions = fixture.replica.machine().unwrap().revision - before;
     assert!((2..10).contains(&revisions), "{revisions} revisions");
     assert_eq!(fixture.left().1, 0);
 }
@@ -205,7 +205,7 @@ fn the_disk_alarm_is_raised_and_cleared() {
             Measured { level, for_growth: 0, for_following: 0, for_deletes: 0, for_rewriting: 0 };
         fixture.status.space.measure(|| measured);
         fixture.pass(SECOND);
-        let alarms = &fixture.replica.machine().alarms;
+        let alarms = &fixture.replica.machine().unwrap().alarms;
         assert_eq!(alarms.is_raised(AlarmKind::NoSpace), is_raised, "{level:?}");
     }
 }

@@ -1,12 +1,13 @@
-//! Whether the member's loops make progress. The consensus thread publishes which disk call it is
-//! in, so that a slow disk can be told from a hung loop.
+//! Whether the member's loops make progress. The threads `consensus` and `apply` publish which disk
+//! call they are in, so that a slow disk can be told from a hung loop.
 
 use std::sync::atomic::Ordering;
 
 use super::MemberStatus;
+use super::numbers::DiskCall;
 use crate::clock;
 
-/// A disk call that the consensus thread is inside of.
+/// A disk call that a thread is inside of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Operation {
@@ -42,25 +43,26 @@ impl MemberStatus {
         (ticked_at.load(Ordering::Relaxed), applied_at.load(Ordering::Relaxed))
     }
 
-    /// The disk call that the consensus thread is inside of, and since when, in microseconds of the
-    /// monotonic clock. With several members the log syncs in the background, and that counts, too.
+    /// The oldest disk call that is under way, and since when, in microseconds of the monotonic
+    /// clock. A sync of the log in the background counts, too.
     pub fn operation(&self) -> (Operation, i64) {
         // A background sync is reported only while the loop ticks: it cannot explain a stalled
         // loop.
         let is_ticking = clock::monotonic_ms() - self.moved_at().0 < STILL_MS;
         let syncing_since = self.syncing_since().filter(|_| is_ticking);
-        let operation = match self.liveness.operation.load(Ordering::Acquire) {
-            1 => Operation::LogSync,
-            2 => Operation::StoreWrite,
-            3 => Operation::LogAppend,
-            4 => Operation::LogTruncate,
-            5 => Operation::StoreRead,
-            _ => match syncing_since {
-                Some(since_ms) => return (Operation::LogSync, 1000 * since_ms),
-                None => Operation::None,
-            },
-        };
-        (operation, self.liveness.operation_since.load(Ordering::Relaxed))
+        let syncing = syncing_since.map(|since_ms| (Operation::LogSync, 1000 * since_ms));
+        let (consensus, apply) = (self.liveness.consensus.get(), self.liveness.apply.get());
+        let calls = [consensus, apply].into_iter().chain(syncing);
+        let under_way = calls.filter(|(operation, _)| *operation != Operation::None);
+        under_way.min_by_key(|(_, since_us)| *since_us).unwrap_or(consensus)
+    }
+
+    /// For how long the job that applies entries has been inside of one disk call.
+    pub(in crate::replica) fn apply_call_ms(&self) -> i64 {
+        match self.liveness.apply.get() {
+            (Operation::None, _) => 0,
+            (_, since_us) => (clock::monotonic_us() - since_us) / 1000,
+        }
     }
 
     /// Whether the newest test read of the thread `upkeep` succeeded, and when that was.
@@ -93,17 +95,45 @@ impl MemberStatus {
 
     /// The consensus thread begins a disk call.
     pub(in crate::replica) fn enter(&self, operation: Operation) {
-        self.liveness.operation_since.store(clock::monotonic_us(), Ordering::Relaxed);
-        self.liveness.operation.store(operation as u8, Ordering::Release);
+        self.liveness.consensus.enter(operation);
     }
 
     /// The call has returned.
     pub(in crate::replica) fn leave(&self) {
-        let was = self.liveness.operation.swap(Operation::None as u8, Ordering::AcqRel);
-        if was == Operation::StoreWrite as u8 {
-            let since = self.liveness.operation_since.load(Ordering::Relaxed);
-            let took_us = (clock::monotonic_us() - since).max(0).cast_unsigned();
+        self.liveness.consensus.operation.store(Operation::None as u8, Ordering::Release);
+    }
+
+    /// The job that applies entries begins a disk call.
+    pub(in crate::replica) fn enter_apply(&self, operation: Operation) {
+        self.liveness.apply.enter(operation);
+    }
+
+    /// The job's call has returned.
+    pub(in crate::replica) fn leave_apply(&self) {
+        let (was, since_us) = self.liveness.apply.get();
+        self.liveness.apply.operation.store(Operation::None as u8, Ordering::Release);
+        if was == Operation::StoreWrite {
+            let took_us = (clock::monotonic_us() - since_us).max(0).cast_unsigned();
             self.disk.last_write_us.store(took_us, Ordering::Relaxed);
         }
+    }
+}
+
+impl DiskCall {
+    fn enter(&self, operation: Operation) {
+        self.since_us.store(clock::monotonic_us(), Ordering::Relaxed);
+        self.operation.store(operation as u8, Ordering::Release);
+    }
+
+    fn get(&self) -> (Operation, i64) {
+        let operation = match self.operation.load(Ordering::Acquire) {
+            1 => Operation::LogSync,
+            2 => Operation::StoreWrite,
+            3 => Operation::LogAppend,
+            4 => Operation::LogTruncate,
+            5 => Operation::StoreRead,
+            _ => Operation::None,
+        };
+        (operation, self.since_us.load(Ordering::Relaxed))
     }
 }

@@ -53,6 +53,8 @@ pub(super) struct Revisions {
     pub(super) visible: AtomicI64,
     pub(super) writing: AtomicI64,
     pub(super) compacted: AtomicI64,
+    /// When a part of a large change was last applied, on the monotonic clock. 0: never.
+    pub(super) large_change_at: AtomicI64,
     pub(super) reads_are_linear: AtomicBool,
 }
 
@@ -132,12 +134,19 @@ pub(super) struct Process {
 pub(super) struct Liveness {
     pub(super) ticked_at: AtomicI64,
     pub(super) applied_at: AtomicI64,
-    pub(super) operation: AtomicU8,
-    pub(super) operation_since: AtomicI64,
+    /// Of the consensus thread, and of the job that applies entries.
+    pub(super) consensus: DiskCall,
+    pub(super) apply: DiskCall,
     /// When the background sync of the log began, in milliseconds. 0: no sync is under way.
     pub(super) syncing_since: AtomicI64,
     pub(super) local_read_ok: AtomicBool,
     pub(super) local_read_at: AtomicI64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct DiskCall {
+    pub(super) operation: AtomicU8,
+    pub(super) since_us: AtomicI64,
 }
 
 #[derive(Debug, Default)]

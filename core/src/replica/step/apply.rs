@@ -1,83 +1,117 @@
-//! Applies committed entries: decides each of them, writes their changes together, and only then
-//! publishes events and outcomes.
+//! Applies committed entries, one [`Job`] at a time: a job decides a group and writes its changes
+//! together, and only then the replica publishes events and outcomes.
+//!
+//! While a job is out, the replica knows the state from before it: `applied`, `revision`,
+//! `membership` and `alarms`. That is as if its entries were not applied yet.
 
 use std::sync::Arc;
 
+use super::job::{Applier, Job};
 use super::replica::Replica;
 use crate::domain::auth::Row;
-use crate::domain::{Effects, Fault, Mutation};
+use crate::domain::{Effects, Fault, Machine, Mutation};
 use crate::raft::{Members, ProposalId};
 use crate::replica::config::ReplicaConfig;
 use crate::replica::outputs::{EventBatch, Outcome, Outputs, ProposalOutcome, Unavailable};
 use crate::replica::status::Operation;
 use crate::replica::timing::write_times::WriteTimes;
-use crate::replica::write::groups::{Decided, Decoded, decide, in_groups};
+use crate::replica::write::groups::Decided;
+
+/// With this many bytes of committed entries waiting, a leader appends no proposals.
+const BACKLOG_BYTES_MAX: usize = 16 << 20;
 
 impl Replica {
-    /// The second part of an iteration: applies the committed entries in groups, and returns
+    /// The second part of an iteration: applies all committed entries on this thread, and returns
     /// whether there were any.
     pub fn apply_committed(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
-        if self.committed.is_empty() {
-            return Ok(false);
+        let mut has_applied = false;
+        while let Some(mut job) = self.next_job()? {
+            job.run()?;
+            self.finish_job(job, outputs)?;
+            has_applied = true;
         }
-        let entries = std::mem::take(&mut self.committed);
-        self.status.add_applied_bytes(entries.iter().map(|entry| entry.payload.len()).sum());
-        in_groups(entries, |group| self.apply_group(group, outputs))?;
-        Ok(true)
+        Ok(has_applied)
     }
 
-    fn apply_group(&mut self, group: Vec<Decoded>, outputs: &mut Outputs) -> Result<(), Fault> {
-        let mut left = group.into_iter();
-        while left.len() > 0 {
-            let before = self.applied.index;
-            // `MemberStatus` reports all of it as a disk read. So the liveness probe would not
-            // notice a rule that never returns, but a restart would not help either: it applies the
-            // same entry again.
-            self.status.enter(Operation::StoreRead);
-            let Self { store, machine, writer, applied, .. } = self;
-            let decided = decide(store, machine, writer, applied, &mut left)?;
-            if let Some(lineage) = self.driver.changed_lineage(before, self.applied.index) {
-                self.writer.set_lineage(&lineage);
-            }
-            self.write_group(&decided)?;
-            outputs.wrote = true;
-            self.publish_group(decided, outputs);
-        }
-        Ok(())
+    /// The next group of committed entries. `None`: there is none, or a job is out. The caller runs
+    /// the job on any thread, and then gives it to [`Self::finish_job`].
+    pub fn next_job(&mut self) -> Result<Option<Job>, Fault> {
+        let Some(mut applier) = self.applier.take_if(|_| !self.backlog.is_empty()) else {
+            return Ok(None);
+        };
+        let group = self.backlog.next_group()?;
+        let last = group.last().map_or(self.applied, |entry| entry.position).index;
+        applier.writer.records_revisions = self.time_of_day.is_some();
+        Ok(Some(Job {
+            applier,
+            left: group.into_iter(),
+            decided: Vec::new(),
+            needs_log: self.driver.changed_lineage(self.applied.index, last).is_some(),
+            changes_members: false,
+            now_ms: self.now_ms,
+        }))
     }
 
-    /// Writes all changes of the group at once, with the applied index, and then makes the new
-    /// revision visible.
-    fn write_group(&mut self, decided: &[Decided]) -> Result<(), Fault> {
-        // Before the write: a client that finds the keys of a lease deleted must find the lease
-        // ended.
-        let mut changes_members = false;
-        for mutation in decided.iter().flat_map(|entry| &entry.effects.mutations) {
-            self.leases.follow(mutation, self.now_ms);
-            changes_members |=
-                matches!(mutation, Mutation::SetMember(_) | Mutation::RemoveMember { .. });
+    /// Takes a job that has run, and publishes its events and outcomes.
+    pub fn finish_job(&mut self, job: Job, outputs: &mut Outputs) -> Result<(), Fault> {
+        let Job { mut applier, left, decided, needs_log, changes_members, .. } = job;
+        if needs_log {
+            self.write_with_log(&mut applier, changes_members)?;
         }
-        let members = changes_members.then(|| {
-            let (voters, learners) = self.machine.membership.roles();
-            Members { voters, learners }
-        });
-        if let Some(members) = &members {
-            self.status.enter(Operation::LogSync);
-            self.driver.sync_commit(self.applied.index)?;
-            self.writer.set_configuration(members);
+        self.backlog.put_back(left);
+        self.own_sums.take_from(&mut applier.writer.checksums);
+        (self.applied, self.revision) = (applier.applied, applier.machine.revision);
+        self.alarms.clone_from(&applier.machine.alarms);
+        self.applier = Some(applier);
+        outputs.wrote = true;
+        self.publish_group(decided, outputs);
+        self.revoke_expired()
+    }
+
+    /// The state machine. `None` while a job has it.
+    pub fn machine(&self) -> Option<&Machine> {
+        self.applier.as_ref().map(|applier| &applier.machine)
+    }
+
+    /// Whether committed entries wait for a job.
+    pub fn has_backlog(&self) -> bool {
+        !self.backlog.is_empty()
+    }
+
+    pub(super) fn is_backlog_full(&self) -> bool {
+        self.backlog.bytes() >= BACKLOG_BYTES_MAX
+    }
+
+    /// Whether the caller must wait for the job before it steps the replica again. So a follower
+    /// that applies more slowly than its leader falls behind with its log, not with its memory. A
+    /// leader need not wait: it has stopped appending.
+    pub fn must_wait_for_job(&self) -> bool {
+        self.backlog.bytes() >= 2 * BACKLOG_BYTES_MAX && !self.leads()
+    }
+
+    /// Writes a group in which a term begins, or the members change.
+    fn write_with_log(
+        &mut self,
+        applier: &mut Applier,
+        changes_members: bool,
+    ) -> Result<(), Fault> {
+        let index = applier.applied.index;
+        if let Some(lineage) = self.driver.changed_lineage(self.applied.index, index) {
+            applier.writer.set_lineage(&lineage);
         }
-        // Before the write: a reader that sees these rows must see the rights that hold for them.
-        self.status.set_auth(&self.machine.auth);
-        self.writer.write(&self.machine, self.applied)?;
-        if let Some(members) = &members {
-            // Must follow the write: after a crash the raft library starts with the stored members.
-            self.driver.follow_members(members)?;
+        if !changes_members {
+            return applier.write(self.now_ms);
         }
-        self.status.make_visible(self.machine.revision, self.machine.compacted);
-        self.status.set_apply(self.now_ms);
-        // Before the outcomes: a client that has its response may request these numbers next.
-        self.status.set_machine(&self.machine);
-        Ok(())
+        self.membership.clone_from(&applier.machine.membership);
+        let (voters, learners) = self.membership.roles();
+        let members = Members { voters, learners };
+        self.status.enter(Operation::LogSync);
+        self.driver.sync_commit(index)?;
+        self.status.leave();
+        applier.writer.set_configuration(&members);
+        applier.write(self.now_ms)?;
+        // Must follow the write: after a crash the raft library starts with the stored members.
+        self.driver.follow_members(&members)
     }
 
     /// Publishes the events and the outcomes of a group that is written.
@@ -86,7 +120,8 @@ impl Replica {
         let is_own = |id: &ProposalId| id.member == member && id.boot == boot;
         let own = decided.iter().map(|entry| entry.id).filter(is_own);
         self.status.space.release(own.map(|id| id.counter));
-        let times = WriteTimes { applied: (self.config.clock)(), ..self.stage_times };
+        let times =
+            WriteTimes { applied: (self.config.clock)(), ..self.written.of(self.applied.index) };
         let (mut events, mut is_spilled) = (Vec::new(), false);
         for Decided { id, trace, effects } in decided {
             for mutation in &effects.mutations {
@@ -120,7 +155,7 @@ impl Replica {
             self.give_up(counter, Unavailable::LeaderFailed, outputs);
         }
         if is_spilled || !events.is_empty() {
-            let revision = self.machine.revision;
+            let revision = self.revision;
             outputs.events.push(Arc::new(EventBatch { events, revision, is_spilled }));
         }
     }

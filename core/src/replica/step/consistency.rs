@@ -20,7 +20,7 @@ impl Replica {
             return;
         }
         let origin = self.status.integrity.origin();
-        for section in self.writer.checksums.take_unsent(raft_status.term, raft_status.leader) {
+        for section in self.own_sums.take_unsent(raft_status.term, raft_status.leader) {
             if raft_status.role == Role::Leader {
                 self.compare((self.config.member, origin), section, outputs);
             } else {
@@ -36,14 +36,14 @@ impl Replica {
     pub(super) fn compare(&mut self, from: (u64, u64), section: SectionSum, outputs: &mut Outputs) {
         let at = section.index;
         let check = &mut self.leadership.get_or_insert_default().consistency;
-        let finding = check.add(from, section, &self.machine.membership.members);
+        let finding = check.add(from, section, &self.membership.members);
         self.act_on(finding, at, outputs);
     }
 
     /// On the leader: compares the members' hashes of all their data. `hashes` is keyed by member
     /// id.
     pub(super) fn compare_hashes(&mut self, hashes: &BTreeMap<u64, Vote>, outputs: &mut Outputs) {
-        let finding = find_difference(hashes, self.machine.membership.members.len());
+        let finding = find_difference(hashes, self.membership.members.len());
         self.act_on(finding, self.applied.index, outputs);
     }
 
@@ -106,12 +106,12 @@ impl Replica {
 
     /// The name and the id of a member.
     fn named(&self, id: u64) -> String {
-        let member = self.machine.membership.members.get(&id);
+        let member = self.membership.members.get(&id);
         format!("{} ({id:x})", member.map_or("", |member| &member.name))
     }
 
     fn refuse_writes(&mut self) {
-        if !self.machine.alarms.is_raised(AlarmKind::Corrupt) {
+        if !self.alarms.is_raised(AlarmKind::Corrupt) {
             let (member, kind) = (self.config.member, AlarmKind::Corrupt);
             self.propose_internal(Command::RaiseAlarm {
                 member,

@@ -110,7 +110,7 @@ impl Replica {
         if self.is_recovered
             && raft_status.leader != 0
             && !(level == Level::Low && self.is_spare(raft_status))
-            && let Some(command) = alarms::due_for_disk(own, level, &self.machine.alarms)
+            && let Some(command) = alarms::due_for_disk(own, level, &self.alarms)
         {
             self.propose_internal(command);
         }
@@ -123,7 +123,7 @@ impl Replica {
         let survey = self.survey(raft_status.term);
         let spare = members.filter(|id| survey.is_some_and(|survey| survey.is_spare(*id)));
         let cleared: Vec<_> =
-            spare.filter_map(|id| alarms::end_for_disk(id, &self.machine.alarms)).collect();
+            spare.filter_map(|id| alarms::end_for_disk(id, &self.alarms)).collect();
         cleared.into_iter().for_each(|command| self.propose_internal(command));
     }
 }

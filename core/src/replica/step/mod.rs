@@ -5,6 +5,7 @@
 mod apply;
 mod consistency;
 mod full_disk;
+pub(super) mod job;
 mod leadership;
 mod packets;
 pub(super) mod replica;

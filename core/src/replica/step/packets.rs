@@ -30,7 +30,7 @@ impl Replica {
             return Ok(());
         }
         self.delays.heard(from, self.now_ms);
-        let is_member = self.machine.membership.members.contains_key(&from);
+        let is_member = self.membership.members.contains_key(&from);
         if let Err(fault) = packet.messages.iter().flat_map(|it| &it.entries).try_for_each(read) {
             refuse(from, "entry", cause(&fault), outputs);
             return Ok(());
@@ -105,7 +105,7 @@ impl Replica {
             self.send_proposals(leader, lost, outputs);
         }
         if !progress.is_empty() {
-            progress.truncate(self.machine.membership.members.len());
+            progress.truncate(self.membership.members.len());
             self.status.set_progress(progress);
         }
         if !late_members.is_empty() {

@@ -1,26 +1,26 @@
 //! One member, step by step.
 //!
 //! Proposals and reads wait for the next iteration; packets are taken at once. An iteration has
-//! three parts: [`Replica::begin`] appends the proposals to the log, [`Replica::apply_committed`]
-//! applies what is committed, and [`Replica::finish`] takes the result of the log's sync. A member
-//! that is alone waits for the sync: it commits the proposals of the iteration, and the following
-//! iteration applies them. With other members nothing waits for the disk: a later iteration takes
-//! the result.
+//! three parts: [`Replica::begin`] appends the proposals to the log, `apply.rs` applies what is
+//! committed, and [`Replica::finish`] takes the results of the log's syncs. Only a single member on
+//! a fast disk waits for a sync, if it has nothing else to do.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use metastore_proto::peer::Progress;
 
+use super::job::Applier;
 use super::leadership::Leadership;
 use super::stored_log;
+use crate::domain::Fault;
+use crate::domain::alarm::Alarms;
+use crate::domain::cluster::membership::Membership;
 use crate::domain::vacancy::Vacancy;
-use crate::domain::{Fault, Machine};
-use crate::raft::{
-    Committed, Driver, DriverConfig, LogStore, RaftStatus, Role, Stored, TraceContext,
-};
+use crate::raft::{Driver, DriverConfig, LogStore, RaftStatus, Role, Stored, TraceContext};
 use crate::replica::cluster::behind::Behind;
-use crate::replica::cluster::checksums::Checksums;
+use crate::replica::cluster::checksums::OwnSums;
 use crate::replica::cluster::read_index::{ReadIndexQueue, Requester};
 use crate::replica::cluster::spares::Spares;
 use crate::replica::cluster::vacancies::Scan;
@@ -36,9 +36,9 @@ use crate::replica::status::{MemberStatus, Operation};
 use crate::replica::timing::replication_times::ReplicationTimes;
 use crate::replica::timing::steady_time::SteadyTime;
 use crate::replica::timing::write_times::{ReadyTimes, WriteTimes};
+use crate::replica::write::groups::Backlog;
 use crate::replica::write::proposals::OwnProposals;
 use crate::replica::write::proposer::InternalCounters;
-use crate::replica::write::store_writer::StoreWriter;
 use crate::store::{Applied, Store};
 
 /// One member's state machine and its consensus.
@@ -72,19 +72,22 @@ pub struct Replica {
     followed_at: i64,
 
     // The state machine.
-    pub(super) store: Store,
-    pub(super) machine: Machine,
-    pub(super) writer: StoreWriter,
+    /// `None` while a job has it. The next four fields are copies from the end of the last job.
+    pub(super) applier: Option<Box<Applier>>,
     pub(super) applied: Applied,
+    pub(super) revision: i64,
+    pub(super) membership: Membership,
+    pub(super) alarms: Alarms,
     /// The newest entry that the store had at the start.
     pub(super) applied_at_open: u64,
-    /// The committed entries that the current iteration has to apply.
-    pub(super) committed: Vec<Committed>,
+    pub(super) backlog: Backlog,
     pub(super) leases: Arc<LeaseKeeper>,
     alarm_log: AlarmLog,
 
     // Proposals and reads.
     pub(super) own: OwnProposals,
+    /// Whether the last iteration came too early for the next sync, and so appended no proposals.
+    pub(super) is_paced: bool,
     /// The term and the leader to which proposals were forwarded last. When the pair changes, all
     /// unapplied proposals of the current term are sent again.
     pub(super) forwards_to: Option<(u64, u64)>,
@@ -94,6 +97,7 @@ pub struct Replica {
     pub(super) read_index: ReadIndexQueue,
 
     // The other members.
+    pub(super) own_sums: OwnSums,
     pub(super) delays: Delays,
     pub(super) behind: Behind,
     scan: Scan,
@@ -106,6 +110,7 @@ pub struct Replica {
     // Work that a leader begins, and that outlasts its leadership.
     /// Its revocations may still be committed under the next leader.
     pub(super) expiry: Expiry,
+    pub(super) is_expiry_due: bool,
     /// When the replica last looked for leases that need a checkpoint.
     pub(super) checkpoints_at: i64,
     /// The followers' progress, to be sent with the next raft messages.
@@ -114,9 +119,7 @@ pub struct Replica {
     pub(super) replications: ReplicationTimes,
 
     // The stages of writes.
-    /// When the newest entry of `committed` passed each stage.
-    pub(super) stage_times: WriteTimes,
-    written: ReadyTimes,
+    pub(super) written: ReadyTimes,
     /// The traces of commands that this member has applied, but has not synced yet.
     pub(super) unsynced_traces: Vec<(TraceContext, WriteTimes)>,
 }
@@ -137,15 +140,10 @@ impl Replica {
         let (configuration, lineage) = (&recovered.configuration, &recovered.lineage);
         let stored = Stored { applied: applied.index, configuration, lineage };
         let driver = Driver::open(driver_config, log, stored)?;
-        let machine = recovered.machine;
-        for (id, ttl) in machine.leases.iter() {
-            leases.granted(id, ttl, 0);
-            leases.checkpoint(id, machine.leases.left(id), 0);
-        }
-        status.begin_write(machine.revision);
-        status.make_visible(machine.revision, machine.compacted);
+        let applier = Applier::open(&config, store, recovered.machine, applied, &status, &leases)?;
+        let machine = &applier.machine;
         let newest_mark = machine.marks.points().last().map(|(at, _)| *at);
-        let mut replica = Self {
+        let replica = Self {
             config,
             replay_until: driver.committed_at_open(),
             keep_from: None,
@@ -156,24 +154,22 @@ impl Replica {
             unsent_progress: Vec::new(),
             last_commit: 0,
             driver,
-            writer: StoreWriter::new(
-                store.clone(),
-                Arc::clone(&status),
-                config.sizes,
-                Checksums::new(config.compared_entries, applied.index),
-            ),
-            expiry: Expiry::new(store.clone(), Arc::clone(&status), Arc::clone(&leases)),
-            store,
-            machine,
+            expiry: Expiry::new(applier.store.clone(), Arc::clone(&status), Arc::clone(&leases)),
+            is_expiry_due: false,
             applied,
+            revision: machine.revision,
+            membership: machine.membership.clone(),
+            alarms: machine.alarms.clone(),
+            applier: Some(Box::new(applier)),
             applied_at_open: applied.index,
-            committed: Vec::new(),
-            stage_times: WriteTimes::default(),
+            backlog: Backlog::default(),
+            own_sums: OwnSums::default(),
             written: ReadyTimes::default(),
             unsynced_traces: Vec::new(),
             replications: ReplicationTimes::default(),
             delays: Delays::new(config.member, config.heartbeat_ms()),
             own: OwnProposals::default(),
+            is_paced: false,
             forwards_to: None,
             read_index: ReadIndexQueue::new(config.boot >> 1, config.election_timeout_ms / 2),
             status,
@@ -192,7 +188,6 @@ impl Replica {
             // The loop runs several times per election timeout, so a longer gap is a pause.
             time: SteadyTime::open(newest_mark, config.unix_ms, config.election_timeout_ms),
         };
-        replica.writer.resume_revisions(applied.index)?;
         replica.publish(&replica.driver.raft_status());
         replica.set_time();
         Ok(replica)
@@ -205,13 +200,15 @@ impl Replica {
             Input::Read { round } => self.read_index.add(Requester::Read(round)),
             Input::Durable { index } => {
                 self.status.enter(Operation::LogTruncate);
+                // A flush may have the changes of a job that is still out.
+                let index = index.min(self.applied.index);
                 let (index, member) = (self.not_needed(index), (&self.config, &*self.status));
                 stored_log::truncate(&mut self.driver, index, member, self.now_ms)?;
                 self.status.leave();
             }
             Input::ReadLog(read) => {
                 self.status.enter(Operation::StoreRead);
-                let store = (self.applied.index, self.machine.revision);
+                let store = (self.applied.index, self.revision);
                 (read.respond)(stored_log::read(&mut self.driver, read.from_index, store));
                 self.status.leave();
             }
@@ -219,7 +216,7 @@ impl Replica {
             Input::Connected { peer } => {
                 // The next iteration then forwards all unapplied proposals of this term again.
                 self.forwards_to.take_if(|(_, leader)| *leader == peer);
-                self.writer.checksums.connected(peer);
+                self.own_sums.connected(peer);
             }
             Input::Unreachable { peer } => self.driver.unreachable(peer),
             Input::Hashes(hashes) => self.compare_hashes(&hashes, outputs),
@@ -243,7 +240,6 @@ impl Replica {
     pub fn set_time_of_day(&mut self, unix_ms: i64) {
         let is_stored = self.status.stored_log.is_enabled(self.now_ms);
         self.time_of_day = is_stored.then_some(unix_ms);
-        self.writer.records_revisions = is_stored;
     }
 
     /// The first part of an iteration: appends to the log what was proposed, and starts to sync it
@@ -255,18 +251,13 @@ impl Replica {
         let taken = (self.config.clock)();
         self.status.enter(Operation::LogAppend);
         let iteration = self.driver.begin()?;
-        let Some(iteration) = iteration else {
-            // Entries that were appended during the previous sync still need a sync.
-            if !self.driver.is_alone() {
-                self.driver.start_sync()?;
-            }
-            self.status.leave();
-            return Ok(false);
-        };
-        if !self.driver.is_alone() || !iteration.committed.is_empty() {
+        // Entries that were appended during an earlier sync may still need one.
+        if !self.waits_for_syncs() || iteration.as_ref().is_some_and(|it| !it.committed.is_empty())
+        {
             self.driver.start_sync()?;
         }
         self.status.leave();
+        let Some(iteration) = iteration else { return Ok(false) };
         self.written.appended(self.driver.last_index(), taken, (self.config.clock)());
         for (number, index) in iteration.reads {
             for (member, read_index) in self.read_index.complete(number, index) {
@@ -274,10 +265,11 @@ impl Replica {
             }
         }
         if let Some(last) = iteration.committed.last() {
-            self.stage_times =
-                WriteTimes { committed: (self.config.clock)(), ..self.written.of(last.index) };
+            self.written.committed(last.index, (self.config.clock)());
+            let bytes = iteration.committed.iter().map(|entry| entry.payload.len());
+            self.status.add_applied_bytes(bytes.sum());
+            self.backlog.extend(iteration.committed);
         }
-        self.committed = iteration.committed;
         if !iteration.messages.is_empty() {
             // Publish the role before the messages leave. They may let another member lead, and
             // then no reader may still treat this member as the sole voter.
@@ -315,7 +307,7 @@ impl Replica {
     fn not_needed(&self, index: u64) -> u64 {
         // Two voters are a quorum only together, so each keeps every entry that the other one may
         // lack.
-        let (voters, learners) = self.machine.membership.roles();
+        let (voters, learners) = self.membership.roles();
         let is_pair = voters.len() == 2 && learners.is_empty();
         let is_too_long = self.driver.log_bytes() > self.config.log_bytes_max && !is_pair;
         if self.driver.is_alone() {
@@ -329,25 +321,44 @@ impl Replica {
         self.keep_from.map_or(0, |first| index.min(first.saturating_sub(1)))
     }
 
-    /// Marks the entries of this iteration as applied, before [`Self::apply_committed`] applies
-    /// them. Only the simulator calls it, as a planted bug that its checks must find.
+    /// Marks the committed entries as applied, before they are. Only the simulator calls it, as a
+    /// planted bug that its checks must find.
     pub fn count_as_applied(&mut self) {
-        if let Some(last) = self.committed.last() {
-            self.driver.applied_to(last.index);
+        if let Some(last) = self.backlog.last_index() {
+            self.driver.applied_to(last);
         }
+    }
+
+    /// Whether [`Self::finish`] waits for the sync. That saves two switches of threads.
+    fn waits_for_syncs(&self) -> bool {
+        self.driver.is_alone() && self.applier.is_some() && self.driver.syncs_quickly()
+    }
+
+    /// When the replica has something to do without a new input, other than a tick or the end of a
+    /// sync or a job.
+    pub fn due_in(&self) -> Option<Duration> {
+        let delay = self.driver.sync_delay()?;
+        let is_due =
+            self.driver.needs_sync() || self.leads() && (self.is_paced || !delay.is_zero());
+        is_due.then_some(delay)
+    }
+
+    /// Whether a new proposal would go anywhere before [`Self::due_in`] or the end of a sync.
+    pub fn takes_proposals(&self) -> bool {
+        !self.leads() || self.driver.sync_delay() == Some(Duration::ZERO)
     }
 
     /// The third part: takes the result of the log's sync, and publishes the new state. Returns
     /// whether something has become durable, so that there may be more to do.
     pub fn finish(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
-        let (status, wait) = (Arc::clone(&self.status), self.driver.is_alone());
+        let (status, wait) = (Arc::clone(&self.status), self.waits_for_syncs());
         let synced = self.driver.finish(wait, &mut |is_syncing| {
             if is_syncing { status.enter(Operation::LogSync) } else { status.leave() }
         })?;
         if let Some(took_us) = synced {
             self.status.set_sync(took_us);
             let synced = (self.config.clock)();
-            self.written.synced(synced);
+            self.written.synced(self.driver.durable(), synced);
             let late = self.unsynced_traces.drain(..);
             outputs
                 .traced
@@ -399,10 +410,6 @@ impl Replica {
     /// acknowledged before its start; another member has applied all that it knew to be committed.
     pub fn is_recovered(&self) -> bool {
         self.is_recovered
-    }
-
-    pub fn machine(&self) -> &Machine {
-        &self.machine
     }
 
     pub fn applied(&self) -> Applied {
@@ -475,7 +482,7 @@ impl Replica {
         };
         self.leases.set_renewal(renewal, self.now_ms, step_ms);
         if self.is_recovered {
-            self.alarm_log.follow(&self.machine.alarms, &self.machine.membership);
+            self.alarm_log.follow(&self.alarms, &self.membership);
         }
     }
 
@@ -488,8 +495,7 @@ impl Replica {
         let is_needed =
             |it: &Vacancy| has_applied_all && (raft_status.leader == 0 || it.voters.len() == 2);
         let log_end = (self.driver.last_term(), self.driver.last_index());
-        let vacancy = match Vacancy::of(self.machine.membership.members.values(), log_end)
-            .filter(is_needed)
+        let vacancy = match Vacancy::of(self.membership.members.values(), log_end).filter(is_needed)
         {
             Some(it) if self.scan.contests(&it, &mut self.driver, self.applied)? => None,
             uncontested => uncontested,
@@ -501,17 +507,15 @@ impl Replica {
     fn publish(&self, raft_status: &RaftStatus) {
         self.status.set_raft_status(raft_status, self.applied, self.leads());
         self.status.set_behind(self.behind.is_confirmed(self.now_ms));
-        self.status.set_auth(&self.machine.auth);
-        self.status.set_machine(&self.machine);
         self.status.set_log_end(self.driver.last_term(), self.driver.last_index());
         let leads = self.leads_in() == Some(raft_status.term) && raft_status.role == Role::Leader;
         self.status.set_has_roster(leads && !self.driver.is_changing_members());
-        let own = self.machine.membership.members.get(&self.config.member);
+        let own = self.membership.members.get(&self.config.member);
         self.status.set_voting(raft_status, own.is_some_and(|member| member.is_joining));
     }
 
     pub(super) fn set_time(&self) {
-        self.status.set_time(self.time.now_ms(), self.machine.revision);
+        self.status.set_time(self.time.now_ms(), self.revision);
     }
 }
 

@@ -124,8 +124,16 @@ impl LogStore for Log {
         self.log.start_sync()
     }
 
-    fn is_synced(&mut self) -> Result<bool, Fault> {
-        self.log.is_synced()
+    fn syncs_under_way(&mut self) -> Result<usize, Fault> {
+        self.log.syncs_under_way()
+    }
+
+    fn sync_delay(&self) -> Option<std::time::Duration> {
+        self.log.sync_delay()
+    }
+
+    fn is_slow(&self) -> bool {
+        self.log.is_slow()
     }
 
     fn sync(&mut self) -> Result<(), Fault> {
@@ -236,4 +244,28 @@ fn a_lease_is_gone_before_its_keys_are() {
         settle(&mut replica);
     }
     assert_eq!(*recorder.leases_then.lock(), [vec![7], vec![]]);
+}
+
+#[test]
+fn entries_are_appended_while_a_job_is_out_until_the_backlog_is_full() {
+    let (mut replica, recorder) = member();
+    let (proposer, mut outputs) = (Proposer { member: 1, boot: 1 }, Outputs::default());
+    let commit = |replica: &mut Replica, counter| {
+        let Command::Put(put) = put("k") else { unreachable!() };
+        let command = Command::Put(Put { value: vec![0; 1 << 20].into(), ..put });
+        let (proposal, outputs) = (proposer.proposal(counter, command), &mut Outputs::default());
+        replica.step(Input::Propose(proposal), outputs).unwrap();
+        while replica.begin(outputs).unwrap() | replica.finish(outputs).unwrap() {}
+    };
+    commit(&mut replica, 0);
+    let (mut job, first) = (replica.next_job().unwrap().unwrap(), recorder.status.commit_index());
+    (1..=20).for_each(|counter| commit(&mut replica, counter));
+    assert_eq!(recorder.status.commit_index(), first + 16);
+    assert!(replica.next_job().unwrap().is_none(), "one job at a time");
+
+    job.run().unwrap();
+    replica.finish_job(job, &mut outputs).unwrap();
+    assert_eq!(outputs.outcomes.len(), 1);
+    settle(&mut replica);
+    assert_eq!(replica.applied().index, first + 20);
 }

@@ -1,6 +1,8 @@
 //! How proposals get into the log: into that of this member if it leads, and otherwise to the
 //! leader.
 
+use std::time::Duration;
+
 use metastore_proto::peer::Forwarded;
 
 use super::replica::Replica;
@@ -30,11 +32,16 @@ impl Replica {
         }
         if raft_status.role == Role::Leader {
             self.name_leadership();
-            // Proposals wait while the log syncs, so that they share the next sync. A new leader
+            self.is_paced = self.driver.sync_delay() != Some(Duration::ZERO);
+            // Proposals wait until the log takes another sync, so that they share it. A new leader
             // first applies the entries of earlier terms, so that its clock continues from the
             // newest time mark.
             if self.leads_in() == Some(raft_status.term)
-                && !self.driver.is_syncing()
+                && !self.is_paced
+                && !self.is_backlog_full()
+                && (crate::clock::knob("SERIAL", 0) == 0
+                    || self.applier.is_some()
+                    || !self.driver.syncs_quickly())
                 && !self.driver.is_transferring()
                 && self.is_worth_a_group(raft_status)
             {

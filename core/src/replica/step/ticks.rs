@@ -53,22 +53,28 @@ impl Replica {
         Ok(())
     }
 
-    /// Transfers the leadership to the most advanced voter if a sync of the log takes longer than
-    /// an election timeout. A leader appends no proposals while it syncs.
+    /// Transfers the leadership to the most advanced voter if a sync of the log, or one disk call
+    /// of a job, takes longer than an election timeout.
     fn transfer_leadership_if_stuck(&mut self, followers: &[Follower]) {
         let timeout_ms = self.config.election_timeout_ms;
-        let is_stuck = self.syncing_since.is_some_and(|since| self.now_ms - since > timeout_ms);
-        let durable = self.driver.durable();
-        let able = followers.iter().filter(|it| it.votes && it.is_active && it.matched > durable);
-        if let Some(next) = able.max_by_key(|it| it.matched)
-            && is_stuck
-            && !self.driver.is_transferring()
-        {
+        let is_log_stuck = self.syncing_since.is_some_and(|since| self.now_ms - since > timeout_ms);
+        let is_store_stuck = self.status.apply_call_ms() > timeout_ms;
+        if !is_log_stuck && !is_store_stuck || self.driver.is_transferring() {
+            return;
+        }
+        let own = if is_log_stuck { self.driver.durable() } else { self.applied.index };
+        let able = followers.iter().filter(|it| it.votes && it.is_active && it.matched > own);
+        let Some(next) = able.max_by_key(|it| it.matched) else { return };
+        if is_log_stuck {
             tracing::warn!(
                 "a sync of the log takes longer than an election timeout, so the leadership is transferred"
             );
-            self.driver.transfer(next.id);
+        } else {
+            tracing::warn!(
+                "a call to the store takes longer than an election timeout, so the leadership is transferred"
+            );
         }
+        self.driver.transfer(next.id);
     }
 
     /// Publishes the members for which the cluster waits. The leader sends the list to its
@@ -126,7 +132,7 @@ impl Replica {
             self.propose_internal(Command::ChangeMember(change));
         }
         // Under the alarm CORRUPT each revocation would be refused, and proposed again.
-        if self.machine.alarms.refuse_everything().is_err() {
+        if self.alarms.refuse_everything().is_err() {
             return Ok(());
         }
         let interval_ms = self.config.lease_checkpoint_ms;
@@ -137,7 +143,18 @@ impl Replica {
                 self.propose_internal(Command::LeaseCheckpoint(due));
             }
         }
-        let leases = &self.machine.leases;
+        self.is_expiry_due = true;
+        self.revoke_expired()
+    }
+
+    /// Proposes the revocation of expired leases, if that is due. It needs the state machine, so
+    /// while a job is out it waits for the end of that job.
+    pub(super) fn revoke_expired(&mut self) -> Result<(), Fault> {
+        let Some(applier) = &self.applier else { return Ok(()) };
+        if !std::mem::take(&mut self.is_expiry_due) || !self.leases.is_kept_here() {
+            return Ok(());
+        }
+        let leases = &applier.machine.leases;
         for (counter, command) in
             self.expiry.due(self.now_ms, leases, &mut self.internal_counters)?
         {
@@ -150,7 +167,7 @@ impl Replica {
     /// step: first remove the old member at that URL, then promote the learner when it has caught
     /// up.
     fn due_for_joining(&self) -> Option<MemberChange> {
-        let members = &self.machine.membership.members;
+        let members = &self.membership.members;
         let joining = || members.values().filter(|member| member.is_joining);
         if joining().next().is_none() || self.driver.is_changing_members() {
             return None;

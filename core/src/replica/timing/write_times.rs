@@ -37,12 +37,19 @@ impl ReadyTimes {
         }
     }
 
-    /// Records the time of a sync for all iterations that were not synced yet.
-    pub(crate) fn synced(&mut self, at: i64) {
-        for (_, times) in
-            self.iterations.iter_mut().rev().take_while(|(_, times)| times.synced == 0)
-        {
-            times.synced = at;
+    /// The entries up to `index` are durable.
+    pub(crate) fn synced(&mut self, index: u64, at: i64) {
+        let first = self.iterations.partition_point(|(_, times)| times.synced != 0);
+        let synced = self.iterations.range_mut(first..).take_while(|(last, _)| *last <= index);
+        synced.for_each(|(_, times)| times.synced = at);
+    }
+
+    /// The entries up to `index` are committed.
+    pub(crate) fn committed(&mut self, index: u64, at: i64) {
+        let first = self.iterations.partition_point(|(_, times)| times.committed != 0);
+        let last = self.iterations.partition_point(|(last, _)| *last < index);
+        for (_, times) in self.iterations.iter_mut().take(last + 1).skip(first.min(last)) {
+            times.committed = at;
         }
     }
 

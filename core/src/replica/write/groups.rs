@@ -1,7 +1,8 @@
 //! Divides committed entries into groups, and decides the entries of a group. A running member
-//! (`replica/step/apply.rs`) and a restore (`replay.rs`) both do it here.
+//! (`replica/step/job.rs`) and a restore (`replay.rs`) both do it here.
 
 use std::cell::RefCell;
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 
@@ -19,8 +20,9 @@ const GROUP_MAX: usize = 1000;
 const GROUP_PARTS: usize = 4;
 
 /// A committed entry that is decoded.
+#[derive(Debug)]
 pub(crate) struct Decoded {
-    position: Applied,
+    pub(crate) position: Applied,
     /// `None` in the entry with which a leader begins its term.
     proposal: Option<Proposal>,
 }
@@ -37,7 +39,7 @@ impl TryFrom<Committed> for Decoded {
 }
 
 impl Decoded {
-    fn needs_own_write(&self) -> bool {
+    pub(crate) fn needs_own_write(&self) -> bool {
         self.proposal.as_ref().is_some_and(|proposal| proposal.command.needs_own_write())
     }
 }
@@ -62,25 +64,69 @@ fn keys_of(group: &[Decoded]) -> Vec<Bytes> {
     keys
 }
 
-/// Decodes the entries, and passes them on in groups. An entry that must have a write of its own is
-/// a group by itself.
-pub(crate) fn in_groups(
-    entries: Vec<Committed>,
-    mut apply: impl FnMut(Vec<Decoded>) -> Result<(), Fault>,
-) -> Result<(), Fault> {
-    let mut group = Vec::with_capacity(entries.len().min(GROUP_MAX));
-    for entry in entries {
-        let entry = Decoded::try_from(entry)?;
-        let needs_own_write = entry.needs_own_write();
-        if group.len() == GROUP_MAX || needs_own_write {
-            apply(std::mem::take(&mut group))?;
-        }
-        group.push(entry);
-        if needs_own_write {
-            apply(std::mem::take(&mut group))?;
-        }
+/// Committed entries that wait to be applied.
+#[derive(Debug, Default)]
+pub(crate) struct Backlog {
+    /// The oldest entries: those that were decoded, and did not fit into their group.
+    decoded: VecDeque<Decoded>,
+    entries: VecDeque<Committed>,
+    /// The memory of `entries`.
+    bytes: usize,
+}
+
+impl Backlog {
+    pub(crate) fn extend(&mut self, entries: Vec<Committed>) {
+        self.bytes += entries.iter().map(memory).sum::<usize>();
+        self.entries.extend(entries);
     }
-    apply(group)
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn last_index(&self) -> Option<u64> {
+        self.entries.back().map(|entry| entry.index)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.decoded.is_empty() && self.entries.is_empty()
+    }
+
+    /// Decodes the next group. An entry that must have a write of its own is a group by itself.
+    pub(crate) fn next_group(&mut self) -> Result<Vec<Decoded>, Fault> {
+        let mut group = Vec::with_capacity(self.entries.len().min(GROUP_MAX));
+        while group.len() < GROUP_MAX
+            && let Some(entry) = self.pop()?
+        {
+            if !entry.needs_own_write() {
+                group.push(entry);
+            } else if group.is_empty() {
+                return Ok(vec![entry]);
+            } else {
+                self.decoded.push_front(entry);
+                break;
+            }
+        }
+        Ok(group)
+    }
+
+    /// Takes back the end of a group, which [`decide`] has left.
+    pub(crate) fn put_back(&mut self, left: std::vec::IntoIter<Decoded>) {
+        left.rev().for_each(|entry| self.decoded.push_front(entry));
+    }
+
+    fn pop(&mut self) -> Result<Option<Decoded>, Fault> {
+        if let Some(entry) = self.decoded.pop_front() {
+            return Ok(Some(entry));
+        }
+        let entry = self.entries.pop_front();
+        self.bytes -= entry.as_ref().map_or(0, memory);
+        entry.map(Decoded::try_from).transpose()
+    }
+}
+
+fn memory(entry: &Committed) -> usize {
+    size_of::<Committed>() + entry.payload.len()
 }
 
 /// Decides one entry after the other, each on the state that the entries before it leave, and gives

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::groups::{Decoded, decide, in_groups};
+use super::groups::{Backlog, Decoded, decide};
 use super::store_writer::{PartSizes, StoreWriter};
 use crate::domain::{Fault, Machine};
 use crate::raft::{Committed, Members};
@@ -23,7 +23,7 @@ impl Replay {
     pub fn open(store: &Store) -> Result<Self, Fault> {
         let recovered = store.recover()?;
         let (machine, applied) = (recovered.machine, recovered.applied);
-        // No other member compares checksums.
+        // They stay off: no other member compares them.
         let checksums = Checksums::new(u64::MAX, applied.index);
         let status = Arc::new(MemberStatus::new());
         let writer = StoreWriter::new(store.clone(), status, PartSizes::USUAL, checksums);
@@ -45,7 +45,12 @@ impl Replay {
             let found = entry.index;
             return Err(Fault::corrupt(format!("the log has entry {found} in place of {due}")));
         }
-        in_groups(entries, |group| self.apply_group(group))
+        let mut backlog = Backlog::default();
+        backlog.extend(entries);
+        while !backlog.is_empty() {
+            self.apply_group(backlog.next_group()?)?;
+        }
+        Ok(())
     }
 
     fn apply_group(&mut self, group: Vec<Decoded>) -> Result<(), Fault> {

@@ -17,8 +17,8 @@ use crate::workload::users::token_hashes;
 
 /// Compares the tables in memory, and the stored tokens.
 pub(crate) fn check_tables(member: &Member, history: &History) -> Verdict {
-    let model = history.auth_at(member.replica.applied().index);
-    let auth::Auth { tables, tokens } = &member.replica.machine().auth;
+    let model = history.auth_at(member.position().index);
+    let auth::Auth { tables, tokens } = &member.machine().auth;
     same("the tables that serving threads see", &*member.status.auth(), tables)?;
     let switch = tables.switch();
     same("whether auth is on", &switch.is_enabled, &model.is_enabled)?;
@@ -55,8 +55,8 @@ pub(crate) fn check_requests(
     caller: &Caller,
     command: &Command,
 ) -> Verdict {
-    let auth = history.auth_at(member.replica.applied().index);
-    let state = history.model.at(member.replica.machine().revision);
+    let auth = history.auth_at(member.position().index);
+    let state = history.model.at(member.machine().revision);
     check(member, caller, command, auth.check_command(caller, command, state))?;
     history.model.leases.keys().try_for_each(|id| {
         let wanted = auth.check_lease_keys(caller, *id, state);
@@ -71,7 +71,7 @@ pub(crate) fn check_read(
     caller: &Caller,
     range: &KeyRange,
 ) -> Verdict<bool> {
-    let wanted = history.auth_at(member.replica.applied().index).check_read(caller, range);
+    let wanted = history.auth_at(member.position().index).check_read(caller, range);
     check(member, caller, &Need::Range(Access::Read, range), wanted)?;
     Ok(wanted.is_ok())
 }

@@ -43,7 +43,7 @@ impl Cluster {
 
     pub(super) fn membership(&self, slot: usize) -> Option<&Membership> {
         let member = self.nodes[slot].member.as_ref()?;
-        Some(&member.replica.machine().membership)
+        Some(&member.machine().membership)
     }
 
     pub(super) fn slot_of(&self, id: u64) -> Option<usize> {

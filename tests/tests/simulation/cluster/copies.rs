@@ -89,8 +89,7 @@ impl Cluster {
         slots.iter().try_for_each(|slot| self.start(*slot))?;
         let has_agreed = |cluster: &Self| {
             let mut members = slots.iter().filter_map(|slot| cluster.nodes[*slot].member.as_ref());
-            members
-                .all(|it| it.status.leader() != 0 && it.replica.applied().term == it.status.term())
+            members.all(|it| it.status.leader() != 0 && it.position().term == it.status.term())
         };
         for _ in 0..600 {
             self.elapse(TICK_MS / 2)?;

@@ -109,7 +109,7 @@ impl Cluster {
         let Some(member) = node.member.as_ref().filter(|_| !node.is_returning) else {
             return Ok(None);
         };
-        let applied = member.replica.applied();
+        let applied = member.position();
         if self.plan.operates() {
             // As a checkpoint of RocksDB does.
             node.machine.engine.flush().map_err(unexpected)?;

@@ -65,7 +65,7 @@ impl Cluster {
     }
 
     fn applied(&self, slot: usize) -> u64 {
-        self.nodes[slot].member.as_ref().unwrap().replica.applied().index
+        self.nodes[slot].member.as_ref().unwrap().position().index
     }
 
     /// Writes `KEY` again and again, so that the log ends with the entry `last`. Returns at the

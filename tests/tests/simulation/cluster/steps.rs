@@ -196,10 +196,10 @@ impl Cluster {
             self.end_watch(slot)?;
             let node = &self.nodes[slot];
             let Some(member) = &node.member else { continue };
-            same("the members", &Some(&member.replica.machine().membership), &membership.as_ref())?;
-            let applied = member.replica.applied().index;
+            same("the members", &Some(&member.machine().membership), &membership.as_ref())?;
+            let applied = member.position().index;
             same("the applied index at the end", &applied, &self.history.applied)?;
-            state::check_machine(member.replica.machine(), &self.history)?;
+            state::check_machine(member.machine(), &self.history)?;
             users::check_tables(member, &self.history)?;
             let model = &self.history.model;
             state::check_rows(&member.reader, &self.history, [0, model.revision()].into_iter())?;
@@ -249,14 +249,14 @@ impl Cluster {
         let slots = self.members();
         let members = || slots.iter().filter_map(|slot| self.nodes[*slot].member.as_ref());
         let leaders = members().filter(|member| member.status.role() == Role::Leader).count();
-        let has_all = |index| members().all(|member| member.replica.applied().index == index);
+        let has_all = |index| members().all(|it| it.position().index == index && !it.is_applying());
         let is_idle = slots.iter().all(|slot| {
             let node = &self.nodes[*slot];
             let waiting = node.outcomes.waiting() + node.linear.waiting() + node.changing.len();
             waiting == 0 && node.member.is_some() && !node.is_behind() && !node.is_returning
         });
         let are_complete = members().all(|member| {
-            let all = &member.replica.machine().membership.members;
+            let all = &member.machine().membership.members;
             all.len() == slots.len() && all.values().all(|it| !it.is_joining && it.has_started())
         });
         leaders == 1 && is_idle && are_complete && has_all(self.history.applied)
@@ -267,9 +267,9 @@ impl Cluster {
         let states = self.nodes.iter().enumerate().filter_map(|(slot, node)| {
             let member = node.member.as_ref()?;
             let (role, term) = (member.status.role(), member.status.term());
-            let applied = member.replica.applied().index;
+            let applied = member.position().index;
             let (writes, reads) = (node.outcomes.waiting(), node.linear.waiting());
-            let known = member.replica.machine().membership.members.values();
+            let known = member.machine().membership.members.values();
             let known: Vec<_> = known.map(|it| (self.slot_of(it.id), it.is_learner, it.has_started())).collect();
             Some(format!(
                 "\n{slot}: {role:?} of term {term} at {applied}, knows {known:?}, {writes} writes and {reads} reads wait"

@@ -107,7 +107,7 @@ impl Cluster {
     fn lose_log(&mut self, slot: usize) -> Verdict {
         self.nodes[slot].machine.engine.flush().map_err(unexpected)?;
         let has_state =
-            self.nodes[slot].member.as_ref().is_some_and(|it| it.replica.applied() != FIRST_BASE);
+            self.nodes[slot].member.as_ref().is_some_and(|it| it.position() != FIRST_BASE);
         if !has_state {
             return Ok(());
         }

@@ -170,7 +170,7 @@ impl Cluster {
         if !node.is_returning {
             node.watching.resume(&mut member);
         }
-        let applied = member.replica.applied().index;
+        let applied = member.position().index;
         // A crash may come after an entry was applied, and before it was compared.
         node.compared = node.compared.min(applied);
         node.member = Some(member);
@@ -236,7 +236,7 @@ impl Cluster {
     fn receive(&mut self, (from, to): Direction, packet: Packet) {
         let sender = self.nodes[from].id;
         let Some(member) = &self.nodes[to].member else { return };
-        let membership = &member.replica.machine().membership;
+        let membership = &member.machine().membership;
         if membership.removed.contains(&sender) {
             self.trace.line(format!("{from} was removed"));
             self.nodes[from].leave();
@@ -260,7 +260,7 @@ impl Cluster {
             }
         }
         let mut inputs = Vec::new();
-        member.inbox.take(&mut inputs, Duration::ZERO);
+        member.inbox.take(&mut inputs, Duration::ZERO, true);
         for input in inputs {
             if let Err(fault) = member.replica.step(input, &mut outputs) {
                 return self.fail(slot, fault);
@@ -285,7 +285,7 @@ impl Cluster {
             if self.plan == Plan::CountAppliedEarly {
                 member.replica.count_as_applied();
             }
-            let applied = member.replica.apply_committed(&mut outputs)?;
+            let applied = member.apply(&mut outputs)?;
             let synced = member.replica.finish(&mut outputs)?;
             Ok(began || applied || synced)
         })();
@@ -368,7 +368,7 @@ impl Cluster {
         let Some(member) = node.member.as_ref().filter(|_| !node.is_returning) else {
             return Ok(());
         };
-        let applied = member.replica.applied().index;
+        let applied = member.position().index;
         if node.compared < applied {
             let entries = node.machine.log.read(node.compared + 1, applied + 1, u64::MAX);
             for entry in entries.map_err(unexpected)? {
@@ -389,8 +389,8 @@ impl Cluster {
             self.stamps.decided(&decided, &self.history.marks);
             self.trace.line(format!("{decided:?}"));
         }
-        let machine = member.replica.machine();
-        if self.speeds == RIGHT {
+        let machine = member.machine();
+        if self.speeds == RIGHT && !member.is_ahead() {
             let steady_ms = member.status.steady_ms();
             self.stamps.check_ages(machine.marks.points(), steady_ms, self.now_ms)?;
         }

@@ -108,7 +108,9 @@ impl World {
         match *step {
             Step::Append { count, back, bytes } => self.append(count, back, bytes),
             Step::StartSync => {
-                self.log().start_sync().unwrap();
+                if self.log().syncs_under_way().unwrap() == 0 {
+                    self.log().start_sync().unwrap();
+                }
                 // The log starts no other sync before it has the result of this one.
                 self.started = self.started.take().or_else(|| Some(self.read()));
             }

@@ -4,14 +4,17 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::contents::Contents;
 use super::directory::LogDirectory;
+use super::pacing::Pacing;
 use super::record::{Header, Record};
 use super::recovery::{Recovered, recover};
 use super::retirer::Retirer;
 use super::segment::Segment;
 use super::syncer::{self, Synced, Syncer};
+use crate::clock;
 use crate::disk::ballast::Ballast;
 use crate::disk::faults::{damaged, io_fault};
 use crate::domain::Fault;
@@ -22,6 +25,8 @@ use crate::raft::log::terms::LogPosition;
 const SEGMENT_BYTES: u64 = 4 << 20;
 /// While the disk hangs, a full segment keeps growing, up to 16 times its usual size.
 const GROWN: u64 = 16;
+/// A rollover waits this long for a sync. If that takes longer, the disk may hang.
+const ROLLOVER_TIMEOUT: Duration = Duration::from_millis(100);
 /// A record with this many bytes takes no further entry. Reading one entry reads its whole record.
 const RECORD_BYTES: u64 = 64 << 10;
 
@@ -37,6 +42,9 @@ pub struct FileLog {
     /// Every change is written to the log first, so the log frees the ballast on a full disk.
     ballast: Arc<Ballast>,
     syncer: Syncer,
+    pacing: Pacing,
+    /// Whether a rollover has waited in vain for the oldest sync under way.
+    is_late: bool,
     retirer: Retirer,
     last_sync_us: u64,
 }
@@ -83,8 +91,18 @@ impl FileLog {
         ballast: Arc<Ballast>,
     ) -> Result<Self, Fault> {
         let Recovered { full, active, contents } = recovered;
-        let (syncer, retirer) = (Syncer::start()?, Retirer::start(directory.clone())?);
-        Ok(Self { directory, full, active, contents, ballast, syncer, retirer, last_sync_us: 0 })
+        Ok(Self {
+            syncer: Syncer::start(active.path(), syncer::sync)?,
+            pacing: Pacing::default(),
+            is_late: false,
+            retirer: Retirer::start(directory.clone())?,
+            last_sync_us: 0,
+            directory,
+            full,
+            active,
+            contents,
+            ballast,
+        })
     }
 
     /// Removes every entry. The next one follows `base`, whose changes the store got from a
@@ -94,7 +112,7 @@ impl FileLog {
         let hard_state = self.contents.hard_state.behind(base);
         let number = self.active.header().number + 1;
         let next = self.directory.create(header(number, base, hard_state, true))?;
-        self.full.push_back(std::mem::replace(&mut self.active, next));
+        self.activate(next)?;
         self.contents = Contents::after(base, hard_state);
         self.remove_oldest(self.full.len())?;
         self.retirer.flush()
@@ -112,30 +130,45 @@ impl FileLog {
         let next = self.directory.create(header(number, terms.last(), hard_state, false))?;
         self.active.append(&Record { is_last: true, hard_state, entries: Cow::default() })?;
         self.sync()?;
+        self.activate(next)
+    }
+
+    fn activate(&mut self, next: Segment) -> Result<(), Fault> {
         self.full.push_back(std::mem::replace(&mut self.active, next));
-        Ok(())
+        self.syncer.open(self.active.path())
     }
 
     /// Takes the result of a sync of the active segment.
     fn take_sync(&mut self, done: Synced) -> Result<(), Fault> {
-        self.last_sync_us = done.took_us;
+        self.pacing.ended(done.took_us);
+        (self.last_sync_us, self.is_late) = (done.took_us, false);
         self.active.synced(done)
+    }
+
+    /// Takes the results of the syncs under way, and waits at most `timeout` for each.
+    fn take_syncs(&mut self, timeout: Duration) -> Result<(), Fault> {
+        while let Some(done) = self.syncer.take(timeout)? {
+            self.take_sync(done)?;
+        }
+        Ok(())
     }
 
     /// Whether to roll over to a new segment now. A rollover syncs, and would block the consensus
     /// thread on a hung disk. So it is deferred while a sync hangs, up to 16 times the segment
     /// size.
     fn may_begin_segment(&mut self) -> Result<bool, Fault> {
-        let (is_ended, done) = self.syncer.poll_with_timeout()?;
-        if let Some(done) = done {
-            self.take_sync(done)?;
-        }
-        Ok(is_ended || self.active.end() >= GROWN * self.directory.segment_bytes)
+        self.take_syncs(if self.is_late { Duration::ZERO } else { ROLLOVER_TIMEOUT })?;
+        self.is_late = self.syncer.under_way() > 0;
+        Ok(!self.is_late || self.active.end() >= GROWN * self.directory.segment_bytes)
     }
 
     fn append_record(&mut self, record: &Record<'_>) -> Result<(), Fault> {
         if self.active.end() >= self.directory.segment_bytes && self.may_begin_segment()? {
             self.begin_segment()?;
+        }
+        // The kernel writes a page once at a time, so syncs overlap only if they share no page.
+        if self.pacing.is_slow() && self.syncer.requested_end() == Some(self.active.end()) {
+            self.active.end_page();
         }
         let offset = self.active.append(record)?;
         let added = self.contents.add(self.active.header().number, offset, record);
@@ -214,23 +247,26 @@ impl LogStore for FileLog {
     }
 
     fn start_sync(&mut self) -> Result<(), Fault> {
-        self.syncer.request(self.active.file(), self.active.end())
+        self.pacing.started(clock::monotonic_us());
+        self.syncer.request(self.active.end())
     }
 
-    fn is_synced(&mut self) -> Result<bool, Fault> {
-        // There is no result if a rollover to a new segment has already taken it.
-        let (is_ended, done) = self.syncer.poll()?;
-        if let Some(done) = done {
-            self.take_sync(done)?;
-        }
-        Ok(is_ended)
+    fn syncs_under_way(&mut self) -> Result<usize, Fault> {
+        self.take_syncs(Duration::ZERO)?;
+        Ok(self.syncer.under_way())
+    }
+
+    fn sync_delay(&self) -> Option<Duration> {
+        self.pacing.delay(self.syncer.under_way(), clock::monotonic_us())
+    }
+
+    fn is_slow(&self) -> bool {
+        self.pacing.is_slow()
     }
 
     fn sync(&mut self) -> Result<(), Fault> {
-        if let Some(done) = self.syncer.wait() {
-            self.take_sync(done)?;
-        }
-        // More may have been appended since the background sync began.
+        self.take_syncs(Duration::MAX)?;
+        // More may have been appended since the newest background sync began.
         if !self.active.is_durable() {
             let done = syncer::sync(self.active.file(), self.active.end());
             self.take_sync(done)?;

@@ -100,8 +100,9 @@ fn a_log_comes_back_as_it_was_written() {
 fn a_full_segment_grows_while_the_disk_hangs() {
     let (_dir, mut log) = TestDir::new();
     let (disk_works, waits) = std::sync::mpsc::channel::<()>();
-    log.syncer = Syncer::start_with(move |file, end| {
-        waits.recv().ok();
+    let waits = Arc::new(parking_lot::Mutex::new(waits));
+    log.syncer = Syncer::start(log.active.path(), move |file, end| {
+        waits.lock().recv().ok();
         syncer::sync(file, end)
     })
     .unwrap();
@@ -112,7 +113,7 @@ fn a_full_segment_grows_while_the_disk_hangs() {
         last += 1;
         append(&mut log, &[entry(last, 1)]);
     }
-    assert!(log.full.is_empty() && !log.is_synced().unwrap());
+    assert!(log.full.is_empty() && log.syncs_under_way().unwrap() == 1);
     drop(disk_works);
     log.sync().unwrap();
     append(&mut log, &[entry(last + 1, 1)]);
@@ -402,4 +403,55 @@ fn a_sync_also_covers_what_came_after_the_background_sync() {
     append(&mut log, &list(201, 300, 1));
     log.sync().unwrap();
     assert!(log.active.is_durable());
+}
+
+/// Starts two syncs on a slow disk. The second has ended; the first ends with what is sent.
+fn overlapping(log: &mut FileLog) -> std::sync::mpsc::Sender<std::io::Result<()>> {
+    append(log, &[entry(2, 1)]);
+    let first_end = log.active.end();
+    let (first_ends, waits) = std::sync::mpsc::channel();
+    let waits = Arc::new(parking_lot::Mutex::new(waits));
+    log.syncer = Syncer::start(log.active.path(), move |file, end| {
+        let result = if end == first_end { waits.lock().recv().unwrap() } else { Ok(()) };
+        Synced { result, ..syncer::sync(file, end) }
+    })
+    .unwrap();
+    let (woken, wakes) = std::sync::mpsc::channel();
+    log.wake_when_synced(move || _ = woken.send(()));
+    log.pacing.ended(1_000_000);
+    log.start_sync().unwrap();
+    append(log, &[entry(3, 1)]);
+    log.start_sync().unwrap();
+    wakes.recv().unwrap();
+    first_ends
+}
+
+fn ballast(dir: &tempfile::TempDir) -> Arc<Ballast> {
+    Arc::new(Ballast::new(dir.path(), 0))
+}
+
+fn with_large_segments() -> (tempfile::TempDir, FileLog) {
+    let dir = tempfile::tempdir().unwrap();
+    let log = FileLog::create(&dir.path().join("log"), BASE, ballast(&dir)).unwrap();
+    (dir, log)
+}
+
+#[test]
+fn a_sync_counts_only_when_those_before_it_have_succeeded() {
+    let (_dir, mut log) = with_large_segments();
+    let first_ends = overlapping(&mut log);
+    assert_eq!(log.syncs_under_way().unwrap(), 2);
+    first_ends.send(Err(std::io::Error::other("the disk is gone"))).unwrap();
+    assert!(log.sync().is_err() && !log.active.is_durable());
+}
+
+#[test]
+fn overlapping_syncs_share_no_page_and_their_records_are_found_again() {
+    let (dir, mut log) = with_large_segments();
+    overlapping(&mut log).send(Ok(())).unwrap();
+    log.sync().unwrap();
+    assert!(log.active.end() > super::super::record::PAGE_BYTES);
+    drop(log);
+    let log = FileLog::open(&dir.path().join("log"), ballast(&dir)).unwrap();
+    assert_eq!(log.read(2, 4, u64::MAX).unwrap(), [entry(2, 1), entry(3, 1)]);
 }

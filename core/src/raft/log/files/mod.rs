@@ -28,6 +28,7 @@
 mod contents;
 mod directory;
 mod file_log;
+mod pacing;
 pub mod record;
 mod record_reader;
 mod recovery;

@@ -10,7 +10,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::record::{Head, Header, Link, Record, record_start};
+use super::record::{Head, Header, Link, PAGE_BYTES, Record, record_start};
 use super::record_reader::{FoundRecord, RecordReader, Remains, fill, find_remains};
 use super::syncer::Synced;
 use crate::disk::faults::{self, io_fault};
@@ -26,6 +26,8 @@ pub(super) struct Segment {
     header: Header,
     /// The offset after the last record.
     end: u64,
+    /// Whether the next record begins on a new page.
+    is_page_ended: bool,
     /// The checksum of the last record, or of the header. The next record repeats it.
     last_checksum: u32,
     /// All bytes before this offset are durable.
@@ -68,6 +70,7 @@ impl Segment {
             file: Arc::new(file),
             header,
             end: Header::BYTES as u64,
+            is_page_ended: false,
             last_checksum: header.checksum(),
             durable_end: Header::BYTES as u64,
             lowest_entry: u64::MAX,
@@ -204,6 +207,11 @@ impl Segment {
         damaged(&self.path, offset, why)
     }
 
+    /// Lets the next record begin on a new page.
+    pub(super) fn end_page(&mut self) {
+        self.is_page_ended = true;
+    }
+
     /// Writes a record after the last one, and returns its offset.
     pub(super) fn append(&mut self, record: &Record<'_>) -> Result<u64, Fault> {
         let link = Link {
@@ -212,7 +220,10 @@ impl Segment {
             durable_end: self.durable_end,
         };
         let (head, bytes) = record.encode(link);
-        let offset = record_start(self.end, bytes.len() as u64);
+        let offset = match std::mem::take(&mut self.is_page_ended) {
+            true => self.end.next_multiple_of(PAGE_BYTES),
+            false => record_start(self.end, bytes.len() as u64),
+        };
         let written = self.file.write_all_at(&bytes, offset);
         written.map_err(|error| io_fault(&self.path, "write", &error))?;
         self.advance(offset, &head, record);

@@ -1,8 +1,12 @@
-//! Syncs a segment on a thread of its own, so that the consensus thread can apply entries
-//! meanwhile.
+//! Syncs a segment on threads of their own, so that the consensus thread can go on meanwhile.
+//!
+//! Each thread opens the file for itself. Linux reports a failed write once for each open file, so
+//! with a shared one a later sync could take the error, and an earlier one would report success.
 
+use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, sync_channel};
 use std::thread::JoinHandle;
@@ -11,10 +15,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::clock;
+use crate::disk::faults::io_fault;
 use crate::domain::Fault;
-
-/// A sync that takes longer is not waited for: the disk may hang.
-const TIMEOUT: Duration = Duration::from_millis(100);
+use crate::raft::log::interface::SYNCS_MAX;
 
 /// A sync that has ended.
 #[derive(Debug)]
@@ -33,134 +36,142 @@ pub(super) fn sync(file: &File, end: u64) -> Synced {
     Synced { result, end, took_us }
 }
 
-/// What the thread calls after each sync.
+/// What a thread calls after each sync.
 type Wake = Arc<Mutex<Option<Box<dyn Fn() + Send>>>>;
 
-/// The thread `log-sync`. It has at most one sync to do.
+/// The threads `log-sync`. Results are taken in the order in which the syncs were requested.
 pub(super) struct Syncer {
-    /// `None` tells the thread to end.
-    requests: Option<SyncSender<(Arc<File>, u64)>>,
-    results: Receiver<Synced>,
-    /// Whether a sync was requested whose result has not been taken yet.
-    is_requested: bool,
-    /// Whether the sync that was requested takes longer than [`TIMEOUT`].
-    is_late: bool,
+    threads: Vec<Thread>,
+    /// The syncs whose results are not taken yet, the oldest first: the thread and the offset.
+    under_way: VecDeque<(usize, u64)>,
     wake: Wake,
-    thread: Option<JoinHandle<()>>,
+}
+
+struct Thread {
+    /// The active segment.
+    file: Option<Arc<File>>,
+    requests: SyncSender<(Arc<File>, u64)>,
+    results: Receiver<Synced>,
+    handle: JoinHandle<()>,
 }
 
 fn ended() -> Fault {
-    Fault::system("the thread log-sync has ended; start core again")
+    Fault::system("a thread log-sync has ended; start core again")
 }
 
 impl std::fmt::Debug for Syncer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Syncer").field("is_requested", &self.is_requested).finish_non_exhaustive()
+        f.debug_struct("Syncer").field("under_way", &self.under_way).finish_non_exhaustive()
     }
 }
 
 impl Drop for Syncer {
-    /// Waits for the thread: no sync may be under way when the files are opened again.
+    /// Waits for the threads: no sync may be under way when the files are opened again.
     fn drop(&mut self) {
-        self.requests = None;
-        if let Some(Err(_panic)) = self.thread.take().map(JoinHandle::join) {
-            tracing::error!(
-                "the thread that syncs the raft log has panicked; please report this bug"
-            );
+        for Thread { requests, handle, .. } in self.threads.drain(..) {
+            drop(requests);
+            if handle.join().is_err() {
+                tracing::error!(
+                    "a thread that syncs the raft log has panicked; please report this bug"
+                );
+            }
         }
     }
 }
 
 impl Syncer {
-    pub(super) fn start() -> Result<Self, Fault> {
-        Self::start_with(sync)
+    /// `path` is the active segment.
+    pub(super) fn start(
+        path: &Path,
+        sync: impl Fn(&File, u64) -> Synced + Clone + Send + 'static,
+    ) -> Result<Self, Fault> {
+        let wake = Wake::default();
+        let threads = (0..SYNCS_MAX).map(|_| Thread::start(sync.clone(), Arc::clone(&wake)));
+        let threads = threads.collect::<Result<_, _>>()?;
+        let mut syncer = Self { threads, under_way: VecDeque::new(), wake };
+        syncer.open(path)?;
+        Ok(syncer)
     }
 
-    pub(super) fn start_with(
-        sync: impl Fn(&File, u64) -> Synced + Send + 'static,
-    ) -> Result<Self, Fault> {
-        let (requests, requested) = sync_channel::<(Arc<File>, u64)>(1);
-        let (result, results) = sync_channel(1);
-        let wake = Wake::default();
-        let woken = Arc::clone(&wake);
-        let work = move || {
-            while let Ok((file, end)) = requested.recv() {
-                if result.send(sync(&file, end)).is_err() {
-                    return;
-                }
-                if let Some(wake) = &*woken.lock() {
-                    wake();
-                }
-            }
-        };
-        let thread = std::thread::Builder::new().name("log-sync".to_owned()).spawn(work).map_err(
-            |error| {
-                Fault::system(format!(
-                    "cannot start the thread log-sync: {error}; allow core more threads"
-                ))
-            },
-        )?;
-        let requests = Some(requests);
-        Ok(Self {
-            requests,
-            results,
-            is_requested: false,
-            is_late: false,
-            wake,
-            thread: Some(thread),
-        })
+    /// Syncs the segment at `path` from now on. To be called before records are appended to it.
+    pub(super) fn open(&mut self, path: &Path) -> Result<(), Fault> {
+        for thread in &mut self.threads {
+            thread.file = None;
+            let file = File::options().write(true).open(path);
+            thread.file = Some(Arc::new(file.map_err(|error| io_fault(path, "open", &error))?));
+        }
+        Ok(())
     }
 
     pub(super) fn wake_when_done(&self, wake: Box<dyn Fn() + Send>) {
         *self.wake.lock() = Some(wake);
     }
 
-    /// Takes the result of the sync that was requested, without waiting. The `bool` is `false`
-    /// while the sync is under way.
-    pub(super) fn poll(&mut self) -> Result<(bool, Option<Synced>), Fault> {
-        if !self.is_requested {
-            return Ok((true, None));
-        }
-        match self.results.try_recv() {
+    pub(super) fn under_way(&self) -> usize {
+        self.under_way.len()
+    }
+
+    /// The offset up to which the newest sync under way reaches.
+    pub(super) fn requested_end(&self) -> Option<u64> {
+        self.under_way.back().map(|(_, end)| *end)
+    }
+
+    /// Starts to sync the records before the offset `end`. Fewer than [`SYNCS_MAX`] syncs must be
+    /// under way.
+    pub(super) fn request(&mut self, end: u64) -> Result<(), Fault> {
+        let is_idle = |number: &usize| self.under_way.iter().all(|(busy, _)| busy != number);
+        let idle = self.threads.iter().enumerate().find(|(number, _)| is_idle(number));
+        let (number, thread) = idle.ok_or_else(ended)?;
+        let file = thread.file.clone().ok_or_else(ended)?;
+        thread.requests.send((file, end)).map_err(|_gone| ended())?;
+        self.under_way.push_back((number, end));
+        Ok(())
+    }
+
+    /// Takes the result of the oldest sync. `None`: none is under way, or it has not ended in time.
+    pub(super) fn take(&mut self, timeout: Duration) -> Result<Option<Synced>, Fault> {
+        let oldest = self.under_way.front().and_then(|(number, _)| self.threads.get(*number));
+        let Some(thread) = oldest else { return Ok(None) };
+        // `recv_timeout` would spin for a while, even with a timeout of 0.
+        let result = match thread.results.try_recv() {
+            Ok(done) => Ok(done),
+            Err(TryRecvError::Empty) if timeout.is_zero() => return Ok(None),
+            Err(_) => thread.results.recv_timeout(timeout),
+        };
+        match result {
             Ok(done) => {
-                self.is_requested = false;
-                Ok((true, Some(done)))
+                self.under_way.pop_front();
+                Ok(Some(done))
             }
-            Err(TryRecvError::Empty) => Ok((false, None)),
-            Err(TryRecvError::Disconnected) => Err(ended()),
+            Err(RecvTimeoutError::Timeout) => Ok(None),
+            Err(RecvTimeoutError::Disconnected) => Err(ended()),
         }
     }
+}
 
-    /// Like [`Self::poll`], but waits up to 100 ms for the result, once for each sync.
-    pub(super) fn poll_with_timeout(&mut self) -> Result<(bool, Option<Synced>), Fault> {
-        if self.is_requested && !self.is_late {
-            match self.results.recv_timeout(TIMEOUT) {
-                Ok(done) => {
-                    self.is_requested = false;
-                    return Ok((true, Some(done)));
+impl Thread {
+    fn start(
+        sync: impl Fn(&File, u64) -> Synced + Send + 'static,
+        wake: Wake,
+    ) -> Result<Self, Fault> {
+        let (requests, requested) = sync_channel::<(Arc<File>, u64)>(1);
+        let (result, results) = sync_channel(1);
+        let work = move || {
+            while let Ok((file, end)) = requested.recv() {
+                if result.send(sync(&file, end)).is_err() {
+                    return;
                 }
-                Err(RecvTimeoutError::Timeout) => self.is_late = true,
-                Err(RecvTimeoutError::Disconnected) => return Err(ended()),
+                if let Some(wake) = &*wake.lock() {
+                    wake();
+                }
             }
-        }
-        self.poll()
-    }
-
-    /// Starts to sync a file whose records end at `end`. Does nothing while another sync runs.
-    pub(super) fn request(&mut self, file: &Arc<File>, end: u64) -> Result<(), Fault> {
-        if std::mem::replace(&mut self.is_requested, true) {
-            return Ok(());
-        }
-        self.is_late = false;
-        let request = (Arc::clone(file), end);
-        match self.requests.as_ref().map(|requests| requests.send(request)) {
-            Some(Ok(())) => Ok(()),
-            Some(Err(_)) | None => Err(ended()),
-        }
-    }
-
-    /// Waits for the sync that was requested. `None`: none was requested, or the thread has ended.
-    pub(super) fn wait(&mut self) -> Option<Synced> {
-        std::mem::take(&mut self.is_requested).then(|| self.results.recv().ok()).flatten()
+        };
+        let handle = std::thread::Builder::new().name("log-sync".to_owned()).spawn(work);
+        let handle = handle.map_err(|error| {
+            Fault::system(format!(
+                "cannot start the thread log-sync: {error}; allow core more threads"
+            ))
+        })?;
+        Ok(Self { file: None, requests, results, handle })
     }
 }

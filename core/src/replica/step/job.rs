@@ -1,0 +1,125 @@
+//! The state machine with its store, and the job of applying one group of entries to them.
+//!
+//! A [`Job`] owns the [`Applier`] while it exists. So it can run on any thread without a lock, and
+//! there is never more than one.
+
+use std::sync::Arc;
+
+use crate::domain::{Fault, Machine, Mutation};
+use crate::replica::cluster::checksums::Checksums;
+use crate::replica::config::ReplicaConfig;
+use crate::replica::lease::keeper::LeaseKeeper;
+use crate::replica::status::{MemberStatus, Operation};
+use crate::replica::write::groups::{Decided, Decoded, decide};
+use crate::replica::write::store_writer::StoreWriter;
+use crate::store::{Applied, Store};
+
+/// Fewer entries take less time than two switches of threads would add.
+const LONG_ENTRIES: usize = 16;
+
+#[derive(Debug)]
+pub(super) struct Applier {
+    pub(super) store: Store,
+    pub(super) status: Arc<MemberStatus>,
+    pub(super) leases: Arc<LeaseKeeper>,
+    pub(super) machine: Machine,
+    pub(super) writer: StoreWriter,
+    pub(super) applied: Applied,
+}
+
+impl Applier {
+    /// Takes the state that the store has recovered, and publishes it.
+    pub(super) fn open(
+        config: &ReplicaConfig,
+        store: Store,
+        machine: Machine,
+        applied: Applied,
+        status: &Arc<MemberStatus>,
+        leases: &Arc<LeaseKeeper>,
+    ) -> Result<Self, Fault> {
+        let (status, leases) = (Arc::clone(status), Arc::clone(leases));
+        for (id, ttl) in machine.leases.iter() {
+            leases.granted(id, ttl, 0);
+            leases.checkpoint(id, machine.leases.left(id), 0);
+        }
+        let checksums = Checksums::new(config.compared_entries, applied.index);
+        let mut writer =
+            StoreWriter::new(store.clone(), Arc::clone(&status), config.sizes, checksums);
+        writer.resume_revisions(applied.index)?;
+        status.set_auth(&machine.auth);
+        status.begin_write(machine.revision);
+        let applier = Self { store, status, leases, machine, writer, applied };
+        applier.publish();
+        Ok(applier)
+    }
+
+    /// Writes all changes that were decided at once, with the applied index, and then makes the new
+    /// revision visible.
+    pub(super) fn write(&mut self, now_ms: i64) -> Result<(), Fault> {
+        // Before the write: a reader that sees these rows must see the rights that hold for them.
+        self.status.set_auth(&self.machine.auth);
+        self.writer.write(&self.machine, self.applied)?;
+        self.status.set_apply(now_ms);
+        self.publish();
+        Ok(())
+    }
+
+    /// Before the outcomes: a client that has its response may request these numbers next.
+    fn publish(&self) {
+        self.status.make_visible(self.machine.revision, self.machine.compacted);
+        self.status.set_machine(&self.machine);
+    }
+}
+
+/// One group of committed entries on its way into the store.
+pub struct Job {
+    pub(super) applier: Box<Applier>,
+    /// The entries that are not decided. A large group leaves some for the next job.
+    pub(super) left: std::vec::IntoIter<Decoded>,
+    pub(super) decided: Vec<Decided>,
+    /// The write needs the log, because a term begins or the members change. The replica makes it.
+    pub(super) needs_log: bool,
+    pub(super) changes_members: bool,
+    pub(super) now_ms: i64,
+}
+
+impl Job {
+    /// Whether the job should run beside the consensus thread: it has many entries, or one that
+    /// may delete any number of keys.
+    pub fn is_long(&self) -> bool {
+        let entries = self.left.as_slice();
+        entries.len() >= crate::clock::knob("LONG", LONG_ENTRIES)
+            || entries.iter().any(Decoded::needs_own_write)
+    }
+
+    /// Decides the entries, and writes their changes. To be called once.
+    pub fn run(&mut self) -> Result<(), Fault> {
+        let Applier { store, status, leases, machine, writer, applied } = &mut *self.applier;
+        writer.checksums.is_on = machine.membership.members.len() > 1;
+        // `MemberStatus` reports all of it as a disk read. So the liveness probe would not notice a
+        // rule that never returns, but a restart would not help either: it applies the same entry
+        // again.
+        status.enter_apply(Operation::StoreRead);
+        self.decided = decide(store, machine, writer, applied, &mut self.left)?;
+        status.leave_apply();
+        // Before the write: a client that finds the keys of a lease deleted must find the lease
+        // ended.
+        for mutation in self.decided.iter().flat_map(|entry| &entry.effects.mutations) {
+            leases.follow(mutation, self.now_ms);
+            self.changes_members |=
+                matches!(mutation, Mutation::SetMember(_) | Mutation::RemoveMember { .. });
+        }
+        self.needs_log |= self.changes_members;
+        if self.needs_log { Ok(()) } else { self.applier.write(self.now_ms) }
+    }
+
+    /// Whether the changes of a job that has run are in the store.
+    pub fn is_written(&self) -> bool {
+        !self.needs_log
+    }
+
+    /// The state machine, and the newest entry that it has.
+    pub fn state(&self) -> (&Machine, Applied) {
+        (&self.applier.machine, self.applier.applied)
+    }
+}

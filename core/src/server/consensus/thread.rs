@@ -1,0 +1,143 @@
+//! The thread `consensus`: steps the replica, and hands its outcomes and events to the serving
+//! threads.
+
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use tokio::sync::{mpsc, watch};
+
+use super::apply::{self, ApplyThread};
+use crate::api::Context;
+use crate::api::Telemetry;
+use crate::clock;
+use crate::domain::Fault;
+use crate::replica::{Inbox, Outputs, Replica};
+use crate::server::events::EventLog;
+use crate::server::maintenance::upkeep::Upkeep;
+use crate::server::net::serving::{self, Mailboxes};
+use crate::server::threads::spawn;
+
+/// All that the thread needs.
+pub(in crate::server) struct Consensus {
+    pub replica: Replica,
+    pub inbox: Arc<Inbox>,
+    pub mailboxes: Mailboxes,
+    pub upkeep: Arc<Upkeep>,
+    pub context: Arc<Context>,
+    pub heartbeat_interval: Duration,
+    /// Becomes true when the log is replayed.
+    pub recovered: watch::Sender<bool>,
+    pub faults: mpsc::Sender<Fault>,
+}
+
+pub(in crate::server) fn start(consensus: Consensus) -> Result<JoinHandle<()>, Fault> {
+    let apply = ApplyThread::start(Arc::clone(&consensus.context))?;
+    spawn("consensus".to_owned(), move || {
+        let faults = consensus.faults.clone();
+        if let Err(fault) = consensus.run(apply) {
+            // This fails only when the process is ending already.
+            drop(faults.blocking_send(fault));
+        }
+    })
+}
+
+impl Consensus {
+    /// The main loop: gives all queued inputs to the replica, and runs [`Self::iterate`]. The loop
+    /// waits for inputs only when the replica has no more work.
+    fn run(mut self, mut apply: ApplyThread) -> Result<(), Fault> {
+        let (mut inputs, mut events) = (Vec::new(), EventLog::default());
+        let (mut next_tick, mut has_more) = (Instant::now(), false);
+        loop {
+            let until_tick = next_tick.saturating_duration_since(Instant::now());
+            // In this order: if the log is due in between, proposals are taken.
+            let (due_in, takes_proposals) = (self.replica.due_in(), self.replica.takes_proposals());
+            let due_in = if has_more { Some(Duration::ZERO) } else { due_in };
+            let timeout = due_in.map_or(until_tick, |due_in| due_in.min(until_tick));
+            self.inbox.take(&mut inputs, timeout, takes_proposals);
+            let is_last = self.inbox.is_closed();
+            let finished = apply.take(is_last || self.replica.must_wait_for_job())?;
+            let mut outputs = Outputs::default();
+            self.replica.set_now(clock::monotonic_ms());
+            self.replica.set_time_of_day(clock::unix_ms());
+            if let Some(job) = finished {
+                self.replica.finish_job(job, &mut outputs)?;
+                self.deliver(&mut outputs);
+            }
+            if Instant::now() >= next_tick {
+                self.replica.tick(&mut outputs)?;
+                next_tick = Instant::now() + self.heartbeat_interval;
+            }
+            for input in inputs.drain(..) {
+                self.replica.step(input, &mut outputs)?;
+            }
+            has_more = self.iterate(&mut apply, &mut outputs)?;
+            // A single member commits what it has synced. It responds to that whole group before it
+            // takes the next one, which makes groups large.
+            while has_more && self.replica.is_alone() {
+                has_more = self.iterate(&mut apply, &mut outputs)?;
+            }
+            self.deliver(&mut outputs);
+            if self.replica.is_recovered() {
+                events.follow(&self.context);
+            }
+            if is_last && !has_more && self.replica.machine().is_some() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Appends new entries, applies committed entries, and syncs the log. Returns whether the
+    /// replica did any work.
+    fn iterate(&mut self, apply: &mut ApplyThread, outputs: &mut Outputs) -> Result<bool, Fault> {
+        let mut has_worked = self.replica.begin(outputs)?;
+        // Other members sync their logs while this one does.
+        self.context.peers.send(std::mem::take(&mut outputs.packets));
+        while let Some(job) = self.replica.next_job()? {
+            // A replay stays here: it reads the log only as fast as it applies.
+            if job.is_long() && self.replica.is_recovered() {
+                apply.give(job)?;
+            } else {
+                self.replica.finish_job(apply::run(job, &self.context)?, outputs)?;
+                self.deliver(outputs);
+                has_worked = true;
+            }
+        }
+        Ok(self.replica.finish(outputs)? || has_worked)
+    }
+
+    fn deliver(&mut self, outputs: &mut Outputs) {
+        let Context { replica, telemetry, peers, .. } = &*self.context;
+        let (status, Telemetry { metrics, traces, .. }) = (&replica.status, telemetry);
+        if std::mem::take(&mut outputs.synced) {
+            metrics.log_sync.observe(status.last_sync_us() as f64 / 1e6);
+        }
+        if std::mem::take(&mut outputs.wrote) {
+            metrics.store_write.observe(status.last_write_us() as f64 / 1e6);
+        }
+        for (context, times) in outputs.traced.drain(..) {
+            traces.written(context, times);
+        }
+        for replicated in outputs.replicated.drain(..) {
+            let members = status.members();
+            let member = members.iter().find(|member| member.id == replicated.member);
+            traces.replicated(replicated, member.map_or("", |member| &member.name));
+        }
+        if outputs.compacted.take().is_some() || outputs.events.iter().any(|it| it.is_spilled) {
+            self.upkeep.wake();
+        }
+        peers.send(std::mem::take(&mut outputs.packets));
+        outputs.refused.drain(..).for_each(|member| peers.refuse(member));
+        if std::mem::take(&mut outputs.is_different) {
+            status.set_different();
+        }
+        serving::deliver(&self.context, &self.mailboxes, outputs);
+        if !*self.recovered.borrow() {
+            let (done, total) = self.replica.replay_progress();
+            status.set_replay(done, total);
+            if self.replica.is_recovered() {
+                self.recovered.send_replace(true);
+            }
+        }
+    }
+}

@@ -56,8 +56,8 @@ struct Pieces<'r> {
     order: Order,
     range: KeyRange,
     piece: Option<Box<dyn Cursor + 'r>>,
-    /// In descending order, the last key of `piece`.
-    lowest: Option<Vec<u8>>,
+    /// In descending order, the row that follows those of `piece`.
+    lowest: Option<Box<dyn Cursor + 'r>>,
     /// The part of `range` that comes after `piece` and its gap.
     rest: Option<KeyRange>,
 }
@@ -85,15 +85,17 @@ impl Pieces<'_> {
         Ok(())
     }
 
-    /// Backwards, RocksDB passes all rows under a range tombstone before it checks its bound. So a
-    /// descending piece must not step beyond its lowest key, which a forward cursor finds.
+    /// Backwards, RocksDB reads one row ahead, past all rows under a range tombstone and whatever
+    /// its bound is. So the lowest row of a descending piece comes from a forward cursor.
     fn begin(&mut self, piece: &KeyRange) -> Result<(), Fault> {
-        if self.order == Order::Descending {
-            let forward = open(self.reads, Order::Ascending, piece)?;
-            let Some((lowest, _)) = forward.row() else { return Ok(()) };
-            self.lowest = Some(lowest.to_vec());
+        let forward = open(self.reads, Order::Ascending, piece)?;
+        if self.order == Order::Ascending {
+            self.piece = Some(forward);
+        } else if let Some(next) = forward.row().map(|(lowest, _)| successor(lowest)) {
+            let above = from(piece, &next);
+            self.piece = above.map(|it| open(self.reads, Order::Descending, &it)).transpose()?;
+            self.lowest = Some(forward);
         }
-        self.piece = Some(open(self.reads, self.order, piece)?);
         Ok(())
     }
 }
@@ -111,20 +113,19 @@ fn from(range: &KeyRange, key: &Bytes) -> Option<KeyRange> {
 
 impl Cursor for Pieces<'_> {
     fn row(&self) -> Option<(&[u8], &[u8])> {
-        self.piece.as_ref()?.row()
+        self.piece.as_ref().and_then(|it| it.row()).or_else(|| self.lowest.as_ref()?.row())
     }
 
     fn advance(&mut self) -> Result<(), Fault> {
-        if self.row().map(|(key, _)| key) == self.lowest.as_deref() {
-            self.piece = None;
-        } else if let Some(piece) = &mut self.piece {
-            piece.advance()?;
+        match self.piece.as_mut().filter(|piece| piece.row().is_some()) {
+            Some(piece) => piece.advance()?,
+            None => self.lowest = None,
         }
         self.find_row()
     }
 
     fn seek(&mut self, key: &[u8]) -> Result<(), Fault> {
-        self.piece = None;
+        (self.piece, self.lowest) = (None, None);
         self.rest = match self.order {
             Order::Ascending => from(&self.range, &Bytes::copy_from_slice(key)),
             Order::Descending => below(&self.range, &successor(key)),

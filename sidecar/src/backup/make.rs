@@ -5,6 +5,7 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::Duration;
 
+use metastore_proto::admin::LogEntry;
 use metastore_proto::backup::{
     Archive, BackupName, Damage, Error, ErrorKind, Id, Manifest, Result, Upload, hex, next_timeline,
 };
@@ -86,7 +87,7 @@ impl Job<'_> {
         if held.cluster_id != self.archive.cluster_id() {
             return Err(unavailable("core has restarted as a member of another cluster"));
         }
-        let last = self.member.read_log(held.applied_index)?.entries.into_iter().next();
+        let last = self.applied_entry(held.applied_index)?;
         Ok(Manifest {
             name: BackupName {
                 timeline,
@@ -108,6 +109,19 @@ impl Job<'_> {
             version: held.version.clone(),
             ..Manifest::default()
         })
+    }
+
+    /// `None` if the log does not have it any more. The store has an entry a moment before core
+    /// counts it as applied.
+    fn applied_entry(&self, index: u64) -> Result<Option<LogEntry>> {
+        for _ in 0..CATCH_UP_ATTEMPTS {
+            let read = self.member.read_log(index)?;
+            if read.applied_index >= index {
+                return Ok(read.entries.into_iter().next());
+            }
+            sleep(CATCH_UP_PAUSE);
+        }
+        Err(unavailable("core has not applied the newest entry of its checkpoint: try again"))
     }
 
     /// The newest timeline if the member's log continues it, and otherwise a new one.

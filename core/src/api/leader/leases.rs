@@ -97,6 +97,12 @@ async fn renew_or_read(
     renew: bool,
 ) -> Result<Option<(i64, i64)>, Status> {
     let leases = &worker.context.replica.leases;
+    if leases.is_being_revoked(id) {
+        worker.linearize().await?;
+        if !leases.may_renew(clock::monotonic_ms()) {
+            return Err(status::NO_LEADER.into());
+        }
+    }
     if !renew {
         return Ok(leases.time_to_live(id, clock::monotonic_ms()));
     }

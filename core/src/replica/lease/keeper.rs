@@ -1,6 +1,7 @@
 //! The deadlines of leases, on the leader. A keep-alive moves a deadline here, and is not written
 //! to the log.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
@@ -61,6 +62,8 @@ pub struct LeaseKeeper {
     deadlines: Mutex<Deadlines>,
     clock: Mutex<LeaseClock>,
     renewal: AtomicRenewal,
+    /// Leases whose revocation is committed and not applied, with the index of that entry.
+    revoking: Mutex<BTreeMap<i64, u64>>,
     /// Leases granted since the start.
     pub grants: AtomicU64,
     /// Leases revoked since the start, by clients or because they had expired.
@@ -84,6 +87,21 @@ impl LeaseKeeper {
             Renewal::Always => true,
             Renewal::Until(until_ms) => now_ms < until_ms,
         }
+    }
+
+    /// Whether another member may have revoked the lease already, because it applies faster.
+    pub fn is_being_revoked(&self, id: i64) -> bool {
+        self.revoking.lock().contains_key(&id)
+    }
+
+    /// Forgets the revocations up to the entry `applied`. They may have been rejected.
+    pub(crate) fn forget_revocations(&self, applied: u64) {
+        self.revoking.lock().retain(|_, index| *index > applied);
+    }
+
+    /// Notes a committed revocation: its lease, and the index of its entry.
+    pub(crate) fn expect_revocation(&self, (id, index): (i64, u64)) {
+        self.revoking.lock().entry(id).and_modify(|it| *it = index.max(*it)).or_insert(index);
     }
 
     /// Renews a lease. Returns its time to live in seconds, or `None` if it has ended.

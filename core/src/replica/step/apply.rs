@@ -15,7 +15,7 @@ use crate::replica::config::ReplicaConfig;
 use crate::replica::outputs::{EventBatch, Outcome, Outputs, ProposalOutcome, Unavailable};
 use crate::replica::status::Operation;
 use crate::replica::timing::write_times::WriteTimes;
-use crate::replica::write::groups::Decided;
+use crate::replica::write::groups::{Decided, Decoded};
 
 /// With this many bytes of committed entries waiting, a leader appends no proposals.
 const BACKLOG_BYTES_MAX: usize = 16 << 20;
@@ -24,8 +24,23 @@ impl Replica {
     /// The second part of an iteration: applies all committed entries on this thread, and returns
     /// whether there were any.
     pub fn apply_committed(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
+        self.apply_while(|_| true, outputs)
+    }
+
+    /// Applies on this thread until [`Self::must_apply_first`] ends. No job may be out.
+    pub fn reduce_backlog(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
+        self.apply_while(Self::must_apply_first, outputs)
+    }
+
+    fn apply_while(
+        &mut self,
+        goes_on: fn(&Self) -> bool,
+        outputs: &mut Outputs,
+    ) -> Result<bool, Fault> {
         let mut has_applied = false;
-        while let Some(mut job) = self.next_job()? {
+        while goes_on(self)
+            && let Some(mut job) = self.next_job()?
+        {
             job.run()?;
             self.finish_job(job, outputs)?;
             has_applied = true;
@@ -40,6 +55,9 @@ impl Replica {
             return Ok(None);
         };
         let group = self.backlog.next_group()?;
+        if let Some(revocation) = group.first().and_then(Decoded::revocation) {
+            self.leases.expect_revocation(revocation);
+        }
         let last = group.last().map_or(self.applied, |entry| entry.position).index;
         applier.writer.records_revisions = self.time_of_day.is_some();
         Ok(Some(Job {
@@ -65,6 +83,7 @@ impl Replica {
         self.applier = Some(applier);
         outputs.wrote = true;
         self.publish_group(decided, outputs);
+        self.truncate_log()?;
         self.revoke_expired()
     }
 
@@ -82,10 +101,10 @@ impl Replica {
         self.backlog.bytes() >= BACKLOG_BYTES_MAX
     }
 
-    /// Whether the caller must wait for the job before it steps the replica again. So a follower
-    /// that applies more slowly than its leader falls behind with its log, not with its memory. A
-    /// leader need not wait: it has stopped appending.
-    pub fn must_wait_for_job(&self) -> bool {
+    /// Whether the caller must apply more before it steps the replica again. So a follower that
+    /// applies more slowly than its leader falls behind with its log, not with its memory. A leader
+    /// need not: it has stopped appending.
+    pub fn must_apply_first(&self) -> bool {
         self.backlog.bytes() >= 2 * BACKLOG_BYTES_MAX && !self.leads()
     }
 

@@ -14,8 +14,8 @@ use crate::replica::write::groups::{Decided, Decoded, decide};
 use crate::replica::write::store_writer::StoreWriter;
 use crate::store::{Applied, Store};
 
-/// Fewer entries take less time than two switches of threads would add.
-const LONG_ENTRIES: usize = 16;
+/// Fewer entries take about a millisecond, and gain nothing from two switches of threads.
+const LONG_ENTRIES: usize = 128;
 
 #[derive(Debug)]
 pub(super) struct Applier {
@@ -88,8 +88,7 @@ impl Job {
     /// may delete any number of keys.
     pub fn is_long(&self) -> bool {
         let entries = self.left.as_slice();
-        entries.len() >= crate::clock::knob("LONG", LONG_ENTRIES)
-            || entries.iter().any(Decoded::needs_own_write)
+        entries.len() >= LONG_ENTRIES || entries.iter().any(Decoded::needs_own_write)
     }
 
     /// Decides the entries, and writes their changes. To be called once.

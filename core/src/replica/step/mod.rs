@@ -12,3 +12,4 @@ pub(super) mod replica;
 mod stored_log;
 mod submit;
 mod ticks;
+mod truncation;

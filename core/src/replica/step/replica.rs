@@ -31,7 +31,6 @@ use crate::replica::lease::keeper::{LeaseKeeper, Renewal};
 use crate::replica::outputs::Outputs;
 use crate::replica::space::alarms::AlarmLog;
 use crate::replica::status::delays::Delays;
-use crate::replica::status::reservations::Level;
 use crate::replica::status::{MemberStatus, Operation};
 use crate::replica::timing::replication_times::ReplicationTimes;
 use crate::replica::timing::steady_time::SteadyTime;
@@ -61,6 +60,8 @@ pub struct Replica {
     pub(super) is_recovered: bool,
     /// Some member may still need the entries of the log from this index on. `None`: not known yet.
     pub(super) keep_from: Option<u64>,
+    /// The newest entry that is durable in the store, until the log is truncated for it.
+    pub(super) flushed: Option<u64>,
     /// When the current sync of the log began. `None`: no sync is under way.
     pub(super) syncing_since: Option<i64>,
     /// The newest entry that the previous iteration knew to be committed.
@@ -147,6 +148,7 @@ impl Replica {
             config,
             replay_until: driver.committed_at_open(),
             keep_from: None,
+            flushed: None,
             behind: Behind::new(config.election_timeout_ms),
             scan: Scan::default(),
             spares: Spares::new(config.election_timeout_ms),
@@ -199,12 +201,8 @@ impl Replica {
             Input::Propose(proposal) => self.add_proposal(proposal),
             Input::Read { round } => self.read_index.add(Requester::Read(round)),
             Input::Durable { index } => {
-                self.status.enter(Operation::LogTruncate);
-                // A flush may have the changes of a job that is still out.
-                let index = index.min(self.applied.index);
-                let (index, member) = (self.not_needed(index), (&self.config, &*self.status));
-                stored_log::truncate(&mut self.driver, index, member, self.now_ms)?;
-                self.status.leave();
+                self.flushed = Some(index);
+                self.truncate_log()?;
             }
             Input::ReadLog(read) => {
                 self.status.enter(Operation::StoreRead);
@@ -299,26 +297,6 @@ impl Replica {
             }
         }
         Ok(true)
-    }
-
-    /// Entries up to `index` are durable in the store. Returns the index up to which no member
-    /// needs them any more. A member that was down gets the entries that it lacks from the log of
-    /// the leader, and any member may lead next.
-    fn not_needed(&self, index: u64) -> u64 {
-        // Two voters are a quorum only together, so each keeps every entry that the other one may
-        // lack.
-        let (voters, learners) = self.membership.roles();
-        let is_pair = voters.len() == 2 && learners.is_empty();
-        let is_too_long = self.driver.log_bytes() > self.config.log_bytes_max && !is_pair;
-        if self.driver.is_alone() {
-            return index;
-        }
-        if is_too_long {
-            let is_ample = self.status.space.level() == Level::Ample;
-            let sent = &self.status.sent_snapshots;
-            return if is_ample { sent.not_needed(index, self.now_ms) } else { index };
-        }
-        self.keep_from.map_or(0, |first| index.min(first.saturating_sub(1)))
     }
 
     /// Marks the committed entries as applied, before they are. Only the simulator calls it, as a

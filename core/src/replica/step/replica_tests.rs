@@ -4,6 +4,7 @@
 //! reports a disk call. So each call has to be declared there.
 
 use bytes::Bytes;
+use metastore_proto::peer;
 use parking_lot::Mutex;
 
 use super::*;
@@ -11,7 +12,7 @@ use crate::domain::cluster::member::Member;
 use crate::domain::command::Put;
 use crate::domain::{Command, Order};
 use crate::raft::log::memory::MemoryLog;
-use crate::raft::{LogEntry, LogStart, LogWrite};
+use crate::raft::{LogEntry, LogStart, LogWrite, payload};
 use crate::replica::{FIRST_BASE, Proposer, bootstrap};
 use crate::store::engine::memory::MemoryEngine;
 use crate::store::{Batch, Column, Cursor, Engine, Reads, TableFile};
@@ -128,7 +129,7 @@ impl LogStore for Log {
         self.log.syncs_under_way()
     }
 
-    fn sync_delay(&self) -> Option<std::time::Duration> {
+    fn sync_delay(&self) -> Option<Duration> {
         self.log.sync_delay()
     }
 
@@ -268,4 +269,54 @@ fn entries_are_appended_while_a_job_is_out_until_the_backlog_is_full() {
     assert_eq!(outputs.outcomes.len(), 1);
     settle(&mut replica);
     assert_eq!(replica.applied().index, first + 20);
+}
+
+#[test]
+fn a_revocation_that_waits_behind_a_job_is_known_to_renewals() {
+    let (mut replica, recorder) = member();
+    let (proposer, outputs) = (Proposer { member: 1, boot: 1 }, &mut Outputs::default());
+    let mut job = None;
+    for (counter, command) in (0..).zip([put("k"), Command::LeaseRevoke { id: 7, limit: 0 }]) {
+        replica.step(Input::Propose(proposer.proposal(counter, command)), outputs).unwrap();
+        while replica.begin(outputs).unwrap() | replica.finish(outputs).unwrap() {}
+        job = job.or(replica.next_job().unwrap());
+    }
+    replica.tick(outputs).unwrap();
+    assert!(recorder.leases.is_being_revoked(7) && !recorder.leases.is_being_revoked(8));
+
+    let mut job = job.unwrap();
+    job.run().unwrap();
+    replica.finish_job(job, outputs).unwrap();
+    settle(&mut replica);
+    replica.tick(outputs).unwrap();
+    assert!(!recorder.leases.is_being_revoked(7));
+}
+
+#[test]
+fn a_follower_applies_until_its_backlog_is_below_the_bound() {
+    const APPEND: u32 = 3;
+    let store = Store::new(Arc::new(MemoryEngine::default()));
+    bootstrap(&store, (1..=3).map(|id| Member { id, ..Member::default() }).collect()).unwrap();
+    let log = Box::new(MemoryLog::starting_at(FIRST_BASE.index, FIRST_BASE.term));
+    let (status, outputs) = (Arc::new(MemberStatus::new()), &mut Outputs::default());
+    let mut replica =
+        Replica::open(ReplicaConfig::TEST, store, log, status, Arc::default()).unwrap();
+
+    let Command::Put(put) = put("k") else { unreachable!() };
+    let command = Command::Put(Put { value: vec![0; 1 << 20].into(), ..put });
+    let data = payload::entry(&Proposer { member: 2, boot: 1 }.proposal(0, command)).payload;
+    let (index, term) = (FIRST_BASE.index, FIRST_BASE.term);
+    let entries = vec![peer::Entry { term, data, ..Default::default() }; 40];
+    let (kind, log_term, commit) = (APPEND, term, index + 40);
+    let append =
+        peer::Message { kind, term, index, log_term, commit, entries, ..Default::default() };
+    let packet = peer::Packet { messages: vec![append], ..Default::default() };
+    replica.step(Input::Packet { from: 2, packet }, outputs).unwrap();
+    while replica.begin(outputs).unwrap() | replica.finish(outputs).unwrap() {}
+
+    assert!(replica.must_apply_first());
+    replica.reduce_backlog(outputs).unwrap();
+    // These sizes end a write after each entry, and the rest of its group still counts.
+    assert_eq!(replica.applied().index, index + 9);
+    assert!(!replica.must_apply_first());
 }

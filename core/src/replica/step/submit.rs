@@ -39,9 +39,6 @@ impl Replica {
             if self.leads_in() == Some(raft_status.term)
                 && !self.is_paced
                 && !self.is_backlog_full()
-                && (crate::clock::knob("SERIAL", 0) == 0
-                    || self.applier.is_some()
-                    || !self.driver.syncs_quickly())
                 && !self.driver.is_transferring()
                 && self.is_worth_a_group(raft_status)
             {

@@ -17,6 +17,8 @@ use crate::replica::write::proposer::Proposer;
 const OWN_PROPOSALS_MS: i64 = 500;
 /// How often the leader checks, between two checkpoints of a lease, whether the next one is due.
 const POLLS_PER_CHECKPOINT: i64 = 30;
+/// Election timeouts after which a call to the store counts as stuck. A write may wait for a flush.
+const STORE_TIMEOUTS: i64 = 3;
 
 impl Replica {
     /// One tick of the consensus clock.
@@ -24,9 +26,16 @@ impl Replica {
         self.driver.tick();
         self.status.set_tick(self.now_ms);
         // Expires proposals before their requests time out, so that each client learns that nothing
-        // was proposed.
-        for counter in self.own.expire(self.now_ms - self.timeout_ms()) {
-            self.give_up(counter, Unavailable::NoLeader, outputs);
+        // was proposed. Behind a large delete they only wait for their turn.
+        if !(self.leads() && self.is_backlog_full()) {
+            for counter in self.own.expire(self.now_ms - self.timeout_ms()) {
+                self.give_up(counter, Unavailable::NoLeader, outputs);
+            }
+        }
+        self.leases.forget_revocations(self.applied.index);
+        if self.leads() {
+            let revocations = self.backlog.new_revocations()?;
+            revocations.into_iter().for_each(|it| self.leases.expect_revocation(it));
         }
         let raft_status = self.driver.raft_status();
         let followers = self.driver.followers();
@@ -53,12 +62,12 @@ impl Replica {
         Ok(())
     }
 
-    /// Transfers the leadership to the most advanced voter if a sync of the log, or one disk call
-    /// of a job, takes longer than an election timeout.
+    /// Transfers the leadership to the most advanced voter if a sync of the log takes longer than
+    /// an election timeout, or if a job is stuck.
     fn transfer_leadership_if_stuck(&mut self, followers: &[Follower]) {
         let timeout_ms = self.config.election_timeout_ms;
         let is_log_stuck = self.syncing_since.is_some_and(|since| self.now_ms - since > timeout_ms);
-        let is_store_stuck = self.status.apply_call_ms() > timeout_ms;
+        let is_store_stuck = self.status.apply_call_ms() > STORE_TIMEOUTS * timeout_ms;
         if !is_log_stuck && !is_store_stuck || self.driver.is_transferring() {
             return;
         }
@@ -71,7 +80,7 @@ impl Replica {
             );
         } else {
             tracing::warn!(
-                "a call to the store takes longer than an election timeout, so the leadership is transferred"
+                "a call to the store takes several election timeouts, so the leadership is transferred"
             );
         }
         self.driver.transfer(next.id);

@@ -8,13 +8,15 @@ use bytes::Bytes;
 
 use super::store_writer::{Parts, StoreWriter};
 use crate::domain::machine::lookups;
-use crate::domain::{Effects, Fault, Machine, Overlay};
+use crate::domain::{Command, Effects, Fault, Machine, Overlay};
 use crate::raft::{Committed, Proposal, ProposalId, TraceContext, payload};
 use crate::store::read::prefetch::KEYS_MAX;
 use crate::store::{Applied, Rows, Store};
 
 /// Entries that are decided and written together.
 const GROUP_MAX: usize = 1000;
+/// A group takes no further entry when its entries have this many bytes.
+const GROUP_BYTES: usize = 8 << 20;
 /// A group is written early when its changes take four times
 /// [`PartSizes::bytes`](crate::replica::PartSizes): small entries may replace many versions.
 const GROUP_PARTS: usize = 4;
@@ -25,6 +27,8 @@ pub(crate) struct Decoded {
     pub(crate) position: Applied,
     /// `None` in the entry with which a leader begins its term.
     proposal: Option<Proposal>,
+    /// The memory of the entry.
+    bytes: usize,
 }
 
 impl TryFrom<Committed> for Decoded {
@@ -32,13 +36,21 @@ impl TryFrom<Committed> for Decoded {
 
     fn try_from(entry: Committed) -> Result<Self, Fault> {
         let position = Applied { index: entry.index, term: entry.term };
-        let is_empty = entry.payload.is_empty();
+        let (is_empty, bytes) = (entry.payload.is_empty(), memory(&entry));
         let proposal = if is_empty { None } else { Some(payload::decode(entry.payload)?) };
-        Ok(Self { position, proposal })
+        Ok(Self { position, proposal, bytes })
     }
 }
 
 impl Decoded {
+    /// The lease that the entry revokes, and the entry's index.
+    pub(crate) fn revocation(&self) -> Option<(i64, u64)> {
+        match self.proposal.as_ref()?.command {
+            Command::LeaseRevoke { id, .. } => Some((id, self.position.index)),
+            _ => None,
+        }
+    }
+
     pub(crate) fn needs_own_write(&self) -> bool {
         self.proposal.as_ref().is_some_and(|proposal| proposal.command.needs_own_write())
     }
@@ -70,8 +82,10 @@ pub(crate) struct Backlog {
     /// The oldest entries: those that were decoded, and did not fit into their group.
     decoded: VecDeque<Decoded>,
     entries: VecDeque<Committed>,
-    /// The memory of `entries`.
+    /// The memory of both.
     bytes: usize,
+    /// The newest entry that [`Self::new_revocations`] has seen.
+    searched: u64,
 }
 
 impl Backlog {
@@ -95,15 +109,18 @@ impl Backlog {
     /// Decodes the next group. An entry that must have a write of its own is a group by itself.
     pub(crate) fn next_group(&mut self) -> Result<Vec<Decoded>, Fault> {
         let mut group = Vec::with_capacity(self.entries.len().min(GROUP_MAX));
+        let mut bytes = 0;
         while group.len() < GROUP_MAX
+            && bytes < GROUP_BYTES
             && let Some(entry) = self.pop()?
         {
             if !entry.needs_own_write() {
+                bytes += entry.bytes;
                 group.push(entry);
             } else if group.is_empty() {
                 return Ok(vec![entry]);
             } else {
-                self.decoded.push_front(entry);
+                self.put_back([entry].into_iter());
                 break;
             }
         }
@@ -111,17 +128,31 @@ impl Backlog {
     }
 
     /// Takes back the end of a group, which [`decide`] has left.
-    pub(crate) fn put_back(&mut self, left: std::vec::IntoIter<Decoded>) {
-        left.rev().for_each(|entry| self.decoded.push_front(entry));
+    pub(crate) fn put_back(&mut self, left: impl DoubleEndedIterator<Item = Decoded>) {
+        for entry in left.rev() {
+            self.bytes += entry.bytes;
+            self.decoded.push_front(entry);
+        }
+    }
+
+    /// The [`Decoded::revocation`] of each waiting entry. Decodes no entry for this twice.
+    pub(crate) fn new_revocations(&mut self) -> Result<Vec<(i64, u64)>, Fault> {
+        let mut found: Vec<_> = self.decoded.iter().filter_map(Decoded::revocation).collect();
+        let first = self.entries.partition_point(|entry| entry.index <= self.searched);
+        for entry in self.entries.range(first..) {
+            found.extend(Decoded::try_from(entry.clone())?.revocation());
+            self.searched = entry.index;
+        }
+        Ok(found)
     }
 
     fn pop(&mut self) -> Result<Option<Decoded>, Fault> {
-        if let Some(entry) = self.decoded.pop_front() {
-            return Ok(Some(entry));
-        }
-        let entry = self.entries.pop_front();
-        self.bytes -= entry.as_ref().map_or(0, memory);
-        entry.map(Decoded::try_from).transpose()
+        let entry = match self.decoded.pop_front() {
+            None => self.entries.pop_front().map(Decoded::try_from).transpose()?,
+            decoded => decoded,
+        };
+        self.bytes -= entry.as_ref().map_or(0, |entry| entry.bytes);
+        Ok(entry)
     }
 }
 
@@ -150,7 +181,7 @@ pub(crate) fn decide(
     }
     let mut decided = Vec::with_capacity(left.len());
     let mut bytes = 0;
-    for Decoded { position, proposal } in left.by_ref() {
+    for Decoded { position, proposal, .. } in left.by_ref() {
         let revision = machine.revision;
         if let Some(Proposal { id, proposed_at, trace, caller, command }) = proposal {
             let effects = machine.apply(&mut pending, proposed_at, &caller, command)?;

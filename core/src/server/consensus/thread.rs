@@ -56,12 +56,14 @@ impl Consensus {
             let timeout = due_in.map_or(until_tick, |due_in| due_in.min(until_tick));
             self.inbox.take(&mut inputs, timeout, takes_proposals);
             let is_last = self.inbox.is_closed();
-            let finished = apply.take(is_last || self.replica.must_wait_for_job())?;
+            let finished = apply.take(is_last || self.replica.must_apply_first())?;
             let mut outputs = Outputs::default();
             self.replica.set_now(clock::monotonic_ms());
             self.replica.set_time_of_day(clock::unix_ms());
+            let has_applied = finished.is_some();
             if let Some(job) = finished {
                 self.replica.finish_job(job, &mut outputs)?;
+                self.replica.reduce_backlog(&mut outputs)?;
                 self.deliver(&mut outputs);
             }
             if Instant::now() >= next_tick {
@@ -71,7 +73,8 @@ impl Consensus {
             for input in inputs.drain(..) {
                 self.replica.step(input, &mut outputs)?;
             }
-            has_more = self.iterate(&mut apply, &mut outputs)?;
+            // This iteration tells raft what is applied, which may give the next one work.
+            has_more = self.iterate(&mut apply, &mut outputs)? || has_applied;
             // A single member commits what it has synced. It responds to that whole group before it
             // takes the next one, which makes groups large.
             while has_more && self.replica.is_alone() {

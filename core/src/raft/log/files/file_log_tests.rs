@@ -426,11 +426,11 @@ fn overlapping(log: &mut FileLog) -> std::sync::mpsc::Sender<std::io::Result<()>
     first_ends
 }
 
-fn ballast(dir: &tempfile::TempDir) -> Arc<Ballast> {
+fn ballast(dir: &TempDir) -> Arc<Ballast> {
     Arc::new(Ballast::new(dir.path(), 0))
 }
 
-fn with_large_segments() -> (tempfile::TempDir, FileLog) {
+fn with_large_segments() -> (TempDir, FileLog) {
     let dir = tempfile::tempdir().unwrap();
     let log = FileLog::create(&dir.path().join("log"), BASE, ballast(&dir)).unwrap();
     (dir, log)

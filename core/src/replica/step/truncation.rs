@@ -1,0 +1,41 @@
+//! Which entries leave the log when the store has flushed their changes.
+
+use super::replica::Replica;
+use super::stored_log;
+use crate::domain::Fault;
+use crate::replica::status::Operation;
+use crate::replica::status::reservations::Level;
+
+impl Replica {
+    /// Truncates the log after a flush. If that has the changes of a job that is still out, the end
+    /// of the job does it.
+    pub(super) fn truncate_log(&mut self) -> Result<(), Fault> {
+        let applied = self.applied.index;
+        let Some(index) = self.flushed.take_if(|index| *index <= applied) else { return Ok(()) };
+        self.status.enter(Operation::LogTruncate);
+        let (index, member) = (self.not_needed(index), (&self.config, &*self.status));
+        stored_log::truncate(&mut self.driver, index, member, self.now_ms)?;
+        self.status.leave();
+        Ok(())
+    }
+
+    /// Entries up to `index` are durable in the store. Returns the index up to which no member
+    /// needs them any more. A member that was down gets the entries that it lacks from the log of
+    /// the leader, and any member may lead next.
+    fn not_needed(&self, index: u64) -> u64 {
+        // Two voters are a quorum only together, so each keeps every entry that the other one may
+        // lack.
+        let (voters, learners) = self.membership.roles();
+        let is_pair = voters.len() == 2 && learners.is_empty();
+        let is_too_long = self.driver.log_bytes() > self.config.log_bytes_max && !is_pair;
+        if self.driver.is_alone() {
+            return index;
+        }
+        if is_too_long {
+            let is_ample = self.status.space.level() == Level::Ample;
+            let sent = &self.status.sent_snapshots;
+            return if is_ample { sent.not_needed(index, self.now_ms) } else { index };
+        }
+        self.keep_from.map_or(0, |first| index.min(first.saturating_sub(1)))
+    }
+}

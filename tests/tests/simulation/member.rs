@@ -113,7 +113,8 @@ impl Member {
         let reader = Reader::new(store.clone(), Arc::clone(&status));
         probe.attach(reader.clone());
         // A planted bug has a script that counts on prompt syncs and jobs.
-        let is_honest = matches!(machine.plan, Plan::Honest | Plan::Grow | Plan::Operate);
+        let is_honest =
+            matches!(machine.plan, Plan::Honest | Plan::Traced | Plan::Grow | Plan::Operate);
         machine.log.set_slow(is_honest && config.boot.is_multiple_of(3));
         let log = FragileLog {
             log: machine.log.clone(),

@@ -70,8 +70,8 @@ fn reads_back(settings: &Settings) {
     assert_eq!(without_sources(again), without_sources(settings.clone()));
 }
 
-fn without_sources(settings: Settings) -> String {
-    let settings = Settings { effective: Vec::new(), suspects: Default::default(), ..settings };
+fn without_sources(mut settings: Settings) -> String {
+    (settings.effective, settings.suspects) = Default::default();
     format!("{settings:?}")
 }
 

@@ -48,7 +48,7 @@ def test_core_reads_none_of_the_sidecars_settings():
 
 
 def test_memory_is_judged_by_cores_own_number():
-    core = re.search(r"MEMORY_BESIDES: u64 = (\d+) << 20;", (ROOT / "core" / "src" / "server" / "limits.rs").read_text())
+    core = re.search(r"MEMORY_BESIDES: u64 = (\d+) \* MIB;", (ROOT / "core" / "src" / "store" / "engine" / "budget.rs").read_text())
     assert str(int(core[1]) << 20) in (CHART / "templates" / "NOTES.txt").read_text()
 
 

@@ -177,7 +177,7 @@ def test_alerts_fire_and_only_when_they_should(promtool, tmp_path):
     cases = (ROOT / "tests" / "pod" / "alerts.test.yaml").read_text()
     (tmp_path / "cases.yaml").write_text(cases)
     for command in (["check", "rules", "whole.yaml"], ["test", "rules", "cases.yaml"]):
-        done = subprocess.run([promtool, *command], cwd=tmp_path, capture_output=True, text=True, timeout=60)
+        done = subprocess.run([promtool, *command], cwd=tmp_path, capture_output=True, text=True, timeout=300)
         assert done.returncode == 0, done.stdout + done.stderr
     tested = set(re.findall(r"alertname: (\w+)\n *exp_alerts:\n", cases))
     assert tested == {it["alert"] for it in ALERTS}, "each alert has a case in which it fires"

@@ -209,8 +209,8 @@ def test_no_peers_are_not_all_peers(group):
 def test_the_chart_overrides_what_the_image_sets_for_a_container_alone():
     dockerfile = (CHART.parents[1] / "Dockerfile").read_text()
     of_the_image = set(re.findall(r"^(?:ENV|   ) +(METASTORE_\w+)=/?\w", dockerfile.split("AS core-image")[1], re.M))
-    assert of_the_image == {"METASTORE_LISTEN_CLIENT_URLS", "METASTORE_DATA_DIR"}
-    assert of_the_image <= set(release().variables())
+    assert of_the_image == {"METASTORE_DEFAULT_LISTEN_CLIENT_URLS", "METASTORE_DEFAULT_DATA_DIR"}
+    assert {name.replace("_DEFAULT", "") for name in of_the_image} <= set(release().variables())
 
 
 def test_images_have_a_registry_a_tag_or_a_digest():

@@ -64,7 +64,9 @@ impl Expiry {
             if delayed == DELAYED_MAX {
                 break;
             }
-            if self.proposed.contains_key(&id) || self.must_wait(id, now_ms) {
+            // A second revocation would end a lease that is granted with this id in between.
+            let is_ending = self.proposed.contains_key(&id) || self.leases.is_being_revoked(id);
+            if is_ending || self.must_wait(id, now_ms) {
                 continue;
             }
             let counter = counters.issue();

@@ -161,7 +161,7 @@ impl MemberStatus {
     }
 
     /// Publishes the raft state. `is_caught_up`: this member has applied all committed entries at
-    /// least once since it became the leader.
+    /// least once since it became the leader, and no other member can have applied more.
     pub(in crate::replica) fn set_raft_status(
         &self,
         raft_status: &RaftStatus,

@@ -483,7 +483,9 @@ impl Replica {
     }
 
     fn publish(&self, raft_status: &RaftStatus) {
-        self.status.set_raft_status(raft_status, self.applied, self.leads());
+        // A learner may apply a committed entry, and respond for it, before its leader does.
+        let is_ahead_of_all = self.driver.is_alone() || self.applied.index >= raft_status.commit;
+        self.status.set_raft_status(raft_status, self.applied, self.leads() && is_ahead_of_all);
         self.status.set_behind(self.behind.is_confirmed(self.now_ms));
         self.status.set_log_end(self.driver.last_term(), self.driver.last_index());
         let leads = self.leads_in() == Some(raft_status.term) && raft_status.role == Role::Leader;

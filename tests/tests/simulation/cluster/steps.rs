@@ -108,7 +108,7 @@ impl Cluster {
             return Ok(());
         };
         let now_ms = node.clock(self.now_ms);
-        if !member.leases.may_renew(now_ms) {
+        if !member.leases.may_renew(now_ms) || member.leases.is_being_revoked(id) {
             return Ok(());
         }
         match member.leases.renew(id, now_ms) {

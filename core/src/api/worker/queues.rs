@@ -16,7 +16,7 @@ use super::read_pools::ReadPool;
 use crate::api::limits::{Budget, Client, Held, Share};
 use crate::api::status;
 use crate::domain::lease::locks::{Mirror, Place};
-use crate::domain::watch::{Registry, Spec, WatcherId};
+use crate::domain::watch::{GroupId, Registry, Spec, WatcherId};
 use crate::domain::{Event, KeyRange};
 use crate::replica::{EventBatch, Reader, Unreadable};
 
@@ -58,6 +58,7 @@ struct Inner {
 #[derive(Debug)]
 struct Name {
     range: KeyRange,
+    registered: GroupId,
     mirror: Mirror,
     /// Held while the mirror is read from the store.
     loading: Arc<tokio::sync::Mutex<()>>,
@@ -102,11 +103,11 @@ impl Queues {
         let Inner { registry, ids, names, last_id, .. } = &mut *self.inner.lock();
         let id = *ids.entry(range.clone()).or_insert_with(|| {
             *last_id += 1;
-            registry.add(&spec(range), WatcherId(*last_id));
             WatcherId(*last_id)
         });
         let name = names.entry(id).or_insert_with(|| Name {
             range: range.clone(),
+            registered: registry.add(&spec(range), id),
             mirror: Mirror::default(),
             loading: Arc::default(),
             groups: HashMap::new(),
@@ -226,7 +227,7 @@ impl Inner {
     fn forget(&mut self, id: WatcherId) {
         if let Some(name) = self.names.remove(&id) {
             self.bytes -= name.mirror.queue().bytes();
-            self.registry.remove(&spec(&name.range), id);
+            self.registry.remove(name.registered, id);
             self.ids.remove(&name.range);
         }
     }

@@ -24,7 +24,7 @@ pub struct Backlog {
     /// The cohorts of each stream, by their next revision.
     streams: BTreeMap<StreamId, BTreeMap<i64, CohortId>>,
     cohorts: HashMap<CohortId, Cohort>,
-    cohort_of: HashMap<WatcherId, CohortId>,
+    cohort_of: BTreeMap<WatcherId, CohortId>,
     next_cohort: u64,
 }
 

@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn the_height_stays_logarithmic_while_sorted_ranges_come_and_go() {
-        let key = |number: u64| Bytes::from(number.to_be_bytes().to_vec());
+        let key = |number: usize| Bytes::from(number.to_be_bytes().to_vec());
         let range = |number| KeyRange::between(key(number), Some(key(number + 2)));
         let mut index = RangeIndex::default();
         (0..4096).for_each(|number| index.add(range(number), GroupId(number)));

@@ -1,20 +1,23 @@
 //! Finds the watchers of a key.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
+use slab::Slab;
 
 use super::range_index::RangeIndex;
 use super::spec::{GroupId, Spec, WatcherId};
+use crate::domain::KeyRange;
 
 /// Watchers, grouped by range and filters. Exact keys are found by hash; ranges by [`RangeIndex`].
 #[derive(Debug, Default)]
 pub struct Registry {
-    groups: HashMap<GroupId, Group>,
-    by_spec: HashMap<Spec, GroupId>,
-    singles: HashMap<Bytes, Vec<GroupId>>,
+    groups: Slab<Group>,
+    /// The groups of a key differ only in their filters, so there are at most 8.
+    by_key: HashMap<Bytes, Vec<GroupId>>,
+    by_range: HashMap<KeyRange, Vec<GroupId>>,
     ranges: RangeIndex,
-    next_group: u64,
 }
 
 #[derive(Debug)]
@@ -24,28 +27,39 @@ struct Group {
 }
 
 impl Registry {
-    pub fn add(&mut self, spec: &Spec, watcher: WatcherId) {
-        let id = match self.by_spec.get(spec) {
-            Some(id) => *id,
-            None => self.new_group(spec),
+    /// Returns the group of the watcher.
+    pub fn add(&mut self, spec: &Spec, watcher: WatcherId) -> GroupId {
+        let Self { groups, by_key, by_range, ranges } = self;
+        let siblings = match spec.range.as_single() {
+            Some(key) => by_key.entry(key.clone()).or_default(),
+            None => by_range.entry(spec.range.clone()).or_default(),
         };
-        if let Some(group) = self.groups.get_mut(&id) {
-            group.watchers.insert(watcher);
+        for id in &*siblings {
+            if let Some(group) = groups.get_mut(id.0).filter(|group| group.spec == *spec) {
+                group.watchers.insert(watcher);
+                return *id;
+            }
         }
+        let id = GroupId(groups.insert(Group { spec: spec.clone(), watchers: [watcher].into() }));
+        siblings.push(id);
+        if spec.range.as_single().is_none() {
+            ranges.add(spec.range.clone(), id);
+        }
+        id
     }
 
-    pub fn remove(&mut self, spec: &Spec, watcher: WatcherId) {
-        let Some(&id) = self.by_spec.get(spec) else {
-            return;
-        };
-        let Some(group) = self.groups.get_mut(&id) else {
-            return;
-        };
+    pub fn remove(&mut self, id: GroupId, watcher: WatcherId) {
+        let Some(group) = self.groups.get_mut(id.0) else { return };
         group.watchers.remove(&watcher);
-        if group.watchers.is_empty() {
-            self.groups.remove(&id);
-            self.by_spec.remove(spec);
-            self.forget(spec, id);
+        if !group.watchers.is_empty() {
+            return;
+        }
+        let range = self.groups.remove(id.0).spec.range;
+        if let Some(key) = range.as_single() {
+            unlist(self.by_key.entry(key.clone()), id);
+        } else {
+            self.ranges.remove(&range, id);
+            unlist(self.by_range.entry(range), id);
         }
     }
 
@@ -54,46 +68,30 @@ impl Registry {
     }
 
     pub fn spec(&self, id: GroupId) -> Option<&Spec> {
-        self.groups.get(&id).map(|group| &group.spec)
+        self.groups.get(id.0).map(|group| &group.spec)
     }
 
     pub fn watchers(&self, id: GroupId) -> impl Iterator<Item = WatcherId> + '_ {
-        self.groups.get(&id).into_iter().flat_map(|group| group.watchers.iter().copied())
+        self.groups.get(id.0).into_iter().flat_map(|group| group.watchers.iter().copied())
     }
 
     pub fn all_watchers(&self) -> impl Iterator<Item = WatcherId> + '_ {
-        self.groups.values().flat_map(|group| group.watchers.iter().copied())
+        self.groups.iter().flat_map(|(_, group)| group.watchers.iter().copied())
     }
 
     /// Replaces `found` by the groups whose range contains `key`.
     pub fn find(&self, key: &[u8], found: &mut Vec<GroupId>) {
         found.clear();
-        found.extend(self.singles.get(key).into_iter().flatten());
+        found.extend(self.by_key.get(key).into_iter().flatten());
         self.ranges.find(key, found);
     }
+}
 
-    fn new_group(&mut self, spec: &Spec) -> GroupId {
-        self.next_group += 1;
-        let id = GroupId(self.next_group);
-        match spec.range.as_single() {
-            Some(key) => self.singles.entry(key.clone()).or_default().push(id),
-            None => self.ranges.add(spec.range.clone(), id),
-        }
-        self.by_spec.insert(spec.clone(), id);
-        self.groups.insert(id, Group { spec: spec.clone(), watchers: BTreeSet::new() });
-        id
-    }
-
-    fn forget(&mut self, spec: &Spec, id: GroupId) {
-        let Some(key) = spec.range.as_single() else {
-            self.ranges.remove(&spec.range, id);
-            return;
-        };
-        if let Some(ids) = self.singles.get_mut(key) {
-            ids.retain(|other| *other != id);
-            if ids.is_empty() {
-                self.singles.remove(key);
-            }
+fn unlist<K>(siblings: Entry<'_, K, Vec<GroupId>>, id: GroupId) {
+    if let Entry::Occupied(mut siblings) = siblings {
+        siblings.get_mut().retain(|other| *other != id);
+        if siblings.get().is_empty() {
+            siblings.remove();
         }
     }
 }
@@ -103,7 +101,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::domain::KeyRange;
 
     fn spec(start: u8, end: u8) -> Spec {
         let end = if end == 0 { Bytes::new() } else { Bytes::from(vec![end]) };
@@ -123,11 +120,13 @@ mod tests {
             for (number, (add, start, end)) in changes.into_iter().enumerate() {
                 if add || model.is_empty() {
                     let watcher = WatcherId(number as u64);
-                    registry.add(&spec(start, end), watcher);
-                    model.push((spec(start, end), watcher));
+                    let spec = Spec { prev_kv: number % 3 == 0, ..spec(start, end) };
+                    let group = registry.add(&spec, watcher);
+                    prop_assert_eq!(registry.spec(group), Some(&spec));
+                    model.push((spec, watcher, group));
                 } else {
-                    let (spec, watcher) = model.swap_remove(number % model.len());
-                    registry.remove(&spec, watcher);
+                    let (_, watcher, group) = model.swap_remove(number % model.len());
+                    registry.remove(group, watcher);
                 }
             }
             let mut groups = Vec::new();
@@ -137,8 +136,8 @@ mod tests {
             found.sort();
             let mut expected: Vec<_> = model
                 .iter()
-                .filter(|(spec, _)| spec.range.contains(&[key]))
-                .map(|(_, watcher)| *watcher)
+                .filter(|(spec, ..)| spec.range.contains(&[key]))
+                .map(|(_, watcher, _)| *watcher)
                 .collect();
             expected.sort();
             prop_assert_eq!(found, expected);

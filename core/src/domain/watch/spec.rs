@@ -10,9 +10,9 @@ pub struct WatcherId(pub u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId(pub usize);
 
-/// Names a group of watchers with one [`Spec`].
+/// Names a group of watchers with one [`Spec`], until the last of them has left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct GroupId(pub(super) u64);
+pub struct GroupId(pub(super) usize);
 
 /// The range and the filters of a watch. Watchers with the same ones form a group, for which events
 /// are encoded once.

@@ -85,11 +85,11 @@ struct Watcher {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    Live,
+    Live(GroupId),
     /// It starts at this revision, which comes after the hub's next one.
     Early(i64),
     /// The backlog has the revision that it needs next.
-    Behind,
+    Behind(GroupId),
     /// It gets a long revision from the caller.
     Busy,
 }
@@ -99,7 +99,8 @@ enum State {
 pub struct WatchHub {
     status: Arc<MemberStatus>,
     pass: Pass,
-    watchers: HashMap<WatcherId, Watcher>,
+    /// Watchers come and go in the order of their ids, so a tree is faster than a hash map.
+    watchers: BTreeMap<WatcherId, Watcher>,
     live: Registry,
     /// The number of live watchers of each stream that has any.
     live_counts: HashMap<StreamId, usize>,
@@ -122,7 +123,7 @@ impl WatchHub {
         Self {
             status,
             pass,
-            watchers: HashMap::new(),
+            watchers: BTreeMap::new(),
             live: Registry::default(),
             live_counts: HashMap::new(),
             early: BTreeSet::new(),
@@ -188,7 +189,7 @@ impl WatchHub {
 
     /// Whether the watcher has everything up to [`Self::revision`].
     pub fn is_live(&self, id: WatcherId) -> bool {
-        self.watchers.get(&id).is_some_and(|watcher| watcher.state == State::Live)
+        self.watchers.get(&id).is_some_and(|watcher| matches!(watcher.state, State::Live(_)))
     }
 
     pub fn live_count(&self, stream: StreamId) -> usize {
@@ -364,20 +365,18 @@ impl WatchHub {
     /// Gives a watcher the state that follows from the revision that it needs next.
     fn place(&mut self, id: WatcherId, next: i64) {
         let Some(watcher) = self.watchers.get(&id) else { return };
-        if watcher.state == State::Behind && next <= self.revision {
+        if matches!(watcher.state, State::Behind(_)) && next <= self.revision {
             self.backlog.remove(id);
             return self.backlog.add(id, watcher.stream, next);
         }
         self.set_busy(id);
         let Some(Watcher { spec, stream, state, .. }) = self.watchers.get_mut(&id) else { return };
         if next <= self.revision {
-            *state = State::Behind;
-            self.behind.add(spec, id);
+            *state = State::Behind(self.behind.add(spec, id));
             self.backlog.add(id, *stream, next);
             self.has_fallen_behind = true;
         } else if next == self.revision + 1 {
-            *state = State::Live;
-            self.live.add(spec, id);
+            *state = State::Live(self.live.add(spec, id));
             *self.live_counts.entry(*stream).or_default() += 1;
             self.add_to_gauges(0, -1);
         } else {
@@ -388,10 +387,10 @@ impl WatchHub {
 
     /// Takes a watcher out of the indexes of its state. It gets no events, and counts as lagging.
     fn set_busy(&mut self, id: WatcherId) {
-        let Some(Watcher { spec, stream, state, .. }) = self.watchers.get_mut(&id) else { return };
+        let Some(Watcher { stream, state, .. }) = self.watchers.get_mut(&id) else { return };
         match std::mem::replace(state, State::Busy) {
-            State::Live => {
-                self.live.remove(spec, id);
+            State::Live(group) => {
+                self.live.remove(group, id);
                 if let Some(count @ 2..) = self.live_counts.remove(stream) {
                     self.live_counts.insert(*stream, count - 1);
                 }
@@ -400,8 +399,8 @@ impl WatchHub {
             State::Early(start) => {
                 self.early.remove(&(start, id));
             }
-            State::Behind => {
-                self.behind.remove(spec, id);
+            State::Behind(group) => {
+                self.behind.remove(group, id);
                 self.backlog.remove(id);
             }
             State::Busy => {}

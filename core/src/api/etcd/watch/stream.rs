@@ -1,6 +1,6 @@
 //! One watch stream: reads its requests, and knows its watchers by the client's ids.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -66,7 +66,7 @@ pub async fn watch(
     let on_end = move || {
         reader.abort();
         worker.context.replica.status.watch_streams.fetch_sub(1, Ordering::Relaxed);
-        worker.watching.cancel(ids.lock().known.drain().map(|(_, watcher)| watcher));
+        worker.watching.cancel(std::mem::take(&mut ids.lock().known).into_values());
     };
     Ok(Box::pin(Drain::new(outbox, Box::new(on_space), Box::new(on_end))))
 }
@@ -74,7 +74,7 @@ pub async fn watch(
 /// The watchers of a stream, by the client's ids.
 #[derive(Debug, Default)]
 struct Ids {
-    known: HashMap<i64, WatcherId>,
+    known: BTreeMap<i64, WatcherId>,
     next: i64,
     /// With more ids than this, those of ended watchers are removed.
     tidy_at: usize,

@@ -44,7 +44,7 @@ pub(super) struct Measured {
 impl Measuring {
     pub(crate) fn new(reader: &Reader, revision: i64, watchers: Vec<(Spec, WatcherId)>) -> Self {
         let mut registry = Registry::default();
-        watchers.iter().for_each(|(spec, id)| registry.add(spec, *id));
+        watchers.iter().for_each(|(spec, id)| _ = registry.add(spec, *id));
         let watchers = watchers.into_iter().map(|(_, id)| id).collect();
         let events = LongEvents::new(reader, revision);
         Self { watchers, registry, sizes: HashMap::new(), events }

@@ -1,6 +1,6 @@
 //! The watchers of one worker, and the streams to which they belong.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -38,7 +38,7 @@ pub struct Watching {
 struct Inner {
     context: Arc<Context>,
     hub: WatchHub,
-    owners: HashMap<WatcherId, Owner>,
+    owners: BTreeMap<WatcherId, Owner>,
     /// The streams that have watchers, and how many.
     outboxes: HashMap<StreamId, (Arc<Outbox>, usize)>,
     pacing: Pacing,
@@ -90,7 +90,7 @@ impl Watching {
         let inner = Inner {
             context: Arc::clone(context),
             hub: WatchHub::new(Arc::clone(&context.replica.status), PASS),
-            owners: HashMap::new(),
+            owners: BTreeMap::new(),
             outboxes: HashMap::new(),
             pacing: Pacing::default(),
             streams: Vec::new(),

@@ -5,11 +5,12 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{repair, resync};
 use crate::api::Context;
 use crate::api::leader::members;
+use crate::clock;
 use crate::domain::Fault;
 use crate::replica::Role;
 
@@ -17,6 +18,8 @@ use crate::replica::Role;
 const REPLACED: &str = " (deleted)";
 /// How often core checks whether it was removed from the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a leader that stops tries to transfer the leadership during a large delete.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What the process does after an orderly stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,7 +74,20 @@ pub(crate) async fn transfer_leadership(context: &Context) {
     if is_alone || context.replica.status.role() != Role::Leader {
         return;
     }
-    if let Err(status) = members::transfer_leadership(context).await {
+    let status = &context.replica.status;
+    let until = Instant::now() + TRANSFER_TIMEOUT;
+    let transferred = loop {
+        let began_at = clock::monotonic_ms();
+        let transferred = members::transfer_leadership(context).await;
+        // A follower takes over only when it has applied all entries. It ends a large delete at
+        // about the same time as this member, which cannot stop before that anyway.
+        let was_applying = status.large_change_at().is_some_and(|at_ms| at_ms > began_at);
+        let may_retry = was_applying && status.role() == Role::Leader && Instant::now() < until;
+        if transferred.is_ok() || !may_retry {
+            break transferred;
+        }
+    };
+    if let Err(status) = transferred {
         tracing::warn!(
             error = status.message(),
             "the leadership transfer failed, so the other members hold an election"

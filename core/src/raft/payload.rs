@@ -93,6 +93,19 @@ pub fn time_of_day(payload: &[u8]) -> Option<i64> {
     Dated::decode(payload).ok().map(|it| it.unix_ms).filter(|unix_ms| *unix_ms != 0)
 }
 
+/// The lease that an entry revokes. No other command is decoded.
+pub fn revoked_lease(entry: &EntryData) -> Option<i64> {
+    #[derive(Message)]
+    struct Revoking {
+        #[prost(message, optional, tag = "21")]
+        revocation: Option<wire::LeaseRevoke>,
+    }
+    if entry.changes_members {
+        return None;
+    }
+    Some(Revoking::decode(&entry.payload[..]).ok()?.revocation?.id)
+}
+
 /// Decodes a log entry. An entry that does not decode stops the member: if it skipped the entry,
 /// its data would differ from that of the other members.
 pub fn decode(payload: Bytes) -> Result<Proposal, Fault> {

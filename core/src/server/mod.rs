@@ -7,6 +7,7 @@
 //! | `http` | `net/serving.rs` | serves probes, metrics and other plain HTTP |
 //! | `consensus` | `consensus/thread.rs`, `events.rs` | steps the replica: appends to the log, applies small groups, returns outcomes; logs changes of leader and members |
 //! | `apply` | `consensus/apply.rs` | applies large groups, and entries that may delete many keys |
+//! | `prefetch` | `consensus/prefetch.rs` | reads the rows of the next large group |
 //! | `log-sync` | `raft/log/files/syncer.rs` | syncs the log; four threads, of which a fast disk uses one |
 //! | `log-retire` | `raft/log/files/retirer.rs` | removes old files of the log |
 //! | `admin` | `admin.rs` | serves the admin socket, also while the store is being opened |

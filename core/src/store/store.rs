@@ -51,7 +51,9 @@ impl Store {
     /// Reads the live versions of many keys at once. The result is valid until the next write, so a
     /// thread other than the writer may use it only for an estimate.
     pub fn prefetch(&self, keys: Vec<Bytes>) -> Result<Prefetched, Fault> {
-        Prefetched::read(self.engine.newest(), keys)
+        let prefetched = Prefetched::of(keys);
+        prefetched.complete(self.engine.newest())?;
+        Ok(prefetched)
     }
 
     /// Runs `read` on a RocksDB snapshot. `read` must be short: RocksDB keeps all rows of the

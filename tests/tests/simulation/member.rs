@@ -10,7 +10,7 @@ use metastore_core::raft::log::memory::MemoryLog;
 use metastore_core::replica::read::watch_hub::WatchHub;
 use metastore_core::replica::{
     EventBatch, FIRST_BASE, Inbox, Job, LeaseKeeper, MemberStatus, Outputs, PartSizes, Pass,
-    Reader, Replica, ReplicaConfig, bootstrap,
+    Prefetch, Reader, Replica, ReplicaConfig, bootstrap,
 };
 use metastore_core::store::engine::memory::MemoryEngine;
 use metastore_core::store::{Applied, Durable, Store, Thoroughness};
@@ -70,7 +70,9 @@ pub(crate) struct Member {
     pub(crate) number: u64,
     /// What the thread `apply` has, and whether it has run.
     job: Option<(Job, bool)>,
-    /// Decides when that thread runs. `None`: all entries are applied at once.
+    /// What the thread `prefetch` has not read yet.
+    prefetches: Vec<Prefetch>,
+    /// Decides when these threads run. `None`: all entries are applied at once.
     delays: Option<Rng>,
     store: Store,
 }
@@ -130,6 +132,7 @@ impl Member {
             boot: config.boot,
             announced: status.compacted(),
             job: None,
+            prefetches: Vec::new(),
             delays: (is_honest && config.boot % 5 < 3).then(|| Rng::new(config.boot)),
             replica,
             hub: WatchHub::new(Arc::clone(&status), PASS),
@@ -149,6 +152,10 @@ impl Member {
     pub(crate) fn apply(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
         let Some(delays) = &mut self.delays else { return self.replica.apply_committed(outputs) };
         while delays.percent(80) {
+            if let Some(prefetch) = self.replica.next_prefetch(2)? {
+                self.prefetches.push(prefetch);
+            }
+            self.prefetches.extract_if(.., |_| delays.percent(50)).for_each(Prefetch::run);
             let (job, has_run) = match self.job.take() {
                 None => match self.replica.next_job()? {
                     None => break,

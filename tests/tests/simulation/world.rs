@@ -134,7 +134,7 @@ impl World {
         self.check_opened(&member)?;
         self.outcomes.restarted(MEMBER, boot);
         self.linear = LinearReads::default();
-        self.stamps.run(&mut member, self.now_ms);
+        member.replica.set_now(self.now_ms);
         let applied = member.position().index;
         self.trace.line(format!("start boot {boot:x} applied {applied}"));
         self.is_serving = false;
@@ -161,7 +161,7 @@ impl World {
         let Some(member) = &mut self.member else { return Ok(()) };
         let mut inputs = Vec::new();
         member.inbox.take(&mut inputs, Duration::ZERO, true);
-        self.stamps.run(member, self.now_ms);
+        member.replica.set_now(self.now_ms);
         let mut outputs = Outputs::default();
         for input in inputs {
             if let Err(fault) = member.replica.step(input, &mut outputs) {
@@ -177,7 +177,7 @@ impl World {
         self.now_ms += by_ms;
         let Some(member) = &mut self.member else { return Ok(()) };
         member.leases.keep_running(self.now_ms - by_ms, by_ms);
-        self.stamps.run(member, self.now_ms);
+        member.replica.set_now(self.now_ms);
         let mut outputs = Outputs::default();
         member.replica.tick(&mut outputs).map_err(unexpected)?;
         self.trace.line(format!("tick {}", self.now_ms));
@@ -335,7 +335,7 @@ impl World {
     fn advance(&mut self, index: u64) -> Verdict {
         let boot = self.member.as_ref().map_or(0, |member| member.boot);
         for mut decided in self.history.advance(index)? {
-            self.leases.decided(&decided, boot, (self.now_ms, self.stamps.newest()))?;
+            self.leases.decided(&decided, boot, self.now_ms)?;
             self.stamps.decided(&decided, &self.history.marks);
             // The context may change nothing but this text.
             decided.proposal.trace = None;

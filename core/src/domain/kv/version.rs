@@ -109,11 +109,10 @@ impl Version {
     /// The version as it is stored in its row. If the value has `apart_bytes` or more, it is not in
     /// the row and is returned beside it.
     pub fn stored(&self, apart_bytes: usize) -> (Self, Option<Bytes>) {
-        let value = self.value();
-        if value.len() < apart_bytes.max(1) {
+        if self.fields().value.len() < apart_bytes.max(1) {
             return (self.clone(), None);
         }
-        (self.without_value(), Some(value))
+        (self.without_value(), Some(self.value()))
     }
 
     fn without_value(&self) -> Self {

@@ -1,7 +1,7 @@
 //! Revokes expired leases: decides which of them are revoked now, and which wait for space on the
 //! disk.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::keeper::LeaseKeeper;
@@ -53,10 +53,14 @@ impl Expiry {
 
     /// The revocations to propose now, with their numbers. The lease that expired first comes
     /// first. A lease without disk space for its deletes waits, and does not block the others.
+    ///
+    /// A revocation names only the id. So none may follow another one that is in the log or among
+    /// the `waiting` proposals: it would end a lease that is granted with this id in between.
     pub(crate) fn due(
         &mut self,
         now_ms: i64,
         leases: &Leases,
+        waiting: &BTreeSet<i64>,
         counters: &mut InternalCounters,
     ) -> Result<Vec<(u64, Command)>, Fault> {
         let (mut due, mut delayed) = (Vec::new(), 0);
@@ -64,8 +68,9 @@ impl Expiry {
             if delayed == DELAYED_MAX {
                 break;
             }
-            // A second revocation would end a lease that is granted with this id in between.
-            let is_ending = self.proposed.contains_key(&id) || self.leases.is_being_revoked(id);
+            let is_ending = self.proposed.contains_key(&id)
+                || waiting.contains(&id)
+                || self.leases.is_being_revoked(id);
             if is_ending || self.must_wait(id, now_ms) {
                 continue;
             }

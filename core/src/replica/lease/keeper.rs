@@ -62,7 +62,7 @@ pub struct LeaseKeeper {
     deadlines: Mutex<Deadlines>,
     clock: Mutex<LeaseClock>,
     renewal: AtomicRenewal,
-    /// Leases whose revocation is committed and not applied, with the index of that entry.
+    /// Leases whose revocation is in the log and not applied, with the index of that entry.
     revoking: Mutex<BTreeMap<i64, u64>>,
     /// Leases granted since the start.
     pub grants: AtomicU64,
@@ -89,7 +89,7 @@ impl LeaseKeeper {
         }
     }
 
-    /// Whether another member may have revoked the lease already, because it applies faster.
+    /// Whether the log has a revocation of the lease. Another member may have applied it already.
     pub fn is_being_revoked(&self, id: i64) -> bool {
         self.revoking.lock().contains_key(&id)
     }
@@ -99,9 +99,9 @@ impl LeaseKeeper {
         self.revoking.lock().retain(|_, index| *index > applied);
     }
 
-    /// Notes a committed revocation: its lease, and the index of its entry.
-    pub(crate) fn expect_revocation(&self, (id, index): (i64, u64)) {
-        self.revoking.lock().entry(id).and_modify(|it| *it = index.max(*it)).or_insert(index);
+    /// Notes that the entry `index`, which this member appends as the leader, revokes a lease.
+    pub(crate) fn expect_revocation(&self, id: i64, index: u64) {
+        self.revoking.lock().insert(id, index);
     }
 
     /// Renews a lease. Returns its time to live in seconds, or `None` if it has ended.
@@ -162,6 +162,8 @@ impl LeaseKeeper {
     /// find the new leader, and because the earlier leader may not know yet that it has lost the
     /// leadership.
     pub(crate) fn restart_deadlines(&self, now_ms: i64, grace_ms: i64) {
+        // Another leader may have replaced the entries of an earlier leadership.
+        self.revoking.lock().clear();
         if !self.keeps_deadlines {
             let now_ms = self.clock.lock().at(now_ms);
             self.deadlines.lock().restart_all(now_ms, grace_ms);

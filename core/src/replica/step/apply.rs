@@ -15,7 +15,8 @@ use crate::replica::config::ReplicaConfig;
 use crate::replica::outputs::{EventBatch, Outcome, Outputs, ProposalOutcome, Unavailable};
 use crate::replica::status::Operation;
 use crate::replica::timing::write_times::WriteTimes;
-use crate::replica::write::groups::{Decided, Decoded};
+use crate::replica::write::groups::{Decided, GROUP_MAX};
+use crate::replica::write::prefetch::{NextGroup, Prefetch};
 
 /// With this many bytes of committed entries waiting, a leader appends no proposals.
 const BACKLOG_BYTES_MAX: usize = 16 << 20;
@@ -48,23 +49,33 @@ impl Replica {
         Ok(has_applied)
     }
 
+    /// The read of the rows for the next job, if its group has at least `entries_min` entries. The
+    /// caller runs it on another thread than the jobs.
+    pub fn next_prefetch(&mut self, entries_min: usize) -> Result<Option<Prefetch>, Fault> {
+        if self.next_group.is_some() || self.backlog.len() < entries_min {
+            return Ok(None);
+        }
+        let group = self.next_group.insert(NextGroup::of(&mut self.backlog)?);
+        Ok((group.entries >= entries_min).then(|| group.prefetch(&self.store)))
+    }
+
     /// The next group of committed entries. `None`: there is none, or a job is out. The caller runs
     /// the job on any thread, and then gives it to [`Self::finish_job`].
     pub fn next_job(&mut self) -> Result<Option<Job>, Fault> {
         let Some(mut applier) = self.applier.take_if(|_| !self.backlog.is_empty()) else {
             return Ok(None);
         };
-        let group = self.backlog.next_group()?;
-        if let Some(revocation) = group.first().and_then(Decoded::revocation) {
-            self.leases.expect_revocation(revocation);
-        }
+        let prefetched = self.next_group.take();
+        let most = prefetched.as_ref().map_or(GROUP_MAX, |group| group.entries);
+        let group = self.backlog.next_group(most)?;
         let last = group.last().map_or(self.applied, |entry| entry.position).index;
         applier.writer.records_revisions = self.time_of_day.is_some();
         Ok(Some(Job {
             applier,
             left: group.into_iter(),
+            prefetched,
             decided: Vec::new(),
-            needs_log: self.driver.changed_lineage(self.applied.index, last).is_some(),
+            begins_term: self.driver.changed_lineage(self.applied.index, last).is_some(),
             changes_members: false,
             now_ms: self.now_ms,
         }))
@@ -72,9 +83,14 @@ impl Replica {
 
     /// Takes a job that has run, and publishes its events and outcomes.
     pub fn finish_job(&mut self, job: Job, outputs: &mut Outputs) -> Result<(), Fault> {
-        let Job { mut applier, left, decided, needs_log, changes_members, .. } = job;
-        if needs_log {
+        let is_written = job.is_written();
+        let Job { mut applier, left, decided, changes_members, .. } = job;
+        if !is_written {
             self.write_with_log(&mut applier, changes_members)?;
+        }
+        if left.len() > 0 {
+            // Another group is the next one now.
+            self.next_group = None;
         }
         self.backlog.put_back(left);
         self.own_sums.take_from(&mut applier.writer.checksums);
@@ -174,8 +190,9 @@ impl Replica {
             self.give_up(counter, Unavailable::LeaderFailed, outputs);
         }
         if is_spilled || !events.is_empty() {
-            let revision = self.revision;
-            outputs.events.push(Arc::new(EventBatch { events, revision, is_spilled }));
+            let changes = Arc::new(EventBatch { events, revision: self.revision, is_spilled });
+            self.next_group = self.next_group.take().and_then(|group| group.after(&changes));
+            outputs.events.push(changes);
         }
     }
 

@@ -10,12 +10,13 @@ use crate::replica::cluster::checksums::Checksums;
 use crate::replica::config::ReplicaConfig;
 use crate::replica::lease::keeper::LeaseKeeper;
 use crate::replica::status::{MemberStatus, Operation};
-use crate::replica::write::groups::{Decided, Decoded, decide};
+use crate::replica::write::groups::{Decided, Decoded, decide, rows_of};
+use crate::replica::write::prefetch::NextGroup;
 use crate::replica::write::store_writer::StoreWriter;
 use crate::store::{Applied, Store};
 
 /// Fewer entries take about a millisecond, and gain nothing from two switches of threads.
-const LONG_ENTRIES: usize = 128;
+pub const LONG_ENTRIES: usize = 128;
 
 #[derive(Debug)]
 pub(super) struct Applier {
@@ -76,9 +77,10 @@ pub struct Job {
     pub(super) applier: Box<Applier>,
     /// The entries that are not decided. A large group leaves some for the next job.
     pub(super) left: std::vec::IntoIter<Decoded>,
+    /// Set if another thread reads their rows.
+    pub(super) prefetched: Option<NextGroup>,
     pub(super) decided: Vec<Decided>,
-    /// The write needs the log, because a term begins or the members change. The replica makes it.
-    pub(super) needs_log: bool,
+    pub(super) begins_term: bool,
     pub(super) changes_members: bool,
     pub(super) now_ms: i64,
 }
@@ -99,7 +101,11 @@ impl Job {
         // rule that never returns, but a restart would not help either: it applies the same entry
         // again.
         status.enter_apply(Operation::StoreRead);
-        self.decided = decide(store, machine, writer, applied, &mut self.left)?;
+        let rows = match self.prefetched.take() {
+            Some(group) => group.into_rows(),
+            None => Arc::new(rows_of(self.left.as_slice())),
+        };
+        self.decided = decide(store, machine, writer, applied, &mut self.left, &rows)?;
         status.leave_apply();
         // Before the write: a client that finds the keys of a lease deleted must find the lease
         // ended.
@@ -108,13 +114,13 @@ impl Job {
             self.changes_members |=
                 matches!(mutation, Mutation::SetMember(_) | Mutation::RemoveMember { .. });
         }
-        self.needs_log |= self.changes_members;
-        if self.needs_log { Ok(()) } else { self.applier.write(self.now_ms) }
+        if self.is_written() { self.applier.write(self.now_ms) } else { Ok(()) }
     }
 
-    /// Whether the changes of a job that has run are in the store.
+    /// Whether the changes of a job that has run are in the store. If a term begins or the members
+    /// change, the write needs the log, and the replica makes it.
     pub fn is_written(&self) -> bool {
-        !self.needs_log
+        !self.begins_term && !self.changes_members
     }
 
     /// The state machine, and the newest entry that it has.

@@ -36,6 +36,7 @@ use crate::replica::timing::replication_times::ReplicationTimes;
 use crate::replica::timing::steady_time::SteadyTime;
 use crate::replica::timing::write_times::{ReadyTimes, WriteTimes};
 use crate::replica::write::groups::Backlog;
+use crate::replica::write::prefetch::NextGroup;
 use crate::replica::write::proposals::OwnProposals;
 use crate::replica::write::proposer::InternalCounters;
 use crate::store::{Applied, Store};
@@ -82,6 +83,8 @@ pub struct Replica {
     /// The newest entry that the store had at the start.
     pub(super) applied_at_open: u64,
     pub(super) backlog: Backlog,
+    pub(super) next_group: Option<NextGroup>,
+    pub(super) store: Store,
     pub(super) leases: Arc<LeaseKeeper>,
     alarm_log: AlarmLog,
 
@@ -162,9 +165,11 @@ impl Replica {
             revision: machine.revision,
             membership: machine.membership.clone(),
             alarms: machine.alarms.clone(),
+            store: applier.store.clone(),
             applier: Some(Box::new(applier)),
             applied_at_open: applied.index,
             backlog: Backlog::default(),
+            next_group: None,
             own_sums: OwnSums::default(),
             written: ReadyTimes::default(),
             unsynced_traces: Vec::new(),

@@ -9,8 +9,9 @@ use parking_lot::Mutex;
 
 use super::*;
 use crate::domain::cluster::member::Member;
+use crate::domain::cluster::membership::MemberChange;
 use crate::domain::command::Put;
-use crate::domain::{Command, Order};
+use crate::domain::{Command, Order, View};
 use crate::raft::log::memory::MemoryLog;
 use crate::raft::{LogEntry, LogStart, LogWrite, payload};
 use crate::replica::{FIRST_BASE, Proposer, bootstrap};
@@ -89,7 +90,7 @@ impl Engine for Disk {
 
 impl Reads for Disk {
     fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        self.recorder.record("get");
+        self.recorder.record(if column == Column::Latest { "get" } else { "get of another row" });
         self.engine.newest().get(column, key)
     }
 
@@ -188,6 +189,20 @@ fn settle(replica: &mut Replica) {
     while iterate(replica) {}
 }
 
+fn propose(replica: &mut Replica, commands: impl IntoIterator<Item = Command>) {
+    for command in commands {
+        let proposal = Proposer { member: 1, boot: 1 }.proposal(0, command);
+        replica.step(Input::Propose(proposal), &mut Outputs::default()).unwrap();
+    }
+}
+
+/// Applies nothing.
+fn commit(replica: &mut Replica, commands: impl IntoIterator<Item = Command>) {
+    propose(replica, commands);
+    let outputs = &mut Outputs::default();
+    while replica.begin(outputs).unwrap() | replica.finish(outputs).unwrap() {}
+}
+
 fn put(key: &str) -> Command {
     Command::Put(Put {
         key: Bytes::copy_from_slice(key.as_bytes()),
@@ -250,17 +265,12 @@ fn a_lease_is_gone_before_its_keys_are() {
 #[test]
 fn entries_are_appended_while_a_job_is_out_until_the_backlog_is_full() {
     let (mut replica, recorder) = member();
-    let (proposer, mut outputs) = (Proposer { member: 1, boot: 1 }, Outputs::default());
-    let commit = |replica: &mut Replica, counter| {
-        let Command::Put(put) = put("k") else { unreachable!() };
-        let command = Command::Put(Put { value: vec![0; 1 << 20].into(), ..put });
-        let (proposal, outputs) = (proposer.proposal(counter, command), &mut Outputs::default());
-        replica.step(Input::Propose(proposal), outputs).unwrap();
-        while replica.begin(outputs).unwrap() | replica.finish(outputs).unwrap() {}
-    };
-    commit(&mut replica, 0);
+    let mut outputs = Outputs::default();
+    let Command::Put(put) = put("k") else { unreachable!() };
+    let large = Command::Put(Put { value: vec![0; 1 << 20].into(), ..put });
+    commit(&mut replica, [large.clone()]);
     let (mut job, first) = (replica.next_job().unwrap().unwrap(), recorder.status.commit_index());
-    (1..=20).for_each(|counter| commit(&mut replica, counter));
+    (1..=20).for_each(|_| commit(&mut replica, [large.clone()]));
     assert_eq!(recorder.status.commit_index(), first + 16);
     assert!(replica.next_job().unwrap().is_none(), "one job at a time");
 
@@ -274,22 +284,74 @@ fn entries_are_appended_while_a_job_is_out_until_the_backlog_is_full() {
 #[test]
 fn a_revocation_that_waits_behind_a_job_is_known_to_renewals() {
     let (mut replica, recorder) = member();
-    let (proposer, outputs) = (Proposer { member: 1, boot: 1 }, &mut Outputs::default());
-    let mut job = None;
-    for (counter, command) in (0..).zip([put("k"), Command::LeaseRevoke { id: 7, limit: 0 }]) {
-        replica.step(Input::Propose(proposer.proposal(counter, command)), outputs).unwrap();
-        while replica.begin(outputs).unwrap() | replica.finish(outputs).unwrap() {}
-        job = job.or(replica.next_job().unwrap());
-    }
-    replica.tick(outputs).unwrap();
+    let outputs = &mut Outputs::default();
+    commit(&mut replica, [put("k")]);
+    let mut job = replica.next_job().unwrap().unwrap();
+    commit(&mut replica, [Command::LeaseRevoke { id: 7, limit: 0 }]);
     assert!(recorder.leases.is_being_revoked(7) && !recorder.leases.is_being_revoked(8));
 
-    let mut job = job.unwrap();
     job.run().unwrap();
     replica.finish_job(job, outputs).unwrap();
     settle(&mut replica);
     replica.tick(outputs).unwrap();
     assert!(!recorder.leases.is_being_revoked(7));
+}
+
+#[test]
+fn an_expiry_spares_a_lease_that_is_revoked_and_granted_again_ahead_of_it() {
+    for is_appended in [false, true] {
+        let (mut replica, recorder) = member();
+        let outputs = &mut Outputs::default();
+        propose(&mut replica, [Command::LeaseGrant { id: 7, ttl: 1 }]);
+        for now_ms in (0..5000).step_by(100) {
+            replica.set_now(now_ms);
+            settle(&mut replica);
+        }
+        assert_eq!(recorder.leases.renew(7, 5000).ok(), Some(None), "it has expired");
+        let again = Command::LeaseGrant { id: 7, ttl: 60 };
+        propose(&mut replica, [Command::LeaseRevoke { id: 7, limit: 0 }, again]);
+        if is_appended {
+            replica.begin(outputs).unwrap();
+        }
+        replica.tick(outputs).unwrap();
+        settle(&mut replica);
+        assert_eq!(recorder.leases.by_deadline(), [7], "appended: {is_appended}");
+    }
+}
+
+/// The learner may apply the entry first, and respond to its client.
+#[test]
+fn a_sole_voter_with_a_learner_reads_at_once_only_when_it_has_applied_all() {
+    let (mut replica, recorder) = member();
+    commit(&mut replica, [put("k")]);
+    assert!(recorder.status.reads_are_linear(), "alone");
+
+    let peer_urls = vec!["http://learner".to_owned()];
+    let learner = Member { id: 2, is_learner: true, peer_urls, ..Member::default() };
+    propose(&mut replica, [Command::ChangeMember(MemberChange::Add(learner))]);
+    settle(&mut replica);
+    assert!(!replica.is_alone() && recorder.status.reads_are_linear());
+    commit(&mut replica, [put("k")]);
+    assert!(!recorder.status.reads_are_linear());
+}
+
+#[test]
+fn a_job_reads_only_the_prefetched_rows_again_that_the_job_before_has_changed() {
+    let (mut replica, recorder) = member();
+    let outputs = &mut Outputs::default();
+    commit(&mut replica, [put("a")]);
+    let mut first = replica.next_job().unwrap().unwrap();
+    commit(&mut replica, [put("a"), put("b"), put("c")]);
+    replica.next_prefetch(2).unwrap().unwrap().run();
+    assert!(replica.next_prefetch(2).unwrap().is_none(), "one for each job");
+    first.run().unwrap();
+    replica.finish_job(first, outputs).unwrap();
+
+    recorder.calls.lock().clear();
+    replica.apply_committed(outputs).unwrap();
+    assert_eq!(recorder.calls.lock().iter().filter(|(call, _)| *call == "get").count(), 1);
+    let version = |key| replica.store.newest().live(key).unwrap().unwrap().fields().version;
+    assert_eq!([version(b"a"), version(b"b")], [2, 1]);
 }
 
 #[test]

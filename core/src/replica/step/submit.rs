@@ -7,7 +7,8 @@ use metastore_proto::peer::Forwarded;
 
 use super::replica::Replica;
 use crate::domain::Command;
-use crate::raft::{EntryData, NotAppended, Proposal, RaftStatus, Role, payload};
+use crate::raft::{Driver, EntryData, NotAppended, Proposal, RaftStatus, Role, payload};
+use crate::replica::lease::keeper::LeaseKeeper;
 use crate::replica::outputs::{Outcome, Outputs, ProposalOutcome, Unavailable};
 use crate::replica::write::proposals::{Arrival, Own};
 use crate::replica::write::proposer::Proposer;
@@ -103,7 +104,7 @@ impl Replica {
     }
 
     fn append_proposals(&mut self, raft_status: &RaftStatus) {
-        let Some(leadership) = &mut self.leadership else { return };
+        let Self { leadership: Some(leadership), driver, leases, .. } = self else { return };
         let (proposed_at, time_of_day) = (self.time.now_ms(), self.time_of_day);
         let stamped = |data: &EntryData| match data.changes_members {
             // A change of members makes no revision, so it needs no time.
@@ -114,7 +115,7 @@ impl Replica {
             }
         };
         // The log takes one change of members at a time.
-        let mut may_change = !self.driver.is_changing_members();
+        let mut may_change = !driver.is_changing_members();
         let own = self.own.take_waiting(&mut may_change);
         if !own.is_empty() {
             // Most proposals got the leader's timestamp when they arrived.
@@ -125,12 +126,13 @@ impl Replica {
                     stamped(&own.data)
                 }
             };
-            match self.driver.propose(own.iter().map(entry).collect()) {
+            match append(driver, leases, own.iter().map(entry).collect()) {
                 // A sole voter never loses an entry to another leader, so it keeps no copy to
                 // resend.
                 Ok(()) if raft_status.is_sole_voter => {}
                 Ok(()) => self.own.given(own, raft_status.term),
-                Err(NotAppended) => self.own.put_back(own),
+                // No forwarded proposal may overtake the revocation of an expired lease.
+                Err(NotAppended) => return self.own.put_back(own),
             }
         }
         let mut foreign = leadership.foreign.take(raft_status.term, &mut may_change);
@@ -138,7 +140,7 @@ impl Replica {
         // them at once.
         while !foreign.is_empty() {
             let rest = foreign.split_off(foreign.len().min(PART_ENTRIES));
-            if self.driver.propose(foreign.iter().map(stamped).collect()) == Err(NotAppended) {
+            if append(driver, leases, foreign.iter().map(stamped).collect()) == Err(NotAppended) {
                 foreign.extend(rest);
                 leadership.foreign.put_back(foreign);
                 break;
@@ -161,4 +163,19 @@ impl Replica {
         let entry = payload::dated_entry(&proposal, time_of_day);
         self.own.add(proposal.id.counter, entry, arrival);
     }
+}
+
+/// Appends entries to the leader's log, and tells `leases` of the revocations among them.
+fn append(
+    driver: &mut Driver,
+    leases: &LeaseKeeper,
+    entries: Vec<EntryData>,
+) -> Result<(), NotAppended> {
+    let indexed = entries.iter().zip(driver.last_index() + 1..);
+    let revoked =
+        indexed.filter_map(|(entry, index)| Some((payload::revoked_lease(entry)?, index)));
+    let revoked: Vec<_> = revoked.collect();
+    driver.propose(entries)?;
+    revoked.into_iter().for_each(|(id, index)| leases.expect_revocation(id, index));
+    Ok(())
 }

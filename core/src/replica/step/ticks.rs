@@ -32,7 +32,7 @@ impl Replica {
                 self.give_up(counter, Unavailable::NoLeader, outputs);
             }
         }
-        self.follow_revocations()?;
+        self.leases.forget_revocations(self.applied.index);
         let raft_status = self.driver.raft_status();
         let followers = self.driver.followers();
         self.set_late(&raft_status, &followers, outputs);
@@ -152,31 +152,16 @@ impl Replica {
         self.revoke_expired()
     }
 
-    /// Tells the leader's leases which revocations are committed and not applied.
-    fn follow_revocations(&mut self) -> Result<(), Fault> {
-        self.leases.forget_revocations(self.applied.index);
-        if self.leads() {
-            let revocations = self.backlog.new_revocations()?;
-            revocations.into_iter().for_each(|it| self.leases.expect_revocation(it));
-        }
-        Ok(())
-    }
-
     /// Proposes the revocation of expired leases, if that is due. It needs the state machine, so
     /// while a job is out it waits for the end of that job.
     pub(super) fn revoke_expired(&mut self) -> Result<(), Fault> {
-        if !self.is_expiry_due {
-            return Ok(());
-        }
-        self.follow_revocations()?;
         let Some(applier) = &self.applier else { return Ok(()) };
-        self.is_expiry_due = false;
-        if !self.leases.is_kept_here() {
+        if !std::mem::take(&mut self.is_expiry_due) || !self.leases.is_kept_here() {
             return Ok(());
         }
-        let leases = &applier.machine.leases;
+        let (leases, waiting) = (&applier.machine.leases, self.own.waiting_revocations());
         for (counter, command) in
-            self.expiry.due(self.now_ms, leases, &mut self.internal_counters)?
+            self.expiry.due(self.now_ms, leases, &waiting, &mut self.internal_counters)?
         {
             self.propose_numbered(counter, command);
         }

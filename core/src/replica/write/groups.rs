@@ -4,17 +4,15 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 
-use bytes::Bytes;
-
 use super::store_writer::{Parts, StoreWriter};
 use crate::domain::machine::lookups;
-use crate::domain::{Command, Effects, Fault, Machine, Overlay};
+use crate::domain::{Effects, Fault, Machine, Overlay};
 use crate::raft::{Committed, Proposal, ProposalId, TraceContext, payload};
 use crate::store::read::prefetch::KEYS_MAX;
-use crate::store::{Applied, Rows, Store};
+use crate::store::{Applied, Prefetched, Rows, Store};
 
 /// Entries that are decided and written together.
-const GROUP_MAX: usize = 1000;
+pub(crate) const GROUP_MAX: usize = 1000;
 /// A group takes no further entry when its entries have this many bytes.
 const GROUP_BYTES: usize = 8 << 20;
 /// A group is written early when its changes take four times
@@ -43,14 +41,6 @@ impl TryFrom<Committed> for Decoded {
 }
 
 impl Decoded {
-    /// The lease that the entry revokes, and the entry's index.
-    pub(crate) fn revocation(&self) -> Option<(i64, u64)> {
-        match self.proposal.as_ref()?.command {
-            Command::LeaseRevoke { id, .. } => Some((id, self.position.index)),
-            _ => None,
-        }
-    }
-
     pub(crate) fn needs_own_write(&self) -> bool {
         self.proposal.as_ref().is_some_and(|proposal| proposal.command.needs_own_write())
     }
@@ -63,8 +53,8 @@ pub(crate) struct Decided {
     pub(crate) effects: Effects,
 }
 
-/// The keys that the group will look up one by one. Their rows are fetched in one read.
-fn keys_of(group: &[Decoded]) -> Vec<Bytes> {
+/// The rows that the group will look up one by one. They are not read yet.
+pub(crate) fn rows_of(group: &[Decoded]) -> Prefetched {
     let mut keys = Vec::with_capacity(group.len());
     for proposal in group.iter().filter_map(|entry| entry.proposal.as_ref()) {
         lookups::keys(&proposal.command, &mut |key| {
@@ -73,7 +63,7 @@ fn keys_of(group: &[Decoded]) -> Vec<Bytes> {
             }
         });
     }
-    keys
+    Prefetched::of(keys)
 }
 
 /// Committed entries that wait to be applied.
@@ -84,8 +74,6 @@ pub(crate) struct Backlog {
     entries: VecDeque<Committed>,
     /// The memory of both.
     bytes: usize,
-    /// The newest entry that [`Self::new_revocations`] has seen.
-    searched: u64,
 }
 
 impl Backlog {
@@ -102,15 +90,20 @@ impl Backlog {
         self.entries.back().map(|entry| entry.index)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.decoded.is_empty() && self.entries.is_empty()
+    pub(crate) fn len(&self) -> usize {
+        self.decoded.len() + self.entries.len()
     }
 
-    /// Decodes the next group. An entry that must have a write of its own is a group by itself.
-    pub(crate) fn next_group(&mut self) -> Result<Vec<Decoded>, Fault> {
-        let mut group = Vec::with_capacity(self.entries.len().min(GROUP_MAX));
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Decodes the next group, of `most` entries at most. An entry that must have a write of its
+    /// own is a group by itself.
+    pub(crate) fn next_group(&mut self, most: usize) -> Result<Vec<Decoded>, Fault> {
+        let mut group = Vec::with_capacity(self.len().min(most));
         let mut bytes = 0;
-        while group.len() < GROUP_MAX
+        while group.len() < most
             && bytes < GROUP_BYTES
             && let Some(entry) = self.pop()?
         {
@@ -127,23 +120,12 @@ impl Backlog {
         Ok(group)
     }
 
-    /// Takes back the end of a group, which [`decide`] has left.
+    /// Takes back a group, or the end of it that [`decide`] has left.
     pub(crate) fn put_back(&mut self, left: impl DoubleEndedIterator<Item = Decoded>) {
         for entry in left.rev() {
             self.bytes += entry.bytes;
             self.decoded.push_front(entry);
         }
-    }
-
-    /// The [`Decoded::revocation`] of each waiting entry. Decodes no entry for this twice.
-    pub(crate) fn new_revocations(&mut self) -> Result<Vec<(i64, u64)>, Fault> {
-        let mut found: Vec<_> = self.decoded.iter().filter_map(Decoded::revocation).collect();
-        let first = self.entries.partition_point(|entry| entry.index <= self.searched);
-        for entry in self.entries.range(first..) {
-            found.extend(Decoded::try_from(entry.clone())?.revocation());
-            self.searched = entry.index;
-        }
-        Ok(found)
     }
 
     fn pop(&mut self) -> Result<Option<Decoded>, Fault> {
@@ -168,10 +150,11 @@ pub(crate) fn decide(
     writer: &mut StoreWriter,
     applied: &mut Applied,
     left: &mut std::vec::IntoIter<Decoded>,
+    fetched: &Prefetched,
 ) -> Result<Vec<Decided>, Fault> {
-    let fetched = store.prefetch(keys_of(left.as_slice()))?;
     let newest = store.engine().newest();
-    let rows = Rows::counted(newest, store.counts(), newest).with_prefetched(&fetched);
+    fetched.complete(newest)?;
+    let rows = Rows::counted(newest, store.counts(), newest).with_prefetched(fetched);
     let needs_own_write = left.as_slice().first().is_some_and(Decoded::needs_own_write);
     let sizes = writer.sizes;
     let parts = Parts(RefCell::new(writer));

@@ -12,12 +12,12 @@
 //! also get lost on a connection that stays. So a member whose proposals wait for long names its
 //! newest one, and the leader asks for those that it lacks.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use metastore_proto::peer::{Forwarded, Sequence};
 
 use super::proposer::is_internal;
-use crate::raft::EntryData;
+use crate::raft::{EntryData, payload};
 
 /// A proposal of this member.
 #[derive(Debug)]
@@ -65,6 +65,11 @@ impl OwnProposals {
     /// The number of proposals that wait to be appended or forwarded.
     pub(crate) fn waiting(&self) -> usize {
         self.waiting.len()
+    }
+
+    /// The leases that those proposals revoke.
+    pub(crate) fn waiting_revocations(&self) -> BTreeSet<i64> {
+        self.waiting.iter().filter_map(|own| payload::revoked_lease(&own.data)).collect()
     }
 
     pub(crate) fn add(&mut self, counter: u64, data: EntryData, arrival: Arrival) {

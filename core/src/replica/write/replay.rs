@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::groups::{Backlog, Decoded, decide};
+use super::groups::{Backlog, Decoded, GROUP_MAX, decide, rows_of};
 use super::store_writer::{PartSizes, StoreWriter};
 use crate::domain::{Fault, Machine};
 use crate::raft::{Committed, Members};
@@ -48,7 +48,7 @@ impl Replay {
         let mut backlog = Backlog::default();
         backlog.extend(entries);
         while !backlog.is_empty() {
-            self.apply_group(backlog.next_group()?)?;
+            self.apply_group(backlog.next_group(GROUP_MAX)?)?;
         }
         Ok(())
     }
@@ -58,7 +58,8 @@ impl Replay {
         let mut left = group.into_iter();
         while left.len() > 0 {
             let roles = machine.membership.roles();
-            decide(store, machine, writer, applied, &mut left)?;
+            let rows = rows_of(left.as_slice());
+            decide(store, machine, writer, applied, &mut left, &rows)?;
             let now = machine.membership.roles();
             if now != roles {
                 writer.set_configuration(&Members { voters: now.0, learners: now.1 });

@@ -1,6 +1,8 @@
-//! The threads that run the replica: `consensus` steps it, and `apply` takes its long jobs.
+//! The threads that run the replica: `consensus` steps it, `apply` takes its long jobs, and
+//! `prefetch` reads their rows.
 
 mod apply;
+mod prefetch;
 mod thread;
 
 pub(super) use thread::{Consensus, start};

@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, watch};
 
 use super::apply::{self, ApplyThread};
+use super::prefetch::PrefetchThread;
 use crate::api::Context;
 use crate::api::Telemetry;
 use crate::clock;
 use crate::domain::Fault;
-use crate::replica::{Inbox, Outputs, Replica};
+use crate::replica::{Inbox, LONG_ENTRIES, Outputs, Replica};
 use crate::server::events::EventLog;
 use crate::server::maintenance::upkeep::Upkeep;
 use crate::server::net::serving::{self, Mailboxes};
@@ -33,11 +34,13 @@ pub(in crate::server) struct Consensus {
 
 pub(in crate::server) fn start(consensus: Consensus) -> Result<JoinHandle<()>, Fault> {
     let apply = ApplyThread::start(Arc::clone(&consensus.context))?;
+    let prefetch = PrefetchThread::start()?;
     spawn("consensus".to_owned(), move || {
         let faults = consensus.faults.clone();
-        if let Err(fault) = consensus.run(apply) {
+        match consensus.run(apply, &prefetch) {
+            Ok(()) => prefetch.stop(),
             // This fails only when the process is ending already.
-            drop(faults.blocking_send(fault));
+            Err(fault) => drop(faults.blocking_send(fault)),
         }
     })
 }
@@ -45,7 +48,7 @@ pub(in crate::server) fn start(consensus: Consensus) -> Result<JoinHandle<()>, F
 impl Consensus {
     /// The main loop: gives all queued inputs to the replica, and runs [`Self::iterate`]. The loop
     /// waits for inputs only when the replica has no more work.
-    fn run(mut self, mut apply: ApplyThread) -> Result<(), Fault> {
+    fn run(mut self, mut apply: ApplyThread, prefetch: &PrefetchThread) -> Result<(), Fault> {
         let (mut inputs, mut events) = (Vec::new(), EventLog::default());
         let (mut next_tick, mut has_more) = (Instant::now(), false);
         loop {
@@ -74,11 +77,11 @@ impl Consensus {
                 self.replica.step(input, &mut outputs)?;
             }
             // This iteration tells raft what is applied, which may give the next one work.
-            has_more = self.iterate(&mut apply, &mut outputs)? || has_applied;
+            has_more = self.iterate(&mut apply, prefetch, &mut outputs)? || has_applied;
             // A single member commits what it has synced. It responds to that whole group before it
             // takes the next one, which makes groups large.
             while has_more && self.replica.is_alone() {
-                has_more = self.iterate(&mut apply, &mut outputs)?;
+                has_more = self.iterate(&mut apply, prefetch, &mut outputs)?;
             }
             self.deliver(&mut outputs);
             if self.replica.is_recovered() {
@@ -92,11 +95,20 @@ impl Consensus {
 
     /// Appends new entries, applies committed entries, and syncs the log. Returns whether the
     /// replica did any work.
-    fn iterate(&mut self, apply: &mut ApplyThread, outputs: &mut Outputs) -> Result<bool, Fault> {
+    fn iterate(
+        &mut self,
+        apply: &mut ApplyThread,
+        prefetch: &PrefetchThread,
+        outputs: &mut Outputs,
+    ) -> Result<bool, Fault> {
         let mut has_worked = self.replica.begin(outputs)?;
         // Other members sync their logs while this one does.
         self.context.peers.send(std::mem::take(&mut outputs.packets));
-        while let Some(job) = self.replica.next_job()? {
+        loop {
+            if let Some(read) = self.replica.next_prefetch(LONG_ENTRIES)? {
+                prefetch.give(read);
+            }
+            let Some(job) = self.replica.next_job()? else { break };
             // A replay stays here: it reads the log only as fast as it applies.
             if job.is_long() && self.replica.is_recovered() {
                 apply.give(job)?;

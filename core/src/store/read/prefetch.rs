@@ -1,8 +1,11 @@
 //! Live rows that are read before the rules ask for them.
 //!
 //! Deciding a group of entries reads the live version of each key that they change. One sorted read
-//! of all these keys is cheaper than a read for each: RocksDB goes through its files once. The
-//! result is valid until `latest` is written.
+//! of all these keys is cheaper than a read for each: RocksDB goes through its files once. Several
+//! threads may share that read. A row is valid until its key is written.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 
@@ -19,50 +22,88 @@ pub const KEYS_MAX: usize = 4096;
 const BYTES_MAX: usize = 8 << 20;
 
 /// Live versions of some keys.
-#[derive(Debug, Default)]
-pub struct Prefetched {
-    /// In the order of keys, without repetitions.
-    rows: Vec<PrefetchedRow>,
-}
-
 #[derive(Debug)]
-pub struct PrefetchedRow {
-    key: Bytes,
-    /// `None`: the key is not live.
-    pub version: Option<Version>,
+pub struct Prefetched {
+    /// In order, without repetitions.
+    keys: Vec<Bytes>,
+    /// For each key: whether it was written, so that its row here may be outdated.
+    written: Vec<AtomicBool>,
+    /// The rows of each [`CALL_KEYS`] keys, once they are read.
+    parts: Vec<OnceLock<Vec<Option<Version>>>>,
+    /// The first part that no thread has begun.
+    next_part: AtomicUsize,
+    bytes: AtomicUsize,
 }
 
 impl Prefetched {
-    /// Reads the live versions of `keys`, which may be in any order and have repetitions.
-    pub fn read(reads: &dyn Reads, mut keys: Vec<Bytes>) -> Result<Self, Fault> {
+    /// Reads nothing yet. `keys` may be in any order and have repetitions.
+    pub fn of(mut keys: Vec<Bytes>) -> Self {
         keys.sort_unstable();
         keys.dedup();
-        let mut prefetched = Self::default();
         if keys.len() < 2 {
             // One read now or one read later: there is nothing to save.
-            return Ok(prefetched);
+            keys.clear();
         }
-        prefetched.rows.reserve_exact(keys.len());
-        let mut bytes = 0;
-        for keys in keys.chunks(CALL_KEYS) {
-            if bytes >= BYTES_MAX {
-                break;
-            }
-            let wanted: Vec<&[u8]> = keys.iter().map(AsRef::as_ref).collect();
-            let found = reads.get_many(Column::Latest, &wanted)?;
-            for (key, row) in keys.iter().zip(found) {
-                bytes += row.as_ref().map_or(0, Bytes::len);
-                let version = decode(key, row)?;
-                prefetched.rows.push(PrefetchedRow { key: key.clone(), version });
-            }
+        Self {
+            written: keys.iter().map(|_| AtomicBool::new(false)).collect(),
+            parts: keys.chunks(CALL_KEYS).map(|_| OnceLock::new()).collect(),
+            keys,
+            next_part: AtomicUsize::new(0),
+            bytes: AtomicUsize::new(0),
         }
-        Ok(prefetched)
     }
 
-    /// The row of `key`. `None`: it was not read.
-    pub fn find(&self, key: &[u8]) -> Option<&PrefetchedRow> {
-        let index = self.rows.binary_search_by(|row| row.key.as_ref().cmp(key)).ok()?;
-        self.rows.get(index)
+    /// Reads the parts that no other thread has begun.
+    pub fn help(&self, reads: &dyn Reads) -> Result<(), Fault> {
+        loop {
+            let part = self.next_part.fetch_add(1, Ordering::Relaxed);
+            if part >= self.parts.len() {
+                return Ok(());
+            }
+            self.read_part(reads, part)?;
+        }
+    }
+
+    /// Reads all that is missing. It waits for no other thread: that one may have failed, or may
+    /// have no processor.
+    pub fn complete(&self, reads: &dyn Reads) -> Result<(), Fault> {
+        self.help(reads)?;
+        (0..self.parts.len()).try_for_each(|part| self.read_part(reads, part))
+    }
+
+    fn read_part(&self, reads: &dyn Reads, part: usize) -> Result<(), Fault> {
+        let keys = self.keys.chunks(CALL_KEYS).nth(part);
+        let Some((keys, rows)) = keys.zip(self.parts.get(part)) else { return Ok(()) };
+        if rows.get().is_some() || self.bytes.load(Ordering::Relaxed) >= BYTES_MAX {
+            return Ok(());
+        }
+        let wanted: Vec<&[u8]> = keys.iter().map(AsRef::as_ref).collect();
+        let found = reads.get_many(Column::Latest, &wanted)?;
+        self.bytes.fetch_add(found.iter().flatten().map(Bytes::len).sum(), Ordering::Relaxed);
+        let versions = keys.iter().zip(found).map(|(key, row)| decode(key, row));
+        // Another thread may have been faster.
+        drop(rows.set(versions.collect::<Result<_, _>>()?));
+        Ok(())
+    }
+
+    /// Drops the row of a key that was written since [`Self::of`].
+    pub fn forget(&self, key: &[u8]) {
+        if let Some(written) = self.index(key).and_then(|index| self.written.get(index)) {
+            written.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// The live version of `key`, if it has one. The outer `None`: that is not known here.
+    pub fn find(&self, key: &[u8]) -> Option<&Option<Version>> {
+        let index = self.index(key)?;
+        if self.written.get(index)?.load(Ordering::Relaxed) {
+            return None;
+        }
+        self.parts.get(index / CALL_KEYS)?.get()?.get(index % CALL_KEYS)
+    }
+
+    fn index(&self, key: &[u8]) -> Option<usize> {
+        self.keys.binary_search_by(|other| other.as_ref().cmp(key)).ok()
     }
 }
 
@@ -91,42 +132,47 @@ mod tests {
         engine
     }
 
-    fn keys(keys: &[&'static str]) -> Vec<Bytes> {
-        keys.iter().map(|key| Bytes::from(*key)).collect()
+    fn of(keys: &[&'static str]) -> Prefetched {
+        Prefetched::of(keys.iter().map(|key| Bytes::from(*key)).collect())
+    }
+
+    fn read(engine: &MemoryEngine, keys: &[&'static str]) -> Prefetched {
+        let prefetched = of(keys);
+        prefetched.complete(engine.newest()).unwrap();
+        prefetched
     }
 
     #[test]
     fn it_knows_which_keys_are_live_which_are_not_and_which_were_not_read() {
-        let engine = engine_with(&["a", "c"], b"x");
-        let prefetched = Prefetched::read(engine.newest(), keys(&["c", "b", "a", "c"])).unwrap();
-        assert!(prefetched.find(b"a").unwrap().version.is_some());
-        assert!(prefetched.find(b"b").unwrap().version.is_none());
-        assert!(prefetched.find(b"c").unwrap().version.is_some());
-        assert!(prefetched.find(b"d").is_none());
+        let prefetched = read(&engine_with(&["a", "c"], b"x"), &["c", "b", "a", "c"]);
+        let is_live = |key| prefetched.find(key).map(Option::is_some);
+        assert_eq!([b"a", b"b", b"c"].map(|key| is_live(key)), [true, false, true].map(Some));
+        assert_eq!(is_live(b"d"), None);
+        prefetched.forget(b"b");
+        assert_eq!((is_live(b"a"), is_live(b"b")), (Some(true), None));
     }
 
     #[test]
     fn one_key_is_not_read_early() {
-        let engine = engine_with(&["a"], b"x");
-        let prefetched = Prefetched::read(engine.newest(), keys(&["a", "a"])).unwrap();
-        assert!(prefetched.find(b"a").is_none());
+        assert!(read(&engine_with(&["a"], b"x"), &["a", "a"]).find(b"a").is_none());
     }
 
     #[test]
     fn large_rows_end_the_reading_after_one_call() {
         let names: Vec<String> = (0..CALL_KEYS + 1).map(|number| format!("{number:04}")).collect();
         let names: Vec<&'static str> = names.into_iter().map(|name| &*name.leak()).collect();
-        let engine = engine_with(&names, &vec![0; BYTES_MAX / CALL_KEYS]);
-        let prefetched = Prefetched::read(engine.newest(), keys(&names)).unwrap();
-        assert_eq!(prefetched.rows.len(), CALL_KEYS);
+        let prefetched = read(&engine_with(&names, &vec![0; BYTES_MAX / CALL_KEYS]), &names);
+        assert_eq!(names.iter().filter_map(|it| prefetched.find(it.as_bytes())).count(), CALL_KEYS);
     }
 
     #[test]
-    fn a_row_that_does_not_decode_is_damage() {
+    fn a_row_that_does_not_decode_is_damage_also_if_another_thread_has_met_it_first() {
         let engine = engine_with(&["a"], b"x");
         let mut batch = Batch::default();
         batch.put(Column::Latest, &[b"b"], &[b"short"]);
         engine.write(&batch).unwrap();
-        assert!(Prefetched::read(engine.newest(), keys(&["a", "b"])).is_err());
+        let prefetched = of(&["a", "b"]);
+        assert!(prefetched.help(engine.newest()).is_err());
+        assert!(prefetched.complete(engine.newest()).is_err());
     }
 }

@@ -217,8 +217,8 @@ impl<'r> Rows<'r> {
 
 impl View for Rows<'_> {
     fn live(&self, key: &[u8]) -> Result<Option<Version>, Fault> {
-        if let Some(row) = self.prefetched.and_then(|prefetched| prefetched.find(key)) {
-            return Ok(row.version.clone());
+        if let Some(version) = self.prefetched.and_then(|prefetched| prefetched.find(key)) {
+            return Ok(version.clone());
         }
         let Some(row) = self.reads.get(Column::Latest, key)? else {
             return Ok(None);

@@ -19,33 +19,23 @@ struct Deadline {
     /// The boot in which `at_ms` was set.
     boot: u64,
     at_ms: i64,
-    /// No proposal made before the lease was granted has a later stamp.
-    granted_at: i64,
 }
 
 impl LeaseTimes {
-    /// A member that ends a lease names it by its id alone, as etcd does: if the lease was granted
-    /// again since it proposed that, the new one ends.
-    pub(crate) fn decided(
-        &mut self,
-        decided: &Decided,
-        boot: u64,
-        (now_ms, newest_stamp): (i64, i64),
-    ) -> Verdict {
+    pub(crate) fn decided(&mut self, decided: &Decided, boot: u64, now_ms: i64) -> Verdict {
         let id = decided.proposal.id;
         match decided.proposal.command {
             Command::LeaseGrant { id, ttl } if decided.result.is_ok() => {
                 let ttl_ms = ttl * 1000;
                 let at_ms = now_ms + ttl_ms;
-                let deadline = Deadline { ttl_ms, boot, at_ms, granted_at: newest_stamp };
+                let deadline = Deadline { ttl_ms, boot, at_ms };
                 self.deadlines.insert(id, deadline);
                 Ok(())
             }
             Command::LeaseRevoke { id: lease, .. } if decided.result.is_ok() => {
                 let Some(deadline) = self.deadlines.remove(&lease) else { return Ok(()) };
                 let by_itself = thread_of(id.counter) == THREADS_MAX;
-                let is_raced = decided.proposal.proposed_at <= deadline.granted_at;
-                let is_comparable = deadline.boot == id.boot && !is_raced;
+                let is_comparable = deadline.boot == id.boot;
                 require(!by_itself || !is_comparable || deadline.at_ms <= now_ms, || {
                     format!("lease {lease} ended at {now_ms}, its time was {}", deadline.at_ms)
                 })

@@ -5,12 +5,9 @@ use std::collections::BTreeMap;
 
 use super::history::Decided;
 use crate::finding::{Verdict, require};
-use crate::member::Member;
 
 #[derive(Default)]
 pub(crate) struct Stamps {
-    /// The newest stamp that a proposal can have so far.
-    newest: i64,
     /// When clients proposed, on the monotonic clock, by boot and counter.
     proposed: BTreeMap<(u64, u64), i64>,
     /// The same for the marks that their proposals made, by the marks' times.
@@ -18,16 +15,6 @@ pub(crate) struct Stamps {
 }
 
 impl Stamps {
-    /// A round of the member's loop begins.
-    pub(crate) fn run(&mut self, member: &mut Member, now_ms: i64) {
-        member.replica.set_now(now_ms);
-        self.newest = self.newest.max(member.status.steady_ms());
-    }
-
-    pub(crate) fn newest(&self) -> i64 {
-        self.newest
-    }
-
     pub(crate) fn proposed(&mut self, id: (u64, u64), now_ms: i64) {
         self.proposed.insert(id, now_ms);
     }

@@ -363,7 +363,6 @@ impl Cluster {
 
     /// What a member has applied is what every other member has applied at the same index.
     fn compare_applied(&mut self, slot: usize) -> Verdict {
-        let steady_ms = self.steady_ms();
         let node = &mut self.nodes[slot];
         let Some(member) = node.member.as_ref().filter(|_| !node.is_returning) else {
             return Ok(());
@@ -381,7 +380,7 @@ impl Cluster {
         for decided in self.history.advance(applied)? {
             // With wrong clocks a lease may end early.
             if self.speeds == RIGHT {
-                self.leases.decided(&decided, self.now_ms, steady_ms)?;
+                self.leases.decided(&decided, self.now_ms)?;
             }
             if matches!(decided.proposal.command, Command::ChangeMember(_)) {
                 self.changed_at = decided.index;
@@ -399,12 +398,6 @@ impl Cluster {
             &Some(machine.revision),
             &self.history.revision_at(applied),
         )
-    }
-
-    /// The steady time of the leader.
-    fn steady_ms(&self) -> i64 {
-        let leader = self.leader().and_then(|slot| self.nodes[slot].member.as_ref());
-        leader.map_or(0, |leader| leader.status.steady_ms())
     }
 
     /// One leader in each term.

@@ -69,7 +69,7 @@ struct Name {
 #[derive(Debug, Default)]
 struct Group {
     wake: watch::Sender<()>,
-    seats: usize,
+    registrations: usize,
     /// Calls that were cancelled, and are deleting the key.
     leaving: usize,
     /// The create revision with which a call was told that it holds the lock.
@@ -94,7 +94,7 @@ impl Queues {
         range: &KeyRange,
         key: Option<Bytes>,
         (client, bytes): (&Arc<Client>, usize),
-    ) -> Result<Seat, Status> {
+    ) -> Result<Registration, Status> {
         let Some(memory) = self.memory.take(client, bytes) else {
             client.refused.fetch_add(1, Ordering::Relaxed);
             return Err(status::overloaded());
@@ -113,8 +113,8 @@ impl Queues {
             groups: HashMap::new(),
         });
         let group = name.groups.entry(key.clone()).or_default();
-        group.seats += 1;
-        Ok(Seat {
+        group.registrations += 1;
+        Ok(Registration {
             queues: Arc::clone(self),
             id,
             range: name.range.clone(),
@@ -261,9 +261,9 @@ fn spec(range: &KeyRange) -> Spec {
     Spec { range: range.clone(), skip_puts: false, skip_deletes: false, prev_kv: false }
 }
 
-/// One call's registration with a name. The name's mirror is kept while it has a seat.
+/// One call's registration with a name. The name's mirror is kept while it has any.
 #[derive(Debug)]
-pub struct Seat {
+pub struct Registration {
     queues: Arc<Queues>,
     id: WatcherId,
     pub range: KeyRange,
@@ -274,7 +274,7 @@ pub struct Seat {
     _memory: Share,
 }
 
-impl Seat {
+impl Registration {
     /// Asks the mirror, after reading it from the store if it is not current. Whatever changes
     /// after this question ends the next [`Self::woken`].
     pub async fn ask<T>(
@@ -318,7 +318,7 @@ impl Seat {
     /// Returns when this call should look again: the first place, its own key or rights have
     /// changed, or the member stops.
     pub async fn woken(&mut self) {
-        // The sender lives as long as a seat of its group.
+        // The sender lives as long as a registration of its group.
         let _alive = self.woken.changed().await;
     }
 
@@ -355,14 +355,14 @@ impl Seat {
     }
 }
 
-impl Drop for Seat {
+impl Drop for Registration {
     fn drop(&mut self) {
         let mut inner = self.queues.inner.lock();
         let Some(name) = inner.names.get_mut(&self.id) else { return };
         let Some(group) = name.groups.get_mut(&self.key) else { return };
-        group.seats -= 1;
+        group.registrations -= 1;
         group.leaving -= usize::from(self.is_leaving);
-        if group.seats == 0 {
+        if group.registrations == 0 {
             name.groups.remove(&self.key);
         } else if self.is_leaving && group.leaving == 0 {
             group.wake.send_replace(());

@@ -12,8 +12,8 @@ use tonic::Status;
 
 use super::context::{AdmissionControl, Context, ReplicaHandles};
 use super::mailbox::Mailbox;
-use super::patience;
 use super::read_rounds::{Joined, WaitingReads};
+use super::request_timeout;
 use super::waiting::Waiting;
 use super::watchers::watching::Watching;
 use crate::api::limits::Permit;
@@ -211,7 +211,8 @@ impl Worker {
                 context.replica.inbox.wake();
             });
         }
-        let outcome = patience::wait(&replica.status, context.request_timeout(), ticket.outcome());
+        let outcome =
+            request_timeout::wait(&replica.status, context.request_timeout(), ticket.outcome());
         let unavailable = match outcome.await {
             Ok(Some(Outcome::Decided { result, revision, times })) => {
                 timer.succeeded();
@@ -311,7 +312,7 @@ impl Worker {
             });
         }
         let ended = self.reads.until(round);
-        let ended = patience::wait(&replica.status, context.request_timeout(), ended).await;
+        let ended = request_timeout::wait(&replica.status, context.request_timeout(), ended).await;
         ended.map_err(|_elapsed| {
             context.telemetry.metrics.read_indexes_slow.inc();
             status::unavailable(Unavailable::TimedOut)

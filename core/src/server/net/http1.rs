@@ -57,7 +57,7 @@ impl Http1 {
         let (open, closed) = oneshot::channel();
         let socket = Socket { stream, moves_with: Some(Arc::clone(&place)), _open: open };
         let connection = Builder::new()
-            .timer(Patience(Arc::clone(&place)))
+            .timer(HeadTimer(Arc::clone(&place)))
             .max_buf_size(BUFFER_BYTES)
             .serve_connection(TokioIo::new(socket), Requests(Arc::clone(&place)));
         Self { connection: Box::pin(connection.with_upgrades()), place, closed }
@@ -95,9 +95,9 @@ impl Http1 {
 }
 
 /// The timer for the head of the next request.
-struct Patience(Arc<Place>);
+struct HeadTimer(Arc<Place>);
 
-impl Timer for Patience {
+impl Timer for HeadTimer {
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn Sleep>> {
         self.sleep_until(Instant::now() + duration)
     }

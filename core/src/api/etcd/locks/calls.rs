@@ -10,7 +10,7 @@ use crate::api::etcd::lease;
 use crate::api::status;
 use crate::api::worker::call::Call;
 use crate::api::worker::context::Context;
-use crate::api::worker::queues::Seat;
+use crate::api::worker::queues::Registration;
 use crate::api::worker::read_pools::ReadPool;
 use crate::domain::command::Txn;
 use crate::domain::effects::{Response, TxnResponse};
@@ -66,7 +66,7 @@ pub(super) fn join(
     range: &KeyRange,
     key: Option<Bytes>,
     more_bytes: usize,
-) -> Result<Seat, Status> {
+) -> Result<Registration, Status> {
     let headers = call.metadata.headers.iter();
     let metadata: usize = headers.map(|(name, value)| name.as_str().len() + value.len()).sum();
     let bytes = CALL_BYTES + metadata + NAME_COPIES * range.start().len() + more_bytes;

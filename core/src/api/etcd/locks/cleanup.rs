@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
 use super::calls;
-use crate::api::worker::queues::Seat;
+use crate::api::worker::queues::Registration;
 use crate::api::worker::state::Worker;
 use crate::domain::Command;
 use crate::domain::lease::locks::{Place, commands};
@@ -25,35 +25,35 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 pub(super) struct Queued {
     worker: Arc<Worker>,
     /// `None` after [`Self::keep`].
-    seat: Option<Seat>,
+    registration: Option<Registration>,
     pub place: Place,
     /// This call has made the key, and was still there when it was made.
     pub is_own: bool,
 }
 
 impl Queued {
-    pub(super) fn new(worker: &Arc<Worker>, seat: Seat, place: Place) -> Self {
-        Self { worker: Arc::clone(worker), seat: Some(seat), place, is_own: false }
+    pub(super) fn new(worker: &Arc<Worker>, registration: Registration, place: Place) -> Self {
+        Self { worker: Arc::clone(worker), registration: Some(registration), place, is_own: false }
     }
 
-    pub(super) fn seat(&mut self) -> Option<(&mut Seat, &Place)> {
-        self.seat.as_mut().map(|seat| (seat, &self.place))
+    pub(super) fn registration(&mut self) -> Option<(&mut Registration, &Place)> {
+        self.registration.as_mut().map(|registration| (registration, &self.place))
     }
 
     pub(super) fn keep(&mut self) {
-        self.seat = None;
+        self.registration = None;
     }
 }
 
 impl Drop for Queued {
     fn drop(&mut self) {
-        let Some(mut seat) = self.seat.take() else { return };
+        let Some(mut registration) = self.registration.take() else { return };
         // A member that stops closes connections whose clients then ask at another member.
-        if self.worker.context.queues.is_stopping() || !seat.leave(&self.place) {
+        if self.worker.context.queues.is_stopping() || !registration.leave(&self.place) {
             return;
         }
         let (worker, place) = (Arc::clone(&self.worker), self.place.clone());
-        let deleting = delete(worker, seat, place, self.is_own);
+        let deleting = delete(worker, registration, place, self.is_own);
         tokio::spawn(async move {
             if !matches!(timeout(GIVE_UP_AFTER, deleting).await, Ok(Ok(()))) {
                 tracing::debug!("the key of a cancelled waiter stays until its lease ends");
@@ -64,7 +64,7 @@ impl Drop for Queued {
 
 async fn delete(
     worker: Arc<Worker>,
-    mut seat: Seat,
+    mut registration: Registration,
     place: Place,
     is_own: bool,
 ) -> Result<(), Status> {
@@ -75,7 +75,7 @@ async fn delete(
     let prompt_until = Instant::now() + context.settings().raft.election_timeout;
     while !context.queues.is_stopping() && calls::read(context, &place)?.0.is_some() {
         let store = calls::store(context);
-        let ahead = seat.ask(store, |mirror| mirror.queue().ahead_of(&place)).await?;
+        let ahead = registration.ask(store, |mirror| mirror.queue().ahead_of(&place)).await?;
         let is_led = status.leader() != 0 && status.leader_changes() == leaders;
         let txn = match ahead.is_empty() {
             false => commands::withdraw(&place, &ahead),

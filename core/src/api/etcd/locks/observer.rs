@@ -14,7 +14,7 @@ use crate::api::status;
 use crate::api::wire::response::{COUNTED_MAX, EncodedResponse};
 use crate::api::worker::call::Call;
 use crate::api::worker::header;
-use crate::api::worker::queues::Seat;
+use crate::api::worker::queues::Registration;
 use crate::domain::auth::Need;
 use crate::domain::command::Access;
 use crate::domain::lease::locks::{News, Place, commands};
@@ -59,7 +59,7 @@ async fn first_in_store(call: &Call, range: KeyRange) -> Result<Option<Place>, S
 /// One call of Observe.
 pub(super) struct Observer {
     call: Arc<Call>,
-    seat: Seat,
+    registration: Registration,
     /// The revision when the call began.
     floor: i64,
     /// The client knows the leader of this revision; 0 before the first message.
@@ -74,10 +74,10 @@ impl Observer {
         let range = commands::range(name);
         call.linearize().await?;
         call.authorize(&Need::Range(Access::Read, &range)).await?;
-        let seat = calls::join(&call, &range, None, RECENT_BYTES)?;
+        let registration = calls::join(&call, &range, None, RECENT_BYTES)?;
         let floor = call.worker.context.replica.status.visible_revision();
         let token = call.hold_token();
-        Ok(Self { call: Arc::new(call), seat, floor, seen: 0, sent: None, _token: token })
+        Ok(Self { call: Arc::new(call), registration, floor, seen: 0, sent: None, _token: token })
     }
 
     /// Waits for the next message. An error ends the call.
@@ -91,10 +91,12 @@ impl Observer {
     }
 
     async fn news(&mut self) -> Result<EncodedResponse, Status> {
-        let Self { call, seat, floor, seen, sent, .. } = self;
+        let Self { call, registration, floor, seen, sent, .. } = self;
         let context = &call.worker.context;
         loop {
-            let news = seat.ask(calls::store(context), |mirror| mirror.news(*seen, *floor)).await?;
+            let news = registration
+                .ask(calls::store(context), |mirror| mirror.news(*seen, *floor))
+                .await?;
             if context.queues.is_stopping() {
                 return Err(status::STOPPED.into());
             }
@@ -107,11 +109,12 @@ impl Observer {
             if let Some((kv, revision, memory)) = found {
                 *seen = revision;
                 if sent.replace(kv.version.modified) != Some(kv.version.modified) {
-                    return Box::pin(respond(call, &seat.range, (&kv, revision), memory)).await;
+                    return Box::pin(respond(call, &registration.range, (&kv, revision), memory))
+                        .await;
                 }
             }
-            Box::pin(call.authorize(&Need::Range(Access::Read, &seat.range))).await?;
-            seat.woken().await;
+            Box::pin(call.authorize(&Need::Range(Access::Read, &registration.range))).await?;
+            registration.woken().await;
         }
     }
 }

@@ -10,7 +10,7 @@ use super::cleanup::Queued;
 use crate::api::status::{self, StaticStatus};
 use crate::api::telemetry::record::{CallRecord, Stage};
 use crate::api::worker::call::Call;
-use crate::api::worker::queues::Seat;
+use crate::api::worker::queues::Registration;
 use crate::domain::KeyRange;
 use crate::domain::auth::{Need, Needs};
 use crate::domain::command::Access;
@@ -76,22 +76,22 @@ async fn enter(call: &Arc<Call>, request: Request) -> Result<(Queued, i64, i64),
     call.authorize_write(&Need::Range(Access::Read, &range)).await?;
     let lease = calls::lease_or_new(call, lease).await?;
     let key = commands::key(&name, lease);
-    let mut seat = calls::join(call, &range, Some(key.clone()), 0)?;
+    let mut registration = calls::join(call, &range, Some(key.clone()), 0)?;
     let context = &call.worker.context;
     // The mirror is read before the key is put, so that it knows whether the lock was free. The key
     // of an earlier call with this lease goes first: this call would lose its place with it.
-    seat.ask(calls::store(context), |_| ()).await?;
-    while seat.is_being_deleted() {
+    registration.ask(calls::store(context), |_| ()).await?;
+    while registration.is_being_deleted() {
         if context.queues.is_stopping() {
             return Err(status::STOPPED.into());
         }
         tokio::select! {
-            () = seat.woken() => {}
+            () = registration.woken() => {}
             error = calls::interruption(Arc::clone(call)) => return Err(error),
         }
     }
     // In a task of its own: if the call is cancelled meanwhile, its key is still cleaned up.
-    let putting = tokio::spawn(put(Arc::clone(call), seat, (key, value.clone()), lease));
+    let putting = tokio::spawn(put(Arc::clone(call), registration, (key, value.clone()), lease));
     let (mut queued, found, revision) = putting.await.map_err(|_stopping| status::STOPPED)??;
     queued.is_own = found == Found::Nothing;
     if let (Found::OtherValue, Some(value)) = (found, value) {
@@ -114,7 +114,7 @@ enum Found {
 
 async fn put(
     call: Arc<Call>,
-    seat: Seat,
+    registration: Registration,
     (key, value): (Bytes, Option<Bytes>),
     lease: i64,
 ) -> Result<(Queued, Found, i64), Status> {
@@ -125,7 +125,7 @@ async fn put(
         true => (revision, Found::Nothing),
         false => existing(&call, response, &kept, &value)?,
     };
-    Ok((Queued::new(&call.worker, seat, Place { create, key }), found, revision))
+    Ok((Queued::new(&call.worker, registration, Place { create, key }), found, revision))
 }
 
 /// The create revision of the key that the transaction has found, and whether it has `value`.
@@ -155,10 +155,10 @@ fn existing(
 /// still has this place. Then it is the first at the revision of the read, as no key can pass it.
 async fn wait(call: &Call, queued: &mut Queued, entered_at: i64) -> Result<Option<i64>, Status> {
     let context = &call.worker.context;
-    let (seat, place) = queued.seat().ok_or_else(status::unexpected)?;
+    let (registration, place) = queued.registration().ok_or_else(status::unexpected)?;
     loop {
         let first = |mirror: &Mirror| mirror.first().map(|(it, since)| (it.cmp(place), since));
-        let first = seat.ask(calls::store(context), first).await?;
+        let first = registration.ask(calls::store(context), first).await?;
         let first_since = first.and_then(|(order, since)| order.is_eq().then_some(since));
         let was_free = first_since.is_some_and(|since| since <= entered_at);
         if context.queues.is_stopping() && !was_free {
@@ -173,18 +173,18 @@ async fn wait(call: &Call, queued: &mut Queued, entered_at: i64) -> Result<Optio
                     Err(error) if error.message() == status::TIMED_OUT.text => continue,
                     linear => linear?,
                 },
-                () = seat.woken() => continue,
+                () = registration.woken() => continue,
             }
         }
-        Box::pin(call.authorize(&Rights(&seat.range, &place.key))).await?;
+        Box::pin(call.authorize(&Rights(&registration.range, &place.key))).await?;
         let (Some(_), revision) = calls::read(context, place)? else { return Ok(None) };
-        if first_since.is_some() && seat.grant(place) {
+        if first_since.is_some() && registration.grant(place) {
             return Ok(Some(if was_free { entered_at } else { revision }));
         }
         // The event of a put on a free lock may still be on its way: that is no wait for a turn.
         let is_behind = first.is_some_and(|(order, _)| order.is_lt());
         let _waiting = is_behind.then(|| Waiting(&call.record));
-        seat.woken().await;
+        registration.woken().await;
     }
 }
 

@@ -8,6 +8,7 @@ mod full_disk;
 pub(super) mod job;
 mod leadership;
 mod packets;
+mod publishing;
 pub(super) mod replica;
 mod stored_log;
 mod submit;

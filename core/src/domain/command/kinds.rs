@@ -1,14 +1,12 @@
-//! The commands that are replicated: one for each kind of request that changes the store.
-//!
-//! A new command also needs its bytes in the raft log: `proto/metastore/raft/v1/command.proto` and
-//! `raft/commands.rs`. The compiler names most of the other places.
+//! A command, the operations on keys, and what they cost.
 
 use bytes::Bytes;
 
-use super::KeyRange;
-use super::alarm::{AlarmCause, AlarmKind};
-use super::cluster::membership::MemberChange;
-use super::kv::version::APART_BYTES;
+use super::auth::{AuthChange, Permission, TokenChange};
+use crate::domain::KeyRange;
+use crate::domain::alarm::{AlarmCause, AlarmKind};
+use crate::domain::cluster::membership::MemberChange;
+use crate::domain::kv::version::APART_BYTES;
 
 /// A change that a client or a member proposes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -148,106 +146,6 @@ pub enum Operand {
     Lease(i64),
     /// A target that etcd does not know. Every key counts as equal.
     Unknown,
-}
-
-/// A change of users or roles.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum AuthChange {
-    Enable,
-    Disable,
-    /// Adds the user root with the role root, and turns auth on. Does nothing if that user exists.
-    AddRoot {
-        password: PasswordHash,
-    },
-    /// Gives root a password, also if it has had none.
-    ResetRoot {
-        password: PasswordHash,
-    },
-    AddUser {
-        name: String,
-        password: Option<PasswordHash>,
-    },
-    DeleteUser {
-        name: String,
-    },
-    SetPassword {
-        name: String,
-        password: PasswordHash,
-    },
-    GrantRole {
-        user: String,
-        role: String,
-    },
-    RevokeRole {
-        user: String,
-        role: String,
-    },
-    AddRole {
-        name: String,
-    },
-    DeleteRole {
-        name: String,
-    },
-    Grant {
-        role: String,
-        permission: Permission,
-    },
-    Revoke {
-        role: String,
-        range: KeyRange,
-    },
-}
-
-/// A change of the simple tokens. Only members propose it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum TokenChange {
-    /// The password of `user` was right at the auth revision `issued_at`.
-    Issue { hash: TokenHash, user: String, issued_at: u64 },
-    /// These tokens are in use.
-    Renew(Vec<TokenHash>),
-    /// Time has passed. Tokens that were not used for more than `keep_ms` end.
-    Tick { elapsed_ms: i64, keep_ms: i64 },
-}
-
-/// The SHA-256 of a simple token.
-pub type TokenHash = [u8; 32];
-
-/// A bcrypt hash.
-#[derive(Clone, PartialEq, Eq)]
-pub struct PasswordHash(pub Bytes);
-
-impl std::fmt::Debug for PasswordHash {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("PasswordHash")
-    }
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Permission {
-    pub access: Access,
-    pub range: KeyRange,
-}
-
-/// The numbers are etcd's `Permission.Type`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Access {
-    Read = 0,
-    Write = 1,
-    ReadWrite = 2,
-}
-
-impl Access {
-    pub fn from_wire(number: i32) -> Option<Self> {
-        [Self::Read, Self::Write, Self::ReadWrite].into_iter().find(|it| *it as i32 == number)
-    }
-
-    pub fn reads(self) -> bool {
-        self != Self::Write
-    }
-
-    pub fn writes(self) -> bool {
-        self != Self::Read
-    }
 }
 
 impl AuthChange {

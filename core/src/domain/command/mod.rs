@@ -1,0 +1,13 @@
+//! The commands that are replicated: one for each kind of request that changes the store.
+//!
+//! A new command also needs its bytes in the raft log: `proto/metastore/raft/v1/command.proto` and
+//! `raft/commands.rs`. The compiler names most of the other places.
+
+mod auth;
+mod kinds;
+
+pub use auth::{Access, AuthChange, PasswordHash, Permission, TokenChange, TokenHash};
+pub use kinds::{
+    Command, Compare, DeleteRange, Operand, Operation, Put, Range, Relation, Sort, SortTarget,
+    TXN_DEPTH_MAX, Txn,
+};

@@ -1,0 +1,94 @@
+//! What follows from the state of raft after an iteration, and what other threads see of it.
+
+use super::replica::Replica;
+use crate::domain::Fault;
+use crate::domain::vacancy::Vacancy;
+use crate::raft::{RaftStatus, Role};
+use crate::replica::lease::keeper::Renewal;
+
+impl Replica {
+    /// Updates leadership, recovery and the right to renew leases, from the role and the applied
+    /// index after an iteration.
+    pub(super) fn follow_iteration(&mut self, raft_status: &RaftStatus) {
+        let leads = raft_status.leads_with_commit;
+        let has_all = self.applied.index >= self.replay_until.max(raft_status.commit);
+        if raft_status.role != Role::Leader {
+            self.leadership = None;
+        } else if !leads {
+            self.leadership.get_or_insert_default().caught_up_in = None;
+        } else if has_all && self.leads_in() != Some(raft_status.term) {
+            self.leadership.get_or_insert_default().caught_up_in = Some(raft_status.term);
+            // A membership change or a leadership transfer may need the followers before the next
+            // tick.
+            self.status.set_followers(self.driver.followers());
+        }
+        if !leads
+            || self.driver.last_index() == raft_status.commit
+            || self.last_commit < raft_status.commit
+        {
+            self.commit_moved_at = Some(self.now_ms);
+        }
+        self.last_commit = raft_status.commit;
+        self.is_recovered |= has_all && (leads || !raft_status.is_sole_voter);
+        // A new leader does not know how much time each lease has left. So it restarts all
+        // deadlines as soon as clients can renew their leases.
+        if self.leads() && !self.leases.is_kept_here() {
+            self.leases.restart_deadlines(self.now_ms, self.config.election_timeout_ms);
+        }
+        let step_ms = self.config.election_timeout_ms / 3;
+        let has_slept = self.now_ms - self.followed_at > step_ms;
+        self.followed_at = self.now_ms;
+        if leads && has_slept {
+            // After a pause another member may lead. No lease is renewed until a quorum confirms
+            // the leadership.
+            self.read_index.confirm_leadership();
+        }
+        let renewal = if !self.leads() {
+            Renewal::NotLeader
+        } else if raft_status.is_sole_voter {
+            Renewal::Always
+        } else if self.read_index.is_confirming() || self.driver.is_transferring() {
+            Renewal::Suspended
+        } else {
+            Renewal::Until(self.now_ms + step_ms)
+        };
+        self.leases.set_renewal(renewal, self.now_ms, step_ms);
+        if self.is_recovered {
+            self.alarm_log.follow(&self.alarms, &self.membership);
+        }
+    }
+
+    /// Publishes the vacancy of an announced voter, if this member may assign its id. To be called
+    /// in each iteration, before an entry of that iteration is acknowledged.
+    pub(super) fn set_vacancy(&mut self, raft_status: &RaftStatus) -> Result<(), Fault> {
+        let has_applied_all = self.is_recovered && self.applied.index >= raft_status.commit;
+        // A leader binds the id with an entry, unless no entry can be committed without the vacant
+        // voter.
+        let is_needed =
+            |it: &Vacancy| has_applied_all && (raft_status.leader == 0 || it.voters.len() == 2);
+        let log_end = (self.driver.last_term(), self.driver.last_index());
+        let vacancy = match Vacancy::of(self.membership.members.values(), log_end).filter(is_needed)
+        {
+            Some(it) if self.scan.contests(&it, &mut self.driver, self.applied)? => None,
+            uncontested => uncontested,
+        };
+        self.status.set_vacancy(vacancy);
+        Ok(())
+    }
+
+    pub(super) fn publish(&self, raft_status: &RaftStatus) {
+        // A learner may apply a committed entry, and respond for it, before its leader does.
+        let is_ahead_of_all = self.driver.is_alone() || self.applied.index >= raft_status.commit;
+        self.status.set_raft_status(raft_status, self.applied, self.leads() && is_ahead_of_all);
+        self.status.set_behind(self.behind.is_confirmed(self.now_ms));
+        self.status.set_log_end(self.driver.last_term(), self.driver.last_index());
+        let leads = self.leads_in() == Some(raft_status.term) && raft_status.role == Role::Leader;
+        self.status.set_has_roster(leads && !self.driver.is_changing_members());
+        let own = self.membership.members.get(&self.config.member);
+        self.status.set_voting(raft_status, own.is_some_and(|member| member.is_joining));
+    }
+
+    pub(super) fn set_time(&self) {
+        self.status.set_time(self.time.now_ms(), self.revision);
+    }
+}

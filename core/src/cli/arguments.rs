@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::LazyLock;
 
-use clap::builder::PossibleValuesParser;
-use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand, ValueHint};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
-use metastore_proto::config::{self, Kind, Process};
+use metastore_proto::config::{self, Process};
 
 use crate::cli::output::{EX_USAGE, print_line};
 use crate::cli::probe::Probe;
@@ -132,21 +131,7 @@ pub(crate) fn version() -> ExitCode {
 
 /// The script that completes the commands, and etcd's flags, in a shell.
 pub(crate) fn completions(shell: Shell) -> ExitCode {
-    let flags = || {
-        config::flags().map(|flag| {
-            let arg = Arg::new(flag.name).long(flag.name).help(flag.summary);
-            match flag.kind {
-                Kind::Bool => arg.action(ArgAction::SetTrue),
-                Kind::Path => arg.value_hint(ValueHint::AnyPath),
-                Kind::Choice(names) => arg.value_parser(PossibleValuesParser::new(names)),
-                _ => arg.value_hint(ValueHint::Other),
-            }
-        })
-    };
-    let mut command = command().args(flags()).mut_subcommand("validate", |it| it.args(flags()));
-    let mut script = Vec::new();
-    clap_complete::generate(shell, &mut command, PROGRAM, &mut script);
-    print_line(String::from_utf8_lossy(&script).trim_end());
+    print_line(config::completions(shell, command(), PROGRAM).trim_end());
     ExitCode::SUCCESS
 }
 

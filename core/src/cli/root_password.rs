@@ -7,7 +7,8 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use metastore_core::api::auth::read_password;
+use bytes::Bytes;
+use metastore_core::api::auth::{new_hash, read_password};
 use metastore_proto::admin::SetRootPasswordRequest;
 
 use crate::cli::admin_call::{self, NoResponse, settings};
@@ -40,7 +41,7 @@ fn set(file: Option<&Path>) -> Result<(), (u8, String)> {
     })?;
     let socket = &settings.admin.socket;
     let result = admin_call::call(socket, DEADLINE, async |mut client| {
-        client.set_root_password(SetRootPasswordRequest { hash: hash.into() }).await
+        client.set_root_password(SetRootPasswordRequest { hash }).await
     });
     let why = match result {
         Ok(_) => return Ok(()),
@@ -53,7 +54,7 @@ fn set(file: Option<&Path>) -> Result<(), (u8, String)> {
     Err((EX_UNAVAILABLE, why))
 }
 
-fn hash(file: Option<&Path>, cost: u32) -> Result<String, String> {
+fn hash(file: Option<&Path>, cost: u32) -> Result<Bytes, String> {
     let password = match file {
         Some(path) => {
             read_password(File::open(path).map_err(|it| format!("{}: {it}", path.display()))?)
@@ -61,7 +62,5 @@ fn hash(file: Option<&Path>, cost: u32) -> Result<String, String> {
         None if stdin().is_terminal() => Err("a terminal would show the password".to_owned()),
         None => read_password(stdin()),
     }?;
-    let hash =
-        bcrypt::hash_with_result(password.expose(), cost).map_err(|error| error.to_string())?;
-    Ok(hash.format_for_version(bcrypt::Version::TwoA))
+    new_hash(password.expose(), cost).ok_or_else(|| format!("bcrypt refuses the cost {cost}"))
 }

@@ -16,7 +16,7 @@ const PRECEDENCE: &str = "A setting with a flag is also a variable that begins w
     compaction.";
 
 /// A flag that sets a variable of the table.
-pub struct FlagHelp {
+pub(super) struct FlagHelp {
     /// Without dashes in front.
     pub name: &'static str,
     pub kind: Kind,
@@ -25,7 +25,7 @@ pub struct FlagHelp {
 }
 
 /// The flags that have an effect, for the completions of shells.
-pub fn flags() -> impl Iterator<Item = FlagHelp> {
+pub(super) fn flags() -> impl Iterator<Item = FlagHelp> {
     TABLE.iter().filter_map(|row| {
         let sentence = row.sentence.split(". ").next().unwrap_or_default();
         let summary = sentence.trim_end_matches('.').replace('`', "");

@@ -11,6 +11,7 @@
 
 mod change;
 mod check;
+mod completions;
 mod docs;
 mod effective;
 mod etcd;
@@ -26,12 +27,13 @@ mod variable;
 
 pub use change::Change;
 pub use check::stores::wrong_store;
+pub use completions::completions;
 pub use docs::markdown;
 pub use effective::{Effective, Source};
 pub use etcd::flags::{divide, is_flag};
 pub use file::read_file;
 pub use finding::{ConfigError, Finding, Warning};
-pub use help::{FlagHelp, HELP_WIDTH, flags, help, version};
+pub use help::{HELP_WIDTH, help, version};
 pub use read::{Input, Review, read, read_with, review};
 pub use settings::auth::{
     AuthSettings, JwtSettings, PASSWORD_BYTES_MAX, RootPassword, Secret, SignMethod,

@@ -16,6 +16,7 @@ pub mod simple;
 mod throttle;
 
 pub use authenticator::Authenticator;
+pub use passwords::new_hash;
 pub(crate) use remote::FROM_GATEWAY;
 pub use remote::{Credentials, Remote, Serves};
 pub use secrets::{Secrets, read_password};

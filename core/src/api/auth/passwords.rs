@@ -174,7 +174,7 @@ impl Passwords {
     }
 }
 
-fn new_hash(password: &str, cost: u32) -> Option<Bytes> {
+pub fn new_hash(password: &str, cost: u32) -> Option<Bytes> {
     let parts = bcrypt::hash_with_salt(password, cost, rand::random()).ok()?;
     Some(parts.format_for_version(Version::TwoA).into())
 }

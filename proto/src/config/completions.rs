@@ -1,0 +1,27 @@
+//! The script with which a shell completes a program's commands, and etcd's flags.
+
+use clap::builder::PossibleValuesParser;
+use clap::{Arg, ArgAction, Command, ValueHint};
+use clap_complete::Shell;
+
+use super::help;
+use super::variable::Kind;
+
+/// `command` has the program's own arguments, and the subcommand `validate`.
+pub fn completions(shell: Shell, command: Command, program: &str) -> String {
+    let flags = || {
+        help::flags().map(|flag| {
+            let arg = Arg::new(flag.name).long(flag.name).help(flag.summary);
+            match flag.kind {
+                Kind::Bool => arg.action(ArgAction::SetTrue),
+                Kind::Path => arg.value_hint(ValueHint::AnyPath),
+                Kind::Choice(names) => arg.value_parser(PossibleValuesParser::new(names)),
+                _ => arg.value_hint(ValueHint::Other),
+            }
+        })
+    };
+    let mut command = command.args(flags()).mut_subcommand("validate", |it| it.args(flags()));
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut command, program, &mut script);
+    String::from_utf8_lossy(&script).into_owned()
+}

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use tonic::Status;
 
 use super::{repair, resync};
 use crate::api::Context;
@@ -16,10 +17,10 @@ use crate::replica::Role;
 
 /// What Linux adds to the path of a program whose file was replaced while it ran, as in an upgrade.
 const REPLACED: &str = " (deleted)";
-/// How often core checks whether it was removed from the cluster.
+/// How often core checks whether it was removed from the cluster, or a large delete has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a leader that stops tries to transfer the leadership during a large delete.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What the process does after an orderly stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,24 +75,36 @@ pub(crate) async fn transfer_leadership(context: &Context) {
     if is_alone || context.replica.status.role() != Role::Leader {
         return;
     }
-    let status = &context.replica.status;
-    let until = Instant::now() + TRANSFER_TIMEOUT;
-    let transferred = loop {
-        let began_at = clock::monotonic_ms();
-        let transferred = members::transfer_leadership(context).await;
-        // A follower takes over only when it has applied all entries. It ends a large delete at
-        // about the same time as this member, which cannot stop before that anyway.
-        let was_applying = status.large_change_at().is_some_and(|at_ms| at_ms > began_at);
-        let may_retry = was_applying && status.role() == Role::Leader && Instant::now() < until;
-        if transferred.is_ok() || !may_retry {
-            break transferred;
-        }
-    };
-    if let Err(status) = transferred {
+    if let Err(status) = transfer_after_large_change(context).await {
         tracing::warn!(
             error = status.message(),
             "the leadership transfer failed, so the other members hold an election"
         );
+    }
+}
+
+/// A follower takes over only when it has applied all entries, and the cluster takes no writes
+/// during a transfer. So this waits for the end of a large delete, which the followers apply at
+/// about the same time, and tries again for one that is slower.
+async fn transfer_after_large_change(context: &Context) -> Result<(), Status> {
+    let status = &context.replica.status;
+    // Raft gives a transfer up after an election timeout, and ignores another request until then.
+    let pause = context.settings().raft.election_timeout / 2;
+    let (began, until) = (clock::monotonic_ms(), Instant::now() + TRANSFER_TIMEOUT);
+    let has_progressed_since = |ms: i64| {
+        status.large_change_at().is_some_and(|at_ms| at_ms > ms - pause.as_millis() as i64)
+    };
+    loop {
+        while has_progressed_since(clock::monotonic_ms()) && Instant::now() < until {
+            sleep(POLL_INTERVAL).await;
+        }
+        if status.role() != Role::Leader {
+            return Ok(());
+        }
+        match members::transfer_leadership(context).await {
+            Err(_) if has_progressed_since(began) && Instant::now() < until => sleep(pause).await,
+            transferred => return transferred,
+        }
     }
 }
 

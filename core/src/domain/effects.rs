@@ -248,6 +248,22 @@ impl Mutation {
         }
     }
 
+    /// Whether it is a row of a key or of its history.
+    pub fn is_of_keys(&self) -> bool {
+        matches!(
+            self,
+            Self::SetValue { .. }
+                | Self::SetLive { .. }
+                | Self::RemoveLive { .. }
+                | Self::RemoveLiveRange { .. }
+                | Self::LogEvent(_)
+                | Self::LogBirth { .. }
+                | Self::Attach { .. }
+                | Self::Detach { .. }
+                | Self::DetachUntil { .. }
+        )
+    }
+
     /// The approximate size of the mutation in memory, in bytes.
     pub fn weight(&self) -> usize {
         let version = |version: &Version| version.fields.len();

@@ -62,6 +62,8 @@ pub struct LeaseKeeper {
     deadlines: Mutex<Deadlines>,
     clock: Mutex<LeaseClock>,
     renewal: AtomicRenewal,
+    /// The replica's newest reading of the monotonic clock.
+    now_ms: AtomicI64,
     /// Leases whose revocation is in the log and not applied, with the index of that entry.
     revoking: Mutex<BTreeMap<i64, u64>>,
     /// Leases granted since the start.
@@ -137,8 +139,14 @@ impl LeaseKeeper {
         self.deadlines.lock().due_for_checkpoint(now_ms, interval_ms, CHECKPOINTS_MAX)
     }
 
+    pub(crate) fn set_now(&self, now_ms: i64) {
+        self.now_ms.store(now_ms, Ordering::Relaxed);
+    }
+
     /// Updates deadlines and counters for a lease grant, checkpoint or revocation that is applied.
-    pub(crate) fn follow(&self, mutation: &Mutation, now_ms: i64) {
+    /// A lease begins now, however long its job has waited for a thread or the disk.
+    pub(crate) fn follow(&self, mutation: &Mutation) {
+        let now_ms = self.now_ms.load(Ordering::Relaxed);
         if let Mutation::SetLease { id, ttl } = mutation {
             self.granted(*id, *ttl, now_ms);
             // A time to live of 0 marks a lease whose keys are deleted by several entries.
@@ -212,9 +220,9 @@ mod tests {
     fn a_revocation_in_several_entries_is_no_grant() {
         let keeper = LeaseKeeper::default();
         for ttl in [60, 0, 0] {
-            keeper.follow(&Mutation::SetLease { id: 7, ttl }, 0);
+            keeper.follow(&Mutation::SetLease { id: 7, ttl });
         }
-        keeper.follow(&Mutation::RemoveLease { id: 7 }, 0);
+        keeper.follow(&Mutation::RemoveLease { id: 7 });
         let counted = [keeper.grants, keeper.revocations].map(AtomicU64::into_inner);
         assert_eq!(counted, [1, 1]);
     }

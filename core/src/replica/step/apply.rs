@@ -9,13 +9,13 @@ use std::sync::Arc;
 use super::job::{Applier, Job};
 use super::replica::Replica;
 use crate::domain::auth::Row;
-use crate::domain::{Effects, Fault, Machine, Mutation};
+use crate::domain::{Fault, Machine, Mutation};
 use crate::raft::{Members, ProposalId};
 use crate::replica::config::ReplicaConfig;
 use crate::replica::outputs::{EventBatch, Outcome, Outputs, ProposalOutcome, Unavailable};
 use crate::replica::status::Operation;
 use crate::replica::timing::write_times::WriteTimes;
-use crate::replica::write::groups::{Decided, GROUP_MAX};
+use crate::replica::write::groups::{Decided, Decisions, GROUP_MAX};
 use crate::replica::write::prefetch::{NextGroup, Prefetch};
 
 /// With this many bytes of committed entries waiting, a leader appends no proposals.
@@ -74,7 +74,7 @@ impl Replica {
             applier,
             left: group.into_iter(),
             prefetched,
-            decided: Vec::new(),
+            decisions: Decisions::default(),
             begins_term: self.driver.changed_lineage(self.applied.index, last).is_some(),
             changes_members: false,
             now_ms: self.now_ms,
@@ -84,7 +84,7 @@ impl Replica {
     /// Takes a job that has run, and publishes its events and outcomes.
     pub fn finish_job(&mut self, job: Job, outputs: &mut Outputs) -> Result<(), Fault> {
         let is_written = job.is_written();
-        let Job { mut applier, left, decided, changes_members, .. } = job;
+        let Job { mut applier, left, decisions, changes_members, .. } = job;
         if !is_written {
             self.write_with_log(&mut applier, changes_members)?;
         }
@@ -98,7 +98,7 @@ impl Replica {
         self.alarms.clone_from(&applier.machine.alarms);
         self.applier = Some(applier);
         outputs.wrote = true;
-        self.publish_group(decided, outputs);
+        self.publish_group(decisions, outputs);
         self.truncate_log()?;
         self.revoke_expired()
     }
@@ -140,6 +140,7 @@ impl Replica {
         self.membership.clone_from(&applier.machine.membership);
         let (voters, learners) = self.membership.roles();
         let members = Members { voters, learners };
+        self.last_shared = self.driver.last_index();
         self.status.enter(Operation::LogSync);
         self.driver.sync_commit(index)?;
         self.status.leave();
@@ -150,18 +151,18 @@ impl Replica {
     }
 
     /// Publishes the events and the outcomes of a group that is written.
-    fn publish_group(&mut self, decided: Vec<Decided>, outputs: &mut Outputs) {
+    fn publish_group(&mut self, decisions: Decisions, outputs: &mut Outputs) {
+        let Decisions { entries, events, is_spilled, mutations } = decisions;
         let ReplicaConfig { member, boot, .. } = self.config;
         let is_own = |id: &ProposalId| id.member == member && id.boot == boot;
-        let own = decided.iter().map(|entry| entry.id).filter(is_own);
+        let own = entries.iter().map(|entry| entry.id).filter(is_own);
         self.status.space.release(own.map(|id| id.counter));
         let times =
             WriteTimes { applied: (self.config.clock)(), ..self.written.of(self.applied.index) };
-        let (mut events, mut is_spilled) = (Vec::new(), false);
-        for Decided { id, trace, effects } in decided {
-            for mutation in &effects.mutations {
-                self.follow_mutation(mutation, outputs);
-            }
+        for mutation in &mutations {
+            self.follow_mutation(mutation, outputs);
+        }
+        for Decided { id, trace, result, revision } in entries {
             // A replay applies old entries again. Their traces have ended.
             let trace = trace.filter(|_| self.is_recovered());
             if let Some(trace) = trace {
@@ -174,12 +175,9 @@ impl Replica {
                     self.replications.watch(self.applied.index, trace, times.appended);
                 }
             }
-            events.extend(effects.events);
-            is_spilled |= effects.is_spilled;
             if is_own(&id) {
                 self.expiry.proposal_ended(id.counter);
                 self.own.applied(id.counter);
-                let Effects { outcome: result, revision, .. } = effects;
                 let outcome = Outcome::Decided { result, revision, times };
                 outputs.outcomes.push(ProposalOutcome { counter: id.counter, outcome });
             }

@@ -10,7 +10,7 @@ use crate::replica::cluster::checksums::Checksums;
 use crate::replica::config::ReplicaConfig;
 use crate::replica::lease::keeper::LeaseKeeper;
 use crate::replica::status::{MemberStatus, Operation};
-use crate::replica::write::groups::{Decided, Decoded, decide, rows_of};
+use crate::replica::write::groups::{Decisions, Decoded, decide, rows_of};
 use crate::replica::write::prefetch::NextGroup;
 use crate::replica::write::store_writer::StoreWriter;
 use crate::store::{Applied, Store};
@@ -77,9 +77,9 @@ pub struct Job {
     pub(super) applier: Box<Applier>,
     /// The entries that are not decided. A large group leaves some for the next job.
     pub(super) left: std::vec::IntoIter<Decoded>,
-    /// Set if another thread reads their rows.
+    /// Set if the group was formed ahead, so that another thread could read its rows.
     pub(super) prefetched: Option<NextGroup>,
-    pub(super) decided: Vec<Decided>,
+    pub(super) decisions: Decisions,
     pub(super) begins_term: bool,
     pub(super) changes_members: bool,
     pub(super) now_ms: i64,
@@ -105,12 +105,12 @@ impl Job {
             Some(group) => group.into_rows(),
             None => Arc::new(rows_of(self.left.as_slice())),
         };
-        self.decided = decide(store, machine, writer, applied, &mut self.left, &rows)?;
+        self.decisions = decide(store, machine, writer, applied, &mut self.left, &rows)?;
         status.leave_apply();
         // Before the write: a client that finds the keys of a lease deleted must find the lease
         // ended.
-        for mutation in self.decided.iter().flat_map(|entry| &entry.effects.mutations) {
-            leases.follow(mutation, self.now_ms);
+        for mutation in &self.decisions.mutations {
+            leases.follow(mutation);
             self.changes_members |=
                 matches!(mutation, Mutation::SetMember(_) | Mutation::RemoveMember { .. });
         }

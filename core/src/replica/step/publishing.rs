@@ -77,8 +77,10 @@ impl Replica {
     }
 
     pub(super) fn publish(&self, raft_status: &RaftStatus) {
-        // A learner may apply a committed entry, and respond for it, before its leader does.
-        let is_ahead_of_all = self.driver.is_alone() || self.applied.index >= raft_status.commit;
+        // A learner may apply a committed entry, and respond for it, before its leader does. So may
+        // a member that was just removed.
+        let shared = if self.driver.is_alone() { self.last_shared } else { raft_status.commit };
+        let is_ahead_of_all = self.applied.index >= shared;
         self.status.set_raft_status(raft_status, self.applied, self.leads() && is_ahead_of_all);
         self.status.set_behind(self.behind.is_confirmed(self.now_ms));
         self.status.set_log_end(self.driver.last_term(), self.driver.last_index());

@@ -100,6 +100,8 @@ pub struct Replica {
     pub(super) read_index: ReadIndexQueue,
 
     // The other members.
+    /// The end of the log at the last change of members. A removed member has no later entry.
+    pub(super) last_shared: u64,
     pub(super) own_sums: OwnSums,
     pub(super) delays: Delays,
     pub(super) behind: Behind,
@@ -169,6 +171,7 @@ impl Replica {
             applied_at_open: applied.index,
             backlog: Backlog::default(),
             next_group: None,
+            last_shared: 0,
             own_sums: OwnSums::default(),
             written: ReadyTimes::default(),
             unsynced_traces: Vec::new(),
@@ -230,6 +233,7 @@ impl Replica {
     /// Sets the monotonic clock. To be called before each run of steps.
     pub fn set_now(&mut self, monotonic_ms: i64) {
         self.now_ms = monotonic_ms;
+        self.leases.set_now(monotonic_ms);
         // A time mark must not make a change look older than it is. So the steady time stops when
         // the leader's pending entries have seen no commit for an election timeout.
         let timeout_ms = self.config.election_timeout_ms;

@@ -333,6 +333,31 @@ fn a_sole_voter_with_a_learner_reads_at_once_only_when_it_has_applied_all() {
     assert!(!replica.is_alone() && recorder.status.reads_are_linear());
     commit(&mut replica, [put("k")]);
     assert!(!recorder.status.reads_are_linear());
+
+    settle(&mut replica);
+    let (outputs, removal) = (&mut Outputs::default(), MemberChange::Remove { id: 2 });
+    commit(&mut replica, [Command::ChangeMember(removal)]);
+    let mut job = replica.next_job().unwrap().unwrap();
+    commit(&mut replica, [put("k")]);
+    job.run().unwrap();
+    replica.finish_job(job, outputs).unwrap();
+    commit(&mut replica, []);
+    assert!(replica.is_alone() && !recorder.status.reads_are_linear(), "the learner has the put");
+    settle(&mut replica);
+    assert!(recorder.status.reads_are_linear());
+}
+
+#[test]
+fn a_lease_begins_when_its_job_runs() {
+    let (mut replica, recorder) = member();
+    commit(&mut replica, [Command::LeaseGrant { id: 7, ttl: 10 }]);
+    let mut job = replica.next_job().unwrap().unwrap();
+    for now_ms in (0..=5000).step_by(100) {
+        replica.set_now(now_ms);
+        commit(&mut replica, []);
+    }
+    job.run().unwrap();
+    assert_eq!(recorder.leases.time_to_live(7, 5000), Some((10, 9)), "rounded down");
 }
 
 #[test]
@@ -348,8 +373,11 @@ fn a_job_reads_only_the_prefetched_rows_again_that_the_job_before_has_changed() 
     replica.finish_job(first, outputs).unwrap();
 
     recorder.calls.lock().clear();
-    replica.apply_committed(outputs).unwrap();
+    let mut second = replica.next_job().unwrap().unwrap();
+    second.run().unwrap();
     assert_eq!(recorder.calls.lock().iter().filter(|(call, _)| *call == "get").count(), 1);
+    replica.finish_job(second, outputs).unwrap();
+    settle(&mut replica);
     let version = |key| replica.store.newest().live(key).unwrap().unwrap().fields().version;
     assert_eq!([version(b"a"), version(b"b")], [2, 1]);
 }

@@ -5,8 +5,9 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 
 use super::store_writer::{Parts, StoreWriter};
+use crate::domain::effects::Response;
 use crate::domain::machine::lookups;
-use crate::domain::{Effects, Fault, Machine, Overlay};
+use crate::domain::{Effects, Event, Fault, Machine, Mutation, Overlay, Rejection};
 use crate::raft::{Committed, Proposal, ProposalId, TraceContext, payload};
 use crate::store::read::prefetch::KEYS_MAX;
 use crate::store::{Applied, Prefetched, Rows, Store};
@@ -46,11 +47,33 @@ impl Decoded {
     }
 }
 
-/// An entry with the changes that it makes.
+/// What a group has caused, besides its rows.
+#[derive(Default)]
+pub(crate) struct Decisions {
+    pub(crate) entries: Vec<Decided>,
+    pub(crate) events: Vec<Event>,
+    pub(crate) is_spilled: bool,
+    /// Without those of keys, which concern only the store.
+    pub(crate) mutations: Vec<Mutation>,
+}
+
+/// An entry with its outcome, and the newest revision after it.
 pub(crate) struct Decided {
     pub(crate) id: ProposalId,
     pub(crate) trace: Option<TraceContext>,
-    pub(crate) effects: Effects,
+    pub(crate) result: Result<Response, Rejection>,
+    pub(crate) revision: i64,
+}
+
+impl Decisions {
+    /// Frees `effects` at once, so that the next entry finds that memory in the processor's cache.
+    fn add(&mut self, id: ProposalId, trace: Option<TraceContext>, effects: Effects) {
+        let Effects { outcome: result, revision, mutations, events, is_spilled } = effects;
+        self.entries.push(Decided { id, trace, result, revision });
+        self.events.extend(events);
+        self.is_spilled |= is_spilled;
+        self.mutations.extend(mutations.into_iter().filter(|it| !it.is_of_keys()));
+    }
 }
 
 /// The rows that the group will look up one by one. They are not read yet.
@@ -69,7 +92,7 @@ pub(crate) fn rows_of(group: &[Decoded]) -> Prefetched {
 /// Committed entries that wait to be applied.
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
-    /// The oldest entries: those that were decoded, and did not fit into their group.
+    /// The oldest entries: those that were decoded for a group, and put back.
     decoded: VecDeque<Decoded>,
     entries: VecDeque<Committed>,
     /// The memory of both.
@@ -87,7 +110,8 @@ impl Backlog {
     }
 
     pub(crate) fn last_index(&self) -> Option<u64> {
-        self.entries.back().map(|entry| entry.index)
+        let decoded = self.decoded.back().map(|entry| entry.position.index);
+        self.entries.back().map(|entry| entry.index).or(decoded)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -151,7 +175,7 @@ pub(crate) fn decide(
     applied: &mut Applied,
     left: &mut std::vec::IntoIter<Decoded>,
     fetched: &Prefetched,
-) -> Result<Vec<Decided>, Fault> {
+) -> Result<Decisions, Fault> {
     let newest = store.engine().newest();
     fetched.complete(newest)?;
     let rows = Rows::counted(newest, store.counts(), newest).with_prefetched(fetched);
@@ -162,7 +186,8 @@ pub(crate) fn decide(
     if needs_own_write {
         pending = pending.with_spill(&parts);
     }
-    let mut decided = Vec::with_capacity(left.len());
+    let (entries, events) = (Vec::with_capacity(left.len()), Vec::with_capacity(left.len()));
+    let mut decisions = Decisions { entries, events, ..Decisions::default() };
     let mut bytes = 0;
     for Decoded { position, proposal, .. } in left.by_ref() {
         let revision = machine.revision;
@@ -172,7 +197,7 @@ pub(crate) fn decide(
                 parts.0.borrow_mut().add(mutation)?;
                 bytes += mutation.weight();
             }
-            decided.push(Decided { id, trace, effects });
+            decisions.add(id, trace, effects);
         }
         *applied = position;
         parts.0.borrow_mut().entry_ended(position.index, (revision, machine.revision));
@@ -180,5 +205,5 @@ pub(crate) fn decide(
             break;
         }
     }
-    Ok(decided)
+    Ok(decisions)
 }

@@ -68,7 +68,8 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: make release-images
+      - run: rustup component add llvm-tools
+      - run: make release-images PGO=1
         env:
           TAG: ${{ github.ref_name }}
           REGISTRY_USER: ${{ github.actor }}
@@ -114,7 +115,8 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: make dist
+      - run: rustup component add llvm-tools
+      - run: make dist PGO=1
       - run: tests/dist/run --packages target/dist
         env:
           METASTORE_REQUIRE_ALL: "1"

@@ -74,7 +74,13 @@ async fn a_refusal_is_a_warning_without_credentials_and_fails_no_probe_or_write(
 
     mock.set(Fault::None);
     assert_restores(&remote, &core).await;
-    warning(&sidecar, &[]).await;
+    // The fault may also have met the retention after the first backup, which waits for the next.
+    eventually("the other warnings end", LIMIT, async || {
+        let report = report(&sidecar).await;
+        let mut all = report["warnings"].as_array().unwrap().iter().filter_map(|it| it.as_str());
+        all.all(|text| !text.contains("s3://") || text.contains("old backups")).then_some(())
+    })
+    .await;
     assert_eq!(remote.catalog().await.backups().len(), 1, "the log has no gap");
 }
 

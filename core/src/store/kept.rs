@@ -2,50 +2,117 @@
 //!
 //! A compaction removes rows for good, also from a RocksDB snapshot. So a reader whose response
 //! takes several reads holds a [`Kept`], and [`super::Store::reclaim`] waits for all readers that
-//! came before it. It waits a minute at most: a client that stops reading must not fill the disk.
+//! came before it. It waits a minute, and longer only while they make progress: a client that
+//! stops reading must not fill the disk.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
 /// How often a compaction checks whether the readers have finished.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// How long a compaction waits for readers.
-pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);
+/// How long a compaction waits for readers that make no progress.
+pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+/// Readers have made progress when they have read this many bytes together.
+const PROGRESS_BYTES: usize = 4 << 20;
+/// Progress extends the wait to at most this multiple of the patience: 30 minutes.
+const EXTENSION_MAX: u32 = 30;
 
 /// A guard that keeps a compaction from removing the history that was readable when the guard was
-/// created. The compaction waits for the guard to be dropped, for at most a minute.
+/// created. The compaction waits for the guard to be dropped, for a limited time.
 #[derive(Debug, Clone)]
-pub struct Kept(Arc<AtomicBool>);
+pub struct Kept(Arc<Generation>);
+
+/// The readers between two compactions.
+#[derive(Debug, Default)]
+struct Generation {
+    is_over: AtomicBool,
+    /// Wraps around.
+    bytes_read: AtomicUsize,
+}
 
 impl Kept {
     /// Whether a compaction has stopped waiting for this reader. What was read since then may lack
     /// rows.
     pub fn is_over(&self) -> bool {
-        self.0.load(Ordering::Acquire)
+        self.0.is_over.load(Ordering::Acquire)
+    }
+
+    /// Reports that the reader has read `bytes` more, so that a compaction continues to wait.
+    pub fn advance(&self, bytes: usize) {
+        self.0.bytes_read.fetch_add(bytes, Ordering::Relaxed);
     }
 }
 
 /// The readers since the last compaction. Each [`Kept`] is a clone of the `Arc`, so its count says
 /// whether there are any left.
 #[derive(Debug, Default)]
-pub(super) struct Readers(Mutex<Arc<AtomicBool>>);
+pub(super) struct Readers(Mutex<Arc<Generation>>);
 
 impl Readers {
     pub(super) fn keep(&self) -> Kept {
         Kept(Arc::clone(&self.0.lock()))
     }
 
-    /// Waits for the readers that came before, for `timeout` at most.
-    pub(super) fn wait(&self, timeout: Duration) {
+    /// Waits for the readers that came before, until they have made no progress for `patience`.
+    /// Progress does not count while the space `is_needed`.
+    pub(super) fn wait(&self, patience: Duration, is_needed: impl Fn() -> bool) {
         let before = std::mem::take(&mut *self.0.lock());
-        let until = Instant::now() + timeout;
-        while Arc::strong_count(&before) > 1 && Instant::now() < until {
+        let read = || before.bytes_read.load(Ordering::Relaxed);
+        let (since, mut wait) = (Instant::now(), Wait::new(patience, read()));
+        while Arc::strong_count(&before) > 1 && wait.goes_on(since.elapsed(), read(), is_needed()) {
             std::thread::sleep(POLL_INTERVAL);
         }
-        before.store(true, Ordering::Release);
+        before.is_over.store(true, Ordering::Release);
+    }
+}
+
+/// Decides how long a compaction waits.
+struct Wait {
+    patience: Duration,
+    /// The time waited, and the bytes read, at the last progress.
+    progress: (Duration, usize),
+}
+
+impl Wait {
+    fn new(patience: Duration, bytes_read: usize) -> Self {
+        Self { patience, progress: (Duration::ZERO, bytes_read) }
+    }
+
+    fn goes_on(&mut self, waited: Duration, bytes_read: usize, is_needed: bool) -> bool {
+        if bytes_read.wrapping_sub(self.progress.1) >= PROGRESS_BYTES {
+            self.progress = (waited, bytes_read);
+        }
+        let extension = if is_needed { Duration::ZERO } else { self.progress.0 };
+        waited < (self.patience + extension).min(self.patience * EXTENSION_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The seconds that a compaction waits for a reader of `rate` bytes per second, which stops at
+    /// the second `stops`. The space is needed from the second `needed` on.
+    fn waited(rate: usize, stops: usize, needed: usize) -> usize {
+        let mut wait = Wait::new(PATIENCE, 0);
+        let ends = |second: &usize| {
+            let waited = Duration::from_secs(*second as u64);
+            !wait.goes_on(waited, rate * stops.min(*second), *second >= needed)
+        };
+        (0..10_000).find(ends).unwrap()
+    }
+
+    #[test]
+    fn a_compaction_waits_while_readers_make_progress() {
+        const NEVER: usize = usize::MAX;
+        assert_eq!(waited(0, NEVER, NEVER), 60, "a client that does not read");
+        assert_eq!(waited(60_000, NEVER, NEVER), 60, "one that reads too slowly");
+        assert_eq!(waited(PROGRESS_BYTES, 300, NEVER), 360, "one that stops");
+        assert_eq!(waited(100_000, NEVER, NEVER), 1800, "one that never ends");
+        assert_eq!(waited(PROGRESS_BYTES, NEVER, 200), 200, "the disk becomes short");
+        assert_eq!(waited(PROGRESS_BYTES, NEVER, 0), 60, "it was short from the start");
     }
 }

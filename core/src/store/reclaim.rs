@@ -10,7 +10,8 @@
 //! * `history` is in the order of keys, so all its files are written again without the old rows.
 //! * `values` is in the order of revisions, but a value of an old revision may still be the live
 //!   one. `garbage` names the values whose versions have ended. A file is written again without
-//!   them, one file at a time: a full disk has space for one.
+//!   them, one file's worth at a time: a full disk has space for one. What remains of neighbouring
+//!   files is merged, so that the number of files follows the live values and not their age.
 //!
 //! [`Thoroughness`] says when a rewrite is worth its cost.
 
@@ -23,7 +24,7 @@ use super::batch::Batch;
 use super::codec;
 use super::columns::Column;
 use super::engine::TableFile;
-use super::kept::{Kept, WAIT_MAX};
+use super::kept::{Kept, PATIENCE};
 use super::read::births;
 use super::state::StateRow;
 use super::store::Store;
@@ -33,6 +34,13 @@ use crate::domain::{Fault, Revision};
 /// A thrifty run scans `garbage` once this many bytes were compacted for each of its rows. A value
 /// has at least 4 KiB, so the scan that waits could find at most a sixteenth more.
 const COMPACTED_BYTES_PER_SCANNED_ROW: u64 = 256;
+
+/// Files of `values` are merged up to this number of rows, which bounds the index of a file.
+const MERGED_ROWS_MAX: u64 = 16_384;
+/// A file is small if it has less than a sixteenth of the bytes and the rows of a merged file.
+const SMALL_SHARE: u64 = 16;
+/// This many small files in a row are merged even if they contain little garbage.
+const SMALL_FILES_MIN: usize = 4;
 
 /// How much work freed space is worth.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,9 +64,36 @@ impl Thoroughness {
     }
 }
 
+/// Neighbouring files of `values` that are written again together.
+#[derive(Debug)]
+struct Rewrite {
+    span: TableFile,
+    files: usize,
+    unreadable: Vec<Bytes>,
+    /// One of the files has enough garbage.
+    frees_space: bool,
+}
+
+impl Rewrite {
+    /// Whether the files of both are rewritten together. `next` is the following file.
+    fn joins(&self, next: &Self, bytes_max: u64) -> bool {
+        self.span.bytes.saturating_add(next.span.bytes) <= bytes_max
+            && self.span.rows + next.span.rows <= MERGED_ROWS_MAX
+    }
+
+    fn join(&mut self, next: Self) {
+        self.span.last = next.span.last.max(self.span.last.clone());
+        self.span.rows += next.span.rows;
+        self.span.bytes += next.span.bytes;
+        self.files += next.files;
+        self.unreadable.extend(next.unreadable);
+        self.frees_space |= next.frees_space;
+    }
+}
+
 impl Store {
     /// Keeps everything readable that can be read now, until the guard is dropped.
-    /// [`Self::reclaim`] waits at most a minute for the guard.
+    /// [`Self::reclaim`] waits a minute for the guard, and longer while its reader advances.
     pub fn keep(&self) -> Kept {
         self.readers.keep()
     }
@@ -66,7 +101,18 @@ impl Store {
     /// Frees the space of rows that no read at the revision `compacted` or later needs. The record
     /// of that compaction must be durable. May take a minute and more.
     pub fn reclaim(&self, compacted: i64, how: Thoroughness) -> Result<(), Fault> {
-        self.reclaim_after(WAIT_MAX, compacted, how)
+        self.reclaim_when(|| false, compacted, how)
+    }
+
+    /// As [`Self::reclaim`], but the progress of readers does not count while the space
+    /// `is_needed`.
+    pub fn reclaim_when(
+        &self,
+        is_needed: impl Fn() -> bool,
+        compacted: i64,
+        how: Thoroughness,
+    ) -> Result<(), Fault> {
+        self.reclaim_behind(|| self.readers.wait(PATIENCE, is_needed), compacted, how)
     }
 
     /// As [`Self::reclaim`], and waits for readers for `timeout` at most.
@@ -76,12 +122,21 @@ impl Store {
         compacted: i64,
         how: Thoroughness,
     ) -> Result<(), Fault> {
+        self.reclaim_behind(|| self.readers.wait(timeout, || true), compacted, how)
+    }
+
+    fn reclaim_behind(
+        &self,
+        wait_for_readers: impl FnOnce(),
+        compacted: i64,
+        how: Thoroughness,
+    ) -> Result<(), Fault> {
         if compacted <= 0 {
             // Nothing was compacted. The revision below would be negative, and negative numbers
             // sort behind all others: everything would be deleted.
             return Ok(());
         }
-        self.readers.wait(timeout);
+        wait_for_readers();
         self.engine().release_history(compacted);
         // The events of the compacted revision stay: a watch may start there.
         let last = codec::encode_position(Revision::new(compacted - 1, i64::MAX));
@@ -115,12 +170,25 @@ impl Store {
         }
         // If `state` has a newer compaction, this scan does not cover all of `bytes`.
         let mut is_complete = state.compacted == compacted;
-        for file in self.engine().files(Column::Values)? {
-            let unreadable = self.unreadable_values(compacted, &file)?;
-            if !unreadable.is_empty() && how.rewrites(unreadable.len() as u64, file.rows) {
-                is_complete &= self.drop_values(&file, &unreadable)?;
+        // A thorough run may be short of space, so it takes one file at a time.
+        let bytes_max =
+            if how == Thoroughness::Thrifty { self.engine().file_bytes_max() } else { 0 };
+        let mut files = self.engine().files(Column::Values)?;
+        files.sort_by(|one, other| one.first.cmp(&other.first));
+        let mut open: Option<Rewrite> = None;
+        for span in files {
+            let unreadable = self.unreadable_values(compacted, &span)?;
+            let frees_space =
+                !unreadable.is_empty() && how.rewrites(unreadable.len() as u64, span.rows);
+            let is_small =
+                span.bytes < bytes_max / SMALL_SHARE && span.rows < MERGED_ROWS_MAX / SMALL_SHARE;
+            let next = Rewrite { span, files: 1, unreadable, frees_space };
+            match (&mut open, (frees_space || is_small).then_some(next)) {
+                (Some(open), Some(next)) if open.joins(&next, bytes_max) => open.join(next),
+                (_, next) => is_complete &= self.drop_values(std::mem::replace(&mut open, next))?,
             }
         }
+        is_complete &= self.drop_values(open)?;
         if is_complete {
             self.scanned_bytes.store(bytes, Ordering::Relaxed);
         }
@@ -141,14 +209,18 @@ impl Store {
         Ok(self.engine().files(column)?.iter().map(|file| file.rows).sum())
     }
 
-    /// Writes a file of `values` again without `unreadable`. Returns whether that was possible.
-    fn drop_values(&self, file: &TableFile, unreadable: &[Bytes]) -> Result<bool, Fault> {
-        if !self.engine().drop_rows(Column::Values, file, unreadable.to_vec())? {
+    /// Does a rewrite if it is worth its cost. Returns `false` if it was not possible.
+    fn drop_values(&self, rewrite: Option<Rewrite>) -> Result<bool, Fault> {
+        let due = rewrite.filter(|it| it.frees_space || it.files >= SMALL_FILES_MIN);
+        let Some(Rewrite { span, mut unreadable, .. }) = due else { return Ok(true) };
+        // Files overlap if a replay has written the same values again.
+        unreadable.sort_unstable();
+        if !self.engine().drop_rows(Column::Values, &span, unreadable.clone())? {
             return Ok(false);
         }
         // A crash may lose this write. Then the next call drops rows that are gone already.
         let mut batch = Batch::default();
-        for position in unreadable {
+        for position in &unreadable {
             batch.delete(Column::Garbage, &[position]);
         }
         self.engine().write(&batch)?;

@@ -190,7 +190,7 @@ impl Reader {
     }
 
     /// Keeps everything readable that can be read now, until the guard is dropped. A compaction
-    /// waits at most a minute for the guard.
+    /// waits a minute for the guard, and longer while its reader advances.
     pub fn keep(&self) -> Kept {
         self.store.keep()
     }

@@ -224,11 +224,18 @@ impl Slices for Listing {
     }
 
     fn read(&mut self, detail: Detail, take: Take<'_>) -> Result<(), Unreadable> {
-        if range::is_by_key(&self.query) {
+        let mut bytes = 0;
+        let take = &mut |row: RowRef<'_>| {
+            bytes += row.key.len() + row.whole_len();
+            take(row)
+        };
+        let read = if range::is_by_key(&self.query) {
             self.read_by_key(detail, take)
         } else {
             self.read_sorted(detail, take)
-        }
+        };
+        self.kept.advance(bytes);
+        read
     }
 }
 
@@ -259,12 +266,15 @@ impl Slices for Removed {
     }
 
     fn read(&mut self, detail: Detail, take: Take<'_>) -> Result<(), Unreadable> {
-        let mut taken = 0;
+        let (mut taken, mut bytes) = (0, 0);
         self.reader.kept(&self.kept, self.next.main - 1, |rows| {
-            let ended =
-                rows.ended(self.next, self.left, detail, &mut |row| take(row).count(&mut taken));
+            let ended = rows.ended(self.next, self.left, detail, &mut |row| {
+                bytes += row.key.len() + row.whole_len();
+                take(row).count(&mut taken)
+            });
             Ok(ended?)
         })?;
+        self.kept.advance(bytes);
         self.next.sub += taken;
         self.left -= taken;
         Ok(())

@@ -44,6 +44,8 @@ struct Task {
     is_thorough: AtomicBool,
     /// There was no space on the disk to do it: it is to be done again.
     is_to_repeat: AtomicBool,
+    /// The disk is short, or a client waits for the space. Readers then get only a minute.
+    is_needed: AtomicBool,
 }
 
 /// Decides when space is reclaimed.
@@ -82,6 +84,7 @@ pub(crate) fn start(
         defragmentations: AtomicU64::new(0),
         is_thorough: AtomicBool::new(false),
         is_to_repeat: AtomicBool::new(false),
+        is_needed: AtomicBool::new(false),
     });
     // One call that waits is enough: the thread then takes the newest revision.
     let (wake, called) = sync_channel(1);
@@ -131,6 +134,10 @@ impl Reclamation {
             self.thorough_at = clock::monotonic_ms();
             self.task.is_thorough.store(true, Ordering::Release);
         }
+        let freed = *self.freed.borrow();
+        let is_owed = freed.revision < wanted || freed.defragmentations < asked;
+        let is_needed = is_owed || self.lacks_space() || self.is_disk_short();
+        self.task.is_needed.store(is_needed, Ordering::Release);
         let is_to_repeat = self.task.is_to_repeat.swap(false, Ordering::AcqRel);
         is_waited_for || is_worth_it || is_short || is_to_repeat
     }
@@ -178,6 +185,11 @@ impl Reclamation {
         space.level() != Level::Ample || space.has_refused_lately(clock::monotonic_ms())
     }
 
+    fn lacks_space(&self) -> bool {
+        let status = &self.context.replica.status;
+        status.has_alarm(AlarmKind::NoSpace) || status.unfit() == Some(Unfit::DiskFull)
+    }
+
     /// Whether space is short, and there are deleted rows to reclaim.
     ///
     /// Under the alarm NOSPACE the store does not grow, so RocksDB rewrites no files by itself, and
@@ -188,9 +200,7 @@ impl Reclamation {
         let (status, now) = (&self.context.replica.status, clock::monotonic_ms());
         let kept = status.logical_bytes();
         let deleted = self.context.replica.quota.physical_bytes() - kept;
-        let lacks_space =
-            status.has_alarm(AlarmKind::NoSpace) || status.unfit() == Some(Unfit::DiskFull);
-        let is_full = lacks_space && deleted > WORTH_BYTES.max(kept / 4);
+        let is_full = self.lacks_space() && deleted > WORTH_BYTES.max(kept / 4);
         let is_compacted = status.history_bytes().1 > self.thorough_bytes;
         (is_full || is_compacted && status.space.has_refused_lately(now))
             && status.applied_index() > self.thorough_index
@@ -272,10 +282,12 @@ impl Thread {
         // A request for a thorough run that comes after this swap applies to the next run.
         let is_thorough = self.task.is_thorough.swap(false, Ordering::AcqRel) || is_defragmentation;
         let how = if is_thorough { Thoroughness::Thorough } else { Thoroughness::Thrifty };
-        let reclaimed = self.store.reclaim(revision, how).and_then(|()| match how {
-            Thoroughness::Thorough => self.store.engine().reclaim_deleted(),
-            Thoroughness::Thrifty => Ok(()),
-        });
+        let is_needed = || self.task.is_needed.load(Ordering::Acquire);
+        let reclaimed =
+            self.store.reclaim_when(is_needed, revision, how).and_then(|()| match how {
+                Thoroughness::Thorough => self.store.engine().reclaim_deleted(),
+                Thoroughness::Thrifty => Ok(()),
+            });
         reclaimed.inspect_err(|_fault| {
             self.task.is_thorough.fetch_or(is_thorough, Ordering::AcqRel);
         })

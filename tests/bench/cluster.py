@@ -129,7 +129,7 @@ class Cluster:
 def etcd_member(etcd, listed, name, data, client, peer, advertised):
     command = [etcd, "--name", name, "--data-dir", data, "--listen-client-urls", client, "--advertise-client-urls", client,
                "--listen-peer-urls", peer, "--initial-advertise-peer-urls", advertised, "--initial-cluster", listed,
-               "--quota-backend-bytes", 8 << 30, "--log-level", "error"]
+               "--quota-backend-bytes", servers.ETCD_QUOTA_BYTES, "--log-level", "error"]
     return command, {}
 
 

@@ -1,6 +1,6 @@
-"""The plot of rate against latency, as SVG.
+"""Plots of latency against rate and against time, as SVG.
 
-It has no background and only middle tones, so it reads on light and dark pages. A media query
+They have no background and only middle tones, so they read on light and dark pages. A media query
 would follow the system's theme, which need not be the page's.
 """
 
@@ -11,6 +11,7 @@ from typing import NamedTuple
 WIDTH, HEIGHT = 720, 400
 LEFT, RIGHT, TOP, BOTTOM = 64, 690, 64, 348
 GREY, OURS, OTHER = "#778089", "#2f81f7", "#cf6a0c"
+COLOURS = {"metastore": OURS, "mem_etcd": "#2da44e"}
 DASHED = 'stroke-dasharray="5 4"'
 
 
@@ -21,28 +22,27 @@ class Point(NamedTuple):
 
 
 class Axes:
-    """Rates from 0 in round steps, and latencies by powers of ten."""
+    """Rates or times from 0 in round steps, and latencies by powers of ten."""
 
-    def __init__(self, points: list[Point]) -> None:
-        fastest = max(point.rate for point in points)
-        unit = 10 ** math.floor(math.log10(max(fastest / 7, 1)))
-        step = next(unit * factor for factor in (1, 2, 5, 10) if 7 * unit * factor >= fastest)
-        self.rates = [step * number for number in range(math.ceil(fastest / step) + 1)]
-        self.lowest = math.floor(math.log10(min(point.p50_ms for point in points)))
-        self.highest = math.floor(math.log10(max(point.p99_ms for point in points))) + 1
+    def __init__(self, most: float, latencies_ms: list[float]) -> None:
+        unit = 10 ** math.floor(math.log10(max(most / 7, 1)))
+        step = next(unit * factor for factor in (1, 2, 5, 10) if 7 * unit * factor >= most)
+        self.ticks = [step * number for number in range(math.ceil(most / step) + 1)]
+        self.lowest = math.floor(math.log10(min(latencies_ms)))
+        self.highest = math.floor(math.log10(max(latencies_ms))) + 1
 
-    def x(self, rate: float) -> int:
-        return round(LEFT + (RIGHT - LEFT) * rate / self.rates[-1])
+    def x(self, value: float) -> int:
+        return round(LEFT + (RIGHT - LEFT) * value / self.ticks[-1])
 
     def y(self, ms: float) -> int:
         return round(BOTTOM - (BOTTOM - TOP) * (math.log10(ms) - self.lowest) / (self.highest - self.lowest))
 
-    def draw(self) -> list[str]:
-        parts = [text((LEFT + RIGHT) // 2, HEIGHT - 10, "puts per second"), text(8, TOP - 18, "latency, ms", "start")]
+    def draw(self, x_label: str, y_label: str) -> list[str]:
+        parts = [text((LEFT + RIGHT) // 2, HEIGHT - 10, x_label), text(8, TOP - 18, y_label, "start")]
         faint = 'stroke-opacity="0.3"'
-        for rate in self.rates:
-            x = self.x(rate)
-            parts += [line([(x, TOP), (x, BOTTOM)], GREY, faint), text(x, BOTTOM + 20, f"{rate:,}")]
+        for tick in self.ticks:
+            x = self.x(tick)
+            parts += [line([(x, TOP), (x, BOTTOM)], GREY, faint), text(x, BOTTOM + 20, f"{tick:,}")]
         for power in range(self.lowest, self.highest + 1):
             y = self.y(10**power)
             parts += [line([(LEFT, y), (RIGHT, y)], GREY, faint), text(LEFT - 8, y + 5, f"{10**power:,g}", "end")]
@@ -60,7 +60,7 @@ def line(corners: list[tuple[int, int]], colour: str, style: str) -> str:
 
 def curve(axes: Axes, name: str, points: list[Point]) -> list[str]:
     """A server's two lines. Its name stands at the end, so that colour is not the only clue."""
-    colour = OURS if name == "metastore" else OTHER
+    colour = COLOURS.get(name, OTHER)
     medians = [(axes.x(point.rate), axes.y(point.p50_ms)) for point in points]
     tails = [(axes.x(point.rate), axes.y(point.p99_ms)) for point in points]
     parts = [line(medians, colour, f'stroke-width="1.5" {DASHED}'), line(tails, colour, 'stroke-width="2.5"')]
@@ -70,12 +70,30 @@ def curve(axes: Axes, name: str, points: list[Point]) -> list[str]:
 
 
 def rate_against_latency(title: str, curves: dict[str, list[Point]]) -> str:
-    axes = Axes([point for points in curves.values() for point in points])
-    parts = [f"<title>{escape(title)}</title>", text(WIDTH // 2, 20, title), *axes.draw()]
+    every = [point for points in curves.values() for point in points]
+    axes = Axes(max(point.rate for point in every), [ms for point in every for ms in (point.p50_ms, point.p99_ms)])
+    parts = axes.draw("puts per second", "latency, ms")
     for x, label, style in ((RIGHT - 190, "p99", 'stroke-width="2.5"'), (RIGHT - 90, "median", DASHED)):
         parts += [line([(x, TOP - 22), (x + 32, TOP - 22)], GREY, style), text(x + 38, TOP - 18, label, "start")]
     for name, points in curves.items():
         parts += curve(axes, name, points)
+    return document(title, parts)
+
+
+def latency_over_time(title: str, curves: dict[str, list[tuple[float, float]]]) -> str:
+    """A point is the second at which an interval ends, and the p99 of that interval in ms."""
+    every = [point for points in curves.values() for point in points]
+    axes = Axes(max(second for second, _ in every), [ms for _, ms in every])
+    parts = axes.draw("seconds", "p99, ms")
+    for name, points in curves.items():
+        colour, corners = COLOURS.get(name, OTHER), [(axes.x(second), axes.y(ms)) for second, ms in points]
+        x, y = corners[-1]
+        parts += [line(corners, colour, 'stroke-width="2.5"'), text(x, y - 10, name, "end", colour)]
+    return document(title, parts)
+
+
+def document(title: str, parts: list[str]) -> str:
+    parts = [f"<title>{escape(title)}</title>", text(WIDTH // 2, 20, title), *parts]
     size = f'width="{WIDTH}" height="{HEIGHT}" viewBox="0 0 {WIDTH} {HEIGHT}"'
     head = f'<svg xmlns="http://www.w3.org/2000/svg" {size} role="img" font-family="sans-serif" font-size="14">'
     return "\n".join([head, *parts, "</svg>", ""])

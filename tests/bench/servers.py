@@ -15,6 +15,7 @@ import time
 START_LIMIT_S = 60
 STOP_LIMIT_S = 60
 LOAD_LIMIT_S = 300
+ETCD_QUOTA_BYTES = 32 << 30
 
 # A run during which other processes took more than this part of the machine is repeated, this often at most,
 DISTURBED = 0.15
@@ -113,10 +114,10 @@ def load_words(port, work):
     return [str(LOAD), *shlex.split(work), "--endpoint", f"127.0.0.1:{port}"]
 
 
-def load(port, work, pid=None):
+def load(port, work, pid=None, limit=LOAD_LIMIT_S, wrapper=()):
     """One run of the load generator; what it reports."""
     words = load_words(port, work) + (["--pid", str(pid)] if pid else [])
-    done = subprocess.run(words, capture_output=True, text=True, timeout=LOAD_LIMIT_S)
+    done = subprocess.run([*wrapper, *words], capture_output=True, text=True, timeout=limit)
     if done.returncode != 0:
         raise Failed(f"{' '.join(words[1:])}: {done.stderr.strip()}")
     outcome = json.loads(done.stdout)
@@ -166,7 +167,7 @@ class Server:
         if self.name == "etcd":
             self.process = start([*self.wrapper, self.program, "--data-dir", self.data, "--listen-client-urls", client, "--advertise-client-urls", client,
                                   "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", f"default={peer}",
-                                  "--quota-backend-bytes", 8 << 30, "--log-level", "error", *tls_flags], self.log)
+                                  "--quota-backend-bytes", ETCD_QUOTA_BYTES, "--log-level", "error", *tls_flags], self.log)
         else:
             self.process = start([*self.wrapper, self.program], self.log, {"METASTORE_DATA_DIR": str(self.data), "METASTORE_LISTEN_CLIENT_URLS": client,
                                                     "METASTORE_INITIAL_ADVERTISE_PEER_URLS": peer, "METASTORE_LOG_LEVEL": "error",
@@ -220,11 +221,7 @@ class Server:
         return sum(map(int, times)) / os.sysconf("SC_CLK_TCK")
 
     def disk_written_bytes(self):
-        """What the disk below its data has written, whichever process asked for it: only one server works at a time. The kernel's
-        figure for a process counts each page again that it touches, and large pages whole: up to a hundred times too much."""
-        device = os.stat(self.data).st_dev
-        sectors = pathlib.Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat").read_text().split()[6]
-        return 512 * int(sectors)
+        return disk_written_bytes(self.data)
 
     def rest(self, limit=30.0):
         """Waits until it neither works nor writes. What a server does later, in the background, counts as cost of the load."""
@@ -239,21 +236,41 @@ class Server:
         say(f"{self.name} still works after {limit:.0f} s; the rest is not counted")
 
     def memory_mib(self):
-        """Resident memory: now, of it not backed by files, and at its height."""
-        status = pathlib.Path(f"/proc/{self.process.pid}/status").read_text()
-        figures = dict(line.split(":", 1) for line in status.splitlines())
-        return [int(figures[name].split()[0]) / 1024 for name in ("VmRSS", "RssAnon", "VmHWM")]
+        return memory_mib(self.process.pid)
 
     def disk_mib(self):
-        # A file may go while they are counted.
-        done = subprocess.run(["du", "-sm", str(self.data)], capture_output=True, text=True)
-        return int(done.stdout.split()[0])
+        return disk_mib(self.data)
 
     def remove(self):
         shutil.rmtree(self.data)
 
     def revision(self):
         return self.load("revision")["revision"]
+
+
+def disk_written_bytes(directory):
+    """What the disk below a directory has written, whichever process asked for it: only one server works at a time. The kernel's
+    figure for a process counts each page again that it touches, and large pages whole: up to a hundred times too much."""
+    device = os.stat(directory).st_dev
+    sectors = pathlib.Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat").read_text().split()[6]
+    return 512 * int(sectors)
+
+
+def memory_mib(pid):
+    """Resident memory: now, of it not backed by files, and at its height."""
+    status = pathlib.Path(f"/proc/{pid}/status").read_text()
+    figures = dict(line.split(":", 1) for line in status.splitlines())
+    return [int(figures[name].split()[0]) / 1024 for name in ("VmRSS", "RssAnon", "VmHWM")]
+
+
+def disk_mib(directory):
+    # A file may go while they are counted.
+    done = subprocess.run(["du", "-sm", str(directory)], capture_output=True, text=True)
+    return int(done.stdout.split()[0])
+
+
+def reset_peak(pid):
+    pathlib.Path(f"/proc/{pid}/clear_refs").write_text("5")
 
 
 def cpu_s_of_children():

@@ -61,7 +61,14 @@ def measure_snapshots(size: Size, programs: dict[str, Path], directory: Path) ->
 class Step:
     """A program that ends by itself."""
 
-    def __init__(self, command: Sequence[object], log: Path, variables: Mapping[str, str] | None = None) -> None:
+    def __init__(
+        self,
+        command: Sequence[object],
+        log: Path,
+        variables: Mapping[str, str] | None = None,
+        limit_s: float = STEP_LIMIT_S,
+    ) -> None:
+        self.limit_s = limit_s
         self.began, self.log, self.name = time.monotonic(), log, " ".join(map(str, command))
         self.seconds = self.peak_mib = 0.0
         self.process: subprocess.Popen[bytes] = servers.start(command, log, variables)
@@ -69,7 +76,7 @@ class Step:
     def has_ended(self) -> bool:
         pid, status, usage = os.wait4(self.process.pid, os.WNOHANG)
         self.seconds = time.monotonic() - self.began
-        if pid == 0 and self.seconds < STEP_LIMIT_S:
+        if pid == 0 and self.seconds < self.limit_s:
             return False
         if pid != 0:
             self.process.returncode = os.waitstatus_to_exitcode(status)
@@ -91,7 +98,7 @@ def save_and_restore(size: Size, server: Server, tools: Path) -> Figures:
     # A new process has no free memory to use again.
     server.restart(signal.SIGTERM)
     servers.settle()
-    Path(f"/proc/{server.process.pid}/clear_refs").write_text("5")  # resets the peak
+    servers.reset_peak(server.process.pid)
     before = server.memory_mib()[0]
     save = [tools / "etcdctl", f"--endpoints=127.0.0.1:{server.port}", "snapshot", "save", file]
     saves = [Step(save, log).wait().seconds for _ in range(size.rounds)]
@@ -144,28 +151,37 @@ def bytes_in(directory: Path) -> int:
     return sum(path.stat().st_size for path in directory.rglob("*") if path.is_file())
 
 
+def start_sidecar(
+    data: Path, target: Path, log: Path, wrapper: Sequence[str] = ()
+) -> tuple[subprocess.Popen[bytes], int, dict[str, str]]:
+    """A sidecar that is ready and stores backups in `target`, with its port and its variables."""
+    target.mkdir()
+    port, deadline = servers.free_port(), time.monotonic() + servers.START_LIMIT_S
+    variables = {
+        "METASTORE_DATA_DIR": str(data),
+        "METASTORE_SIDECAR_LISTEN": f"127.0.0.1:{port}",
+        "METASTORE_BACKUP_URL": target.as_uri(),
+        # A compaction would make new tables between two backups.
+        "METASTORE_AUTO_COMPACT": "false",
+        "METASTORE_LOG_LEVEL": "error",
+    }
+    sidecar = servers.start([*wrapper, servers.SIDECAR], log, variables)
+    while servers.load(port, "probe --seconds 0.001")["errors"]:
+        if time.monotonic() > deadline:
+            raise servers.Failed(f"the sidecar is never ready\n{log.read_text()[-2000:]}")
+    return sidecar, port, variables
+
+
 def measure_backup(size: Size, core: Server) -> None:
     """The first backup to a directory while the sidecar is probed, and the next one of the idle store."""
     say("metastore: a backup")
     core.load(fill(size.large_values // 2, more=f"--prefix big/ --value-bytes {BIG_VALUE_BYTES}"))
     core.restart(signal.SIGTERM)
     core.rest()
-    target, log, port = core.data.with_name("backups"), core.log.with_suffix(".sidecar.log"), servers.free_port()
-    target.mkdir()
-    variables = {
-        "METASTORE_DATA_DIR": str(core.data),
-        "METASTORE_SIDECAR_LISTEN": f"127.0.0.1:{port}",
-        "METASTORE_BACKUP_URL": target.as_uri(),
-        # A compaction would make new tables between the two backups.
-        "METASTORE_AUTO_COMPACT": "false",
-        "METASTORE_LOG_LEVEL": "error",
-    }
+    target, log = core.data.with_name("backups"), core.log.with_suffix(".sidecar.log")
     # The time counts from here, because the sidecar may begin its first backup by itself.
     began = time.monotonic()
-    sidecar = servers.start([servers.SIDECAR], log, variables)
-    while servers.load(port, "probe --seconds 0.001")["errors"]:
-        if time.monotonic() > began + servers.START_LIMIT_S:
-            raise servers.Failed(f"the sidecar is never ready\n{log.read_text()[-2000:]}")
+    sidecar, port, variables = start_sidecar(core.data, target, log)
     first, probes = Step([servers.SIDECAR, "backup"], log, variables), []
     while True:
         probes.append(servers.load(port, "probe --seconds 0.25"))

@@ -17,6 +17,7 @@ class Puts(typing.NamedTuple):
     value_bytes: int
     keys: int
     targets: tuple  # least ratio of operations, greatest ratio of CPU, most bytes written for each byte of a value
+    operation: str = "put"
 
 
 PUTS = [
@@ -29,6 +30,7 @@ PUTS_ON_SLOW_DISK = [
     Puts("put of 256 B, 100", 256, 20_000, (None, None)),
     Puts("put of 2 kB, 100", 2_000, 20_000, (None, None)),
     Puts("put of 10 kB, 100", 10_000, 20_000, (0.8, None)),
+    Puts("put of a pod of 10 kB, 100", 10_000, 20_000, (None, None), "put-objects"),
 ]
 
 LARGE = "--prefix large/ --value-bytes 10000"
@@ -69,7 +71,8 @@ def measure_slow_disk(size, programs, directory, chosen, mb_per_s):
 def filled(servers, puts):
     for server in servers:
         # 500 values of 100 kB are about as much as one client may have in flight (docs/operations/limits.md).
-        server.load(fill(puts.keys, more=f"--value-bytes {puts.value_bytes} --in-flight 100"))
+        work = fill(puts.keys, more=f"--value-bytes {puts.value_bytes} --in-flight 100")
+        server.load(work if puts.operation == "put" else work.replace("fill", puts.operation, 1))
         begin_anew(server)
     return servers
 
@@ -82,7 +85,7 @@ def begin_anew(server):
 
 def overwritten(servers, puts, rounds, seconds):
     """The reports of each server's rounds, with CPU and bytes written of all rounds and of what was left to do after them."""
-    work = f"put --connections 10 --in-flight 100 --warmup 0 --seconds {seconds} --keys {puts.keys} --value-bytes {puts.value_bytes}"
+    work = f"{puts.operation} --connections 10 --in-flight 100 --warmup 0 --seconds {seconds} --keys {puts.keys} --value-bytes {puts.value_bytes}"
     begun = {server.name: (server.revision(), server.cpu_s()) for server in servers}
     runs = {server.name: [] for server in servers}
     written = {server.name: 0 for server in servers}

@@ -13,6 +13,7 @@ mod crowd;
 mod gateway;
 mod keyspace;
 mod kubernetes;
+mod large;
 mod locking;
 mod measure;
 mod options;
@@ -61,6 +62,10 @@ fn run(options: Options) -> Result<Value, Failure> {
             Operation::Json(call) => gateway::run(call, &options).await,
             Operation::Lock => locking::run(&options).await,
             Operation::Kubernetes => kubernetes::run(&options).await,
+            Operation::Large => large::run::run(&options).await,
+            Operation::LargeFill => large::fill::nodes(&options).await,
+            Operation::LargeList => large::lists::alone(&options).await,
+            Operation::PutObjects => large::fill::puts(&options).await,
             Operation::Watch => watching::fan_out(&options).await,
             Operation::Resume => watching::resume(&options).await,
             Operation::Crowd => crowd::run(&options).await,
@@ -70,6 +75,7 @@ fn run(options: Options) -> Result<Value, Failure> {
             Operation::Token => users::token(&options).await,
             Operation::Probe => probe::run(&options).await,
             Operation::Revision => steps::revision(&options).await,
+            Operation::Checksum => steps::checksum(&options).await,
             Operation::Compact => steps::compact(&options).await,
             Operation::Defragment => steps::defragment(&options).await,
             Operation::Delete => steps::delete(&options).await,

@@ -18,6 +18,10 @@ usage: metastore-load OPERATION [--name value]...
   first-key                                 the first key of the prefix, closed loop
   fill | drain                              put or delete --total keys in order, --batch in each call
   kubernetes                                guarded updates, lease renewals, watches and paged lists
+  large-fill                                creates the objects of a cluster, from --first-node to --nodes
+  large                                     the load of that cluster, open loop; --endpoints may be several
+  large-list                                one list of its pods
+  put-objects                               put, or fill with --total, of values that compress as its objects do
   json-get json-put                         through the JSON gateway; a connection for each in flight
   lock                                      --in-flight clients lock and unlock one name
   watch                                     --streams watches of all keys; counts events
@@ -27,7 +31,7 @@ usage: metastore-load OPERATION [--name value]...
   delete                                    one call that deletes the first --keys keys
   delete-beside-puts                        the same; the latencies are those of another client's puts
   revision | compact | first-read           one call; first-read repeats until it is answered
-  defragment                                one call
+  defragment | checksum                     one call; checksum is HashKV at --revision
   add-user                                  --user and its role, with --permissions over the keys
   enable-auth | token                       one call; token logs in as --user
   login                                     logs in as --user, closed loop
@@ -40,6 +44,9 @@ usage: metastore-load OPERATION [--name value]...
   --limit 1000 (keys of range and page)   --revision 0 (page, compact, resume)
   --total 0 (ends a closed loop instead of --seconds)   --batch 1   --physical false (compact)
   --streams 100   --watchers 10000   --events 10   --path /readiness   --status 200
+  --nodes 1000   --first-node 0   --interval 60 (seconds between compactions, and between lists)
+  --window 5 (seconds for each p99)   --give-up SECONDS (ends once the p99 must exceed it, or a call fails)
+  --endpoints A,B,C   --other-pids PID,PID (further members to measure)
   --cacert FILE (turns TLS on)   --token TOKEN   --user NAME   --password TEXT   --permissions 0";
 
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +55,10 @@ pub(crate) enum Operation {
     Json(JsonCall),
     Lock,
     Kubernetes,
+    Large,
+    LargeFill,
+    LargeList,
+    PutObjects,
     Watch,
     Resume,
     Crowd,
@@ -57,6 +68,7 @@ pub(crate) enum Operation {
     Token,
     Probe,
     Revision,
+    Checksum,
     Compact,
     Defragment,
     Delete,
@@ -132,6 +144,14 @@ pub(crate) struct Options {
     pub(crate) user: String,
     pub(crate) password: String,
     pub(crate) permissions: u64,
+    pub(crate) nodes: u64,
+    pub(crate) first_node: u64,
+    pub(crate) interval: Duration,
+    pub(crate) window: Duration,
+    pub(crate) give_up: Option<Duration>,
+    /// If there are any, they take the place of `endpoint` in the operation `large`.
+    pub(crate) endpoints: Vec<SocketAddr>,
+    pub(crate) other_pids: Vec<u32>,
 }
 
 pub(crate) fn read(mut arguments: impl Iterator<Item = String>) -> Result<Options, Failure> {
@@ -141,8 +161,12 @@ pub(crate) fn read(mut arguments: impl Iterator<Item = String>) -> Result<Option
         let value = arguments.next().ok_or_else(|| format!("{name}: no value"))?;
         options.set(&name, &value).map_err(|problem| format!("{name} {value}: {problem}"))?;
     }
-    if !options.endpoint.ip().is_loopback() {
-        return Err(format!("{}: loopback only", options.endpoint).into());
+    let is_remote = |endpoint: &&SocketAddr| !endpoint.ip().is_loopback();
+    if let Some(endpoint) = options.endpoints.iter().chain([&options.endpoint]).find(is_remote) {
+        return Err(format!("{endpoint}: loopback only").into());
+    }
+    if options.nodes == 0 || options.interval.is_zero() || options.window.is_zero() {
+        return Err("nodes, interval, window: more than 0".into());
     }
     if options.connections == 0 || options.streams == 0 || options.keys == 0 {
         return Err("connections, streams, keys: at least 1".into());
@@ -180,6 +204,10 @@ fn operation_named(name: &str) -> Result<Operation, Failure> {
         "json-put" => Operation::Json(JsonCall::Put),
         "lock" => Operation::Lock,
         "kubernetes" => Operation::Kubernetes,
+        "large" => Operation::Large,
+        "large-fill" => Operation::LargeFill,
+        "large-list" => Operation::LargeList,
+        "put-objects" => Operation::PutObjects,
         "watch" => Operation::Watch,
         "resume" => Operation::Resume,
         "crowd" => Operation::Crowd,
@@ -189,6 +217,7 @@ fn operation_named(name: &str) -> Result<Operation, Failure> {
         "token" => Operation::Token,
         "probe" => Operation::Probe,
         "revision" => Operation::Revision,
+        "checksum" => Operation::Checksum,
         "compact" => Operation::Compact,
         "defragment" => Operation::Defragment,
         "delete" => Operation::Delete,
@@ -230,6 +259,13 @@ impl Options {
             user: String::new(),
             password: String::new(),
             permissions: 0,
+            nodes: 1000,
+            first_node: 0,
+            interval: Duration::from_secs(60),
+            window: Duration::from_secs(5),
+            give_up: None,
+            endpoints: Vec::new(),
+            other_pids: Vec::new(),
         }
     }
 
@@ -263,10 +299,21 @@ impl Options {
             "--user" => self.user = value.into(),
             "--password" => self.password = value.into(),
             "--permissions" => self.permissions = value.parse()?,
+            "--nodes" => self.nodes = value.parse()?,
+            "--first-node" => self.first_node = value.parse()?,
+            "--interval" => self.interval = seconds(value)?,
+            "--window" => self.window = seconds(value)?,
+            "--give-up" => self.give_up = Some(seconds(value)?),
+            "--endpoints" => self.endpoints = several(value)?,
+            "--other-pids" => self.other_pids = several(value)?,
             _ => return Err(USAGE.into()),
         }
         Ok(())
     }
+}
+
+fn several<T: FromStr>(values: &str) -> Result<Vec<T>, T::Err> {
+    values.split_terminator(',').map(str::parse).collect()
 }
 
 fn seconds(value: &str) -> Result<Duration, Failure> {

@@ -4,8 +4,8 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use metastore_proto::etcdserverpb::{
-    CompactionRequest, DefragmentRequest, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
-    RangeRequest, RangeResponse,
+    CompactionRequest, DefragmentRequest, DeleteRangeRequest, DeleteRangeResponse, HashKvRequest,
+    HashKvResponse, PutRequest, RangeRequest, RangeResponse,
 };
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -24,6 +24,19 @@ const RETRY: Duration = Duration::from_millis(2);
 pub(crate) async fn revision(options: &Options) -> Result<Value, Failure> {
     let header = read(options).await?.header.unwrap_or_default();
     Ok(json!({ "revision": header.revision }))
+}
+
+/// HashKV at `--revision`, and how long it took.
+pub(crate) async fn checksum(options: &Options) -> Result<Value, Failure> {
+    let connection = Connection::open(options).await?;
+    let method = Method::new(options, "/etcdserverpb.Maintenance/HashKV")?;
+    let request = HashKvRequest { revision: options.revision };
+    let stretch = Stretch::begin(options.pid);
+    let response: HashKvResponse = connection.call(&method, encode(&request)).await?.decode()?;
+    let mut report = stretch.report(1);
+    report.insert("hash".into(), json!(response.hash));
+    report.insert("revision".into(), json!(response.hash_revision));
+    Ok(report.into())
 }
 
 /// Compacts up to `--revision`, and how long the server took to say yes.

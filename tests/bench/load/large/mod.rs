@@ -1,0 +1,15 @@
+//! The load of a large Kubernetes cluster, at a fixed rate that follows its number of nodes.
+//!
+//! `objects` and `schedule` say what is written and when. `fill` creates the objects, and `run`
+//! updates, watches, lists and compacts them.
+
+pub(crate) mod fill;
+pub(crate) mod lists;
+pub(crate) mod run;
+
+mod fields;
+mod objects;
+mod schedule;
+mod tally;
+mod watchers;
+mod writes;

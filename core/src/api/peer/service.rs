@@ -302,8 +302,9 @@ fn check_sender(context: &Context, request: &pb::FilesRequest) -> Result<(), Sta
 pub async fn hash_at(context: &Context, revision: i64) -> Result<pb::HashResponse, Status> {
     let replica = &context.replica;
     let (reader, origin) = (replica.reader.clone(), replica.status.integrity.origin());
-    let hash = move || Ok((reader.hash_kv(revision)?.0, reader.auth_digest()?));
-    let (hashed, (auth_changes, auth_hash)) =
+    // Users first: the members begin at the same time, and end at different times.
+    let hash = move || Ok((reader.auth_digest()?, reader.hash_kv(revision)?.0));
+    let ((auth_changes, auth_hash), hashed) =
         context.admission.read_pools.hashes.read(None, hash).await?;
     let (compacted, hash) = (hashed.compacted, hashed.hash);
     Ok(pb::HashResponse { revision, compacted, hash, auth_changes, auth_hash, origin })

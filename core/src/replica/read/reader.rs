@@ -20,7 +20,7 @@ use crate::domain::txn::{Context, compare, evaluate};
 use crate::domain::{Fault, Overlay, Rejection, Version, View};
 use crate::replica::hold::Hold;
 use crate::replica::status::MemberStatus;
-use crate::store::read::hash::{KvHash, hash_kv};
+use crate::store::read::hash::{Entries, KvHash};
 use crate::store::snapshot::{Checkpoint, has_unfinished_change};
 use crate::store::{Kept, Rows, Store};
 
@@ -162,14 +162,22 @@ impl Reader {
 
     /// HashKV at `revision`; 0 is the newest.
     pub fn hash_kv(&self, revision: i64) -> Result<(KvHash, i64), Unreadable> {
-        self.kept(&self.keep(), i64::MIN, |rows| {
+        let kept = self.keep();
+        self.report(self.store.at_one_moment(|rows| {
             let state = rows.state()?;
             if revision > 0 {
                 compact::readable(revision, state.compacted, state.revision)?;
             }
             let at = if revision > 0 { revision } else { state.revision };
-            Ok((hash_kv(rows, at, state.compacted)?, state.revision))
-        })
+            let entries = Entries::open(rows, at, state.compacted)?;
+            let (is_over, compacted) = (kept.is_over(), self.status.compacted());
+            if is_over && state.compacted < compacted {
+                return Err(Rejection::Compacted { asked: compacted - 1, compacted }.into());
+            }
+            // The entries keep their rows from here on, however long the hash takes.
+            drop(kept);
+            Ok((entries.hash()?, state.revision))
+        }))
     }
 
     /// Visits the keys that a lease has now, from the key `from` on, until `visit` stops.

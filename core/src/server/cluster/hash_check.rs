@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_proto::peer::{HashRequest, HashResponse};
-use tokio::time::{Instant, sleep};
-use tonic::Status;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout_at};
+use tonic::{Response, Status};
 
 use crate::api::peer::hash_at;
-use crate::api::transport::call_with_timeout;
+use crate::api::transport::{call_with_timeout, with_cause};
 use crate::api::{Context, Worker};
 use crate::clock;
 use crate::replica::{Input, Role, Vote, is_confirmed};
@@ -142,34 +143,42 @@ async fn confirm(context: &Context, hashes: &BTreeMap<u64, Vote>) {
 }
 
 /// The hash of this member, and of each other one that answers in time and has applied the same
-/// compactions and changes of users.
+/// compactions and changes of users. All members begin at the same time: a hash of a large store
+/// may take longer than the pause between two compactions.
 async fn hashes(worker: &Arc<Worker>) -> Result<BTreeMap<u64, Vote>, Status> {
     let (context, began) = (&worker.context, Instant::now());
-    let own = hash_at(context, context.replica.status.visible_revision()).await?;
-    let limit = HASH_WITHIN + SLOWER_MAX * began.elapsed();
+    let revision = context.replica.status.visible_revision();
+    let (mut calls, mut silent) = (JoinSet::new(), BTreeMap::new());
+    for member in context.replica.status.members().iter() {
+        let Some(mut client) = context.peers.client(member.id) else { continue };
+        let (id, request) = (member.id, HashRequest { revision, confirmed_origin: 0 });
+        calls.spawn(async move { (id, client.hash(request).await) });
+        silent.insert(id, (member.name.clone(), "timeout".to_owned()));
+    }
+    let own = hash_at(context, revision).await?;
+    // A member whose disk hangs never answers, but its connection stays alive.
+    let until = Instant::now() + HASH_WITHIN + SLOWER_MAX * began.elapsed();
     let vote = |response: HashResponse| {
         let sum = u64::from(response.auth_hash) << 32 | u64::from(response.hash);
         Vote { sum, origin: response.origin }
     };
     let mut hashes = BTreeMap::from([(context.identity.member_id, vote(own))]);
-    for member in context.replica.status.members().iter() {
-        let Some(mut client) = context.peers.client(member.id) else { continue };
-        let request = HashRequest { revision: own.revision, confirmed_origin: 0 };
-        // A member whose disk hangs never answers, but its connection stays alive.
-        match call_with_timeout(limit, client.hash(request)).await {
-            Ok(response)
-                if (response.compacted, response.auth_changes)
-                    == (own.compacted, own.auth_changes) =>
-            {
-                hashes.insert(member.id, vote(response));
+    while let Ok(Some(Ok((id, response)))) = timeout_at(until, calls.join_next()).await {
+        match response.map(Response::into_inner) {
+            Ok(it) => {
+                silent.remove(&id);
+                if (it.compacted, it.auth_changes) == (own.compacted, own.auth_changes) {
+                    hashes.insert(id, vote(it));
+                }
             }
-            Ok(_changed_meanwhile) => {}
-            Err(status) => tracing::warn!(
-                member = member.name,
-                error = status.message(),
-                "another member has sent no hash, and is compared later"
-            ),
+            Err(status) => {
+                let error = with_cause(status).message().to_owned();
+                silent.entry(id).and_modify(|(_, why)| *why = error);
+            }
         }
+    }
+    for (member, error) in silent.into_values() {
+        tracing::warn!(member, error, "another member has sent no hash, and is compared later");
     }
     Ok(hashes)
 }

@@ -125,6 +125,22 @@ pub trait Reads {
         self.cursor_in(Order::Ascending, column, from, to)
     }
 
+    /// As [`Self::cursor`], to read much of a column once: it adds nothing to the cache. Rows that
+    /// are dropped after the call stay visible to it, and keep their space until it ends.
+    fn scan<'r>(
+        &'r self,
+        column: Column,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> Result<Box<dyn Cursor + 'r>, Fault> {
+        self.cursor(column, from, to)
+    }
+
+    /// The directory of the rows, if they are in files. A long read may put a scratch file there.
+    fn directory(&self) -> Option<&Path> {
+        None
+    }
+
     /// A cursor over the same keys in either order. It is on the first key in that order.
     fn cursor_in<'r>(
         &'r self,

@@ -64,7 +64,7 @@ pub(in crate::store) fn deletes(reads: &dyn Reads, revisions: Range<i64>) -> Res
         return Ok(0);
     }
     let [from, to] = [revisions.start, revisions.end].map(Revision::start_of).map(encode_position);
-    let (mut cursor, mut count) = (reads.cursor(Column::Births, &from, Some(&to))?, 0);
+    let (mut cursor, mut count) = (reads.scan(Column::Births, &from, Some(&to))?, 0);
     while let Some((_, row)) = cursor.row() {
         count += u64::from(row.first() == Some(&0));
         cursor.advance()?;

@@ -4,20 +4,24 @@
 //! etcd computes the CRC-32C of the name of its bucket, `key`, and of all versions in the order of
 //! revisions: for each the position and the `KeyValue` as protobuf. Here rows come in the order of
 //! keys. So each version gets a checksum of its own, the checksums are sorted by position, and then
-//! they are combined to that of all bytes (`crc.rs`).
+//! they are combined to that of all bytes (`crc.rs`). The rows are read once, unless the disk has
+//! no space for the sort (`checksum_runs.rs`).
 
 use bytes::BytesMut;
+use metastore_proto::free_space::keep_free_bytes;
 
+use super::checksum_runs::{Room, RowChecksum, Runs};
 use super::crc::combined;
 use super::rows::Rows;
+use crate::disk::volume::volume_bytes;
 use crate::domain::kv::version::{KEY_TAG, put_varint};
 use crate::domain::{Fault, Revision, RowRef};
 use crate::store::codec;
 use crate::store::columns::Column;
+use crate::store::engine::{Cursor, Reads};
 
-/// The most versions of one pass over the rows: their checksums take 48 MiB. More versions take
-/// more passes.
-const PASS_VERSIONS_MAX: usize = 2 << 20;
+/// The most checksums in memory. They take 48 MiB.
+const CHECKSUMS_MAX: usize = 2 << 20;
 
 /// A hash, and which versions it includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,82 +39,105 @@ pub(in crate::store) struct Entry<'r> {
     is_live: bool,
 }
 
-/// The checksum of one row.
-struct RowChecksum {
-    at: Revision,
-    crc: u32,
-    len: u32,
-}
-
-/// Collects checksums of rows behind the position `after` and before the position `before`. When
-/// there are too many, the later half is left for the next pass.
-struct Pass {
-    after: Revision,
-    before: Revision,
-    checksums: Vec<RowChecksum>,
-    versions_max: usize,
+/// Every version that is live or ended after the compacted revision, and every tombstone from there
+/// on.
+///
+/// Once this is open, no later compaction takes rows from it: they are in `latest` and `events`,
+/// and an open scan keeps its files. So it holds the space of these two columns at most, and
+/// compactions do not wait for it.
+pub(crate) struct Entries<'r> {
+    reads: &'r dyn Reads,
+    events: Box<dyn Cursor + 'r>,
+    revision: i64,
+    compacted: i64,
 }
 
 /// Hashes the versions that can be read at `revision` or before. The revision is neither compacted
 /// nor in the future.
 pub fn hash_kv(rows: &Rows<'_>, revision: i64, compacted: i64) -> Result<KvHash, Fault> {
-    hash_in_passes(rows, revision, compacted, PASS_VERSIONS_MAX)
+    Entries::open(rows, revision, compacted)?.hash()
 }
 
-fn hash_in_passes(
-    rows: &Rows<'_>,
-    revision: i64,
-    compacted: i64,
-    versions_max: usize,
-) -> Result<KvHash, Fault> {
-    let end = Revision::start_of(revision + 1);
-    let mut hash = crc32c::crc32c(b"key");
-    let mut after = Revision::default();
-    // When no key is live, etcd also hashes old versions that it has not removed yet.
-    let mut keeps_old = false;
-    loop {
-        let mut pass = Pass { after, before: end, checksums: Vec::new(), versions_max };
-        let mut is_any_live = false;
-        let mut bytes = BytesMut::new();
-        visit_entries(rows, revision, compacted, &mut |entry| {
-            let at = entry.row.modified;
-            is_any_live |= entry.is_live && at < end;
-            if pass.wants(at) && (entry.is_live || keeps_old || at.main > compacted) {
-                pass.add(row_checksum(&entry, &mut bytes));
+impl<'r> Entries<'r> {
+    /// [`Entry::is_live`] means live after `revision`.
+    pub(crate) fn open(rows: &Rows<'r>, revision: i64, compacted: i64) -> Result<Self, Fault> {
+        // Stop at the visible revision: a large delete writes its events before it is visible.
+        let to = codec::encode_position(Revision::start_of(rows.state()?.revision + 1));
+        let events = rows.reads().scan(Column::Events, &first_event(compacted), Some(&to))?;
+        Ok(Self { reads: rows.reads(), events, revision, compacted })
+    }
+
+    pub(crate) fn hash(mut self) -> Result<KvHash, Fault> {
+        // Twice the free space at which core raises the alarm NOSPACE.
+        let disk = self.reads.directory().map(|it| (it, 2 * keep_free_bytes(volume_bytes(it))));
+        self.hash_within(Room { checksums: CHECKSUMS_MAX, disk })
+    }
+
+    fn hash_within(&mut self, room: Room<'_>) -> Result<KvHash, Fault> {
+        let (revision, compacted) = (self.revision, self.compacted);
+        let end = Revision::start_of(revision + 1);
+        let mut hash = crc32c::crc32c(b"key");
+        // The hash has all rows before this position.
+        let mut from = Revision::default();
+        // When no key is live, etcd also hashes old versions that it has not removed yet.
+        let mut keeps_old = false;
+        while from < end {
+            let (mut runs, mut bytes) = (Runs::new(room, end), BytesMut::new());
+            let mut is_any_live = false;
+            self.visit(&mut |entry| {
+                let at = entry.row.modified;
+                is_any_live |= entry.is_live && at < end;
+                let is_wanted = from <= at && at < runs.before();
+                if is_wanted && (entry.is_live || keeps_old || at.main > compacted) {
+                    runs.add(row_checksum(&entry, &mut bytes));
+                }
+                Ok::<_, Fault>(())
+            })?;
+            if !is_any_live && !keeps_old {
+                keeps_old = true;
+                continue;
             }
-            Ok::<_, Fault>(())
-        })?;
-        if !is_any_live && !keeps_old {
-            keeps_old = true;
-            continue;
+            // Only rows that share a position could leave a pass without progress.
+            if runs.before() == from {
+                return Err(codec::damaged_row(Column::Latest, &codec::encode_position(from)));
+            }
+            from = runs.before();
+            runs.merge(|checksum| hash = combined(hash, checksum.crc, checksum.len))?;
         }
-        pass.checksums.sort_unstable_by_key(|checksum| checksum.at);
-        hash = pass
-            .checksums
-            .iter()
-            .fold(hash, |hash, checksum| combined(hash, checksum.crc, checksum.len));
-        match pass.checksums.last() {
-            Some(last) if pass.before < end => after = last.at,
-            _ => return Ok(KvHash { hash, compacted, revision }),
+        Ok(KvHash { hash, compacted, revision })
+    }
+
+    pub(in crate::store) fn visit<E: From<Fault>>(
+        &mut self,
+        visit: &mut dyn FnMut(Entry<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut latest = self.reads.scan(Column::Latest, &[], None)?;
+        while let Some((key, row)) = latest.row() {
+            let row = codec::row_of_latest(key, row)?;
+            visit(Entry { row, is_tombstone: false, is_live: true })?;
+            latest.advance()?;
         }
+        drop(latest);
+        self.events.seek(&first_event(self.compacted))?;
+        while let Some((position, row)) = self.events.row() {
+            let damaged = || codec::damaged_row(Column::Events, position);
+            let event = codec::decode_event(position, row).ok_or_else(damaged)?;
+            if event.at.main > self.compacted && !event.ended.is_empty() {
+                let row = codec::decode_row(event.key, event.ended).ok_or_else(damaged)?;
+                visit(Entry { row, is_tombstone: false, is_live: event.at.main > self.revision })?;
+            }
+            if event.is_delete {
+                let row = RowRef { key: event.key, modified: event.at, fields: &[] };
+                visit(Entry { row, is_tombstone: true, is_live: false })?;
+            }
+            self.events.advance()?;
+        }
+        Ok(())
     }
 }
 
-impl Pass {
-    fn wants(&self, at: Revision) -> bool {
-        self.after < at && at < self.before
-    }
-
-    fn add(&mut self, checksum: RowChecksum) {
-        self.checksums.push(checksum);
-        if self.checksums.len() == self.versions_max {
-            let half = self.versions_max / 2;
-            let (_, first_left_out, _) =
-                self.checksums.select_nth_unstable_by_key(half, |checksum| checksum.at);
-            self.before = first_left_out.at;
-            self.checksums.truncate(half);
-        }
-    }
+fn first_event(compacted: i64) -> [u8; codec::POSITION_LEN] {
+    codec::encode_position(Revision::start_of(compacted.max(0)))
 }
 
 /// The checksum of a row as etcd stores it: position, then `KeyValue`. A large value is not read,
@@ -138,73 +165,97 @@ fn row_checksum(entry: &Entry<'_>, bytes: &mut BytesMut) -> RowChecksum {
     RowChecksum { at, crc: crc32c::crc32c_append(crc, after), len: len as u32 }
 }
 
-/// Visits every version that is live or ended after the revision `compacted`, and every tombstone
-/// from there on. [`Entry::is_live`] means live after `revision`.
-pub(in crate::store) fn visit_entries<E: From<Fault>>(
-    rows: &Rows<'_>,
-    revision: i64,
-    compacted: i64,
-    visit: &mut dyn FnMut(Entry<'_>) -> Result<(), E>,
-) -> Result<(), E> {
-    let mut latest = rows.reads().cursor(Column::Latest, &[], None)?;
-    while let Some((key, row)) = latest.row() {
-        visit(Entry { row: codec::row_of_latest(key, row)?, is_tombstone: false, is_live: true })?;
-        latest.advance()?;
-    }
-    let from = codec::encode_position(Revision::start_of(compacted.max(0)));
-    // Stop at the visible revision: a large delete writes its events before it is visible.
-    let to = codec::encode_position(Revision::start_of(rows.state()?.revision + 1));
-    let mut events = rows.reads().cursor(Column::Events, &from, Some(&to))?;
-    while let Some((position, row)) = events.row() {
-        let damaged = || codec::damaged_row(Column::Events, position);
-        let event = codec::decode_event(position, row).ok_or_else(damaged)?;
-        if event.at.main > compacted && !event.ended.is_empty() {
-            let row = codec::decode_row(event.key, event.ended).ok_or_else(damaged)?;
-            visit(Entry { row, is_tombstone: false, is_live: event.at.main > revision })?;
-        }
-        if event.is_delete {
-            let row = RowRef { key: event.key, modified: event.at, fields: &[] };
-            visit(Entry { row, is_tombstone: true, is_live: false })?;
-        }
-        events.advance()?;
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+    use std::sync::Arc;
+
     use bytes::Bytes;
 
     use super::*;
-    use crate::domain::{Machine, Mutation, Version};
+    use crate::domain::effects::LoggedEvent;
+    use crate::domain::{Machine, Mutation, Order, Version};
     use crate::store::batch::Batch;
     use crate::store::engine::Engine;
     use crate::store::engine::memory::MemoryEngine;
+    use crate::store::engine::rocks::RocksEngine;
     use crate::store::state::Applied;
+    use crate::store::{Store, Thoroughness};
 
-    #[test]
-    fn the_hash_does_not_depend_on_how_many_versions_fit_into_a_pass() {
-        let engine = MemoryEngine::default();
+    /// Writes 20 keys at the revisions 2 to 21, and again at 22 to 41.
+    fn fill(engine: &dyn Engine) {
         let mut batch = Batch::default();
         for number in 0..20_i64 {
             // Keys are not in the order of revisions.
-            let (key, at) =
-                (Bytes::from(format!("{number:02}")), Revision::new(2 + 7 * number % 20, 0));
-            let version = Version::encode(at.main, at, 1, key.as_ref(), 0);
-            batch.add(&Mutation::SetLive { key, version });
+            let key = Bytes::from(format!("{number:02}"));
+            let [first, at] = [2, 22].map(|main| Revision::new(main + 7 * number % 20, 0));
+            let ended = Some(Version::encode(first.main, first, 1, b"old", 0));
+            let version = Version::encode(first.main, at, 2, key.as_ref(), 0);
+            batch.add(&Mutation::SetLive { key: key.clone(), version });
+            let (is_delete, dead_rows, dead_bytes) = (false, 0, 0);
+            let event = LoggedEvent { at, key, is_delete, dead_rows, dead_bytes, ended };
+            batch.add(&Mutation::LogEvent(event));
         }
-        let machine = Machine { revision: 30, ..Machine::default() };
+        let machine = Machine { revision: 50, ..Machine::default() };
         batch.set_state(&machine, Applied { index: 1, term: 1 });
         engine.write(&batch).unwrap();
-        let hash = |revision, versions_max| {
-            let rows = Rows::new(engine.newest());
-            hash_in_passes(&rows, revision, -1, versions_max).unwrap().hash
-        };
-        let all = PASS_VERSIONS_MAX;
-        for versions_max in [2, 3, 10, 20, 21] {
-            assert_eq!(hash(30, versions_max), hash(30, all), "{versions_max}");
-            assert_eq!(hash(12, versions_max), hash(12, all), "{versions_max}");
+    }
+
+    /// Counts the scans of `latest`.
+    struct Passes<'r>(&'r dyn Reads, Cell<usize>);
+
+    impl Reads for Passes<'_> {
+        fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+            self.0.get(column, key)
         }
-        assert_ne!(hash(30, all), hash(12, all));
+
+        fn cursor_in<'r>(
+            &'r self,
+            order: Order,
+            column: Column,
+            from: &[u8],
+            to: Option<&[u8]>,
+        ) -> Result<Box<dyn Cursor + 'r>, Fault> {
+            self.1.set(self.1.get() + usize::from(column == Column::Latest));
+            self.0.cursor_in(order, column, from, to)
+        }
+    }
+
+    #[test]
+    fn any_memory_gives_the_same_hash_and_with_disk_space_the_rows_are_read_once() {
+        let (engine, directory) = (MemoryEngine::default(), tempfile::tempdir().unwrap());
+        fill(&engine);
+        let hash = |revision, checksums, kept_free| {
+            let reads = Passes(engine.newest(), Cell::new(0));
+            let mut entries = Entries::open(&Rows::new(&reads), revision, -1).unwrap();
+            let room = Room { checksums, disk: Some((directory.path(), kept_free)) };
+            (entries.hash_within(room).unwrap().hash, reads.1.get())
+        };
+        for revision in [12, 30, 50] {
+            let (expected, _) = hash(revision, CHECKSUMS_MAX, 0);
+            for checksums in [2, 3, 10, 40, 41] {
+                assert_eq!(hash(revision, checksums, 0), (expected, 1), "{checksums}");
+                assert_eq!(hash(revision, checksums, u64::MAX).0, expected, "{checksums}");
+            }
+        }
+        assert!(hash(50, 10, u64::MAX).1 > 1, "the disk is full");
+        assert_ne!(hash(50, CHECKSUMS_MAX, 0), hash(12, CHECKSUMS_MAX, 0));
+    }
+
+    #[test]
+    fn a_hash_that_has_begun_outlasts_a_compaction() {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(&directory.path().join("state"), true, 1 << 20).unwrap();
+        let store = Store::new(Arc::new(engine));
+        fill(store.engine());
+        store.engine().flush().unwrap();
+        store.at_one_moment(|rows| {
+            assert!(rows.reads().directory().is_some());
+            let expected = hash_kv(rows, 50, -1).unwrap();
+            let mut begun = Entries::open(rows, 50, -1).unwrap();
+            store.reclaim(50, Thoroughness::Thorough).unwrap();
+            assert_ne!(hash_kv(rows, 50, -1).unwrap(), expected, "the snapshot has lost rows");
+            assert_eq!(begun.hash_within(Room { checksums: 10, disk: None }).unwrap(), expected);
+        });
     }
 }

@@ -1,10 +1,11 @@
 //! Reads of the rows: keys at any revision, counts of ranges, and hashes.
 
 pub(super) mod births;
+mod checksum_runs;
+mod chunks;
 pub mod counts;
 mod crc;
 pub mod deleted;
-mod fenwick;
 mod fetch;
 pub mod hash;
 mod past;

@@ -16,7 +16,7 @@ use crate::store::codec::{damaged_row, encode_position};
 use crate::store::columns::Column;
 use crate::store::engine::Reads;
 use crate::store::etcd::layout::{REVISION_KEY_LEN, TOMBSTONE, revision_key};
-use crate::store::read::hash::{Entry, visit_entries};
+use crate::store::read::hash::{Entries, Entry};
 use crate::store::read::rows::Rows;
 use crate::store::state::StateRow;
 
@@ -57,7 +57,7 @@ pub(super) fn sort(
         put_varint(&mut head, row.key.len() as u64);
         sorter.add(row.modified, &[&head, row.key, before, after])
     };
-    visit_entries(&Rows::new(reads), state.revision, state.compacted, &mut add)?;
+    Entries::open(&Rows::new(reads), state.revision, state.compacted)?.visit(&mut add)?;
     sorter.finish()
 }
 

@@ -1,0 +1,252 @@
+//! The key counts of all chunks, in memory (`counts.rs`).
+//!
+//! Neighbouring chunks form groups of at most 512, and each group has the sum of its chunks. So a
+//! split moves the chunks of one group, and a count adds the sums of groups and the chunks of two.
+//! 100,000,000 keys make 780,000 chunks in 3,000 groups. A chunk takes 24 bytes and its first key.
+
+use bytes::Bytes;
+
+use crate::domain::KeyRange;
+
+/// A chunk with more keys than this is split.
+const CHUNK_KEYS_MAX: i64 = 256;
+/// Empty chunks are merged into their neighbours when there are 64 of them.
+const EMPTY_CHUNKS_MAX: usize = 64;
+/// The chunks of a new group. A group with more than twice as many is divided.
+const GROUP_CHUNKS: usize = 256;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Chunk {
+    /// Its first key. That of the first chunk is the empty key.
+    pub start: Box<[u8]>,
+    pub keys: i64,
+}
+
+/// Names a chunk until the next split or merge.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Place {
+    group: usize,
+    chunk: usize,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Chunks {
+    /// None of them is without chunks.
+    groups: Vec<Group>,
+    /// Whether a chunk may have more than [`CHUNK_KEYS_MAX`] keys.
+    may_have_large: bool,
+    /// About the number of chunks without keys.
+    empty: usize,
+}
+
+#[derive(Debug)]
+struct Group {
+    chunks: Vec<Chunk>,
+    keys: i64,
+    may_have_large: bool,
+    may_have_empty: bool,
+}
+
+impl Group {
+    fn new(chunks: Vec<Chunk>) -> Self {
+        let keys = chunks.iter().map(|it| it.keys).sum();
+        Self { chunks, keys, may_have_large: true, may_have_empty: true }
+    }
+
+    /// Puts ascending chunks into new groups.
+    fn divide(chunks: Vec<Chunk>) -> impl Iterator<Item = Self> {
+        let mut chunks = chunks.into_iter();
+        std::iter::repeat_with(move || Self::new(chunks.by_ref().take(GROUP_CHUNKS).collect()))
+            .take_while(|group| !group.chunks.is_empty())
+    }
+}
+
+impl Chunks {
+    /// The first keys of `chunks` ascend, from the empty key on.
+    pub(super) fn new(chunks: Vec<Chunk>) -> Self {
+        Self { groups: Group::divide(chunks).collect(), may_have_large: true, empty: 0 }
+    }
+
+    /// The chunk that `key` belongs to.
+    pub(super) fn place_of(&self, key: &[u8]) -> Place {
+        let is_reached = |chunk: &Chunk| *chunk.start <= *key;
+        let groups = self.groups.partition_point(|it| it.chunks.first().is_some_and(is_reached));
+        let group = groups.saturating_sub(1);
+        let chunks = self.groups.get(group).map_or(0, |it| it.chunks.partition_point(is_reached));
+        Place { group, chunk: chunks.saturating_sub(1) }
+    }
+
+    /// The place behind the last chunk.
+    pub(super) const fn end(&self) -> Place {
+        Place { group: self.groups.len(), chunk: 0 }
+    }
+
+    pub(super) fn next(&self, Place { group, chunk }: Place) -> Place {
+        let next = Place { group, chunk: chunk + 1 };
+        if self.get(next).is_some() { next } else { Place { group: group + 1, chunk: 0 } }
+    }
+
+    pub(super) fn get(&self, place: Place) -> Option<&Chunk> {
+        self.groups.get(place.group)?.chunks.get(place.chunk)
+    }
+
+    pub(super) fn start(&self, place: Place) -> Option<Bytes> {
+        self.get(place).map(|it| Bytes::copy_from_slice(&it.start))
+    }
+
+    pub(super) fn has(&self, place: Place, key: &[u8]) -> bool {
+        let begins_after = |place| self.get(place).is_none_or(|it| *it.start > *key);
+        !begins_after(place) && begins_after(self.next(place))
+    }
+
+    /// The keys of the chunks from `from` on, and before `to`.
+    pub(super) fn keys_between(&self, from: Place, to: Place) -> i64 {
+        let before = |Place { group, chunk }| -> i64 {
+            let chunks = self.groups.get(group).and_then(|it| it.chunks.get(..chunk));
+            chunks.unwrap_or_default().iter().map(|it| it.keys).sum()
+        };
+        let groups = self.groups.get(from.group..to.group).unwrap_or_default();
+        groups.iter().map(|it| it.keys).sum::<i64>() - before(from) + before(to)
+    }
+
+    pub(super) fn add(&mut self, place: Place, change: i64) {
+        let Some(group) = self.groups.get_mut(place.group) else { return };
+        let Some(chunk) = group.chunks.get_mut(place.chunk) else { return };
+        chunk.keys += change;
+        group.keys += change;
+        group.may_have_large |= chunk.keys > CHUNK_KEYS_MAX;
+        group.may_have_empty |= chunk.keys == 0;
+        self.may_have_large |= chunk.keys > CHUNK_KEYS_MAX;
+        self.empty += usize::from(chunk.keys == 0);
+    }
+
+    /// A chunk with too many keys, and its range.
+    pub(super) fn find_large(&mut self) -> Option<(Place, KeyRange)> {
+        if !self.may_have_large {
+            return None;
+        }
+        let mut groups = self.groups.iter_mut().enumerate().filter(|(_, it)| it.may_have_large);
+        let large = groups.find_map(|(group, it)| {
+            let chunk = it.chunks.iter().position(|chunk| chunk.keys > CHUNK_KEYS_MAX);
+            it.may_have_large = chunk.is_some();
+            Some(Place { group, chunk: chunk? })
+        });
+        self.may_have_large = large.is_some();
+        let place = large?;
+        Some((place, KeyRange::between(self.start(place)?, self.start(self.next(place)))))
+    }
+
+    /// Replaces a chunk by its parts. The first of them begins where the chunk did.
+    pub(super) fn split(&mut self, Place { group, chunk }: Place, parts: Vec<Chunk>) {
+        let Some(found) = self.groups.get_mut(group) else { return };
+        let mut chunks = std::mem::take(&mut found.chunks);
+        chunks.splice(chunk..=chunk, parts);
+        if chunks.len() <= 2 * GROUP_CHUNKS {
+            *found = Group::new(chunks);
+        } else {
+            self.groups.splice(group..=group, Group::divide(chunks));
+        }
+    }
+
+    /// Merges each empty chunk into its predecessor, once 64 chunks are empty. The first chunk
+    /// stays. Calls `removed` with the first key of each.
+    pub(super) fn merge_empty(&mut self, mut removed: impl FnMut(&[u8])) {
+        if self.empty < EMPTY_CHUNKS_MAX {
+            return;
+        }
+        self.empty = 0;
+        for group in self.groups.iter_mut().filter(|it| it.may_have_empty) {
+            group.may_have_empty = false;
+            let empty = group.chunks.extract_if(.., |it| it.keys == 0 && !it.start.is_empty());
+            empty.for_each(|chunk| removed(&chunk.start));
+        }
+        // Small groups join their predecessors, so that their number follows that of the chunks.
+        self.groups.dedup_by(|next, group| {
+            let fits = group.chunks.len() + next.chunks.len() <= GROUP_CHUNKS;
+            let joins = fits || next.chunks.is_empty();
+            if joins {
+                group.chunks.append(&mut next.chunks);
+                group.keys += next.keys;
+                group.may_have_large |= next.may_have_large;
+            }
+            joins
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn chunk(start: u64, keys: i64) -> Chunk {
+        Chunk { start: if start == 0 { [].into() } else { start.to_be_bytes().into() }, keys }
+    }
+
+    fn place(chunks: &Chunks, key: u64) -> Place {
+        chunks.place_of(&key.to_be_bytes())
+    }
+
+    #[test]
+    fn a_split_among_many_chunks_touches_one_group() {
+        let mut chunks = Chunks::new((0..100_000).map(|it| chunk(it << 16, 128)).collect());
+        for step in 0..2000 {
+            assert!(chunks.find_large().is_none());
+            let start = (50_000 << 16) + step;
+            chunks.add(place(&chunks, start), 129);
+            assert_eq!(chunks.groups.iter().filter(|it| it.may_have_large).count(), 1);
+            let (large, _) = chunks.find_large().unwrap();
+            assert!(chunks.groups[large.group].chunks.len() <= 2 * GROUP_CHUNKS);
+            chunks.split(large, vec![chunk(start, 129), chunk(start + 1, 128)]);
+        }
+        assert!(chunks.groups.len() < 102_000 / 200, "{} groups", chunks.groups.len());
+        assert_eq!(chunks.keys_between(place(&chunks, 0), chunks.end()), 12_800_000 + 2000 * 129);
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn sums_follow_splits_and_merges(
+            steps in prop::collection::vec((any::<bool>(), 0..1_u64 << 32, 1..900_usize), 0..30),
+        ) {
+            let mut chunks = Chunks::new(vec![chunk(0, 1)]);
+            let mut model = BTreeMap::from([(0_u64, 1_i64)]);
+            for (splits, key, count) in steps {
+                let start = *model.range(..=key).next_back().unwrap().0;
+                if splits {
+                    let end = model.range(key + 1..).next().map_or(1 << 32, |(end, _)| *end);
+                    let starts = (start..end).step_by(((end - start) as usize).div_ceil(count));
+                    let parts: Vec<_> = starts.zip((1..9).cycle()).collect();
+                    let made = parts.iter().map(|(start, keys)| chunk(*start, *keys));
+                    chunks.split(place(&chunks, key), made.collect());
+                    model.extend(parts);
+                } else {
+                    for (start, keys) in model.range_mut(start..).take(count) {
+                        chunks.add(place(&chunks, *start), -std::mem::take(keys));
+                    }
+                    let number = |start: &[u8]| u64::from_be_bytes(start.try_into().unwrap());
+                    chunks.merge_empty(|start| assert_eq!(model.remove(&number(start)), Some(0)));
+                    let empty = model.values().filter(|keys| **keys == 0).count();
+                    prop_assert!(empty <= EMPTY_CHUNKS_MAX);
+                }
+                let (first, mut at, mut sum) = (place(&chunks, 0), place(&chunks, 0), 0);
+                let all: i64 = model.values().sum();
+                for (start, keys) in &model {
+                    prop_assert_eq!(chunks.get(at), Some(&chunk(*start, *keys)));
+                    prop_assert_eq!(at, place(&chunks, *start));
+                    prop_assert!(chunks.has(at, &start.to_be_bytes()));
+                    if start % 16 == 0 {
+                        prop_assert_eq!(chunks.keys_between(first, at), sum);
+                        prop_assert_eq!(chunks.keys_between(at, chunks.end()), all - sum);
+                    }
+                    (at, sum) = (chunks.next(at), sum + keys);
+                }
+                prop_assert_eq!(at, chunks.end());
+            }
+        }
+    }
+}

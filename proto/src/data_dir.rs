@@ -78,6 +78,7 @@ names! {
     EtcdMember "member" Shared,
     AdminSocket "admin.sock" Shared,
     Origin "ORIGIN" Inner,
+    Sender "SENDER" Inner,
     Restored "RESTORED" Inner,
     Differs "DIFFERS" Inner,
     Diverged "DIVERGED" Inner,

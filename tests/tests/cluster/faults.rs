@@ -19,6 +19,7 @@ use tokio_stream::StreamExt;
 use metastore_tests::cluster::{LIMIT, Members, Writer};
 
 use crate::harness::load::Load;
+use crate::harness::operator::{lose_volume, make_leader};
 use crate::harness::relay::Network;
 use crate::harness::world::World;
 use crate::network::strangers::connect;
@@ -233,6 +234,78 @@ async fn a_receiver_that_is_killed_does_not_get_the_same_tables_again() {
     assert_eq!(members.client(lost).value("last").await, "1");
     let sent = (relays.file_bytes(leader) - before) >> 20;
     assert!(sent < 10, "{sent} MiB came after the restart, and only 6 MiB were missing");
+}
+
+/// Member 2 has got two of three tables from member 0, whose network passes no more files. Member 1
+/// leads by now. Returns member 2 apart from the others.
+async fn leadership_moves_during_a_transfer() -> (World, Core) {
+    // Of such a volume the log may take 30 MiB.
+    let mut world =
+        World::start_with(3, None, &[("METASTORE_DISK_CAPACITY_BYTES", "600MiB")]).await;
+    let World { members, relays, .. } = &mut world;
+    make_leader(members, 0).await;
+    for first in [0, 6, 12] {
+        fill(&members.client(0), first..first + 6).await;
+        flush(members, 0).await;
+    }
+    let mut receiver = members.cores.pop().unwrap();
+    lose_volume(&mut receiver);
+    let file_bytes_in_all = relays.file_bytes(0) + (15 << 20);
+    relays.set(0, Network { file_bytes_in_all, ..Network::WHOLE });
+    receiver.launch_again();
+    let copy = receiver.data().join("incoming/state");
+    let has_two = async || (large_tables(&copy) == 2).then_some(());
+    eventually("two of the three have come", LIMIT, has_two).await;
+    make_leader(members, 1).await;
+    (world, receiver)
+}
+
+/// Waits until member 2 votes and has the newest write. Returns the MiB of files that members 0 and
+/// 1 have sent since they had sent `before`.
+async fn sent_until_it_votes(world: &mut World, receiver: Core, before: [usize; 2]) -> [usize; 2] {
+    let World { members, relays, .. } = world;
+    members.client(1).set("last", "1").await;
+    members.cores.push(receiver);
+    members.cores[2].ready().await;
+    members.all_vote().await;
+    assert_eq!(members.client(2).value("last").await, "1");
+    assert!(!members.cores[2].data().join("state/SENDER").exists());
+    [0, 1].map(|member| (relays.file_bytes(member) - before[member]) >> 20)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_receiver_that_restarts_gets_the_rest_from_the_former_leader() {
+    let (mut world, mut receiver) = leadership_moves_during_a_transfer().await;
+    receiver.kill();
+    let before = [0, 1].map(|member| world.relays.file_bytes(member));
+    world.relays.set(0, Network::WHOLE);
+    receiver.launch_again();
+    let [former, new] = sent_until_it_votes(&mut world, receiver, before).await;
+    assert!(former < 10 && new == 0, "{former} and {new} MiB came, and 6 MiB were missing");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_receiver_asks_the_leader_if_the_former_leader_sends_nothing() {
+    let (mut world, mut receiver) = leadership_moves_during_a_transfer().await;
+    receiver.kill();
+    let before = [0, 1].map(|member| world.relays.file_bytes(member));
+    receiver.launch_again();
+    let [_former, new] = sent_until_it_votes(&mut world, receiver, before).await;
+    assert!(new >= 18, "{new} MiB came from the leader");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_leader_keeps_the_entries_after_the_snapshot_of_the_former_leader() {
+    let (mut world, receiver) = leadership_moves_during_a_transfer().await;
+    let client = world.members.client(1);
+    fill(&client, 18..66).await;
+    // This flushes the store, and the log is truncated after a flush.
+    client.defragment(pb::DefragmentRequest {}).await.unwrap();
+    client.set("truncated", "1").await;
+    let before = [0, 1].map(|member| world.relays.file_bytes(member));
+    world.relays.set(0, Network::WHOLE);
+    let [former, new] = sent_until_it_votes(&mut world, receiver, before).await;
+    assert!(former < 10 && new == 0, "{former} and {new} MiB came, and 6 MiB were missing");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

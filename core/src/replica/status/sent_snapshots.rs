@@ -1,16 +1,37 @@
-//! Tracks the snapshots that this member sends. A receiver next needs the log entries after its
+//! Tracks the snapshots that members send. A receiver next needs the log entries after its
 //! snapshot, so they are kept even if the log exceeds its size limit. Otherwise the receiver would
 //! need one snapshot after another.
+//!
+//! Every member keeps them, because any member may lead when the transfer ends. A sender reports
+//! its snapshots to the leader, and the leader reports those of all members to its followers.
+
+use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-/// Time for the receiver to restart. After a complete transfer the log entries stay for this time
-/// plus the duration of the transfer.
+/// Time for the receiver to restart.
 const RESTART_MS: i64 = 60_000;
+/// After a complete transfer the log entries stay for [`RESTART_MS`], and this many times as long
+/// as the transfer took. The receiver reads all files once more to verify them, and then it fetches
+/// all that was written meanwhile, while writes continue.
+const CATCH_UP_FACTOR: i64 = 4;
+/// A report counts for this time, which is enough for an election.
+const REPORT_MS: i64 = 60_000;
 
 /// The transfers that are under way, and those that have ended a short time ago.
 #[derive(Debug, Default)]
-pub struct SentSnapshots(Mutex<Vec<Transfer>>);
+pub struct SentSnapshots {
+    own: Mutex<Vec<Transfer>>,
+    /// The newest report of each other member.
+    reports: Mutex<BTreeMap<u64, Report>>,
+}
+
+#[derive(Debug)]
+struct Report {
+    index: u64,
+    until_ms: i64,
+    is_of_leader: bool,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Transfer {
@@ -25,24 +46,44 @@ impl SentSnapshots {
     /// A transfer begins, of a snapshot that includes the entry `index`.
     pub fn begin(&self, index: u64, now_ms: i64) -> Transfer {
         let transfer = Transfer { index, began_ms: now_ms, until_ms: None };
-        self.0.lock().push(transfer);
+        self.own.lock().push(transfer);
         transfer
     }
 
     /// Ends a transfer. `is_complete`: the receiver has the whole snapshot. Otherwise the receiver
     /// will fetch a newer one, and does not need the log entries.
     pub fn end(&self, transfer: Transfer, is_complete: bool, now_ms: i64) {
-        let took_ms = now_ms - transfer.began_ms;
-        if let Some(found) = self.0.lock().iter_mut().find(|it| **it == transfer) {
-            found.until_ms = Some(if is_complete { now_ms + took_ms + RESTART_MS } else { now_ms });
+        let kept_ms = RESTART_MS + CATCH_UP_FACTOR * (now_ms - transfer.began_ms);
+        if let Some(found) = self.own.lock().iter_mut().find(|it| **it == transfer) {
+            found.until_ms = Some(if is_complete { now_ms + kept_ms } else { now_ms });
         }
+    }
+
+    /// Records what [`Self::report`] has returned at another member.
+    pub(crate) fn record_report(&self, member: u64, is_of_leader: bool, first: u64, now_ms: i64) {
+        if let Some(index) = first.checked_sub(1) {
+            let until_ms = now_ms + REPORT_MS;
+            self.reports.lock().insert(member, Report { index, until_ms, is_of_leader });
+        }
+    }
+
+    /// The first entry that a receiver needs, for other members; 0 if there is none. Only a leader
+    /// passes reports on, and only those of followers, so that no report can circle for ever.
+    pub(crate) fn report(&self, leads: bool, now_ms: i64) -> u64 {
+        self.oldest(now_ms, |report| leads && !report.is_of_leader).map_or(0, |index| index + 1)
     }
 
     /// The index, at most `index`, up to which no receiver needs the log entries.
     pub(crate) fn not_needed(&self, index: u64, now_ms: i64) -> u64 {
-        let mut transfers = self.0.lock();
-        transfers.retain(|transfer| transfer.until_ms.is_none_or(|until_ms| now_ms < until_ms));
-        transfers.iter().map(|transfer| transfer.index).fold(index, u64::min)
+        self.oldest(now_ms, |_report| true).map_or(index, |oldest| oldest.min(index))
+    }
+
+    fn oldest(&self, now_ms: i64, counts: impl Fn(&Report) -> bool) -> Option<u64> {
+        let (mut own, mut reports) = (self.own.lock(), self.reports.lock());
+        own.retain(|transfer| transfer.until_ms.is_none_or(|until_ms| now_ms < until_ms));
+        reports.retain(|_, report| now_ms < report.until_ms);
+        let reported = reports.values().filter(|it| counts(it)).map(|it| it.index);
+        own.iter().map(|transfer| transfer.index).chain(reported).min()
     }
 }
 
@@ -57,9 +98,23 @@ mod tests {
         assert_eq!(sent.not_needed(100, 1_000_000), 50);
         assert_eq!(sent.not_needed(20, 1_000_000), 20);
         sent.end(first, true, 1_000_000);
-        assert_eq!(sent.not_needed(100, 2_059_999), 50, "it has to catch up with a long transfer");
-        assert_eq!(sent.not_needed(100, 2_060_000), 70);
-        sent.end(second, false, 2_060_000);
-        assert_eq!(sent.not_needed(100, 2_060_000), 100, "its snapshot is incomplete");
+        assert_eq!(sent.not_needed(100, 5_059_999), 50, "it has to catch up with a long transfer");
+        assert_eq!(sent.not_needed(100, 5_060_000), 70);
+        sent.end(second, false, 5_060_000);
+        assert_eq!(sent.not_needed(100, 5_060_000), 100, "its snapshot is incomplete");
+    }
+
+    #[test]
+    fn a_report_reaches_all_members_and_ends_after_its_transfer() {
+        let [sender, leader, other] = [(); 3].map(|()| SentSnapshots::default());
+        sender.begin(50, 0);
+        leader.record_report(1, false, sender.report(false, 0), 0);
+        other.record_report(2, true, leader.report(true, 0), 0);
+        assert_eq!(other.not_needed(100, REPORT_MS - 1), 50);
+        assert_eq!(
+            [leader.report(false, 0), other.report(false, 0), other.report(true, 0)],
+            [0; 3]
+        );
+        assert_eq!(other.not_needed(100, REPORT_MS), 100);
     }
 }

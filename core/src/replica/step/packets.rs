@@ -63,6 +63,10 @@ impl Replica {
             self.read_index.complete(question, index);
         }
         let raft_status = self.driver.raft_status();
+        if is_member {
+            let (first, is_of_leader) = (packet.keep_for_snapshot, raft_status.leader == from);
+            self.status.sent_snapshots.record_report(from, is_of_leader, first, self.now_ms);
+        }
         if raft_status.role != Role::Leader {
             if raft_status.leader == from {
                 if packet.different_at > 0 && is_member {

@@ -304,6 +304,7 @@ impl Replica {
                 packet.progress.clone_from(&progress);
             }
             packet.messages.push(message);
+            packet.keep_for_snapshot = self.status.sent_snapshots.report(self.leads(), self.now_ms);
             self.add_space_report(&raft_status, to, packet);
             if self.leads() {
                 packet.keep_from = self.keep_from.unwrap_or_default();

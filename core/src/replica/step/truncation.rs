@@ -31,11 +31,13 @@ impl Replica {
         if self.driver.is_alone() {
             return index;
         }
-        if is_too_long {
-            let is_ample = self.status.space.level() == Level::Ample;
-            let sent = &self.status.sent_snapshots;
-            return if is_ample { sent.not_needed(index, self.now_ms) } else { index };
+        let everywhere = self.keep_from.map_or(0, |first| index.min(first.saturating_sub(1)));
+        if !is_too_long {
+            return everywhere;
         }
-        self.keep_from.map_or(0, |first| index.min(first.saturating_sub(1)))
+        if self.status.space.level() != Level::Ample {
+            return index;
+        }
+        self.status.sent_snapshots.not_needed(index, self.now_ms).max(everywhere)
     }
 }

@@ -7,7 +7,7 @@ use metastore_proto::peer::members_request::Kind;
 use metastore_proto::peer::{MembersRequest, MembersResponse};
 use tonic::Status;
 
-use super::resync::{self, BESIDE_SNAPSHOT};
+use super::resync::{self, BESIDE_SNAPSHOT, Source};
 use crate::api::status;
 use crate::api::transport::{call_with_timeout, dial};
 use crate::server::open::{self, Opening, Roster};
@@ -92,7 +92,8 @@ async fn receive(opening: &Opening, name: &str, joined: MembersResponse) -> Resu
         tracing::info!(member = format!("{id:x}"), "{JOINING}");
         status.set_waiting(JOINING);
     };
-    let peeked = resync::get(settings, &leader_urls, request, begins).await?;
+    let source = Source::choose(&incoming, &leader_urls);
+    let peeked = source.get(settings, request, begins, std::future::pending()).await?;
     let identity = Identity { format: FORMAT, cluster_id, member_id: id, name: name.to_owned() };
     open::adopt(opening, peeked, &identity).map_err(|fault| fault.to_string())
 }

@@ -49,9 +49,49 @@ pub(super) fn request(cluster_id: u64, member_id: u64, free: u64, kept_bytes: u6
     FilesRequest { cluster_id, member_id, room_bytes, kept_bytes, ..FilesRequest::default() }
 }
 
+/// The member that one attempt asks for a snapshot.
+///
+/// Each member has its own tables, so another sender would begin from zero. The member that has
+/// sent a part is therefore asked for the rest, also if it no longer leads: what it has applied is
+/// committed. After an attempt that has brought nothing, the leader is asked.
+pub(super) struct Source {
+    urls: Vec<String>,
+    /// The bytes that were here before the attempt, if it does not ask the leader.
+    had_bytes: Option<u64>,
+}
+
+impl Source {
+    pub(super) fn choose(incoming: &Incoming, leader_urls: &[String]) -> Self {
+        match incoming.sender().text().filter(|url| !leader_urls.contains(url)) {
+            Some(url) => Self { urls: vec![url], had_bytes: Some(incoming.received_bytes()) },
+            None => Self { urls: leader_urls.to_vec(), had_bytes: None },
+        }
+    }
+
+    /// As [`get`], until `is_lost` returns.
+    pub(super) async fn get(
+        &self,
+        settings: &Settings,
+        request: FilesRequest,
+        begins: impl FnOnce(),
+        is_lost: impl Future<Output = ()>,
+    ) -> Result<(Applied, Vec<Member>), String> {
+        let request = FilesRequest { from_any_member: self.had_bytes.is_some(), ..request };
+        let got = tokio::select! {
+            got = get(settings, &self.urls, request, begins) => got,
+            () = is_lost => Err("the sender is silent, and another member leads".to_owned()),
+        };
+        let incoming = Incoming::of(&settings.member.data_dir);
+        if got.is_err() && self.had_bytes.is_some_and(|had| incoming.received_bytes() <= had) {
+            incoming.sender().remove().map_err(|fault| fault.to_string())?;
+        }
+        got
+    }
+}
+
 /// Fetches a snapshot from the member at one of `urls`, verifies it, and checks that it opens.
 /// Calls `begins` when the sender has agreed. Damaged files are removed, and their sender is told.
-pub(super) async fn get(
+async fn get(
     settings: &Settings,
     urls: &[String],
     request: FilesRequest,
@@ -61,6 +101,7 @@ pub(super) async fn get(
     let sender = fetch(urls, request.clone(), &incoming.state(), begins).await?;
     let (new, began) = (incoming.clone(), Instant::now());
     let verified = block_check::on_thread(move || new.verify()).await;
+    let verified = verified.and_then(|()| incoming.sender().remove());
     match verified.and_then(|()| origin::write(&incoming.state(), sender.origin)) {
         Ok(()) => {
             let (bytes, took_ms) = (incoming.received_bytes(), began.elapsed().as_millis());
@@ -152,10 +193,12 @@ async fn get_while_serving(context: &Context, incoming: &Incoming) -> Result<(),
     let leader = context.peers.get(context.replica.status.leader()).ok_or("there is no leader")?;
     let (settings, request) =
         (context.settings().clone(), request_while_serving(context, incoming)?);
-    tokio::select! {
-        got = get(&settings, &leader.urls, request, || {}) => got?,
-        () = another_leads(context, leader.id) => return Err("another member leads now".to_owned()),
-    };
+    let (source, members) =
+        (Source::choose(incoming, &leader.urls), context.replica.status.members());
+    let mut peers = members.iter().filter_map(|member| context.peers.get(member.id));
+    let sender = peers.find(|peer| source.urls.iter().any(|url| peer.urls.contains(url)));
+    let is_lost = another_leads(context, sender.map_or(leader.id, |peer| peer.id));
+    source.get(&settings, request, || {}, is_lost).await?;
     incoming.mark(Name::Complete).map_err(|fault| fault.to_string())
 }
 
@@ -249,7 +292,10 @@ pub(super) async fn get_newer(
     request: FilesRequest,
     applied_min: u64,
 ) -> Result<(), String> {
-    let mut reasons = Vec::new();
+    let (mut reasons, mut urls) = (Vec::new(), Vec::from_iter(urls));
+    // The member that has sent a part comes first.
+    let sender = Incoming::of(&settings.member.data_dir).sender().text();
+    urls.sort_by_key(|url| Some(*url) != sender.as_ref());
     for url in urls {
         let why = match get(settings, std::slice::from_ref(url), request.clone(), || {}).await {
             Ok((new, _)) if new.index >= applied_min => return Ok(()),

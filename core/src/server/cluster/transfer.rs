@@ -1,10 +1,10 @@
 //! Fetches the files of a snapshot from another member. When the connection breaks, the transfer
 //! resumes where it stopped.
 //!
-//! A file gets its name when it is complete and durable. After a crash, or when the leader has
-//! ended the transfer, the next one keeps the tables that are here with their names, if the leader
+//! A file gets its name when it is complete and durable. After a crash, or when the sender has
+//! ended the transfer, the next one keeps the tables that are here with their names, if the sender
 //! still has them (`store/snapshot/tables.rs`). Only the files that were in flight are fetched
-//! again.
+//! again. The file `SENDER` says whose tables they are.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -21,6 +21,7 @@ use tonic::{Code, Status, Streaming};
 use crate::api::peer::FILES_KEPT;
 use crate::api::transport::{call_with_timeout, dial};
 use crate::disk::faults::io_fault;
+use crate::store::directory::{Name, Record};
 use crate::store::snapshot::tables;
 
 /// The pause before the leader is asked again after a broken connection.
@@ -68,7 +69,7 @@ pub(super) async fn fetch(
     let mut files = Files { directory, has, origin: 0, file: None, syncing: None };
     std::fs::create_dir_all(directory).map_err(|error| files.fault("create", &error))?;
     let (mut had, mut until) = (Received::default(), Instant::now() + FILES_KEPT);
-    while !files.take(&mut parts).await.map_err(|why| format!("{url}: {why}"))? {
+    while !files.take(&url, &mut parts).await.map_err(|why| format!("{url}: {why}"))? {
         if files.has == had {
             if Instant::now() > until {
                 return Err(format!("{url}: each connection ends before any data has come"));
@@ -140,7 +141,7 @@ fn is_final(status: &Status) -> bool {
 
 impl Files<'_> {
     /// Writes the parts that arrive. Returns `false` if the leader is to be asked for the rest.
-    async fn take(&mut self, parts: &mut Streaming<FilePart>) -> Result<bool, String> {
+    async fn take(&mut self, url: &str, parts: &mut Streaming<FilePart>) -> Result<bool, String> {
         loop {
             let next = timeout(PART_TIMEOUT, parts.message()).await.map_err(|_late| {
                 format!("the member sends no data: timeout after {PART_TIMEOUT:?}; check its disk and the network")
@@ -163,7 +164,7 @@ impl Files<'_> {
                 return Ok(true);
             }
             if self.has.transfer == 0 {
-                self.begin(part.transfer, std::mem::take(&mut part.tables)).await?;
+                self.begin(url, part.transfer, std::mem::take(&mut part.tables)).await?;
             }
             if part.name.is_empty() {
                 return Ok(false);
@@ -174,10 +175,15 @@ impl Files<'_> {
 
     /// A transfer begins. Keeps the first of its tables if they are here already, and removes all
     /// other files.
-    async fn begin(&mut self, transfer: u64, listed: Vec<Table>) -> Result<(), String> {
-        let directory = self.directory.to_owned();
-        let kept = spawn_blocking(move || tables::keep(&directory, listed)).await;
-        let kept = kept.map_err(|error| error.to_string())?;
+    async fn begin(&mut self, url: &str, transfer: u64, listed: Vec<Table>) -> Result<(), String> {
+        let (directory, url) = (self.directory.to_owned(), url.to_owned());
+        let kept = spawn_blocking(move || {
+            let kept = tables::keep(&directory, listed);
+            // If this fails, a next attempt asks the leader.
+            drop(Record::of(&directory, Name::Sender).write(url));
+            kept
+        });
+        let kept = kept.await.map_err(|error| error.to_string())?;
         let kept = kept.map_err(|error| self.fault("compare", &error))?;
         self.has.transfer = transfer;
         if let Some(newest) = kept.last() {

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use crate::disk::faults::io_fault;
 use crate::disk::volume::free_bytes;
 use crate::domain::Fault;
-use crate::store::directory::{Name, Stage};
+use crate::store::directory::{Name, Record, Stage};
 use crate::store::engine::rocks::verify_closed;
 
 /// Free bytes that RocksDB may need to open the current state, and to flush once.
@@ -67,6 +67,12 @@ impl Incoming {
             .lines()
             .map(str::to_owned)
             .collect()
+    }
+
+    /// The file with the URL of the member that has sent the partial snapshot. It lies among that
+    /// member's files, and goes with them.
+    pub fn sender(&self) -> Record {
+        Record::of(&self.state(), Name::Sender)
     }
 
     /// The size of the files that have arrived.

@@ -16,13 +16,22 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) async fn start(count: usize, volume: Option<Volume>) -> Self {
+        Self::start_with(count, volume, &[]).await
+    }
+
+    /// Every member gets the variables `settings`.
+    pub(crate) async fn start_with(
+        count: usize,
+        volume: Option<Volume>,
+        settings: &[(&str, &str)],
+    ) -> Self {
         let ports: Vec<_> = (0..count).map(|_| free_port()).collect();
         let relays = Relays::start(&ports);
         let urls = relays.urls.iter().enumerate();
         let list: Vec<_> = urls.map(|(index, url)| format!("m{index}={url}")).collect();
         let start = |(index, port): (usize, &u16)| {
             let listen = format!("http://127.0.0.1:{port}");
-            let more = [("METASTORE_LISTEN_PEER_URLS", listen.as_str())];
+            let more = [&[("METASTORE_LISTEN_PEER_URLS", listen.as_str())], settings].concat();
             match &volume {
                 Some(volume) if index == count - 1 => {
                     launch_on(&volume.path().join("data"), &list, index, &more)

@@ -7,8 +7,8 @@ use metastore_core::store::Engine;
 use metastore_core::store::engine::rocks::RocksEngine;
 use metastore_core::store::snapshot::has_unfinished_change;
 use metastore_proto::admin as pb;
-use metastore_proto::etcdserverpb::HashKvRequest;
-use metastore_tests::client::requests::{delete, delete_everything};
+use metastore_proto::etcdserverpb::{DefragmentRequest, HashKvRequest};
+use metastore_tests::client::requests::{delete, delete_everything, put};
 use metastore_tests::cluster::Members;
 use metastore_tests::data::{Values, in_the_middle};
 use metastore_tests::eventually::eventually;
@@ -72,6 +72,25 @@ async fn a_checkpoint_lives_as_long_as_its_stream_and_there_are_at_most_two() {
     eventually("both checkpoints are removed", LIMIT, is_empty).await;
     let mut next = eventually("another one is held", LIMIT, async || hold().await.ok()).await;
     assert_ne!(next.get_mut().message().await.unwrap().unwrap().hash_kv, hash);
+}
+
+#[tokio::test]
+async fn entries_after_a_checkpoint_stay_although_they_exceed_the_limit_of_the_log() {
+    // Of such a volume the log may take 30 MiB.
+    let core = Core::start_with(&[NO_CATCHUP, ("METASTORE_DISK_CAPACITY_BYTES", "600MiB")]).await;
+    let client = core.client();
+    keep_log(&core, 0).await;
+    let mut stream = admin(&core).hold_checkpoint(pb::HoldCheckpointRequest {}).await.unwrap();
+    let held = stream.get_mut().message().await.unwrap().unwrap();
+    for _ in 0..48 {
+        let mut value = vec![0; 1 << 20];
+        rand::fill(&mut value[..]);
+        client.put(put("large", &value)).await.unwrap();
+    }
+    // This flushes the store, and the log is truncated after a flush.
+    client.defragment(DefragmentRequest {}).await.unwrap();
+    client.set("truncated", "1").await;
+    assert!(!read_log(&core, held.applied_index + 1).await.is_gone);
 }
 
 #[tokio::test]

@@ -76,7 +76,10 @@ impl Checkpoints {
         let (checkpoints, context, runtime) =
             (Arc::clone(self), Arc::clone(context), Handle::current());
         let thread = std::thread::Builder::new().name("checkpoint".to_owned()).spawn(move || {
+            let (log, began_ms) = (&context.replica.status.stored_log, clock::monotonic_ms());
+            log.begin_backup();
             let ended = checkpoints.serve(&context, &stream, &runtime);
+            log.end_backup(began_ms, clock::monotonic_ms());
             drop(permit);
             if let Err(error) = ended {
                 tracing::warn!(reason = error.message(), "core gives up a backup's checkpoint");

@@ -6,6 +6,8 @@ use metastore_proto::backup::Reading;
 
 /// Without a call of the sidecar for this time, core keeps no entries for it any more.
 const SILENCE_MS_MAX: i64 = 3_600_000;
+/// After a backup, the sidecar gets this many times as long to store what was written meanwhile.
+const CATCH_UP_FACTOR: i64 = 4;
 /// A sidecar that runs calls more often than this.
 const PRESENT_MS: i64 = 1500;
 
@@ -17,6 +19,9 @@ pub struct StoredLog {
     stored_index: AtomicU64,
     /// The newest checkpoint for a backup has the entries up to here.
     checkpoint_index: AtomicU64,
+    /// The backups that are under way, and until when the log after an ended one may be stored.
+    backups: AtomicU64,
+    catch_up_until_ms: AtomicI64,
     is_holding: AtomicBool,
     /// The object store's clock less the monotonic one, by the last two reports. 0: not known.
     store_offsets_ms: [AtomicI64; 2],
@@ -74,6 +79,24 @@ impl StoredLog {
         self.checkpoint_index.store(index, Ordering::Relaxed);
     }
 
+    pub fn begin_backup(&self) {
+        self.backups.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub fn end_backup(&self, began_ms: i64, now_ms: i64) {
+        let until_ms = now_ms + CATCH_UP_FACTOR * (now_ms - began_ms);
+        self.catch_up_until_ms.fetch_max(until_ms, Ordering::Relaxed);
+        self.backups.fetch_sub(1, Ordering::Release);
+    }
+
+    /// Whether the entries after the newest checkpoint stay even if the log exceeds its limit. The
+    /// sidecar can store them only after the backup. If clients wrote more than the limit during
+    /// each upload, every backup would be followed by a gap, and so by another backup.
+    pub(in crate::replica) fn follows_backup(&self, now_ms: i64) -> bool {
+        self.backups.load(Ordering::Acquire) > 0
+            || now_ms < self.catch_up_until_ms.load(Ordering::Relaxed)
+    }
+
     /// The indexes up to which the log may be truncated, the better one first: without a gap in the
     /// stored log, and without a gap after the newest backup. The last stored entry stays, too: the
     /// sidecar compares it with the object store's.
@@ -96,6 +119,17 @@ impl StoredLog {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_log_may_be_long_during_backups_and_four_times_as_long_after_them() {
+        let log = StoredLog::default();
+        log.begin_backup();
+        log.begin_backup();
+        log.end_backup(0, 10);
+        assert!(log.follows_backup(1000), "the other one is under way");
+        log.end_backup(0, 1000);
+        assert!(log.follows_backup(4999) && !log.follows_backup(5000));
+    }
 
     #[test]
     fn entries_are_kept_until_an_hour_after_the_last_report() {

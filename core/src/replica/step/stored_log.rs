@@ -12,7 +12,8 @@ const ENTRIES_MAX: u64 = 4096;
 const BYTES_MAX: u64 = 1 << 20;
 
 /// Truncates the log up to `index`. Entries that backups need stay, unless the log is too long with
-/// them or the disk is low on space.
+/// them or the disk is low on space. Those after a backup that is under way stay while space is
+/// ample.
 pub(super) fn truncate(
     driver: &mut Driver,
     index: u64,
@@ -21,9 +22,12 @@ pub(super) fn truncate(
 ) -> Result<(), Fault> {
     let keep = config.snapshot_catchup_entries;
     if status.stored_log.is_enabled(now_ms) && status.space.level() != Level::Low {
-        for not_needed in status.stored_log.not_needed() {
+        let is_ample = status.space.level() == Level::Ample;
+        let may_be_long = [false, is_ample && status.stored_log.follows_backup(now_ms)];
+        for (not_needed, may_be_long) in status.stored_log.not_needed().into_iter().zip(may_be_long)
+        {
             driver.truncate(index.min(not_needed), keep)?;
-            if index <= not_needed || driver.log_bytes() <= config.log_bytes_max {
+            if index <= not_needed || may_be_long || driver.log_bytes() <= config.log_bytes_max {
                 status.stored_log.set_holding(index > not_needed);
                 return Ok(());
             }

@@ -23,6 +23,9 @@ use crate::store::engine::rocks::RocksEngine;
 use crate::store::snapshot::Summary;
 
 const CACHE_BYTES: usize = 64 << 20;
+/// The cache also holds the Bloom filters of all keys. Otherwise each entry of the log would read
+/// a whole filter from the disk.
+const CACHE_BYTES_PER_KEY: usize = 2;
 /// Backups share tables, so one damaged table may be in many. Each attempt downloads all again.
 const FALLBACKS_MAX: usize = 4;
 
@@ -150,7 +153,10 @@ impl Target for NewStore<'_> {
     fn open(&mut self, manifest: &Manifest) -> backup::Result<()> {
         self.attempt(|Self { state, log, .. }| {
             sync(state)?;
-            let store = Store::new(Arc::new(RocksEngine::open(state, false, CACHE_BYTES)?));
+            // The manifest is not compared yet. No key takes less than a byte of its files.
+            let keys = manifest.keys.unsigned_abs().min(manifest.bytes()) as usize;
+            let cache_bytes = CACHE_BYTES + CACHE_BYTES_PER_KEY * keys;
+            let store = Store::new(Arc::new(RocksEngine::open(state, false, cache_bytes)?));
             compare(&store, manifest)?;
             *log = Some(Log::open(store, state)?);
             Ok(())

@@ -450,6 +450,9 @@ core:
   # -- Raft log entries that are kept after they were applied. (METASTORE_SNAPSHOT_CATCHUP_ENTRIES; `5000`)
   # @schema count
   snapshotCatchupEntries: ""
+  # -- Whether large entries are compressed in the raft log. `auto` means `none` in a cluster that d865b6d or an earlier release has created, and otherwise `lz4`. Upgrade with `none` before you roll back to such a release. (METASTORE_RAFT_LOG_COMPRESSION; `auto`)
+  # @schema {"enum": ["", "auto", "lz4", "none"]}
+  raftLogCompression: ""
   # -- How often each member verifies its files, and the leader runs a consistency check of all members. (METASTORE_CORRUPT_CHECK_TIME; `24h`)
   # @schema duration
   corruptCheckTime: ""

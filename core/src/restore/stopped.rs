@@ -17,7 +17,7 @@ use crate::raft::log::files::FileLog;
 use crate::raft::{Committed, LogEntry, LogStart, LogStore, members};
 use crate::replica::Replay;
 use crate::store::Store;
-use crate::store::columns::FORMAT;
+use crate::store::columns::{FORMAT, FORMAT_COMPRESSED_LOG};
 use crate::store::directory::{self, Name};
 use crate::store::snapshot::{Incoming, origin};
 
@@ -55,7 +55,7 @@ fn member_id(path: &Path) -> Result<u64, Fault> {
     let name = path.display();
     let identity = directory::identity_of_any_format(path).ok().flatten();
     let identity = identity.ok_or_else(|| damaged(format!("{name}: IDENTITY cannot be read")))?;
-    if identity.format != FORMAT {
+    if ![FORMAT, FORMAT_COMPRESSED_LOG].contains(&identity.format) {
         return Err(Fault::corrupt(format!(
             "{name}: the data has format {}, and this version reads {FORMAT}; start and stop the \
              newer of the two versions on it, and use that version",

@@ -4,12 +4,12 @@ use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 
-use metastore_proto::config::{ListedMember, Settings};
+use metastore_proto::config::{ListedMember, RaftLogCompression, Settings};
 use rand::Rng;
 use sha2::{Digest, Sha256};
 use tokio::task::spawn_blocking;
 
-use super::limits::store_budget;
+use super::limits::{queue_memory, store_budget};
 use crate::api::Identity as Ids;
 use crate::disk::ballast::Ballast;
 use crate::disk::faults::damaged;
@@ -23,7 +23,7 @@ use crate::replica::{
     DiskShare, FIRST_BASE, Inbox, LeaseKeeper, MemberStatus, PartSizes, Proposer, Quota, Replica,
     ReplicaConfig, bootstrap,
 };
-use crate::store::columns::FORMAT;
+use crate::store::columns::{FORMAT, FORMAT_COMPRESSED_LOG};
 use crate::store::directory::{Directory, Environment, Identity, Incarnation, Name};
 use crate::store::engine::leftovers;
 use crate::store::engine::rocks::RocksEngine;
@@ -129,10 +129,11 @@ pub(super) fn open(opening: &Opening) -> Result<Opened, Fault> {
     let (settings, identity) = (&opening.settings, opening.identity()?);
     // RocksDB needs some space to open: on a full disk the ballast is freed, and then the store's
     // unfinished files are removed.
-    let mut parts = open_parts(opening, false);
+    let attempt = || set_log_compression(opening, open_parts(opening, false)?);
+    let mut parts = attempt();
     for free in [free_ballast, free_leftovers] {
         if parts.as_ref().is_err_and(|fault| fault.is_disk_full() && free(opening)) {
-            parts = open_parts(opening, false);
+            parts = attempt();
         }
     }
     let parts = parts?;
@@ -141,6 +142,32 @@ pub(super) fn open(opening: &Opening) -> Result<Opened, Fault> {
         tracing::info!(was = identity.name, is = settings.member.name, "the member has a new name");
     }
     assemble(opening, &identity, parts)
+}
+
+/// Starts or ends the compression of the log. Earlier releases would take a compressed segment for
+/// damage, so `IDENTITY` has a format that they refuse for as long as there may be one.
+fn set_log_compression(
+    opening: &Opening,
+    (store, mut log): (Store, FileLog),
+) -> Result<(Store, FileLog), Fault> {
+    let compresses = match opening.settings.raft.log_compression {
+        RaftLogCompression::Auto => store.may_compress_log()?,
+        RaftLogCompression::Lz4 => true,
+        RaftLogCompression::Off => false,
+    };
+    let (directory, identity) = (&opening.directory, opening.identity()?);
+    let is_marked = identity.format == FORMAT_COMPRESSED_LOG;
+    if compresses {
+        if !is_marked {
+            directory.write_identity(&Identity { format: FORMAT_COMPRESSED_LOG, ..identity })?;
+        }
+        log.compress()?;
+    } else if is_marked {
+        log = log.decompress()?;
+        directory.write_identity(&Identity { format: FORMAT, ..identity })?;
+        tracing::info!("the raft log is decompressed, so earlier releases can read it");
+    }
+    Ok((store, log))
 }
 
 fn assemble(
@@ -155,7 +182,7 @@ fn assemble(
     // A log that cannot be read may have them.
     status.set_users_in_log(may_commit_users(&mut log).unwrap_or(true));
     let proposer = Proposer { member: identity.member_id, boot: rand::rng().random() };
-    let inbox = Arc::<Inbox>::default();
+    let inbox = Arc::new(Inbox::for_memory(queue_memory(settings)));
     let woken = Arc::clone(&inbox);
     log.wake_when_synced(move || woken.wake());
     let leases = Arc::new(LeaseKeeper::default());
@@ -302,7 +329,7 @@ pub(super) fn create(
         members,
         "made a new cluster"
     );
-    assemble(opening, &identity, (store, log))
+    assemble(opening, &identity, set_log_compression(opening, (store, log))?)
 }
 
 /// Reads the applied entry and the cluster's members from the store in `state`.

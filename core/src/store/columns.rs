@@ -30,6 +30,9 @@
 
 /// The format of a data directory. Older formats are migrated to it before the store is opened.
 pub const FORMAT: u32 = 2;
+/// The format in `IDENTITY` while the raft log may be compressed, so that earlier releases refuse
+/// the directory. The rows, and so snapshots and backups, keep [`FORMAT`]. Its next value is 4.
+pub const FORMAT_COMPRESSED_LOG: u32 = 3;
 
 /// A column. Its number is its index in [`Column::ALL`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,6 +111,8 @@ pub const META_LINEAGE: &[u8] = b"lineage";
 pub const META_ALARMS: &[u8] = b"alarms";
 /// `meta`: [`FORMAT`], 4 bytes.
 pub const META_FORMAT: &[u8] = b"format";
+/// `meta`: empty. The release that has created the cluster can read a compressed raft log.
+pub const META_COMPRESS_LOG: &[u8] = b"compress-log";
 /// `meta`: the feature level of the cluster, 4 bytes. A missing row means level 1.
 pub const META_LEVEL: &[u8] = b"level";
 

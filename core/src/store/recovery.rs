@@ -5,8 +5,8 @@ use bytes::Bytes;
 use super::batch::Batch;
 use super::codec::{self, decode_number};
 use super::columns::{
-    Column, FORMAT, LEVEL, LEVEL_FIRST, META_ALARMS, META_CONFIGURATION, META_FORMAT, META_LEVEL,
-    META_LINEAGE, META_STATE,
+    Column, FORMAT, LEVEL, LEVEL_FIRST, META_ALARMS, META_COMPRESS_LOG, META_CONFIGURATION,
+    META_FORMAT, META_LEVEL, META_LINEAGE, META_STATE,
 };
 use super::engine::{Cursor, Reads};
 use super::read::users;
@@ -79,11 +79,17 @@ impl Store {
         Ok(Recovered { machine, applied, configuration, lineage })
     }
 
-    /// Writes the first rows of a new directory, durably. `batch` has all of them but the format
-    /// and the level.
+    /// Whether the release that has created the cluster can read a compressed raft log.
+    pub fn may_compress_log(&self) -> Result<bool, Fault> {
+        Ok(self.engine().newest().get(Column::Meta, META_COMPRESS_LOG)?.is_some())
+    }
+
+    /// Writes the first rows of a new directory, durably. `batch` has all of them but those that
+    /// describe the format.
     pub fn initialise(&self, batch: &mut Batch) -> Result<(), Fault> {
         batch.put(Column::Meta, &[META_FORMAT], &[&FORMAT.to_be_bytes()]);
         batch.put(Column::Meta, &[META_LEVEL], &[&LEVEL_FIRST.to_be_bytes()]);
+        batch.put(Column::Meta, &[META_COMPRESS_LOG], &[]);
         self.engine().write(batch)?;
         self.engine().flush()
     }

@@ -54,6 +54,7 @@ variables:
   METASTORE_HEARTBEAT_INTERVAL: {value: core.heartbeatInterval, into: start}
   METASTORE_ELECTION_TIMEOUT: {value: core.electionTimeout, into: start}
   METASTORE_SNAPSHOT_CATCHUP_ENTRIES: {value: core.snapshotCatchupEntries, into: start}
+  METASTORE_RAFT_LOG_COMPRESSION: {value: core.raftLogCompression, into: start}
   METASTORE_CORRUPT_CHECK_TIME: {value: core.corruptCheckTime, into: start}
   METASTORE_QUOTA_BACKEND_BYTES: {value: core.quotaBackendBytes, into: run}
   METASTORE_BLOCK_CACHE_BYTES: {value: core.blockCacheBytes, into: start}

@@ -60,7 +60,7 @@ pub use table::TABLE;
 pub use value::ciphers::{CipherSuite, TlsVersion};
 pub use value::{
     ClusterState, CompactionMode, ListedMember, ListenHost, ListenUrl, LogFormat, LogLevel,
-    MetricsDetail, ReadinessMode, Share, covers,
+    MetricsDetail, RaftLogCompression, ReadinessMode, Share, covers,
 };
 pub use variable::{Kind, Process, Variable};
 

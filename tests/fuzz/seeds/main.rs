@@ -20,6 +20,7 @@ use metastore_core::domain::alarm::{AlarmCause, AlarmKind};
 use metastore_core::domain::auth::Caller;
 use metastore_core::domain::command::Command;
 use metastore_core::domain::{Machine, Overlay, Revision, Version};
+use metastore_core::raft::log::files::compression::Compressor;
 use metastore_core::raft::log::files::record::{Head, Header, Link, Record};
 use metastore_core::raft::members::{self, Members};
 use metastore_core::raft::{HardState, LogEntry, LogPosition, Proposal, ProposalId, payload};
@@ -182,15 +183,18 @@ fn format1() -> Vec<Vec<u8>> {
 fn log_records() -> Vec<Vec<u8>> {
     let base = LogPosition { index: 1, term: 1 };
     let hard_state = HardState { term: 1, vote: 1, commit: 9 };
-    let header = Header { number: 1, salt: 2, base, hard_state, resets: true };
+    let header = Header { number: 1, salt: 2, base, hard_state, resets: true, is_compressed: true };
     let entry = |index| LogEntry { index, term: 1, kind: 0, data: Bytes::from_static(b"data") };
     let record = |is_last, entries: Vec<LogEntry>| {
         let record = Record { is_last, hard_state, entries: entries.into() };
-        let (head, mut bytes) = record.encode(Link { previous: 1, salt: 2, durable_end: 72 });
+        let link = Link { previous: 1, salt: 2, durable_end: 72 };
+        let (head, mut bytes) = record.encode(link, Some(&mut Compressor::default()));
         bytes.truncate(Head::BYTES + head.length as usize);
         bytes
     };
-    vec![header.encode(), record(false, vec![entry(2), entry(3)]), record(true, vec![])]
+    let large = LogEntry { data: "large data".repeat(300).into(), ..entry(3) };
+    let [plain, compressed] = [entry(3), large].map(|second| record(false, vec![entry(2), second]));
+    vec![header.encode(), plain, compressed, record(true, vec![])]
 }
 
 fn logs(commands: &[Command]) -> Vec<Vec<u8>> {

@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
-use metastore_core::store::columns::FORMAT;
+use metastore_core::store::columns::{FORMAT, FORMAT_COMPRESSED_LOG};
 use metastore_core::store::directory::{Directory, Identity};
 
 fuzz_target!(|data: &[u8]| {
@@ -19,7 +19,8 @@ fuzz_target!(|data: &[u8]| {
         let checksum = crc32c::crc32c(&serde_json::to_vec(&identity).expect("it is JSON"));
         let sealed = serde_json::json!({ "identity": identity, "checksum": checksum });
         let found = read(dir.path(), sealed.to_string().as_bytes());
-        assert_eq!(found.is_some(), identity.format == FORMAT, "{identity:?}");
+        let is_known = [FORMAT, FORMAT_COMPRESSED_LOG].contains(&identity.format);
+        assert_eq!(found.is_some(), is_known, "{identity:?}");
     }
 });
 

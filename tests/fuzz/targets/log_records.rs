@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
+use metastore_core::raft::log::files::compression::{Compressor, RECORD_BYTES_MAX};
 use metastore_core::raft::log::files::record::{Head, Header, Record};
 
 fuzz_target!(|data: &[u8]| {
@@ -35,8 +36,26 @@ fn record(mut head: [u8; Head::BYTES], content: &[u8]) {
     }
     let Some(record) = Record::decode(&head, Bytes::copy_from_slice(content)) else { return };
     let link = Head::decode(&head).expect("a head has every number").link;
-    let (_, mut bytes) = record.encode(link);
-    let padding = bytes.split_off(head.len() + content.len());
-    assert_eq!(bytes, [&head, content].concat());
-    assert!(padding.len() < 8 && padding.iter().all(|byte| *byte == 0));
+    assert!(record.plain_length() <= content.len() + RECORD_BYTES_MAX);
+    // Different blocks decompress to the same data, so the records are compared, not their bytes.
+    for compressor in [None, Some(&mut Compressor::default())] {
+        let (written, mut bytes) = record.encode(link, compressor);
+        let padding = bytes.split_off(Head::BYTES + written.length as usize);
+        assert!(padding.len() < 8 && padding.iter().all(|byte| *byte == 0));
+        let (head, content) = bytes.split_first_chunk().expect("a record has a head");
+        assert_eq!(Record::decode(head, Bytes::copy_from_slice(content)).as_ref(), Some(&record));
+    }
+    if !has_compressed_entry(content, &record) {
+        assert!(record.encode(link, None).1.starts_with(&[&head, content].concat()));
+    }
+}
+
+fn has_compressed_entry(content: &[u8], record: &Record<'_>) -> bool {
+    // The first kind follows the 33 bytes before the entries, and a term.
+    let mut kind_at = 33 + 8;
+    record.entries.iter().any(|entry| {
+        let is_compressed = content.get(kind_at) != Some(&entry.kind);
+        kind_at += 17 + entry.data.len();
+        is_compressed
+    })
 }

@@ -135,8 +135,12 @@ impl Core {
 
     /// Sets or replaces a variable for the next start.
     pub fn set(&mut self, name: &str, value: &str) {
-        self.variables.retain(|(known, _)| known != name);
+        self.unset(name);
         self.variables.push((name.to_owned(), value.to_owned()));
+    }
+
+    pub fn unset(&mut self, name: &str) {
+        self.variables.retain(|(known, _)| known != name);
     }
 
     pub fn process(&mut self) -> &mut Process {

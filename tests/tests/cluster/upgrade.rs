@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use metastore_proto::etcdserverpb as pb;
-use metastore_tests::client::requests::key;
+use metastore_tests::client::requests::{key, put};
 use metastore_tests::client::{CallResult, Client, assert_refused};
 use metastore_tests::cluster::{LIMIT, Members, launch_by, list};
 use metastore_tests::eventually::eventually;
@@ -154,6 +154,37 @@ async fn a_rolling_upgrade_loses_no_write_and_no_event() {
         "{written} writes, {read} reads, {events} events; the longest pause of a writer was {longest_pause:.1?}"
     );
     stop_without_errors(&mut members).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the program of a release: make test-upgrade"]
+async fn a_release_refuses_a_compressed_log_and_reads_it_after_decompression() {
+    const SETTING: &str = "METASTORE_RAFT_LOG_COMPRESSION";
+    let mut cluster = Upgrade::start().await;
+    cluster.upgrade(0).await;
+    let Upgrade { mut members, load, _data } = cluster;
+    load.stop().await;
+    for (compression, is_refused) in [("auto", false), ("lz4", true), ("none", false)] {
+        let core = &mut members.cores[0];
+        core.kill();
+        core.set_program(&Version::New.program());
+        core.set(SETTING, compression);
+        core.restart().await;
+        let large = async || core.client().put(put(compression, "large".repeat(2000))).await.ok();
+        eventually("a large value is put", LIMIT, large).await;
+        core.kill();
+        core.set_program(&Version::Released.program());
+        core.unset(SETTING);
+        core.launch_again();
+        if is_refused {
+            assert_eq!(core.process().ended().await.code(), Some(65));
+            assert!(core.output().contains("run the newer version"), "{}", core.output());
+        } else {
+            members.ready().await;
+            members.assert_same_history().await;
+        }
+    }
+    assert_eq!(members.client(0).value("lz4").await, "large".repeat(2000));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -8,6 +8,7 @@
     reason = "a test fails by panicking, and says what it measured"
 )]
 
+mod compression;
 mod keep;
 mod kept;
 mod migration;

@@ -131,7 +131,8 @@ async fn a_start_goes_on_after_each_step_of_the_change_of_directories() {
     for done in 0..=5 {
         let (data, old) = (release().unpacked("single"), release().unpacked("single"));
         let (data, new) = (data.path(), data.path().join("migration"));
-        let mut core = Core::launch_on(data, &[]);
+        // A start compresses the log only after these steps.
+        let mut core = Core::launch_on(data, &[("METASTORE_RAFT_LOG_COMPRESSION", "none")]);
         core.ready().await;
         core.kill();
         fs::create_dir(&new).unwrap();

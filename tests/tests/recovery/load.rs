@@ -90,7 +90,9 @@ async fn write(client: Client, round: usize, writer: usize, count: Arc<AtomicUsi
     let key = bytes(format!("w{writer:03}"));
     let mut acknowledged = Vec::new();
     for number in 0.. {
-        let value = bytes(format!("{round}-{writer}-{number}"));
+        // Some values are large, so that the log compresses their entries.
+        let repeats = if writer.is_multiple_of(20) { 1000 } else { 1 };
+        let value = bytes(format!("{round}-{writer}-{number}").repeat(repeats));
         let Ok(response) = client.put(put(&key, &value)).await else { break };
         let revision = revision(&response.header);
         acknowledged.push(Write { revision, key: key.clone(), value });

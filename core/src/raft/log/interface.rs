@@ -30,7 +30,7 @@ pub struct LogEntry {
 }
 
 impl LogEntry {
-    /// About the bytes that the entry takes on disk and in a message.
+    /// About the bytes that the entry takes in a message, and on disk without compression.
     pub fn bytes(&self) -> u64 {
         self.data.len() as u64 + 24
     }
@@ -111,7 +111,7 @@ pub trait LogStore: Send {
         "the raft log".to_owned()
     }
 
-    /// About the bytes that the log takes on the disk.
+    /// About the bytes that the log would take on the disk without compression.
     fn bytes(&self) -> u64 {
         0
     }

@@ -1,6 +1,5 @@
 //! The data directory: is it ours, does another process use it, and which member does it belong to?
 
-use std::cmp::Ordering;
 use std::fmt::Display;
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -16,7 +15,7 @@ use super::stage::Stage;
 use crate::disk::directories::{create_durably, remove_if_exists};
 use crate::disk::faults::{damaged, directory_fault, io_fault, newer};
 use crate::domain::Fault;
-use crate::store::columns::FORMAT;
+use crate::store::columns::{FORMAT, FORMAT_COMPRESSED_LOG};
 
 /// The text of the file `member`.
 const GUARD: &str = "This is a data directory of metastore. This file keeps etcd from starting \
@@ -209,12 +208,15 @@ pub fn identity(directory: &Path) -> Result<Option<Identity>, Fault> {
     let Some(identity) = identity_of_any_format(directory)? else { return Ok(None) };
     let (path, format) = (directory.join(Name::Identity), identity.format);
     let name = path.display();
-    let mismatch = format!("{name}: the data has format {format}, and this version reads {FORMAT}");
-    match format.cmp(&FORMAT) {
+    let mismatch = format!(
+        "{name}: the data has format {format}, and this version reads {FORMAT} and \
+         {FORMAT_COMPRESSED_LOG}"
+    );
+    match format {
         // Each older format that a release has written is migrated before this call.
-        Ordering::Less => Err(damaged(mismatch)),
-        Ordering::Greater => Err(newer(mismatch)),
-        Ordering::Equal => Ok(Some(identity)),
+        ..FORMAT => Err(damaged(mismatch)),
+        FORMAT | FORMAT_COMPRESSED_LOG => Ok(Some(identity)),
+        _ => Err(newer(mismatch)),
     }
 }
 

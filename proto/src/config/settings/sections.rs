@@ -21,7 +21,7 @@ use crate::config::table::Fields;
 use crate::config::value::parse;
 use crate::config::value::urls;
 use crate::config::value::{
-    ClusterState, ListedMember, ListenHost, ListenUrl, MetricsDetail, Share,
+    ClusterState, ListedMember, ListenHost, ListenUrl, MetricsDetail, RaftLogCompression, Share,
 };
 use crate::data_dir::Name;
 
@@ -148,6 +148,7 @@ pub struct RaftSettings {
     pub election_timeout: Duration,
     /// Log entries kept behind the applied index; at least 1.
     pub snapshot_catchup_entries: u64,
+    pub log_compression: RaftLogCompression,
     /// The interval of the full consistency check; 0: never.
     pub corrupt_check_time: Duration,
 }
@@ -443,6 +444,7 @@ impl RaftSettings {
                 0 => CATCHUP_ENTRIES,
                 entries => entries,
             },
+            log_compression: fields.raft_log_compression.take(errors, RaftLogCompression::parse),
         }
     }
 }

@@ -6,7 +6,8 @@ use serde::Deserialize;
 
 use super::field::{Field, variables};
 use crate::config::value::{
-    ClusterState, CompactionMode, LogFormat, LogLevel, MetricsDetail, ReadinessMode,
+    ClusterState, CompactionMode, LogFormat, LogLevel, MetricsDetail, RaftLogCompression,
+    ReadinessMode,
 };
 use crate::config::variable::{Kind, Process, Variable};
 
@@ -300,6 +301,10 @@ variables! {
 
     snapshot_catchup_entries "METASTORE_SNAPSHOT_CATCHUP_ENTRIES" Core Count("entries") = "5000"
     "The number of raft log entries that are kept after they are applied. 0 means 5000."
+
+    raft_log_compression "METASTORE_RAFT_LOG_COMPRESSION" Core Choice(RaftLogCompression::NAMES) = "auto"
+    "Whether large entries are compressed in the raft log. d865b6d and earlier releases cannot read such a log, so \
+    `auto` means `none` in a cluster that one of them has created, and otherwise `lz4`."
 
     corrupt_check_time "METASTORE_CORRUPT_CHECK_TIME" Core Duration = "24h"
     "How often each member verifies its files and the leader compares the data of all members. 0 disables the check."

@@ -6,4 +6,4 @@ mod types;
 pub(super) mod urls;
 
 pub use types::{ClusterState, CompactionMode, LogFormat, LogLevel, MetricsDetail, ReadinessMode};
-pub use types::{ListedMember, ListenHost, ListenUrl, Share, covers};
+pub use types::{ListedMember, ListenHost, ListenUrl, RaftLogCompression, Share, covers};

@@ -173,6 +173,11 @@ choice! {
     MetricsDetail { Basic "basic" Extensive "extensive" }
 }
 
+choice! {
+    /// Whether large entries are compressed in the files of the raft log.
+    RaftLogCompression { Auto "auto" Lz4 "lz4" Off "none" }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -39,7 +39,8 @@ impl Contents {
                      with entry {last}"
                 ));
             }
-            self.index.add(IndexPoint { entry: index, segment, offset }, record.entries.len());
+            let point = IndexPoint { entry: index, segment, offset };
+            self.index.add(point, record.entries.len(), record.plain_length() as u64);
         }
         for LogEntry { index, term, .. } in record.entries.iter() {
             self.terms.append(LogPosition { index: *index, term: *term });

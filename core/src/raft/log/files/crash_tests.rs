@@ -26,6 +26,8 @@ enum Step {
         back: u64,
         bytes: usize,
     },
+    Compress,
+    Decompress,
     StartSync,
     Sync,
     /// Only the newest `keep` entries are still needed.
@@ -40,13 +42,15 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let append = (1..6u64, 0..9u64, prop_oneof![0..100usize, 0..5000usize]);
+    let append = (1..6u64, 0..9u64, prop_oneof![0..100usize, 0..5000usize, 2000..9000usize]);
     let append = append.prop_map(|(count, back, bytes)| {
         // Most of the time nothing is replaced.
         Step::Append { count, back: back.saturating_sub(5), bytes }
     });
     prop_oneof![
         10 => append,
+        2 => Just(Step::Compress),
+        1 => Just(Step::Decompress),
         2 => Just(Step::StartSync),
         4 => Just(Step::Sync),
         1 => (0..30u64).prop_map(|keep| Step::Truncate { keep }),
@@ -107,6 +111,16 @@ impl World {
     fn run(&mut self, step: &Step) {
         match *step {
             Step::Append { count, back, bytes } => self.append(count, back, bytes),
+            Step::Compress => {
+                self.sync();
+                self.log().compress().unwrap();
+                self.synced();
+            }
+            Step::Decompress => {
+                self.sync();
+                drop(self.log.take().unwrap().decompress().unwrap());
+                self.open();
+            }
             Step::StartSync => {
                 if self.log().syncs_under_way().unwrap() == 0 {
                     self.log().start_sync().unwrap();
@@ -147,7 +161,10 @@ impl World {
         let last = BASE.index + self.newest().entries.len() as u64;
         let first = (last + 1 - back.min(last)).max(self.committed + 1);
         self.term += u64::from(first <= last);
-        let data = Bytes::from(vec![first as u8; bytes]);
+        // Compressed entries span several pages, too, and some entries do not shrink.
+        let mut data = vec![first as u8; bytes];
+        StdRng::seed_from_u64(first).fill(&mut data[..bytes * (bytes % 4) / 3]);
+        let data = Bytes::from(data);
         let entries = (first..first + count).map(|index| LogEntry {
             index,
             term: self.term,

@@ -17,7 +17,8 @@ use crate::disk::faults::io_fault;
 use crate::disk::volume::volume_bytes;
 use crate::domain::Fault;
 
-/// The most spare files. Others are deleted.
+/// Spare files may take the space of this many full segments. Others are deleted. Compressed
+/// segments are smaller, so up to four times as many of them are kept.
 const SPARES_MAX: u64 = 16;
 /// Spare files may take up to 1/32 of the volume.
 const SPARES_PART: u64 = 32;
@@ -26,7 +27,8 @@ const SPARES_PART: u64 = 32;
 #[derive(Debug, Clone)]
 pub(super) struct LogDirectory {
     path: PathBuf,
-    spares: Arc<Mutex<Vec<PathBuf>>>,
+    /// With the size of each file.
+    spares: Arc<Mutex<Vec<(PathBuf, u64)>>>,
     /// A segment with this many bytes is full.
     pub segment_bytes: u64,
 }
@@ -42,7 +44,10 @@ impl LogDirectory {
             let number = path.file_stem().and_then(OsStr::to_str).map(str::parse);
             match (path.extension().and_then(OsStr::to_str), number) {
                 (Some("log"), Some(Ok(number))) => numbers.push(number),
-                (Some("spare"), _) => directory.spares.lock().push(path),
+                (Some("spare"), _) => {
+                    let bytes = path.metadata().map_or(segment_bytes, |it| it.len());
+                    directory.spares.lock().push((path, bytes));
+                }
                 _ => {}
             }
         }
@@ -66,24 +71,35 @@ impl LogDirectory {
     /// Creates a segment without records, from a spare file if there is one. It is durable on
     /// return.
     pub(super) fn create(&self, header: Header) -> Result<Segment, Fault> {
-        let spare = self.spares.lock().pop().unwrap_or_else(|| self.spare_path(header.salt));
+        let spare = self.take_spare(header.salt);
         let segment = Segment::create(&spare, header)?;
         let path = self.path_of(header.number);
         self.rename(&spare, &path)?;
         Ok(segment.renamed(path))
     }
 
+    /// Replaces a segment by a copy without compression, atomically. Durable on return.
+    pub(super) fn decompress(&self, segment: &Segment) -> Result<(), Fault> {
+        let header = Header { salt: rand::random(), is_compressed: false, ..*segment.header() };
+        let spare = self.take_spare(header.salt);
+        Segment::create(&spare, header)?.copy_records(segment)?;
+        self.rename(&spare, segment.path())
+    }
+
     /// Takes a segment out of the log. It becomes a spare file if there are not enough of them.
     pub(super) fn retire(&self, segment: &Segment) -> Result<(), Fault> {
-        let affordable = volume_bytes(&self.path) / SPARES_PART / self.segment_bytes;
+        let full = self.segment_bytes;
+        let affordable = (volume_bytes(&self.path) / SPARES_PART).min(SPARES_MAX * full);
+        let counted = |bytes: u64| bytes.clamp(full / 4, full);
+        let taken: u64 = self.spares.lock().iter().map(|(_, bytes)| counted(*bytes)).sum();
         // An entry of many megabytes makes a segment that takes too much space for a spare file.
-        let is_usual = segment.bytes() < 2 * self.segment_bytes;
-        if !is_usual || self.spares.lock().len() as u64 >= affordable.min(SPARES_MAX) {
+        let is_usual = segment.bytes() < 2 * full;
+        if !is_usual || taken + counted(segment.bytes()) > affordable {
             return self.remove(segment);
         }
         let spare = self.spare_path(segment.header().salt);
         self.rename(segment.path(), &spare)?;
-        self.spares.lock().push(spare);
+        self.spares.lock().push((spare, segment.bytes()));
         Ok(())
     }
 
@@ -92,6 +108,11 @@ impl LogDirectory {
         let path = segment.path();
         std::fs::remove_file(path).map_err(|error| io_fault(path, "remove", &error))?;
         self.sync()
+    }
+
+    /// The path of a spare file, or of a new one.
+    fn take_spare(&self, salt: u64) -> PathBuf {
+        self.spares.lock().pop().map_or_else(|| self.spare_path(salt), |(path, _)| path)
     }
 
     fn spare_path(&self, salt: u64) -> PathBuf {

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::compression::Compressor;
 use super::contents::Contents;
 use super::directory::LogDirectory;
 use super::pacing::Pacing;
@@ -21,7 +22,7 @@ use crate::domain::Fault;
 use crate::raft::log::interface::{HardState, LogEntry, LogStart, LogStore, LogWrite};
 use crate::raft::log::terms::LogPosition;
 
-/// A segment with this many bytes is full.
+/// A segment with this many bytes, counted without compression, is full.
 const SEGMENT_BYTES: u64 = 4 << 20;
 /// While the disk hangs, a full segment keeps growing, up to 16 times its usual size.
 const GROWN: u64 = 16;
@@ -39,6 +40,7 @@ pub struct FileLog {
     /// The segment that records are appended to.
     active: Segment,
     contents: Contents,
+    compressor: Compressor,
     /// Every change is written to the log first, so the log frees the ballast on a full disk.
     ballast: Arc<Ballast>,
     syncer: Syncer,
@@ -58,6 +60,24 @@ impl FileLog {
     /// Opens an existing log, and reads all of it once.
     pub fn open(path: &Path, ballast: Arc<Ballast>) -> Result<Self, Fault> {
         Self::open_with(path, ballast, SEGMENT_BYTES)
+    }
+
+    /// Compresses large entries from now on, also after the log is opened again.
+    pub fn compress(&mut self) -> Result<(), Fault> {
+        if self.active.header().is_compressed { Ok(()) } else { self.begin_segment(true) }
+    }
+
+    /// Ends compression, and writes each compressed segment again without it. Durable on return.
+    /// A crash leaves the same entries, some of them still compressed.
+    pub fn decompress(mut self) -> Result<Self, Fault> {
+        self.sync()?;
+        self.retirer.flush()?;
+        let Self { directory, full, active, ballast, syncer, .. } = self;
+        drop(syncer);
+        for segment in full.into_iter().chain([active]).filter(|it| it.header().is_compressed) {
+            directory.decompress(&segment)?;
+        }
+        Self::open_with(directory.path(), ballast, directory.segment_bytes)
     }
 
     /// Calls `wake` whenever a sync in the background has ended.
@@ -95,6 +115,7 @@ impl FileLog {
             syncer: Syncer::start(active.path(), syncer::sync)?,
             pacing: Pacing::default(),
             is_late: false,
+            compressor: Compressor::default(),
             retirer: Retirer::start(directory.clone())?,
             last_sync_us: 0,
             directory,
@@ -110,8 +131,9 @@ impl FileLog {
     pub fn reset(&mut self, base: LogPosition) -> Result<(), Fault> {
         self.sync()?;
         let hard_state = self.contents.hard_state.behind(base);
-        let number = self.active.header().number + 1;
-        let next = self.directory.create(header(number, base, hard_state, true))?;
+        let Header { number, is_compressed, .. } = *self.active.header();
+        let next = Header { is_compressed, ..header(number + 1, base, hard_state, true) };
+        let next = self.directory.create(next)?;
         self.activate(next)?;
         self.contents = Contents::after(base, hard_state);
         self.remove_oldest(self.full.len())?;
@@ -123,12 +145,14 @@ impl FileLog {
     /// The order matters. The full segment is marked as full only when the next one exists: then a
     /// start notices when a segment is missing. The next one is used only when the full one is
     /// durable: then only the newest segment can have a torn end.
-    fn begin_segment(&mut self) -> Result<(), Fault> {
+    fn begin_segment(&mut self, is_compressed: bool) -> Result<(), Fault> {
         let Contents { hard_state, terms, .. } = &self.contents;
         let hard_state = *hard_state;
         let number = self.active.header().number + 1;
-        let next = self.directory.create(header(number, terms.last(), hard_state, false))?;
-        self.active.append(&Record { is_last: true, hard_state, entries: Cow::default() })?;
+        let next = Header { is_compressed, ..header(number, terms.last(), hard_state, false) };
+        let next = self.directory.create(next)?;
+        let last = Record { is_last: true, hard_state, entries: Cow::default() };
+        self.active.append(&last, &mut self.compressor)?;
         self.sync()?;
         self.activate(next)
     }
@@ -159,18 +183,18 @@ impl FileLog {
     fn may_begin_segment(&mut self) -> Result<bool, Fault> {
         self.take_syncs(if self.is_late { Duration::ZERO } else { ROLLOVER_TIMEOUT })?;
         self.is_late = self.syncer.under_way() > 0;
-        Ok(!self.is_late || self.active.end() >= GROWN * self.directory.segment_bytes)
+        Ok(!self.is_late || self.active.plain_end() >= GROWN * self.directory.segment_bytes)
     }
 
     fn append_record(&mut self, record: &Record<'_>) -> Result<(), Fault> {
-        if self.active.end() >= self.directory.segment_bytes && self.may_begin_segment()? {
-            self.begin_segment()?;
+        if self.active.plain_end() >= self.directory.segment_bytes && self.may_begin_segment()? {
+            self.begin_segment(self.active.header().is_compressed)?;
         }
         // The kernel writes a page once at a time, so syncs overlap only if they share no page.
         if self.pacing.is_slow() && self.syncer.requested_end() == Some(self.active.end()) {
             self.active.end_page();
         }
-        let offset = self.active.append(record)?;
+        let offset = self.active.append(record, &mut self.compressor)?;
         let added = self.contents.add(self.active.header().number, offset, record);
         added.map_err(|why| self.active.damaged(offset, &why))
     }
@@ -241,7 +265,7 @@ impl LogStore for FileLog {
         // than they save.
         let quarter = self.directory.segment_bytes / 4;
         if write.entries.iter().map(LogEntry::bytes).sum::<u64>() < quarter / 128 {
-            self.active.preallocate(quarter as usize);
+            self.active.preallocate(quarter, self.directory.segment_bytes);
         }
         Ok(())
     }
@@ -279,7 +303,7 @@ impl LogStore for FileLog {
     }
 
     fn bytes(&self) -> u64 {
-        self.full.iter().map(Segment::end).sum::<u64>() + self.active.end()
+        self.full.iter().map(Segment::plain_end).sum::<u64>() + self.active.plain_end()
     }
 
     fn last_sync_us(&self) -> u64 {
@@ -311,7 +335,7 @@ impl LogStore for FileLog {
 }
 
 fn header(number: u64, base: LogPosition, hard_state: HardState, resets: bool) -> Header {
-    Header { number, salt: rand::random(), base, hard_state, resets }
+    Header { number, salt: rand::random(), base, hard_state, resets, is_compressed: false }
 }
 
 /// The number of entries that the next record takes.

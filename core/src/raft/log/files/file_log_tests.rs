@@ -333,6 +333,87 @@ fn damage_is_noticed_and_its_file_named() {
     dir.open().unwrap();
 }
 
+/// An entry that fills half a segment, unless it is compressed.
+fn large(index: u64) -> LogEntry {
+    LogEntry { data: format!("{index:08}").repeat(1 << 10).into(), ..entry(index, 1) }
+}
+
+fn open_compressed(dir: &TestDir) -> Result<FileLog, Fault> {
+    FileLog::open_with(&dir.path(), ballast(&dir.0), 16 << 10)
+}
+
+/// Entry 2 is not compressed, and 3 to 20 are. Each is synced.
+fn compressed() -> (TestDir, FileLog) {
+    let (dir, log) = TestDir::new();
+    drop(log);
+    let mut log = open_compressed(&dir).unwrap();
+    for index in 2..=20 {
+        append(&mut log, &[large(index)]);
+        log.sync().unwrap();
+        log.compress().unwrap();
+    }
+    (dir, log)
+}
+
+#[test]
+fn a_compressed_log_is_smaller_and_counts_its_plain_size() {
+    let (dir, log) = compressed();
+    let written: Vec<_> = (2..=20).map(large).collect();
+    for log in [log, open_compressed(&dir).unwrap()] {
+        assert_eq!(entries(&log), written);
+        assert!(log.full.iter().skip(1).all(|segment| segment.end() < 1000));
+        assert_eq!(log.full.len(), 9, "two entries fill a segment");
+        assert!((19 * 8192..20 * 8192).contains(&log.bytes()), "{}", log.bytes());
+    }
+    let mut log = open_compressed(&dir).unwrap();
+    log.reset(LogPosition { index: 100, term: 1 }).unwrap();
+    assert!(log.active.header().is_compressed);
+}
+
+#[test]
+fn a_crash_may_come_at_any_moment_of_a_decompression() {
+    let written: Vec<_> = (2..=20).map(large).collect();
+    for replaced in 0..=9 {
+        let (dir, log) = compressed();
+        for segment in log.full.iter().chain([&log.active]).skip(1).take(replaced) {
+            log.directory.decompress(segment).unwrap();
+        }
+        // The copy that was not renamed yet.
+        fs::copy(dir.newest(), dir.path().join("1.spare")).unwrap();
+        drop(log);
+        let log = open_compressed(&dir).unwrap();
+        assert_eq!(entries(&log), written);
+        let mut log = log.decompress().unwrap();
+        assert_eq!(entries(&log), written);
+        append(&mut log, &[large(21), large(22)]);
+        assert!(log.full.iter().chain([&log.active]).all(|it| it.end() == it.plain_end()));
+        assert!(
+            dir.files("log").iter().all(|it| fs::read(it).unwrap().starts_with(b"metalog\x01"))
+        );
+    }
+}
+
+#[test]
+fn a_compressed_record_is_torn_at_the_end_of_the_log_and_damaged_before_it() {
+    for decompresses in [false, true] {
+        let (dir, log) = compressed();
+        let log = if decompresses { log.decompress().unwrap() } else { log };
+        let [damaged, torn] = [19, 20].map(|index| log.contents.index.find(index).unwrap().0);
+        assert_eq!(damaged, torn, "both are in the newest segment");
+        let (path, end) = (dir.newest(), log.active.end() as usize);
+        drop(log);
+        let whole = fs::read(&path).unwrap();
+        let flipped = |offset: usize| {
+            let mut bytes = whole.clone();
+            bytes[offset] ^= 1;
+            fs::write(&path, bytes).unwrap();
+            open_compressed(&dir)
+        };
+        assert_names(&flipped(damaged.offset as usize + 90).unwrap_err(), &path);
+        assert_eq!(entries(&flipped(end - 20).unwrap()), (2..=19).map(large).collect::<Vec<_>>());
+    }
+}
+
 #[test]
 fn a_missing_file_is_named() {
     let (dir, log) = TestDir::filled();

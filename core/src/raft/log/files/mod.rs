@@ -6,6 +6,10 @@
 //! the oldest first. Each byte is written once, and a sync is one system call
 //! (`docs/design/raft-log.md`; the bytes are in `docs/reference/storage-format.md`).
 //!
+//! A segment may contain compressed entries if its header says so. The size at which it is full is
+//! that without compression. So the bounds of the log also bound the work of reading it, and the
+//! space that it needs when it is decompressed.
+//!
 //! # What a crash leaves, and what the next start does
 //!
 //! Nothing else is ever written, so these are all cases:
@@ -17,6 +21,7 @@
 //! | the full segment was marked as full | a complete log | has nothing to do |
 //! | some of the old segments were removed | a log that begins later | reads in the header of the oldest segment where it begins |
 //! | the first segment of a log that is reset was created | older segments in front of it | removes them |
+//! | some segments were replaced by copies without compression | a complete log, and perhaps one more spare file | has nothing to do |
 //!
 //! # How a crash is told from damage
 //!
@@ -25,6 +30,7 @@
 //! durable, the disk has damaged it: the member stops. A missing segment is noticed because the one
 //! before it is marked as full, which happens only after the next one exists.
 
+pub mod compression;
 mod contents;
 mod directory;
 mod file_log;

@@ -6,7 +6,7 @@
 //!
 //! | header | bytes |
 //! |---|---|
-//! | `metalog` and the number of the format | 8 |
+//! | `metalog` and the number of the format: 2 if entries may be compressed, else 1 | 8 |
 //! | number of the segment · salt | 8 + 8 |
 //! | base: index and term of the entry before the first one | 8 + 8 |
 //! | hard state when the segment was created: term, vote, commit | 8 + 8 + 8 |
@@ -23,16 +23,20 @@
 //! | 1 in the last record of a full segment, else 0 | 1 |
 //! | hard state: term, vote, commit | 8 + 8 + 8 |
 //! | index of the first entry, 0 when there is none | 8 |
-//! | for each entry: term, kind (raft's `EntryType`), length, data | 8 + 1 + 8 + … |
+//! | for each entry: term, kind (raft's `EntryType`, plus 128 if the data is compressed), length, data | 8 + 1 + 8 + … |
 
 use std::borrow::Cow;
 
 use bytes::{Buf, BufMut, Bytes};
 
+use super::compression::{self, Compressor};
 use crate::raft::log::interface::{HardState, LogEntry};
 use crate::raft::log::terms::LogPosition;
 
 const MAGIC: u64 = u64::from_be_bytes(*b"metalog\x01");
+const MAGIC_COMPRESSED: u64 = u64::from_be_bytes(*b"metalog\x02");
+/// Added to the kind of an entry whose data is compressed.
+const COMPRESSED: u8 = 0x80;
 /// Records begin at multiples of 8, so that a search for them can skip the other offsets.
 pub const ALIGNMENT: u64 = 8;
 /// The smallest piece that the kernel writes to a disk.
@@ -62,6 +66,8 @@ pub struct Header {
     pub hard_state: HardState,
     /// Segments before this one do not belong to the log any more.
     pub resets: bool,
+    /// Entries may be compressed.
+    pub is_compressed: bool,
 }
 
 impl Header {
@@ -69,7 +75,8 @@ impl Header {
 
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(Self::BYTES);
-        for number in [MAGIC, self.number, self.salt, self.base.index, self.base.term] {
+        let magic = if self.is_compressed { MAGIC_COMPRESSED } else { MAGIC };
+        for number in [magic, self.number, self.salt, self.base.index, self.base.term] {
             bytes.put_u64(number);
         }
         put_hard_state(self.hard_state, &mut bytes);
@@ -82,8 +89,10 @@ impl Header {
     pub fn decode(bytes: &[u8; Self::BYTES]) -> Option<Self> {
         let (content, checksum) = bytes.split_last_chunk::<4>()?;
         let mut rest = content;
-        let is_ours = rest.try_get_u64().ok()? == MAGIC;
+        let magic = rest.try_get_u64().ok()?;
+        let is_ours = magic == MAGIC || magic == MAGIC_COMPRESSED;
         let header = Self {
+            is_compressed: magic == MAGIC_COMPRESSED,
             number: rest.try_get_u64().ok()?,
             salt: rest.try_get_u64().ok()?,
             base: LogPosition { index: rest.try_get_u64().ok()?, term: rest.try_get_u64().ok()? },
@@ -141,7 +150,8 @@ impl Head {
         (offset + Self::BYTES as u64 + self.length).next_multiple_of(ALIGNMENT)
     }
 
-    fn put(&self, out: &mut Vec<u8>) {
+    /// Overwrites the first bytes of `out`.
+    fn put(&self, mut out: &mut [u8]) {
         out.put_u32(self.checksum);
         out.put_u32(self.link.previous);
         for number in [self.link.salt, self.link.durable_end, self.length] {
@@ -161,22 +171,30 @@ pub struct Record<'a> {
 }
 
 impl Record<'_> {
+    /// The length of the content without compression.
+    pub fn plain_length(&self) -> usize {
+        let entries = self.entries.iter().map(|entry| ENTRY_BYTES + entry.data.len());
+        CONTENT_BYTES + entries.sum::<usize>()
+    }
+
     /// The bytes of the record with its padding.
-    pub fn encode(&self, link: Link) -> (Head, Vec<u8>) {
-        let data = self.entries.iter().map(|entry| ENTRY_BYTES + entry.data.len());
-        let length = CONTENT_BYTES + data.sum::<usize>();
-        let mut head = Head { checksum: 0, link, length: length as u64 };
-        let mut bytes = Vec::with_capacity(Head::BYTES + length + ALIGNMENT as usize);
-        head.put(&mut bytes);
+    pub fn encode(&self, link: Link, mut compressor: Option<&mut Compressor>) -> (Head, Vec<u8>) {
+        let mut bytes = Vec::with_capacity(Head::BYTES + self.plain_length() + ALIGNMENT as usize);
+        bytes.put_bytes(0, Head::BYTES);
         bytes.put_u8(self.is_last.into());
         put_hard_state(self.hard_state, &mut bytes);
         bytes.put_u64(self.entries.first().map_or(0, |entry| entry.index));
+        let mut left = compression::RECORD_BYTES_MAX;
         for entry in self.entries.iter() {
+            let compressed = compressor.as_mut().and_then(|it| it.compress(&entry.data, &mut left));
+            let data = compressed.unwrap_or(&entry.data);
             bytes.put_u64(entry.term);
-            bytes.put_u8(entry.kind);
-            bytes.put_u64(entry.data.len() as u64);
-            bytes.put_slice(&entry.data);
+            bytes.put_u8(if compressed.is_some() { entry.kind | COMPRESSED } else { entry.kind });
+            bytes.put_u64(data.len() as u64);
+            bytes.put_slice(data);
         }
+        let mut head = Head { checksum: 0, link, length: (bytes.len() - Head::BYTES) as u64 };
+        head.put(&mut bytes);
         if let Some((checksum, rest)) = bytes.split_first_chunk_mut() {
             head.checksum = crc32c::crc32c(rest);
             *checksum = head.checksum.to_be_bytes();
@@ -197,21 +215,24 @@ impl Record<'_> {
         let is_last = flag(rest.try_get_u8().ok()?.into())?;
         let hard_state = take_hard_state(&mut rest)?;
         let first = rest.try_get_u64().ok()?;
-        let mut entries = Vec::new();
+        let (mut entries, mut left) = (Vec::new(), compression::RECORD_BYTES_MAX);
         while rest.has_remaining() {
             let index = first.checked_add(entries.len() as u64)?;
-            entries.push(take_entry(index, &mut rest)?);
+            entries.push(take_entry(index, &mut rest, &mut left)?);
         }
         let is_usual = entries.is_empty() == (first == 0);
         is_usual.then_some(Record { is_last, hard_state, entries: entries.into() })
     }
 }
 
-fn take_entry(index: u64, rest: &mut Bytes) -> Option<LogEntry> {
+/// `left` is how many bytes the record may still decompress.
+fn take_entry(index: u64, rest: &mut Bytes, left: &mut usize) -> Option<LogEntry> {
     let term = rest.try_get_u64().ok()?;
-    let kind = rest.try_get_u8().ok().filter(|kind| *kind <= KIND_MAX)?;
+    let marked = rest.try_get_u8().ok()?;
+    let kind = Some(marked & !COMPRESSED).filter(|kind| *kind <= KIND_MAX)?;
     let length = usize::try_from(rest.try_get_u64().ok()?).ok()?;
     let data = (length <= rest.len()).then(|| rest.split_to(length))?;
+    let data = if marked == kind { data } else { compression::decompress(&data, left)? };
     Some(LogEntry { index, term, kind, data })
 }
 
@@ -243,7 +264,7 @@ mod tests {
 
     fn header() -> Header {
         let base = LogPosition { index: 3, term: 4 };
-        Header { number: 1, salt: 2, base, hard_state: STATE, resets: true }
+        Header { number: 1, salt: 2, base, hard_state: STATE, resets: true, is_compressed: true }
     }
 
     fn record(entries: Vec<LogEntry>) -> Record<'static> {
@@ -288,11 +309,23 @@ mod tests {
     }
 
     #[test]
+    fn a_compressed_entry_has_the_bytes_of_the_manual() {
+        let mut stored = vec![0, 0, 0, 0, 0, 0, 0, 7, 0x80, 0, 0, 0, 0, 0, 0, 0, 22, 0, 0, 8, 0];
+        stored.extend([0x1f, b'x', 1, 0, 255, 255, 255, 255, 255, 255, 255, 0xee, 0x50]);
+        stored.extend(b"xxxxx");
+        let found = take_entry(5, &mut stored.into(), &mut 2048);
+        assert_eq!(found, Some(LogEntry { data: vec![b'x'; 2048].into(), ..entry(5, "") }));
+    }
+
+    #[test]
     fn a_record_comes_back_and_each_changed_byte_is_noticed() {
         let link = Link { previous: 1, salt: 2, durable_end: 3 };
         let last = Record { is_last: true, ..record(vec![]) };
-        for record in [last, record(vec![]), record(vec![entry(5, "five"), entry(6, "")])] {
-            let (head, mut bytes) = record.encode(link);
+        let large = LogEntry { kind: 2, data: "six".repeat(1000).into(), ..entry(6, "") };
+        let entries = vec![entry(5, "five"), large, entry(7, "")];
+        for record in [last, record(vec![]), record(entries)] {
+            let (head, mut bytes) = record.encode(link, Some(&mut Compressor::default()));
+            assert!(bytes.len() < 200);
             assert_eq!(bytes.len() % 8, 0);
             assert_eq!(Head::decode(bytes.first_chunk().unwrap()), Some(head));
             assert_eq!(decode(&bytes), Some(record));

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::compression::Compressor;
 use super::record::{Head, Header, Link, PAGE_BYTES, Record, record_start};
 use super::record_reader::{FoundRecord, RecordReader, Remains, fill, find_remains};
 use super::syncer::Synced;
@@ -34,6 +35,8 @@ pub(super) struct Segment {
     header: Header,
     /// The offset after the last record.
     end: u64,
+    /// Bytes that compression has saved.
+    saved: u64,
     /// Whether the next record begins on a new page.
     is_page_ended: bool,
     /// The checksum of the last record, or of the header. The next record repeats it.
@@ -78,6 +81,7 @@ impl Segment {
             file: Arc::new(file),
             header,
             end: Header::BYTES as u64,
+            saved: 0,
             is_page_ended: false,
             last_checksum: header.checksum(),
             durable_end: Header::BYTES as u64,
@@ -109,6 +113,11 @@ impl Segment {
 
     pub(super) fn end(&self) -> u64 {
         self.end
+    }
+
+    /// About where the last record would end without compression.
+    pub(super) fn plain_end(&self) -> u64 {
+        self.end + self.saved
     }
 
     /// The size of the file.
@@ -220,14 +229,31 @@ impl Segment {
         self.is_page_ended = true;
     }
 
+    /// Appends all records of `source`, and syncs them. The file must not be part of the log
+    /// before this returns: each record says that those before it are durable.
+    pub(super) fn copy_records(&mut self, source: &Self) -> Result<(), Fault> {
+        let mut reader = source.reader(Header::BYTES as u64)?;
+        while reader.offset() < source.end {
+            let found = source.read_next(&mut reader)?;
+            let torn = || source.damaged(reader.offset(), "a record is damaged");
+            self.append(&found.ok_or_else(torn)?.record, &mut Compressor::default())?;
+            self.durable_end = self.end;
+        }
+        self.file.sync_data().map_err(|error| io_fault(&self.path, "sync", &error))
+    }
+
     /// Writes a record after the last one, and returns its offset.
-    pub(super) fn append(&mut self, record: &Record<'_>) -> Result<u64, Fault> {
+    pub(super) fn append(
+        &mut self,
+        record: &Record<'_>,
+        compressor: &mut Compressor,
+    ) -> Result<u64, Fault> {
         let link = Link {
             previous: self.last_checksum,
             salt: self.header.salt,
             durable_end: self.durable_end,
         };
-        let (head, bytes) = record.encode(link);
+        let (head, bytes) = record.encode(link, self.header.is_compressed.then_some(compressor));
         let offset = match std::mem::take(&mut self.is_page_ended) {
             true => self.end.next_multiple_of(PAGE_BYTES),
             false => record_start(self.end, bytes.len() as u64),
@@ -239,17 +265,24 @@ impl Segment {
         Ok(offset)
     }
 
-    /// Makes the file longer by `bytes` zeros when the records have reached its end. Without space
-    /// on the disk it stays as it is.
-    pub(super) fn preallocate(&mut self, bytes: usize) {
-        if self.allocated <= self.end && self.file.write_all_at(&vec![0; bytes], self.end).is_ok() {
-            self.allocated = self.end + bytes as u64;
+    /// Makes the file longer by up to `bytes_max` zeros when the records have reached its end, but
+    /// not longer than it will probably be at the plain size `full_at`. Without space on the disk
+    /// it stays as it is.
+    pub(super) fn preallocate(&mut self, bytes_max: u64, full_at: u64) {
+        if self.allocated > self.end {
+            return;
+        }
+        let expected = full_at.saturating_sub(self.plain_end()) * self.end / self.plain_end();
+        let bytes = expected.min(bytes_max);
+        if self.file.write_all_at(&vec![0; bytes as usize], self.end).is_ok() {
+            self.allocated = self.end + bytes;
         }
     }
 
     /// Counts a record that was read or written.
     fn advance(&mut self, offset: u64, head: &Head, record: &Record<'_>) {
         self.end = head.end(offset);
+        self.saved += (record.plain_length() as u64).saturating_sub(head.length);
         self.last_checksum = head.checksum;
         let first = record.entries.first().map_or(u64::MAX, |entry| entry.index);
         self.lowest_entry = self.lowest_entry.min(first);

@@ -10,7 +10,7 @@
 
 use std::collections::VecDeque;
 
-/// Bytes of a segment between two points.
+/// Bytes between two points, in the file or after decompression.
 const SPACING_BYTES: u64 = 64 << 10;
 
 /// Where a record is.
@@ -30,20 +30,25 @@ pub(super) struct SparseIndex {
     points: VecDeque<IndexPoint>,
     /// The index that follows the newest entry.
     next: u64,
+    /// Bytes of the records since the newest point, without compression.
+    plain_bytes: u64,
 }
 
 impl SparseIndex {
-    /// Adds a record of `count` entries.
-    pub(super) fn add(&mut self, point: IndexPoint, count: usize) {
+    /// Adds a record of `count` entries, which has `plain_bytes` without compression.
+    pub(super) fn add(&mut self, point: IndexPoint, count: usize, plain_bytes: u64) {
         while self.points.back().is_some_and(|last| last.entry >= point.entry) {
             self.points.pop_back();
         }
         let is_near = |last: &IndexPoint| {
             last.segment == point.segment && point.offset < last.offset + SPACING_BYTES
         };
-        if point.entry != self.next || !self.points.back().is_some_and(is_near) {
+        let is_near = self.points.back().is_some_and(is_near) && self.plain_bytes < SPACING_BYTES;
+        if point.entry != self.next || !is_near {
             self.points.push_back(point);
+            self.plain_bytes = 0;
         }
+        self.plain_bytes += plain_bytes;
         self.next = point.entry + count as u64;
     }
 
@@ -71,7 +76,7 @@ mod tests {
     fn index(records: &[(u64, usize, u64, u64)]) -> SparseIndex {
         let mut index = SparseIndex::default();
         for &(entry, count, segment, offset) in records {
-            index.add(IndexPoint { entry, segment, offset }, count);
+            index.add(IndexPoint { entry, segment, offset }, count, 100);
         }
         index
     }
@@ -87,6 +92,15 @@ mod tests {
         let found = [4, 5, 7, 8, 9, 11, 12].map(|entry| find(&index, entry));
         let [first, second, third] = [(1, 72, 8), (1, far, 9), (2, 72, 12)].map(Some);
         assert_eq!(found, [None, first, first, second, third, third, None]);
+    }
+
+    #[test]
+    fn records_that_are_only_near_because_of_compression_share_no_point() {
+        let mut index = SparseIndex::default();
+        for entry in 5..9 {
+            index.add(IndexPoint { entry, segment: 1, offset: 100 * entry }, 1, SPACING_BYTES / 2);
+        }
+        assert_eq!([6, 7].map(|entry| find(&index, entry)), [Some((1, 500, 7)), Some((1, 700, 9))]);
     }
 
     #[test]

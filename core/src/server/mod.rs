@@ -11,7 +11,7 @@
 //! | `log-sync` | `raft/log/files/syncer.rs` | syncs the log; four threads, of which a fast disk uses one |
 //! | `log-retire` | `raft/log/files/retirer.rs` | removes old files of the log |
 //! | `admin` | `admin.rs` | serves the admin socket, also while the store is being opened |
-//! | `peers` | `peers.rs` | serves the port for other members, and keeps a connection to each |
+//! | `peers` | `peers.rs` | serves the port for other members, and keeps a connection to each; up to four share that work on a large machine |
 //! | `tls-client`, `tls-peer` | `net/tls.rs`, `net/handshake.rs` | accept the connections of a port with TLS, and make its handshakes |
 //! | `reload-client`, `reload-peer` | `net/tls.rs` | read the TLS files of a port again, and end the connections that they refuse |
 //! | `bcrypt` | `api/auth/hashers.rs` | hashes passwords at a low priority; one thread for each two processors, at most 4 |

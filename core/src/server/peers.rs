@@ -1,4 +1,5 @@
 //! The thread `peers`: serves the port for other members, and keeps a connection to each of them.
+//! On a large machine, several threads of that name share the connections.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,8 +17,9 @@ use tonic::transport::Server;
 
 use super::cluster::{block_check, hash_check, resync};
 use super::net::handshake::Handshakes;
+use super::net::serving;
 use super::net::sockets::{self, Bound, Listener};
-use super::threads::spawn_serving;
+use super::threads::spawn_sharing;
 use crate::api::peer::{LimitedService, PeerService, keep_link};
 use crate::api::transport::{CallerStream, PendingConnections, WINDOW};
 use crate::api::{Context, Worker};
@@ -31,6 +33,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const STORE_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause after the port could not be bound.
 const RETRY: Duration = Duration::from_secs(1);
+/// There is one thread for this many serving threads, so two from eight processors on.
+const SERVING_THREADS_EACH: usize = 2;
+/// A connection uses one thread at a time, and the leader of five members sends on four.
+const THREADS_MAX: usize = 4;
 /// Threads for work that blocks, such as a hash of all keys.
 const POOL: usize = 4;
 /// Accepted connections that may wait.
@@ -63,7 +69,8 @@ pub(super) fn start(settings: &Settings, sockets: Vec<Bound>) -> Result<PeerThre
     let service = PeerService::default();
     let (worker, connected) = oneshot::channel::<Arc<Worker>>();
     let (served, settings) = (service.clone(), settings.clone());
-    spawn_serving("peers".to_owned(), POOL, move |runtime| {
+    let threads = serving::threads(settings.listen.serving_threads) / SERVING_THREADS_EACH;
+    spawn_sharing("peers".to_owned(), threads.min(THREADS_MAX), POOL, move |runtime| {
         runtime.block_on(async {
             let is_serving = !sockets.is_empty();
             if is_serving {

@@ -24,8 +24,23 @@ pub(super) fn spawn_serving(
     pool_threads: usize,
     work: impl FnOnce(Runtime) + Send + 'static,
 ) -> Result<(), Fault> {
+    spawn_sharing(name, 1, pool_threads, work)
+}
+
+/// As [`spawn_serving`]. If `threads` is more than 1, that many further threads share the tasks.
+pub(super) fn spawn_sharing(
+    name: String,
+    threads: usize,
+    pool_threads: usize,
+    work: impl FnOnce(Runtime) + Send + 'static,
+) -> Result<(), Fault> {
     let (sender, made) = sync_channel(1);
-    spawn(name, move || match runtime(pool_threads) {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    if threads > 1 {
+        builder = tokio::runtime::Builder::new_multi_thread();
+        builder.worker_threads(threads).thread_name(&name);
+    }
+    spawn(name, move || match build(builder, pool_threads) {
         Ok(runtime) => {
             drop(sender.send(Ok(())));
             work(runtime);
@@ -36,10 +51,11 @@ pub(super) fn spawn_serving(
 }
 
 pub(super) fn runtime(pool_threads: usize) -> Result<Runtime, Fault> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .max_blocking_threads(pool_threads)
-        .build();
+    build(tokio::runtime::Builder::new_current_thread(), pool_threads)
+}
+
+fn build(mut builder: tokio::runtime::Builder, pool_threads: usize) -> Result<Runtime, Fault> {
+    let runtime = builder.enable_all().max_blocking_threads(pool_threads).build();
     runtime.map_err(|error| {
         Fault::system(format!(
             "a thread cannot wait for the network: {error}; allow core more open files"

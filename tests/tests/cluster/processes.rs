@@ -17,6 +17,29 @@ use crate::harness::operator::replace;
 use crate::harness::preload::Preload;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_members_serve_their_peers_on_several_threads() {
+    let mut members = Members::start(3, &[("METASTORE_SERVING_THREADS", "8")]).await;
+    let pid = members.cores[0].process().pid();
+    let names = fs::read_dir(format!("/proc/{pid}/task")).unwrap();
+    let names = names.filter_map(|task| fs::read_to_string(task.ok()?.path().join("comm")).ok());
+    assert!(names.filter(|name| name == "peers\n").count() >= 4);
+    for round in 0..3 {
+        let leader = members.leader().await;
+        members.cores[leader].kill();
+        members.cores[leader].restart().await;
+        let writers = (0..30).map(|number| {
+            let request = put(numbered("key", 30 * round + number), vec![7; 100_000]);
+            let client = members.client(number % 3);
+            let put = async move || client.put(request.clone()).await.ok();
+            eventually("a write succeeds", LIMIT, put)
+        });
+        futures_util::future::join_all(writers).await;
+    }
+    members.assert_same_history().await;
+    members.assert_have("key", 90).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_process_on_a_copy_of_a_directory_ends_and_stays_out() {
     let mut members = Members::start(3, &[]).await;
     let dir = tempfile::tempdir().unwrap();

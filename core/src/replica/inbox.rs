@@ -12,13 +12,17 @@ use super::outputs::Unavailable;
 use super::read::log_reads::LogRead;
 use crate::raft::Proposal;
 
-/// Inputs that may wait. When there are more, a proposal is refused. (etcd: 5,000 entries committed
-/// and not applied.) Reads and the member's own proposals count too, so a write may be refused
-/// although it has a permit (`api/limits/permits.rs`).
+/// Inputs that may wait, unless the queue is scaled. When there are more, a proposal is refused.
+/// (etcd: 5,000 entries committed and not applied.) Reads and the member's own proposals count too,
+/// so a write may be refused although it has a permit (`api/limits/permits.rs`).
 pub const INPUTS_MAX: usize = 5_000;
 /// Bytes of proposals that may wait (`Command::entry_bytes`). While they are logged and applied,
 /// they are in memory three times.
 pub const BYTES_MAX: u64 = 32 << 20;
+/// Both bounds are multiplied by the memory of the process, in units of this size.
+const MEMORY_PER_SCALE: u64 = 512 << 20;
+/// With members 48 ms apart, this lets one client write as fast as entries can be applied.
+const SCALE_MAX: u64 = 8;
 
 /// When more than 32 MiB of packets wait, the connections of other members pause.
 const PACKET_BYTES_MAX: u64 = 32 << 20;
@@ -63,8 +67,9 @@ pub enum Input {
 }
 
 /// The queue of inputs. Many threads add to it, and only the consensus thread takes from it.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Inbox {
+    scale: usize,
     queue: Mutex<Queue>,
     arrived: Condvar,
 }
@@ -83,7 +88,24 @@ struct Queue {
     is_woken: bool,
 }
 
+impl Default for Inbox {
+    fn default() -> Self {
+        Self::for_memory(0)
+    }
+}
+
 impl Inbox {
+    /// The queue of a process that may use this much memory.
+    pub fn for_memory(bytes: u64) -> Self {
+        let scale = (bytes / MEMORY_PER_SCALE).clamp(1, SCALE_MAX) as usize;
+        Self { scale, queue: Mutex::default(), arrived: Condvar::new() }
+    }
+
+    /// The multiple of [`INPUTS_MAX`] and [`BYTES_MAX`] that may wait.
+    pub fn scale(&self) -> usize {
+        self.scale
+    }
+
     /// Puts an input in. It is refused when the member is stopping; a proposal also when too much
     /// waits.
     pub fn put(&self, input: Input) -> Result<(), Unavailable> {
@@ -105,8 +127,9 @@ impl Inbox {
             Input::Propose(proposal, _) => {
                 let bytes = proposal.command.entry_bytes();
                 // A proposal that is larger than the whole queue may wait alone.
-                let is_too_large = queue.bytes > 0 && queue.bytes + bytes > BYTES_MAX;
-                if is_too_large || queue.inputs.len() >= INPUTS_MAX {
+                let bytes_max = BYTES_MAX * self.scale as u64;
+                let is_too_large = queue.bytes > 0 && queue.bytes + bytes > bytes_max;
+                if is_too_large || queue.inputs.len() >= INPUTS_MAX * self.scale {
                     return Err(Unavailable::Overloaded);
                 }
                 queue.bytes += bytes;

@@ -52,9 +52,14 @@ impl Limits {
         Ok(Self { open_files: raise_open_files(), ..of_own_cgroup() })
     }
 
+    /// The memory by which core sizes itself.
+    fn memory(&self, machine_bytes: u64) -> u64 {
+        self.memory_bytes.unwrap_or(machine_bytes / MACHINE_SHARE).min(machine_bytes)
+    }
+
     /// What the store may use within these limits, on a machine of this size.
     fn budget(&self, settings: &Settings, machine_bytes: u64, processors: u64) -> Budget {
-        let memory = self.memory_bytes.unwrap_or(machine_bytes / MACHINE_SHARE).min(machine_bytes);
+        let memory = self.memory(machine_bytes);
         let Some(cache) = settings.store.block_cache_bytes else {
             return Budget::of_process(memory, processors);
         };
@@ -112,6 +117,12 @@ impl Limits {
         let remedy = "allow the container one processor or more, or set no limit";
         Some(Finding::of_name("cgroup CPU quota", reason, remedy))
     }
+}
+
+/// The memory by which the proposal queue is sized: all but a cache of a fixed size.
+pub(super) fn queue_memory(settings: &Settings) -> u64 {
+    let cache = settings.store.block_cache_bytes.unwrap_or(0);
+    of_own_cgroup().memory(machine_bytes()).saturating_sub(cache)
 }
 
 /// What the store may use in this process.

@@ -12,6 +12,7 @@ mod costs;
 mod crowd;
 mod distance;
 mod fairness;
+mod overload;
 mod rates;
 mod records;
 mod settings;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::clients::Client;
+use super::lanes::Lane;
 use super::limiter::{self, Rate};
 
 /// A call comes too often, or there is no memory to let it wait.
@@ -69,28 +70,28 @@ impl Drop for Reservation {
 #[derive(Debug)]
 pub(super) struct Waiting {
     client: Arc<Client>,
-    /// The call waits for a permit, and not for a rate limit.
-    is_for_permit: bool,
+    /// Where the call waits for a permit. `None`: it waits for a rate limit.
+    lane: Option<Lane>,
 }
 
 impl Waiting {
     fn for_rate_limit(client: &Arc<Client>) -> Self {
         client.waiting.fetch_add(1, Ordering::Relaxed);
-        Self { client: Arc::clone(client), is_for_permit: false }
+        Self { client: Arc::clone(client), lane: None }
     }
 
-    pub(super) fn for_permit(client: &Arc<Client>) -> Self {
+    pub(super) fn for_permit(client: &Arc<Client>, lane: Lane) -> Self {
         client.waiting.fetch_add(1, Ordering::Relaxed);
-        client.waiting_for_permit.fetch_add(1, Ordering::Relaxed);
-        Self { client: Arc::clone(client), is_for_permit: true }
+        client.waiting_for_permit.of(lane).fetch_add(1, Ordering::Relaxed);
+        Self { client: Arc::clone(client), lane: Some(lane) }
     }
 }
 
 impl Drop for Waiting {
     fn drop(&mut self) {
         self.client.waiting.fetch_sub(1, Ordering::Relaxed);
-        if self.is_for_permit {
-            self.client.waiting_for_permit.fetch_sub(1, Ordering::Relaxed);
+        if let Some(lane) = self.lane {
+            self.client.waiting_for_permit.of(lane).fetch_sub(1, Ordering::Relaxed);
         }
     }
 }

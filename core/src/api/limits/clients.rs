@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use metastore_proto::config::Exempt;
 use parking_lot::Mutex;
 
+use super::lanes::ByLane;
 use super::names::{Address, ClientName};
 
 /// Slots in each per-client rate limit. 8,191 clients get their own slot, and all further clients
@@ -27,6 +28,8 @@ pub enum Held {
     Responses,
     /// Requests that wait for admission.
     Requests,
+    /// Small writes that wait for a permit.
+    Small,
     /// Urgent requests that wait for a permit.
     Urgent,
     /// Calls that wait for a lock, or observe an election.
@@ -50,8 +53,8 @@ pub struct Client {
     /// The permits that this client holds, and how many of its calls wait for one
     /// ([`super::Permits`]).
     pub permits: AtomicUsize,
-    pub waiting_for_permit: AtomicUsize,
-    held: [AtomicUsize; 5],
+    pub(super) waiting_for_permit: ByLane<AtomicUsize>,
+    held: [AtomicUsize; 6],
     /// Held by the one response of this client that may ask for memory. Other responses queue for
     /// it.
     pub(super) memory_queue: tokio::sync::Mutex<()>,
@@ -97,7 +100,7 @@ impl Client {
             waiting: AtomicUsize::new(0),
             refused: AtomicU64::new(0),
             permits: AtomicUsize::new(0),
-            waiting_for_permit: AtomicUsize::new(0),
+            waiting_for_permit: ByLane::default(),
             held: Default::default(),
             memory_queue: tokio::sync::Mutex::default(),
             connections: Mutex::default(),
@@ -107,10 +110,11 @@ impl Client {
 
     /// The bytes that this client holds of a budget.
     pub fn held(&self, of: Held) -> &AtomicUsize {
-        let [responses, requests, urgent, waiters, streams] = &self.held;
+        let [responses, requests, small, urgent, waiters, streams] = &self.held;
         match of {
             Held::Responses => responses,
             Held::Requests => requests,
+            Held::Small => small,
             Held::Urgent => urgent,
             Held::Waiters => waiters,
             Held::Streams => streams,

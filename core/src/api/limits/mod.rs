@@ -6,7 +6,9 @@
 mod admission;
 mod budget;
 mod busiest;
+mod capacity;
 mod clients;
+mod lanes;
 mod limiter;
 mod names;
 mod permits;
@@ -18,6 +20,7 @@ pub use admission::{Admission, Reservation, TooMany};
 pub use budget::{Budget, Share};
 pub use busiest::{Busiest, ClientUse};
 pub use clients::{Client, Clients, Connection, Held};
+pub use lanes::Lane;
 pub use names::{Address, ClientName};
 pub use permits::{Permit, Permits};
 pub use rates::{AdmissionRequest, Rates};

@@ -1,9 +1,14 @@
-//! Permits for the slots of the proposal queue, shared fairly among clients.
+//! Permits for the slots of the proposal queue, shared fairly among clients, and between small and
+//! large writes.
 //!
-//! A client gets another permit only while it holds fewer permits than are free, and at most 1,000
-//! of the 5,000. So a client that comes later gets a permit at once, and its write is not behind
+//! A client gets another permit only while it holds fewer permits than are free, and at most a
+//! fifth of all. So a client that comes later gets a permit at once, and its write is not behind
 //! thousands of others. Calls that get no permit join their client's wait list. Free permits go to
 //! the clients round-robin.
+//!
+//! Small and large writes wait in separate lanes. The small ones are served first, and the large
+//! ones only within a window that keeps the small ones fast (`capacity.rs`). Each lane gets a few
+//! permits in any case, so neither starves.
 //!
 //! Revocations of leases, compactions and alarms are urgent. They obey their client's limit of
 //! permits too, but they go to the front of its wait list, and are not refused because that is
@@ -11,7 +16,8 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -19,38 +25,58 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::admission::{TooMany, Waiting};
+use super::capacity::{LANE_MIN, Window, scale};
 use super::clients::Client;
+use super::lanes::{ByLane, Lane};
 use crate::replica::inbox::{BYTES_MAX, INPUTS_MAX};
 
-/// One for each command that fits into the proposal queue.
+/// One for each command that fits into the proposal queue of a small member.
 const PERMITS: usize = INPUTS_MAX;
-/// The most permits of one client. More writes in one group commit would not raise the throughput.
+/// The most permits of one client, if the other members are near. More writes in one group commit
+/// would not raise the throughput.
 const CLIENT_MAX: usize = PERMITS / 5;
 /// A large command takes one more permit for each part of this size. So all commands together never
 /// exceed the bytes of the queue.
 const PERMIT_BYTES: usize = BYTES_MAX as usize / PERMITS;
-/// The most wait lists that are checked when a permit becomes free.
+/// The most wait lists of a lane that are checked when a permit becomes free.
 const LISTS_CHECKED_MAX: usize = 8;
+/// How often the window of large writes is adapted.
+const INTERVAL_US: i64 = 100_000;
 
 /// The permits that are taken, and the calls that wait for one.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Permits {
-    taken: AtomicUsize,
-    /// Calls in all wait lists.
-    waiting: AtomicUsize,
+    /// Multiplies [`PERMITS`] and [`CLIENT_MAX`].
+    scale: AtomicUsize,
+    lanes: ByLane<Counts>,
     /// Freed permits are reserved for the first waiting call. Otherwise small commands, which need
     /// a single permit each, would starve a large command.
     is_kept: AtomicBool,
+    lists: Mutex<ByLane<VecDeque<WaitList>>>,
+    /// No further large write gets permits while large writes hold this many.
+    large_max: AtomicUsize,
+    window: Mutex<Window>,
+    /// The small writes of this interval, and the sum of their latencies.
+    small_writes: AtomicU64,
+    small_us: AtomicU64,
+    interval_ends_us: AtomicI64,
+}
+
+/// The numbers of one lane.
+#[derive(Debug, Default)]
+struct Counts {
+    taken: AtomicUsize,
+    /// Calls in all wait lists.
+    waiting: AtomicUsize,
     /// Calls that got a permit in this second.
     served: AtomicUsize,
     /// A call got its permit without waiting in this second, so the store could have served more.
     had_space: AtomicBool,
     /// The calls that the store serves in a second; 0: not known.
     throughput: AtomicUsize,
-    lists: Mutex<VecDeque<WaitList>>,
 }
 
-/// The calls of one client that wait for a permit.
+/// The calls of one client that wait in a lane.
 #[derive(Debug)]
 struct WaitList {
     client: Arc<Client>,
@@ -59,8 +85,9 @@ struct WaitList {
     others: Calls,
 }
 
-/// Calls in their order, with the number of permits that each needs.
-type Calls = VecDeque<(usize, oneshot::Sender<Permit>)>;
+/// A call, with the number of permits that it needs.
+type WaitingCall = (usize, oneshot::Sender<Permit>);
+type Calls = VecDeque<WaitingCall>;
 
 impl WaitList {
     fn new(client: &Arc<Client>) -> Self {
@@ -78,9 +105,9 @@ impl WaitList {
 
     /// Removes abandoned calls from the front of the list, or from the whole list if more than half
     /// of its calls are abandoned. Returns the number removed.
-    fn skip_gone(&mut self) -> usize {
+    fn skip_gone(&mut self, lane: Lane) -> usize {
         let before = self.len();
-        let are_most = before > 2 * self.client.waiting_for_permit.load(Ordering::Relaxed);
+        let are_most = before > 2 * self.client.waiting_for_permit.of(lane).load(Relaxed);
         for calls in [&mut self.urgent, &mut self.others] {
             if are_most {
                 calls.retain(|(_, call)| !call.is_closed());
@@ -98,25 +125,43 @@ impl WaitList {
 pub struct Permit {
     permits: Arc<Permits>,
     client: Arc<Client>,
+    pub lane: Lane,
     count: usize,
+}
+
+impl Default for Permits {
+    fn default() -> Self {
+        Self {
+            scale: AtomicUsize::new(1),
+            lanes: ByLane::default(),
+            is_kept: AtomicBool::new(false),
+            lists: Mutex::default(),
+            large_max: AtomicUsize::new(usize::MAX),
+            window: Mutex::default(),
+            small_writes: AtomicU64::new(0),
+            small_us: AtomicU64::new(0),
+            interval_ends_us: AtomicI64::new(0),
+        }
+    }
 }
 
 impl Permits {
     /// Takes a permit for a command that has this number of bytes, if the client may have one now.
-    /// A call does not overtake the waiting calls of its client.
+    /// A call does not overtake the waiting calls of its client in its lane.
     pub fn take(self: &Arc<Self>, client: &Arc<Client>, bytes: usize) -> Option<Permit> {
-        let is_next = client.waiting_for_permit.load(Ordering::Relaxed) == 0;
+        let is_next = client.waiting_for_permit.of(Lane::of(bytes)).load(Relaxed) == 0;
         is_next.then(|| self.take_urgent(client, bytes)).flatten()
     }
 
     /// Like [`Self::take`], but an urgent call may overtake the waiting calls of its client.
     pub fn take_urgent(self: &Arc<Self>, client: &Arc<Client>, bytes: usize) -> Option<Permit> {
-        if self.is_kept.load(Ordering::Relaxed) {
+        let lane = Lane::of(bytes);
+        if self.is_kept.load(Relaxed) || !self.is_open(lane) {
             return None;
         }
-        let permit = self.try_take(client, count(bytes))?;
-        if self.waiting.load(Ordering::Relaxed) == 0 {
-            self.had_space.store(true, Ordering::Relaxed);
+        let (permit, counts) = (self.try_take(client, lane, count(bytes))?, self.lanes.of(lane));
+        if counts.waiting.load(Relaxed) == 0 {
+            counts.had_space.store(true, Relaxed);
         }
         Some(permit)
     }
@@ -128,13 +173,13 @@ impl Permits {
         bytes: usize,
         max_wait: Duration,
     ) -> Result<Permit, TooMany> {
-        let expected = self.expected(client);
+        let expected = self.expected(client, Lane::of(bytes));
         if expected > max_wait {
-            client.refused.fetch_add(1, Ordering::Relaxed);
+            client.refused.fetch_add(1, Relaxed);
             return Err(TooMany { again_after: expected - max_wait });
         }
         self.acquire(client, bytes, false, max_wait).await.ok_or_else(|| {
-            client.refused.fetch_add(1, Ordering::Relaxed);
+            client.refused.fetch_add(1, Relaxed);
             TooMany { again_after: max_wait }
         })
     }
@@ -147,103 +192,170 @@ impl Permits {
         is_urgent: bool,
         max_wait: Duration,
     ) -> Option<Permit> {
-        let (sender, permit) = oneshot::channel();
-        let _waiting = Waiting::for_permit(client);
-        self.add(client, is_urgent, (count(bytes), sender));
+        let (lane, (sender, permit)) = (Lane::of(bytes), oneshot::channel());
+        let _waiting = Waiting::for_permit(client, lane);
+        self.add(client, lane, is_urgent, (count(bytes), sender));
         // A permit may have become free before the call was queued.
         self.grant_to_waiting();
         timeout(max_wait, permit).await.ok().and_then(Result::ok)
     }
 
+    /// Notes that a write which was proposed at `proposed_us` has its outcome at `now_us`.
+    pub fn written(self: &Arc<Self>, lane: Lane, proposed_us: i64, now_us: i64) {
+        if lane == Lane::Small {
+            self.small_writes.fetch_add(1, Relaxed);
+            self.small_us.fetch_add(now_us.abs_diff(proposed_us), Relaxed);
+        }
+        let ends = &self.interval_ends_us;
+        if now_us < ends.load(Relaxed) || now_us < ends.swap(now_us + INTERVAL_US, Relaxed) {
+            return;
+        }
+        let mean_us =
+            self.small_us.swap(0, Relaxed).checked_div(self.small_writes.swap(0, Relaxed));
+        let large_max = self.window.lock().adapt(mean_us, CLIENT_MAX * self.scale.load(Relaxed));
+        self.large_max.store(large_max, Relaxed);
+        self.grant_to_waiting();
+    }
+
+    /// Sets the number of permits for other members that are up to `round_trip` away. The proposal
+    /// queue has space for `scale_max` times the usual number.
+    pub fn follow_distance(&self, round_trip: Duration, is_leader: bool, scale_max: usize) {
+        self.scale.store(scale(round_trip, is_leader, scale_max), Relaxed);
+    }
+
     /// Measures how many calls the store serves per second. After a second with spare capacity, the
     /// throughput counts as unknown. To be called each second.
     pub fn count_second(&self) {
-        let served = self.served.swap(0, Ordering::Relaxed);
-        let had_space = self.had_space.swap(false, Ordering::Relaxed);
-        self.throughput.store(if had_space { 0 } else { served }, Ordering::Relaxed);
+        for counts in Lane::ALL.map(|lane| self.lanes.of(lane)) {
+            let served = counts.served.swap(0, Relaxed);
+            let had_space = counts.had_space.swap(false, Relaxed);
+            counts.throughput.store(if had_space { 0 } else { served }, Relaxed);
+        }
+    }
+
+    /// The calls that wait in a lane.
+    fn waiting(&self, lane: Lane) -> usize {
+        self.lanes.of(lane).waiting.load(Relaxed)
     }
 
     /// How long a call will probably wait. A call that gives up after a second of waiting has only
     /// cost time, so it is better refused at once.
-    fn expected(&self, client: &Client) -> Duration {
+    fn expected(&self, client: &Client, lane: Lane) -> Duration {
         // In each round, one call of each client gets its permit. The call needs a round for
         // each waiting call of its client, and one for itself.
-        let rounds = 1 + client.waiting_for_permit.load(Ordering::Relaxed);
-        let calls_ahead = rounds * self.lists.lock().len();
-        let waiting = self.waiting.load(Ordering::Relaxed).min(calls_ahead) as f64;
-        match self.throughput.load(Ordering::Relaxed) {
+        let rounds = 1 + client.waiting_for_permit.of(lane).load(Relaxed);
+        let calls_ahead = rounds * self.lists.lock().of(lane).len();
+        let waiting = self.waiting(lane).min(calls_ahead) as f64;
+        match self.lanes.of(lane).throughput.load(Relaxed) {
             // The throughput is not known, or the disk has stalled.
             0 => Duration::ZERO,
             throughput => Duration::from_secs_f64(waiting / throughput as f64),
         }
     }
 
-    fn hold(self: &Arc<Self>, client: &Arc<Client>, count: usize) -> Permit {
-        self.taken.fetch_add(count, Ordering::Relaxed);
-        client.permits.fetch_add(count, Ordering::Relaxed);
-        Permit { permits: Arc::clone(self), client: Arc::clone(client), count }
+    fn taken(&self, lane: Lane) -> usize {
+        self.lanes.of(lane).taken.load(Relaxed)
     }
 
-    fn try_take(self: &Arc<Self>, client: &Arc<Client>, count: usize) -> Option<Permit> {
-        let permit = self.hold(client, count);
-        let (taken, held) =
-            (self.taken.load(Ordering::Relaxed), client.permits.load(Ordering::Relaxed));
+    /// The last command may exceed the window, so that a command of any size gets its turn.
+    fn is_open(&self, lane: Lane) -> bool {
+        lane == Lane::Small || self.taken(lane) < self.large_max.load(Relaxed)
+    }
+
+    fn hold(self: &Arc<Self>, client: &Arc<Client>, lane: Lane, count: usize) -> Permit {
+        self.lanes.of(lane).taken.fetch_add(count, Relaxed);
+        client.permits.fetch_add(count, Relaxed);
+        Permit { permits: Arc::clone(self), client: Arc::clone(client), lane, count }
+    }
+
+    fn try_take(
+        self: &Arc<Self>,
+        client: &Arc<Client>,
+        lane: Lane,
+        count: usize,
+    ) -> Option<Permit> {
+        let is_owed = self.taken(lane) < LANE_MIN;
+        let permit = self.hold(client, lane, count);
+        let taken = self.taken(Lane::Small) + self.taken(Lane::Large);
+        let (held, scale) = (client.permits.load(Relaxed), self.scale.load(Relaxed));
+        let fits = (PERMITS * scale)
+            .checked_sub(taken)
+            .is_some_and(|free| is_owed || held <= free.min(CLIENT_MAX * scale));
         // A command may be so large that it fits only into an empty queue.
-        let fits = held <= PERMITS.saturating_sub(taken).min(CLIENT_MAX) || taken == count;
-        if fits {
-            self.served.fetch_add(1, Ordering::Relaxed);
+        if fits || taken == count {
+            self.lanes.of(lane).served.fetch_add(1, Relaxed);
             return Some(permit);
         }
         permit.undo();
         None
     }
 
-    fn add(&self, client: &Arc<Client>, is_urgent: bool, call: (usize, oneshot::Sender<Permit>)) {
+    fn add(&self, client: &Arc<Client>, lane: Lane, is_urgent: bool, call: WaitingCall) {
         let mut lists = self.lists.lock();
-        self.waiting.fetch_add(1, Ordering::Relaxed);
+        let (lists, waiting) = (lists.of_mut(lane), &self.lanes.of(lane).waiting);
+        waiting.fetch_add(1, Relaxed);
         let known = lists.iter().position(|list| Arc::ptr_eq(&list.client, client));
         let at = known.unwrap_or_else(|| {
             lists.push_back(WaitList::new(client));
             lists.len() - 1
         });
         if let Some(list) = lists.get_mut(at) {
-            self.waiting.fetch_sub(list.skip_gone(), Ordering::Relaxed);
+            waiting.fetch_sub(list.skip_gone(lane), Relaxed);
             let calls = if is_urgent { &mut list.urgent } else { &mut list.others };
             calls.push_back(call);
         }
     }
 
-    /// Gives permits to calls that wait, one client after the other.
+    /// Gives permits to calls that wait: to small writes first, unless large writes hold too few.
     fn grant_to_waiting(self: &Arc<Self>) {
-        if self.waiting.load(Ordering::Relaxed) == 0 {
+        if Lane::ALL.iter().all(|lane| self.waiting(*lane) == 0) {
             return;
         }
         let mut unwanted = Vec::new();
         let mut lists = self.lists.lock();
-        let mut is_kept = false;
-        for _ in 0..LISTS_CHECKED_MAX {
+        let mut order = [Lane::Small, Lane::Large];
+        if self.taken(Lane::Large) < LANE_MIN {
+            order.reverse();
+        }
+        let grant = |lane| self.grant_in(lane, lists.of_mut(lane), &mut unwanted);
+        let is_kept = order.into_iter().any(grant);
+        self.is_kept.store(is_kept, Relaxed);
+        drop(lists);
+        // After the unlock: dropping a permit calls `grant_to_waiting`, which locks `lists`.
+        drop(unwanted);
+    }
+
+    /// Gives permits to the calls of a lane, one client after the other. Returns whether the next
+    /// free permits are to be kept for its first call.
+    fn grant_in(
+        self: &Arc<Self>,
+        lane: Lane,
+        lists: &mut VecDeque<WaitList>,
+        unwanted: &mut Vec<Permit>,
+    ) -> bool {
+        let waiting = &self.lanes.of(lane).waiting;
+        for _ in (0..LISTS_CHECKED_MAX).take_while(|_| self.is_open(lane)) {
             let Some(mut list) = lists.pop_front() else { break };
-            self.waiting.fetch_sub(list.skip_gone(), Ordering::Relaxed);
+            waiting.fetch_sub(list.skip_gone(lane), Relaxed);
             let Some(count) = list.first().front().map(|(count, _)| *count) else { continue };
-            if let Some(permit) = self.try_take(&list.client, count) {
+            if let Some(permit) = self.try_take(&list.client, lane, count) {
                 if let Some((_, call)) = list.first().pop_front() {
-                    self.waiting.fetch_sub(1, Ordering::Relaxed);
+                    waiting.fetch_sub(1, Relaxed);
                     // The call may have given up a moment ago.
                     unwanted.extend(call.send(permit).err());
                 }
-            } else if list.client.permits.load(Ordering::Relaxed) == 0 {
+            } else if list.client.permits.load(Relaxed) == 0 || self.taken(lane) < LANE_MIN {
                 lists.push_front(list);
-                is_kept = true;
+                return true;
+            } else if lists.is_empty() {
+                lists.push_back(list);
                 break;
             }
             if !list.first().is_empty() {
                 lists.push_back(list);
             }
         }
-        self.is_kept.store(is_kept, Ordering::Relaxed);
-        drop(lists);
-        // After the unlock: dropping a permit calls `grant_to_waiting`, which locks `lists`.
-        drop(unwanted);
+        false
     }
 }
 
@@ -259,8 +371,8 @@ impl Permit {
 
     fn free(&mut self) {
         let count = std::mem::take(&mut self.count);
-        self.permits.taken.fetch_sub(count, Ordering::Relaxed);
-        self.client.permits.fetch_sub(count, Ordering::Relaxed);
+        self.permits.lanes.of(self.lane).taken.fetch_sub(count, Relaxed);
+        self.client.permits.fetch_sub(count, Relaxed);
     }
 }
 
@@ -274,208 +386,5 @@ impl Drop for Permit {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::net::Ipv4Addr;
-
-    use super::*;
-    use crate::api::limits::Clients;
-
-    const SECOND: Duration = Duration::from_secs(1);
-
-    fn client(clients: &Clients, last: u8) -> Arc<Client> {
-        let address = (Ipv4Addr::new(10, 0, 0, last), 1).into();
-        Arc::clone(&clients.connect(address, drop).client)
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_client_that_comes_later_gets_a_permit() {
-        let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
-        let [greedy, modest] = [1, 2].map(|last| client(&clients, last));
-        let mut held = Vec::new();
-        while let Some(permit) = permits.take(&greedy, 0) {
-            held.push(permit);
-        }
-        assert_eq!(held.len(), CLIENT_MAX);
-        assert!(permits.take(&modest, 1 << 20).is_some());
-        let waiting = permits.wait(&greedy, 0, SECOND);
-        let freed = async { drop(held.pop()) };
-        assert!(tokio::join!(waiting, freed).0.is_ok(), "a permit has become free");
-        drop(held);
-        assert!(permits.take(&greedy, 1 << 30).is_some(), "nothing else is in the queue");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn free_permits_go_to_the_clients_round_robin() {
-        let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
-        let full = permits.hold(&client(&clients, 9), PERMITS);
-        let [one, other] = [1, 2].map(|last| client(&clients, last));
-        let served = Arc::new(Mutex::new(Vec::new()));
-        let calls = [&one, &one, &one, &other].map(|client| {
-            let (permits, client, served) =
-                (Arc::clone(&permits), Arc::clone(client), Arc::clone(&served));
-            tokio::spawn(async move {
-                let permit = permits.wait(&client, 0, SECOND).await.unwrap();
-                served.lock().push(client.name.to_string());
-                permit
-            })
-        });
-        tokio::time::sleep(SECOND / 2).await;
-        drop(full);
-        for call in calls {
-            drop(call.await.unwrap());
-        }
-        assert_eq!(served.lock()[..2], ["10.0.0.1", "10.0.0.2"]);
-        assert_eq!(permits.taken.load(Ordering::Relaxed), 0);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_large_command_gets_its_permits_beside_many_small_ones() {
-        let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
-        let [busy, large] = [1, 2].map(|last| client(&clients, last));
-        let mut held: VecDeque<_> = (0..100).filter_map(|_| permits.take(&busy, 0)).collect();
-        let waiting = {
-            let permits = Arc::clone(&permits);
-            tokio::spawn(
-                async move { permits.wait(&large, BYTES_MAX as usize, SECOND).await.is_ok() },
-            )
-        };
-        // The queue is never empty while the busy client gets a permit for each that it gives back.
-        while !waiting.is_finished() {
-            tokio::time::sleep(SECOND / 1000).await;
-            held.extend(permits.take(&busy, 0));
-            held.pop_front();
-        }
-        assert!(waiting.await.unwrap());
-        assert!(permits.take(&busy, 0).is_some(), "nothing is kept any more");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_client_is_not_refused_because_others_have_long_wait_lists() {
-        let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
-        let [greedy, modest, other] = [1, 2, 3].map(|last| client(&clients, last));
-        permits.throughput.store(1, Ordering::Relaxed);
-        let full = permits.hold(&other, PERMITS);
-        let wait = |client: &Arc<Client>, max_wait| {
-            let (permits, client) = (Arc::clone(&permits), Arc::clone(client));
-            tokio::spawn(async move { permits.wait(&client, 0, max_wait).await.is_ok() })
-        };
-        let waiting: Vec<_> = (0..100).map(|_| wait(&greedy, 200 * SECOND)).collect();
-        tokio::time::sleep(SECOND).await;
-        let call = wait(&modest, 2 * SECOND);
-        tokio::time::sleep(SECOND).await;
-        drop(full);
-        assert!(call.await.unwrap());
-        for call in waiting {
-            assert!(call.await.unwrap());
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn urgent_calls_keep_to_the_permits_of_their_client() {
-        let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
-        let [greedy, modest] = [1, 2].map(|last| client(&clients, last));
-        let held: Vec<_> = std::iter::from_fn(|| permits.take_urgent(&greedy, 0)).collect();
-        assert_eq!(held.len(), CLIENT_MAX);
-        assert!(permits.acquire(&greedy, 0, true, SECOND).await.is_none());
-        assert_eq!(greedy.refused.load(Ordering::Relaxed), 0);
-        assert!(permits.take(&modest, 0).is_some());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_urgent_call_goes_before_the_waiting_writes_of_its_client() {
-        let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
-        let client = client(&clients, 1);
-        let mut held: Vec<_> = std::iter::from_fn(|| permits.take(&client, 0)).collect();
-        let wait = |is_urgent| {
-            let (permits, client) = (Arc::clone(&permits), Arc::clone(&client));
-            tokio::spawn(async move {
-                permits.acquire(&client, 0, is_urgent, 10 * SECOND).await.expect("a permit")
-            })
-        };
-        let writes: Vec<_> = (0..100).map(|_| wait(false)).collect();
-        // The clock is paused, so all of them are queued before it advances.
-        tokio::time::sleep(SECOND).await;
-        let urgent = wait(true);
-        tokio::time::sleep(SECOND).await;
-        held.pop();
-        let _permit = urgent.await.unwrap();
-        assert!(!writes.iter().any(tokio::task::JoinHandle::is_finished));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn calls_that_give_up_behind_a_waiting_one_are_removed() {
-        let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
-        let client = client(&clients, 1);
-        let _full = permits.hold(&client, PERMITS);
-        let hasty = async {
-            for _ in 0..100 {
-                assert!(permits.acquire(&client, 0, false, SECOND).await.is_none());
-            }
-        };
-        tokio::select! {
-            biased;
-            _ = permits.acquire(&client, 0, false, 1000 * SECOND) => panic!("it is full"),
-            () = hasty => {}
-        }
-        assert!(permits.waiting.load(Ordering::Relaxed) < 10);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_call_that_gives_up_leaves_nothing_behind() {
-        let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
-        let client = client(&clients, 1);
-        let full = permits.hold(&client, PERMITS);
-        let late = permits.wait(&client, 0, SECOND).await;
-        assert_eq!(late.unwrap_err(), TooMany { again_after: SECOND });
-        drop(full);
-        assert_eq!(permits.taken.load(Ordering::Relaxed), 0);
-        assert!(permits.take(&client, 0).is_some());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_call_that_would_wait_too_long_is_refused_at_once() {
-        let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
-        let client = client(&clients, 1);
-        permits.throughput.store(1, Ordering::Relaxed);
-        let full = permits.hold(&client, PERMITS);
-        let waits = || {
-            let (permits, client) = (Arc::clone(&permits), Arc::clone(&client));
-            tokio::spawn(async move { permits.wait(&client, 0, 3 * SECOND).await.is_ok() })
-        };
-        let waiting = [waits(), waits()];
-        tokio::time::sleep(SECOND / 2).await;
-        let refused = permits.wait(&client, 0, SECOND).await.unwrap_err();
-        assert_eq!(refused.again_after, SECOND, "two calls wait, and one is served in a second");
-        drop(full);
-        for call in waiting {
-            assert!(call.await.unwrap());
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn only_a_second_in_which_calls_wait_measures_the_throughput_of_the_store() {
-        let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
-        let client = client(&clients, 1);
-        let throughput = || {
-            permits.count_second();
-            permits.throughput.load(Ordering::Relaxed)
-        };
-        drop(permits.take(&client, 0));
-        assert_eq!(throughput(), 0, "a quiet second");
-        let mut held: Vec<_> = std::iter::from_fn(|| permits.take(&client, 0)).collect();
-        let waiting: Vec<_> = (0..100)
-            .map(|_| {
-                let (permits, client) = (Arc::clone(&permits), Arc::clone(&client));
-                tokio::spawn(async move { permits.wait(&client, 0, 9 * SECOND).await.is_ok() })
-            })
-            .collect();
-        tokio::time::sleep(SECOND).await;
-        assert_eq!(throughput(), 0, "the second in which the burst began");
-        held.truncate(held.len() - 3);
-        assert!(throughput() >= 3, "calls waited the whole second");
-        drop(held);
-        for call in waiting {
-            assert!(call.await.unwrap());
-        }
-    }
-}
+#[path = "permits_tests.rs"]
+mod tests;

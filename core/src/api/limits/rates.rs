@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep_until};
 use super::admission::{Admission, Reservation, TooMany};
 use super::budget::{Budget, Share};
 use super::clients::{Client, Clients, Connection, Held};
+use super::lanes::Lane;
 use super::limiter;
 use super::names::ClientName;
 use super::rules::{PLAIN, RuleUse, Rules};
@@ -20,6 +21,8 @@ use crate::clock;
 
 /// Memory for requests that wait for admission. A call that gets no memory is refused.
 const WAITING_BYTES: usize = 96 << 20;
+/// More memory for small writes that wait for a permit, because large ones may have taken all.
+const SMALL_BYTES: usize = 8 << 20;
 /// Memory for urgent requests that wait for a permit. It is separate, so that waiting
 /// writes cannot use it up. One client may take half: 32,768 requests of 256 bytes.
 const URGENT_BYTES: usize = 16 << 20;
@@ -32,6 +35,7 @@ pub struct Rates {
     pub clients: Clients,
     rules: ArcSwap<Rules>,
     waiting: Arc<Budget>,
+    small: Arc<Budget>,
     urgent: Arc<Budget>,
 }
 
@@ -52,6 +56,7 @@ impl Rates {
             clients: Clients::default(),
             rules: ArcSwap::default(),
             waiting: Budget::new(WAITING_BYTES, 0, Held::Requests),
+            small: Budget::new(SMALL_BYTES, 0, Held::Small),
             urgent: Budget::new(URGENT_BYTES, 0, Held::Urgent),
         };
         rates.change(settings);
@@ -178,7 +183,9 @@ impl Rates {
         is_urgent: bool,
     ) -> Result<Share, TooMany> {
         let budget = if is_urgent { &self.urgent } else { &self.waiting };
-        budget.take(client, bytes).ok_or_else(|| {
+        let is_small = !is_urgent && Lane::of(bytes) == Lane::Small;
+        let spare = || self.small.take(client, bytes);
+        budget.take(client, bytes).or_else(|| is_small.then(spare)?).ok_or_else(|| {
             client.refused.fetch_add(1, Ordering::Relaxed);
             TooMany { again_after: Duration::from_secs(1) }
         })

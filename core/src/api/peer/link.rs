@@ -103,12 +103,15 @@ async fn measure(
 ) -> Status {
     let me = Introduction { member_id: context.identity.member_id, ..Introduction::default() };
     let mut delivery = Delivery::new(Instant::now());
+    let mut shortest = Duration::MAX;
     loop {
         sleep(MEASURE).await;
         let (sent, since) = (peer.outbox.sent(), Instant::now());
         if let Ok(response) = call_with_timeout(RESPONSE_TIMEOUT, client.meet(me.clone())).await {
             peer.record_introduction(&response);
             context.telemetry.metrics.peers.round_trip(peer.id, since.elapsed());
+            shortest = shortest.min(since.elapsed());
+            peer.set_round_trip(shortest);
             delivery.acknowledged(response.frames_taken, sent.frames, Instant::now());
             // A member that is starting, or refuses this one, accepts a connection and no frame.
             if response.frames_taken != Some(0) {

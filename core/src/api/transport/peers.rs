@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use metastore_proto::config::ListedMember;
@@ -35,6 +36,8 @@ pub struct Peer {
     heard_at: AtomicI64,
     /// When it last answered a single call. That does not tell whether it takes part in consensus.
     responded_at: AtomicI64,
+    /// The shortest round trip of the newest connection. Longer ones include queues.
+    round_trip: Mutex<Duration>,
     /// These four are from its last response to `Meet`.
     level: AtomicU32,
     boot: AtomicU64,
@@ -69,6 +72,15 @@ impl Peer {
     /// Followers send each other few packets, but measure a round trip every 2 s.
     pub fn contact_at(&self) -> i64 {
         self.heard_at().max(self.responded_at.load(Ordering::Relaxed))
+    }
+
+    /// Zero if it was not measured yet.
+    pub fn round_trip(&self) -> Duration {
+        *self.round_trip.lock()
+    }
+
+    pub(crate) fn set_round_trip(&self, shortest: Duration) {
+        *self.round_trip.lock() = shortest;
     }
 
     pub fn version(&self) -> String {
@@ -274,6 +286,7 @@ impl Peers {
                     client: Mutex::default(),
                     heard_at: AtomicI64::new(0),
                     responded_at: AtomicI64::new(0),
+                    round_trip: Mutex::default(),
                     level: AtomicU32::new(0),
                     boot: AtomicU64::new(0),
                     origin: AtomicU64::new(0),

@@ -291,6 +291,14 @@ impl Context {
         }
     }
 
+    /// The round trip to the most distant other voter.
+    fn longest_round_trip(&self) -> Duration {
+        let members = self.replica.status.members();
+        let voters = members.iter().filter(|member| !member.is_learner);
+        let peers = voters.filter_map(|member| self.peers.get(member.id));
+        peers.map(|peer| peer.round_trip()).max().unwrap_or_default()
+    }
+
     /// Updates the statistics of clients once a second. Never returns.
     pub async fn count_seconds(self: Arc<Self>) {
         let AdmissionControl { rates, permits, busiest, .. } = &self.admission;
@@ -307,6 +315,9 @@ impl Context {
             was_open = warning.is_some();
             rates.tidy();
             permits.count_second();
+            let ReplicaHandles { status, inbox, .. } = &self.replica;
+            let is_leader = status.leader() == self.identity.member_id;
+            permits.follow_distance(self.longest_round_trip(), is_leader, inbox.scale());
             busiest.sample(rates);
         }
     }

@@ -65,6 +65,9 @@ pub(crate) struct OwnProposals {
     expects_resend: bool,
     /// The leader lacks the proposals from this one on.
     resend_from: Option<Sequence>,
+    /// Proposals whose calls have ended, and that are not marked yet. A client may cancel thousands
+    /// at once, and a search for each would stall the thread.
+    withdrawn: BTreeSet<u64>,
 }
 
 impl OwnProposals {
@@ -84,8 +87,17 @@ impl OwnProposals {
 
     /// The call of this proposal has ended.
     pub(crate) fn withdraw(&mut self, counter: u64) {
-        let mut all = self.waiting.iter_mut().chain(&mut self.given);
-        if let Some(own) = all.find(|own| own.counter == counter) {
+        self.withdrawn.insert(counter);
+    }
+
+    /// To be called before the times of calls are looked at.
+    fn mark_withdrawn(&mut self) {
+        if self.withdrawn.is_empty() {
+            return;
+        }
+        let withdrawn = std::mem::take(&mut self.withdrawn);
+        let all = self.waiting.iter_mut().chain(&mut self.given);
+        for own in all.filter(|own| withdrawn.contains(&own.counter)) {
             own.arrival.call.deadline_ms = i64::MIN;
         }
     }
@@ -114,6 +126,7 @@ impl OwnProposals {
 
     /// Removes the waiting proposals whose calls have ended. Returns their counters.
     pub(crate) fn expire(&mut self, timeout: Timeout) -> Vec<u64> {
+        self.mark_withdrawn();
         self.remove_waiting(|own| timeout.has_expired(own.arrival.call))
     }
 
@@ -153,6 +166,7 @@ impl OwnProposals {
         clock: Option<LeaderClock>,
         timeout: Timeout,
     ) -> Vec<Forwarded> {
+        self.mark_withdrawn();
         let next = if self.term == term { self.issued + 1 } else { 1 };
         let lacking = self.resend_from.take().filter(|first| first.term == term);
         let first = lacking.map_or(next, |first| first.number.min(next));
@@ -201,12 +215,14 @@ impl OwnProposals {
     /// The no-op in the place of this proposal is applied. Returns whether the proposal is dropped,
     /// as in [`Self::term_began`].
     pub(crate) fn replaced(&mut self, counter: u64, timeout: Timeout) -> bool {
+        self.mark_withdrawn();
         self.remove_given(counter).is_some_and(|lost| !self.retry(lost, timeout))
     }
 
     /// An entry of `term` is applied, so the proposals that an earlier leader has got are lost, and
     /// wait again. Returns the counters of those that are dropped instead.
     pub(crate) fn term_began(&mut self, term: u64, timeout: Timeout) -> Vec<u64> {
+        self.mark_withdrawn();
         let mut dropped = Vec::new();
         while let Some(lost) = self.given.pop_front_if(|own| own.term < term) {
             let counter = lost.counter;

@@ -20,8 +20,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::authority::reader::AnyAuthority;
+use super::coalescing::Coalescing;
 use super::traffic::{Metered, Traffic};
-use super::yielding::yielding;
 use crate::api::router::CountedBody;
 
 /// Streams that a client may reset before they are accepted. A client that cancels all its watches
@@ -57,7 +57,8 @@ where
 {
     let traffic = Arc::<Traffic>::default();
     let stream = Metered::new(stream, Arc::clone(&traffic));
-    let stream = yielding(AnyAuthority::new(stream, HEADER_BYTES_MAX));
+    let stream = Coalescing::new(AnyAuthority::new(stream, HEADER_BYTES_MAX));
+    let output = stream.clone();
     let handshake = Box::pin(protocol(streams_max).handshake::<_, Bytes>(stream));
     let Ok(connection) = timeout(PING_AFTER + PONG_WITHIN, handshake).await else { return Ok(()) };
     let mut connection = connection?;
@@ -77,6 +78,10 @@ where
             };
             let wants_body = request.method() != Method::HEAD;
             tokio::spawn(respond(route(request), reply, wants_body));
+        }
+        if let Poll::Ready(Err(error)) = output.poll_send(cx) {
+            tracing::debug!(%error, "a write to a client has failed");
+            return Poll::Ready(Ok(()));
         }
         // After the requests: one of them may have named a user.
         note_buffers(traffic.settle());

@@ -2,6 +2,7 @@
 
 pub(super) mod authority;
 pub(super) mod handshake;
+mod coalescing;
 mod http1;
 mod http2;
 pub(super) mod listener;

@@ -11,6 +11,8 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::yielding::{free_of_charge, spend};
+
 const PREFACE_LEN: usize = 24;
 const FRAME_HEAD_LEN: usize = 9;
 const PAYLOAD_MAX: usize = 16 << 10;
@@ -23,8 +25,8 @@ const STREAM_BYTES: usize = 1 << 10;
 const DATA_BYTES: usize = 320;
 /// A header block of several frames may stay unfinished, both as it was sent and decoded.
 const HEADER_BLOCK_BYTES: usize = 3 << 19;
-/// The write buffers of HTTP and TLS when they are full.
-pub(super) const BLOCKED_BYTES: usize = 128 << 10;
+/// The write buffers of HTTP, of `coalescing.rs` and of TLS when they are full.
+pub(super) const BLOCKED_BYTES: usize = (128 << 10) + super::coalescing::BUFFER_BYTES;
 /// Requests that are read while the client takes no response. Then reading pauses, because the
 /// library would queue their responses without a bound.
 const UNANSWERED_MAX: usize = 20_000;
@@ -67,11 +69,13 @@ struct Frames {
 }
 
 impl Frames {
-    fn scan(&mut self, mut bytes: &[u8], traffic: &Traffic) {
+    /// Returns the number of frames that begin in `bytes`.
+    fn scan(&mut self, mut bytes: &[u8], traffic: &Traffic) -> usize {
+        let mut frames = 0;
         loop {
             let skipped = self.skip.min(bytes.len());
             self.skip -= skipped;
-            let Some([byte, rest @ ..]) = bytes.get(skipped..) else { return };
+            let Some([byte, rest @ ..]) = bytes.get(skipped..) else { return frames };
             bytes = rest;
             self.head = (self.head << 8) | u128::from(*byte);
             self.head_len += 1;
@@ -89,6 +93,7 @@ impl Frames {
             // A read buffer grows by doubling.
             add(&traffic.bytes, state + 2 * self.skip.min(PAYLOAD_MAX));
             add(&traffic.requests, usize::from(kind == HEADERS));
+            frames += 1;
         }
     }
 }
@@ -131,7 +136,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
         let before = buffer.filled().len();
         ready!(Pin::new(stream).poll_read(cx, buffer))?;
         add(&traffic.reads, 1);
-        frames.scan(buffer.filled().get(before..).unwrap_or_default(), traffic);
+        spend(cx, frames.scan(buffer.filled().get(before..).unwrap_or_default(), traffic));
         Poll::Ready(Ok(()))
     }
 }
@@ -142,7 +147,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Metered<S> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let outcome = Pin::new(&mut self.stream).poll_write(cx, bytes);
+        let outcome = free_of_charge(cx, |cx| Pin::new(&mut self.stream).poll_write(cx, bytes));
         self.wrote(outcome, cx)
     }
 
@@ -151,7 +156,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Metered<S> {
         cx: &mut Context<'_>,
         buffers: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let outcome = Pin::new(&mut self.stream).poll_write_vectored(cx, buffers);
+        let outcome =
+            free_of_charge(cx, |cx| Pin::new(&mut self.stream).poll_write_vectored(cx, buffers));
         self.wrote(outcome, cx)
     }
 
@@ -160,7 +166,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Metered<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let outcome = Pin::new(&mut self.stream).poll_flush(cx);
+        let outcome = free_of_charge(cx, |cx| Pin::new(&mut self.stream).poll_flush(cx));
         self.wrote(outcome, cx)
     }
 
@@ -171,7 +177,33 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Metered<S> {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
     use super::*;
+
+    /// The KiB that a connection reads in one turn, if its frames have this length.
+    async fn read_in_a_turn(frame_len: u16) -> usize {
+        let head = [&[0][..], &frame_len.to_be_bytes(), &[DATA, 0, 0, 0, 0, 1]].concat();
+        let frame = [head, vec![0; frame_len.into()]].concat();
+        let sent = [vec![0; PREFACE_LEN], frame.repeat((1 << 20) / frame.len())].concat();
+        let (ours, mut theirs) = tokio::io::duplex(2 << 20);
+        theirs.write_all(&sent).await.unwrap();
+        let turn = tokio::spawn(async move {
+            let (mut metered, mut all) = (Metered::new(ours, Arc::default()), 0);
+            while let Some(read) = metered.read(&mut [0; 8 << 10]).now_or_never() {
+                all += read.unwrap();
+            }
+            assert!(metered.write(b"a response").now_or_never().is_some(), "it cannot respond");
+            all >> 10
+        });
+        turn.await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_turn_reads_more_of_large_requests_than_of_small_ones_and_can_still_write() {
+        assert_eq!([read_in_a_turn(40).await, read_in_a_turn(10_000).await], [32, 256]);
+    }
 
     #[test]
     fn the_estimate_is_the_same_for_every_length_of_reads() {
@@ -179,7 +211,7 @@ mod tests {
             \0\0\x03\x01\x04\0\0\0\x01abc\0\0\x02\0\0\0\0\0\x01de\0\0\x05\x01\0\0\0\0\x03f";
         for len in 1..=bytes.len() {
             let mut metered = Metered::new((), Arc::default());
-            bytes.chunks(len).for_each(|read| metered.frames.scan(read, &metered.traffic));
+            bytes.chunks(len).for_each(|read| _ = metered.frames.scan(read, &metered.traffic));
             assert_eq!(metered.traffic.requests.load(Relaxed), 2);
             let expected = STREAM_BYTES + DATA_BYTES + HEADER_BLOCK_BYTES + 2 * (3 + 2 + 5);
             assert_eq!([metered.traffic.settle(), metered.traffic.settle()], [expected, 0]);

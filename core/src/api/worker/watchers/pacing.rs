@@ -19,6 +19,8 @@ const PAUSE_MIN: Duration = Duration::from_micros(200);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The longest pause if no watcher has resumed during the scan.
 const QUIET_PAUSE_MAX: Duration = Duration::from_millis(10);
+/// If the other tasks of the thread take less time than this, they have no work.
+const IDLE_TURN: Duration = Duration::from_micros(20);
 
 #[derive(Debug, Default)]
 pub(super) struct Pacing {
@@ -75,9 +77,46 @@ impl Pacing {
     }
 }
 
+/// Runs a pass, and then lets the other tasks of the thread run for as long, or until they have no
+/// work. A pass takes milliseconds, and a connection reads little in one turn. So with only one
+/// turn between passes, requests would pile up in their sockets.
+pub(super) async fn in_turn<T>(pass: impl FnOnce() -> T) -> T {
+    let since = Instant::now();
+    let result = pass();
+    let until = Instant::now() + since.elapsed();
+    loop {
+        let began = Instant::now();
+        tokio::task::yield_now().await;
+        let now = Instant::now();
+        if now >= until || now - began < IDLE_TURN {
+            return result;
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
+
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn after_a_pass_a_busy_task_gets_as_much_time() {
+        // The clock moves at the first poll.
+        let work = |ms| _ = tokio::time::advance(Duration::from_millis(ms)).now_or_never();
+        let since = Instant::now();
+        in_turn(|| work(10)).await;
+        assert_eq!(since.elapsed().as_millis(), 10, "no other task has work");
+        let busy = tokio::spawn(async move {
+            loop {
+                work(1);
+                tokio::task::yield_now().await;
+            }
+        });
+        in_turn(|| work(10)).await;
+        busy.abort();
+        assert!((30..33).contains(&since.elapsed().as_millis()), "{:?}", since.elapsed());
+    }
 
     #[test]
     fn only_streams_that_resume_during_a_scan_or_its_pause_wait() {

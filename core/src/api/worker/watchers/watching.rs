@@ -15,7 +15,7 @@ use super::encode::{self, Chunk};
 use super::long::{self, Fragments, Measured, Measuring};
 use super::outbox::Outbox;
 use super::owner::{Gathered, Holder, Owner};
-use super::pacing::Pacing;
+use super::pacing::{Pacing, in_turn};
 use crate::api::status;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::context::Context;
@@ -215,9 +215,7 @@ impl Watching {
                 Some(until) => timeout_at(until, self.lagging.notified()).await.unwrap_or_default(),
                 None => self.lagging.notified().await,
             }
-            while self.pass() {
-                tokio::task::yield_now().await;
-            }
+            while in_turn(|| self.pass()).await {}
         }
     }
 

@@ -9,6 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::coop;
 
 use super::rewriter::Rewriter;
+use crate::server::net::yielding::spend;
 
 const READ_BYTES: usize = 8 << 10;
 
@@ -64,6 +65,7 @@ impl Rewriting {
             self.fill(buffer);
         }
         step.made_progress();
+        spend(cx, usize::MAX);
         Poll::Ready(Ok(()))
     }
 }

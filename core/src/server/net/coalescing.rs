@@ -1,0 +1,164 @@
+//! Joins the writes to a connection.
+//!
+//! The HTTP/2 library writes and flushes each long frame by itself, and most clients allow frames
+//! of only 16 KiB. A system call for each would be most of the CPU time of a list or a watch. So its
+//! flushes do nothing here, and the task of the connection flushes when the library has no more work.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf, BytesMut};
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// The most bytes that wait. This is also the most that the kernel sends as one segment.
+pub(super) const BUFFER_BYTES: usize = 64 << 10;
+
+/// A handle of the stream. One task has all clones, so the lock is never contended.
+pub(super) struct Coalescing<S>(Arc<Mutex<Buffered<S>>>);
+
+struct Buffered<S> {
+    stream: S,
+    /// An idle connection has no buffer.
+    waiting: BytesMut,
+}
+
+impl<S> Clone for Coalescing<S> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> Coalescing<S> {
+    pub(super) fn new(stream: S) -> Self {
+        Self(Arc::new(Mutex::new(Buffered { stream, waiting: BytesMut::new() })))
+    }
+
+    /// Writes what waits, and flushes the stream.
+    pub(super) fn poll_send(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut buffered = self.0.lock();
+        ready!(buffered.poll_drain(cx))?;
+        buffered.waiting = BytesMut::new();
+        Pin::new(&mut buffered.stream).poll_flush(cx)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> Buffered<S> {
+    fn poll_drain(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.waiting.is_empty() {
+            match ready!(Pin::new(&mut self.stream).poll_write(cx, &self.waiting))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => self.waiting.advance(written),
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_add(&mut self, cx: &mut Context<'_>, parts: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        let len = parts.iter().map(|part| part.len()).sum::<usize>().min(BUFFER_BYTES);
+        if self.waiting.len() + len > BUFFER_BYTES {
+            ready!(self.poll_drain(cx))?;
+        }
+        if !self.waiting.is_empty() {
+            // Growing step by step would copy the bytes again and again.
+            self.waiting.reserve(BUFFER_BYTES - self.waiting.len());
+        }
+        self.waiting.reserve(len);
+        let mut left = len;
+        for part in parts {
+            let (taken, _rest) = part.split_at(part.len().min(left));
+            self.waiting.extend_from_slice(taken);
+            left -= taken.len();
+        }
+        Poll::Ready(Ok(len))
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Coalescing<S> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0.lock().stream).poll_read(cx, buffer)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Coalescing<S> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.0.lock().poll_add(cx, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.0.lock().poll_add(cx, parts)
+    }
+
+    /// The library then copies frames of less than 1 KiB into a buffer of its own, and not only
+    /// those of less than 256 bytes.
+    fn is_write_vectored(&self) -> bool {
+        false
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_send(cx))?;
+        Pin::new(&mut self.0.lock().stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use futures_util::FutureExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn bytes_wait_until_the_buffer_is_full_or_they_are_sent() {
+        let mut stream = Coalescing::new(Vec::new());
+        let written = |stream: &Coalescing<Vec<u8>>| stream.0.lock().stream.len();
+        for frame in 0..5 {
+            stream.write_all(&[frame; BUFFER_BYTES / 4]).await.unwrap();
+            stream.flush().await.unwrap();
+            assert_eq!(written(&stream), if frame < 4 { 0 } else { BUFFER_BYTES });
+        }
+        poll_fn(|cx| stream.poll_send(cx)).await.unwrap();
+        assert_eq!(written(&stream), 5 * BUFFER_BYTES / 4);
+        assert_eq!(stream.0.lock().waiting.capacity(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_slow_reader_blocks_the_writer_and_gets_everything_in_order() {
+        let (ours, mut theirs) = tokio::io::duplex(1000);
+        let sent: Vec<u8> = (0..5 * BUFFER_BYTES).map(|at| (at % 251) as u8).collect();
+        let mut stream = Coalescing::new(ours);
+        let watched = stream.clone();
+        let mut writing = Box::pin(async {
+            for part in sent.chunks(BUFFER_BYTES + 7).flat_map(|part| part.chunks(40_000)) {
+                stream.write_all(part).await.unwrap();
+            }
+            stream.shutdown().await.unwrap();
+        });
+        assert!((&mut writing).now_or_never().is_none());
+        assert!(watched.0.lock().waiting.len() <= BUFFER_BYTES);
+        let mut got = Vec::new();
+        let ((), read) = tokio::join!(writing, theirs.read_to_end(&mut got));
+        assert_eq!(read.unwrap(), sent.len());
+        assert!(got == sent);
+    }
+}

@@ -10,12 +10,14 @@ use rustix::thread::disable_transparent_huge_pages;
 
 use crate::domain::Fault;
 use crate::replica::MemberStatus;
-use crate::store::engine::budget::{Budget, MEMORY_BESIDES};
+use crate::store::engine::budget::{Budget, MEMORY_BESIDES, OPEN_FILES};
 
 /// Below this limit of open files there is a warning: each client needs one.
 const OPEN_FILES_MIN: u64 = 8192;
-/// Open files of the store and the log.
-const STORE_FILES: u64 = 576;
+/// Table files may take a sixteenth of the limit of open files.
+const TABLE_FILES_SHARE: u64 = 16;
+/// Open files of the log and of the store, besides its table files.
+const LOG_FILES: u64 = 64;
 /// Connections with other members, and pending connections (`api/transport/pending.rs`).
 const PEER_FILES: u64 = 96;
 /// Open files of a thread that waits for the network.
@@ -79,7 +81,7 @@ impl Limits {
         let limit = self.open_files.unwrap_or(u64::MAX);
         // The main thread, `http`, `admin` and `traces` wait for the network, too. The last has a
         // connection.
-        let own = STORE_FILES + PEER_FILES + THREAD_FILES * (threads as u64 + 4) + 1;
+        let own = store_files(limit) + PEER_FILES + THREAD_FILES * (threads as u64 + 4) + 1;
         let clients = limit.saturating_sub(own);
         if clients < CLIENTS_MIN {
             let needed = own + CLIENTS_MIN;
@@ -93,8 +95,9 @@ impl Limits {
 
     fn few_files(&self) -> Option<Finding> {
         let limit = self.open_files.filter(|limit| *limit < OPEN_FILES_MIN)?;
+        let store = store_files(limit);
         let reason =
-            format!("{limit} open files are few: each client needs one, the store {STORE_FILES}");
+            format!("{limit} open files are few: each client needs one, the store {store}");
         Some(Finding::of_name("RLIMIT_NOFILE", reason, MORE_FILES))
     }
 
@@ -129,7 +132,18 @@ pub(super) fn queue_memory(settings: &Settings) -> u64 {
 pub(super) fn store_budget(settings: &Settings) -> Budget {
     // This count respects the cgroup's CPU quota.
     let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    of_own_cgroup().budget(settings, machine_bytes(), processors as u64)
+    let open_files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let budget = of_own_cgroup().budget(settings, machine_bytes(), processors as u64);
+    budget.with_open_files(table_files(open_files))
+}
+
+/// The most table files that stay open in a process with this limit of open files.
+fn table_files(limit: u64) -> u16 {
+    (limit / TABLE_FILES_SHARE).clamp(OPEN_FILES.0.into(), OPEN_FILES.1.into()) as u16
+}
+
+fn store_files(limit: u64) -> u64 {
+    u64::from(table_files(limit)) + LOG_FILES
 }
 
 fn machine_bytes() -> u64 {

@@ -232,7 +232,7 @@ impl Store {
         let mut found = Vec::new();
         // Without an end, the cursor would step over the deleted rows of all later files.
         let end = successor(&file.last);
-        let mut cursor = self.engine().newest().cursor(Column::Garbage, &file.first, Some(&end))?;
+        let mut cursor = self.engine().newest().scan(Column::Garbage, &file.first, Some(&end))?;
         while let Some((position, row)) = cursor.row() {
             let ended = codec::decode_position(row);
             if ended.ok_or_else(|| codec::damaged_row(Column::Garbage, position))?.main <= compacted

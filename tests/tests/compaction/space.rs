@@ -120,6 +120,33 @@ fn history_is_written_again_only_when_half_of_it_goes() {
 }
 
 #[test]
+fn files_with_a_few_values_that_stay_are_merged() {
+    let directory = tempfile::tempdir().unwrap();
+    let state = directory.path().join("state");
+    let store = Store::new(Arc::new(RocksEngine::open(&state, true, 1 << 20).unwrap()));
+    let values = Values::of(VALUE_BYTES);
+    // Of each ten values, one is never overwritten.
+    for file in 0..40 {
+        let mut batch = Batch::default();
+        for (number, revision) in (0..10).zip(file * 10..) {
+            batch.put(Column::Values, &[&at(revision)], &[&values.get(number)]);
+            if number > 0 {
+                batch.put(Column::Garbage, &[&at(revision)], &[&at(revision + 10)]);
+            }
+        }
+        store.engine().write(&batch).unwrap();
+        assert!(compact(&store, file * 10, file * 10 + 10, 10_000));
+    }
+    assert!(compact(&store, 500, 500, 10_000));
+    let files = store.engine().files(Column::Values).unwrap();
+    assert!(files.len() <= 10, "{} files", files.len());
+    for revision in 0..400 {
+        let found = store.engine().newest().get(Column::Values, &at(revision)).unwrap();
+        assert_eq!(found.is_some(), revision % 10 == 0, "revision {revision}");
+    }
+}
+
+#[test]
 fn the_rows_of_each_file_are_known_after_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let open = |is_new| {

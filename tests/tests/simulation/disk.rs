@@ -209,7 +209,7 @@ impl FragileEngine {
         });
         if let Some(key) = put {
             let key = Bytes::copy_from_slice(key);
-            let file = TableFile { first: key.clone(), last: key.clone(), rows: 1 };
+            let file = TableFile { first: key.clone(), last: key.clone(), rows: 1, bytes: 1 };
             self.engine.drop_rows(Column::Latest, &file, vec![key])?;
         }
         Ok(())

@@ -79,15 +79,7 @@ pub struct Fields<'a> {
 impl Version {
     pub fn encode(create: i64, modified: Revision, version: i64, value: &[u8], lease: i64) -> Self {
         let mut out = BytesMut::with_capacity(value.len() + 36);
-        put_number(&mut out, CREATE_TAG, create);
-        put_number(&mut out, MODIFIED_TAG, modified.main);
-        put_number(&mut out, VERSION_TAG, version);
-        if !value.is_empty() {
-            out.put_u8(VALUE_TAG);
-            put_varint(&mut out, value.len() as u64);
-            out.put_slice(value);
-        }
-        put_number(&mut out, LEASE_TAG, lease);
+        put_fields(&mut out, [create, modified.main, version], value, lease);
         Self { modified, fields: out.freeze() }
     }
 
@@ -128,9 +120,20 @@ impl Version {
 
     /// The whole version again; `None` if `value` is not the value of this version.
     pub fn with_value(&self, value: &[u8]) -> Option<Self> {
-        let Fields { create, version, apart, lease, .. } = self.fields();
+        let mut out = BytesMut::with_capacity(self.whole_len());
+        self.put_with_value(&mut out, value)?;
+        Some(Self { modified: self.modified, fields: out.freeze() })
+    }
+
+    /// As [`Self::with_value`], but appends the fields to `out`.
+    pub fn put_with_value(&self, out: &mut BytesMut, value: &[u8]) -> Option<()> {
+        let Fields { create, modified, version, apart, lease, .. } = self.fields();
         let found = Apart { len: value.len(), crc: crc32c::crc32c(value) };
-        (apart == Some(found)).then(|| Self::encode(create, self.modified, version, value, lease))
+        (apart == Some(found)).then(|| put_fields(out, [create, modified, version], value, lease))
+    }
+
+    pub fn is_whole(&self) -> bool {
+        RowRef { key: &[], modified: self.modified, fields: &self.fields }.is_whole()
     }
 }
 
@@ -220,6 +223,18 @@ impl<'a> Fields<'a> {
         fields.lease = take_number(&mut rest, LEASE_TAG)?;
         rest.is_empty().then_some(fields)
     }
+}
+
+fn put_fields(out: &mut BytesMut, [create, modified, version]: [i64; 3], value: &[u8], lease: i64) {
+    put_number(out, CREATE_TAG, create);
+    put_number(out, MODIFIED_TAG, modified);
+    put_number(out, VERSION_TAG, version);
+    if !value.is_empty() {
+        out.put_u8(VALUE_TAG);
+        put_varint(out, value.len() as u64);
+        out.put_slice(value);
+    }
+    put_number(out, LEASE_TAG, lease);
 }
 
 fn put_number(out: &mut BytesMut, tag: u8, number: i64) {
@@ -322,11 +337,7 @@ mod tests {
             let reference = whole.without_value();
             prop_assert_eq!(reference.whole_len(), whole.fields.len());
             prop_assert_eq!(whole.whole_len(), whole.fields.len());
-            let is_whole = |version: &Version| {
-                let (modified, fields) = (version.modified, &version.fields);
-                RowRef { key: b"k", modified, fields }.is_whole()
-            };
-            prop_assert!(is_whole(&whole) && !is_whole(&reference));
+            prop_assert!(whole.is_whole() && !reference.is_whole());
             let row = RowRef { key: b"k", modified: whole.modified, fields: &reference.fields };
             let (before, _, after) = row.around_value().unwrap();
             prop_assert_eq!([&before[..], &value[..], after].concat(), whole.fields.to_vec());

@@ -187,7 +187,7 @@ fn with_lease_only(kv: &KeyValue) -> KeyValue {
 /// A `KeyValue` message of a row, framed as a repeated field: `tag`, length, message.
 pub fn put_framed(out: &mut BytesMut, tag: u8, row: RowRef<'_>) {
     let (key_len, len) = (row.key.len(), key_value_len(row));
-    out.reserve(len + 6);
+    out.reserve(1 + varint_len(len as u64) + len);
     out.put_u8(tag);
     put_varint(out, len as u64);
     out.put_u8(KEY_TAG);

@@ -1,6 +1,7 @@
 //! Reads events from the event log: whole revisions for lagging watchers, or one long revision in
 //! slices.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use super::event_log::{Logged, Pass, Wanted, visit_logged, whole_revisions};
@@ -124,12 +125,18 @@ impl Reader {
     /// event has no previous version, as in etcd. A value that is damaged stops the member.
     pub fn with_previous_values(&self, events: &[&Event]) -> Vec<Event> {
         let rows = self.store.newest();
-        let complete = |event: &&Event| {
-            let read = event.previous.clone().map(|version| rows.whole(version)).transpose();
+        let mut events: Vec<Event> = events.iter().copied().cloned().collect();
+        // Two writes of one key in a transaction have the same previous version.
+        let mut seen = BTreeSet::new();
+        let previous = events.iter_mut().filter_map(|event| event.previous.as_mut());
+        // If this read fails, the loop below finds out for which event, and why.
+        drop(rows.add_values(previous.filter(|it| seen.insert(it.modified)).collect()));
+        for event in &mut events {
+            let read = event.previous.take().map(|version| rows.whole(version)).transpose();
             let read = read.map_err(|fault| self.unless_compacted(event.at.main, fault));
-            Event { previous: self.report(read).ok().flatten(), ..(*event).clone() }
-        };
-        events.iter().map(complete).collect()
+            event.previous = self.report(read).ok().flatten();
+        }
+        events
     }
 }
 

@@ -36,6 +36,14 @@ impl Reads for Reported<'_> {
         self.next_call().get_many(column, keys)
     }
 
+    fn get_many_pinned(
+        &self,
+        column: Column,
+        keys: &[&[u8]],
+    ) -> Result<Vec<Option<Pinned<'_>>>, Fault> {
+        self.next_call().get_many_pinned(column, keys)
+    }
+
     fn cursor_in<'r>(
         &'r self,
         order: Order,

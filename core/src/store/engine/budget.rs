@@ -1,5 +1,7 @@
-//! How much memory and how many threads RocksDB gets. Its memory follows the size of the data, up
-//! to a share of what the process may use.
+//! How much memory and how many threads and open files RocksDB gets. Its memory follows the size of
+//! the data, up to a share of what the process may use.
+
+use metastore_proto::free_space::{keep_free_bytes, rewriting_bytes};
 
 const MIB: u64 = 1 << 20;
 /// The block cache of a small store.
@@ -15,9 +17,22 @@ const MEMTABLE_BYTES_MAX: u64 = 192 * MIB;
 /// for the queue to consensus, 96 MiB for requests that wait for it, 64 MiB for requests that
 /// arrive, as much for responses, and the program. They are seldom all in use.
 pub const MEMORY_BESIDES: u64 = 256 * MIB;
-/// A compaction gets one thread for this many processors, and for this much memory.
+/// Compactions get one thread for this many processors, and for this much memory.
 const THREAD_NEEDS: (u64, u64) = (4, 512 * MIB);
-const COMPACTION_THREADS_MAX: u64 = 4;
+const COMPACTION_THREADS_MAX: u8 = 12;
+/// Three column families are compacted all the time: `latest`, `history` and `values`.
+const COMPACTIONS_MAX: u8 = 3;
+/// Compactions run at the same time only if the volume keeps this much space free for each.
+const SHARED_COMPACTION_BYTES_MIN: u64 = 128 * MIB;
+/// Until a compaction is finished, the disk has its old files and its new ones. So it takes at most
+/// 8 files, which together fit into the space that core keeps free for it: 1 to 64 MiB each.
+const FILES_OF_COMPACTION: u64 = 8;
+/// For a volume below 40 MiB, or one whose size is not known.
+const COMPACTION_BYTES_MIN: u64 = 8 * MIB;
+/// The least and the most table files that stay open.
+pub const OPEN_FILES: (u16, u16) = (512, 16_384);
+/// One file stays open for this much memory, because an open file of `values` holds its index.
+const MEMORY_PER_OPEN_FILE: u64 = MIB / 2;
 
 /// The bounds of what one database may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,8 +40,17 @@ pub struct Budget {
     cache_bytes_min: u64,
     pub cache_bytes_max: u64,
     pub memtable_bytes_max: u64,
-    /// Threads that share the work of one compaction.
-    pub compaction_threads: u64,
+    compaction_threads: u8,
+    pub open_files: u16,
+}
+
+/// How the compactions share their threads, and the space that the volume keeps free for them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Compactions {
+    pub at_once: u8,
+    pub threads_each: u8,
+    pub bytes_each: u64,
+    pub file_bytes: u64,
 }
 
 /// The size of the data in files.
@@ -48,11 +72,32 @@ impl Budget {
     pub fn of_process(memory_bytes: u64, processors: u64) -> Self {
         let spare = memory_bytes.saturating_sub(MEMORY_BESIDES);
         let threads = (processors / THREAD_NEEDS.0).min(memory_bytes / THREAD_NEEDS.1);
+        let files = memory_bytes / MEMORY_PER_OPEN_FILE;
         Self {
             cache_bytes_min: CACHE_BYTES_MIN,
             cache_bytes_max: (spare / 4).max(CACHE_BYTES_USUAL),
             memtable_bytes_max: (spare / 16).clamp(MEMTABLE_BYTES_MIN, MEMTABLE_BYTES_MAX),
-            compaction_threads: threads.clamp(1, COMPACTION_THREADS_MAX),
+            compaction_threads: threads.clamp(1, COMPACTION_THREADS_MAX.into()) as u8,
+            open_files: files.clamp(OPEN_FILES.0.into(), OPEN_FILES.1.into()) as u16,
+        }
+    }
+
+    /// The same with at most `most` open files.
+    pub fn with_open_files(self, most: u16) -> Self {
+        Self { open_files: self.open_files.min(most), ..self }
+    }
+
+    /// The compactions on a volume of `volume_bytes`.
+    pub(super) fn compactions(&self, volume_bytes: u64) -> Compactions {
+        let bytes = rewriting_bytes(keep_free_bytes(volume_bytes)).max(COMPACTION_BYTES_MIN);
+        let fitting = (bytes / SHARED_COMPACTION_BYTES_MIN).clamp(1, COMPACTIONS_MAX.into()) as u8;
+        let at_once = self.compaction_threads.min(fitting);
+        let bytes_each = bytes / u64::from(at_once);
+        Compactions {
+            at_once,
+            threads_each: self.compaction_threads / at_once,
+            bytes_each,
+            file_bytes: bytes_each / FILES_OF_COMPACTION,
         }
     }
 
@@ -121,6 +166,26 @@ mod tests {
         assert_eq!(threads(512 * MIB, 64), 1);
         assert_eq!(threads(64 * GIB, 2), 1);
         assert_eq!(threads(4 * GIB, 8), 2);
-        assert_eq!(threads(64 * GIB, 64), 4);
+        assert_eq!(threads(64 * GIB, 64), 12);
+    }
+
+    #[test]
+    fn compactions_that_run_together_share_the_free_space() {
+        let shares = |processors, volume| {
+            let compactions = Budget::of_process(64 * GIB, processors).compactions(volume);
+            (compactions.at_once, compactions.threads_each, compactions.bytes_each / MIB)
+        };
+        assert_eq!(shares(2, 100 * GIB), (1, 1, 512));
+        assert_eq!(shares(8, 100 * GIB), (2, 1, 256));
+        assert_eq!(shares(32, 100 * GIB), (3, 2, 170));
+        assert_eq!(shares(32, GIB), (1, 8, 64));
+        assert_eq!(shares(32, 0), (1, 8, 8));
+    }
+
+    #[test]
+    fn open_files_follow_the_memory() {
+        let files = |memory| Budget::of_process(memory, 2).open_files;
+        assert_eq!([0, 512 * MIB, 2 * GIB, u64::MAX].map(files), [512, 1024, 4096, 16_384]);
+        assert_eq!(Budget::of_process(2 * GIB, 2).with_open_files(600).open_files, 600);
     }
 }

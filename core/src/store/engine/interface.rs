@@ -47,8 +47,13 @@ pub trait Engine: Send + Sync {
     /// The files of a column.
     fn files(&self, column: Column) -> Result<Vec<TableFile>, Fault>;
 
-    /// Writes a file again without the rows of `keys`, which ascend. Returns `false` when that was
-    /// not possible now: on a full disk, for example.
+    /// The size of the largest file that a rewrite makes. The volume keeps that much space free.
+    fn file_bytes_max(&self) -> u64 {
+        u64::MAX
+    }
+
+    /// Writes a file again without the rows of `keys`, which ascend. If `file` spans several files,
+    /// they are merged. Returns `false` when that was not possible now: on a full disk, for example.
     fn drop_rows(&self, column: Column, file: &TableFile, keys: Vec<Bytes>) -> Result<bool, Fault>;
 
     /// Rewrites the files that have deleted rows, in all columns, to free their space. An engine
@@ -96,6 +101,7 @@ pub struct TableFile {
     pub last: Bytes,
     /// May be an estimate.
     pub rows: u64,
+    pub bytes: u64,
 }
 
 /// A row that the engine keeps in memory until this is dropped.
@@ -113,6 +119,17 @@ pub trait Reads {
     /// The rows of `keys`, in the same order. The keys must ascend, without repetitions.
     fn get_many(&self, column: Column, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, Fault> {
         keys.iter().map(|key| self.get(column, key)).collect()
+    }
+
+    /// As [`Self::get_many`], without copies if the engine can lend the rows. Rows of `values` are
+    /// not cached: a list or a watch reads each of them once.
+    fn get_many_pinned(
+        &self,
+        column: Column,
+        keys: &[&[u8]],
+    ) -> Result<Vec<Option<Pinned<'_>>>, Fault> {
+        let rows = self.get_many(column, keys)?.into_iter();
+        Ok(rows.map(|row| row.map(|row| Box::new(row) as _)).collect())
     }
 
     /// A cursor over the keys from `from` on and below `to`. It is on the first of them.

@@ -188,7 +188,9 @@ impl Engine for MemoryEngine {
         let keys: Vec<_> = rows.keys().map(|key| Bytes::copy_from_slice(key)).collect();
         let file = |keys: &[Bytes]| {
             let (first, last) = (keys.first()?.clone(), keys.last()?.clone());
-            Some(TableFile { first, last, rows: keys.len() as u64 })
+            let bytes = keys.iter().filter_map(|key| rows.get(&key[..])).map(Bytes::len);
+            let bytes = bytes.sum::<usize>() as u64;
+            Some(TableFile { first, last, rows: keys.len() as u64, bytes })
         };
         Ok(keys.chunks(FILE_ROWS).filter_map(file).collect())
     }

@@ -4,6 +4,7 @@ pub mod budget;
 pub mod interface;
 pub mod leftovers;
 pub mod memory;
+mod parallel_reads;
 pub mod rocks;
 mod rocks_options;
 mod rocks_rows;

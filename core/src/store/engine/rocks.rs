@@ -14,19 +14,19 @@ use rocksdb::properties::{
     PropName, TOTAL_SST_FILES_SIZE,
 };
 use rocksdb::{
-    BottommostLevelCompaction, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB, DBAccess,
-    DBRawIteratorWithThreadMode, FlushOptions, Options, ReadOptions, ReadTier,
-    SnapshotWithThreadMode, WriteBatch, WriteOptions,
+    BottommostLevelCompaction, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB,
+    FlushOptions, Options, ReadOptions, ReadTier, WriteBatch, WriteOptions,
 };
 
 use super::budget::{Budget, DataBytes};
-use super::interface::{Cursor, Engine, Pinned, Reads, TableFile};
+use super::interface::{Engine, Reads, TableFile};
+use super::parallel_reads::ParallelReads;
 use super::rocks_options::{Memory, Removals, of_column, of_database};
 use super::rocks_rows::FileRows;
 use super::rocks_verify::{read_files, read_open};
 use crate::disk::faults::{damaged, disk_fault, newer};
 use crate::disk::volume::volume_bytes;
-use crate::domain::{Fault, Order};
+use crate::domain::Fault;
 use crate::store::batch::{Batch, WriteRef};
 use crate::store::columns::Column;
 
@@ -40,6 +40,7 @@ pub struct RocksEngine {
     db: DB,
     removals: Removals,
     file_rows: FileRows,
+    value_reads: ParallelReads,
     /// `None` if the database was opened for reading, with a cache of its own.
     memory: Option<Memory>,
 }
@@ -58,23 +59,23 @@ impl RocksEngine {
 
     /// Opens the database at `path`, or creates it when the data directory is new.
     pub fn open_within(path: &Path, is_new: bool, budget: Budget) -> Result<Self, Fault> {
-        let (removals, memory) = (Removals::default(), Memory::new(budget));
-        let columns = Column::ALL.iter();
         // The directory itself may not exist yet.
         let volume = path.parent().map_or(0, volume_bytes);
-        let columns =
-            columns.map(|it| Ok((it.name(), of_column(*it, &memory, &removals, volume)?)));
+        let (removals, memory) = (Removals::default(), Memory::new(budget, volume));
+        let columns = Column::ALL.iter();
+        let columns = columns.map(|it| Ok((it.name(), of_column(*it, &memory, &removals)?)));
         let columns: Result<Vec<_>, rocksdb::Error> = columns.collect();
         let columns = columns.map_err(|error| fault(path, &error))?;
         let db = open_columns(path, is_new, &memory, columns)?;
-        let engine = Self { db, removals, file_rows: FileRows::default(), memory: Some(memory) };
+        let engine = Self { removals, memory: Some(memory), ..Self::read_only(db) };
         engine.fit_memory();
         Ok(engine)
     }
 
     /// The rows of a database that was opened for reading. It may lack columns that are not read.
     pub(crate) fn read_only(db: DB) -> Self {
-        Self { db, removals: Removals::default(), file_rows: FileRows::default(), memory: None }
+        let (removals, file_rows, value_reads) = Default::default();
+        Self { db, removals, file_rows, value_reads, memory: None }
     }
 
     fn family(&self, column: Column) -> Result<&ColumnFamily, Fault> {
@@ -118,22 +119,6 @@ impl RocksEngine {
         Column::ALL.iter().map(|column| self.family(*column)).collect()
     }
 
-    fn get_many_opt(
-        &self,
-        column: Column,
-        keys: &[&[u8]],
-        options: &ReadOptions,
-    ) -> Result<Vec<Option<Bytes>>, Fault> {
-        const ARE_SORTED: bool = true;
-        let (family, keys) = (self.family(column)?, keys.iter().copied());
-        let found = self.db.batched_multi_get_cf_opt(family, keys, ARE_SORTED, options);
-        let copied = found.into_iter().map(|row| match row {
-            Ok(row) => Ok(row.map(|row| Bytes::copy_from_slice(&row))),
-            Err(error) => Err(self.fault(&error)),
-        });
-        copied.collect()
-    }
-
     /// The sum of a property over all columns.
     fn sum(&self, name: &PropName) -> u64 {
         let families = Column::ALL.iter().filter_map(|column| self.db.cf_handle(column.name()));
@@ -163,7 +148,7 @@ fn open_columns(
     memory: &Memory,
     known: Vec<(&'static str, Options)>,
 ) -> Result<DB, Fault> {
-    let options = of_database(is_new, memory);
+    let options = of_database(is_new, memory).map_err(|error| fault(path, &error))?;
     if !is_new {
         let found = DB::list_cf(&options, path).map_err(|error| fault(path, &error))?;
         let names: Vec<_> = known.iter().map(|(name, _)| *name).collect();
@@ -249,7 +234,7 @@ impl Engine for RocksEngine {
     }
 
     fn snapshot(&self) -> Box<dyn Reads + '_> {
-        Box::new(RocksSnapshot { engine: self, snapshot: self.db.snapshot() })
+        Box::new(reads::RocksSnapshot::of(self))
     }
 
     fn release_history(&self, revision: i64) {
@@ -288,10 +273,15 @@ impl Engine for RocksEngine {
             let rows = self.file_rows.of(&self.db, self.family(column)?, &file);
             let rows = rows.map_err(|error| self.fault(&error))?;
             if let (Some(first), Some(last)) = (file.start_key, file.end_key) {
-                found.push(TableFile { first: first.into(), last: last.into(), rows });
+                let (first, last, bytes) = (first.into(), last.into(), file.size as u64);
+                found.push(TableFile { first, last, rows, bytes });
             }
         }
         Ok(found)
+    }
+
+    fn file_bytes_max(&self) -> u64 {
+        self.memory.as_ref().map_or(0, |memory| memory.compactions.file_bytes)
     }
 
     fn drop_rows(&self, column: Column, file: &TableFile, keys: Vec<Bytes>) -> Result<bool, Fault> {
@@ -349,130 +339,8 @@ impl Engine for RocksEngine {
     }
 }
 
-impl Reads for RocksEngine {
-    fn get_pinned(&self, column: Column, key: &[u8]) -> Result<Option<Pinned<'_>>, Fault> {
-        let found = self.db.get_pinned_cf(self.family(column)?, key);
-        Ok(found.map_err(|error| self.fault(&error))?.map(|row| Box::new(row) as _))
-    }
-
-    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        let found = self.db.get_pinned_cf(self.family(column)?, key);
-        Ok(found.map_err(|error| self.fault(&error))?.map(|row| Bytes::copy_from_slice(&row)))
-    }
-
-    fn get_many(&self, column: Column, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, Fault> {
-        self.get_many_opt(column, keys, &ReadOptions::default())
-    }
-
-    fn cursor_in<'r>(
-        &'r self,
-        order: Order,
-        column: Column,
-        from: &[u8],
-        to: Option<&[u8]>,
-    ) -> Result<Box<dyn Cursor + 'r>, Fault> {
-        let iterator = self.db.raw_iterator_cf_opt(self.family(column)?, bounded(order, from, to));
-        Ok(Box::new(RocksCursor::new(self, iterator, order, from)?))
-    }
-}
-
-struct RocksSnapshot<'e> {
-    engine: &'e RocksEngine,
-    snapshot: SnapshotWithThreadMode<'e, DB>,
-}
-
-impl Reads for RocksSnapshot<'_> {
-    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        let found = self.snapshot.get_pinned_cf(self.engine.family(column)?, key);
-        let found = found.map_err(|error| self.engine.fault(&error))?;
-        Ok(found.map(|row| Bytes::copy_from_slice(&row)))
-    }
-
-    fn get_many(&self, column: Column, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, Fault> {
-        let mut options = ReadOptions::default();
-        options.set_snapshot(&self.snapshot);
-        self.engine.get_many_opt(column, keys, &options)
-    }
-
-    fn cursor_in<'r>(
-        &'r self,
-        order: Order,
-        column: Column,
-        from: &[u8],
-        to: Option<&[u8]>,
-    ) -> Result<Box<dyn Cursor + 'r>, Fault> {
-        let family = self.engine.family(column)?;
-        let iterator = self.snapshot.raw_iterator_cf_opt(family, bounded(order, from, to));
-        Ok(Box::new(RocksCursor::new(self.engine, iterator, order, from)?))
-    }
-}
-
-fn bounded(order: Order, from: &[u8], to: Option<&[u8]>) -> ReadOptions {
-    let mut options = ReadOptions::default();
-    if order == Order::Descending {
-        options.set_iterate_lower_bound(from);
-    }
-    if let Some(to) = to {
-        options.set_iterate_upper_bound(to);
-    }
-    options
-}
-
-struct RocksCursor<'r, D: DBAccess> {
-    engine: &'r RocksEngine,
-    iterator: DBRawIteratorWithThreadMode<'r, D>,
-    order: Order,
-}
-
-impl<'r, D: DBAccess> RocksCursor<'r, D> {
-    /// `iterator` was made with the bounds of the cursor.
-    fn new(
-        engine: &'r RocksEngine,
-        mut iterator: DBRawIteratorWithThreadMode<'r, D>,
-        order: Order,
-        from: &[u8],
-    ) -> Result<Self, Fault> {
-        match order {
-            Order::Ascending => iterator.seek(from),
-            Order::Descending => iterator.seek_to_last(),
-        }
-        let cursor = Self { engine, iterator, order };
-        cursor.check()?;
-        Ok(cursor)
-    }
-
-    /// An iterator becomes invalid at the end and at an error. Only its status tells which of the
-    /// two.
-    fn check(&self) -> Result<(), Fault> {
-        if self.iterator.valid() {
-            return Ok(());
-        }
-        self.iterator.status().map_err(|error| self.engine.fault(&error))
-    }
-}
-
-impl<D: DBAccess> Cursor for RocksCursor<'_, D> {
-    fn row(&self) -> Option<(&[u8], &[u8])> {
-        self.iterator.item()
-    }
-
-    fn advance(&mut self) -> Result<(), Fault> {
-        match self.order {
-            Order::Ascending => self.iterator.next(),
-            Order::Descending => self.iterator.prev(),
-        }
-        self.check()
-    }
-
-    fn seek(&mut self, key: &[u8]) -> Result<(), Fault> {
-        match self.order {
-            Order::Ascending => self.iterator.seek(key),
-            Order::Descending => self.iterator.seek_for_prev(key),
-        }
-        self.check()
-    }
-}
-
+#[path = "rocks_reads.rs"]
+mod reads;
 #[cfg(test)]
 #[path = "rocks_tests.rs"]
 mod tests;

@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
-use metastore_proto::free_space::{keep_free_bytes, rewriting_bytes};
 use parking_lot::RwLock;
 use rocksdb::compaction_filter::Decision;
 use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, LogLevel, Options, WriteBufferManager};
 
-use super::budget::{Budget, DataBytes};
+use super::budget::{Budget, Compactions, DataBytes};
 use crate::store::codec;
 use crate::store::columns::Column;
 
@@ -18,13 +17,10 @@ const MIB: usize = 1 << 20;
 /// many times smaller than it may become: while it is small, a shard must still hold the Bloom
 /// filter of a file. Its table is made for entries of 450 bytes, and has room for that growth.
 const CACHE_GROWTH: u64 = 16;
-/// Until a compaction is finished, the disk has its old files and its new ones. So it takes at most
-/// 8 files, which together fit into the space that core keeps free for it: 1 to 64 MiB each.
-const FILES_OF_COMPACTION: u64 = 8;
-/// For a volume below 40 MiB, or one whose size is not known.
-const COMPACTION_BYTES_MIN: u64 = 8 << 20;
 /// Four times the default of RocksDB: a scan looks up a quarter of the blocks.
 const BLOCK_BYTES: usize = 16 << 10;
+/// One key in 16 is stored whole in an index of `values`, and the others as differences.
+const INDEX_RESTART_INTERVAL: i32 = 16;
 /// The Bloom filter of a memtable, which tells that a key is not there without a search.
 const MEMTABLE_BLOOM_BYTES: f64 = MIB as f64;
 /// Removes the blocks of a deleted file from the cache, which would otherwise fill up with them.
@@ -38,6 +34,12 @@ const SORTED_LOOKUPS: &str = "memtable_batch_lookup_optimization=true";
 /// numbers. For columns in the order of revisions that would be a waste: their files are deleted
 /// whole. The value is a delay in seconds. The crate has no function for this option.
 const NEVER_REWRITTEN: &str = "bottommost_file_compaction_delay=4294967295";
+/// A flush or a compaction hands the next piece of its file to the disk only when the disk has
+/// written the last one. Otherwise a sync of the raft log would wait behind the whole file. The
+/// crate has no function for this option.
+const ONE_PIECE_AT_A_TIME: &str = "strict_bytes_per_sync=true";
+/// A disk of 50 MB/s writes a piece in 5 ms.
+const PIECE_BYTES: u64 = 256 << 10;
 /// Compression of each level. Files of the first two levels are written again soon, so they are not
 /// compressed. Columns in the order of revisions use one compression for all levels: then RocksDB
 /// moves their files down without writing them again.
@@ -60,23 +62,25 @@ pub(super) struct Removals {
     pub values: Arc<RwLock<Vec<Bytes>>>,
 }
 
-/// The memory that all columns share.
+/// What all columns share.
 pub(super) struct Memory {
     budget: Budget,
+    pub compactions: Compactions,
     pub cache: Cache,
     /// Flushes the memtables when they have nearly filled it.
     pub memtables: WriteBufferManager,
 }
 
 impl Memory {
-    /// The memory of an empty store.
-    pub(super) fn new(budget: Budget) -> Self {
+    /// The memory of an empty store, on a volume of `volume_bytes`.
+    pub(super) fn new(budget: Budget, volume_bytes: u64) -> Self {
         const ALLOW_STALL: bool = false;
         let empty = DataBytes::default();
         let created = budget.cache_bytes(empty).max(budget.cache_bytes_max / CACHE_GROWTH);
         let memtable_bytes = size(budget.memtable_bytes(empty));
         let memory = Self {
             budget,
+            compactions: budget.compactions(volume_bytes),
             cache: Cache::new_hyper_clock_cache(size(created), 0),
             memtables: WriteBufferManager::new_write_buffer_manager(memtable_bytes, ALLOW_STALL),
         };
@@ -97,33 +101,34 @@ fn size(bytes: u64) -> usize {
 }
 
 /// Options of the whole database.
-pub(super) fn of_database(is_new: bool, memory: &Memory) -> Options {
-    let mut options = Options::default();
+pub(super) fn of_database(is_new: bool, memory: &Memory) -> Result<Options, rocksdb::Error> {
+    let mut options = Options::default().get_options_from_string(ONE_PIECE_AT_A_TIME)?;
     options.create_if_missing(is_new);
     options.create_missing_column_families(true);
     options.set_atomic_flush(true);
     options.set_write_buffer_manager(&memory.memtables);
     options.set_paranoid_checks(true);
-    options.set_bytes_per_sync(1 << 20);
-    // One flush and one compaction at a time: the volume keeps space free for only one. More
-    // threads share the work of that compaction.
-    options.set_max_background_jobs(2);
-    options.set_max_subcompactions(u32::try_from(memory.budget.compaction_threads).unwrap_or(1));
-    options.set_max_open_files(512);
+    // A full buffer is a few bytes short of its size, and must count as a piece.
+    options.set_writable_file_max_buffer_size(PIECE_BYTES);
+    options.set_bytes_per_sync(PIECE_BYTES / 2);
+    let Compactions { at_once, threads_each, .. } = memory.compactions;
+    // RocksDB gives a quarter of the jobs to flushes, and at least one.
+    options.set_max_background_jobs(i32::from(at_once) + 1);
+    options.set_max_subcompactions(threads_each.into());
+    options.set_max_open_files(memory.budget.open_files.into());
     // The log file of RocksDB itself.
     options.set_log_level(LogLevel::Warn);
     options.set_keep_log_file_num(2);
     options.set_max_log_file_size(MIB);
     options.set_stats_dump_period_sec(0);
-    options
+    Ok(options)
 }
 
-/// Options of a column. `volume` is the size of the volume in bytes.
+/// Options of a column.
 pub(super) fn of_column(
     column: Column,
     memory: &Memory,
     removals: &Removals,
-    volume: u64,
 ) -> Result<Options, rocksdb::Error> {
     let memtable_bytes = size(memory.budget.memtable_bytes_max);
     let mut options = Options::default().get_options_from_string(UNCACHE_DELETED)?;
@@ -137,7 +142,12 @@ pub(super) fn of_column(
     }
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&memory.cache);
-    table.set_cache_index_and_filter_blocks(true);
+    // A read that does not fill the cache would not cache the index either, and would read it for
+    // each value. So an open file of `values` keeps its index: about 10 bytes for each block.
+    table.set_cache_index_and_filter_blocks(column != Column::Values);
+    if column == Column::Values {
+        table.set_index_block_restart_interval(INDEX_RESTART_INTERVAL);
+    }
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
     table.set_format_version(5);
     table.set_block_size(BLOCK_BYTES);
@@ -159,12 +169,11 @@ pub(super) fn of_column(
     };
     options.set_level_zero_file_num_compaction_trigger(level_zero);
     options.set_level_compaction_dynamic_level_bytes(true);
-    let compaction_bytes = rewriting_bytes(keep_free_bytes(volume)).max(COMPACTION_BYTES_MIN);
-    options.set_target_file_size_base(compaction_bytes / FILES_OF_COMPACTION);
-    options.set_max_compaction_bytes(compaction_bytes);
+    options.set_target_file_size_base(memory.compactions.file_bytes);
+    options.set_max_compaction_bytes(memory.compactions.bytes_each);
     // That bound does not hold for a flushed file. Its keys may lie anywhere, and then all of the
     // next level is written again.
-    options.set_max_bytes_for_level_base(compaction_bytes / 2);
+    options.set_max_bytes_for_level_base(memory.compactions.bytes_each / 2);
     match column {
         Column::Events | Column::Births | Column::Values => {
             options.set_compression_type(DBCompressionType::Lz4);

@@ -4,6 +4,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::*;
+use crate::domain::Order;
 
 #[test]
 fn a_program_with_one_column_more_keeps_the_data_and_this_one_refuses_that_column() {
@@ -17,7 +18,7 @@ fn a_program_with_one_column_more_keeps_the_data_and_this_one_refuses_that_colum
 
     let names = Column::ALL.iter().map(|column| column.name()).chain(["later"]);
     let columns = names.map(|name| (name, Options::default())).collect();
-    let memory = Memory::new(Budget::fixed(1 << 20));
+    let memory = Memory::new(Budget::fixed(1 << 20), 0);
     let newer = open_columns(dir.path(), false, &memory, columns).unwrap();
     let of = |name: &str| newer.cf_handle(name).unwrap();
     assert_eq!(newer.get_cf(of("latest"), b"key").unwrap().as_deref(), Some(&b"row"[..]));
@@ -226,6 +227,22 @@ fn blocks_of_replaced_files_leave_the_cache() {
         assert!(std::time::Instant::now() < deadline, "{} MiB stay", cached_mib(&engine));
         std::thread::sleep(std::time::Duration::from_millis(10));
     }
+}
+
+#[test]
+fn values_stay_in_the_cache_after_single_reads_but_not_after_a_list() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), true, 64 << 20).unwrap();
+    let (mut batch, keys) = (Batch::default(), [[1], [2], [3]]);
+    keys.iter().for_each(|key| batch.put(Column::Values, &[key], &[&vec![7; 1 << 20]]));
+    engine.write(&batch).unwrap();
+    engine.flush().unwrap();
+    let keys = keys.each_ref().map(|key| &key[..]);
+    let listed = engine.get_many_pinned(Column::Values, &keys).unwrap();
+    assert_eq!(listed.into_iter().flatten().count(), 3);
+    assert_eq!(cached_mib(&engine), 0);
+    assert!(engine.get_pinned(Column::Values, &[2]).unwrap().is_some());
+    assert_eq!(cached_mib(&engine), 1);
 }
 
 #[test]

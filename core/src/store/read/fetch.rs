@@ -6,22 +6,21 @@
 
 use std::ops::ControlFlow;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use crate::domain::view::{Detail, Visit};
 use crate::domain::{Fault, Revision, RowRef, Version};
 use crate::store::codec::{self, POSITION_LEN};
 use crate::store::columns::Column;
-use crate::store::engine::Reads;
+use crate::store::engine::{Pinned, Reads};
 
 /// The number of rows that wait for the first read. It doubles with each read: a reader that wants
 /// one row must not pay for 64.
 const ROWS_MIN: usize = 4;
 const ROWS_MAX: usize = 64;
-/// Waiting rows are also completed when they reach 256 KiB, however few they are. This threshold
-/// doubles with each read, up to 4 MiB.
-const BYTES_MIN: usize = 256 << 10;
-const BYTES_MAX: usize = 4 << 20;
+/// Waiting rows are also completed when they reach 128 KiB with their values, however few they
+/// are. That much stays in the processor's cache, and little is read in vain if the reader stops.
+const BYTES_MAX: usize = 128 << 10;
 
 /// Passes rows on to `visit` in their order. Adds large values if `detail` asks for them.
 pub(super) struct Fetcher<'f> {
@@ -30,9 +29,10 @@ pub(super) struct Fetcher<'f> {
     visit: Visit<'f>,
     waiting: Vec<Waiting>,
     waiting_bytes: usize,
-    /// The missing parts are read when the waiting rows reach `rows` in number or `bytes` in size.
+    /// The missing parts are read when this many rows wait.
     rows: usize,
-    bytes: usize,
+    /// The fields of the last row whose value lies apart, with that value.
+    whole: BytesMut,
     fault: Option<Fault>,
 }
 
@@ -51,8 +51,8 @@ enum Location {
 impl<'f> Fetcher<'f> {
     pub(crate) fn new(reads: &'f dyn Reads, detail: Detail, visit: Visit<'f>) -> Self {
         let (waiting, fault) = (Vec::new(), None);
-        let (rows, bytes) = (ROWS_MIN, BYTES_MIN);
-        Self { reads, detail, visit, waiting, waiting_bytes: 0, rows, bytes, fault }
+        let (rows, whole) = (ROWS_MIN, BytesMut::new());
+        Self { reads, detail, visit, waiting, waiting_bytes: 0, rows, whole, fault }
     }
 
     /// Adds a row. After a `Break` no other row may be added.
@@ -63,7 +63,7 @@ impl<'f> Fetcher<'f> {
         }
         let version =
             Version { modified: row.modified, fields: Bytes::copy_from_slice(row.fields) };
-        self.waiting_bytes += version.whole_len();
+        self.waiting_bytes += if is_complete { version.fields.len() } else { version.whole_len() };
         self.wait(row.key, Location::Here(version))
     }
 
@@ -77,25 +77,24 @@ impl<'f> Fetcher<'f> {
     pub(crate) fn finish(mut self) -> Result<(), Fault> {
         if self.fault.is_none() && !self.waiting.is_empty() {
             // There is no further row that a `Break` could stop.
-            let _flow = self.set_waiting();
+            let _flow = self.visit_waiting();
         }
         self.fault.map_or(Ok(()), Err)
     }
 
     fn wait(&mut self, key: &[u8], version: Location) -> ControlFlow<()> {
         self.waiting.push(Waiting { key: key.to_vec(), version });
-        if self.waiting.len() < self.rows && self.waiting_bytes < self.bytes {
+        if self.waiting.len() < self.rows && self.waiting_bytes < BYTES_MAX {
             return ControlFlow::Continue(());
         }
         self.rows = (2 * self.rows).min(ROWS_MAX);
-        self.bytes = (2 * self.bytes).min(BYTES_MAX);
-        self.set_waiting()
+        self.visit_waiting()
     }
 
-    fn set_waiting(&mut self) -> ControlFlow<()> {
+    fn visit_waiting(&mut self) -> ControlFlow<()> {
         let waiting = std::mem::take(&mut self.waiting);
         self.waiting_bytes = 0;
-        match read_ended(self.reads, waiting).and_then(|rows| self.visit_versions(rows)) {
+        match read_ended(self.reads, waiting).and_then(|rows| self.visit_versions(&rows)) {
             Ok(flow) => flow,
             Err(fault) => {
                 self.fault = Some(fault);
@@ -104,11 +103,13 @@ impl<'f> Fetcher<'f> {
         }
     }
 
-    /// Reads values and visits the rows, about 4 MiB of them at a time.
+    /// Reads values and visits the rows, about [`BYTES_MAX`] at a time.
     fn visit_versions(
         &mut self,
-        mut rows: Vec<(Vec<u8>, Version)>,
+        mut rows: &[(Vec<u8>, Version)],
     ) -> Result<ControlFlow<()>, Fault> {
+        let Self { reads, detail, visit, whole, .. } = self;
+        let lacks = |version: &Version| *detail == Detail::Whole && !version.is_whole();
         while !rows.is_empty() {
             let mut bytes = 0;
             let fitting = rows.iter().take_while(|(_, version)| {
@@ -116,12 +117,19 @@ impl<'f> Fetcher<'f> {
                 bytes += version.whole_len();
                 has_space
             });
-            let later = rows.split_off(fitting.count());
-            if self.detail == Detail::Whole {
-                fetch_values(self.reads, rows.iter_mut().map(|(_, version)| version).collect())?;
-            }
-            for (key, Version { modified, fields }) in &rows {
-                if (self.visit)(RowRef { key, modified: *modified, fields }).is_break() {
+            let (now, later) = rows.split_at(fitting.count());
+            let lacking = now.iter().filter(|(_, it)| lacks(it)).map(|(_, it)| it.modified);
+            let mut values = get_at_positions(*reads, Column::Values, lacking)?.into_iter();
+            for (key, version) in now {
+                let mut fields = &version.fields[..];
+                if lacks(version) {
+                    whole.clear();
+                    let value = values.next().flatten();
+                    let put = value.and_then(|it| version.put_with_value(whole, (*it).as_ref()));
+                    put.ok_or_else(|| damaged_value(version))?;
+                    fields = &whole[..];
+                }
+                if visit(RowRef { key, modified: version.modified, fields }).is_break() {
                     return Ok(ControlFlow::Break(()));
                 }
             }
@@ -137,7 +145,7 @@ fn read_ended(reads: &dyn Reads, waiting: Vec<Waiting>) -> Result<Vec<(Vec<u8>, 
         Location::EndedBy(at) => Some(at),
         Location::Here(_) => None,
     });
-    let mut ended = get_at_positions(reads, Column::Events, ended.collect())?.into_iter();
+    let mut ended = get_at_positions(reads, Column::Events, ended)?.into_iter();
     let mut rows = Vec::with_capacity(waiting.len());
     for Waiting { key, version } in waiting {
         let version = match version {
@@ -149,25 +157,36 @@ fn read_ended(reads: &dyn Reads, waiting: Vec<Waiting>) -> Result<Vec<(Vec<u8>, 
     Ok(rows)
 }
 
-fn ended_version(at: Revision, row: Option<Bytes>) -> Result<Version, Fault> {
+fn ended_version(at: Revision, row: Option<Pinned<'_>>) -> Result<Version, Fault> {
     let key = codec::encode_position(at);
     let damaged = || codec::damaged_row(Column::Events, &key);
     let row = row.ok_or_else(damaged)?;
-    codec::decode_event(&key, &row).ok_or_else(damaged)?.ended()?.ok_or_else(damaged)
+    codec::decode_event(&key, (*row).as_ref()).ok_or_else(damaged)?.ended()?.ok_or_else(damaged)
 }
 
-/// Adds the values from the column `values` to those versions that lack theirs.
-pub(super) fn fetch_values(reads: &dyn Reads, versions: Vec<&mut Version>) -> Result<(), Fault> {
-    let lacks = |version: &Version| version.fields().apart.is_some();
-    let mut lacking: Vec<_> = versions.into_iter().filter(|version| lacks(version)).collect();
-    let positions = lacking.iter().map(|version| version.modified).collect();
-    let values = get_at_positions(reads, Column::Values, positions)?;
-    for (version, value) in lacking.iter_mut().zip(values) {
-        let whole = value.and_then(|value| version.with_value(&value));
-        let at = codec::encode_position(version.modified);
-        **version = whole.ok_or_else(|| codec::damaged_row(Column::Values, &at))?;
+/// The version with its value. The value stays in the cache for the next read of that key.
+pub(super) fn whole(reads: &dyn Reads, version: Version) -> Result<Version, Fault> {
+    if version.is_whole() {
+        return Ok(version);
+    }
+    let value = reads.get_pinned(Column::Values, &codec::encode_position(version.modified))?;
+    let whole = value.and_then(|value| version.with_value((*value).as_ref()));
+    whole.ok_or_else(|| damaged_value(&version))
+}
+
+/// Adds their values to those versions that lack them, with one read. The versions must differ.
+pub(super) fn add_values(reads: &dyn Reads, mut versions: Vec<&mut Version>) -> Result<(), Fault> {
+    versions.retain(|version| !version.is_whole());
+    let values = get_at_positions(reads, Column::Values, versions.iter().map(|it| it.modified))?;
+    for (version, value) in versions.into_iter().zip(values) {
+        let whole = value.and_then(|value| version.with_value((*value).as_ref()));
+        *version = whole.ok_or_else(|| damaged_value(version))?;
     }
     Ok(())
+}
+
+fn damaged_value(version: &Version) -> Fault {
+    codec::damaged_row(Column::Values, &codec::encode_position(version.modified))
 }
 
 /// The rows at `positions`, in the same order. Reads them in sorted order, as [`Reads::get_many`]
@@ -175,14 +194,17 @@ pub(super) fn fetch_values(reads: &dyn Reads, versions: Vec<&mut Version>) -> Re
 fn get_at_positions(
     reads: &dyn Reads,
     column: Column,
-    positions: Vec<Revision>,
-) -> Result<Vec<Option<Bytes>>, Fault> {
-    let mut sorted: Vec<_> = positions.into_iter().enumerate().collect();
+    positions: impl Iterator<Item = Revision>,
+) -> Result<Vec<Option<Pinned<'_>>>, Fault> {
+    let mut sorted: Vec<_> = positions.enumerate().collect();
+    if sorted.is_empty() {
+        return Ok(Vec::new());
+    }
     sorted.sort_unstable_by_key(|(_, at)| *at);
     let encode = |(_, at): &(usize, Revision)| codec::encode_position(*at);
     let keys: Vec<[u8; POSITION_LEN]> = sorted.iter().map(encode).collect();
     let wanted: Vec<&[u8]> = keys.iter().map(<[u8; POSITION_LEN]>::as_slice).collect();
-    let found = reads.get_many(column, &wanted)?;
+    let found = reads.get_many_pinned(column, &wanted)?;
     let mut indexed: Vec<_> = sorted.into_iter().map(|(index, _)| index).zip(found).collect();
     indexed.sort_unstable_by_key(|(index, _)| *index);
     Ok(indexed.into_iter().map(|(_, row)| row).collect())

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::births::born_from;
 use super::counts::Counts;
 use super::deleted::live::Live;
-use super::fetch::{Fetcher, fetch_values};
+use super::fetch::{self, Fetcher};
 use super::past::scan_before;
 use super::prefetch::Prefetched;
 use crate::domain::mvcc::DeadTotals;
@@ -163,6 +163,11 @@ impl<'r> Rows<'r> {
         fetcher.finish()
     }
 
+    /// Adds their values to those versions that lack them. The versions must differ.
+    pub fn add_values(&self, versions: Vec<&mut Version>) -> Result<(), Fault> {
+        fetch::add_values(self.reads, versions)
+    }
+
     /// Visits the events from the position `from` up to the newest revision.
     pub fn events(
         &self,
@@ -227,9 +232,8 @@ impl View for Rows<'_> {
         version.map(Some).ok_or_else(|| codec::damaged_row(Column::Latest, key))
     }
 
-    fn whole(&self, mut version: Version) -> Result<Version, Fault> {
-        fetch_values(self.reads, vec![&mut version])?;
-        Ok(version)
+    fn whole(&self, version: Version) -> Result<Version, Fault> {
+        fetch::whole(self.reads, version)
     }
 
     fn scan(&self, range: &KeyRange, detail: Detail, visit: Visit<'_>) -> Result<(), Fault> {

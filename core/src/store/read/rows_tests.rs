@@ -159,11 +159,16 @@ impl Cursor for CountingCursor<'_> {
 
 /// A hundred keys, written at the revisions 2 to 101, with values in the column `values`.
 fn hundred() -> MemoryEngine {
+    hundred_of(1000)
+}
+
+fn hundred_of(value_bytes: usize) -> MemoryEngine {
     let engine = MemoryEngine::default();
     let mut batch = Batch::default();
     for number in 0..100 {
         let at = Revision::new(2 + number, 0);
-        let (version, value) = Version::encode(at.main, at, 1, &[7; 1000], 0).stored(1000);
+        let whole = Version::encode(at.main, at, 1, &vec![7; value_bytes], 0);
+        let (version, value) = whole.stored(1000);
         let key = Bytes::from(format!("{number:02}"));
         batch.add(&Mutation::SetLive { key, version });
         batch.add(&Mutation::SetValue { at, value: value.unwrap() });
@@ -276,6 +281,13 @@ fn only_rows_of_the_response_get_their_values() {
             if target == SortTarget::Version { ["00", "01", "02"] } else { ["99", "98", "97"] };
         assert_eq!((keys, rows, values), (first.map(String::from).to_vec(), 100, 3));
     }
+}
+
+#[test]
+fn a_page_reads_few_values_beyond_its_end() {
+    let page = Range { limit: 30, ..Range::of(KeyRange::all()) };
+    let (keys, _, values) = read(&hundred_of(50_000), &page, At::Now);
+    assert!(keys.len() == 30 && values <= 33, "{values} values were read");
 }
 
 #[test]

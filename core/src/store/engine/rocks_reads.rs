@@ -1,0 +1,226 @@
+//! Reads from RocksDB: of the newest rows, of a snapshot, and with a cursor.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use rocksdb::{
+    DB, DBAccess, DBPinnableSlice, DBRawIteratorWithThreadMode, ReadOptions, SnapshotWithThreadMode,
+};
+
+use super::super::interface::{Cursor, Pinned, Reads};
+use super::RocksEngine;
+use crate::domain::{Fault, Order};
+use crate::store::columns::Column;
+
+impl RocksEngine {
+    fn multi_get<'e, T>(
+        &'e self,
+        (column, keys): (Column, &[&[u8]]),
+        mut options: ReadOptions,
+        take: impl Fn(DBPinnableSlice<'e>) -> T,
+    ) -> Result<Vec<Option<T>>, Fault> {
+        const ARE_SORTED: bool = true;
+        options.fill_cache(column != Column::Values);
+        let family = self.family(column)?;
+        let read = |keys: &[&[u8]]| {
+            self.db.batched_multi_get_cf_opt(family, keys.iter().copied(), ARE_SORTED, &options)
+        };
+        let parts = match column {
+            Column::Values => self.value_reads.read(keys, read),
+            _ => vec![read(keys)],
+        };
+        let mut rows = Vec::with_capacity(keys.len());
+        for row in parts.into_iter().flatten() {
+            rows.push(row.map_err(|error| self.fault(&error))?.map(&take));
+        }
+        Ok(rows)
+    }
+}
+
+impl Reads for RocksEngine {
+    fn directory(&self) -> Option<&Path> {
+        Some(self.db.path())
+    }
+
+    fn scan<'r>(
+        &'r self,
+        column: Column,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> Result<Box<dyn Cursor + 'r>, Fault> {
+        let iterator = self.db.raw_iterator_cf_opt(self.family(column)?, uncached(from, to));
+        Ok(Box::new(RocksCursor::new(self, iterator, Order::Ascending, from)?))
+    }
+
+    fn get_pinned(&self, column: Column, key: &[u8]) -> Result<Option<Pinned<'_>>, Fault> {
+        let found = self.db.get_pinned_cf(self.family(column)?, key);
+        Ok(found.map_err(|error| self.fault(&error))?.map(|row| Box::new(row) as _))
+    }
+
+    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        let found = self.db.get_pinned_cf(self.family(column)?, key);
+        Ok(found.map_err(|error| self.fault(&error))?.map(|row| Bytes::copy_from_slice(&row)))
+    }
+
+    fn get_many(&self, column: Column, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, Fault> {
+        self.multi_get((column, keys), ReadOptions::default(), |row| Bytes::copy_from_slice(&row))
+    }
+
+    fn get_many_pinned(
+        &self,
+        column: Column,
+        keys: &[&[u8]],
+    ) -> Result<Vec<Option<Pinned<'_>>>, Fault> {
+        self.multi_get((column, keys), ReadOptions::default(), |row| Box::new(row) as _)
+    }
+
+    fn cursor_in<'r>(
+        &'r self,
+        order: Order,
+        column: Column,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> Result<Box<dyn Cursor + 'r>, Fault> {
+        let iterator = self.db.raw_iterator_cf_opt(self.family(column)?, bounded(order, from, to));
+        Ok(Box::new(RocksCursor::new(self, iterator, order, from)?))
+    }
+}
+
+pub(super) struct RocksSnapshot<'e> {
+    engine: &'e RocksEngine,
+    snapshot: SnapshotWithThreadMode<'e, DB>,
+}
+
+impl<'e> RocksSnapshot<'e> {
+    pub(super) fn of(engine: &'e RocksEngine) -> Self {
+        Self { engine, snapshot: engine.db.snapshot() }
+    }
+
+    fn options(&self) -> ReadOptions {
+        let mut options = ReadOptions::default();
+        options.set_snapshot(&self.snapshot);
+        options
+    }
+}
+
+impl Reads for RocksSnapshot<'_> {
+    fn directory(&self) -> Option<&Path> {
+        self.engine.directory()
+    }
+
+    fn scan<'r>(
+        &'r self,
+        column: Column,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> Result<Box<dyn Cursor + 'r>, Fault> {
+        let family = self.engine.family(column)?;
+        let iterator = self.snapshot.raw_iterator_cf_opt(family, uncached(from, to));
+        Ok(Box::new(RocksCursor::new(self.engine, iterator, Order::Ascending, from)?))
+    }
+
+    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        Ok(self.get_pinned(column, key)?.map(|row| Bytes::copy_from_slice((*row).as_ref())))
+    }
+
+    fn get_pinned(&self, column: Column, key: &[u8]) -> Result<Option<Pinned<'_>>, Fault> {
+        let found = self.snapshot.get_pinned_cf(self.engine.family(column)?, key);
+        Ok(found.map_err(|error| self.engine.fault(&error))?.map(|row| Box::new(row) as _))
+    }
+
+    fn get_many(&self, column: Column, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, Fault> {
+        self.engine.multi_get((column, keys), self.options(), |row| Bytes::copy_from_slice(&row))
+    }
+
+    fn get_many_pinned(
+        &self,
+        column: Column,
+        keys: &[&[u8]],
+    ) -> Result<Vec<Option<Pinned<'_>>>, Fault> {
+        self.engine.multi_get((column, keys), self.options(), |row| Box::new(row) as _)
+    }
+
+    fn cursor_in<'r>(
+        &'r self,
+        order: Order,
+        column: Column,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> Result<Box<dyn Cursor + 'r>, Fault> {
+        let family = self.engine.family(column)?;
+        let iterator = self.snapshot.raw_iterator_cf_opt(family, bounded(order, from, to));
+        Ok(Box::new(RocksCursor::new(self.engine, iterator, order, from)?))
+    }
+}
+
+fn uncached(from: &[u8], to: Option<&[u8]>) -> ReadOptions {
+    let mut options = bounded(Order::Ascending, from, to);
+    options.fill_cache(false);
+    options
+}
+
+fn bounded(order: Order, from: &[u8], to: Option<&[u8]>) -> ReadOptions {
+    let mut options = ReadOptions::default();
+    if order == Order::Descending {
+        options.set_iterate_lower_bound(from);
+    }
+    if let Some(to) = to {
+        options.set_iterate_upper_bound(to);
+    }
+    options
+}
+
+struct RocksCursor<'r, D: DBAccess> {
+    engine: &'r RocksEngine,
+    iterator: DBRawIteratorWithThreadMode<'r, D>,
+    order: Order,
+}
+
+impl<'r, D: DBAccess> RocksCursor<'r, D> {
+    /// `iterator` was made with the bounds of the cursor.
+    fn new(
+        engine: &'r RocksEngine,
+        mut iterator: DBRawIteratorWithThreadMode<'r, D>,
+        order: Order,
+        from: &[u8],
+    ) -> Result<Self, Fault> {
+        match order {
+            Order::Ascending => iterator.seek(from),
+            Order::Descending => iterator.seek_to_last(),
+        }
+        let cursor = Self { engine, iterator, order };
+        cursor.check()?;
+        Ok(cursor)
+    }
+
+    /// An iterator becomes invalid at the end and at an error. Only its status tells which of the
+    /// two.
+    fn check(&self) -> Result<(), Fault> {
+        if self.iterator.valid() {
+            return Ok(());
+        }
+        self.iterator.status().map_err(|error| self.engine.fault(&error))
+    }
+}
+
+impl<D: DBAccess> Cursor for RocksCursor<'_, D> {
+    fn row(&self) -> Option<(&[u8], &[u8])> {
+        self.iterator.item()
+    }
+
+    fn advance(&mut self) -> Result<(), Fault> {
+        match self.order {
+            Order::Ascending => self.iterator.next(),
+            Order::Descending => self.iterator.prev(),
+        }
+        self.check()
+    }
+
+    fn seek(&mut self, key: &[u8]) -> Result<(), Fault> {
+        match self.order {
+            Order::Ascending => self.iterator.seek(key),
+            Order::Descending => self.iterator.seek_for_prev(key),
+        }
+        self.check()
+    }
+}

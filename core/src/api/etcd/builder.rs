@@ -11,9 +11,9 @@ use prost::Message;
 
 use crate::api::limits::Share;
 use crate::api::status;
-use crate::api::wire::response::{EncodedResponse, LATER_PART_BYTES, Later};
+use crate::api::wire::response::{EncodedResponse, Later};
 use crate::domain::RowRef;
-use crate::domain::kv::version::put_varint;
+use crate::domain::kv::version::{APART_BYTES, put_varint};
 use crate::domain::mvcc::range::{framed_len, put_framed};
 use crate::domain::view::Detail;
 use crate::replica::{Slices, Taken, Unreadable};
@@ -23,6 +23,9 @@ const PART_BYTES: usize = 64 << 10;
 /// A response of up to this length is not charged to the response budget: the call itself takes
 /// about as much memory.
 pub const UNCOUNTED_BYTES: usize = 4 << 10;
+/// Rows with large values are held only up to this length. Adding up the lengths of the others
+/// reads no values, and the client gets its first bytes sooner.
+const HELD_BYTES: usize = 1 << 20;
 /// The number of rows that are read at a time to add up their lengths.
 const SLICE_ROWS: usize = 10_000;
 
@@ -119,7 +122,7 @@ impl ResponseBuilder {
     /// Appends all remaining rows.
     pub fn rows(&mut self, tag: u8, rows: &mut impl Slices) -> Result<(), Unreadable> {
         if !self.is_full {
-            self.some_rows(tag, rows, |_, _| false)?;
+            self.some_rows(tag, rows, |count, len| len >= HELD_BYTES.max(count * APART_BYTES))?;
         }
         if !rows.has_more() {
             return Ok(());
@@ -214,14 +217,14 @@ impl Fields {
 /// The remaining rows, read while the client takes them. `len` is their total length, `longest` the
 /// length of the longest row.
 fn in_slices(tag: u8, mut rows: impl Slices, (len, longest): (usize, usize)) -> Later {
-    let next = move || {
-        let mut out = BytesMut::new();
+    let next = move |bytes: usize| {
         if !rows.has_more() {
             return Ok(None);
         }
+        let mut out = BytesMut::with_capacity(len.min(bytes + longest));
         let read = rows.read(Detail::Whole, &mut |row| {
             put_framed(&mut out, tag, row);
-            continue_if(out.len() < LATER_PART_BYTES)
+            continue_if(out.len() < bytes)
         });
         read.map(|()| Some(out.freeze())).map_err(|error| status::unreadable(&error))
     };
@@ -232,15 +235,15 @@ fn in_slices(tag: u8, mut rows: impl Slices, (len, longest): (usize, usize)) -> 
 fn joined(mut parts: VecDeque<Part>) -> Later {
     let len = parts.iter().map(Part::len).sum();
     let longest = parts.iter().map(Part::longest).max().unwrap_or(0);
-    let next = move || {
+    let next = move |bytes| {
         while let Some(part) = parts.pop_front() {
             let mut later = match part {
                 Part::Held(bytes) => return Ok(Some(bytes)),
                 Part::Later(later) => later,
             };
-            if let Some(bytes) = (later.next)()? {
+            if let Some(part) = (later.next)(bytes)? {
                 parts.push_front(Part::Later(later));
-                return Ok(Some(bytes));
+                return Ok(Some(part));
             }
         }
         Ok(None)

@@ -150,7 +150,7 @@ fn applied(response: Result<EncodedResponse, Status>) -> Result<EncodedResponse,
     response.later = response.later.map(|Later { len, longest, mut next }| Later {
         len,
         longest,
-        next: Box::new(move || next().map_err(status::after_write)),
+        next: Box::new(move |bytes| next(bytes).map_err(status::after_write)),
     });
     Ok(response)
 }

@@ -4,6 +4,7 @@ pub(super) mod fields;
 pub mod framing;
 pub mod gzip;
 pub mod json;
+mod later_parts;
 pub(super) mod partial_requests;
 pub mod response;
 pub mod response_body;

@@ -23,7 +23,7 @@ pub struct EncodedResponse {
     pub memory: Option<Share>,
 }
 
-/// About the length of each part that is read later, unless a single row is longer.
+/// About the length of a part that is read later, unless a single row is longer.
 pub const LATER_PART_BYTES: usize = 256 << 10;
 
 /// A longer part is charged to the response budget with only this many bytes, so that a single
@@ -39,8 +39,8 @@ pub struct Later {
     pub next: Next,
 }
 
-/// Makes the next part; `None` at the end. May wait for the disk.
-pub type Next = Box<dyn FnMut() -> Result<Option<Bytes>, Status> + Send>;
+/// Makes the next part, of at most about the given length; `None` at the end. May wait for the disk.
+pub type Next = Box<dyn FnMut(usize) -> Result<Option<Bytes>, Status> + Send>;
 
 impl fmt::Debug for Later {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

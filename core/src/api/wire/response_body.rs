@@ -10,17 +10,14 @@ use std::vec::IntoIter;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::Stream;
-use futures_util::stream::try_unfold;
 use http::{HeaderMap, HeaderValue};
 use http_body::{Body, Frame};
-use tokio::sync::Semaphore;
-use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
 use super::framing::PREFIX_LEN;
-use super::response::{COUNTED_MAX, EncodedResponse, LATER_PART_BYTES, Later};
+use super::later_parts::{self, LaterParts};
+use super::response::EncodedResponse;
 use crate::api::limits::Share;
-use crate::api::status;
 
 /// A part of up to this length is copied into the buffer of the gRPC prefix: a copy costs less than
 /// a frame.
@@ -30,11 +27,6 @@ const COPIED_MAX: usize = 4 << 10;
 const FRAME_BYTES: usize = 64 << 10;
 /// A frame takes no further message once it has this many bytes.
 const JOINED_BYTES: usize = 32 << 10;
-
-/// Parts of long messages that are read at the same time. A read takes several times the part's
-/// length in memory.
-static READERS: Semaphore = Semaphore::const_new(READERS_MAX as usize);
-const READERS_MAX: u32 = 4;
 
 /// The messages of a stream to the client.
 pub type ResponseStream = Pin<Box<dyn Stream<Item = Result<EncodedResponse, Status>> + Send>>;
@@ -54,11 +46,6 @@ struct Parts {
     /// The end of a long message.
     later: Option<LaterParts>,
 }
-
-/// Bytes, and their share of the budget.
-type Part = (Bytes, Option<Share>);
-
-type LaterParts = Pin<Box<dyn Stream<Item = Result<Part, Status>> + Send>>;
 
 /// A frame that the connection has not sent yet. The frame is a slice of its part, so it keeps the
 /// whole part in memory and charged to the budget.
@@ -93,7 +80,7 @@ impl Parts {
         }
         held.extend(rest);
         let more = memory.as_ref().map(Share::another);
-        let later = later.map(|later| Box::pin(made_later(later, more)) as _);
+        let later = later.map(|later| later_parts::read(later, more));
         let (first, held) = (Some(first.freeze()), held.into_iter());
         // Most responses are short and have no share.
         let memory = memory.filter(|memory| !memory.is_empty()).map(Arc::new);
@@ -123,51 +110,6 @@ impl Parts {
             None => frame,
         })))
     }
-}
-
-/// The parts of a message that are read while the client takes it. They are read on a pool thread,
-/// one at a time: other clients do not wait for the disk.
-fn made_later(
-    later: Later,
-    memory: Option<Share>,
-) -> impl Stream<Item = Result<Part, Status>> + Send {
-    let Later { len, longest, next } = later;
-    try_unfold((len, next, memory), move |(len, mut next, memory)| async move {
-        // Needs no memory once all bytes have been read.
-        let mut own = memory.as_ref().filter(|_| len > 0).map(Share::another);
-        let part_len = len.min(LATER_PART_BYTES + longest).min(COUNTED_MAX);
-        if let Some(own) = &mut own
-            && !own.wait_for(part_len).await
-        {
-            // `TIMED_OUT`, so that the client does not retry: this may be the response to an
-            // applied write.
-            return Err(status::TIMED_OUT.into());
-        }
-        // A separate task acquires the permit. This stream is not polled while the client does not
-        // read, and would block the permit. When the call is cancelled, the `JoinSet` aborts the
-        // task.
-        let mut reading = JoinSet::new();
-        reading.spawn(async move {
-            let permit = READERS.acquire().await;
-            let read = move || {
-                let _permit = permit;
-                (next(), next)
-            };
-            tokio::task::spawn_blocking(read).await
-        });
-        let read = reading.join_next().await.and_then(Result::ok).and_then(Result::ok);
-        let (part, next) = read.ok_or_else(|| Status::from(status::STOPPED))?;
-        let part = part?;
-        let part_len = part.as_ref().map_or(0, Bytes::len);
-        match (len.checked_sub(part_len), part) {
-            (Some(left), Some(part)) => Ok(Some(((part, own), (left, next, memory)))),
-            (Some(0), None) => Ok(None),
-            _ => {
-                let text = "metastore: a response does not have its announced length; please report this bug";
-                Err(Status::internal(text))
-            }
-        }
-    })
 }
 
 fn put_prefix(out: &mut BytesMut, len: u32) {

@@ -7,6 +7,8 @@ use http_body_util::BodyExt;
 use tokio::time::timeout;
 
 use super::*;
+use crate::api::wire::later_parts::{READERS, READERS_MAX};
+use crate::api::wire::response::Later;
 
 /// Lengths of the frames, all their bytes, and the trailers.
 fn sent(body: impl Body<Data = Bytes, Error = Status>) -> (Vec<usize>, Vec<u8>, HeaderMap) {
@@ -41,7 +43,7 @@ fn response(text: &'static str) -> EncodedResponse {
 /// A message that ends with `parts` and announces `len` bytes for them.
 fn with_later(len: usize, parts: &[&'static str]) -> EncodedResponse {
     let mut parts = Vec::from(parts).into_iter();
-    let next = Box::new(move || Ok(parts.next().map(Bytes::from)));
+    let next = Box::new(move |_bytes| Ok(parts.next().map(Bytes::from)));
     EncodedResponse { later: Some(Later { len, longest: 0, next }), ..response("a") }
 }
 

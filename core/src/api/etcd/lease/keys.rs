@@ -85,7 +85,7 @@ pub(super) fn append(
     let len = all.len;
     let mut parts =
         Parts { reader, lease, caller, from: Bytes::new(), sent: Digest::default(), all };
-    let later = Later { len, longest, next: Box::new(move || parts.read()) };
+    let later = Later { len, longest, next: Box::new(move |_bytes| parts.read()) };
     Ok(EncodedResponse { later: Some(later), memory: Some(memory.another()), ..response })
 }
 

@@ -96,7 +96,7 @@ pub(super) fn whole(
     len: usize,
 ) -> EncodedResponse {
     let (mut events, spec) = (events.clone(), spec.clone());
-    let next = move || {
+    let next = move |_bytes| {
         if !events.has_more() {
             return Ok(None);
         }

@@ -24,7 +24,7 @@ pub struct ReplicaConfig {
     /// The number of log entries between two consistency checks.
     pub compared_entries: u64,
     pub sizes: PartSizes,
-    /// Returns the time in microseconds, to measure the stages of a write. No decision uses it.
+    /// Returns the time in microseconds, to measure the stages of a write and to space groups.
     pub clock: fn() -> i64,
 }
 

@@ -199,11 +199,10 @@ abuse: ## Abuse a member of 512 MiB on a volume of 1 GB for SECONDS (1800), at r
 fuzz: ## Fuzz every decoder for SECONDS (60) each; the corpus grows in the cache, a crash says how to replay it.
 	@SECONDS_EACH=$(or $(SECONDS),60) tests/fuzz/run
 
-bench: ## Measure the server, beside etcd (needs Go) or beside the core that BEFORE names; PGO=1 as for `make dist`.
+bench: ## Measure the server, beside etcd (needs Go) or beside the core that BEFORE names.
 	@. .ci/env; \
 	export $(call binaries,release); \
-	$(if $(PGO),programs=$$(.ci/pgo); export METASTORE_CORE_BIN=$$programs/metastore-core \
-	  METASTORE_SIDECAR_BIN=$$programs/metastore-sidecar,cargo build --release --bins --locked); \
+	cargo build --release --bins --locked; \
 	tests/bench/run $(if $(BEFORE),--before "$(BEFORE)") $(if $(ONLY),--only "$(ONLY)") \
 	  $(if $(WORK),--work "$(WORK)") $(if $(PLOT),--plot "$(PLOT)")
 

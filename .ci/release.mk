@@ -7,14 +7,14 @@ ci: ## Run all of CI; nothing may be skipped (needs root).
 	fi
 	@.ci/run
 
-dist: ## Build an archive and a .deb in DIST (target/dist); PGO=1 optimises by a profile; PROGRAMS=directory packs those.
-	@$(if $(PGO),PROGRAMS=$$(.ci/pgo); export PROGRAMS;) .ci/dist/build
+dist: ## Build an archive and a .deb in DIST (target/dist); PROGRAMS=directory packs those.
+	@.ci/dist/build
 
 release-packages: ## Attach the packages of ARCHES in DIST to the GitHub release of TAG.
 	@.ci/release packages
 
-release-images: ## Build the images for this machine's architecture, and push them to REGISTRY; PGO=1 as for `make dist`.
-	@$(if $(PGO),BINARIES=$$(.ci/pgo); export BINARIES;) .ci/release images
+release-images: ## Build the images for this machine's architecture, and push them to REGISTRY.
+	@.ci/release images
 
 release-index: ## Publish the images of ARCHES (amd64 arm64) in REGISTRY under the version's tag.
 	@.ci/release index

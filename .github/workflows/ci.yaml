@@ -69,8 +69,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: rustup component add llvm-tools
-      - run: make release-images PGO=1
+      - run: make release-images
         env:
           TAG: ${{ github.ref_name }}
           REGISTRY_USER: ${{ github.actor }}
@@ -116,8 +115,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: rustup component add llvm-tools
-      - run: make dist PGO=1
+      - run: make dist
       - run: tests/dist/run --packages target/dist
         env:
           METASTORE_REQUIRE_ALL: "1"

@@ -93,14 +93,6 @@ fn run(settings: &Settings, secrets: &Secrets, warnings: &[Warning]) -> ! {
 /// return, and at a usual exit RocksDB waits for its threads too.
 #[expect(unsafe_code, reason = "there is no safe call that ends a process at once with a code")]
 fn exit_at_once(code: i32) -> ! {
-    // The first build of `.ci/pgo`. LLVM itself writes its counts only at a usual exit.
-    #[cfg(instrumented)]
-    {
-        unsafe extern "C" {
-            safe fn __llvm_profile_write_file() -> libc::c_int;
-        }
-        __llvm_profile_write_file();
-    }
     // SAFETY: _exit takes a number and does not return.
     unsafe { libc::_exit(code) }
 }

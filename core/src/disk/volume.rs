@@ -46,3 +46,9 @@ pub fn inodes(path: &Path) -> Option<(u64, u64)> {
     let volume = rustix::fs::statvfs(path).ok()?;
     (volume.f_files > 0).then_some((volume.f_files, volume.f_favail))
 }
+
+/// Whether the kernel can write a part of a file on this volume without a full sync. ZFS cannot.
+pub fn syncs_ranges(path: &Path) -> bool {
+    const ZFS: rustix::fs::FsWord = 0x2fc1_2fc1;
+    !rustix::fs::statfs(path).is_ok_and(|volume| volume.f_type == ZFS)
+}

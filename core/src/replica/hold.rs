@@ -4,7 +4,7 @@ use super::status::MemberStatus;
 use crate::store::{Kept, Store};
 
 /// Protects the events that were readable when it was made. It ends when the last clone is dropped,
-/// or when reclaiming space has waited a minute for it (`store/kept.rs`).
+/// or when reclaiming space stops waiting for it (`store/kept.rs`).
 #[derive(Debug, Clone)]
 pub struct Hold {
     kept: Kept,

@@ -324,7 +324,8 @@ mod tests {
             assert_eq!(fault.kind, FaultKind::System);
             assert!(fault.detail.contains("RLIMIT_NOFILE"), "{fault}");
         }
-        assert_eq!(clients(None, 2).unwrap(), usize::MAX - 697, "no limit");
+        assert_eq!(clients(None, 2).unwrap(), usize::MAX - 16_569, "no limit");
+        assert_eq!(clients(Some(65_536), 2).unwrap(), 61_255, "a sixteenth is for table files");
     }
 
     #[test]

@@ -93,7 +93,7 @@ impl Rewrite {
 
 impl Store {
     /// Keeps everything readable that can be read now, until the guard is dropped.
-    /// [`Self::reclaim`] waits a minute for the guard, and longer while its reader advances.
+    /// [`Self::reclaim`] waits a minute for the guard, and longer while readers advance.
     pub fn keep(&self) -> Kept {
         self.readers.keep()
     }
@@ -101,18 +101,23 @@ impl Store {
     /// Frees the space of rows that no read at the revision `compacted` or later needs. The record
     /// of that compaction must be durable. May take a minute and more.
     pub fn reclaim(&self, compacted: i64, how: Thoroughness) -> Result<(), Fault> {
-        self.reclaim_when(|| false, compacted, how)
+        self.reclaim_when(|| false, || (), compacted, how)
     }
 
     /// As [`Self::reclaim`], but the progress of readers does not count while the space
-    /// `is_needed`.
+    /// `is_needed`. Calls `begin` when the wait for readers has ended.
     pub fn reclaim_when(
         &self,
         is_needed: impl Fn() -> bool,
+        begin: impl FnOnce(),
         compacted: i64,
         how: Thoroughness,
     ) -> Result<(), Fault> {
-        self.reclaim_behind(|| self.readers.wait(PATIENCE, is_needed), compacted, how)
+        let wait = || {
+            self.readers.wait(PATIENCE, is_needed);
+            begin();
+        };
+        self.reclaim_behind(wait, compacted, how)
     }
 
     /// As [`Self::reclaim`], and waits for readers for `timeout` at most.

@@ -79,7 +79,8 @@ impl Checkpoints {
             let (log, began_ms) = (&context.replica.status.stored_log, clock::monotonic_ms());
             log.begin_backup();
             let ended = checkpoints.serve(&context, &stream, &runtime);
-            log.end_backup(began_ms, clock::monotonic_ms());
+            let now_ms = clock::monotonic_ms();
+            log.end_backup(if ended.is_ok() { now_ms - began_ms } else { 0 }, now_ms);
             drop(permit);
             if let Err(error) = ended {
                 tracing::warn!(reason = error.message(), "core gives up a backup's checkpoint");

@@ -217,15 +217,17 @@ impl Fields {
 /// The remaining rows, read while the client takes them. `len` is their total length, `longest` the
 /// length of the longest row.
 fn in_slices(tag: u8, mut rows: impl Slices, (len, longest): (usize, usize)) -> Later {
+    let mut left = len;
     let next = move |bytes: usize| {
         if !rows.has_more() {
             return Ok(None);
         }
-        let mut out = BytesMut::with_capacity(len.min(bytes + longest));
+        let mut out = BytesMut::with_capacity(left.min(bytes + longest));
         let read = rows.read(Detail::Whole, &mut |row| {
             put_framed(&mut out, tag, row);
             continue_if(out.len() < bytes)
         });
+        left = left.saturating_sub(out.len());
         read.map(|()| Some(out.freeze())).map_err(|error| status::unreadable(&error))
     };
     Later { len, longest, next: Box::new(next) }

@@ -1,8 +1,8 @@
 //! Reads the end of a long message while the client takes it, on pool threads: other clients do not
 //! wait for the disk.
 //!
-//! A slow client gets one short part at a time. For a fast one the parts are longer, and the next is
-//! read while the last is sent, if the response budget has memory for that.
+//! A slow client gets one short part at a time. For a fast one the parts are longer, and the next
+//! is read while the last is sent, if the response budget has memory for that.
 
 use std::pin::Pin;
 use std::time::{Duration, Instant};
@@ -81,7 +81,7 @@ impl Rest {
         (self.len, self.given_at) = (self.len - part.len(), Some(Instant::now()));
         let mut ahead = self.memory.as_ref().map(Share::another);
         let has_memory = |share: &mut Share| share.grow(self.counted(FAST_PART_BYTES));
-        let source = match is_fast && self.len > 0 && ahead.as_mut().is_none_or(has_memory) {
+        let source = match is_fast && self.len > 0 && ahead.as_mut().is_some_and(has_memory) {
             true => Source::Reading(Reading::start(next, FAST_PART_BYTES, ahead)),
             false => Source::Idle(next),
         };
@@ -132,12 +132,15 @@ mod tests {
     use futures_util::StreamExt;
 
     use super::*;
+    use crate::api::limits::{Budget, Clients, Held};
 
     /// The lengths that are asked for while a client takes ten parts, and pauses after each.
-    async fn asked(pause: Duration) -> Vec<usize> {
+    async fn asked(pause: Duration, budget_bytes: Option<usize>) -> Vec<usize> {
+        let connection = Clients::default().connect(([10, 0, 0, 1], 1).into(), drop);
+        let share = |bytes| Budget::new(bytes, 0, Held::Responses).share(&connection.client);
         let (note, noted) = mpsc::channel();
         let next = Box::new(move |bytes| Ok(note.send(bytes).ok().map(|()| Bytes::from("a"))));
-        let mut parts = read(Later { len: 10, longest: 0, next }, None);
+        let mut parts = read(Later { len: 1 << 30, longest: 0, next }, budget_bytes.map(share));
         for _ in 0..10 {
             parts.next().await.unwrap().unwrap();
             std::thread::sleep(pause);
@@ -146,8 +149,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_fast_client_gets_long_parts() {
-        assert_eq!(asked(FAST_WITHIN).await, [LATER_PART_BYTES; 10]);
-        assert!(asked(Duration::ZERO).await.contains(&FAST_PART_BYTES));
+    async fn only_a_fast_client_gets_long_parts_and_only_within_the_budget() {
+        assert!(asked(Duration::ZERO, Some(64 << 20)).await.contains(&FAST_PART_BYTES));
+        assert_eq!(asked(FAST_WITHIN, Some(64 << 20)).await, [LATER_PART_BYTES; 10]);
+        assert_eq!(asked(Duration::ZERO, Some(1 << 20)).await, [LATER_PART_BYTES; 10]);
+        assert_eq!(asked(Duration::ZERO, None).await, [LATER_PART_BYTES; 10]);
     }
 }

@@ -39,7 +39,7 @@ pub struct Later {
     pub next: Next,
 }
 
-/// Makes the next part, of at most about the given length; `None` at the end. May wait for the disk.
+/// Makes the next part, of about the given length; `None` at the end. May wait for the disk.
 pub type Next = Box<dyn FnMut(usize) -> Result<Option<Bytes>, Status> + Send>;
 
 impl fmt::Debug for Later {

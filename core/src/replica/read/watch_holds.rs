@@ -3,7 +3,7 @@
 //! Such watchers were up to date, and lag only because the events are too many to be sent at once.
 //! A compaction often follows a large delete, and must not cancel them. The hold belongs to the
 //! stream, because its other watchers wait behind the same events. It ends when the stream has
-//! caught up, or when reclaiming space has waited a minute for it.
+//! caught up, or when reclaiming space stops waiting for it (`store/kept.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -83,8 +83,9 @@ impl StoredLog {
         self.backups.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub fn end_backup(&self, began_ms: i64, now_ms: i64) {
-        let until_ms = now_ms + CATCH_UP_FACTOR * (now_ms - began_ms);
+    /// `took_ms` is 0 for a backup that has failed: it leaves no log to be stored.
+    pub fn end_backup(&self, took_ms: i64, now_ms: i64) {
+        let until_ms = now_ms + CATCH_UP_FACTOR * took_ms;
         self.catch_up_until_ms.fetch_max(until_ms, Ordering::Relaxed);
         self.backups.fetch_sub(1, Ordering::Release);
     }
@@ -125,9 +126,9 @@ mod tests {
         let log = StoredLog::default();
         log.begin_backup();
         log.begin_backup();
-        log.end_backup(0, 10);
+        log.end_backup(10, 10);
         assert!(log.follows_backup(1000), "the other one is under way");
-        log.end_backup(0, 1000);
+        log.end_backup(1000, 1000);
         assert!(log.follows_backup(4999) && !log.follows_backup(5000));
     }
 

@@ -1,10 +1,10 @@
 //! Decides when a busy leader waits for more proposals, so that they share one sync.
 //!
 //! A group costs each member a sync, a write to the store and several thread switches, however few
-//! proposals it contains. Thousands of independent writers, such as kubelets, lose nothing if groups
-//! are spaced. A client that waits for each response before its next write would lose most of its
-//! rate. The two cannot be told apart in advance, so the leader tries spacing, and stops as soon as
-//! fewer proposals arrive than without it.
+//! proposals it contains. Thousands of independent writers, such as kubelets, lose nothing if
+//! groups are spaced. A client that waits for each response before its next write would lose most
+//! of its rate. The two cannot be told apart in advance, so the leader tries spacing, and stops as
+//! soon as fewer proposals arrive than without it.
 
 use std::time::Duration;
 

@@ -240,7 +240,6 @@ impl Thread {
                 continue;
             }
             let since = clock::monotonic_ms();
-            self.status.set_reclaiming(Some(since));
             let outcome = self.reclaim(revision, is_defragmentation);
             self.status.set_reclaiming(None);
             match outcome {
@@ -283,9 +282,14 @@ impl Thread {
         let is_thorough = self.task.is_thorough.swap(false, Ordering::AcqRel) || is_defragmentation;
         let how = if is_thorough { Thoroughness::Thorough } else { Thoroughness::Thrifty };
         let is_needed = || self.task.is_needed.load(Ordering::Acquire);
+        // The sidecar excuses a member that is slow while it reclaims, but not while it only waits.
+        let begin = || self.status.set_reclaiming(Some(clock::monotonic_ms()));
         let reclaimed =
-            self.store.reclaim_when(is_needed, revision, how).and_then(|()| match how {
-                Thoroughness::Thorough => self.store.engine().reclaim_deleted(),
+            self.store.reclaim_when(is_needed, begin, revision, how).and_then(|()| match how {
+                Thoroughness::Thorough => {
+                    begin();
+                    self.store.engine().reclaim_deleted()
+                }
                 Thoroughness::Thrifty => Ok(()),
             });
         reclaimed.inspect_err(|_fault| {

@@ -1,8 +1,8 @@
 //! Joins the writes to a connection.
 //!
 //! The HTTP/2 library writes and flushes each long frame by itself, and most clients allow frames
-//! of only 16 KiB. A system call for each would be most of the CPU time of a list or a watch. So its
-//! flushes do nothing here, and the task of the connection flushes when the library has no more work.
+//! of only 16 KiB. A system call for each is expensive in a list or a watch. So its flushes do
+//! nothing here, and the task of the connection flushes when the library has no more work.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;

@@ -1,8 +1,8 @@
 //! The sockets of both ports, their TLS, and the threads that serve the connections of clients.
 
 pub(super) mod authority;
-pub(super) mod handshake;
 mod coalescing;
+pub(super) mod handshake;
 mod http1;
 mod http2;
 pub(super) mod listener;

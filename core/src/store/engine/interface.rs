@@ -53,7 +53,7 @@ pub trait Engine: Send + Sync {
     }
 
     /// Writes a file again without the rows of `keys`, which ascend. If `file` spans several files,
-    /// they are merged. Returns `false` when that was not possible now: on a full disk, for example.
+    /// they are merged. Returns `false` when that was not possible now, as on a full disk.
     fn drop_rows(&self, column: Column, file: &TableFile, keys: Vec<Bytes>) -> Result<bool, Fault>;
 
     /// Rewrites the files that have deleted rows, in all columns, to free their space. An engine

@@ -148,7 +148,7 @@ fn open_columns(
     memory: &Memory,
     known: Vec<(&'static str, Options)>,
 ) -> Result<DB, Fault> {
-    let options = of_database(is_new, memory).map_err(|error| fault(path, &error))?;
+    let options = of_database(path, is_new, memory).map_err(|error| fault(path, &error))?;
     if !is_new {
         let found = DB::list_cf(&options, path).map_err(|error| fault(path, &error))?;
         let names: Vec<_> = known.iter().map(|(name, _)| *name).collect();

@@ -1,5 +1,6 @@
 //! The options of RocksDB: memory, files, and which rows its compactions remove.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -9,6 +10,7 @@ use rocksdb::compaction_filter::Decision;
 use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, LogLevel, Options, WriteBufferManager};
 
 use super::budget::{Budget, Compactions, DataBytes};
+use crate::disk::volume::syncs_ranges;
 use crate::store::codec;
 use crate::store::columns::Column;
 
@@ -100,9 +102,17 @@ fn size(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-/// Options of the whole database.
-pub(super) fn of_database(is_new: bool, memory: &Memory) -> Result<Options, rocksdb::Error> {
-    let mut options = Options::default().get_options_from_string(ONE_PIECE_AT_A_TIME)?;
+/// Options of the database at `path`.
+pub(super) fn of_database(
+    path: &Path,
+    is_new: bool,
+    memory: &Memory,
+) -> Result<Options, rocksdb::Error> {
+    let mut options = Options::default();
+    // Otherwise RocksDB would sync the whole file after each piece.
+    if path.parent().is_some_and(syncs_ranges) {
+        options = options.get_options_from_string(ONE_PIECE_AT_A_TIME)?;
+    }
     options.create_if_missing(is_new);
     options.create_missing_column_families(true);
     options.set_atomic_flush(true);

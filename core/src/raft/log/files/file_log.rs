@@ -158,7 +158,7 @@ impl FileLog {
     }
 
     fn activate(&mut self, next: Segment) -> Result<(), Fault> {
-        self.full.push_back(std::mem::replace(&mut self.active, next));
+        self.full.push_back(std::mem::replace(&mut self.active, next).closed());
         self.syncer.open(self.active.path())
     }
 
@@ -292,7 +292,7 @@ impl LogStore for FileLog {
         self.take_syncs(Duration::MAX)?;
         // More may have been appended since the newest background sync began.
         if !self.active.is_durable() {
-            let done = syncer::sync(self.active.file(), self.active.end());
+            let done = syncer::sync(&*self.active.file()?, self.active.end());
             self.take_sync(done)?;
         }
         Ok(())

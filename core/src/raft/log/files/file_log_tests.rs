@@ -141,6 +141,22 @@ fn entries_are_read_from_every_segment() {
 }
 
 #[test]
+fn only_the_newest_segment_stays_open() {
+    let (dir, log) = TestDir::filled();
+    let open_files = || {
+        let links = fs::read_dir("/proc/self/fd").unwrap().flatten();
+        let files = links.filter_map(|link| fs::read_link(link.path()).ok());
+        files.filter(|file| file.starts_with(dir.path())).collect::<std::collections::HashSet<_>>()
+    };
+    assert!(dir.files("log").len() > 3);
+    assert_eq!(open_files(), [dir.newest()].into());
+    drop(log);
+    let log = dir.open().unwrap();
+    assert_eq!(entries(&log).len(), 99);
+    assert_eq!(open_files(), [dir.newest()].into());
+}
+
+#[test]
 fn records_that_begin_at_a_page_come_back() {
     let dir = TestDir(tempfile::tempdir().unwrap());
     let ballast = Arc::new(Ballast::new(dir.0.path(), 0));

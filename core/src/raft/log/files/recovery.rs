@@ -50,7 +50,7 @@ pub(super) fn recover(directory: &LogDirectory, found: Vec<Segment>) -> Result<R
             if begins_later { Ok(()) } else { contents.add(header.number, offset, record) }
         })?;
         if is_full {
-            full.push_back(segment);
+            full.push_back(segment.closed());
             next += 1;
             continue;
         }

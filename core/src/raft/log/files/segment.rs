@@ -31,7 +31,8 @@ pub fn written_bytes() -> u64 {
 #[derive(Debug)]
 pub(super) struct Segment {
     path: PathBuf,
-    file: Arc<File>,
+    /// Only the segment that is written stays open: a long log has thousands.
+    file: Option<Arc<File>>,
     header: Header,
     /// The offset after the last record.
     end: u64,
@@ -71,14 +72,14 @@ impl Segment {
         fill(&mut &file, &mut bytes).map_err(|error| io_fault(path, "read", &error))?;
         let header = Header::decode(&bytes);
         let header = header.ok_or_else(|| damaged(path, 0, "the header is damaged"))?;
-        Self::new(path, file, header)
+        Self::new(path, file, header).map(Self::closed)
     }
 
     fn new(path: &Path, file: File, header: Header) -> Result<Self, Fault> {
         let allocated = file.metadata().map_err(|error| io_fault(path, "read", &error))?.len();
         Ok(Self {
             path: path.to_path_buf(),
-            file: Arc::new(file),
+            file: Some(Arc::new(file)),
             header,
             end: Header::BYTES as u64,
             saved: 0,
@@ -99,8 +100,14 @@ impl Segment {
         Self { path, ..self }
     }
 
-    pub(super) fn file(&self) -> &Arc<File> {
-        &self.file
+    /// The same segment without an open file. Each read then opens it.
+    pub(super) fn closed(self) -> Self {
+        Self { file: None, ..self }
+    }
+
+    pub(super) fn file(&self) -> Result<Arc<File>, Fault> {
+        let open = || OpenOptions::new().read(true).write(true).open(&self.path).map(Arc::new);
+        self.file.clone().map_or_else(open, Ok).map_err(|it| io_fault(&self.path, "open", &it))
     }
 
     pub(super) fn header(&self) -> &Header {
@@ -135,6 +142,8 @@ impl Segment {
         &mut self,
         take: &mut dyn FnMut(u64, &Record<'_>) -> Result<(), String>,
     ) -> Result<bool, Fault> {
+        let file = self.file()?;
+        self.file = Some(Arc::clone(&file));
         let mut reader = self.reader(self.end)?.behind(self.last_checksum);
         let mut is_full = false;
         let mut durable_end = self.end;
@@ -145,7 +154,7 @@ impl Segment {
             self.advance(offset, &head, &record);
             (is_full, durable_end) = (record.is_last, head.link.durable_end);
         }
-        let synced = self.rewrite_from(durable_end).and_then(|()| self.file.sync_data());
+        let synced = self.rewrite_from(&file, durable_end).and_then(|()| file.sync_data());
         synced.map_err(|error| io_fault(&self.path, "sync", &error))?;
         self.durable_end = self.end;
         Ok(is_full)
@@ -156,13 +165,13 @@ impl Segment {
     /// They may be only in the memory of the kernel. When a sync fails, the kernel marks that
     /// memory as written although it is not on disk, and a later sync skips it. Only a new write
     /// makes a sync write it.
-    fn rewrite_from(&self, mut from: u64) -> io::Result<()> {
+    fn rewrite_from(&self, file: &File, mut from: u64) -> io::Result<()> {
         let mut buffer = vec![0; COPY_BYTES];
         while from < self.end {
             let left = usize::try_from(self.end - from).unwrap_or(usize::MAX).min(COPY_BYTES);
             let (bytes, _) = buffer.split_at_mut(left);
-            self.file.read_exact_at(bytes, from)?;
-            self.file.write_all_at(bytes, from)?;
+            file.read_exact_at(bytes, from)?;
+            file.write_all_at(bytes, from)?;
             from += left as u64;
         }
         Ok(())
@@ -182,7 +191,8 @@ impl Segment {
         if remains.end == 0 {
             return Ok(());
         }
-        let erased = self.erase_until(remains.end).and_then(|()| self.file.sync_data());
+        let file = self.file()?;
+        let erased = self.erase_until(&file, remains.end).and_then(|()| file.sync_data());
         erased.map_err(|error| io_fault(&self.path, "write", &error))
     }
 
@@ -192,23 +202,23 @@ impl Segment {
     }
 
     fn remains(&self) -> Result<Remains, Fault> {
-        let found = find_remains(&self.file, self.end, self.header.salt);
+        let found = find_remains(&self.file()?, self.end, self.header.salt);
         found.map_err(|error| io_fault(&self.path, "read", &error))
     }
 
     /// Writes zeros from the end of the records up to the offset `to`.
-    fn erase_until(&self, to: u64) -> io::Result<()> {
+    fn erase_until(&self, file: &File, to: u64) -> io::Result<()> {
         let zeros = vec![0; COPY_BYTES];
         for from in (self.end..to).step_by(COPY_BYTES) {
             let count = usize::try_from(to - from).unwrap_or(COPY_BYTES).min(COPY_BYTES);
-            self.file.write_all_at(zeros.split_at(count).0, from)?;
+            file.write_all_at(zeros.split_at(count).0, from)?;
         }
         Ok(())
     }
 
     /// A reader of the records from `offset` on, for [`Self::read_next`].
     pub(super) fn reader(&self, offset: u64) -> Result<RecordReader, Fault> {
-        let reader = RecordReader::new(&self.file, offset, self.header.salt);
+        let reader = RecordReader::new(&self.file()?, offset, self.header.salt);
         reader.map_err(|error| io_fault(&self.path, "read", &error))
     }
 
@@ -239,7 +249,7 @@ impl Segment {
             self.append(&found.ok_or_else(torn)?.record, &mut Compressor::default())?;
             self.durable_end = self.end;
         }
-        self.file.sync_data().map_err(|error| io_fault(&self.path, "sync", &error))
+        self.file()?.sync_data().map_err(|error| io_fault(&self.path, "sync", &error))
     }
 
     /// Writes a record after the last one, and returns its offset.
@@ -258,7 +268,7 @@ impl Segment {
             true => self.end.next_multiple_of(PAGE_BYTES),
             false => record_start(self.end, bytes.len() as u64),
         };
-        let written = self.file.write_all_at(&bytes, offset);
+        let written = self.file()?.write_all_at(&bytes, offset);
         written.map_err(|error| io_fault(&self.path, "write", &error))?;
         WRITTEN_BYTES.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         self.advance(offset, &head, record);
@@ -274,7 +284,8 @@ impl Segment {
         }
         let expected = full_at.saturating_sub(self.plain_end()) * self.end / self.plain_end();
         let bytes = expected.min(bytes_max);
-        if self.file.write_all_at(&vec![0; bytes as usize], self.end).is_ok() {
+        let zeros = vec![0; bytes as usize];
+        if self.file().is_ok_and(|file| file.write_all_at(&zeros, self.end).is_ok()) {
             self.allocated = self.end + bytes;
         }
     }

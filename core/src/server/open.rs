@@ -160,6 +160,10 @@ fn set_log_compression(
     if compresses {
         if !is_marked {
             directory.write_identity(&Identity { format: FORMAT_COMPRESSED_LOG, ..identity })?;
+            tracing::info!(
+                "the raft log is compressed from now on; before a rollback, start once with \
+                 METASTORE_RAFT_LOG_COMPRESSION=none"
+            );
         }
         log.compress()?;
     } else if is_marked {

@@ -66,6 +66,12 @@ impl Readers {
             std::thread::sleep(POLL_INTERVAL);
         }
         before.is_over.store(true, Ordering::Release);
+        if Arc::strong_count(&before) > 1 && !patience.is_zero() {
+            tracing::warn!(
+                waited_s = since.elapsed().as_secs(),
+                "a slow client has delayed reclaiming space; its list or watch may end as compacted"
+            );
+        }
     }
 }
 

@@ -339,7 +339,7 @@ async fn a_member_that_was_away_for_long_gets_a_snapshot() {
     client.set("last", "1").await;
     eventually("the others have removed the entries that it lacks", LIMIT, async || {
         let others = (1..3).map(|step| &members.cores[(away + step) % 3]);
-        let mut first = others.map(|core| core.data().join("log/0000000001.log"));
+        let mut first = others.map(|core| core.data().join(crate::FIRST_SEGMENT));
         first.all(|file| !file.exists()).then_some(())
     })
     .await;

@@ -137,7 +137,7 @@ async fn writes_go_on_while_old_files_of_the_log_are_removed() {
     for number in 0..10 {
         client.set(numbered("k", number), vec![7; 1 << 20]).await;
     }
-    let first = core.data().join("log/0000000001.log");
+    let first = core.data().join(crate::FIRST_SEGMENT);
     assert!(first.exists());
     fs::remove_file(preload.file("hold")).unwrap();
     eventually("the file is gone", LIMIT, async || (!first.exists()).then_some(())).await;

@@ -177,7 +177,8 @@ fn garbage_is_scanned_again_only_after_enough_was_compacted() {
     for revision in 1..=4_000 {
         batch.put(Column::Values, &[&at(revision)], &[b"value"]);
         if revision % 4 == 0 {
-            batch.put(Column::Garbage, &[&at(revision)], &[&at(revision + 1)]);
+            // Still readable, so that merging the small files leaves these rows.
+            batch.put(Column::Garbage, &[&at(revision)], &[&at(8_500)]);
         }
     }
     store.engine().write(&batch).unwrap();

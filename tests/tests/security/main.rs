@@ -18,3 +18,6 @@ mod file_modes;
 mod gateway;
 mod harness;
 mod tls;
+
+/// The first file of the log with entries. Compression begins a new file at the first start.
+const FIRST_SEGMENT: &str = "log/0000000002.log";

@@ -115,7 +115,7 @@ async fn a_member_that_is_behind_gets_no_damaged_files() {
     }
     eventually("the others have removed the entries that it lacks", LIMIT, async || {
         let mut others = members.cores[..2].iter();
-        others.all(|core| !core.data().join("log/0000000001.log").exists()).then_some(())
+        others.all(|core| !core.data().join(crate::FIRST_SEGMENT).exists()).then_some(())
     })
     .await;
     flip(&table_of(members.cores[0].data(), "values"));
@@ -210,7 +210,7 @@ async fn a_member_whose_store_does_not_open_keeps_its_log_and_its_id() {
         assert_healthy(&mut members).await;
         assert_eq!(members.cores[0].output().matches(REPLACED).count(), round);
         assert_eq!(id_of(&members.cores[0]).await, before);
-        assert!(members.cores[0].data().join("log/0000000001.log").exists());
+        assert!(members.cores[0].data().join(crate::FIRST_SEGMENT).exists());
     }
 }
 

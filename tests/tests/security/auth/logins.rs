@@ -18,7 +18,7 @@ use crate::harness::users::password;
 async fn the_bcrypt_cost_is_that_of_the_setting() {
     for (cost, prefix) in [(5, "$05$"), (99, "$10$")] {
         let (server, _root) = Server::with_auth(&setting("BCRYPT_COST", cost)).await;
-        let log = std::fs::read(server.core.data().join("log/0000000001.log")).unwrap();
+        let log = std::fs::read(server.core.data().join(crate::FIRST_SEGMENT)).unwrap();
         assert!(String::from_utf8_lossy(&log).contains(prefix), "{cost}");
         if cost == 99 {
             server.logged(&["WARN", "METASTORE_BCRYPT_COST"]).await;

@@ -101,7 +101,7 @@ async fn a_member_that_got_a_snapshot_has_the_users_and_tokens_of_the_others() {
     }
     eventually("the others have removed the entries that it lacks", LIMIT, async || {
         let others = [1, 2].map(|step| cluster.servers[(away + step) % 3].core.data());
-        others.iter().all(|data| !data.join("log/0000000001.log").exists()).then_some(())
+        others.iter().all(|data| !data.join(crate::FIRST_SEGMENT).exists()).then_some(())
     })
     .await;
 

@@ -76,7 +76,11 @@ impl Checkpoints {
         let (checkpoints, context, runtime) =
             (Arc::clone(self), Arc::clone(context), Handle::current());
         let thread = std::thread::Builder::new().name("checkpoint".to_owned()).spawn(move || {
+            let (log, began_ms) = (&context.replica.status.stored_log, clock::monotonic_ms());
+            log.begin_backup();
             let ended = checkpoints.serve(&context, &stream, &runtime);
+            let now_ms = clock::monotonic_ms();
+            log.end_backup(if ended.is_ok() { now_ms - began_ms } else { 0 }, now_ms);
             drop(permit);
             if let Err(error) = ended {
                 tracing::warn!(reason = error.message(), "core gives up a backup's checkpoint");

@@ -1,6 +1,7 @@
 //! The sockets of both ports, their TLS, and the threads that serve the connections of clients.
 
 pub(super) mod authority;
+mod coalescing;
 pub(super) mod handshake;
 mod http1;
 mod http2;

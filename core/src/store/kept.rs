@@ -14,10 +14,10 @@ use parking_lot::Mutex;
 /// How often a compaction checks whether the readers have finished.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a compaction waits for readers that make no progress.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Readers have made progress when they have read this many bytes together.
 const PROGRESS_BYTES: usize = 4 << 20;
-/// Progress extends the wait to at most this multiple of the patience: 30 minutes.
+/// Progress extends the wait to at most this multiple of the timeout: 30 minutes.
 const EXTENSION_MAX: u32 = 30;
 
 /// A guard that keeps a compaction from removing the history that was readable when the guard was
@@ -56,17 +56,17 @@ impl Readers {
         Kept(Arc::clone(&self.0.lock()))
     }
 
-    /// Waits for the readers that came before, until they have made no progress for `patience`.
+    /// Waits for the readers that came before, until they have made no progress for `timeout`.
     /// Progress does not count while the space `is_needed`.
-    pub(super) fn wait(&self, patience: Duration, is_needed: impl Fn() -> bool) {
+    pub(super) fn wait(&self, timeout: Duration, is_needed: impl Fn() -> bool) {
         let before = std::mem::take(&mut *self.0.lock());
         let read = || before.bytes_read.load(Ordering::Relaxed);
-        let (since, mut wait) = (Instant::now(), Wait::new(patience, read()));
+        let (since, mut wait) = (Instant::now(), Wait::new(timeout, read()));
         while Arc::strong_count(&before) > 1 && wait.goes_on(since.elapsed(), read(), is_needed()) {
             std::thread::sleep(POLL_INTERVAL);
         }
         before.is_over.store(true, Ordering::Release);
-        if Arc::strong_count(&before) > 1 && !patience.is_zero() {
+        if Arc::strong_count(&before) > 1 && !timeout.is_zero() {
             tracing::warn!(
                 waited_s = since.elapsed().as_secs(),
                 "a slow client has delayed reclaiming space; its list or watch may end as compacted"
@@ -77,14 +77,14 @@ impl Readers {
 
 /// Decides how long a compaction waits.
 struct Wait {
-    patience: Duration,
+    timeout: Duration,
     /// The time waited, and the bytes read, at the last progress.
     progress: (Duration, usize),
 }
 
 impl Wait {
-    fn new(patience: Duration, bytes_read: usize) -> Self {
-        Self { patience, progress: (Duration::ZERO, bytes_read) }
+    fn new(timeout: Duration, bytes_read: usize) -> Self {
+        Self { timeout, progress: (Duration::ZERO, bytes_read) }
     }
 
     fn goes_on(&mut self, waited: Duration, bytes_read: usize, is_needed: bool) -> bool {
@@ -92,7 +92,7 @@ impl Wait {
             self.progress = (waited, bytes_read);
         }
         let extension = if is_needed { Duration::ZERO } else { self.progress.0 };
-        waited < (self.patience + extension).min(self.patience * EXTENSION_MAX)
+        waited < (self.timeout + extension).min(self.timeout * EXTENSION_MAX)
     }
 }
 
@@ -103,7 +103,7 @@ mod tests {
     /// The seconds that a compaction waits for a reader of `rate` bytes per second, which stops at
     /// the second `stops`. The space is needed from the second `needed` on.
     fn waited(rate: usize, stops: usize, needed: usize) -> usize {
-        let mut wait = Wait::new(PATIENCE, 0);
+        let mut wait = Wait::new(IDLE_TIMEOUT, 0);
         let ends = |second: &usize| {
             let waited = Duration::from_secs(*second as u64);
             !wait.goes_on(waited, rate * stops.min(*second), *second >= needed)

@@ -24,7 +24,7 @@ use super::batch::Batch;
 use super::codec;
 use super::columns::Column;
 use super::engine::TableFile;
-use super::kept::{Kept, PATIENCE};
+use super::kept::{IDLE_TIMEOUT, Kept};
 use super::read::births;
 use super::state::StateRow;
 use super::store::Store;
@@ -114,7 +114,7 @@ impl Store {
         how: Thoroughness,
     ) -> Result<(), Fault> {
         let wait = || {
-            self.readers.wait(PATIENCE, is_needed);
+            self.readers.wait(IDLE_TIMEOUT, is_needed);
             begin();
         };
         self.reclaim_behind(wait, compacted, how)

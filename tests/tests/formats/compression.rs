@@ -4,7 +4,6 @@ use std::fs;
 use std::path::Path;
 
 use metastore_proto::etcdserverpb as pb;
-use metastore_tests::cluster::{Members, launch, launch_on, list};
 use metastore_tests::member::Core;
 use pb::alarm_request::AlarmAction;
 
@@ -69,20 +68,7 @@ async fn the_log_of_a_release_is_compressed_only_on_request() {
 async fn a_member_that_joins_compresses_its_log_only_in_a_new_cluster() {
     let (old, new) = (Release::of("d865b6d").unpacked("replay"), tempfile::tempdir().unwrap());
     for (data, is_new) in [(old.path(), false), (new.path(), true)] {
-        let list = list(2);
-        let first = launch_on(data, &list[..1], 0, &[]);
-        let mut members = Members { list, cores: vec![first] };
-        members.ready().await;
-        let (client, urls) = (members.client(0), members.urls());
-        alarm(&client, AlarmAction::Deactivate).await;
-        let id = client.status(pb::StatusRequest {}).await.unwrap().leader;
-        let moved = pb::MemberUpdateRequest { id, peer_ur_ls: urls[..1].into() };
-        client.member_update(moved).await.unwrap();
-        let added = pb::MemberAddRequest { peer_ur_ls: urls[1..].into(), is_learner: false };
-        client.member_add(added).await.unwrap();
-        members.cores.push(launch(&members.list, 1, &[]));
-        members.ready().await;
-        members.all_vote().await;
+        let members = crate::opening::with_second_member(data).await;
         assert_eq!(compresses(&members.cores[1], "first").await, is_new);
     }
 }

@@ -67,23 +67,30 @@ async fn all_that_a_release_has_written_can_be_deleted_and_compacted() {
     }
 }
 
+/// Starts a member on `data`, and adds a second voter.
+pub(crate) async fn with_second_member(data: &std::path::Path) -> Members {
+    let list = list(2);
+    let first = launch_on(data, &list[..1], 0, &[]);
+    let mut members = Members { list, cores: vec![first] };
+    members.ready().await;
+    let (client, urls) = (members.client(0), members.urls());
+    alarm(&client, AlarmAction::Deactivate).await;
+    let id = client.status(pb::StatusRequest {}).await.unwrap().leader;
+    let moved = pb::MemberUpdateRequest { id, peer_ur_ls: urls[..1].into() };
+    client.member_update(moved).await.unwrap();
+    let added = pb::MemberAddRequest { peer_ur_ls: urls[1..].into(), is_learner: false };
+    client.member_add(added).await.unwrap();
+    members.cores.push(launch(&members.list, 1, &[]));
+    members.ready().await;
+    members.all_vote().await;
+    members
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_of_each_release_gives_its_data_to_a_second_member() {
     for release in Release::all_with("replay") {
-        let (data, list) = (release.unpacked("replay"), list(2));
-        let first = launch_on(data.path(), &list[..1], 0, &[]);
-        let mut members = Members { list, cores: vec![first] };
-        members.ready().await;
-        let (client, urls) = (members.client(0), members.urls());
-        alarm(&client, AlarmAction::Deactivate).await;
-        let id = client.status(pb::StatusRequest {}).await.unwrap().leader;
-        let moved = pb::MemberUpdateRequest { id, peer_ur_ls: urls[..1].into() };
-        client.member_update(moved).await.unwrap();
-        let added = pb::MemberAddRequest { peer_ur_ls: urls[1..].into(), is_learner: false };
-        client.member_add(added).await.unwrap();
-        members.cores.push(launch(&members.list, 1, &[]));
-        members.ready().await;
-        members.all_vote().await;
+        let data = release.unpacked("replay");
+        let members = with_second_member(data.path()).await;
         write_more(&members.client(1)).await;
         members.assert_same_history().await;
     }

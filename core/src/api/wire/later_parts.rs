@@ -138,7 +138,7 @@ mod tests {
     async fn asked(pause: Duration, budget_bytes: Option<usize>) -> Vec<usize> {
         let connection = Clients::default().connect(([10, 0, 0, 1], 1).into(), drop);
         let share = |bytes| Budget::new(bytes, 0, Held::Responses).share(&connection.client);
-        let (note, noted) = mpsc::channel();
+        let (note, noted) = mpsc::sync_channel(16);
         let next = Box::new(move |bytes| Ok(note.send(bytes).ok().map(|()| Bytes::from("a"))));
         let mut parts = read(Later { len: 1 << 30, longest: 0, next }, budget_bytes.map(share));
         for _ in 0..10 {

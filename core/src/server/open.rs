@@ -13,6 +13,7 @@ use tokio::task::spawn_blocking;
 
 use super::limits::{queue_memory, store_budget};
 use crate::api::Identity as Ids;
+use crate::api::peer::Calls;
 use crate::disk::ballast::Ballast;
 use crate::disk::faults::damaged;
 use crate::disk::private;
@@ -58,6 +59,7 @@ pub(crate) struct Opening {
     pub directory: Arc<Directory>,
     pub status: Arc<MemberStatus>,
     pub ballast: Arc<Ballast>,
+    pub calls: Calls,
 }
 
 impl Opening {
@@ -72,6 +74,7 @@ impl Opening {
             directory: Arc::new(directory),
             status,
             ballast,
+            calls: Calls::default(),
         }
     }
 
@@ -179,7 +182,7 @@ fn assemble(
     identity: &Identity,
     (store, mut log): (Store, FileLog),
 ) -> Result<Opened, Fault> {
-    let Opening { settings, directory, status, ballast } = opening;
+    let Opening { settings, directory, status, ballast, .. } = opening;
     status.integrity.set_origin(origin::read(&directory.state()));
     directory.mark_used()?;
     private::tighten(directory.path());

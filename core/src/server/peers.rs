@@ -19,7 +19,7 @@ use super::net::serving;
 use super::net::sockets::{self, Bound, Listener};
 use super::threads::spawn_sharing;
 use crate::api::Worker;
-use crate::api::peer::{LimitedService, PeerService, keep_link};
+use crate::api::peer::{Calls, LimitedService, PeerService, keep_link};
 use crate::api::transport::{CallerStream, PendingConnections, WINDOW};
 use crate::tls::{self, Connection, Side, Socket};
 
@@ -51,6 +51,7 @@ pub(crate) struct PeerThread {
 impl PeerThread {
     /// The data is open.
     pub(super) fn connect(self, introduction: Introduction, worker: Arc<Worker>) {
+        worker.context.peers.set_unconfirmed(worker.context.settings().has_stored_peer_urls());
         self.service.connect(introduction, Arc::clone(&worker));
         // The thread lives as long as the process.
         drop(self.worker.send(worker));
@@ -59,8 +60,12 @@ impl PeerThread {
 
 /// Starts the thread. `sockets` are bound already if there are other members; otherwise the port is
 /// taken when the first one is added.
-pub(super) fn start(settings: &Settings, sockets: Vec<Bound>) -> Result<PeerThread, Fault> {
-    let service = PeerService::default();
+pub(super) fn start(
+    settings: &Settings,
+    calls: Calls,
+    sockets: Vec<Bound>,
+) -> Result<PeerThread, Fault> {
+    let service = PeerService::new(calls);
     let (worker, connected) = oneshot::channel::<Arc<Worker>>();
     let (served, settings) = (service.clone(), settings.clone());
     let threads = serving::threads(settings.listen.serving_threads) / SERVING_THREADS_EACH;
@@ -93,7 +98,8 @@ async fn follow(
 ) {
     let context = &worker.context;
     let mut known = Arc::default();
-    let at_start = relocation::at_start(&settings);
+    let at_start = relocation::at_start(&settings, None);
+    let mut is_to_confirm = context.peers.is_unconfirmed();
     loop {
         let members = context.replica.status.members();
         if context.peers.take_due() || !Arc::ptr_eq(&members, &known) {
@@ -106,6 +112,10 @@ async fn follow(
             if members.len() > 1 && !is_serving {
                 bind_late(&service, &settings).await;
                 is_serving = true;
+            }
+            // After the port is open: the members that this one calls will call back at once.
+            if members.len() > 1 && std::mem::take(&mut is_to_confirm) {
+                tokio::spawn(relocation::confirm_place(Arc::clone(context), service.calls.clone()));
             }
             known = members;
         }

@@ -41,6 +41,11 @@ impl Settings {
         *self = self.with(effective);
     }
 
+    /// Whether the peer URLs are those of [`Self::keep_peer_urls`].
+    pub fn has_stored_peer_urls(&self) -> bool {
+        self.effective.iter().any(|it| it.variable.name == ADVERTISED && it.source == Source::Data)
+    }
+
     fn sets_peer_urls(&self) -> bool {
         let is_set = |it: &Effective| it.variable.name == ADVERTISED && !it.text.is_empty();
         self.member.is_listed || self.effective.iter().any(is_set)

@@ -18,6 +18,7 @@ use crate::api::transport::outbox::Frames;
 use crate::api::transport::peers::Peer;
 use crate::api::transport::protocol::{DUPLICATE, PROTOCOL, REMOVED};
 use crate::api::transport::reach::reach;
+use crate::api::transport::{MOVED, UNCONFIRMED};
 use crate::api::worker::context::Context;
 use crate::replica::Input;
 
@@ -147,11 +148,11 @@ async fn stream_packets(
     if url.is_empty() {
         // Usually the replay of the log ends first, and with it this link.
         sleep(MEASURE).await;
-        return Status::unavailable(
-            "this data directory may be a copy, because its peer URL has changed, so core does not dial \
-             the stored URL; list the member in METASTORE_INITIAL_CLUSTER, or run etcdctl member \
-             update for this member",
-        );
+        return Status::unavailable(if context.peers.is_unconfirmed() {
+            UNCONFIRMED
+        } else {
+            MOVED
+        });
     }
     let (Dialled { mut client, .. }, response) = match reach(peer, url).await {
         Ok(reached) => reached,

@@ -4,12 +4,14 @@
 //! Each member opens one stream to each other member, and sends its packets only on that stream. So
 //! the packets of each direction stay in order.
 
+mod calls;
 mod link;
 mod link_log;
 mod service;
 mod sizes;
 mod snapshot;
 
+pub use calls::Calls;
 pub use link::keep as keep_link;
 pub use service::{PeerService, hash_at};
 pub use sizes::LimitedService;

@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use http::uri::Authority;
 use metastore_messages::peer as pb;
 use parking_lot::Mutex;
 use pb::members_request::Kind;
@@ -22,9 +23,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
 
+use super::calls::{Call, Calls};
 use super::snapshot::Transfers;
 use crate::api::leader::{leases, members};
 use crate::api::status;
+use crate::api::transport::UNCONFIRMED;
 use crate::api::transport::dial::{RESPONSE_TIMEOUT, call_with_timeout};
 use crate::api::transport::peers::{Peer, readable};
 use crate::api::transport::pending::Caller;
@@ -46,8 +49,9 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a call checks whether this member has the revision that is to be hashed.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct PeerService {
+    pub calls: Calls,
     shared: Arc<Shared>,
 }
 
@@ -84,6 +88,10 @@ fn check_handshake<T>(request: &Request<T>) -> Result<(), Status> {
 }
 
 impl PeerService {
+    pub fn new(calls: Calls) -> Self {
+        Self { calls, shared: Arc::default() }
+    }
+
     /// Sets this member's response to `Meet`. The values in `introduction` must be durable.
     pub fn set_identity(&self, introduction: pb::Introduction) {
         *self.shared.introduction.lock() = introduction;
@@ -106,6 +114,7 @@ impl PeerService {
     /// Checks the `Hello` of a caller. Returns the id of the member that calls.
     async fn check(&self, hello: &pb::Hello) -> Result<u64, Status> {
         let pb::Hello { protocol, cluster_id, from, to, peer_urls, .. } = hello;
+        self.calls.record(Call::From(peer_urls.clone()));
         let context = &self.worker()?.context;
         if *protocol != PROTOCOL {
             return Err(Status::failed_precondition(format!(
@@ -127,6 +136,10 @@ impl PeerService {
                 "this is the member {:x}, not {to:x}: the address belongs to another one now",
                 identity.member_id
             )));
+        }
+        // It would answer with the URL of its original, and lead other copies there.
+        if context.peers.is_unconfirmed() {
+            return Err(Status::unavailable(UNCONFIRMED));
         }
         check_single(context, hello).await?;
         let has_leader = context.replica.status.leader() != 0 && !context.has_lost_leader();
@@ -395,6 +408,9 @@ impl Peers for PeerService {
         &self,
         request: Request<pb::Introduction>,
     ) -> Result<Response<pb::Introduction>, Status> {
+        if let Some(dialled) = request.extensions().get::<Authority>() {
+            self.calls.record(Call::To(dialled.to_string()));
+        }
         let mut response = self.shared.introduction.lock().clone();
         response.level = LEVEL;
         if let Some(context) = self.shared.worker.get().map(|worker| &worker.context) {
@@ -430,7 +446,7 @@ impl Peers for PeerService {
         let (from, version) = (self.check(&hello).await?, Arc::new(readable(&hello.version)));
         let (_handshake, number) = (caller.complete_handshake(), rand::random());
         if let Ok(peer) = timeout(IDLE_TIMEOUT, peer_of(&self.worker()?.context, from)).await {
-            peer.seen(hello.listen_address.parse().unwrap_or(caller.address));
+            peer.called_from(hello.listen_address.parse().unwrap_or(caller.address));
         }
         let inbound = Inbound { number, frames_taken: 1, peer_urls: hello.peer_urls };
         self.shared.newest.lock().insert(from, inbound);

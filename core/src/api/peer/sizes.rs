@@ -48,7 +48,11 @@ impl Service<Request<Body>> for LimitedService {
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let is_packets = request.uri().path().ends_with("/Packets");
         let limit = if is_packets { FRAME_BYTES_MAX } else { SMALL_BYTES_MAX };
-        let request = request.map(|body| SmallFirstMessage { body, prefix: Vec::new() });
+        let mut request = request.map(|body| SmallFirstMessage { body, prefix: Vec::new() });
+        // tonic does not pass the URI on to the service.
+        if let Some(dialled) = request.uri().authority().cloned() {
+            request.extensions_mut().insert(dialled);
+        }
         PeersServer::new(self.0.clone()).max_decoding_message_size(limit).call(request)
     }
 }

@@ -8,6 +8,15 @@
 use metastore_domain::cluster::member::{Member, is_same_place};
 use metastore_settings::Settings;
 
+/// Why a member with a new peer URL does not dial another member.
+pub const MOVED: &str = "this data directory may be a copy, because its peer URL has changed, so core does \
+     not dial the stored URL; in a copy, list only copies in METASTORE_INITIAL_CLUSTER; if the member has \
+     moved, list the other members there, or run etcdctl member update for it";
+/// Why a member without a configured peer URL has no connections.
+pub const UNCONFIRMED: &str = "the member has no configured peer URL and may be a copy, so it waits for \
+     another member to call it at its stored URL; start the other members, and check that they list it; \
+     in a copy, set METASTORE_INITIAL_CLUSTER to the URLs of the copies";
+
 #[derive(Debug, Clone)]
 pub enum FormerUrls {
     /// Every URL that is not configured. The member list is not known until the log is replayed.

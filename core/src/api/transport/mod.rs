@@ -12,7 +12,7 @@ pub(super) mod reach;
 
 pub(crate) use dial::with_cause;
 pub use dial::{RESPONSE_TIMEOUT, call_with_timeout, dial, handshake};
-pub use former_urls::FormerUrls;
+pub use former_urls::{FormerUrls, MOVED, UNCONFIRMED};
 pub use names::{UNRESOLVED, had_same_address, have_same_address, is_unknown_name};
 pub use peers::{Peer, Peers};
 pub use pending::{CallerStream, PendingConnections};

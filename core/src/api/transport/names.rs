@@ -123,13 +123,18 @@ fn look_up(authority: &str) -> Result<watch::Receiver<Name>, String> {
     Ok(name.subscribe())
 }
 
+/// Whether the text contains the full name of a pod or a Service.
+pub(super) fn is_of_kubernetes(text: &str) -> bool {
+    text.contains(".svc.")
+}
+
 /// Adds the final dot to the full name of a pod or a Service. Without it the resolver tries the
 /// node's search domains, where a wildcard record answers for pods that do not exist. A name with
 /// that dot matches no line of `/etc/hosts`, so the names in that file stay as they are.
 fn absolute(authority: &str, hosts: impl FnOnce() -> String) -> String {
     match authority.rsplit_once(':') {
         Some((host, port))
-            if host.contains(".svc.")
+            if is_of_kubernetes(host)
                 && !host.ends_with('.')
                 && !hosts().split_whitespace().any(|it| it.eq_ignore_ascii_case(host)) =>
         {

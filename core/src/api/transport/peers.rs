@@ -16,6 +16,7 @@ use tokio::sync::{Notify, watch};
 use tonic::transport::Channel;
 
 use super::former_urls::FormerUrls;
+use super::names;
 use super::outbox::Outbox;
 use crate::clock;
 use crate::replica::LEVEL_FIRST;
@@ -100,7 +101,16 @@ impl Peer {
         self.seen(address);
     }
 
-    pub(crate) fn seen(&self, address: IpAddr) {
+    /// Records that a process with the peer's id has connected from this address. Only a pod is
+    /// dialled there, because each restart changes its address. On a host, a caller whose name
+    /// leads elsewhere may be a cloned machine, and an answer would let it vote.
+    pub(crate) fn called_from(&self, address: IpAddr) {
+        if self.urls.iter().any(|url| names::is_of_kubernetes(url)) {
+            self.seen(address);
+        }
+    }
+
+    fn seen(&self, address: IpAddr) {
         self.seen_at.send_if_modified(|it| it.replace(address) != Some(address));
     }
 
@@ -163,6 +173,7 @@ pub struct Peers {
     /// The error with which a member has refused this process as a second one with its id.
     pub(crate) duplicate: OnceLock<String>,
     former_urls: OnceLock<FormerUrls>,
+    is_unconfirmed: AtomicBool,
 }
 
 impl Peers {
@@ -210,7 +221,18 @@ impl Peers {
 
     /// `None` until the log is replayed.
     pub fn former_urls(&self) -> Option<&FormerUrls> {
-        self.former_urls.get()
+        if self.is_unconfirmed() { Some(&FormerUrls::All) } else { self.former_urls.get() }
+    }
+
+    /// Whether this member has only a stored peer URL, and no call has shown yet that it is in
+    /// place. Such a member neither opens nor accepts a link.
+    pub fn is_unconfirmed(&self) -> bool {
+        self.is_unconfirmed.load(Ordering::Acquire)
+    }
+
+    pub fn set_unconfirmed(&self, is_unconfirmed: bool) {
+        self.is_unconfirmed.store(is_unconfirmed, Ordering::Release);
+        self.is_due.store(true, Ordering::Release);
     }
 
     pub fn set_former_urls(&self, urls: Vec<String>) {

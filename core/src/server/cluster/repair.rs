@@ -156,7 +156,7 @@ pub(crate) async fn before_opening(opening: &Opening) -> Result<(), Fault> {
     while !urls.is_empty() && (!opens || Instant::now() < until) {
         let request = resync::request_at_start(&identity, &incoming);
         let request = FilesRequest { from_any_member: true, ..request };
-        match resync::get_newer(&opening.settings, &urls, request, applied_min).await {
+        match resync::get_at_start(opening, &urls, request, applied_min).await {
             Ok(()) => return incoming.mark(Name::Complete),
             Err(why) => pause(why, &mut logged).await,
         }
@@ -177,5 +177,6 @@ fn inspect(
     if peeked.is_err() || !urls.is_empty() {
         urls.extend(listed_urls(settings));
     }
-    (snapshot_sources(settings, urls), !peeked.is_err_and(|fault| fault.is_damaged_store()))
+    let own = peeked.iter().flat_map(|(_, members)| members).find(|it| it.id == own);
+    (snapshot_sources(settings, own, urls), !peeked.is_err_and(|fault| fault.is_damaged_store()))
 }

@@ -22,9 +22,10 @@ use tokio::time::{Instant, sleep};
 
 use super::block_check;
 use super::poll::{POLL_INTERVAL, until};
-use super::relocation::snapshot_sources;
+use super::relocation::{is_called, snapshot_sources};
 use super::transfer::{fetch, report_damage};
 use crate::api::Context;
+use crate::api::transport::{FormerUrls, UNCONFIRMED};
 use crate::clock;
 use crate::disk::faults::cause;
 use crate::disk::volume::free_bytes;
@@ -40,6 +41,8 @@ const RETRY: Duration = Duration::from_secs(1);
 /// A sender that is silent for 10 s counts as gone. A live member answers a call every 2 s.
 const SENDER_SILENT: Duration = Duration::from_secs(10);
 const ORIGIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const NO_SOURCE: &str = "no other member is known; list the members in METASTORE_INITIAL_CLUSTER, and in a copy \
+     only the copies";
 /// Bytes that a member writes besides the snapshot when it opens it: the log, and the files in
 /// which RocksDB lists its tables.
 pub(super) const BESIDE_SNAPSHOT: u64 = 16 << 20;
@@ -62,8 +65,9 @@ pub(super) struct Source {
 }
 
 impl Source {
-    pub(super) fn choose(settings: &Settings, incoming: &Incoming, leader_urls: &[String]) -> Self {
-        let sender = snapshot_sources(settings, incoming.sender().text()).pop();
+    pub(super) fn choose(settings: &Settings, former: &FormerUrls, leader_urls: &[String]) -> Self {
+        let incoming = Incoming::of(&settings.member.data_dir);
+        let sender = incoming.sender().text().filter(|url| !former.contains(url, settings));
         match sender.filter(|url| !leader_urls.contains(url)) {
             Some(url) => Self { urls: vec![url], had_bytes: Some(incoming.received_bytes()) },
             None => Self { urls: leader_urls.to_vec(), had_bytes: None },
@@ -195,8 +199,9 @@ async fn get_while_serving(context: &Context, incoming: &Incoming) -> Result<(),
     let leader = context.peers.get(context.replica.status.leader()).ok_or("there is no leader")?;
     let (settings, request) =
         (context.settings().clone(), request_while_serving(context, incoming)?);
+    let former = context.peers.former_urls().ok_or("the log is not replayed yet")?;
     let (source, members) =
-        (Source::choose(&settings, incoming, &leader.urls), context.replica.status.members());
+        (Source::choose(&settings, former, &leader.urls), context.replica.status.members());
     let mut peers = members.iter().filter_map(|member| context.peers.get(member.id));
     let sender = peers.find(|peer| source.urls.iter().any(|url| peer.urls.contains(url)));
     let is_lost = another_leads(context, sender.map_or(leader.id, |peer| peer.id));
@@ -253,7 +258,8 @@ pub(crate) async fn replace_different(opening: &Opening) -> Result<(), Fault> {
         peeked => peeked.map(|(applied, members)| (applied.index, members))?,
     };
     // The other members may have new URLs, which only the settings know.
-    let stored = snapshot_sources(settings, urls_of_others(&members, identity.member_id));
+    let own = members.iter().find(|it| it.id == identity.member_id);
+    let stored = snapshot_sources(settings, own, urls_of_others(&members, identity.member_id));
     let urls = [stored, listed_urls(settings)].concat();
     // The indexes of another history mean nothing.
     let applied_min = if has_diverged { 0 } else { applied_min };
@@ -261,7 +267,7 @@ pub(crate) async fn replace_different(opening: &Opening) -> Result<(), Fault> {
     status.set_waiting(
         "this member's data differs from the majority's; fetching a snapshot from the leader",
     );
-    while let Err(why) = get_newer(settings, &urls, request(), applied_min).await {
+    while let Err(why) = get_at_start(opening, &urls, request(), applied_min).await {
         tracing::warn!(reason = why, "cannot fetch a snapshot from the leader, core tries again");
         sleep(RETRY).await;
     }
@@ -287,6 +293,20 @@ pub(super) fn listed_urls(Settings { member, .. }: &Settings) -> Vec<String> {
     others.flat_map(|it| it.peer_urls.clone()).collect()
 }
 
+/// As [`get_newer`], before the data is open.
+pub(super) async fn get_at_start(
+    Opening { settings, calls, .. }: &Opening,
+    urls: &[String],
+    request: FilesRequest,
+    applied_min: u64,
+) -> Result<(), String> {
+    let own = &settings.member.advertise_peer_urls;
+    if settings.has_stored_peer_urls() && !is_called(calls, own, urls).await {
+        return Err(UNCONFIRMED.to_owned());
+    }
+    get_newer(settings, urls, request, applied_min).await
+}
+
 /// Fetches a snapshot from the first member whose data includes the entry `applied_min`: the log
 /// may not have earlier ones any more. The error has the reason of each URL.
 pub(super) async fn get_newer(
@@ -309,7 +329,7 @@ pub(super) async fn get_newer(
             reasons.push(why);
         }
     }
-    Err(if reasons.is_empty() { "no other member is known".to_owned() } else { reasons.join("; ") })
+    Err(if reasons.is_empty() { NO_SOURCE.to_owned() } else { reasons.join("; ") })
 }
 
 /// Removes the state's origin once a consistency check has confirmed the state.

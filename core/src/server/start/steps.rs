@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_domain::cluster::siblings::Replicas;
-use metastore_domain::cluster::start::{self, Data, Facts, Known, Step};
+use metastore_domain::cluster::start::{self, Data, Disk, Facts, Known, Step};
 use metastore_domain::{Fault, FaultKind};
 use metastore_messages::peer::Introduction;
 use tokio::time::{Instant, sleep};
@@ -99,7 +99,7 @@ impl Start {
             Step::Wait(why) => {
                 self.wait(explain::wait(settings, facts, &self.responses, why)).await;
             }
-            Step::Listen => self.listen(facts.disk.data == Data::Member).await?,
+            Step::Listen => self.listen(&facts.disk).await?,
             Step::AskForQuorum => {
                 self.keeps_damage = !rejoin::others_have_quorum(opening).await;
                 self.known.others_have_quorum = Some(!self.keeps_damage);
@@ -137,17 +137,20 @@ impl Start {
     }
 
     /// Asks DNS for the first members if there is no data, and starts the thread of the peer port.
-    async fn listen(&mut self, has_data: bool) -> Result<(), Fault> {
-        let Opening { settings, status, .. } = &self.opening;
+    async fn listen(&mut self, disk: &Disk) -> Result<(), Fault> {
+        let Opening { settings, status, calls, .. } = &self.opening;
+        let has_data = disk.data == Data::Member;
         explain::start_warnings(settings).iter().for_each(|it| limits::warn(status, it));
         if let Some(discovery) = settings.member.discovery.as_ref().filter(|_| !has_data) {
             (self.roster.members, self.roster.name) =
                 srv::discover(discovery, &settings.member.advertise_peer_urls).await?;
         }
-        let (listen, has_peers) = (&settings.listen, self.roster.members.len() > 1);
+        // Such a member must be called before it asks for a snapshot.
+        let awaits_call = settings.has_stored_peer_urls() && (disk.differs || disk.is_damaged);
+        let (listen, has_peers) = (&settings.listen, self.roster.members.len() > 1 || awaits_call);
         let urls = if has_peers || settings.pod.is_some() { &listen.peer_urls[..] } else { &[] };
         let bind = || sockets::bind(urls, "METASTORE_LISTEN_PEER_URLS", listen);
-        self.peers = Some(peers::start(settings, take_with_retry(bind).await?)?);
+        self.peers = Some(peers::start(settings, calls.clone(), take_with_retry(bind).await?)?);
         Ok(())
     }
 

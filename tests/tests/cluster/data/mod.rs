@@ -6,3 +6,4 @@ mod metrics;
 mod quotas;
 mod recoveries;
 mod restores;
+mod stored_urls;

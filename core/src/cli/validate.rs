@@ -43,7 +43,7 @@ pub(crate) fn execute(explain: bool) -> ExitCode {
     if let Ok(Some(foreign)) = data_dir::foreign(&settings.member.data_dir) {
         errors.push(settings.finding("METASTORE_DATA_DIR", foreign.reason, foreign.remedy));
     }
-    warnings.retain(|warning| !errors.contains(warning));
+    warnings.retain(|warning| !warning.is_among(&errors));
     if explain {
         for effective in &settings.effective {
             let meaning = settings.meaning(effective).map(|it| format!(": {it}"));

@@ -90,6 +90,11 @@ impl Findings {
 }
 
 impl Finding {
+    /// Whether one of `errors` repeats this warning, perhaps with its consequence.
+    pub fn is_among(&self, errors: &[ConfigError]) -> bool {
+        errors.iter().any(|it| it.variable == self.variable && it.reason.starts_with(&self.reason))
+    }
+
     /// A finding without a value: the value must not be printed, or the name is not a variable.
     pub fn of_name(
         variable: impl Into<String>,

@@ -46,7 +46,7 @@ pub fn harmless_json(document: &str) -> String {
 }
 
 /// Whether a character is visible, and controls nothing.
-pub(crate) fn shows(letter: char) -> bool {
+fn shows(letter: char) -> bool {
     matches!(letter, '"' | '\'' | '\\') || letter.escape_debug().len() == 1
 }
 

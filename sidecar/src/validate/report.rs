@@ -36,14 +36,9 @@ pub(super) fn combine(review: Review, machine: Machine, core: CoreState) -> Repo
     let of_machine = machine.errors.into_iter().filter(|it| !core.runs() && is_right(it));
     let errors: Vec<_> = errors.iter().cloned().chain(of_machine).collect();
     // A warning becomes an error where core would create an empty store.
-    let is_error = |it: &Finding| {
-        errors
-            .iter()
-            .any(|error| error.variable == it.variable && error.reason.starts_with(&it.reason))
-    };
     let warnings = warnings
         .into_iter()
-        .filter(|it| !is_error(it))
+        .filter(|it| !it.is_among(&errors))
         .chain(machine.warnings.into_iter().filter(is_right));
     let warnings = warnings.chain(core.warning(&settings)).collect();
     Report { settings, core, errors, warnings, default_quota: machine.default_quota }

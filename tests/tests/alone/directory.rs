@@ -163,6 +163,7 @@ async fn an_empty_yaml_file_opens_a_store_but_creates_none() {
                 ran(dir.path(), &format!("exec $CORE {command} --config-file c.yml")).await;
             assert_eq!(code, Some(64), "{content}: {output}");
             assert!(output.contains("it sets nothing, and core would create an empty"), "{output}");
+            assert_eq!(output.matches("it sets nothing").count(), 1, "{output}");
         }
     }
     drop(serving(dir.path(), "", "--name default").await);

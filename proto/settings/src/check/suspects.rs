@@ -80,7 +80,7 @@ fn suspicion(value: &Effective) -> Option<(&'static str, &'static str)> {
 }
 
 /// Control characters, and those without width that change the direction or break the line.
-fn is_invisible(letter: char) -> bool {
+pub(crate) fn is_invisible(letter: char) -> bool {
     letter.is_control()
         || matches!(letter, '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}')
         || matches!(letter, '\u{2060}'..='\u{2069}' | '\u{feff}')

@@ -13,6 +13,13 @@ pub(crate) struct Entry {
     pub(crate) written: Written,
 }
 
+impl Entry {
+    /// A blank value counts as not set, as in etcd.
+    pub(crate) fn is_blank(&self) -> bool {
+        self.text.as_ref().is_ok_and(String::is_empty)
+    }
+}
+
 impl Written {
     /// A finding about what is written there, without its value.
     pub(crate) fn finding(&self, reason: impl Into<String>, remedy: impl Into<String>) -> Finding {

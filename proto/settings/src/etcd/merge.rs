@@ -61,20 +61,29 @@ impl Merge<'_> {
         let path = Path::new(named.text());
         let refuse = |reason, remedy: &str| named.finding(reason, remedy);
         let keys = yaml::read(path, file(path), refuse, self.findings);
-        let is_blank = |entry: &Entry| entry.text.as_ref().is_ok_and(String::is_empty);
         match &keys {
             // The file may have meant to set any of them.
             None => {
                 let unknown = TABLE.iter().filter(|row| !self.known.contains_key(row.name));
                 self.refused.extend(unknown.map(|row| row.name));
             }
-            Some(keys) if keys.iter().all(is_blank) => {
+            Some(keys) if keys.iter().all(Entry::is_blank) => {
                 *self.lacks_data_dir = Some(named.finding("it sets nothing", "set data-dir in it"));
             }
-            Some(_) => {}
+            Some(keys) => self.warn_of_blank_data_dir(keys),
         }
         keys.into_iter().flatten().chain(kept).for_each(|entry| self.add(entry, way));
         way
+    }
+
+    /// A template may have lost its value. This is no error, because etcd's sample file has such a
+    /// line.
+    fn warn_of_blank_data_dir(&mut self, keys: &[Entry]) {
+        let blank = keys.iter().find(|it| it.flag.name == "data-dir" && it.is_blank());
+        if let Some(entry) = blank.filter(|_| !self.known.contains_key(DATA_DIR)) {
+            let reason = "it is empty, so the default directory applies";
+            self.findings.warning(entry.written.finding(reason, "write the path of a directory"));
+        }
     }
 
     /// Drops each variable whose setting is also a flag. That is an error, unless only one of the
@@ -101,7 +110,7 @@ impl Merge<'_> {
     }
 
     fn add(&mut self, entry: Entry, way: Way) {
-        if entry.text.as_ref().is_ok_and(String::is_empty) {
+        if entry.is_blank() {
             return;
         }
         let Some(row) = entry.flag.variable() else { return self.add_unread(&entry) };

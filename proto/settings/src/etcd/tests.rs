@@ -247,6 +247,9 @@ fn a_finding_about_yaml_names_key_and_line() {
         ("name: a\nb: 'c", "--config-file=\"c.yml\": line 2 is not valid"),
         ("# \u{a0}\nname:\u{a0}a", "line 2 contains the invisible character U+00A0"),
         ("name: a\ndata-dir:\u{200b}/d\nb: c", "line 2 contains the invisible character U+200B"),
+        ("name: e\u{301}\nb: 'c", "unclosed quote; correct the file"),
+        ("- \u{a0}", "plain space, or else write lines such as name: a"),
+        ("name:\u{200d}a", "line 1 contains the invisible character U+200D"),
         ("- a", "line 1 begins no map"),
         ("a: &a [*a]", "line 1 is not valid"),
     ] {
@@ -261,6 +264,16 @@ fn a_finding_about_yaml_names_key_and_line() {
              client-transport-security.cert-file",
         ]
     );
+}
+
+#[test]
+fn a_blank_data_dir_beside_other_keys_is_a_warning() {
+    let warns = |line: &str| {
+        let warnings = lines(&reviewed(line, "name: a\ndata-dir:").warnings);
+        warnings.iter().any(|it| it.starts_with("c.yml line 2: data-dir: it is empty"))
+    };
+    assert!(warns(FILE));
+    assert!(!warns(&format!("METASTORE_DATA_DIR=/d {FILE}")));
 }
 
 #[test]

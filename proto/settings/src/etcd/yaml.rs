@@ -6,9 +6,10 @@ use std::rc::Rc;
 
 use super::entry::Entry;
 use super::tree::{self, Malformed, Node, Value};
+use crate::check::suspects::is_invisible;
 use crate::effective::{Source, Written};
 use crate::finding::{ConfigError, Finding, Findings};
-use crate::shown::{shows, without_url_users};
+use crate::shown::without_url_users;
 use crate::table::flags::Flag;
 use crate::table::keys::{CLIENT_BLOCK, IN_BLOCKS, PEER_BLOCK, key_of};
 use crate::value::parse::{self, Parsed, refusal};
@@ -37,7 +38,10 @@ pub(super) fn read(
     findings: &mut Findings,
 ) -> Option<Vec<Entry>> {
     let refuse = |reason: String, remedy: &str| match content.as_deref().ok().and_then(invisible) {
-        Some(found) => refuse(format!("{reason}, and {found}"), "replace it with a plain space"),
+        Some(found) => refuse(
+            format!("{reason}, and {found}"),
+            &format!("replace it with a plain space, or else {remedy}"),
+        ),
         None => refuse(reason, remedy),
     };
     let root = match content.as_deref().map(tree::parse) {
@@ -67,7 +71,11 @@ pub(super) fn read(
 fn invisible(content: &str) -> Option<String> {
     (1..).zip(content.trim_start_matches('\u{feff}').lines()).find_map(|(number, line)| {
         let mut letters = line.chars().take_while(|it| *it != '#');
-        let code = u32::from(letters.find(|it| !it.is_ascii_whitespace() && !shows(*it))?);
+        // A soft hyphen and the joiners are legitimate in a name, but not in the syntax.
+        let is_unseen = |it: &char| {
+            it.is_whitespace() || is_invisible(*it) || "\u{ad}\u{200c}\u{200d}".contains(*it)
+        };
+        let code = u32::from(letters.find(|it| !it.is_ascii_whitespace() && is_unseen(it))?);
         Some(format!("line {number} contains the invisible character U+{code:04X}"))
     })
 }

@@ -93,7 +93,7 @@ impl Rewrite {
 
 impl Store {
     /// Keeps everything readable that can be read now, until the guard is dropped.
-    /// [`Self::reclaim`] waits a minute for the guard, and longer while readers advance.
+    /// [`Self::reclaim`] waits for the guard for a limited time (`kept.rs`).
     pub fn keep(&self) -> Kept {
         self.readers.keep()
     }

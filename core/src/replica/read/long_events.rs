@@ -11,8 +11,8 @@ use crate::store::codec::EventRow;
 const SLICE_BYTES: usize = 256 << 10;
 
 /// A cursor in a revision with too many events for memory. Compactions keep the rows of these
-/// events for a minute, so that a second read returns the same events. After that time a read may
-/// fail.
+/// events for a limited time (`store/kept.rs`), so that a second read returns the same events.
+/// After that time a read may fail.
 #[derive(Debug, Clone)]
 pub struct LongEvents {
     reader: Reader,

@@ -198,7 +198,7 @@ impl Reader {
     }
 
     /// Keeps everything readable that can be read now, until the guard is dropped. A compaction
-    /// waits a minute for the guard, and longer while readers advance.
+    /// waits for the guard for a limited time (`store/kept.rs`).
     pub fn keep(&self) -> Kept {
         self.store.keep()
     }

@@ -124,6 +124,8 @@ test-cluster: ## Start clusters 100 times, kill all members 50 times, then rando
 	echo "step: a member is cut off for 30 and 180 s"; \
 	for seconds in 30 180; do METASTORE_TESTS_CUT_SECONDS=$$seconds cargo test --workspace --locked --test cluster -- \
 	  --nocapture late_writes; done; \
+	echo "step: readiness during a minute of overload"; \
+	METASTORE_TESTS_ROUNDS=60 cargo test --workspace --locked --test cluster -- --nocapture overload_makes_no_member_unready; \
 	echo "step: random faults"; \
 	METASTORE_TESTS_SECONDS=$(or $(SECONDS),1800) cargo test --workspace --locked --test cluster -- \
 	  --nocapture --test-threads 1 outlive_random_faults; \

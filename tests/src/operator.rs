@@ -1,5 +1,8 @@
 //! What an operator does to a cluster in several tests.
 
+use std::fs;
+use std::path::Path;
+
 use metastore_messages::etcdserverpb as pb;
 
 use crate::cluster::{LIMIT, Members, launch};
@@ -20,6 +23,14 @@ pub async fn listed(core: &Core) -> Vec<pb::Member> {
 /// Waits until the log of a member has this text.
 pub async fn logged(core: &Core, text: &str) {
     eventually(text, LIMIT, async || core.output().contains(text).then_some(())).await;
+}
+
+/// Writes `DIFFERS` or `DAMAGED`, so that the next start fetches a snapshot before it opens the
+/// store.
+pub fn mark_for_snapshot(data: &Path, marker: &str) {
+    let incoming = data.join("incoming");
+    fs::create_dir_all(&incoming).expect("the directory is writable");
+    fs::write(incoming.join(marker), "").expect("the directory is writable");
 }
 
 /// A cluster of the first member of the list.
@@ -63,7 +74,7 @@ pub async fn make_leader(members: &Members, index: usize) {
 /// Kills a member, and deletes its data.
 pub fn lose_volume(core: &mut Core) {
     core.kill();
-    std::fs::remove_dir_all(core.data()).unwrap();
+    fs::remove_dir_all(core.data()).unwrap();
 }
 
 /// As the manual says: the member starts with an empty directory. Returns when it votes, and its

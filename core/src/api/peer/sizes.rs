@@ -45,14 +45,15 @@ impl Service<Request<Body>> for LimitedService {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let is_packets = request.uri().path().ends_with("/Packets");
         let limit = if is_packets { FRAME_BYTES_MAX } else { SMALL_BYTES_MAX };
-        let mut request = request.map(|body| SmallFirstMessage { body, prefix: Vec::new() });
+        let is_meet = request.uri().path().ends_with("/Meet");
         // tonic does not pass the URI on to the service.
-        if let Some(dialled) = request.uri().authority().cloned() {
+        if let Some(dialled) = request.uri().authority().filter(|_| is_meet).cloned() {
             request.extensions_mut().insert(dialled);
         }
+        let request = request.map(|body| SmallFirstMessage { body, prefix: Vec::new() });
         PeersServer::new(self.0.clone()).max_decoding_message_size(limit).call(request)
     }
 }

@@ -63,12 +63,15 @@ fn own_entry(context: &Context) -> Option<Member> {
     members.iter().find(|it| it.id == context.identity.member_id).cloned()
 }
 
+pub(super) fn urls_of_others(members: &[Member], own: u64) -> Vec<String> {
+    members.iter().filter(|it| it.id != own).flat_map(|it| it.peer_urls.clone()).collect()
+}
+
 /// The URLs of the other members that only the member list contains.
 fn unconfigured_urls(context: &Context) -> Vec<String> {
     let (settings, members) = (context.settings(), context.replica.status.members());
-    let others = members.iter().filter(|it| it.id != context.identity.member_id);
-    let stored = others.flat_map(|it| &it.peer_urls);
-    stored.filter(|url| FormerUrls::All.contains(url, &settings)).cloned().collect()
+    let stored = urls_of_others(&members, context.identity.member_id);
+    stored.into_iter().filter(|url| FormerUrls::All.contains(url, &settings)).collect()
 }
 
 /// Removes the URLs of the members that have connected to this one: they belong to its cluster.

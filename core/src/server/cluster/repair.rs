@@ -21,8 +21,8 @@ use rand::seq::IteratorRandom;
 use tokio::time::{Instant, sleep};
 
 use super::force;
-use super::relocation::snapshot_sources;
-use super::resync::{self, listed_urls, urls_of_others};
+use super::relocation::{snapshot_sources, urls_of_others};
+use super::resync::{self, listed_urls};
 use crate::api::Context;
 use crate::api::leader::members;
 use crate::disk::faults::cause;

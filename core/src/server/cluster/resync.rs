@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 
 use super::block_check;
 use super::poll::{POLL_INTERVAL, until};
-use super::relocation::{is_called, snapshot_sources};
+use super::relocation::{is_called, snapshot_sources, urls_of_others};
 use super::transfer::{fetch, report_damage};
 use crate::api::Context;
 use crate::api::transport::{FormerUrls, UNCONFIRMED};
@@ -282,10 +282,6 @@ pub(super) fn log_base(Opening { directory, ballast, .. }: &Opening) -> Result<u
 
 pub(super) fn request_at_start(own: &Identity, incoming: &Incoming) -> FilesRequest {
     request(own.cluster_id, own.member_id, incoming.available_bytes(), BESIDE_SNAPSHOT)
-}
-
-pub(super) fn urls_of_others(members: &[Member], own: u64) -> Vec<String> {
-    members.iter().filter(|it| it.id != own).flat_map(|it| it.peer_urls.clone()).collect()
 }
 
 pub(super) fn listed_urls(Settings { member, .. }: &Settings) -> Vec<String> {

@@ -12,7 +12,7 @@ use metastore_tests::cluster::{FIRST_SEGMENT, LIMIT, Members};
 use metastore_tests::data::Values;
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
-use metastore_tests::operator::{id_of, logged, make_leader, replace};
+use metastore_tests::operator::{id_of, logged, make_leader, mark_for_snapshot, replace};
 
 const VALUES: usize = 30;
 /// Such values lie in the column `values`, which HashKV does not read.
@@ -96,9 +96,7 @@ async fn a_member_with_wrong_data_gets_no_damaged_files() {
     damage_values(&mut members.cores[0]).await;
     make_leader(&members, 0).await;
     stop(&mut members.cores[2]).await;
-    let incoming = members.cores[2].data().join("incoming");
-    fs::create_dir_all(&incoming).unwrap();
-    fs::write(incoming.join("DIFFERS"), "").unwrap();
+    mark_for_snapshot(members.cores[2].data(), "DIFFERS");
     members.cores[2].restart().await;
     assert_damage_has_not_spread(&mut members, 2).await;
 }

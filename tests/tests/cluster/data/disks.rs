@@ -3,7 +3,7 @@
 use metastore_messages::etcdserverpb as pb;
 use metastore_tests::cluster::{Members, launch_on};
 use metastore_tests::filler;
-use metastore_tests::operator::logged;
+use metastore_tests::operator::{logged, mark_for_snapshot};
 use metastore_tests::volume::Volume;
 use pb::alarm_request::AlarmAction;
 
@@ -36,9 +36,7 @@ async fn a_member_with_wrong_data_fetches_no_snapshot_that_it_could_not_open() {
     logged(&learner, "ready to serve client requests").await;
     learner.stop().await;
     // As it does when the leader has told it.
-    let incoming = learner.data().join("incoming");
-    std::fs::create_dir_all(&incoming).unwrap();
-    std::fs::write(incoming.join("DIFFERS"), "").unwrap();
+    mark_for_snapshot(learner.data(), "DIFFERS");
     filler::fill_at_once(&volume.path(), 10 << 20);
     learner.launch_again();
     logged(&learner, TOO_SMALL).await;

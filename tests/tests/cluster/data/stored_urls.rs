@@ -2,7 +2,6 @@
 //! whose peer URL is that of their original.
 
 use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
 use metastore_messages::etcdserverpb as pb;
@@ -10,7 +9,7 @@ use metastore_tests::client::requests::put;
 use metastore_tests::cluster::{LIMIT, Members, launch, launch_on, list};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, copy_directory, free_port};
-use metastore_tests::operator::{id_of, logged};
+use metastore_tests::operator::{id_of, logged, mark_for_snapshot};
 use tokio::time::timeout;
 
 use crate::harness::preload::Preload;
@@ -24,12 +23,6 @@ async fn without_peer_urls() -> Members {
     members.client(0).set("kept", "1").await;
     members.cores.iter_mut().for_each(|core| core.unset("METASTORE_INITIAL_CLUSTER"));
     members
-}
-
-/// The next start fetches a snapshot before it opens the store.
-fn mark(data: &Path, marker: &str) {
-    fs::create_dir_all(data.join("incoming")).unwrap();
-    fs::write(data.join("incoming").join(marker), "").unwrap();
 }
 
 /// Three members with host names, each at an address of its own and with its own name server.
@@ -58,7 +51,7 @@ async fn members_without_configured_urls_restart_together_and_fetch_snapshots() 
     members.ready().await;
     for (index, marker) in ["DIFFERS", "DAMAGED"].into_iter().enumerate() {
         members.cores[index].kill();
-        mark(members.cores[index].data(), marker);
+        mark_for_snapshot(members.cores[index].data(), marker);
         members.cores[index].restart().await;
         logged(&members.cores[index], INSTALLED).await;
         assert_eq!(members.client(index).value("kept").await, "1");
@@ -77,7 +70,7 @@ async fn a_copy_without_a_configured_url_neither_connects_nor_fetches_a_snapshot
         let data = directory.path().join("data");
         copy_directory(members.cores[0].data(), &data);
         if let Some(marker) = marker {
-            mark(&data, marker);
+            mark_for_snapshot(&data, marker);
         }
         let copy = Core::launch_on(&data, &settings);
         logged(&copy, UNCONFIRMED).await;
@@ -130,7 +123,7 @@ async fn a_member_without_a_configured_url_moves_while_it_is_stopped() {
     core.set("METASTORE_LISTEN_PEER_URLS", &url);
     core.restart().await;
     core.kill();
-    mark(core.data(), "DIFFERS");
+    mark_for_snapshot(core.data(), "DIFFERS");
     core.restart().await;
     logged(core, INSTALLED).await;
 }
@@ -177,7 +170,7 @@ async fn a_member_without_a_recorded_url_fetches_snapshots_if_it_is_listed_at_it
             serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
         record["advertised"] = serde_json::json!([]);
         fs::write(path, record.to_string()).unwrap();
-        mark(core.data(), marker);
+        mark_for_snapshot(core.data(), marker);
         core.set("METASTORE_INITIAL_CLUSTER", &members.list[index]);
         core.restart().await;
         logged(core, INSTALLED).await;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_messages::peer::peers_client::PeersClient;
-use metastore_messages::peer::{Hello, Introduction};
+use metastore_messages::peer::{Frame, Hello, Introduction};
 use metastore_settings::ListenUrl;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 
 use super::link_log::{LinkLog, reason};
 use crate::api::transport::delivery::Delivery;
-use crate::api::transport::dial::{Dialled, RESPONSE_TIMEOUT, call_with_timeout, with_cause};
+use crate::api::transport::dial::{Dialled, RESPONSE_TIMEOUT, call_with_timeout, dial, with_cause};
 use crate::api::transport::outbox::Frames;
 use crate::api::transport::peers::Peer;
 use crate::api::transport::protocol::{DUPLICATE, PROTOCOL, REMOVED};
@@ -70,6 +70,19 @@ pub async fn keep(context: Arc<Context>, peer: Arc<Peer>) {
     peer.outbox.close();
     if context.peers.get(peer.id).is_none() {
         context.telemetry.metrics.peers.forget(peer.id);
+    }
+}
+
+/// Asks the member at `url` whether this one was removed, without opening a link. The handshake
+/// names no receiver, so every member refuses it, and the refusal tells.
+pub async fn ask_if_removed(context: Arc<Context>, url: String) {
+    let Ok(mut client) = dial(&url).await else { return };
+    let (cluster_id, from) = (context.identity.cluster_id, context.identity.member_id);
+    let hello = Hello { protocol: PROTOCOL, cluster_id, from, ..Hello::default() };
+    let frames = tokio_stream::once(Frame { hello: Some(hello), packet: None });
+    let refused = call_with_timeout(RESPONSE_TIMEOUT, client.packets(frames)).await;
+    if refused.is_err_and(|status| status.message().starts_with(REMOVED)) {
+        context.replica.status.set_removed();
     }
 }
 

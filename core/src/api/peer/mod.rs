@@ -12,7 +12,7 @@ mod sizes;
 mod snapshot;
 
 pub use calls::Calls;
-pub use link::keep as keep_link;
+pub use link::{ask_if_removed, keep as keep_link};
 pub use service::{PeerService, hash_at};
 pub use sizes::LimitedService;
 pub use snapshot::FILES_KEPT;

@@ -114,7 +114,9 @@ impl PeerService {
     /// Checks the `Hello` of a caller. Returns the id of the member that calls.
     async fn check(&self, hello: &pb::Hello) -> Result<u64, Status> {
         let pb::Hello { protocol, cluster_id, from, to, peer_urls, .. } = hello;
-        self.calls.record(Call::From(peer_urls.clone()));
+        if !peer_urls.is_empty() {
+            self.calls.record(Call::From(peer_urls.clone()));
+        }
         let context = &self.worker()?.context;
         if *protocol != PROTOCOL {
             return Err(Status::failed_precondition(format!(

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::api::Context;
-use crate::api::peer::Calls;
+use crate::api::peer::{Calls, ask_if_removed};
 use crate::api::transport::{FormerUrls, RESPONSE_TIMEOUT, handshake};
 use crate::store::directory::{Incarnation, read_incarnation};
 
@@ -102,6 +102,13 @@ pub(crate) async fn confirm_place(context: Arc<Context>, calls: Calls) {
         let listed = own_entry(&context).unwrap_or_default().peer_urls;
         [listed, context.settings().member.advertise_peer_urls.clone()].concat()
     };
-    while !is_called(&calls, &own(), &unconfigured_urls(&context)).await {}
+    let mut questions = JoinSet::new();
+    while !is_called(&calls, &own(), &unconfigured_urls(&context)).await {
+        // No member calls one that was removed.
+        questions.shutdown().await;
+        for url in unconfigured_urls(&context) {
+            questions.spawn(ask_if_removed(Arc::clone(&context), url));
+        }
+    }
     context.peers.set_unconfirmed(false);
 }

@@ -128,6 +128,20 @@ async fn a_member_without_a_configured_url_moves_while_it_is_stopped() {
     logged(core, INSTALLED).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_without_a_configured_url_exits_if_it_was_removed_while_stopped() {
+    let mut members = without_peer_urls().await;
+    let leader = members.leader().await;
+    let (client, core) = (members.client(leader), &mut members.cores[(leader + 1) % 3]);
+    let id = id_of(core).await;
+    core.kill();
+    let remove = async || client.member_remove(pb::MemberRemoveRequest { id }).await.ok();
+    eventually("the member is removed", LIMIT, remove).await;
+    core.launch_again();
+    assert_eq!(core.process().ended().await.code(), Some(65));
+    assert!(core.output().contains("this member was removed from the cluster"));
+}
+
 /// A cloned machine has the settings and the name servers of its original.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_originals_do_not_call_back_a_copy_with_unchanged_settings() {

@@ -271,7 +271,7 @@ impl Admin for Service {
             if let Some(process) = &mut state.reports.process {
                 process.set_phase(pb::Phase::Draining);
             }
-            pb::DrainResponse {}
+            pb::DrainResponse::default()
         })
         .await
     }

@@ -3,22 +3,28 @@
 //!
 //! Kubernetes takes some seconds to remove the pod from the endpoints of its Service. Until then
 //! clients still connect. So readiness fails at once, and core serves on for these seconds before
-//! kubelet sends SIGTERM.
+//! kubelet sends SIGTERM. In a pod that a rollout replaces, the hook also waits until core says
+//! that the quorum can spare it.
 
 use std::ffi::OsStr;
 use std::process::ExitCode;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use metastore_messages::admin::DrainRequest;
+use metastore_messages::admin::{DrainRequest, DrainResponse};
+use metastore_settings::Settings;
 
 use crate::cli::admin_call::{self, NoResponse, settings};
 use crate::cli::output::print_line;
+use crate::cli::probe;
 
 const PAUSE: Duration = Duration::from_secs(5);
 /// No pod needs longer than ten minutes to end.
 const SECONDS_MAX: u64 = 600;
 const DEADLINE: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// A busy core may miss a deadline. One that is silent for this time no longer votes.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Always succeeds: the pod stops even if its hook fails, so a failure would only cause an alert.
 pub(crate) fn execute(seconds: Option<&OsStr>) -> ExitCode {
@@ -32,9 +38,44 @@ pub(crate) fn execute(seconds: Option<&OsStr>) -> ExitCode {
         ));
         PAUSE
     });
-    print_line(&drain());
+    let settings = settings();
+    let drained = settings.as_ref().map(drain);
+    print_line(&match &drained {
+        None => "the settings are wrong, so core was not asked to drain".to_owned(),
+        Some(Ok(_)) => "core drains".to_owned(),
+        Some(Err(NoResponse::NotRunning)) => "core does not run".to_owned(),
+        Some(Err(NoResponse::Unknown(why))) => format!("core could not be asked to drain: {why}"),
+    });
     sleep(pause.saturating_sub(begun.elapsed()));
+    if let Some(settings) = settings {
+        wait_for_quorum(&settings, begun, drained.is_some_and(|it| it.is_ok()));
+    }
     ExitCode::SUCCESS
+}
+
+/// Kubelet also runs the hook before it restarts a core that has failed its liveness probe.
+fn wait_for_quorum(settings: &Settings, begun: Instant, has_responded: bool) {
+    let limit = settings.pod.as_ref().map_or(Duration::ZERO, |pod| pod.rollout_wait);
+    let (mut responded, mut said) = (has_responded.then(Instant::now), String::new());
+    // Core ends the wait at the limit, and logs that.
+    while !limit.is_zero() && begun.elapsed() < limit.saturating_add(DEADLINE) {
+        match drain(settings) {
+            Ok(DrainResponse { waits_for }) if waits_for.is_empty() => return,
+            Ok(DrainResponse { waits_for }) => {
+                if waits_for != said {
+                    print_line(&format!("waiting for {waits_for}"));
+                }
+                (responded, said) = (Some(Instant::now()), waits_for);
+            }
+            Err(NoResponse::Unknown(_))
+                if responded.is_some_and(|at| at.elapsed() < SILENCE_MAX) => {}
+            Err(_) => return,
+        }
+        if !probe::is_live(settings) {
+            return;
+        }
+        sleep(POLL_INTERVAL);
+    }
 }
 
 fn pause(argument: Option<&str>) -> Option<Duration> {
@@ -45,18 +86,10 @@ fn pause(argument: Option<&str>) -> Option<Duration> {
     seconds.map(Duration::from_secs)
 }
 
-fn drain() -> String {
-    let Some(settings) = settings() else {
-        return "the settings are wrong, so core was not asked to drain".to_owned();
-    };
-    let result = admin_call::call(&settings.admin.socket, DEADLINE, async |mut client| {
+fn drain(settings: &Settings) -> Result<DrainResponse, NoResponse> {
+    admin_call::call(&settings.admin.socket, DEADLINE, async |mut client| {
         client.drain(DrainRequest {}).await
-    });
-    match result {
-        Ok(_) => "core drains".to_owned(),
-        Err(NoResponse::NotRunning) => "core does not run".to_owned(),
-        Err(NoResponse::Unknown(why)) => format!("core could not be asked to drain: {why}"),
-    }
+    })
 }
 
 #[cfg(test)]

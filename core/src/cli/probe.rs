@@ -75,6 +75,10 @@ pub(crate) fn execute(probe: Probe) -> ExitCode {
     if finding.passes { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
+pub(super) fn is_live(settings: &Settings) -> bool {
+    run(Probe::Live, settings).passes
+}
+
 /// The result if the settings are wrong. Liveness passes: core was started with other settings, and
 /// runs.
 fn without_settings(probe: Probe) -> Finding {

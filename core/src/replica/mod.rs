@@ -41,6 +41,7 @@ pub use space::scratch::Scratch;
 pub use space::transfer_cost::TransferCost;
 pub use status::delays::Late;
 pub use status::reservations::{Level, Measured, SpaceReservations};
+pub use status::scale::Drain;
 pub use status::{MemberStatus, Operation, Phase, Unfit};
 pub use step::job::Job;
 pub use step::replica::Replica;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use axum::http::Method;
 use http_body_util::BodyExt;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
@@ -25,6 +26,8 @@ const RETRY: Duration = Duration::from_secs(1);
 pub(crate) struct Knowledge {
     /// The newest state, however old it is.
     pub last: Option<Reading>,
+    /// The revision of that state's template; `None` until the StatefulSet controller has seen it.
+    pub revision: Option<String>,
     /// Why that state may be outdated.
     pub error: Option<ApiError>,
 }
@@ -56,6 +59,7 @@ struct Event {
 struct Object {
     metadata: Metadata,
     spec: Spec,
+    status: Status,
     code: u16,
 }
 
@@ -63,6 +67,24 @@ struct Object {
 #[serde(default, rename_all = "camelCase")]
 struct Metadata {
     deletion_timestamp: Option<String>,
+    generation: u64,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged, rename_all_fields = "camelCase")]
+enum Status {
+    Observed {
+        observed_generation: u64,
+        update_revision: String,
+    },
+    /// Of a new StatefulSet, or the text in an error.
+    Other(IgnoredAny),
+}
+
+impl Default for Status {
+    fn default() -> Self {
+        Self::Other(IgnoredAny)
+    }
 }
 
 #[derive(Deserialize, Default)]
@@ -107,9 +129,9 @@ async fn watch_once(
         pending.extend_from_slice(frame.map_err(failed)?.data_ref().map_or(&[], |data| data));
         while let Some(end) = pending.iter().position(|byte| *byte == b'\n') {
             let line: Vec<_> = pending.drain(..=end).collect();
-            if let Some(reading) = parse(&line, since)? {
+            if let Some(known) = parse(&line, since)? {
                 is_found = true;
-                publish.send_replace(Knowledge { last: Some(reading), error: None });
+                publish.send_replace(known);
             }
         }
         if pending.len() > OBJECT_BYTES_MAX {
@@ -119,7 +141,7 @@ async fn watch_once(
     if is_found { Ok(()) } else { Err(ApiError::Failed(format!("it has no StatefulSet {name}"))) }
 }
 
-fn parse(line: &[u8], since: Instant) -> Result<Option<Reading>, ApiError> {
+fn parse(line: &[u8], since: Instant) -> Result<Option<Knowledge>, ApiError> {
     let Event { kind, object } = serde_json::from_slice(line).map_err(failed)?;
     let is_deleted = kind == "DELETED" || object.metadata.deletion_timestamp.is_some();
     let replicas = match (kind.as_str(), object.spec.replicas) {
@@ -130,7 +152,13 @@ fn parse(line: &[u8], since: Instant) -> Result<Option<Reading>, ApiError> {
         ("ADDED" | "MODIFIED", Some(replicas)) => replicas,
         _ => return Ok(None),
     };
-    Ok(Some(Reading { replicas, since }))
+    let revision = match object.status {
+        Status::Observed { observed_generation, update_revision } => {
+            Some(update_revision).filter(|_| observed_generation >= object.metadata.generation)
+        }
+        Status::Other(_) => None,
+    };
+    Ok(Some(Knowledge { last: Some(Reading { replicas, since }), revision, error: None }))
 }
 
 #[cfg(test)]
@@ -138,10 +166,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_revision_counts_when_the_controller_has_seen_the_template() {
+        let revision = |observed: u64| {
+            let status = format!(r#"{{"observedGeneration":{observed},"updateRevision":"b"}}"#);
+            let object = r#""metadata":{"generation":2},"spec":{"replicas":3}"#;
+            let line = format!(r#"{{"type":"ADDED","object":{{{object},"status":{status}}}}}"#);
+            parse(line.as_bytes(), Instant::now()).unwrap().unwrap().revision
+        };
+        assert_eq!((revision(1), revision(2)), (None, Some("b".to_owned())));
+    }
+
+    #[test]
     fn only_a_statefulset_gives_a_number_of_replicas() {
         let replicas = |kind: &str, object: &str| {
             let line = format!(r#"{{"type":"{kind}","object":{object}}}"#);
-            parse(line.as_bytes(), Instant::now()).map(|it| it.map(|it| it.replicas))
+            parse(line.as_bytes(), Instant::now())
+                .map(|it| it.and_then(|it| Some(it.last?.replicas)))
         };
         let three = r#"{"spec":{"replicas":3},"status":{"replicas":5}}"#;
         let ending =

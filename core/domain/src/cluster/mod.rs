@@ -4,5 +4,6 @@ pub mod admission;
 pub mod bootstrap;
 pub mod member;
 pub mod membership;
+pub mod rollout;
 pub mod siblings;
 pub mod start;

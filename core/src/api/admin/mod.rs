@@ -8,6 +8,7 @@ mod backups;
 mod checkpoints;
 mod clients;
 mod compaction;
+mod drain;
 mod members;
 pub mod observe;
 mod requests;

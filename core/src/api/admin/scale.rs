@@ -30,6 +30,8 @@ pub(super) fn exchange(
     status.scale.update(|scale| {
         scale.replicas = Some(request.replicas.map_or_else(unknown, Replicas::Known));
         scale.may_stop = request.may_stop;
+        // A rollback does not end the wait: the pod is deleted all the same.
+        scale.is_outdated = scale.is_outdated.max(request.is_outdated);
     });
     let may_leave = status.scale.get().may_leave;
     pb::ScaleResponse {

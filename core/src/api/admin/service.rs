@@ -13,6 +13,7 @@ use tonic::{Request, Response, Status};
 use super::alarm::Alarms;
 use super::clients;
 use super::compaction::{self, FROM_COMMAND, Sidecar};
+use super::drain::drain;
 use super::members::{members, wrong_peer_url};
 use super::observe::{Process, observe};
 use super::requests::Requests;
@@ -22,7 +23,7 @@ use crate::api::auth::passwords;
 use crate::api::status;
 use crate::api::worker::state::Worker;
 use crate::clock;
-use crate::replica::{MemberStatus, Phase};
+use crate::replica::MemberStatus;
 
 const NO_READ_YET: &str = "no linearizable read has completed since the start";
 
@@ -214,9 +215,7 @@ impl Admin for AdminService {
         &self,
         _request: Request<pb::DrainRequest>,
     ) -> Result<Response<pb::DrainResponse>, Status> {
-        if self.status.phase() == Phase::Serving {
-            self.status.set_phase(Phase::Draining);
-        }
-        Ok(Response::new(pb::DrainResponse {}))
+        let context = self.worker.get().map(|worker| &*worker.context);
+        Ok(Response::new(drain(&self.status, context)))
     }
 }

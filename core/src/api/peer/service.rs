@@ -14,6 +14,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http::uri::Authority;
+use metastore_domain::cluster::rollout::Availability;
 use metastore_messages::peer as pb;
 use parking_lot::Mutex;
 use pb::members_request::Kind;
@@ -422,6 +423,9 @@ impl Peers for PeerService {
             (response.last_term, response.last_index) = replica.status.log_end();
             response.is_leader = replica.status.role() == Role::Leader;
             response.is_overloaded = response.is_leader && context.readiness.is_leader_overloaded();
+            let availability = context.availability();
+            response.is_unavailable = availability == Availability::Unavailable;
+            response.is_waiting_to_stop = availability == Availability::Waiting;
             let integrity = &replica.status.integrity;
             (response.is_damaged, response.origin) = (integrity.is_damaged(), integrity.origin());
             if check_handshake(&request).is_ok() {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use metastore_domain::cluster::member::{Member, is_same_place};
+use metastore_domain::cluster::rollout::Availability;
 use metastore_messages::peer::peers_client::PeersClient;
 use metastore_messages::peer::{Introduction, Packet};
 use metastore_settings::ListedMember;
@@ -40,7 +41,8 @@ pub struct Peer {
     responded_at: AtomicI64,
     /// The shortest round trip of the newest connection. Longer ones include queues.
     round_trip: Mutex<Duration>,
-    /// These four are from its last response to `Meet`.
+    /// These five are from its last response to `Meet`.
+    availability: Mutex<(Availability, i64)>,
     level: AtomicU32,
     boot: AtomicU64,
     origin: AtomicU64,
@@ -75,6 +77,11 @@ impl Peer {
     /// Followers send each other few packets, but measure a round trip every 2 s.
     pub fn contact_at(&self) -> i64 {
         self.heard_at().max(self.responded_at.load(Ordering::Relaxed))
+    }
+
+    /// What it last said of its vote, and when, on the monotonic clock.
+    pub(crate) fn availability(&self) -> (Availability, i64) {
+        *self.availability.lock()
     }
 
     /// Zero if it was not measured yet.
@@ -153,6 +160,14 @@ impl Peer {
         self.origin.store(introduction.origin, Ordering::Relaxed);
         self.is_damaged.store(introduction.is_damaged, Ordering::Relaxed);
         self.responded_at.store(clock::monotonic_ms(), Ordering::Relaxed);
+        let availability = match introduction {
+            Introduction { member_id: 0, .. } | Introduction { is_unavailable: true, .. } => {
+                Availability::Unavailable
+            }
+            Introduction { is_waiting_to_stop: true, .. } => Availability::Waiting,
+            _ => Availability::Available,
+        };
+        *self.availability.lock() = (availability, clock::monotonic_ms());
     }
 }
 
@@ -330,6 +345,7 @@ impl Peers {
                     heard_at: AtomicI64::new(0),
                     responded_at: AtomicI64::new(0),
                     round_trip: Mutex::default(),
+                    availability: Mutex::default(),
                     level: AtomicU32::new(0),
                     boot: AtomicU64::new(0),
                     origin: AtomicU64::new(0),

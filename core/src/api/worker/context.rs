@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
 use metastore_domain::cluster::member::Member;
+use metastore_domain::cluster::rollout::Availability;
 use metastore_domain::rejection::AuthError;
 use metastore_messages::rpcs::Kind;
 use metastore_settings::{ConfigError, LogLevel, PortTlsSettings, Settings, Warning};
@@ -31,7 +32,7 @@ use crate::api::telemetry::traces::Traces;
 use crate::api::transport::{Peer, Peers};
 use crate::api::wire::partial_requests::PartialRequests;
 use crate::clock;
-use crate::replica::{Inbox, LeaseKeeper, MemberStatus, Proposer, Quota, Reader, Role};
+use crate::replica::{Inbox, LeaseKeeper, MemberStatus, Phase, Proposer, Quota, Reader, Role};
 
 /// Memory for responses that wait for their clients.
 const RESPONSE_BYTES: usize = 64 << 20;
@@ -188,6 +189,17 @@ impl Context {
     pub fn has_lost_leader(&self) -> bool {
         let leader = self.replica.status.leader();
         ![0, self.identity.member_id].contains(&leader) && !self.is_connected(leader)
+    }
+
+    /// Whether a rollout may count on this member's vote.
+    pub(crate) fn availability(&self) -> Availability {
+        let status = &self.replica.status;
+        let takes_part = status.leader() != 0 && !self.has_lost_leader() && !status.is_behind();
+        match status.phase() {
+            Phase::Serving if takes_part => Availability::Available,
+            Phase::Draining if takes_part && status.scale.is_waiting() => Availability::Waiting,
+            _ => Availability::Unavailable,
+        }
     }
 
     /// Keeps the clock of leases running while the process runs. Never returns.

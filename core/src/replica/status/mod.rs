@@ -25,7 +25,7 @@ mod numbers;
 mod process;
 pub(super) mod reservations;
 mod revisions;
-mod scale;
+pub(super) mod scale;
 mod sent_snapshots;
 mod stored_log;
 mod time;

@@ -1,5 +1,6 @@
 //! What the sidecar has told this pod of its StatefulSet.
 
+use metastore_domain::cluster::rollout::Decision;
 use metastore_domain::cluster::siblings::Replicas;
 use parking_lot::Mutex;
 
@@ -16,6 +17,18 @@ pub struct ScaleState {
     pub may_leave: bool,
     /// When damaged or foreign data was set aside, in seconds since the epoch.
     pub set_aside_at: Option<u64>,
+    /// Whether the pod has been outdated since it began to stop; `None`: not known.
+    pub is_outdated: Option<bool>,
+    pub drain: Option<Drain>,
+}
+
+/// The progress of the preStop hook. Times are by the monotonic clock.
+#[derive(Debug, Clone)]
+pub struct Drain {
+    pub began_at: i64,
+    /// When the member last had a leader.
+    pub leader_at: i64,
+    pub decision: Option<Decision>,
 }
 
 impl Scale {
@@ -25,6 +38,13 @@ impl Scale {
 
     pub fn update(&self, change: impl FnOnce(&mut ScaleState)) {
         change(&mut self.0.lock());
+    }
+
+    /// Whether the member keeps voting until the quorum can spare it.
+    pub fn is_waiting(&self) -> bool {
+        let state = self.0.lock();
+        let decision = state.drain.as_ref().and_then(|it| it.decision.as_ref());
+        matches!(decision, Some(Decision::WaitForLeader | Decision::WaitForVoters(_)))
     }
 
     /// Whether the StatefulSet is known to want the pod with this ordinal.

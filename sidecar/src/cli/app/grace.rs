@@ -14,9 +14,9 @@ pub fn shutdown_grace(settings: &Settings) -> Option<Duration> {
     let is_set = settings.effective.iter().any(|it| {
         it.variable.name == "METASTORE_SIDECAR_SHUTDOWN_GRACE" && it.source != Source::Default
     });
-    // A core that is scaled away needs the sidecar to leave its cluster.
-    let leaving =
-        settings.pod.as_ref().filter(|pod| pod.manage_members).map(|pod| pod.leave_timeout);
+    // Core needs the sidecar while it waits for the quorum, and to leave its cluster.
+    let pod = settings.pod.as_ref().filter(|pod| pod.manage_members);
+    let leaving = pod.map(|pod| pod.leave_timeout.saturating_add(pod.rollout_wait));
     let grace = settings.sidecar.shutdown_grace.saturating_add(leaving.unwrap_or_default());
     (is_set || settings.pod.is_some() || is_in_pod()).then_some(grace)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::http::Method;
 use futures_util::future::{join_all, try_join_all};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -108,7 +108,7 @@ impl Controller {
         let Some(revision) = set.revision() else {
             return waits("the rollout waits for the StatefulSet controller".to_owned());
         };
-        let (pods, uids) = self.read_pods(&set, revision, memory).await?;
+        let (pods, deletions) = self.read_pods(&set, revision, memory).await?;
         let step = policy::next(&pods);
         if step == Step::Complete {
             memory.completed = Some(revision.to_owned());
@@ -125,26 +125,21 @@ impl Controller {
             Step::Wait(_) | Step::Complete => {
                 Ok(Progress { is_complete, text: COMPLETE.to_owned() })
             }
-            Step::Replace { .. } if !set.is_on_delete() => waits(
-                "the StatefulSet controller replaces the pods: the strategy is not OnDelete"
-                    .to_owned(),
-            ),
             Step::Replace { pod, why } => {
-                // The pod may have been replaced since it was read.
-                let options = json!({"preconditions": {"uid": uids.get(&pod)}}).to_string();
+                let options = deletions.get(&pod).map(Value::to_string).unwrap_or_default();
                 self.api.send(Method::DELETE, ("api/v1", &format!("pods/{pod}")), options).await?;
                 waits(format!("the outdated pod {pod} is deleted, because {why}"))
             }
         }
     }
 
-    /// Also returns the uid of each pod by its name.
+    /// Also returns the options with which each pod is deleted, by its name.
     async fn read_pods(
         &self,
         set: &StatefulSet,
         revision: &str,
         memory: &mut Memory,
-    ) -> Result<(Set, HashMap<String, String>), ApiError> {
+    ) -> Result<(Set, HashMap<String, Value>), ApiError> {
         // Also those that are scaled away: they vote until they have left.
         let names = (0..PODS_MAX).map(|at| format!("{}-{at}", self.stateful_set));
         let found = try_join_all(names.clone().map(|name| self.get_pod(name))).await?;
@@ -161,15 +156,16 @@ impl Controller {
             memory.observe(pod, wanted.contains(&pod.metadata.name), revision, report)
         };
         let pods = found.iter().zip(reports).map(observe).collect();
-        let uids: HashMap<_, _> =
-            found.into_iter().map(|it| (it.metadata.name, it.metadata.uid)).collect();
+        let deletions: HashMap<_, _> =
+            found.iter().map(|it| (it.metadata.name.clone(), deletion(it))).collect();
         let set = Set {
             pods,
-            missing: wanted.into_iter().filter(|name| !uids.contains_key(name)).collect(),
+            missing: wanted.into_iter().filter(|name| !deletions.contains_key(name)).collect(),
             min_ready: Duration::from_secs(set.spec.min_ready_seconds),
+            is_rolling: !set.is_on_delete(),
             leaderless_for: if has_leader.0 { Duration::ZERO } else { has_leader.1.elapsed() },
         };
-        Ok((set, uids))
+        Ok((set, deletions))
     }
 
     async fn get_pod(&self, name: String) -> Result<Option<objects::Pod>, ApiError> {
@@ -212,6 +208,13 @@ impl Memory {
     }
 }
 
+/// The pod may have been replaced since it was read. One that is not ready may hang, and does not
+/// get the time to wait for the quorum.
+fn deletion(pod: &objects::Pod) -> Value {
+    let seconds = pod.stop_seconds().filter(|_| !pod.is_ready());
+    json!({"preconditions": {"uid": pod.metadata.uid}, "gracePeriodSeconds": seconds})
+}
+
 fn described(wait: &Wait) -> String {
     let until = match wait {
         Wait::Created(pod) => {
@@ -220,9 +223,15 @@ fn described(wait: &Wait) -> String {
         Wait::Terminated(pod) => format!(
             "the pod {pod} has terminated; if its node is lost, see docs/operations/recovery.md"
         ),
+        Wait::Spared(pod) => format!(
+            "the quorum can spare the pod {pod}, which is deleted and keeps voting for a limited \
+             time; bring back the members that are down"
+        ),
+        Wait::Deleted(pod) => format!("the StatefulSet controller has deleted the pod {pod}"),
         Wait::Available(pod) => format!(
             "the pod {pod}, which has the new template, is available; if this lasts, read its \
-             events and its log, and correct the values or roll back"
+             events and its log, and roll back at once: any other pod that is recreated gets the \
+             same template"
         ),
         Wait::Recovers(pod) => format!("the pod {pod} has had time to find a leader"),
         Wait::Leader(pod) => format!("the leader reports whether it needs the pod {pod}"),

@@ -97,9 +97,17 @@ struct PodSpec {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+#[serde(default, rename_all = "camelCase")]
 struct Container {
+    name: String,
     ports: Vec<Port>,
+    startup_probe: Probe,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Probe {
+    termination_grace_period_seconds: Option<u64>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -160,6 +168,12 @@ impl Pod {
             core.restart_count > 0
                 || states.iter().any(|it| it.running.is_some() || it.terminated.is_some())
         })
+    }
+
+    /// The time that core has to stop after a failed probe.
+    pub(super) fn stop_seconds(&self) -> Option<u64> {
+        let core = self.spec.containers.iter().find(|it| it.name == "core")?;
+        core.startup_probe.termination_grace_period_seconds
     }
 
     /// The number of restarts, if all containers run.

@@ -6,6 +6,9 @@
 //! | that is not ready | the new template has shown that it starts, and no quorum depends on the pod |
 //! | that is ready | all updated pods are available, and the other voters are a quorum; the leader last |
 //!
+//! With the strategy `RollingUpdate`, the StatefulSet controller replaces the ready pods, and each
+//! waits in its preStop hook until the quorum can spare it.
+//!
 //! A pod without a claim loses its data, so it goes only if it has none or a quorum has a copy.
 
 use std::time::Duration;
@@ -19,6 +22,8 @@ const DOWN_LONG: Duration = Duration::from_secs(60);
 /// After this time without the leader's report, kubelet's readiness decides. By then Kubernetes
 /// has noticed a node that has died.
 const LEADER_LONG: Duration = Duration::from_secs(60);
+/// A pod that still votes this long after its deletion waits for the quorum.
+const STOP_LONG: Duration = Duration::from_secs(15);
 /// A pod that terminates for longer is on a lost node, and counts as a member that is down.
 const TERMINATING_LONG: Duration = Duration::from_secs(120);
 
@@ -67,6 +72,8 @@ pub(super) struct Set {
     /// The names of wanted pods that do not exist.
     pub missing: Vec<String>,
     pub min_ready: Duration,
+    /// The strategy is `RollingUpdate`.
+    pub is_rolling: bool,
     /// How long no report has been that of a leader.
     pub leaderless_for: Duration,
 }
@@ -87,6 +94,10 @@ pub(super) enum Step {
 pub(super) enum Wait {
     Created(String),
     Terminated(String),
+    /// It is deleted, and keeps voting until the quorum can spare it.
+    Spared(String),
+    /// The StatefulSet controller deletes it.
+    Deleted(String),
     /// It has the new template, and is not available.
     Available(String),
     /// It is outdated and not ready, and may recover by itself.
@@ -108,6 +119,10 @@ pub(super) fn next(set: &Set) -> Step {
     if let Some(wait) = waits.into_iter().flatten().next().or_else(|| set.in_flight()) {
         return Step::Wait(wait);
     }
+    if let Some(pod) = set.pods.iter().find(|pod| set.is_waiting(pod)) {
+        let unavailable = set.unavailable(Duration::ZERO);
+        return Step::Wait(unavailable.unwrap_or_else(|| Wait::Spared(pod.name.clone())));
+    }
     let Some(pod) = outdated().min_by_key(|pod| pod.leads().is_some()) else {
         let terminating = set.pods.iter().find(|pod| pod.is_terminating());
         let wait = terminating.map(|pod| Wait::Terminated(pod.name.clone()));
@@ -115,6 +130,10 @@ pub(super) fn next(set: &Set) -> Step {
     };
     let (wait, why) = match set.blocks_others(pod) {
         true => (None, "the other pods cannot join it"),
+        false if set.is_rolling => {
+            let name = outdated().next().unwrap_or(pod).name.clone();
+            return Step::Wait(set.unavailable(set.min_ready).unwrap_or(Wait::Deleted(name)));
+        }
         false => (set.unavailable(set.min_ready), "the quorum does not need it"),
     };
     let wait = wait.or_else(|| set.needs(pod, |other| other.is_ready));
@@ -160,15 +179,25 @@ impl Set {
 
     /// Whether the pod's vote is part of a quorum that works.
     fn uses(&self, pod: &Pod) -> bool {
+        self.votes(pod) && !pod.is_terminating()
+    }
+
+    fn votes(&self, pod: &Pod) -> bool {
         let is_voter = |it: &Voter| it.name == pod.name && it.is_reachable;
-        let votes = self.leader().map_or(pod.is_ready, |it| it.voters.iter().any(is_voter));
-        votes && !pod.is_terminating()
+        self.leader().map_or(pod.is_ready, |it| it.voters.iter().any(is_voter))
+    }
+
+    /// Whether the pod is deleted, and its preStop hook waits for the repair of another pod.
+    fn is_waiting(&self, pod: &Pod) -> bool {
+        let is_slow = pod.terminating_for.is_some_and(|time| time >= STOP_LONG);
+        is_slow && pod.report.is_some() && self.leader().is_some() && self.votes(pod)
     }
 
     /// A pod that is being replaced. One goes at a time.
     fn in_flight(&self) -> Option<Wait> {
         let stops = |pod: &&Pod| pod.terminating_for.is_some_and(|time| time < TERMINATING_LONG);
-        let terminating = self.pods.iter().find(stops).map(|it| Wait::Terminated(it.name.clone()));
+        let terminating = self.pods.iter().filter(stops).find(|pod| !self.is_waiting(pod));
+        let terminating = terminating.map(|it| Wait::Terminated(it.name.clone()));
         terminating.or_else(|| self.missing.first().cloned().map(Wait::Created))
     }
 

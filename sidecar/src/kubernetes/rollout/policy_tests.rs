@@ -69,6 +69,23 @@ fn check(cases: &[(&str, &str)]) {
 }
 
 #[test]
+fn with_rolling_update_only_broken_pods_are_replaced() {
+    for (words, expected) in [
+        ("f l f", "deleted 2"),
+        ("l f F!", "available 2"),
+        ("c l t!", "terminated 2"),
+        ("c l t", "replace 0"),
+        ("p l t!", "replace 0"),
+        ("C l t", "available 0"),
+        ("F l t", "spared 2"),
+        ("l E E", "replace 0"),
+        ("F L F", "complete"),
+    ] {
+        assert_eq!(shown(&Set { is_rolling: true, ..set(words) }), expected, "{words}");
+    }
+}
+
+#[test]
 fn followers_go_one_at_a_time_and_the_leader_last() {
     check(&[
         ("f f l", "replace 1"),

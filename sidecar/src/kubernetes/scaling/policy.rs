@@ -40,6 +40,19 @@ pub(super) fn may_stop(
     reading.replicas == 0 || stays && !is_needed
 }
 
+/// Whether the stopping pod has another revision than the StatefulSet; `None`: not known yet. The
+/// StatefulSet controller deletes a pod before it records the new revision.
+pub(super) fn is_outdated(
+    known: &Knowledge,
+    own: Option<&String>,
+    stopping_since: Option<Instant>,
+) -> Option<bool> {
+    let stopping_since = stopping_since?;
+    let Some(own) = own else { return Some(false) };
+    let is_outdated = known.revision.as_ref()? != own;
+    (is_outdated || known.last?.since >= stopping_since).then_some(is_outdated)
+}
+
 /// Advice if the cluster has no leader because too many of its pods are scaled away.
 pub(super) fn lost_by_scaling(known: &Knowledge, core: &ScaleResponse) -> Option<String> {
     let replicas = known.current()?.replicas;
@@ -63,7 +76,7 @@ mod tests {
 
     fn known(replicas: u32) -> Knowledge {
         let reading = Reading { replicas, since: Instant::now() };
-        Knowledge { last: Some(reading), error: None }
+        Knowledge { last: Some(reading), revision: Some("new".to_owned()), error: None }
     }
 
     fn outdated(replicas: u32) -> Knowledge {
@@ -114,6 +127,18 @@ mod tests {
         assert!(!may_stop(&three, 0, &core(0, &[3]).members, before));
         assert!(may_stop(&three, 0, &core(0, &[3, 4]).members, before));
         assert!(may_stop(&none, 2, &[], after));
+    }
+
+    #[test]
+    fn a_pod_is_current_only_by_a_state_from_after_its_stop_began() {
+        let before = Some(Instant::now());
+        let (known, [old, new]) = (known(3), ["old", "new"].map(str::to_owned));
+        let after = Some(Instant::now() + Duration::from_secs(1));
+        assert_eq!(is_outdated(&known, Some(&old), None), None);
+        assert_eq!(is_outdated(&known, Some(&old), after), Some(true));
+        assert_eq!(is_outdated(&known, Some(&new), after), None);
+        assert_eq!(is_outdated(&known, Some(&new), before), Some(false));
+        assert_eq!(is_outdated(&known, None, after), Some(false));
     }
 
     #[test]

@@ -58,7 +58,7 @@ impl Reconciler {
         );
         loop {
             let reading = Reading { replicas, since: Instant::now() };
-            shared.known.send_replace(Knowledge { last: Some(reading), error: None });
+            shared.known.send_replace(Knowledge { last: Some(reading), ..Knowledge::default() });
             shared.refresh.notified().await;
         }
     }
@@ -77,6 +77,11 @@ impl Reconciler {
                 replicas: known.current().map(|reading| reading.replicas),
                 unknown_because: known.error.as_ref().map_or_else(unknown, ApiError::to_string),
                 may_stop: policy::may_stop(&known, self.pod.ordinal, &members, stopping_since),
+                is_outdated: policy::is_outdated(
+                    &known,
+                    self.pod.revision.as_ref(),
+                    stopping_since,
+                ),
             };
             let core = self.core.scale(request).await.ok();
             match core.as_ref().map(|core| core.is_stopping) {

@@ -1,5 +1,6 @@
 //! A Kubernetes API server that serves the watch of one StatefulSet, without TLS.
 
+use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -13,6 +14,8 @@ pub(super) struct FakeApi {
     pub url: String,
     /// `None`: the server is away, and closes every connection.
     pub replicas: watch::Sender<Option<u32>>,
+    /// Of the template.
+    pub revision: watch::Sender<&'static str>,
     _server: JoinSet<()>,
 }
 
@@ -21,17 +24,22 @@ impl FakeApi {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let (replicas, current) = watch::channel(Some(0));
+        let (revision, revisions) = watch::channel("first");
         let mut server = JoinSet::new();
         server.spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                tokio::spawn(serve(stream, current.clone()));
+                tokio::spawn(serve(stream, current.clone(), revisions.clone()));
             }
         });
-        Self { url, replicas, _server: server }
+        Self { url, replicas, revision, _server: server }
     }
 }
 
-async fn serve(mut stream: TcpStream, mut replicas: watch::Receiver<Option<u32>>) -> Option<()> {
+async fn serve(
+    mut stream: TcpStream,
+    mut replicas: watch::Receiver<Option<u32>>,
+    mut revision: watch::Receiver<&'static str>,
+) -> Option<()> {
     let (mut head, mut reader) = (String::new(), BufReader::new(&mut stream));
     while reader.read_line(&mut head).await.ok()? > 2 {}
     if !head.starts_with(WATCH) || !head.contains(&format!("Bearer {TOKEN}\r\n")) {
@@ -40,10 +48,15 @@ async fn serve(mut stream: TcpStream, mut replicas: watch::Receiver<Option<u32>>
     let mut before = "HTTP/1.1 200 OK\r\n\r\n";
     loop {
         let count = (*replicas.borrow_and_update())?;
-        let event =
-            serde_json::json!({"type": "MODIFIED", "object": {"spec": {"replicas": count}}});
+        let status =
+            json!({"observedGeneration": 1, "updateRevision": *revision.borrow_and_update()});
+        let object = json!({"spec": {"replicas": count}, "status": status});
+        let event = json!({"type": "MODIFIED", "object": object});
         stream.write_all(format!("{before}{event}\n").as_bytes()).await.ok()?;
-        replicas.changed().await.ok()?;
+        tokio::select! {
+            changed = replicas.changed() => changed.ok()?,
+            changed = revision.changed() => changed.ok()?,
+        }
         before = "";
     }
 }

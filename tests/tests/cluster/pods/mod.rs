@@ -6,6 +6,7 @@ mod copies;
 mod fake_api;
 mod healing;
 mod restoring;
+mod rollouts;
 mod scaling;
 mod shedding;
 mod stateful_set;

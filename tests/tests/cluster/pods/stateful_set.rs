@@ -10,7 +10,7 @@ use metastore_tests::client::Client;
 use metastore_tests::client::requests::{key, put};
 use metastore_tests::cluster::LIMIT;
 use metastore_tests::eventually::eventually;
-use metastore_tests::member::{Core, Sidecar, free_port};
+use metastore_tests::member::{Core, Process, Sidecar, core_binary, free_port};
 use rustix::process::Signal;
 
 use super::fake_api::{FakeApi, TOKEN};
@@ -19,6 +19,8 @@ use crate::harness::preload::Preload;
 pub(super) struct Pod {
     pub core: Core,
     pub sidecar: Sidecar,
+    /// Those of core's container.
+    variables: Vec<(String, String)>,
 }
 
 pub(super) struct StatefulSet {
@@ -108,6 +110,7 @@ impl StatefulSet {
             ("METASTORE_LISTEN_PEER_URLS", &listen),
             ("METASTORE_KUBERNETES_URL", &self.api.url),
             ("METASTORE_SERVICE_ACCOUNT_DIR", &account),
+            ("METASTORE_POD_REVISION", *self.api.revision.borrow()),
         ];
         variables.extend(&self.variables);
         fs::create_dir_all(&volume).unwrap();
@@ -118,7 +121,20 @@ impl StatefulSet {
             ("METASTORE_LISTEN_CLIENT_URLS", &client_url),
         ]);
         let sidecar = Sidecar::launch(&volume, &variables);
-        self.pods.insert(ordinal, Pod { core, sidecar });
+        let data = volume.display().to_string();
+        variables.push(("METASTORE_DATA_DIR", &data));
+        let variables = variables.iter().map(|(name, it)| ((*name).into(), (*it).into())).collect();
+        self.pods.insert(ordinal, Pod { core, sidecar, variables });
+    }
+
+    /// Starts the preStop hook of a pod whose sidecar listens.
+    pub(super) fn prestop(&self, ordinal: u32) -> Process {
+        let Pod { sidecar, variables, .. } = &self.pods[&ordinal];
+        let mut variables = variables.clone();
+        variables.push(("METASTORE_SIDECAR_LISTEN".into(), sidecar.address()));
+        let output = self.names.file(&format!("prestop-{ordinal}"));
+        fs::write(&output, "").unwrap();
+        Process::start_with(&core_binary(), &["prestop", "0"], &output, &variables)
     }
 
     /// Stops these pods at the same time, each core before its sidecar. Returns their logs.

@@ -1,0 +1,95 @@
+//! The RPC of the preStop hook: makes the member unready, and says whether a rollout must wait for
+//! the quorum (`metastore_domain::cluster::rollout`).
+
+use std::time::Duration;
+
+use metastore_domain::cluster::member::Member;
+use metastore_domain::cluster::rollout::{Availability, Decision, Facts, Voter, decide};
+use metastore_domain::cluster::siblings::Replicas;
+use metastore_messages::admin as pb;
+use metastore_settings::PodSettings;
+
+use crate::api::worker::context::Context;
+use crate::clock;
+use crate::replica::{Drain, MemberStatus, Phase};
+
+/// A voter that lacks more entries would stall writes while it catches up.
+const LAG_MAX: u64 = 5000;
+
+/// `context` is `None` before the store is open.
+pub(super) fn drain(status: &MemberStatus, context: Option<&Context>) -> pb::DrainResponse {
+    if status.phase() == Phase::Serving {
+        status.set_phase(Phase::Draining);
+    }
+    let Some(context) = context.filter(|_| status.phase() == Phase::Draining) else {
+        return pb::DrainResponse::default();
+    };
+    let (settings, now_ms) = (context.settings(), clock::monotonic_ms());
+    let Some(pod) = &settings.pod else { return pb::DrainResponse::default() };
+    let scale = status.scale.get();
+    let mut drain =
+        scale.drain.unwrap_or(Drain { began_at: now_ms, leader_at: now_ms, decision: None });
+    if status.leader() != 0 && !context.has_lost_leader() {
+        drain.leader_at = now_ms;
+    }
+    let members = status.members();
+    let (own, others): (Vec<_>, Vec<_>) = members
+        .iter()
+        .filter(|it| !it.is_learner)
+        .partition(|it| it.id == context.identity.member_id);
+    let decision = decide(&Facts {
+        elapsed: between(drain.began_at, now_ms),
+        limit: pod.rollout_wait,
+        is_outdated: scale.is_outdated,
+        is_scaled_away: matches!(scale.replicas, Some(Replicas::Known(it)) if it <= pod.ordinal),
+        is_voter: !own.is_empty(),
+        leaderless_for: between(drain.leader_at, now_ms),
+        others: others.into_iter().map(|it| voter(context, pod, it, now_ms)).collect(),
+    });
+    let waits_for = waits_for(&decision);
+    if drain.decision.as_ref() != Some(&decision) {
+        log(&decision, &waits_for, status.scale.is_waiting());
+    }
+    status.scale.update(|scale| scale.drain = Some(Drain { decision: Some(decision), ..drain }));
+    pb::DrainResponse { waits_for }
+}
+
+fn between(earlier_ms: i64, later_ms: i64) -> Duration {
+    Duration::from_millis(later_ms.saturating_sub(earlier_ms).max(0).unsigned_abs())
+}
+
+fn voter(context: &Context, pod: &PodSettings, member: &Member, now_ms: i64) -> Voter {
+    let peer = context.peers.get(member.id).filter(|it| it.is_linked());
+    let (availability, said_at) = peer.map(|it| it.availability()).unwrap_or_default();
+    let progress = context.replica.status.progress();
+    let lags = progress.iter().any(|it| it.id == member.id && (it.is_behind || it.lag > LAG_MAX));
+    Voter {
+        name: member.name.clone(),
+        availability: if lags { Availability::Unavailable } else { availability },
+        age: between(said_at, now_ms),
+        has_lower_ordinal: pod.ordinal_at(&member.peer_urls).is_some_and(|it| it < pod.ordinal),
+    }
+}
+
+fn waits_for(decision: &Decision) -> String {
+    match decision {
+        Decision::Stop | Decision::TimedOut => String::new(),
+        Decision::WaitForStatefulSet => "the sidecar to read the StatefulSet".to_owned(),
+        Decision::WaitForLeader => "a leader".to_owned(),
+        Decision::WaitForVoters(names) => format!("these members: {}", names.join(", ")),
+    }
+}
+
+fn log(decision: &Decision, waits_for: &str, was_waiting: bool) {
+    match decision {
+        Decision::WaitForLeader | Decision::WaitForVoters(_) => tracing::info!(
+            "this pod is outdated, and keeps voting until the quorum can spare it; it waits for \
+             {waits_for}"
+        ),
+        Decision::TimedOut => tracing::warn!(
+            "METASTORE_ROLLOUT_WAIT is over: this pod stops although the quorum needs it"
+        ),
+        Decision::Stop if was_waiting => tracing::info!("this pod no longer waits for the quorum"),
+        Decision::Stop | Decision::WaitForStatefulSet => {}
+    }
+}

@@ -20,7 +20,9 @@ fn main() -> ExitCode {
         None => serve::execute(),
         Some(Command::Validate { explain }) => validate::execute(explain),
         Some(Command::Probe { probe }) => probe::execute(probe),
-        Some(Command::Prestop { seconds, .. }) => prestop::execute(seconds.as_deref()),
+        Some(Command::Prestop { seconds, quorum_seconds, .. }) => {
+            prestop::execute(seconds.as_deref(), quorum_seconds.as_deref())
+        }
         Some(Command::RootPassword { file }) => root_password::execute(file.as_deref()),
         Some(Command::Restore(command)) => command.execute(),
         Some(Command::Export(command)) => command.execute(),

@@ -57,6 +57,8 @@ pub(crate) enum Command {
     Prestop {
         /// How long to wait, from 0 to 600; 5 if it is missing or invalid
         seconds: Option<OsString>,
+        /// How many seconds a pod that a rollout replaces may wait for the quorum [default: 0]
+        quorum_seconds: Option<OsString>,
         #[arg(hide = true)]
         ignored: Vec<OsString>,
     },
@@ -174,11 +176,12 @@ mod tests {
     fn prestop_accepts_any_arguments() {
         let words = ["7", "-1", "5s", "", "-", "--", "--wrong", "--help=1", "-hx", "-V", "probe"];
         for word in words.map(OsString::from).into_iter().chain([OsString::from_vec(vec![0xff])]) {
-            let line = ["core".into(), "prestop".into(), word.clone(), word.clone()];
-            let expected = Command::Prestop { seconds: Some(word.clone()), ignored: vec![word] };
+            let line = ["core".into(), "prestop".into(), word.clone(), word.clone(), word.clone()];
+            let (seconds, quorum_seconds) = (Some(word.clone()), Some(word.clone()));
+            let expected = Command::Prestop { seconds, quorum_seconds, ignored: vec![word] };
             assert_eq!(parse(line).unwrap().command, Some(expected));
         }
-        let bare = Command::Prestop { seconds: None, ignored: Vec::new() };
+        let bare = Command::Prestop { seconds: None, quorum_seconds: None, ignored: Vec::new() };
         assert_eq!(parsed("prestop").unwrap(), Some(bare));
     }
 

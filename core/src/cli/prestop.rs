@@ -1,4 +1,4 @@
-//! `metastore-core prestop [seconds]`: makes core unready, and waits before the process is told to
+//! `metastore-core prestop [seconds] [quorum-seconds]`: makes core unready, and waits before the process is told to
 //! stop.
 //!
 //! Kubernetes takes some seconds to remove the pod from the endpoints of its Service. Until then
@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Always succeeds: the pod stops even if its hook fails, so a failure would only cause an alert.
-pub(crate) fn execute(seconds: Option<&OsStr>) -> ExitCode {
+pub(crate) fn execute(seconds: Option<&OsStr>, quorum_seconds: Option<&OsStr>) -> ExitCode {
     let begun = Instant::now();
     let argument = seconds.map(OsStr::to_string_lossy);
     let pause = pause(argument.as_deref()).unwrap_or_else(|| {
@@ -38,8 +38,9 @@ pub(crate) fn execute(seconds: Option<&OsStr>) -> ExitCode {
         ));
         PAUSE
     });
-    let settings = settings();
-    let drained = settings.as_ref().map(drain);
+    let wait_seconds = quorum_seconds.and_then(|it| it.to_str()?.parse().ok()).unwrap_or(0);
+    let (settings, request) = (settings(), DrainRequest { wait_seconds });
+    let drained = settings.as_ref().map(|it| drain(it, request));
     print_line(&match &drained {
         None => "the settings are wrong, so core was not asked to drain".to_owned(),
         Some(Ok(_)) => "core drains".to_owned(),
@@ -48,18 +49,23 @@ pub(crate) fn execute(seconds: Option<&OsStr>) -> ExitCode {
     });
     sleep(pause.saturating_sub(begun.elapsed()));
     if let Some(settings) = settings {
-        wait_for_quorum(&settings, begun, drained.is_some_and(|it| it.is_ok()));
+        wait_for_quorum(&settings, request, begun, drained.is_some_and(|it| it.is_ok()));
     }
     ExitCode::SUCCESS
 }
 
 /// Kubelet also runs the hook before it restarts a core that has failed its liveness probe.
-fn wait_for_quorum(settings: &Settings, begun: Instant, has_responded: bool) {
-    let limit = settings.pod.as_ref().map_or(Duration::ZERO, |pod| pod.rollout_wait);
+fn wait_for_quorum(
+    settings: &Settings,
+    request: DrainRequest,
+    begun: Instant,
+    has_responded: bool,
+) {
+    let limit = Duration::from_secs(request.wait_seconds);
     let (mut responded, mut said) = (has_responded.then(Instant::now), String::new());
     // Core ends the wait at the limit, and logs that.
     while !limit.is_zero() && begun.elapsed() < limit.saturating_add(DEADLINE) {
-        match drain(settings) {
+        match drain(settings, request) {
             Ok(DrainResponse { waits_for }) if waits_for.is_empty() => return,
             Ok(DrainResponse { waits_for }) => {
                 if waits_for != said {
@@ -86,9 +92,9 @@ fn pause(argument: Option<&str>) -> Option<Duration> {
     seconds.map(Duration::from_secs)
 }
 
-fn drain(settings: &Settings) -> Result<DrainResponse, NoResponse> {
+fn drain(settings: &Settings, request: DrainRequest) -> Result<DrainResponse, NoResponse> {
     admin_call::call(&settings.admin.socket, DEADLINE, async |mut client| {
-        client.drain(DrainRequest {}).await
+        client.drain(request).await
     })
 }
 

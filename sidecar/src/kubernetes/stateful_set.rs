@@ -93,6 +93,12 @@ struct Spec {
     replicas: Option<u32>,
 }
 
+/// The pod's label `controller-revision-hash`. The variable has no prefix, because earlier releases
+/// refuse unknown ones with it.
+pub(crate) fn own_revision() -> Option<String> {
+    std::env::var("POD_REVISION").ok().filter(|it| !it.is_empty())
+}
+
 /// Never returns. `refresh` begins a new watch, whose first event is newer than the notification.
 pub(crate) async fn follow(
     api: &Api,

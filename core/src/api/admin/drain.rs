@@ -17,7 +17,11 @@ use crate::replica::{Drain, MemberStatus, Phase};
 const LAG_MAX: u64 = 5000;
 
 /// `context` is `None` before the store is open.
-pub(super) fn drain(status: &MemberStatus, context: Option<&Context>) -> pb::DrainResponse {
+pub(super) fn drain(
+    status: &MemberStatus,
+    context: Option<&Context>,
+    request: &pb::DrainRequest,
+) -> pb::DrainResponse {
     if status.phase() == Phase::Serving {
         status.set_phase(Phase::Draining);
     }
@@ -39,7 +43,7 @@ pub(super) fn drain(status: &MemberStatus, context: Option<&Context>) -> pb::Dra
         .partition(|it| it.id == context.identity.member_id);
     let decision = decide(&Facts {
         elapsed: between(drain.began_at, now_ms),
-        limit: pod.rollout_wait,
+        limit: Duration::from_secs(request.wait_seconds),
         is_outdated: scale.is_outdated,
         is_scaled_away: matches!(scale.replicas, Some(Replicas::Known(it)) if it <= pod.ordinal),
         is_voter: !own.is_empty(),
@@ -87,7 +91,7 @@ fn log(decision: &Decision, waits_for: &str, was_waiting: bool) {
              {waits_for}"
         ),
         Decision::TimedOut => tracing::warn!(
-            "METASTORE_ROLLOUT_WAIT is over: this pod stops although the quorum needs it"
+            "the time limit of the preStop hook is over: this pod stops although the quorum needs it"
         ),
         Decision::Stop if was_waiting => tracing::info!("this pod no longer waits for the quorum"),
         Decision::Stop | Decision::WaitForStatefulSet => {}

@@ -213,9 +213,9 @@ impl Admin for AdminService {
 
     async fn drain(
         &self,
-        _request: Request<pb::DrainRequest>,
+        request: Request<pb::DrainRequest>,
     ) -> Result<Response<pb::DrainResponse>, Status> {
         let context = self.worker.get().map(|worker| &*worker.context);
-        Ok(Response::new(drain(&self.status, context)))
+        Ok(Response::new(drain(&self.status, context, request.get_ref())))
     }
 }

@@ -20,9 +20,6 @@ pub struct PodSettings {
     pub kubernetes_url: Option<String>,
     pub service_account_dir: PathBuf,
     pub leave_timeout: Duration,
-    pub rollout_wait: Duration,
-    /// The revision of the StatefulSet's template from which the pod was created.
-    pub revision: Option<String>,
     pub auto_rejoin: bool,
     /// The ordinal of the pod that survives a lost majority, and the number of that recovery.
     pub recover_from: Option<(u32, u32)>,
@@ -48,8 +45,6 @@ impl PodSettings {
             kubernetes_url: kubernetes_urls.and_then(|urls| urls.into_iter().next()),
             service_account_dir: fields.service_account_dir.take(errors, parse::text).into(),
             leave_timeout: fields.leave_timeout.take(errors, parse::duration),
-            rollout_wait: fields.rollout_wait.take(errors, parse::duration),
-            revision: fields.pod_revision.take_optional(errors, parse::text),
             auto_rejoin: fields.auto_rejoin.take(errors, parse::boolean),
             recover_from: None,
             restore: RestoreSettings::parse(fields, errors),

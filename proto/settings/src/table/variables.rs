@@ -268,13 +268,6 @@ variables! {
     "How long a stopping pod, after its clients have disconnected, may take to determine whether a scale-down removes \
     it, and to leave the cluster."
 
-    rollout_wait "METASTORE_ROLLOUT_WAIT" Both Duration = "0s"
-    "How long the preStop hook of an outdated pod may wait until the quorum can spare the member; 0: it does not wait. \
-    It requires METASTORE_MANAGE_MEMBERS and METASTORE_POD_REVISION, and must fit into the pod's termination grace period."
-
-    pod_revision "METASTORE_POD_REVISION" Sidecar Text = ""
-    "The pod's label `controller-revision-hash`, by which the sidecar tells whether the pod is outdated."
-
     auto_rejoin "METASTORE_AUTO_REJOIN" Core Bool = "true"
     "Whether a StatefulSet pod with damaged data sets that data aside and rejoins, provided that the other members \
     have a leader."
@@ -500,7 +493,7 @@ variables! {
 
     sidecar_shutdown_grace "METASTORE_SIDECAR_SHUTDOWN_GRACE" Sidecar Duration = "25s"
     "How long the sidecar keeps serving after SIGTERM while core is running. It must be shorter than the pod's grace \
-    period. With METASTORE_MANAGE_MEMBERS, METASTORE_LEAVE_TIMEOUT and METASTORE_ROLLOUT_WAIT are added. Outside Kubernetes the sidecar exits \
+    period. With METASTORE_MANAGE_MEMBERS, METASTORE_LEAVE_TIMEOUT is added. Outside Kubernetes the sidecar exits \
     immediately unless this is set."
 }
 

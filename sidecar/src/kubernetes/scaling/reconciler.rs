@@ -66,7 +66,7 @@ impl Reconciler {
     /// Tells core what is known, and learns its state.
     async fn exchange(&self, shared: &Shared) {
         let (mut changes, mut stopping_since) = (shared.known.subscribe(), None);
-        let mut logged = Knowledge::default();
+        let (mut logged, revision) = (Knowledge::default(), stateful_set::own_revision());
         loop {
             let known = changes.borrow_and_update().clone();
             log_change(&std::mem::replace(&mut logged, known.clone()), &known);
@@ -77,11 +77,7 @@ impl Reconciler {
                 replicas: known.current().map(|reading| reading.replicas),
                 unknown_because: known.error.as_ref().map_or_else(unknown, ApiError::to_string),
                 may_stop: policy::may_stop(&known, self.pod.ordinal, &members, stopping_since),
-                is_outdated: policy::is_outdated(
-                    &known,
-                    self.pod.revision.as_ref(),
-                    stopping_since,
-                ),
+                is_outdated: policy::is_outdated(&known, revision.as_ref(), stopping_since),
             };
             let core = self.core.scale(request).await.ok();
             match core.as_ref().map(|core| core.is_stopping) {

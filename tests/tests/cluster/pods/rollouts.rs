@@ -9,19 +9,11 @@ use super::stateful_set::StatefulSet;
 
 const WAITS: &str = "waiting for these members";
 
-async fn three_pods(limit: &'static str) -> StatefulSet {
-    let mut set = StatefulSet::new().await;
-    set.variables.push(("METASTORE_ROLLOUT_WAIT", limit));
-    set.scale(3).await;
-    set.settled(3).await;
-    set
-}
-
 /// Pod 0 is down, and a rollout has deleted pod 2.
 async fn waiting_hook(set: &mut StatefulSet) -> Process {
     set.kill(0);
     set.api.revision.send_replace("second");
-    let hook = set.prestop(2);
+    let hook = set.prestop(2, "600");
     let waits = async || hook.output().contains(&format!("{WAITS}: store-0\n")).then_some(());
     eventually("the hook waits for pod 0", LIMIT, waits).await;
     hook
@@ -29,7 +21,7 @@ async fn waiting_hook(set: &mut StatefulSet) -> Process {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_outdated_pod_votes_until_the_pod_that_is_down_returns() {
-    let mut set = three_pods("10m").await;
+    let mut set = StatefulSet::install(3).await;
     let mut hook = waiting_hook(&mut set).await;
     // Neither does a rollback end the wait.
     set.api.revision.send_replace("first");
@@ -43,8 +35,8 @@ async fn an_outdated_pod_votes_until_the_pod_that_is_down_returns() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pods_that_are_deleted_together_stop_one_after_another() {
-    let mut set = three_pods("10m").await;
-    let mut hooks = vec![waiting_hook(&mut set).await, set.prestop(1)];
+    let mut set = StatefulSet::install(3).await;
+    let mut hooks = vec![waiting_hook(&mut set).await, set.prestop(1, "600")];
     eventually("both wait", LIMIT, async || hooks[1].output().contains(WAITS).then_some(())).await;
     set.start(0);
     for (ordinal, mut hook) in [2, 1].into_iter().zip(hooks.drain(..)) {
@@ -62,7 +54,7 @@ async fn pods_that_are_deleted_together_stop_one_after_another() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scale_down_an_uninstall_and_a_hung_core_end_the_wait() {
     for replicas in [Some(2), Some(0), None] {
-        let mut set = three_pods("10m").await;
+        let mut set = StatefulSet::install(3).await;
         let mut hook = waiting_hook(&mut set).await;
         match replicas {
             Some(_) => drop(set.api.replicas.send_replace(replicas)),
@@ -74,11 +66,11 @@ async fn a_scale_down_an_uninstall_and_a_hung_core_end_the_wait() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_current_pod_does_not_wait_and_an_outdated_one_only_until_the_limit() {
-    let mut set = three_pods("8s").await;
+    let mut set = StatefulSet::install(3).await;
     set.kill(0);
-    let mut hook = set.prestop(1);
+    let mut hook = set.prestop(1, "600");
     assert!(hook.ended().await.success() && !hook.output().contains(WAITS), "{}", hook.output());
     set.api.revision.send_replace("second");
-    assert!(set.prestop(2).ended().await.success());
-    set.logs(2, "METASTORE_ROLLOUT_WAIT is over").await;
+    assert!(set.prestop(2, "8").ended().await.success());
+    set.logs(2, "the time limit of the preStop hook is over").await;
 }

@@ -110,7 +110,7 @@ impl StatefulSet {
             ("METASTORE_LISTEN_PEER_URLS", &listen),
             ("METASTORE_KUBERNETES_URL", &self.api.url),
             ("METASTORE_SERVICE_ACCOUNT_DIR", &account),
-            ("METASTORE_POD_REVISION", *self.api.revision.borrow()),
+            ("POD_REVISION", *self.api.revision.borrow()),
         ];
         variables.extend(&self.variables);
         fs::create_dir_all(&volume).unwrap();
@@ -128,13 +128,13 @@ impl StatefulSet {
     }
 
     /// Starts the preStop hook of a pod whose sidecar listens.
-    pub(super) fn prestop(&self, ordinal: u32) -> Process {
+    pub(super) fn prestop(&self, ordinal: u32, limit: &str) -> Process {
         let Pod { sidecar, variables, .. } = &self.pods[&ordinal];
         let mut variables = variables.clone();
         variables.push(("METASTORE_SIDECAR_LISTEN".into(), sidecar.address()));
         let output = self.names.file(&format!("prestop-{ordinal}"));
         fs::write(&output, "").unwrap();
-        Process::start_with(&core_binary(), &["prestop", "0"], &output, &variables)
+        Process::start_with(&core_binary(), &["prestop", "0", limit], &output, &variables)
     }
 
     /// Stops these pods at the same time, each core before its sidecar. Returns their logs.

@@ -562,7 +562,7 @@ sidecar:
   # -- How many consecutive responses of core must be good again before the probe succeeds. Takes effect without a restart. (METASTORE_PROBE_SUCCESSES; `2`)
   # @schema count
   probeSuccesses: ""
-  # -- How long the sidecar keeps serving after SIGTERM while core runs; less than `terminationGracePeriodSeconds`. (METASTORE_SIDECAR_SHUTDOWN_GRACE; `25s`)
+  # -- How long the sidecar keeps serving after SIGTERM while core runs; less than `terminationGracePeriodSeconds`. While `rollout.waitSeconds` is in effect, it serves until core has stopped. (METASTORE_SIDECAR_SHUTDOWN_GRACE; `25s`)
   # @schema duration
   shutdownGrace: ""
 
@@ -858,28 +858,29 @@ containerSecurityContext:
   capabilities:
     drop: [ALL]
 
-# -- Seconds that the pod has to stop. It needs `core.preStopSeconds`, `core.shutdownGrace` and 5 s for the last sync. A pod that is scaled away has the rest, up to 300 s, to leave the cluster.
+# -- Seconds that the pod has to stop. It needs `core.preStopSeconds`, `core.shutdownGrace` and 5 s for the last sync. A pod that is scaled away has the rest, up to 300 s, to leave the cluster. The pod's grace period is this value plus `rollout.waitSeconds`.
 # @schema positive
 terminationGracePeriodSeconds: 60
 # -- Seconds that a new pod must be ready before a rollout replaces the next one.
 # @schema not-negative
 minReadySeconds: 10
 updateStrategy:
-  # -- Whether outdated pods are replaced automatically (`RollingUpdate`), or only when you delete them (`OnDelete`). See also `rollout.enabled`.
+  # -- Whether outdated pods are replaced automatically (`RollingUpdate`), or only when you delete them (`OnDelete`). See also `rollout.order`.
   # @schema {"enum": ["RollingUpdate", "OnDelete"]}
   type: RollingUpdate
 
 rollout:
-  # -- Whether a controller in a Deployment replaces outdated pods, in an order that keeps the quorum. The StatefulSet then has the strategy `OnDelete`. It requires `rbac.create`, more than one member, and `updateStrategy.type: RollingUpdate`. Otherwise the StatefulSet controller replaces the pods.
+  # -- Whether a controller in a Deployment replaces outdated pods that are broken, so that a corrected template reaches them. It requires `rbac.create`, more than one member, and `updateStrategy.type: RollingUpdate`.
   enabled: true
-  # -- Resources of the rollout controller.
+  # -- What replaces ready pods: the StatefulSet controller, from the highest ordinal (`kubernetes`), or the rollout controller, with the leader last (`strict`). `strict` sets the strategy `OnDelete`, with which `kubectl rollout status statefulset` fails. `auto` is `kubernetes`, except without persistence, with `rollout.waitSeconds: 0`, and in an upgrade of pods that cannot wait yet while one of them is down.
+  # @schema {"enum": ["auto", "kubernetes", "strict"]}
+  order: auto
+  # -- Seconds for which a deleted, outdated pod may keep voting until the quorum can spare it; 0: it does not wait. They are added to the pod's grace period. It requires `rbac.create`.
+  # @schema {"type": "integer", "minimum": 0, "maximum": 86400}
+  waitSeconds: 540
+  # -- Resources of the rollout controller. Empty: those of the sidecar. Otherwise, the defaults for omitted fields are requests of 10m CPU and 32Mi memory, and a limit of 64Mi.
   # @schema resources
-  resources:
-    requests:
-      cpu: 10m
-      memory: 32Mi
-    limits:
-      memory: 64Mi
+  resources: {}
   # -- Labels of the rollout controller's pod. It does not get the members' `podLabels`.
   # @schema labels
   podLabels: {}

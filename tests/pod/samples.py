@@ -60,6 +60,8 @@ OF_NAME = {
     "pdb.maxUnavailable": 2,
     "networkPolicy.apiServer.to": [{"ipBlock": {"cidr": "10.0.0.7/32"}}],
     "core.preStopSeconds": 7,
+    "rollout.order": "strict",
+    "rollout.waitSeconds": 7,
     "core.heartbeatInterval": "150ms",
     "core.electionTimeout": "7s",
     "core.advertiseClientUrls": "http://seven.example:2379",

@@ -213,7 +213,7 @@ def test_a_containers_own_variable_takes_the_place_of_everybodys(container):
     """Helm 4 refuses a name that occurs twice."""
     ours = [{"name": "A", "value": "1"}, {"name": "B", "value": "2"}]
     chart = release({"extraEnvVars": ours, "extraEnvVarsCM": "theirs", container: {"extraEnvVars": [{"name": "A", "value": "$(B)"}, {"name": "C", "value": None}]}})
-    extra = {name: [it["name"] for it in chart.container(name)["env"] if not it["name"].startswith(("METASTORE_", "POD_IP"))] for name in ("core", "sidecar")}
+    extra = {name: [it["name"] for it in chart.container(name)["env"] if not it["name"].startswith(("METASTORE_", "POD_"))] for name in ("core", "sidecar")}
     assert extra.pop(container) == ["B", "A", "C"]
     assert list(extra.values()) == [["A", "B"]]
     assert environment(chart, container, {"A": "theirs"})["A"] == "$(B)"

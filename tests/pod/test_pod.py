@@ -44,6 +44,7 @@ def test_probes_are_those_of_the_design(native):
         "periodSeconds": 1,
         "timeoutSeconds": 3,
         "failureThreshold": 600,
+        "terminationGracePeriodSeconds": 60,
     }
     assert core["readinessProbe"] == {
         "httpGet": {"path": "/readiness", "port": 2381},
@@ -63,16 +64,18 @@ def test_probes_are_those_of_the_design(native):
         "httpGet": {"path": "/sidecar/livez", "port": 2381},
         "periodSeconds": 1,
         "failureThreshold": 30,
+        "terminationGracePeriodSeconds": 60,
     }
     assert sidecar["livenessProbe"] == {
         "httpGet": {"path": "/sidecar/livez", "port": 2381},
         "periodSeconds": 10,
         "timeoutSeconds": 3,
         "failureThreshold": 6,
+        "terminationGracePeriodSeconds": 60,
     }
     assert "readinessProbe" not in sidecar, "core carries readiness"
-    assert core["lifecycle"]["preStop"]["exec"]["command"] == ["/usr/local/bin/metastore-core", "prestop", "5"]
-    assert chart.pod()["terminationGracePeriodSeconds"] == 60
+    assert core["lifecycle"]["preStop"]["exec"]["command"] == ["/usr/local/bin/metastore-core", "prestop", "5", "540"]
+    assert chart.pod()["terminationGracePeriodSeconds"] == 600
     assert chart.one("StatefulSet")["spec"]["minReadySeconds"] == 10
 
 

@@ -1,17 +1,21 @@
 """The rollout controller: when it exists, what it may do, and what it depends on."""
 
 import json
+from pathlib import Path
 from typing import Any
 
 import pytest
 from restricted import breaches
-from test_quorum import NAME, THREE
+from test_quorum import NAME, THREE, in_cluster
 
 from helm import HELMS, Release, changes, notes, release
 
 ROLLOUT = f"{NAME}-rollout"
 KINDS = {"ServiceAccount", "Role", "RoleBinding", "NetworkPolicy", "Deployment"}
 Tree = dict[str, Any]
+ROLLING = {"type": "RollingUpdate", "rollingUpdate": {"partition": 0}}
+ON_DELETE = {"type": "OnDelete"}
+NO_WAIT = {"rollout": {"waitSeconds": 0}}
 
 
 def controller(chart: Release) -> Tree:
@@ -25,7 +29,7 @@ def template_hash(chart: Release) -> str:
 @pytest.mark.parametrize("helm", HELMS)
 def test_several_members_have_a_controller_that_replaces_their_pods(helm: str) -> None:
     chart = release({**THREE, "containerPorts": {"sidecar": 9381}}, helm=helm)
-    assert chart.one("StatefulSet")["spec"]["updateStrategy"] == {"type": "OnDelete"}
+    assert chart.one("StatefulSet")["spec"]["updateStrategy"] == ROLLING
     own = [it for it in chart.objects() if it["metadata"]["name"] == ROLLOUT]
     assert {it["kind"] for it in own} == KINDS
     assert {it["metadata"]["labels"]["app.kubernetes.io/component"] for it in own} == {"rollout"}
@@ -57,8 +61,102 @@ def test_without_a_controller_the_strategy_is_that_of_the_values(values: Tree, s
     assert "deployment/" not in notes(chart)
 
 
-def test_switching_the_controller_off_restarts_no_member() -> None:
-    assert release(THREE).pod() == release({**THREE, "rollout": {"enabled": False}}).pod()
+@pytest.mark.parametrize("rollout", [{"enabled": False}, {"order": "strict"}, {"order": "kubernetes"}], ids=str)
+def test_another_order_restarts_no_member(rollout: Tree) -> None:
+    assert release(THREE).pod() == release({**THREE, "rollout": rollout}).pod()
+
+
+@pytest.mark.parametrize(
+    ("values", "strategy"),
+    [
+        ({"rollout": {"order": "strict"}}, ON_DELETE),
+        ({"persistence": {"enabled": False}}, ON_DELETE),
+        (NO_WAIT, ON_DELETE),
+        ({"persistence": {"enabled": False}, "rollout": {"order": "kubernetes", "waitSeconds": 0}}, ROLLING),
+    ],
+    ids=str,
+)
+def test_the_order_selects_the_strategy_and_the_command_in_the_notes(values: Tree, strategy: Tree) -> None:
+    chart = release(THREE | values)
+    assert chart.one("StatefulSet")["spec"]["updateStrategy"] == strategy
+    assert (f"rollout status deployment/{ROLLOUT}" in notes(chart)) == (strategy == ON_DELETE)
+    assert ("rollout status statefulset" in notes(chart)) == (strategy == ROLLING)
+    assert ("may delete the only copy" in notes(chart)) == (strategy == ROLLING)
+
+
+def pods(installed: Release, states: str) -> list[Tree]:
+    """A letter for each pod: ready, not ready, terminating, or missing."""
+    found = []
+    for ordinal, state in enumerate(states):
+        metadata = {"name": f"{NAME}-{ordinal}"} | ({"deletionTimestamp": "now"} if state == "t" else {})
+        status = {"conditions": [{"type": "Ready", "status": str(state != "n")}]}
+        found += [{"kind": "Pod", "metadata": metadata, "spec": installed.pod(), "status": status}] * (state != "m")
+    return found
+
+
+@pytest.mark.parametrize(
+    ("before", "states", "strategy"),
+    [
+        (NO_WAIT, "rrr", ROLLING),
+        (NO_WAIT, "nrr", ON_DELETE),
+        (NO_WAIT, "rtr", ON_DELETE),
+        (NO_WAIT, "rrm", ON_DELETE),
+        (NO_WAIT, "nnn", ROLLING),
+        ({}, "nrr", ROLLING),
+    ],
+    ids=str,
+)
+def test_pods_that_cannot_wait_get_the_strict_order_while_one_is_down(
+    before: Tree, states: str, strategy: Tree, tmp_path: Path
+) -> None:
+    installed = release(THREE | before)
+    cluster = in_cluster(tmp_path, [installed.one("StatefulSet"), *pods(installed, states)])
+    chart = release(THREE, chart=cluster)
+    assert chart.one("StatefulSet")["spec"]["updateStrategy"] == strategy
+    assert ("uses rollout.order=strict" in notes(chart)) == (strategy == ON_DELETE)
+    assert chart.pod() == release(THREE).pod() and controller(chart) == controller(release(THREE))
+
+
+def test_the_wait_lengthens_the_grace_period_of_the_pod_only() -> None:
+    chart = release({"terminationGracePeriodSeconds": 40, "rollout": {"waitSeconds": 7}, "core": {"preStopSeconds": 0}})
+    core, sidecar = chart.container("core"), chart.container("sidecar")
+    assert chart.pod()["terminationGracePeriodSeconds"] == 47
+    probes = [it[probe] for it in (core, sidecar) for probe in ("startupProbe", "livenessProbe")]
+    assert [it["terminationGracePeriodSeconds"] for it in probes] == [40, 30, 40, 40]
+    assert core["lifecycle"]["preStop"]["exec"]["command"][1:] == ["prestop", "0", "7"]
+    assert chart.variables()["METASTORE_LEAVE_TIMEOUT"] == "25s"
+
+
+@pytest.mark.parametrize("theirs", [[], [{"name": "POD_REVISION", "value": "a"}]], ids=str)
+def test_the_sidecar_knows_the_revision_of_its_pod(theirs: list[Tree]) -> None:
+    env = release({"extraEnvVars": theirs}).container("sidecar")["env"]
+    (revision,) = [it for it in env if it["name"] == "POD_REVISION"]
+    assert revision["valueFrom"]["fieldRef"]["fieldPath"] == "metadata.labels['controller-revision-hash']"
+
+
+@pytest.mark.parametrize("values", [NO_WAIT, {"rbac": {"create": False}}], ids=str)
+def test_without_the_wait_a_pod_has_the_grace_period_of_the_values(values: Tree) -> None:
+    chart = release({**THREE, **values, "core": {"preStopSeconds": 0}})
+    assert chart.pod()["terminationGracePeriodSeconds"] == 60 and "lifecycle" not in chart.container("core")
+    assert "POD_REVISION" not in json.dumps(chart.objects())
+
+
+@pytest.mark.parametrize("helm", HELMS)
+@pytest.mark.parametrize(
+    ("own", "requests", "limits"),
+    [
+        ({}, {"cpu": "25m", "memory": "64Mi"}, {"cpu": "1", "memory": "128Mi"}),
+        ({"limits": {"cpu": "20m"}}, {"cpu": "10m", "memory": "32Mi"}, {"cpu": "20m", "memory": "64Mi"}),
+        ({"requests": {"cpu": None, "memory": "1Gi"}, "limits": None}, {"memory": "1Gi"}, None),
+    ],
+    ids=str,
+)
+def test_the_controller_has_the_sidecars_resources_unless_it_has_its_own(
+    helm: str, own: Tree, requests: Tree, limits: Tree | None
+) -> None:
+    values = {**THREE, "sidecar": {"resources": {"limits": {"cpu": "1"}}}, "rollout": {"resources": own}}
+    resources = controller(release(values, helm=helm))["spec"]["containers"][0]["resources"]
+    assert (resources["requests"], resources.get("limits")) == (requests, limits)
 
 
 def test_the_controller_may_delete_only_the_pods_of_seven_voters() -> None:
@@ -125,7 +223,7 @@ def test_the_controller_runs_where_the_members_may_and_logs_as_they_do() -> None
     assert variables == {"METASTORE_LOG_LEVEL": "debug", "METASTORE_LOG_FORMAT": "json"}
 
 
-@pytest.mark.parametrize(("size", "seconds"), [("8Gi", 7 * 970), ("100Gi", 7 * 6370), ("1Ei", 2**31 - 1)])
+@pytest.mark.parametrize(("size", "seconds"), [("8Gi", 7 * 1510), ("100Gi", 7 * 6910), ("1Ei", 2**31 - 1)])
 def test_the_deadline_allows_seven_slow_starts(size: str, seconds: int) -> None:
     chart = release({**THREE, "persistence": {"size": size}})
     assert chart.one("Deployment")["spec"]["progressDeadlineSeconds"] == seconds
@@ -159,9 +257,9 @@ def test_the_longest_name_fits() -> None:
     assert all(len(it["metadata"]["name"]) <= 63 for it in release(THREE, name="x" * 53).objects())
 
 
-def test_notes_wait_for_the_controller() -> None:
+def test_notes_wait_for_the_stateful_set_and_name_the_controllers_log() -> None:
     text = notes(release(THREE))
-    assert f"rollout status deployment/{ROLLOUT}" in text and "rollout status statefulset" not in text
+    assert f"rollout status statefulset/{NAME}" in text and f"logs deployment/{ROLLOUT}" in text
     assert "delete pod" not in text
     assert f"delete pod {NAME}-0 {NAME}-1 {NAME}-2" in notes(release({**THREE, "rollout": {"enabled": False}}))
 

@@ -267,7 +267,9 @@ terminationGracePeriodSeconds: 60
 minReadySeconds: 10
 updateStrategy.type: "RollingUpdate"
 rollout.enabled: true
-rollout.resources: {"requests": {"cpu": "10m", "memory": "32Mi"}, "limits": {"memory": "64Mi"}}
+rollout.order: "auto"
+rollout.waitSeconds: 540
+rollout.resources: {}
 rollout.podLabels: {}
 rollout.podAnnotations: {}
 podLabels: {}

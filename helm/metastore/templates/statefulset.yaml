@@ -13,7 +13,12 @@ spec:
   podManagementPolicy: Parallel
   minReadySeconds: {{ include "metastore.text" .Values.minReadySeconds }}
   updateStrategy:
-    {{- if $hasRollout }}
+    {{- if eq (include "metastore.rolloutOrder" .) "kubernetes" }}
+    type: RollingUpdate
+    # Without a partition, Kubernetes would recreate a broken pod from the previous template.
+    rollingUpdate:
+      partition: 0
+    {{- else if $hasRollout }}
     # The Deployment {{ include "metastore.rolloutName" . }} deletes outdated pods, in an order that keeps the quorum.
     type: OnDelete
     {{- else }}

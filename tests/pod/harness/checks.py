@@ -2,7 +2,9 @@
 
 import contextlib
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+
+from lib.commands import Failed
 
 from harness.pods import clock
 from harness.release import Release
@@ -27,12 +29,29 @@ def no_restart(at: Release, *ordinals: int) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def quorum_is_spared(at: Release) -> Iterator[None]:
-    """A ready pod is deleted only while a majority of other pods is ready."""
+def quorum_is_spared(at: Release, waiting: int | None = None) -> Iterator[None]:
+    """A ready pod is deleted only while a majority of other pods is ready.
+
+    Kubernetes may delete the pod `waiting` earlier. Its core then ends only while a majority of the others runs.
+    """
     begun = time.time()
     yield
     history = at.history()
     for pod in history:
         if pod.deleted and pod.deleted > begun and pod.was_ready(pod.deleted - 0.001):
-            others = [it.name for it in history if it is not pod and it.was_ready(pod.deleted)]
-            assert len(others) > at.replicas // 2, f"{pod.name} was deleted at {clock(pod.deleted)} beside {others}"
+            if waiting is not None and pod.name == at.pod_name(waiting):
+                moment = (pod["core"].last.ended or time.time()) + 1
+                others = [it.name for it in history if it.name != pod.name and it.ran(moment)]
+            else:
+                moment = pod.deleted
+                others = [it.name for it in history if it is not pod and it.was_ready(moment)]
+            assert len(others) > at.replicas // 2, f"{pod.name} was stopped at {clock(moment)} beside {others}"
+
+
+def fails(command: Callable[[], object]) -> str:
+    """The output of a command that must fail."""
+    try:
+        command()
+    except Failed as failed:
+        return str(failed)
+    raise AssertionError("the command has succeeded")

@@ -145,6 +145,10 @@ class Pod:
     def was_ready(self, moment: float) -> bool:
         return [False, *(is_ready for at, is_ready in self.readiness if at <= moment)][-1]
 
+    def ran(self, moment: float) -> bool:
+        """Whether core was running. The time of its end has whole seconds."""
+        return any(it.started <= moment < (it.ended or float("inf")) for it in self["core"].runs.values())
+
     @property
     def has_ended(self) -> bool:
         return self.is_gone and not any(it.has_process for it in self.containers.values())

@@ -25,6 +25,7 @@ from harness.table import Step
 
 # With the chart's own request, a node with two processors would schedule only seven pods.
 SMALL = {"persistence": {"size": "1Gi"}, "core": {"resources": {"requests": {"cpu": "25m"}}}}
+STRICT = {"rollout": {"order": "strict"}}
 # Three pods that each wait for minReadySeconds, on a busy machine.
 SETTLE_SECONDS = 360
 
@@ -208,6 +209,24 @@ class Release:
         """The pods that have the current template."""
         revisions = [it["status"]["updateRevision"] for it in self.workloads("statefulsets")]
         return {ordinal: it for ordinal, it in self.pods().items() if it.revision in revisions}
+
+    @property
+    def is_strict(self) -> bool:
+        """Whether the rollout controller also replaces the ready pods."""
+        stored = self.api.get(f"/apis/apps/v1/namespaces/{self.namespace.name}/statefulsets/{self.stateful_set}")
+        return stored["spec"]["updateStrategy"]["type"] == "OnDelete"
+
+    def rollout_status(self, seconds: int = SETTLE_SECONDS) -> None:
+        """The command of NOTES.txt."""
+        name = f"deployment/{self.stateful_set}-rollout" if self.is_strict else f"statefulset/{self.stateful_set}"
+        self.kubectl("rollout", "status", name, f"--timeout={seconds}s")
+        self.assert_rolled_out()
+
+    def assert_rolled_out(self) -> None:
+        """Does not wait, so it shows that a command has not returned too early."""
+        (stored,) = self.workloads("statefulsets")
+        counts = [stored["status"].get(it) for it in ("replicas", "updatedReplicas", "readyReplicas")]
+        assert counts == [self.replicas] * 3, f"the rollout is not complete: {stored['status']}"
 
     def reports_completion(self) -> bool:
         """Whether the Deployment of the rollout controller, if there is one, is ready. `helm --wait` waits for that."""

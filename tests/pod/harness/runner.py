@@ -8,7 +8,7 @@ from pathlib import Path
 
 from harness.namespace import Namespace
 from harness.registry import Scenario, Skipped
-from harness.release import Release
+from harness.release import STRICT, Release
 from harness.table import Result, row
 
 LOG_TAIL_LINES = 25
@@ -25,6 +25,8 @@ def run(scenario: Scenario, logs: Path | None) -> Result:
     namespace = Namespace(re.sub("[_@]", "-", name))
     result = Result(name, namespace.steps)
     release = Release(namespace, scenario.release, scenario.is_rendered)
+    if scenario.is_strict:
+        release.values = release.values | STRICT
     try:
         scenario.play(release)
         acknowledged = sum(it.verify() for it in [release, *release.others] if it.load)

@@ -16,7 +16,10 @@ from node import host, paths
 from node.packages import Unavailable
 
 # In the order in which their scenarios start.
-MODULES = "acceptance single single_disk rollouts failures scaling security backups upgrades lifecycle network".split()
+MODULES = (
+    "acceptance single single_disk rollouts rollout_waits rollout_commands failures scaling security backups upgrades "
+    "lifecycle network"
+).split()
 RESULTS = paths.HOME / "results"
 
 

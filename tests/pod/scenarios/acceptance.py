@@ -40,6 +40,8 @@ def first_days(at: Release) -> None:
     until(lambda: len(cannot_pull(at)) == 3, "no pod can pull its image")
     with at.step("three members with `auth.enabled` cannot pull their images; an upgrade corrects the registry"):
         at.apply({"image": {"registry": ""}})
+        assert not at.is_strict
+        at.rollout_status()
     until(lambda: "user name is empty" in refusal_without_user(at), "a call without a user is refused")
     at.start_load()
     if not at.is_rendered:

@@ -8,25 +8,32 @@ from lib.waiting import throughout, until
 from node import images
 
 from scenarios.failures import QUOTA, serves_new_clients
-from scenarios.single import WRONG
+from scenarios.single import WRITES_PER_SECOND, WRONG
 
 # For how long a rollout must stand still: more than twice minReadySeconds.
 STILL_SECONDS = 25
 
 
+def three_serving(at: Release, values: dict | None = None) -> None:
+    """With a light load, because the scenario spends most of its time waiting."""
+    at.writes_per_second = WRITES_PER_SECOND
+    at.install(3, values)
+
+
 def roll(at: Release, title: str, values: dict) -> None:
     at.install()
-    # The StatefulSet controller would begin with this pod.
+    # The StatefulSet controller begins with this pod, and the strict order ends with it.
     at.move_leader(2)
     old = at.pods()
     with same_members(at), quorum_is_spared(at), at.step(title):
         at.apply(values)
+        at.rollout_status()
     for ordinal, pod in old.items():
         assert pod["core"].exits == pod["sidecar"].exits == [0], f"pod {ordinal} did not end by itself"
-    assert max(old, key=lambda it: old[it].deleted) == 2, "the leader was not the last"
+    assert sorted(old, key=lambda it: old[it].deleted) == ([1, 0, 2] if at.is_strict else [2, 1, 0])
 
 
-@scenario()
+@scenario(strict=True)
 def roll_image(at: Release) -> None:
     roll(at, "a new image", {"image": {"tag": images.NEXT}})
     assert all(it["core"].spec["image"].endswith(images.NEXT) for it in at.pods().values())
@@ -46,15 +53,20 @@ def reload_setting(at: Release) -> None:
         until(lambda: all(at.metric(it, QUOTA) == 300 << 20 for it in range(3)), "each member has the new quota")
 
 
-def stands_still(at: Release, but: int) -> None:
-    others = [pod for ordinal, pod in at.pods().items() if ordinal != but]
-    throughout(STILL_SECONDS, lambda: not any(it.deleted for it in others), "the other pods stay")
+def stands_still(at: Release, but: int, waiting: int | None = None) -> None:
+    """The other members keep running. Only the pod `waiting` may be deleted."""
+    others = {ordinal: pod for ordinal, pod in at.pods().items() if ordinal != but}
+
+    def stay() -> bool:
+        return not any(pod["core"].exits or (pod.deleted and it != waiting) for it, pod in others.items())
+
+    throughout(STILL_SECONDS, stay, "the other pods stay")
     assert not until(lambda: [at.reports_completion()], "the controller answers")[0], "the rollout counts as complete"
 
 
-@scenario(rendered=True)
+@scenario(rendered=True, strict=True)
 def wrong_template(at: Release) -> None:
-    at.install()
+    three_serving(at)
     old = at.pods()
     with same_members(at), quorum_is_spared(at), at.step("a wrong template stops at the first pod; its rollback"):
         at.apply(WRONG)
@@ -67,11 +79,11 @@ def wrong_template(at: Release) -> None:
     assert [it for it in old if at.pod(it) is not old[it]] == [first]
 
 
-@scenario(rendered=True)
+@scenario(rendered=True, strict=True)
 def lost_secret(at: Release) -> None:
     for name in ("first", "second"):
         at.kubectl("create", "secret", "generic", name, "--from-literal=OWNER=shop")
-    at.install(3, {"extraEnvVarsSecret": "first"})
+    three_serving(at, {"extraEnvVarsSecret": "first"})
     with same_members(at), at.step("two pods cannot start without their Secret; an upgrade names another"):
         at.kubectl("delete", "secret", "first")
         at.delete(0, 1)
@@ -80,19 +92,38 @@ def lost_secret(at: Release) -> None:
         at.apply({"extraEnvVarsSecret": "second"})
 
 
-@scenario(rendered=True)
+@scenario(rendered=True, strict=True)
 def roll_with_pod_cut_off(at: Release) -> None:
-    at.install()
+    three_serving(at)
+    waiting = None if at.is_strict else 2
     for ordinal in range(3):
         title = f"a rollout while pod {ordinal} is cut off for {STILL_SECONDS} s or more"
-        with same_members(at), quorum_is_spared(at), at.step(title), faults.cut_off(at, ordinal):
-            roll_beside(at, ordinal)
+        with same_members(at), quorum_is_spared(at, waiting), at.step(title), faults.cut_off(at, ordinal):
+            roll_beside(at, ordinal, waiting)
 
 
-def roll_beside(at: Release, cut: int) -> None:
-    with no_restart(at, *{0, 1, 2} - {cut}):
-        # The upgrade does not wait until Kubernetes has noticed the fault.
-        at.apply({"podLabels": {"cut-off": f"pod-{cut}"}})
-        until(lambda: cut in at.current(), "the pod that is cut off is replaced")
-        stands_still(at, but=cut)
-        serves_new_clients(at)
+def roll_beside(at: Release, cut: int, waiting: int | None) -> None:
+    others = {ordinal: pod for ordinal, pod in at.pods().items() if ordinal != cut}
+    # The upgrade does not wait until Kubernetes has noticed the fault.
+    at.apply({"podLabels": {"cut-off": f"pod-{cut}"}})
+    until(lambda: cut in at.current(), "the pod that is cut off is replaced")
+    stands_still(at, but=cut, waiting=waiting)
+    assert all(at.pod(ordinal) is pod for ordinal, pod in others.items()), "another pod was replaced"
+    serves_new_clients(at)
+
+
+@scenario()
+def roll_and_scale(at: Release) -> None:
+    at.install(1)
+    for replicas in (3, 1):
+        with at.step(f"{at.replicas} → {replicas} with a new template"):
+            at.apply({"replicaCount": replicas, "podLabels": {"members": str(replicas)}})
+
+
+@scenario()
+def roll_without_persistence(at: Release) -> None:
+    three_serving(at, {"persistence": {"enabled": False}})
+    assert at.is_strict
+    with quorum_is_spared(at), at.step("a rollout without persistence"):
+        at.apply({"podLabels": {"rolled": "once"}})
+        at.rollout_status()

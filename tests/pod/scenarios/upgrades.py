@@ -3,12 +3,16 @@
 import os
 from pathlib import Path
 
-from harness.checks import quorum_is_spared, same_members
+from harness import faults
+from harness.checks import no_restart, quorum_is_spared, same_members
 from harness.registry import Skipped, scenario
-from harness.release import Release
+from harness.release import STRICT, Release
 from lib.commands import command
+from lib.waiting import until
 from node import images
 from node.paths import ROOT
+
+from scenarios.rollouts import stands_still
 
 # The release whose chart has one pod and no peer port, the last one without the rollout controller, and the last one.
 SINGLE_POD_RELEASE = "c39ef61"
@@ -22,6 +26,10 @@ def released_chart(at: Release, commit: str) -> Path:
     if not all((programs / f"metastore-{it}").exists() for it in images.PARTS):
         raise Skipped(f"METASTORE_RELEASED_DIR must contain a directory {commit} with both programs of that commit")
     images.load(images.build(programs, command("git", "-C", ROOT, "show", f"{commit}:Dockerfile")), commit)
+    return chart_of(at, commit)
+
+
+def chart_of(at: Release, commit: str) -> Path:
     archive = at.directory / "chart.tar.gz"
     command("git", "-C", ROOT, "archive", f"--output={archive}", f"{commit}:helm", images.CHART.name)
     return archive
@@ -39,6 +47,8 @@ def upgrade_three_pods(at: Release, commit: str) -> None:
     at.install(3, {"image": {"tag": commit}}, chart)
     with same_members(at), quorum_is_spared(at), at.step(f"an upgrade of three members of {commit}"):
         at.apply({"image": {"tag": ""}})
+        assert not at.is_strict
+        at.rollout_status()
     assert not any(it["core"].spec["image"].endswith(commit) for it in at.pods().values())
 
 
@@ -50,3 +60,47 @@ def upgrade_to_controller(at: Release) -> None:
 @scenario(rendered=True)
 def upgrade_released(at: Release) -> None:
     upgrade_three_pods(at, LAST_RELEASE)
+    with same_members(at), quorum_is_spared(at), at.step("its rollback"):
+        if at.is_rendered:
+            at.apply({"image": {"tag": LAST_RELEASE}}, chart_of(at, LAST_RELEASE))
+        else:
+            at.roll_back()
+
+
+@scenario(rendered=True)
+def upgrade_with_pod_down(at: Release) -> None:
+    """The old pods cannot wait for the quorum. Without `lookup`, the operator has to choose the strict order."""
+    at.install(3, {"image": {"tag": LAST_RELEASE}}, released_chart(at, LAST_RELEASE))
+    title = f"an upgrade of {LAST_RELEASE} while pod 0 is down"
+    with same_members(at), quorum_is_spared(at), at.step(title), faults.down(at, 0):
+        at.apply({"image": {"tag": ""}, **(STRICT if at.is_rendered else {})})
+        assert at.is_rendered or "uses rollout.order=strict" in at.helm("get", "notes", at.name)
+        until(lambda: 0 in at.current(), "pod 0 is replaced")
+        stands_still(at, but=0)
+        at.writes_go_on()
+    with no_restart(at, 0, 1, 2), at.step("the next upgrade returns to `RollingUpdate`"):
+        at.apply({"rollout": {"order": "auto"}})
+        assert not at.is_strict
+        at.rollout_status()
+
+
+@scenario()
+def released_images(at: Release) -> None:
+    at.install(3, {"image": {"tag": LAST_RELEASE}}, released_chart(at, LAST_RELEASE))
+    with same_members(at), quorum_is_spared(at), at.step(f"this chart with the images of {LAST_RELEASE}"):
+        at.apply({})
+        at.rollout_status()
+
+
+@scenario()
+def upgrade_under_quota(at: Release) -> None:
+    """The values of a release without the controller must also admit the controller's pod."""
+    at.kubectl("create", "quota", "cpu", "--hard=limits.cpu=20")
+    least = {"limits": [{"type": "Container", "min": {"memory": "64Mi"}}]}
+    at.api.post(f"{at.namespace.path}/limitranges", {"metadata": {"name": "least"}, "spec": least})
+    limited = {"resources": {"limits": {"cpu": "1"}}}
+    at.install(3, {"core": limited, "sidecar": limited}, chart_of(at, ROLLING_UPDATE_RELEASE))
+    with same_members(at), quorum_is_spared(at), at.step("an upgrade under a ResourceQuota and a LimitRange"):
+        at.apply({})
+        at.rollout_status()
+    assert at.workloads("deployments")

@@ -21,6 +21,7 @@ startupProbe:
   periodSeconds: {{ include "metastore.text" .Values.core.startupProbe.periodSeconds }}
   timeoutSeconds: {{ include "metastore.text" .Values.core.startupProbe.timeoutSeconds }}
   failureThreshold: {{ include "metastore.startupFailures" . }}
+  {{- with include "metastore.probeGrace" . }}{{ nindent 2 . }}{{ end }}
 readinessProbe:
   httpGet:
     path: /readiness
@@ -38,11 +39,11 @@ livenessProbe:
   {{- end }}
   {{- toYaml .Values.core.livenessProbe | nindent 2 }}
 {{- end }}
-{{- if .Values.core.preStopSeconds }}
+{{- if or .Values.core.preStopSeconds (include "metastore.waitSeconds" .) }}
 lifecycle:
   preStop:
     exec:
-      command: [/usr/local/bin/metastore-core, prestop, {{ include "metastore.text" .Values.core.preStopSeconds | quote }}]
+      command: [/usr/local/bin/metastore-core, prestop, {{ include "metastore.text" .Values.core.preStopSeconds | quote }}{{ with include "metastore.waitSeconds" . }}, {{ quote . }}{{ end }}]
 {{- end }}
 {{- with .Values.core.resources }}
 resources:
@@ -86,11 +87,13 @@ startupProbe:
     path: /sidecar/livez
     port: {{ $port }}
   {{- toYaml .Values.sidecar.startupProbe | nindent 2 }}
+  {{- with include "metastore.probeGrace" . }}{{ nindent 2 . }}{{ end }}
 livenessProbe:
   httpGet:
     path: /sidecar/livez
     port: {{ $port }}
   {{- toYaml .Values.sidecar.livenessProbe | nindent 2 }}
+  {{- with include "metastore.probeGrace" . }}{{ nindent 2 . }}{{ end }}
 {{- with .Values.sidecar.resources }}
 resources:
   {{- toYaml . | nindent 2 }}
@@ -115,6 +118,14 @@ volumeMounts:
 {{- with (include "metastore.storeAccess" (list . "sidecar") | fromYaml).mounts }}
   {{- toYaml . | nindent 2 }}
 {{- end }}
+{{- end }}
+
+{{/* A container that fails a probe does not get the part of the pod's grace period that is meant for the wait. The rollout controller
+deletes a pod that is not ready with the time in core's startup probe. */}}
+{{- define "metastore.probeGrace" -}}
+{{- if include "metastore.waitSeconds" . -}}
+terminationGracePeriodSeconds: {{ include "metastore.text" .Values.terminationGracePeriodSeconds }}
+{{- end -}}
 {{- end }}
 
 {{/* Gives the volume to core's user where kubelet does not apply fsGroup, as on hostPath and NFS. It comes before the sidecar, which

@@ -121,6 +121,15 @@ env:
 {{- else }}
   - name: METASTORE_ENV_FILE
     value: /etc/metastore/run.env
+{{- if include "metastore.waitSeconds" $root }}
+{{- /* It replaces a variable of the user that has this name. */}}
+{{- range $extra }}{{ if eq .name "POD_REVISION" }}{{ $extra = without $extra . }}{{ end }}{{ end }}
+  - name: POD_REVISION
+    valueFrom:
+      fieldRef:
+        apiVersion: v1
+        fieldPath: metadata.labels['controller-revision-hash']
+{{- end }}
 {{- /* Many releases define this variable themselves, and Helm 4 refuses a name twice. */}}
 {{- $names := list }}
 {{- range $extra }}{{ $names = append $names .name }}{{ end }}

@@ -45,6 +45,18 @@
 {{- toYaml $found -}}
 {{- end }}
 
+{{/* `true` if a member is down, and a ready pod would stop without waiting for the quorum, as those of earlier charts do. */}}
+{{- define "metastore.quorumIsExposed" -}}
+{{- $ready := 0 }}{{ $isExposed := false -}}
+{{- range $pod := include "metastore.installedPods" . | fromJsonArray }}{{ range dig "status" "conditions" list $pod -}}
+{{- if and (eq .type "Ready") (eq .status "True") (not $pod.metadata.deletionTimestamp) -}}
+{{- $ready = add1 $ready -}}
+{{- if not (regexMatch `"prestop","[0-9]+","[0-9]+"` (toJson $pod.spec)) }}{{ $isExposed = true }}{{ end -}}
+{{- end -}}
+{{- end }}{{ end -}}
+{{- if and $isExposed (lt $ready (include "metastore.installed" . | fromJson | dig "spec" "replicas" 0 | int)) }}true{{ end -}}
+{{- end }}
+
 {{/* `true` if several members are wanted and pod 0 has no peer port, as in the chart of c39ef61. The other pods cannot become ready
 before it is replaced, and the StatefulSet controller does not replace it before they are ready. */}}
 {{- define "metastore.firstPodBlocks" -}}

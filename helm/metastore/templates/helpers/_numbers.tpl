@@ -59,6 +59,15 @@
 {{- sub .Values.terminationGracePeriodSeconds (include "metastore.stopSeconds" .) | max 1 | min 300 -}}
 {{- end }}
 
+{{/* Seconds for which an outdated pod may wait for the quorum. Empty if it does not wait: the sidecar must read the StatefulSet. */}}
+{{- define "metastore.waitSeconds" -}}
+{{- if and .Values.rbac.create .Values.rollout.waitSeconds }}{{ int64 .Values.rollout.waitSeconds }}{{ end -}}
+{{- end }}
+
+{{- define "metastore.graceSeconds" -}}
+{{- add .Values.terminationGracePeriodSeconds (include "metastore.waitSeconds" .) -}}
+{{- end }}
+
 {{/* `true` if the sidecar is a native one, else empty. */}}
 {{- define "metastore.native" -}}
 {{- $has := semverCompare ">=1.29-0" .Capabilities.KubeVersion.Version -}}

@@ -1,4 +1,4 @@
-{{/* The pod template of the members. Nothing in it may depend on replicaCount: scaling must not restart a member. */}}
+{{/* The pod template of the members. Nothing in it may depend on replicaCount or rollout.order: their change must not restart a member. */}}
 {{- define "metastore.podTemplate" -}}
 metadata:
   labels:
@@ -16,7 +16,7 @@ spec:
   # Kubernetes would set METASTORE_ variables for a Service named metastore.
   enableServiceLinks: false
   {{- with include "metastore.pullSecrets" . }}{{ nindent 2 . }}{{ end }}
-  terminationGracePeriodSeconds: {{ include "metastore.text" .Values.terminationGracePeriodSeconds }}
+  terminationGracePeriodSeconds: {{ include "metastore.graceSeconds" . }}
   {{- if .Values.podSecurityContext.enabled }}
   securityContext:
     {{- omit .Values.podSecurityContext "enabled" | toYaml | nindent 4 }}

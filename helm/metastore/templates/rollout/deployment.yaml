@@ -92,7 +92,8 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 3
             failureThreshold: 6
-          {{- with .Values.rollout.resources }}
+          {{- /* A quota or a LimitRange that admits the sidecar also admits the controller. */}}
+          {{- with .Values.rollout.resources | default .Values.sidecar.resources }}
           resources:
             {{- toYaml . | nindent 12 }}
           {{- end }}

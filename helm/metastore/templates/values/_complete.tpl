@@ -1,4 +1,4 @@
-{{/* Changes to the values that depend on the platform. */}}
+{{/* Changes to the values that depend on the platform or on other values. */}}
 
 {{/* OpenShift assigns the user and the groups, and rejects a pod that names others. `true` if the chart leaves them out. */}}
 {{- define "metastore.assignsIds" -}}
@@ -26,5 +26,21 @@ one, GitOps tools report a difference forever. So the chart adds those defaults 
 {{- $source := .valueFrom | default dict -}}
 {{- if kindIs "map" $source.fieldRef }}{{ $_ := merge $source.fieldRef (dict "apiVersion" "v1") }}{{ end -}}
 {{- if kindIs "map" $source.resourceFieldRef }}{{ $_ := merge $source.resourceFieldRef (dict "divisor" "1") }}{{ end -}}
+{{- end -}}
+{{- end }}
+
+{{/* Gives rollout.resources, unless it is empty, the defaults that it had in the chart of 2624985. The sidecar's request could exceed
+a limit that is set there. This runs before the check, which removes null: a null must remove its default. */}}
+{{- define "metastore.completeRolloutResources" -}}
+{{- $found := dict -}}
+{{- include "metastore.find" (list . "rollout.resources" $found) -}}
+{{- if and $found.value (kindIs "map" $found.value) -}}
+{{- range $key, $defaults := dict "requests" (dict "cpu" "10m" "memory" "32Mi") "limits" (dict "memory" "64Mi") -}}
+{{- $own := ternary (get $found.value $key) dict (hasKey $found.value $key) -}}
+{{- if kindIs "map" $own -}}
+{{- range $name, $amount := $defaults }}{{ if not (hasKey $own $name) }}{{ $_ := set $own $name $amount }}{{ end }}{{ end -}}
+{{- $_ := set $found.value $key $own -}}
+{{- end -}}
+{{- end -}}
 {{- end -}}
 {{- end }}

@@ -6,6 +6,7 @@ all templates of a chart the same root, so only the first does the work, and `.n
 {{- $schema := .Files.Get "files/schema.json" | fromJson -}}
 {{- include "metastore.defaults" . -}}
 {{- include "metastore.renderValues" . -}}
+{{- include "metastore.completeRolloutResources" . -}}
 {{- include "metastore.checkFields" (list . $schema .Values "") -}}
 {{/* The check removes wrong values, so that the later steps can go on with defaults. */}}
 {{- include "metastore.defaults" . -}}

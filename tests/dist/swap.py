@@ -74,6 +74,12 @@ class Host:
             self.process = None
 
 
+def move_in(host: Host) -> None:
+    host.drop_in.write_text(block("Replace etcd in its systemd unit", "ini"))
+    host.follow(block("Replace etcd in its systemd unit", "sh"))
+    assert host.program == "metastore-core"
+
+
 def check(programs: Path, work: Path) -> None:
     host = Host(work, programs)
     try:
@@ -85,15 +91,23 @@ def check(programs: Path, work: Path) -> None:
         assert os.listdir(work / "etcd") == ["member"]
 
         host.start()
-        host.drop_in.write_text(block("Replace etcd in its systemd unit", "ini"))
-        host.follow(block("Replace etcd in its systemd unit", "sh"))
-        assert host.program == "metastore-core"
+        directory = (work / "etcd").stat().st_ino
+        move_in(host)
         assert host.etcdctl("get", "a", "--rev=2") == "a\nwritten in etcd\n"
         host.etcdctl("put", "b", "written in metastore")
 
         host.follow(block("Go back", "sh"))
         assert host.program == "etcd"
         assert host.etcdctl("get", "a", "c") == "a\nwritten in etcd\nb\nwritten in metastore\n"
+        assert ", one, http://host-a:2380, " in host.etcdctl("member", "list")
+
+        host.etcdctl("put", "c", "written between the migrations")
+        before = host.etcdctl("get", "a", "e")
+        move_in(host)
+        host.etcdctl("put", "d", "undone")
+        host.follow(block("Undo the migration", "sh"))
+        assert host.program == "etcd" and host.etcdctl("get", "a", "e") == before
+        assert (work / "etcd").stat().st_ino == directory, "a mount point cannot be moved"
     finally:
         host.stop()
     print("migrate.md: core replaces etcd with the same flags and data, and etcd replaces core again")

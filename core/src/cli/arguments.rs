@@ -140,8 +140,12 @@ pub(crate) fn completions(shell: Shell) -> ExitCode {
 
 /// Prints a usage error on standard error, or the help or the version on standard output.
 pub(crate) fn report(error: &clap::Error) -> ExitCode {
+    let text = error.render().to_string();
     // A closed stream does not change the exit code.
-    drop(error.print());
+    drop(match metastore_backups::without_private_keys(&text) {
+        hidden if hidden == text => error.print(),
+        hidden => std::io::Write::write_all(&mut std::io::stderr(), hidden.as_bytes()),
+    });
     if error.use_stderr() { ExitCode::from(EX_USAGE) } else { ExitCode::SUCCESS }
 }
 

@@ -1,5 +1,5 @@
-//! `metastore-core prestop [seconds] [quorum-seconds]`: makes core unready, and waits before the process is told to
-//! stop.
+//! `metastore-core prestop [seconds] [quorum-seconds]`: makes core unready, and waits before the
+//! process is told to stop.
 //!
 //! Kubernetes takes some seconds to remove the pod from the endpoints of its Service. Until then
 //! clients still connect. So readiness fails at once, and core serves on for these seconds before

@@ -1,52 +1,82 @@
 //! Shows the progress of a long command on standard error: a bar on a terminal, and otherwise a
 //! plain line for each stage and every five seconds.
 
-use std::cell::Cell;
 use std::io::{IsTerminal, Write, stderr};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use indicatif::{HumanBytes, ProgressBar, ProgressFinish, ProgressStyle};
 use metastore_core::restore::{Progress, Stage};
+use metastore_settings::harmless;
+use parking_lot::Mutex;
 
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
+const TICK: Duration = Duration::from_millis(200);
 const BAR: &str = "{msg:11} [{wide_bar}] {bytes}/{total_bytes}, {eta} left";
-const WITHOUT_TOTAL: &str = "{msg:11} {bytes}, {bytes_per_sec}";
+const WITHOUT_TOTAL: &str = "{msg:11} {bytes}, {elapsed}";
 
-/// Dropping it clears the bar.
-pub(crate) struct Display {
+struct Display {
     bar: Option<ProgressBar>,
-    /// The stage that was last shown, and when.
-    shown: Cell<Option<(Stage, Instant)>>,
+    /// The last report, and when a line was last printed.
+    last: Option<(Progress, Instant)>,
+}
+
+/// Runs `command`. A stage that reports nothing for a while is shown again.
+pub(crate) fn shown<T>(command: impl FnOnce(&dyn Fn(Progress)) -> T) -> T {
+    let bar = stderr().is_terminal().then(ProgressBar::no_length);
+    let bar = bar.filter(|it| !it.is_hidden()).map(|it| it.with_finish(ProgressFinish::AndClear));
+    let display = &Mutex::new(Display { bar, last: None });
+    thread::scope(|scope| {
+        let (_running, ended) = mpsc::sync_channel::<()>(0);
+        // Without the thread, only reports are shown.
+        drop(thread::Builder::new().name("progress".into()).spawn_scoped(scope, move || {
+            while ended.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
+                display.lock().repeat();
+            }
+        }));
+        command(&|progress| display.lock().show(progress))
+    })
 }
 
 impl Display {
-    pub(crate) fn new() -> Self {
-        let bar = stderr().is_terminal().then(ProgressBar::no_length);
-        let bar =
-            bar.filter(|it| !it.is_hidden()).map(|it| it.with_finish(ProgressFinish::AndClear));
-        Self { bar, shown: Cell::new(None) }
+    fn repeat(&mut self) {
+        if let Some((progress, _)) = self.last.clone() {
+            self.show(progress);
+        }
     }
 
-    pub(crate) fn show(&self, Progress { stage, done, total }: Progress) {
-        let since = self.shown.get().filter(|(shown, _)| *shown == stage).map(|(_, at)| at);
-        if let Some(bar) = &self.bar {
-            if bar.length() != Some(total) || since.is_none() {
-                let style =
-                    ProgressStyle::with_template(if total == 0 { WITHOUT_TOTAL } else { BAR });
-                let style = style.unwrap_or_else(|_template| ProgressStyle::default_bar());
-                bar.set_style(style.progress_chars("=> "));
-                bar.set_length(total);
-                bar.set_message(stage.name());
-                bar.reset();
+    fn show(&mut self, progress: Progress) {
+        let Progress { ref stage, done, total } = progress;
+        let same = self.last.take().filter(|(last, _)| last.stage.name() == stage.name());
+        let since = same.map(|(_, at)| at);
+        let printed = since.filter(|at| at.elapsed() < LINE_INTERVAL);
+        let line = match (stage, total) {
+            (Stage::Waiting(why), _) => harmless(why),
+            (Stage::Listing, _) => "the backups and the log".to_owned(),
+            (_, 0) => HumanBytes(done).to_string(),
+            _ => format!("{} of {}", HumanBytes(done), HumanBytes(total)),
+        };
+        // A closed stream does not stop the command.
+        let print = || drop(writeln!(stderr(), "{}: {line}", stage.name()));
+        match &self.bar {
+            Some(bar) if !matches!(stage, Stage::Waiting(_)) => {
+                if bar.length() != Some(total) || since.is_none() {
+                    let template = if total == 0 { WITHOUT_TOTAL } else { BAR };
+                    let style = ProgressStyle::with_template(template);
+                    let style = style.unwrap_or_else(|_template| ProgressStyle::default_bar());
+                    bar.set_style(style.progress_chars("=> "));
+                    bar.set_length(total);
+                    bar.set_message(stage.name());
+                    bar.reset();
+                }
+                bar.set_position(done);
+                bar.tick();
             }
-            bar.set_position(done);
-        } else if since.is_none_or(|at| at.elapsed() >= LINE_INTERVAL) {
-            let of = if total == 0 { String::new() } else { format!(" of {}", HumanBytes(total)) };
-            // A closed stream does not stop the command.
-            drop(writeln!(stderr(), "{}: {}{of}", stage.name(), HumanBytes(done)));
-        } else {
-            return;
+            _ if printed.is_some() => {}
+            Some(bar) => bar.suspend(print),
+            None => print(),
         }
-        self.shown.set(Some((stage, Instant::now())));
+        self.last = Some((progress, printed.unwrap_or_else(Instant::now)));
     }
 }

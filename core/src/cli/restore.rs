@@ -8,9 +8,9 @@ use std::process::ExitCode;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use indicatif::HumanBytes;
-use metastore_backups::{Until, parse_time, shown_time};
-use metastore_core::restore::backup::{self, BackupSource, Verified};
-use metastore_core::restore::{self, Request, Restored, Source};
+use metastore_backups::{Until, parse_time, shown_time, without_private_keys};
+use metastore_core::restore::backup::{self, BackupSource, Command, Verified};
+use metastore_core::restore::{self, Progress, Request, Restored, Source, Stage};
 use metastore_core::store::etcd::read::REVISION_MAX;
 use metastore_core::store::etcd::write::Exported;
 use metastore_domain::Fault;
@@ -19,7 +19,7 @@ use metastore_settings::{BackupSettings, Review};
 
 use crate::cli::copying;
 use crate::cli::output::print_line;
-use crate::cli::progress::Display;
+use crate::cli::progress::shown;
 
 #[derive(Debug, PartialEq, Eq, Args)]
 pub(crate) struct Restore {
@@ -80,15 +80,22 @@ fn time(text: &str) -> Result<i64, &'static str> {
 }
 
 impl SourceArguments {
-    fn into_source(self) -> Result<Source, Fault> {
+    /// `rest` are the other arguments of the command `name`.
+    fn into_source(self, name: &'static str, mut rest: Vec<String>) -> Result<Source, Fault> {
+        rest.extend(self.identity.iter().flat_map(|it| option("--identity", it.display())));
         let until = self.to_time.map(Until::Time).or(self.to_revision.map(Until::Revision));
         Ok(Source {
             location: self.source,
             until: until.unwrap_or_default(),
             identity_file: identity_file(self.identity)?,
             skip_hash_check: self.skip_hash_check,
+            command: Command::Line { name, rest },
         })
     }
+}
+
+fn option(name: &str, value: impl ToString) -> [String; 2] {
+    [name.to_owned(), value.to_string()]
 }
 
 fn identity_file(given: Option<PathBuf>) -> Result<Option<PathBuf>, Fault> {
@@ -113,9 +120,10 @@ impl Restore {
     pub(crate) fn execute(self) -> ExitCode {
         finish("restore", || {
             let Self { source, data_dir, bump_revision } = self;
-            let request = Request { source: source.into_source()?, bump_revision };
-            let display = Display::new();
-            let restored = restore::run(&request, &data_dir, &|it| display.show(it));
+            let mut rest = Vec::from(option("--data-dir", data_dir.display()));
+            rest.extend(bump_revision.iter().flat_map(|it| option("--bump-revision", it)));
+            let request = Request { source: source.into_source("restore", rest)?, bump_revision };
+            let restored = shown(|progress| restore::run(&request, &data_dir, progress));
             let restored = restored.map_err(naming_the_option)?;
             let Restored { cluster_id, source_revision, revision, keys, leases, users, .. } =
                 restored;
@@ -153,9 +161,9 @@ fn counted<N: std::fmt::Display + PartialEq + From<u8>>(number: N, noun: &str) -
 impl Export {
     pub(crate) fn execute(self) -> ExitCode {
         finish("export", || {
-            let (source, display) = (self.source.into_source()?, Display::new());
-            let (exported, warnings) =
-                restore::export(&source, &self.file, &|it| display.show(it))?;
+            let source =
+                self.source.into_source("export", vec![self.file.display().to_string()])?;
+            let (exported, warnings) = shown(|it| restore::export(&source, &self.file, it))?;
             let (Exported { revision, keys, bytes, .. }, file) = (exported, self.file.display());
             let (keys, size) = (counted(keys, "key"), HumanBytes(bytes));
             let summary = format!("exported revision {revision} to {file}: {keys}, {size}");
@@ -175,29 +183,35 @@ impl Verify {
             let location = location.ok_or_else(missing)?;
             let source = BackupSource { location, identity_file: identity_file(self.identity)? };
             let scratch = self.scratch.unwrap_or_else(std::env::temp_dir);
-            let Verified { proofs, warnings } = backup::verify(&source, &scratch)?;
+            let Verified { proofs, warnings } = backup::verify(&source, &scratch, &|it| {
+                if let Progress { stage: Stage::Waiting(why), .. } = it {
+                    complain("verify", &why);
+                }
+            })?;
             Ok((proofs.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"), warnings))
         })
     }
+}
+
+/// The text may have the name of a foreign file, with control characters, or a key that was given
+/// in place of a path. A closed stream does not change the exit code.
+fn complain(name: &str, text: &str) {
+    let text = metastore_settings::harmless(&without_private_keys(text));
+    drop(writeln!(stderr(), "metastore-core {name}: {text}"));
 }
 
 /// Runs a command that returns its summary and its warnings, and prints them, or its fault.
 fn finish(name: &str, run: impl FnOnce() -> Result<(String, Vec<String>), Fault>) -> ExitCode {
     copying::make_fast();
     file_modes::restrict_umask();
-    // The text may have the name of a foreign file, with control characters. A closed stream does
-    // not change the exit code.
-    let complain = |text: &str| {
-        drop(writeln!(stderr(), "metastore-core {name}: {}", metastore_settings::harmless(text)));
-    };
     match run() {
         Ok((summary, warnings)) => {
-            warnings.iter().for_each(|warning| complain(&format!("warning: {warning}")));
+            warnings.iter().for_each(|warning| complain(name, &format!("warning: {warning}")));
             print_line(&summary);
             ExitCode::SUCCESS
         }
         Err(fault) => {
-            complain(&fault.to_string());
+            complain(name, &fault.to_string());
             u8::try_from(fault.kind.exit_code()).map_or(ExitCode::FAILURE, ExitCode::from)
         }
     }

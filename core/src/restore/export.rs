@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use metastore_domain::Fault;
 use rustix::fs::FlockOperation;
 
-use super::request::{Progress, Source, Stage};
+use super::progress::{Progress, Stage};
+use super::request::Source;
 use super::scratch::Scratch;
 use super::sources::{self, Loaded};
 use crate::disk::directories::remove_if_exists;

@@ -9,6 +9,7 @@ pub mod backup;
 mod etcd_member;
 mod etcd_requests;
 mod export;
+mod progress;
 mod renew;
 mod request;
 mod run;
@@ -20,6 +21,7 @@ mod target;
 mod unpack;
 
 pub use export::export;
+pub use progress::{Progress, Stage};
 pub(crate) use renew::{random_id, replace_members};
-pub use request::{BUMP_REVISION, Progress, Request, Restored, Source, Stage};
+pub use request::{BUMP_REVISION, Request, Restored, Source};
 pub use run::{run, run_in};

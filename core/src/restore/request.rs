@@ -1,8 +1,8 @@
-//! What a restore is asked to do, how far it has come, and what it has made.
+//! What a restore is asked to do, and what it has made.
 
 use std::path::PathBuf;
 
-use super::backup::Until;
+use super::backup::{Command, Until};
 
 /// What a restore adds to the revision by default, if the clock is of no use: more than a week of
 /// 1,500 writes a second.
@@ -20,6 +20,8 @@ pub struct Source {
     pub identity_file: Option<PathBuf>,
     /// Accepts a snapshot file without a hash, or with a wrong one.
     pub skip_hash_check: bool,
+    /// How the operator restores a revision of a source, if `until` may mean several.
+    pub command: Command,
 }
 
 #[derive(Debug, Clone)]
@@ -28,37 +30,6 @@ pub struct Request {
     /// Added to the revision; all history then counts as compacted. 0 keeps both as they are.
     /// `None`: as much as is needed to be above the revisions of earlier restores.
     pub bump_revision: Option<i64>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
-    Downloading,
-    Unpacking,
-    Checking,
-    Importing,
-    Copying,
-    Exporting,
-}
-
-impl Stage {
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Downloading => "downloading",
-            Self::Unpacking => "unpacking",
-            Self::Checking => "checking",
-            Self::Importing => "importing",
-            Self::Copying => "copying",
-            Self::Exporting => "exporting",
-        }
-    }
-}
-
-/// `done` and `total` are bytes, and begin at 0 in each stage. `total` is 0 if it is not known.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Progress {
-    pub stage: Stage,
-    pub done: u64,
-    pub total: u64,
 }
 
 /// What the new data directory has.

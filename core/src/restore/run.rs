@@ -5,8 +5,9 @@ use std::path::Path;
 use metastore_domain::Fault;
 
 use super::backup;
+use super::progress::Progress;
 use super::renew::{EPOCH_MS, first_unused_revision, random_id, renew};
-use super::request::{Progress, Request, Restored};
+use super::request::{Request, Restored};
 use super::scratch::Scratch;
 use super::sources::{self, Loaded};
 use super::target::Target;
@@ -74,7 +75,8 @@ fn write_rows(
         Some(bump) => bump,
         None => {
             // Only backups have a time, and other clusters beside them.
-            let stored = unix_ms.map(|_| backup::highest_revision(&request.source.location));
+            let stored = unix_ms
+                .map(|_| backup::highest_revision(&request.source.location, scratch.progress));
             let stored = stored.transpose().unwrap_or_else(|fault| {
                 warnings.push(format!(
                     "the revisions of earlier restores cannot be read, so only this host's clock \

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use metastore_domain::Fault;
 
-use super::request::{Progress, Stage};
+use super::progress::{Progress, Stage};
 use crate::store::Store;
 use crate::store::directory::Name;
 use crate::store::engine::rocks::RocksEngine;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use metastore_domain::Fault;
 
-use super::request::Stage;
+use super::progress::Stage;
 use super::scratch::{Scratch, open_stopped, unreadable};
 use super::unpack::unpacked;
 use crate::disk::volume::check_space;

@@ -7,7 +7,8 @@ use metastore_domain::Fault;
 use metastore_messages::data_dir::{of_etcd_beside, renamed_member};
 
 use super::backup::{self, BackupSource};
-use super::request::{Source, Stage};
+use super::progress::Progress;
+use super::request::Source;
 use super::scratch::{Scratch, unreadable};
 use super::snapshot::{self, Reading};
 use super::{etcd_member, stopped};
@@ -43,9 +44,10 @@ fn local(source: &Source) -> Result<Option<PathBuf>, Fault> {
     Ok(Some(PathBuf::from(&source.location)))
 }
 
-fn kind(source: &Source) -> Result<Kind, Fault> {
+fn kind(source: &Source, progress: &dyn Fn(Progress)) -> Result<Kind, Fault> {
     let Some(path) = local(source)? else {
-        return Ok(if backup::is_object(&source.location)? { Kind::Object } else { Kind::Backups });
+        let is_object = backup::is_object(&source.location, progress)?;
+        return Ok(if is_object { Kind::Object } else { Kind::Backups });
     };
     if !path.exists() && backup::is_timeline(&source.location) {
         return Ok(Kind::Backups);
@@ -126,13 +128,13 @@ pub(super) fn load(
 }
 
 fn load_kind(source: &Source, keeps_history: bool, scratch: Scratch<'_>) -> Result<Loaded, Fault> {
-    let Source { location, until, identity_file, skip_hash_check } = source.clone();
+    let Source { location, until, identity_file, skip_hash_check, command } = source.clone();
     let reading = Reading { name: &location, skip_hash_check, keeps_history };
-    let downloaded = |done, total| scratch.report(Stage::Downloading, done, total);
-    let (store, warning) = match kind(source)? {
+    let (store, warning) = match kind(source, scratch.progress)? {
         Kind::Backups => {
             let source = BackupSource { location, identity_file };
-            let fetched = backup::fetch(&source, until, &scratch.state(), &downloaded)?;
+            let fetched =
+                backup::fetch(&source, until, &command, &scratch.state(), scratch.progress)?;
             let (store, unix_ms) = (scratch.open(false)?, Some(fetched.unix_ms));
             return Ok(Loaded { store, unix_ms, warnings: fetched.warnings });
         }
@@ -145,7 +147,7 @@ fn load_kind(source: &Source, keeps_history: bool, scratch: Scratch<'_>) -> Resu
         Kind::File(path) => (snapshot::load(&path, reading, scratch)?, None),
         Kind::Object => {
             let path = scratch.path.join(Name::Downloaded);
-            backup::download(&location, &path, &downloaded)?;
+            backup::download(&location, &path, scratch.progress)?;
             let store = snapshot::load(&path, reading, scratch)?;
             std::fs::remove_file(&path).map_err(|error| io_fault(&path, "remove", &error))?;
             (store, None)

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use metastore_domain::Fault;
 
-use super::request::Stage;
+use super::progress::Stage;
 use super::scratch::{Scratch, open_stopped, unreadable};
 use crate::disk::ballast::Ballast;
 use crate::disk::faults::{damaged, io_fault};

@@ -10,7 +10,7 @@ use flate2::read::MultiGzDecoder;
 use metastore_domain::Fault;
 use zip::ZipArchive;
 
-use super::request::Stage;
+use super::progress::Stage;
 use super::scratch::Scratch;
 use crate::disk::faults::io_fault;
 use crate::disk::volume::check_space;

@@ -10,6 +10,9 @@ use super::moment::now_ms;
 
 /// Clocks agree if they differ by no more than this. The header `Date` has whole seconds.
 pub const CLOCK_TOLERANCE_MS: i64 = 2000;
+/// The clocks of two members may differ by twice the tolerance. A time that falls by more went
+/// back.
+pub const STEP_BACK_MS: i64 = 2 * CLOCK_TOLERANCE_MS;
 /// The response to a slower request does not show precisely enough when it was made.
 const SAMPLE_WITHIN: Duration = Duration::from_secs(1);
 const STEP_MIN_MS: u64 = 60_000;

@@ -13,6 +13,8 @@ pub struct Error {
 pub enum ErrorKind {
     /// A wrong URL, setting or key, or a moment before or after all that is stored.
     Usage,
+    /// A time that may mean several revisions. The message names them.
+    Ambiguous,
     /// The object store does not respond. Another attempt may succeed.
     Unavailable,
     /// The object store does not allow the request.

@@ -14,13 +14,13 @@ mod moment;
 mod rules;
 mod store;
 
-pub use clock::{CLOCK_TOLERANCE_MS, Clocks, HostClock, Reading};
+pub use clock::{CLOCK_TOLERANCE_MS, Clocks, HostClock, Reading, STEP_BACK_MS};
 pub use error::{Error, ErrorKind, Result};
 pub use format::digest::hex;
 pub use format::documents::{
     Damage, MANIFEST_FORMAT_MAX, Manifest, PIECE_BYTES, Proof, StoredFile, UsedToken,
 };
-pub use format::keys::{Identities, Recipients};
+pub use format::keys::{Identities, Recipients, without_private_keys};
 pub use format::names::{BackupName, Heartbeat, Id, SegmentName, is_started_with, next_timeline};
 pub use format::segment::{Entry, FORMAT, Position, SEGMENT_BYTES, Segment};
 pub use moment::{Until, now_ms, parse_time, shown_time};
@@ -31,4 +31,5 @@ pub use store::location::{Location, Service};
 pub use store::prune::Pruned;
 pub use store::repository::Repository;
 pub use store::restore::{Outcome, Restore, Target};
+pub use store::retry::Retry;
 pub use store::upload::Upload;

@@ -54,6 +54,17 @@ pub fn is_private_to_another_user(directory: &Path) -> bool {
     directory.metadata().is_ok_and(is_foreign)
 }
 
+/// Creates a missing directory for another user, if root runs this: for the owner of its parent, or
+/// if that is root, for the owner of `like`. Does nothing if the parent is no directory.
+pub fn create_for_owner(directory: &Path, like: &Path) -> io::Result<()> {
+    let parent = directory.parent().filter(|it| it.is_dir() && geteuid().is_root());
+    let Some(parent) = parent.filter(|_| !directory.exists()) else { return Ok(()) };
+    let mut owners = [parent, like].into_iter().filter_map(|it| it.metadata().ok());
+    let Some(owner) = owners.find(|it| it.uid() != 0) else { return Ok(()) };
+    std::os::unix::fs::DirBuilderExt::mode(&mut fs::DirBuilder::new(), 0o700).create(directory)?;
+    std::os::unix::fs::lchown(directory, Some(owner.uid()), Some(owner.gid()))
+}
+
 /// Removes the permissions `bits` from a file or a directory, if it exists. Follows a symbolic
 /// link.
 pub fn deny(path: &Path, bits: u32) -> io::Result<()> {

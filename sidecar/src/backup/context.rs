@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use metastore_backups::Result;
+use metastore_backups::{Id, Result};
 use metastore_settings::BackupSettings;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -20,6 +20,13 @@ pub struct Context {
     /// Random. It is the lower half of the id of each timeline that this process starts.
     pub tag: u32,
     pub report: Reporter,
+}
+
+impl Context {
+    /// Names this process's locks. Two sidecars may run beside one core.
+    pub(super) fn holder(&self) -> Id {
+        Id(self.tag.into())
+    }
 }
 
 #[derive(Clone)]

@@ -1,7 +1,8 @@
 //! The newest that the object store has of a timeline.
 
 use metastore_backups::{
-    Archive, BackupName, ErrorKind, Heartbeat, Id, Manifest, Position, Result, SegmentName,
+    Archive, BackupName, ErrorKind, Heartbeat, Id, Manifest, Position, Recipients, Result,
+    SegmentName,
 };
 
 /// A time that is further ahead was made with a wrong clock.
@@ -78,6 +79,11 @@ impl Head {
     pub fn logged_ms(&self, now_ms: i64) -> Option<i64> {
         let times = [self.segment.map(|it| it.until_ms), self.heartbeat.map(|it| it.until_ms)];
         times.into_iter().flatten().filter(|it| is_past(*it, now_ms)).max()
+    }
+
+    /// Whether objects for these recipients may follow the last backup.
+    pub fn accepts(&self, recipients: &Recipients) -> bool {
+        self.backups.last().is_none_or(|last| recipients.may_follow(last.recipients))
     }
 
     /// The member that has stored the last backup. The object store has its tables.

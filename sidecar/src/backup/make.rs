@@ -12,6 +12,7 @@ use metastore_settings::BackupSettings;
 use super::head::Head;
 use super::member::Member;
 use super::relation::{Relation, entry, relation};
+use super::state::LACKS_RECIPIENTS;
 
 /// A follower applies what the uploader has stored within this time, unless it lags.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(250);
@@ -70,6 +71,9 @@ impl Job<'_> {
         let checkpoint = self.member.checkpoint(&mut || upload.renew())?;
         let time = is_current.then(|| self.time_of(checkpoint.held(), before));
         let head = Head::read(self.archive, self.timeline, &self.head)?;
+        if !head.accepts(&self.settings.recipients) {
+            return Err(Error::new(ErrorKind::Usage, LACKS_RECIPIENTS));
+        }
         let (timeline, is_fork) = self.timeline(&head, is_current)?;
         let manifest = self.describe(checkpoint.held(), timeline, time)?;
         for file in &checkpoint.held().files {

@@ -27,7 +27,7 @@ impl Backup {
     /// Returns whether the backup is stored.
     pub fn run(self) -> bool {
         let Context { settings, member, report, tag, .. } = &*self.context;
-        let (started, holder) = (self.archive.clocks().monotonic(), Id(self.own.boot_id));
+        let (started, holder) = (self.archive.clocks().monotonic(), self.context.holder());
         let job = Job {
             member: &**member,
             member_name: &self.own.name,

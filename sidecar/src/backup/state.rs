@@ -11,6 +11,10 @@ use crate::words::{duration, id};
 /// A backup is late when this much more than two intervals have passed.
 const LATE_AFTER: Duration = Duration::from_secs(600);
 
+pub const LACKS_RECIPIENTS: &str = "the backups of this cluster are encrypted, and \
+    METASTORE_BACKUP_RECIPIENTS is not set here, so nothing is stored from here: set it to the public \
+    keys, or to `none` to turn encryption off";
+
 /// What can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
@@ -51,7 +55,10 @@ pub struct BackupState {
     pub interval: Duration,
     /// Zero: no log is stored.
     pub log_interval: Duration,
+    /// Of the last backup, or else by the settings.
     pub is_encrypted: bool,
+    /// This sidecar stores nothing, because it would not encrypt it.
+    pub lacks_recipients: bool,
     /// Whether the object store was read. Until then the times are not known.
     pub is_listed: bool,
     pub is_uploader: bool,
@@ -147,7 +154,8 @@ impl BackupState {
         });
         let skew = skew_warning(self.skew_ms).map(|(reason, remedy)| format!("{reason}: {remedy}"));
         let ahead = self.ahead.as_ref().map(Ahead::warning);
-        failures.chain(ahead).chain(damage).chain(late).chain(shared).chain(skew).collect()
+        let plain = self.lacks_recipients.then(|| LACKS_RECIPIENTS.to_owned());
+        failures.chain([plain, ahead, damage, late, shared, skew].into_iter().flatten()).collect()
     }
 }
 

@@ -3,7 +3,9 @@
 use std::process::ExitCode;
 
 use metastore_backups::{Error, ErrorKind, Id, Repository, Result, shown_time};
-use metastore_messages::file_modes::{is_private_to_another_user, open_umask, restrict_umask};
+use metastore_messages::file_modes::{
+    create_for_owner, is_private_to_another_user, open_umask, restrict_umask,
+};
 use metastore_settings::Settings;
 
 use crate::backup::head::Head;
@@ -23,6 +25,10 @@ fn make(settings: &Settings, repository: &Repository, is_full: bool) -> Result<S
     let own = Own::of(&member.observe()?).ok_or_else(not_open)?;
     let archive = repository.archive(own.cluster_id);
     // The running sidecar must be able to read a backup that root makes.
+    if let Some(directory) = archive.location().directory() {
+        let created = create_for_owner(&directory, &settings.admin.socket);
+        created.map_err(|error| Error::local("create", &directory, &error))?;
+    }
     match archive.location().directory().is_some_and(|it| is_private_to_another_user(&it)) {
         true => open_umask(),
         false => restrict_umask(),

@@ -55,7 +55,7 @@ pub(super) fn with_repository(
         Err(error) => {
             drop(writeln!(io::stderr(), "error: {}", harmless(&error.message)));
             ExitCode::from(match error.kind {
-                ErrorKind::Usage => EXIT_CONFIGURATION,
+                ErrorKind::Usage | ErrorKind::Ambiguous => EXIT_CONFIGURATION,
                 ErrorKind::Damaged | ErrorKind::Missing => EXIT_DAMAGED,
                 ErrorKind::Unavailable | ErrorKind::Refused => EXIT_UNAVAILABLE,
                 ErrorKind::NoSpace | ErrorKind::Local => EXIT_DISK,

@@ -28,11 +28,20 @@ pub(crate) struct Bucket {
     pub skew_ms: i64,
 }
 
-/// The connection of a process. Its host is a pod, or has a right clock.
+/// The connection of a process to a path in the bucket. Its host is a pod, or else the operator's.
 pub(crate) fn connect(process: usize, pod: Option<usize>, path: &str) -> Repository {
+    open(process, pod, path, pod.is_some())
+}
+
+/// A restore meets the same outages and failures as the pods.
+pub(crate) fn connect_restore(process: usize, path: &str) -> Repository {
+    open(process, None, path, true)
+}
+
+fn open(process: usize, pod: Option<usize>, path: &str, is_faulty: bool) -> Repository {
     let clocks = Arc::new(Clocks::new(Clock(pod)));
-    let client = Client { process, is_faulty: pod.is_some(), clocks: Arc::clone(&clocks) };
-    let location = Location::parse(&format!("s3://bucket/prefix{path}")).unwrap();
+    let client = Client { process, is_faulty, clocks: Arc::clone(&clocks) };
+    let location = Location::parse(&format!("s3://bucket/{path}")).unwrap();
     Repository::in_memory(location, Arc::new(client), clocks)
 }
 
@@ -83,7 +92,7 @@ impl Client {
             if fails(world) {
                 Err(refusal("503"))
             } else {
-                Ok((result, world.now_ms + world.bucket.skew_ms))
+                Ok((result, world.shown_ms() + world.bucket.skew_ms))
             }
         })?;
         self.clocks.note_store(sent, store_ms);
@@ -119,7 +128,7 @@ impl ObjectStore for Client {
                 return Err(refusal("403"));
             }
             world.trace(format_args!("{self} puts {path}"));
-            let written_ms = world.now_ms + world.bucket.skew_ms;
+            let written_ms = world.shown_ms() + world.bucket.skew_ms;
             world.bucket.objects.insert(path.to_string(), (payload.into(), written_ms));
             Ok(PutResult { e_tag: None, version: None, extensions: Default::default() })
         })

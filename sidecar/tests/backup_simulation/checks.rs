@@ -2,23 +2,36 @@
 
 use metastore_backups::{
     BackupName, CLOCK_TOLERANCE_MS, Entry, Error, ErrorKind, Id, Identities, Manifest, Outcome,
-    Restore, Result, Span, StoredFile, Target, Until,
+    Restore, Result, Retry, Span, StoredFile, Target, Until,
 };
 use rand::Rng;
 
-use crate::bucket::connect;
+use crate::bucket::{connect, connect_restore};
+use crate::copies::a_damaged_copy;
 use crate::member::{STATE, next_state};
 use crate::run::KEEP_LOG;
 use crate::world::{CLUSTER_ID, Cluster, World, with};
 
 /// What the runs must have seen.
-pub(crate) const KINDS: [&str; 5] =
-    ["restored revision", "restored time", "refused time", "refused newest", "expired segment"];
+pub(crate) const KINDS: [&str; 10] = [
+    "lost object",
+    "damaged object",
+    "restored around damage",
+    "refused for damage",
+    "chosen revision",
+    "restored revision",
+    "restored time",
+    "refused time",
+    "refused newest",
+    "expired segment",
+];
+
+const PREFIX: &str = "prefix";
 
 #[derive(Debug, Default)]
-struct Store {
+pub(crate) struct Store {
     index: u64,
-    revision: i64,
+    pub revision: i64,
     state: u64,
 }
 
@@ -70,37 +83,67 @@ impl Cluster {
 }
 
 impl World {
-    fn has_wrong_clocks(&self) -> bool {
-        self.has("wrong clock") || self.bucket.skew_ms != 0
+    pub(crate) fn has_wrong_clocks(&self) -> bool {
+        self.has("wrong clock") || self.has("wrong shared clock") || self.bucket.skew_ms != 0
     }
 
     /// The only running cluster, and the time until which a sidecar says that its log is stored.
     /// A slow listing may be older than the last objects of a lost cluster.
     fn claim_of_the_page(&self) -> Option<(usize, i64)> {
-        let [cluster] = self.living()[..] else { return None };
+        let ([cluster], false) = (&self.living()[..], self.has("wrong shared clock")) else {
+            return None;
+        };
         let sidecars = self.pods.iter().filter_map(|pod| pod.sidecar.as_ref());
         let stored_ms = sidecars.filter_map(|it| it.context.report.state.borrow().log_ms).max()?;
         let is_after_the_loss =
             self.lost_ms == 0 || !self.has("slow request") && stored_ms > self.lost_ms + 3000;
         let margin_ms = if self.has_wrong_clocks() { CLOCK_TOLERANCE_MS } else { 0 };
-        is_after_the_loss.then_some((cluster, stored_ms - margin_ms))
+        is_after_the_loss.then_some((*cluster, stored_ms - margin_ms))
     }
 
     /// No clock can tell that such a label is wrong.
     fn has_mislabelled_writes(&self) -> bool {
-        self.clusters.iter().flat_map(|it| &it.log).any(|it| it.is_mislabelled)
+        self.has("wrong shared clock") || self.writes().any(|it| it.is_mislabelled)
+    }
+
+    fn writes(&self) -> impl Iterator<Item = &crate::world::Committed> {
+        self.clusters.iter().flat_map(|it| &it.log).filter(|it| !it.entry.data.is_empty())
+    }
+
+    /// Whether nothing shows a restore that a write near the time has a wrong label. A shared clock
+    /// shows that it was ahead once it is corrected, and that it is behind by the log before it.
+    fn hides_wrong_labels(&self, store: &Store, outcome: &Outcome) -> bool {
+        let is_of_one_host =
+            |it: &crate::world::Committed| it.is_mislabelled && it.shared_skew_ms == 0;
+        let is_behind =
+            self.writes().any(|it| it.entry.index <= store.index && it.shared_skew_ms < 0);
+        let starts_behind = |name: &String| {
+            name.contains(&format!("/backups/{}", outcome.backup.timeline))
+                && name.split('-').nth(2).unwrap().parse::<i64>().unwrap() < crate::world::START_MS
+        };
+        self.writes().any(is_of_one_host)
+            || self.shared_skew_ms != 0
+            || is_behind && self.bucket.objects.keys().any(starts_behind)
     }
 }
 
-fn restore(timeline: Option<Id>, until: Until) -> Result<(Store, Outcome)> {
+fn source(timeline: Option<Id>) -> String {
+    timeline.map_or(PREFIX.to_owned(), |it| format!("{PREFIX}/{CLUSTER_ID:x}/{it}"))
+}
+
+pub(crate) fn restore(source: &str, until: Until) -> Result<(Store, Outcome)> {
     let (process, holder) = with(|world| (world.new_process(), Id(world.rng.random())));
-    let path = timeline.map_or(String::new(), |it| format!("/{CLUSTER_ID:x}/{it}"));
     let (mut store, identities) = (Store::default(), &Identities::default());
-    let outcome = connect(process, None, &path).only_archive().and_then(|archive| {
-        Restore { archive: &archive, identities, until, fallbacks: 0, holder }.run(&mut store)
+    let repository = connect_restore(process, source);
+    let retry = &Retry::new(repository.location(), repository.clocks(), &|_| {});
+    let command = &|source: &str, revision| format!("{source} {revision}");
+    let outcome = retry.run(|| repository.only_archive()).and_then(|ref archive| {
+        let avoids_damage = true;
+        Restore { archive, identities, until, avoids_damage, holder, retry, command }
+            .run(&mut store)
     });
     with(|world| {
-        world.trace(format_args!("restore {timeline:?} {until:?}: {store:?} {outcome:?}"));
+        world.trace(format_args!("restore {source} {until:?}: {store:?} {outcome:?}"));
     });
     let outcome = outcome?;
     let is_real = with(|world| world.clusters.iter().any(|it| it.had(&store)));
@@ -109,7 +152,7 @@ fn restore(timeline: Option<Id>, until: Until) -> Result<(Store, Outcome)> {
 }
 
 fn spans() -> Vec<Span> {
-    let repository = connect(with(World::new_process), None, "");
+    let repository = connect(with(World::new_process), None, PREFIX);
     repository.archive(CLUSTER_ID).catalog().unwrap().spans()
 }
 
@@ -118,7 +161,8 @@ pub(crate) fn a_listed_moment() {
     with(|world| world.is_restoring = true);
     let listed = spans();
     if let Some(span) = with(|world| world.pick(&listed)) {
-        match with(|world| world.rng.random_range(0..6)) {
+        match with(|world| world.rng.random_range(0..7)) {
+            6 => a_damaged_copy(),
             0 | 1 => newest(),
             2 | 3 => a_revision(span),
             _ => a_time(span),
@@ -129,7 +173,7 @@ pub(crate) fn a_listed_moment() {
 
 fn newest() {
     let claim = with(|world| world.claim_of_the_page());
-    match restore(None, Until::Newest) {
+    match restore(PREFIX, Until::Newest) {
         Ok((store, _)) => with(|world| {
             world.count("restored newest", claim);
             if let Some((cluster, stored_ms)) = claim.filter(|it| it.0 + 1 == world.clusters.len())
@@ -153,7 +197,7 @@ fn a_revision(span: Span) {
     let is_listed = |it: &Span| {
         it.timeline == span.timeline && (it.first_revision..=it.last_revision).contains(&revision)
     };
-    match restore(Some(span.timeline), Until::Revision(revision)) {
+    match restore(&source(Some(span.timeline)), Until::Revision(revision)) {
         Ok((store, _)) => {
             assert_eq!(store.revision, revision);
             with(|world| world.count("restored revision", revision));
@@ -177,29 +221,58 @@ fn a_time(span: Span) {
     });
     let is_listed =
         |it: &Span| it.timeline == span.timeline && (it.first_ms..=it.last_ms).contains(&unix_ms);
-    match restore(timeline, Until::Time(unix_ms)) {
-        Ok((store, outcome)) => with(|world| {
-            let margin_ms = if world.has_wrong_clocks() { CLOCK_TOLERANCE_MS } else { 0 };
-            let (from_ms, to_ms) = (unix_ms - margin_ms, unix_ms + margin_ms);
-            let is_right = world.clusters.iter().any(|it| it.had_between(&store, from_ms, to_ms));
-            assert!(
-                is_right || world.has_mislabelled_writes(),
-                "{unix_ms} gives another moment: {store:?} {outcome:?}"
-            );
-            world.count("restored time", unix_ms);
-        }),
-        Err(error) => {
-            let may_be_unclear = with(|world| {
-                world.count("refused time", &error);
-                let has_rivals = timeline.is_none() && world.clusters.len() > 1;
-                world.has_wrong_clocks() || has_rivals && error.kind == ErrorKind::Usage
-            });
-            assert!(
-                may_be_unclear || !is_listed(&span) || !spans().iter().any(is_listed),
-                "{span:?} is listed: {error}"
-            );
-        }
+    match restore(&source(timeline), Until::Time(unix_ms)) {
+        Ok((store, outcome)) => check_time(unix_ms, &store, &outcome),
+        Err(error) if check_choices(&error, timeline.is_none()) => {}
+        // With a wrong clock the listing has wrong times, and `copies.rs` judges the refusals.
+        Err(error) => assert!(
+            with(|world| world.has_wrong_clocks())
+                || !is_listed(&span)
+                || !spans().iter().any(is_listed),
+            "{span:?} is listed: {error}"
+        ),
     }
+}
+
+pub(crate) fn check_time(unix_ms: i64, store: &Store, outcome: &Outcome) {
+    with(|world| {
+        let margin_ms = if world.has_wrong_clocks() { CLOCK_TOLERANCE_MS } else { 0 };
+        let (from_ms, to_ms) = (unix_ms - margin_ms, unix_ms + margin_ms);
+        let is_right = world.clusters.iter().any(|it| it.had_between(store, from_ms, to_ms));
+        assert!(
+            is_right || world.hides_wrong_labels(store, outcome),
+            "{unix_ms} gives another moment: {store:?} {outcome:?}"
+        );
+        world.count("restored time", unix_ms);
+    });
+}
+
+/// Whether the error leaves a choice. That requires a cause, and a command that can be followed.
+pub(crate) fn check_choices(error: &Error, is_of_all_timelines: bool) -> bool {
+    with(|world| world.count("refused time", error));
+    if error.kind != ErrorKind::Ambiguous {
+        return false;
+    }
+    let has_cause = with(|world| {
+        // A copy that runs beside its original may write to the same timeline.
+        let may_differ = is_of_all_timelines || world.has("copied volume");
+        world.has_wrong_clocks() || may_differ && world.clusters.len() > 1
+    });
+    assert!(has_cause, "{error}");
+    let commands: Vec<_> = error.message.split('`').skip(1).step_by(2).collect();
+    let command = with(|world| world.pick(&commands)).unwrap();
+    let (source, revision) = command.strip_prefix("s3://bucket/").unwrap().split_once(' ').unwrap();
+    match restore(source, Until::Revision(revision.parse().unwrap())) {
+        Ok(_) => with(|world| world.count("chosen revision", revision)),
+        // A copy is damaged, and elsewhere retention may have come between.
+        Err(refusal) => assert!(
+            !source.starts_with(PREFIX)
+                || refusal.message.contains("oldest stored")
+                || refusal.message.contains("no backup"),
+            "{error}: {refusal}"
+        ),
+    }
+    true
 }
 
 /// No clock makes a sidecar report a backup or a log that is younger than it can be.
@@ -222,13 +295,13 @@ pub(crate) fn at_the_end() {
         world.is_restoring = true;
         (world.living()[0], world.now_ms)
     });
-    let (store, _) = restore(None, Until::Newest).unwrap();
+    let (store, _) = restore(PREFIX, Until::Newest).unwrap();
     with(|world| {
         let is_recent = world.clusters[cluster].had_between(&store, asked_ms - 15_000, i64::MAX);
         assert!(is_recent, "the newest moment is not of the last 15 s of the cluster: {store:?}");
     });
     if !with(|world| world.has_wrong_clocks()) {
-        let (store, _) = restore(None, Until::Time(asked_ms)).unwrap();
+        let (store, _) = restore(PREFIX, Until::Time(asked_ms)).unwrap();
         assert!(with(|world| world.clusters[cluster].had_between(&store, asked_ms, asked_ms)));
     }
 }

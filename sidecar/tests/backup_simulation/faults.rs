@@ -5,7 +5,7 @@ use rand::Rng;
 use crate::world::{Cluster, Pod, World};
 
 /// A run has some of these.
-pub(crate) const KINDS: [&str; 13] = [
+pub(crate) const KINDS: [&str; 14] = [
     "pod crash",
     "sidecar crash",
     "partition",
@@ -13,6 +13,7 @@ pub(crate) const KINDS: [&str; 13] = [
     "short log",
     "wrong clock",
     "wrong clock of the store",
+    "wrong shared clock",
     "outage",
     "forced recovery",
     "copied volume",
@@ -45,6 +46,9 @@ impl World {
             }
             "short log" => self.pods[pod].first = self.pods[pod].first.max(self.pods[pod].applied),
             "wrong clock" => self.pods[pod].skew_ms = skew_ms,
+            "wrong shared clock" if self.shared_skew_ms == 0 => {
+                self.shared_skew_ms = 120 * MINUTE_MS * skew_ms.signum();
+            }
             "outage" => {
                 self.bucket.down_until_ms = self.now_ms + self.rng.random_range(0..MINUTE_MS);
             }
@@ -86,6 +90,10 @@ impl World {
                     self.pods[pod].skew_ms = 0;
                 }
             }
+        }
+        if self.shared_skew_ms != 0 && (self.is_calm || self.one_in(40)) {
+            self.trace(format_args!("the shared clock is corrected"));
+            self.shared_skew_ms = 0;
         }
         // Of a cluster and its copies, any may stay.
         let living = self.living();

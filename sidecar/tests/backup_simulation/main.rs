@@ -16,6 +16,7 @@
 
 mod bucket;
 mod checks;
+mod copies;
 mod faults;
 mod member;
 mod run;

@@ -57,9 +57,11 @@ impl World {
     pub(crate) fn append(&mut self, cluster: usize, has_data: bool) {
         let Some(leader) = self.clusters[cluster].leader else { return };
         self.now_ms += 1;
-        let (pod, now_ms) = (&self.pods[leader], self.now_ms);
-        let time = Reading::of(now_ms + pod.skew_ms, pod.store_skew_ms.map(|it| now_ms + it));
-        let is_mislabelled = has_data && pod.skew_ms != 0 && pod.store_skew_ms.is_none();
+        let (pod, now_ms, shared_skew_ms) = (&self.pods[leader], self.now_ms, self.shared_skew_ms);
+        let shown_ms = self.shown_ms() + pod.skew_ms;
+        let time = Reading::of(shown_ms, pod.store_skew_ms.map(|it| now_ms + it));
+        let is_wrong = pod.skew_ms != 0 && pod.store_skew_ms.is_none() || shared_skew_ms != 0;
+        let is_mislabelled = has_data && is_wrong;
         let Reading { unix_ms, skew_ms } = if has_data { time } else { Reading::default() };
         let counter = if has_data { self.rng.random() } else { 0 };
         let data = Envelope { counter, unix_ms, skew_ms, ..Envelope::default() }.encode_to_vec();
@@ -68,7 +70,7 @@ impl World {
         let (index, revision) = (log.len() as u64 + 1, revision + i64::from(has_data));
         let entry = Entry { index, term, unix_ms, revision, data: data.into() };
         let state = next_state(state, &entry);
-        log.push(Committed { entry, true_ms: now_ms, state, is_mislabelled });
+        log.push(Committed { entry, true_ms: now_ms, state, is_mislabelled, shared_skew_ms });
         self.catch_up(leader);
         self.trace(format_args!(
             "cluster {cluster} commits {index}, revision {revision}, {time:?}"
@@ -141,13 +143,14 @@ impl Member for Core {
             let Committed { entry, state, .. } =
                 &world.clusters[pod.cluster].log[pod.applied as usize - 1];
             // Backups share a table for a while. Its content is its name.
-            let table = format!("{:03}-{:03}.sst", self.pod, entry.index / 30);
+            let table = |entries: u64| {
+                let name =
+                    format!("{entries}-{:03}-{:03}.sst", self.pod, (entry.index + 80) / entries);
+                CheckpointFile { bytes: name.len() as u64, end_hash: name.clone().into(), name }
+            };
             let files = vec![
-                CheckpointFile {
-                    bytes: table.len() as u64,
-                    end_hash: table.clone().into(),
-                    name: table,
-                },
+                table(30),
+                table(120),
                 CheckpointFile { name: STATE.into(), bytes: 8, ..CheckpointFile::default() },
             ];
             let held = HeldCheckpoint {
@@ -156,10 +159,11 @@ impl Member for Core {
                 applied_index: entry.index,
                 applied_term: entry.term,
                 revision: entry.revision,
-                unix_ms: world.now_ms + pod.skew_ms,
+                unix_ms: world.shown_ms() + pod.skew_ms,
                 ..HeldCheckpoint::default()
             };
             let (state, boot_id) = (*state, pod.boot_id);
+            world.checkpoints_ms.insert(held.applied_index, world.now_ms);
             Ok(Box::new(Files { held, state, pod: self.pod, process: self.process, boot_id }) as _)
         })
     }

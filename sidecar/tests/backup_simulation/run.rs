@@ -39,6 +39,9 @@ pub(crate) fn run(seed: u64, is_traced: bool) -> Counts {
     with(|world| {
         world.faults = faults::KINDS.into_iter().filter(|_| world.rng.random_ratio(1, 3)).collect();
         // With both wrong, no clock would be right.
+        if world.has("wrong clock") || world.has("wrong clock of the store") {
+            world.faults.retain(|it| *it != "wrong shared clock");
+        }
         if world.has("wrong clock of the store") && !world.has("wrong clock") && world.one_in(2) {
             world.bucket.skew_ms = world.pick(&[-300_000, 300_000]).unwrap();
             world.count("wrong clock of the store", world.bucket.skew_ms);
@@ -134,7 +137,7 @@ fn start_sidecar(pod: usize) {
     let report = Reporter { state, metrics: BackupMetrics::default() };
     let member = Arc::new(Core { pod, process });
     let context = Arc::new(Context { settings, member, keep_from: 0.into(), tag, report });
-    let repository = connect(process, Some(pod), "");
+    let repository = connect(process, Some(pod), "prefix");
     let task = Some(Task::new(Arc::clone(&context), repository.archive(CLUSTER_ID)));
     let sidecar = Sidecar { process, context, repository, task, backup: None, backup_ended: None };
     with(|world| {

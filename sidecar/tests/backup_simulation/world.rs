@@ -24,6 +24,10 @@ pub(crate) struct World {
     origin: Instant,
     /// The true time.
     pub now_ms: i64,
+    /// How far the clock is ahead that all hosts and the object store share.
+    pub shared_skew_ms: i64,
+    /// By index, the true time of the last checkpoint that had it.
+    pub checkpoints_ms: BTreeMap<u64, i64>,
     pub settings: BackupSettings,
     /// All have the same cluster id. They begin as copies of a member's volume.
     pub clusters: Vec<Cluster>,
@@ -62,6 +66,8 @@ pub(crate) struct Committed {
     pub state: u64,
     /// The leader's clock was wrong, and it had no other one to compare with.
     pub is_mislabelled: bool,
+    /// How far the shared clock was ahead.
+    pub shared_skew_ms: i64,
 }
 
 #[derive(Default)]
@@ -106,6 +112,8 @@ pub(crate) fn begin(seed: u64, settings: BackupSettings, is_traced: bool) {
         rng: StdRng::seed_from_u64(seed),
         origin: Instant::now(),
         now_ms: START_MS,
+        shared_skew_ms: 0,
+        checkpoints_ms: BTreeMap::new(),
         settings,
         clusters: Vec::new(),
         pods: Vec::new(),
@@ -122,6 +130,11 @@ pub(crate) fn begin(seed: u64, settings: BackupSettings, is_traced: bool) {
 }
 
 impl World {
+    /// The time on a host whose own clock has no fault.
+    pub(crate) fn shown_ms(&self) -> i64 {
+        self.now_ms + self.shared_skew_ms
+    }
+
     pub(crate) fn one_in(&mut self, count: u32) -> bool {
         self.rng.random_ratio(1, count)
     }
@@ -159,7 +172,7 @@ impl World {
     }
 }
 
-/// That of a pod, or else a right one.
+/// That of a pod, or else the operator's.
 pub(crate) struct Clock(pub Option<usize>);
 
 impl HostClock for Clock {
@@ -168,7 +181,7 @@ impl HostClock for Clock {
     }
 
     fn unix_ms(&self) -> i64 {
-        with(|world| world.now_ms + self.0.map_or(0, |pod| world.pods[pod].skew_ms))
+        with(|world| world.shown_ms() + self.0.map_or(0, |pod| world.pods[pod].skew_ms))
     }
 
     fn sleep(&self, time: Duration) {

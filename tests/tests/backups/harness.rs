@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use age::secrecy::ExposeSecret;
 use metastore_backups::{Location, Repository};
 use metastore_messages::authpb;
 use metastore_messages::etcdserverpb as pb;
@@ -28,6 +29,13 @@ pub(crate) fn temporary() -> TempDir {
 
 pub(crate) fn text(path: &Path) -> &str {
     path.to_str().unwrap()
+}
+
+/// A new public key, and the file in `directory` that has its private key.
+pub(crate) fn identity(directory: &Path, name: &str) -> (String, String) {
+    let (identity, file) = (age::pq::Identity::generate(), directory.join(name));
+    std::fs::write(&file, identity.to_string().expose_secret()).unwrap();
+    (identity.to_public().to_string(), text(&file).to_owned())
 }
 
 /// All files below a directory, in the order of their paths. Files may come and go meanwhile.

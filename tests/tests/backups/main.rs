@@ -10,6 +10,8 @@
 
 mod admin;
 mod damage;
+mod detours;
+mod encryption;
 mod harness;
 mod manual;
 mod moments;

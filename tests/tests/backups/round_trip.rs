@@ -1,6 +1,5 @@
 //! What is backed up comes back, and a backup uploads only what is new.
 
-use age::secrecy::ExposeSecret;
 use metastore_messages::etcdserverpb as pb;
 use metastore_tests::client::requests::{delete_span, put};
 use metastore_tests::data::{Values, count};
@@ -9,8 +8,8 @@ use metastore_tests::member::{Core, Process, ShiftedClock, core_binary, sidecar_
 use pb::auth_client::AuthClient;
 
 use crate::harness::{
-    Bucket, CHEAP_LOGINS, Contents, LIMIT, add_user, bytes_of, files_below, refused_restore,
-    restore, run, temporary, text, verify,
+    Bucket, CHEAP_LOGINS, Contents, LIMIT, add_user, bytes_of, files_below, identity,
+    refused_restore, restore, run, temporary, text, verify,
 };
 
 #[tokio::test]
@@ -77,11 +76,7 @@ async fn a_backup_uploads_only_new_tables() {
 #[tokio::test]
 async fn encrypted_backups_show_nothing_and_need_the_private_key() {
     let (bucket, core, keys) = (Bucket::new(), Core::start().await, temporary());
-    let [(right, recipient), (wrong, _)] = ["right", "wrong"].map(|name| {
-        let (identity, file) = (age::pq::Identity::generate(), keys.path().join(name));
-        std::fs::write(&file, identity.to_string().expose_secret()).unwrap();
-        (text(&file).to_owned(), identity.to_public().to_string())
-    });
+    let [(recipient, right), (_, wrong)] = ["right", "wrong"].map(|it| identity(keys.path(), it));
     let client = core.client();
     let first = client.set("confidential-key", "confidential-value").await;
     let _sidecar = bucket.sidecar(&core, &[("METASTORE_BACKUP_RECIPIENTS", &recipient)]).await;

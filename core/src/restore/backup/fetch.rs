@@ -6,16 +6,17 @@ use std::path::Path;
 use std::sync::Arc;
 
 use metastore_backups::{
-    Archive, BackupName, Entry, ErrorKind, Id, Identities, Manifest, Restore, StoredFile, Target,
-    Until,
+    Archive, BackupName, Entry, ErrorKind, Id, Identities, Manifest, Restore, Retry, StoredFile,
+    Target, Until,
 };
 use metastore_domain::{Fault, FaultKind};
 
 use super::log::Log;
-use super::source::{BackupSource, fault};
+use super::source::{BackupSource, Command, fault, retrying};
 use crate::disk::directories::remove_if_exists;
 use crate::disk::faults::{cause, io_fault};
 use crate::disk::volume::check_space;
+use crate::restore::progress::{Progress, Stage};
 use crate::store::Store;
 use crate::store::columns::FORMAT;
 use crate::store::directory::sync;
@@ -26,8 +27,6 @@ const CACHE_BYTES: usize = 64 << 20;
 /// The cache also holds the Bloom filters of all keys. Otherwise each entry of the log would read
 /// a whole filter from the disk.
 const CACHE_BYTES_PER_KEY: usize = 2;
-/// Backups share tables, so one damaged table may be in many. Each attempt downloads all again.
-const FALLBACKS_MAX: usize = 4;
 
 /// The moment that a store was brought to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,51 +37,60 @@ pub struct Fetched {
     /// The last applied entry.
     pub index: u64,
     pub revision: i64,
-    /// The time of that entry, or of the backup if no entry follows it.
+    /// The time of that entry, or of the backup if no entry follows it; at most the time asked for.
     pub unix_ms: i64,
-    /// About damaged backups in whose place an earlier one was taken, and about other histories.
+    /// About damaged objects that others have replaced, and about other histories.
     pub warnings: Vec<String>,
 }
 
 /// Leaves a closed store in the new directory `state`. It still has the members of its old cluster.
-/// `progress` gets the bytes of the backup that are downloaded, and all its bytes.
 pub fn fetch(
     source: &BackupSource,
     until: Until,
+    command: &Command,
     state: &Path,
-    progress: &dyn Fn(u64, u64),
+    progress: &dyn Fn(Progress),
 ) -> Result<Fetched, Fault> {
     let (repository, identities) = source.open()?;
-    let archive = repository.only_archive().map_err(fault)?;
-    let fetch = Fetch { archive: &archive, identities: &identities, state, progress };
-    fetch.run(until, FALLBACKS_MAX)
+    progress(Stage::Listing.into());
+    retrying(&repository, progress, |retry| {
+        let archive = retry.run(|| repository.only_archive()).map_err(fault)?;
+        let fetch = Fetch { archive: &archive, identities: &identities, retry, state, progress };
+        fetch.run(until, Some(command))
+    })
 }
 
 pub(super) struct Fetch<'f> {
     pub archive: &'f Archive,
     pub identities: &'f Identities,
+    pub retry: &'f Retry<'f>,
     pub state: &'f Path,
-    pub progress: &'f dyn Fn(u64, u64),
+    pub progress: &'f dyn Fn(Progress),
 }
 
 impl Fetch<'_> {
-    /// If a backup is damaged, at most `fallbacks` earlier ones are tried in its place.
-    pub(super) fn run(&self, until: Until, fallbacks: usize) -> Result<Fetched, Fault> {
-        let Self { archive, identities, state, progress } = *self;
+    /// Without `command` this is a verification, in which no object replaces a damaged one.
+    pub(super) fn run(&self, until: Until, command: Option<&Command>) -> Result<Fetched, Fault> {
+        let Self { archive, identities, retry, state, progress } = *self;
         let mut target =
             NewStore { state, progress, bytes: (0, 0), file: None, log: None, fault: None };
-        let holder = Id(rand::random());
-        let restored = Restore { archive, identities, until, fallbacks, holder }.run(&mut target);
+        let (holder, avoids_damage) = (Id(rand::random()), command.is_some());
+        let command =
+            &|source: &str, it| command.map(|command| command.of(source, it)).unwrap_or_default();
+        let restore = Restore { archive, identities, until, avoids_damage, holder, retry, command };
+        let restored = restore.run(&mut target);
         let outcome =
             restored.map_err(|error| target.fault.take().unwrap_or_else(|| fault(error)))?;
         let log = target.log.ok_or_else(|| Fault::system("the restore has opened no store"))?;
         let (index, revision, last_ms) = log.finish()?;
+        // A later backup may have the data of the time.
+        let asked_ms = if let Until::Time(unix_ms) = until { unix_ms } else { i64::MAX };
         Ok(Fetched {
             cluster_id: archive.cluster_id(),
             backup: outcome.backup,
             index,
             revision,
-            unix_ms: last_ms.unwrap_or(outcome.backup.unix_ms),
+            unix_ms: last_ms.unwrap_or(outcome.backup.unix_ms).min(asked_ms),
             warnings: outcome.warnings,
         })
     }
@@ -91,8 +99,8 @@ impl Fetch<'_> {
 /// The directory in which a backup becomes a store.
 struct NewStore<'f> {
     state: &'f Path,
-    progress: &'f dyn Fn(u64, u64),
-    /// Those that are downloaded, and all.
+    progress: &'f dyn Fn(Progress),
+    /// Those of the stage that are done, and all.
     bytes: (u64, u64),
     /// The file that is being written, and the bytes that it lacks.
     file: Option<(File, u64)>,
@@ -102,6 +110,10 @@ struct NewStore<'f> {
 }
 
 impl NewStore<'_> {
+    fn report(&self, stage: Stage) {
+        (self.progress)(Progress { stage, done: self.bytes.0, total: self.bytes.1 });
+    }
+
     fn attempt<T>(
         &mut self,
         step: impl FnOnce(&mut Self) -> Result<T, Fault>,
@@ -146,11 +158,14 @@ impl Target for NewStore<'_> {
         };
         self.attempt(|it| append(&mut it.file).map_err(|error| io_fault(&path, "write", &error)))?;
         self.bytes.0 += piece.len() as u64;
-        (self.progress)(self.bytes.0, self.bytes.1);
+        self.report(Stage::Downloading);
         Ok(())
     }
 
     fn open(&mut self, manifest: &Manifest) -> metastore_backups::Result<()> {
+        self.bytes.0 = 0;
+        self.report(Stage::Checking);
+        self.bytes = (0, 0);
         self.attempt(|Self { state, log, .. }| {
             sync(state)?;
             // The manifest is not compared yet. No key takes less than a byte of its files.
@@ -164,6 +179,8 @@ impl Target for NewStore<'_> {
     }
 
     fn apply(&mut self, entries: &[Entry], last_revision: i64) -> metastore_backups::Result<i64> {
+        self.bytes.0 += entries.iter().map(Entry::bytes).sum::<u64>();
+        self.report(Stage::Applying);
         self.attempt(|it| it.log.as_mut().map_or(Ok(0), |log| log.apply(entries, last_revision)))
     }
 }

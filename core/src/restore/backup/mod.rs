@@ -10,5 +10,7 @@ mod verify;
 
 pub use fetch::{Fetched, fetch};
 pub use metastore_backups::Until;
-pub use source::{BackupSource, download, fault, highest_revision, is_object, is_timeline};
+pub use source::{
+    BackupSource, Command, download, fault, highest_revision, is_object, is_timeline,
+};
 pub use verify::{Proof, Verified, verify};

@@ -2,10 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use metastore_backups::{Error, ErrorKind, Identities, Location, Repository};
+use metastore_backups::{Error, ErrorKind, Identities, Location, Repository, Retry};
 use metastore_domain::{Fault, FaultKind};
 
 use crate::disk::volume::check_space;
+use crate::restore::progress::{Progress, Stage};
 
 #[derive(Debug, Clone)]
 pub struct BackupSource {
@@ -13,6 +14,44 @@ pub struct BackupSource {
     pub location: String,
     /// The file with the private keys for encrypted backups.
     pub identity_file: Option<PathBuf>,
+}
+
+/// The words of a command line, or of values, that restore a revision of a source.
+#[derive(Debug, Clone)]
+pub enum Command {
+    /// `metastore-core NAME SOURCE --to-revision R REST`
+    Line {
+        name: &'static str,
+        rest: Vec<String>,
+    },
+    Chart,
+}
+
+impl Command {
+    pub(super) fn of(&self, source: &str, revision: i64) -> String {
+        let Self::Line { name, rest } = self else {
+            return format!("restore.from={source},restore.to={revision}");
+        };
+        let own = ["metastore-core", name, source, "--to-revision", &revision.to_string()];
+        let words = own.into_iter().chain(rest.iter().map(String::as_str));
+        words.map(quoted).collect::<Vec<_>>().join(" ")
+    }
+}
+
+/// For a shell.
+fn quoted(word: &str) -> String {
+    let is_plain = word.bytes().all(|it| it.is_ascii_alphanumeric() || b"/:._-".contains(&it));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}
+
+/// Runs `requests`, which wait out an outage of the object store and report that.
+pub(super) fn retrying<T>(
+    repository: &Repository,
+    progress: &dyn Fn(Progress),
+    requests: impl FnOnce(&Retry<'_>) -> T,
+) -> T {
+    let notify = |why: &str| progress(Stage::Waiting(why.to_owned()).into());
+    requests(&Retry::new(repository.location(), repository.clocks(), &notify))
 }
 
 impl BackupSource {
@@ -27,8 +66,10 @@ fn open(location: &str) -> Result<Repository, Fault> {
 }
 
 /// Whether `url` names one object, such as a snapshot file, and no prefix.
-pub fn is_object(url: &str) -> Result<bool, Fault> {
-    Ok(open(url)?.object_bytes().map_err(fault)?.is_some())
+pub fn is_object(url: &str, progress: &dyn Fn(Progress)) -> Result<bool, Fault> {
+    let repository = open(url)?;
+    let bytes = retrying(&repository, progress, |retry| retry.run(|| repository.object_bytes()));
+    Ok(bytes.map_err(fault)?.is_some())
 }
 
 /// For a local path that does not exist: whether it names a timeline of a cluster that does.
@@ -37,22 +78,26 @@ pub fn is_timeline(location: &str) -> bool {
 }
 
 /// The highest revision that a cluster beside the backups at `location` has stored.
-pub fn highest_revision(location: &str) -> Result<i64, Fault> {
-    open(location)?.highest_revision().map_err(fault)
+pub fn highest_revision(location: &str, progress: &dyn Fn(Progress)) -> Result<i64, Fault> {
+    let repository = open(location)?;
+    retrying(&repository, progress, |it| it.run(|| repository.highest_revision())).map_err(fault)
 }
 
-/// Copies the object at `url` to the file `to`. `progress` gets the bytes so far, and all bytes.
-pub fn download(url: &str, to: &Path, progress: &dyn Fn(u64, u64)) -> Result<(), Fault> {
+/// Copies the object at `url` to the file `to`.
+pub fn download(url: &str, to: &Path, progress: &dyn Fn(Progress)) -> Result<(), Fault> {
     let repository = open(url)?;
-    let bytes = repository.object_bytes().map_err(fault)?;
-    check_space(to.parent().unwrap_or(to), bytes.unwrap_or_default())?;
-    repository.download_object(to, progress).map_err(fault)
+    let downloaded = |done, total| progress(Progress { stage: Stage::Downloading, done, total });
+    retrying(&repository, progress, |retry| {
+        let bytes = retry.run(|| repository.object_bytes()).map_err(fault)?;
+        check_space(to.parent().unwrap_or(to), bytes.unwrap_or_default())?;
+        repository.download_object(to, retry, &downloaded).map_err(fault)
+    })
 }
 
 /// The fault, and with it the exit code, for an error of the object store.
 pub fn fault(error: Error) -> Fault {
     let kind = match error.kind {
-        ErrorKind::Usage => FaultKind::Setting,
+        ErrorKind::Usage | ErrorKind::Ambiguous => FaultKind::Setting,
         ErrorKind::Unavailable | ErrorKind::Refused => FaultKind::Taken,
         ErrorKind::Missing | ErrorKind::Damaged => FaultKind::Corrupt,
         ErrorKind::NoSpace => FaultKind::Full,

@@ -4,14 +4,15 @@ use std::fs::{DirBuilder, File};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use metastore_backups::{Archive, Damage, Identities, Until};
+use metastore_backups::{Archive, Damage, Identities, Retry, Span, Until};
 use metastore_domain::{Fault, FaultKind};
 use metastore_messages::file_modes;
 
 use super::fetch::{Fetch, Fetched, is_damage};
-use super::source::{BackupSource, fault};
+use super::source::{BackupSource, fault, retrying};
 use crate::disk::directories::remove_if_exists;
 use crate::disk::faults::cause;
+use crate::restore::progress::Progress;
 
 const SCRATCH_PREFIX: &str = "metastore-verify-";
 
@@ -47,7 +48,11 @@ pub struct Verified {
 
 /// Restores the newest moment of each cluster below `scratch`, and leaves nothing there. A failure
 /// does not keep the other clusters from being verified.
-pub fn verify(source: &BackupSource, scratch: &Path) -> Result<Verified, Fault> {
+pub fn verify(
+    source: &BackupSource,
+    scratch: &Path,
+    progress: &dyn Fn(Progress),
+) -> Result<Verified, Fault> {
     let (repository, identities) = source.open()?;
     if repository.location().directory().is_some_and(|path| path.is_file()) {
         return Err(Fault::setting(format!(
@@ -57,24 +62,50 @@ pub fn verify(source: &BackupSource, scratch: &Path) -> Result<Verified, Fault> 
         )));
     }
     repository.check_root().map_err(fault)?;
-    let (archives, scratch) = (repository.used_archives().map_err(fault)?, Scratch::new(scratch)?);
+    retrying(&repository, progress, |retry| {
+        let archives = retry.run(|| repository.used_archives()).map_err(fault)?;
+        verify_all(&archives, &identities, retry, &Scratch::new(scratch)?)
+    })
+}
+
+fn verify_all(
+    archives: &[Archive],
+    identities: &Identities,
+    retry: &Retry<'_>,
+    scratch: &Scratch,
+) -> Result<Verified, Fault> {
     let (mut verified, mut faults) = (Verified::default(), Vec::new());
-    for (at, archive) in archives.iter().enumerate() {
-        match verify_one(archive, &identities, &scratch.path.join("state")) {
+    let (mut locked, mut proven) = (Vec::new(), Vec::new());
+    for archive in archives {
+        match verify_one(archive, identities, retry, &scratch.path.join("state")) {
             Ok(proof) => {
+                proven.push(archive);
                 verified.warnings.extend(proof.fetched.warnings.clone());
                 verified.proofs.push(proof);
             }
             Err(fault) if archives.len() == 1 => return Err(fault),
-            // An old cluster may have had another key.
             Err(fault)
-                if at > 0
-                    && fault.kind == FaultKind::Setting
-                    && fault.detail.contains("encrypted") =>
+                if fault.kind == FaultKind::Setting && fault.detail.contains("encrypted") =>
             {
-                verified.warnings.push(format!("{} is not verified: {fault}", archive.location()));
+                locked.push((archive, fault));
             }
             Err(fault) => {
+                faults.push((fault.kind, format!("{}: {}", archive.location(), cause(&fault))));
+            }
+        }
+    }
+    // An older cluster, or one that runs beside, may have another key. A successor may not.
+    let spans = |archive: &Archive| {
+        retry.run(|| archive.catalog()).map(|it| it.spans()).unwrap_or_default()
+    };
+    for (archive, fault) in locked {
+        let began_ms = spans(archive).iter().map(|it| it.first_ms).min().unwrap_or_default();
+        let is_later = |it: Span| it.last_ms >= began_ms;
+        match proven.iter().any(|it| spans(it).into_iter().any(is_later)) {
+            true => {
+                verified.warnings.push(format!("{} is not verified: {fault}", archive.location()));
+            }
+            false => {
                 faults.push((fault.kind, format!("{}: {}", archive.location(), cause(&fault))));
             }
         }
@@ -87,10 +118,15 @@ pub fn verify(source: &BackupSource, scratch: &Path) -> Result<Verified, Fault> 
     Err(Fault { kind, detail: details.collect::<Vec<_>>().join("; ") })
 }
 
-fn verify_one(archive: &Archive, identities: &Identities, state: &Path) -> Result<Proof, Fault> {
+fn verify_one(
+    archive: &Archive,
+    identities: &Identities,
+    retry: &Retry<'_>,
+    state: &Path,
+) -> Result<Proof, Fault> {
     file_modes::restrict_umask();
-    let fetch = Fetch { archive, identities, state, progress: &|_done, _total| {} };
-    let (fetched, removed) = (fetch.run(Until::Newest, 0), remove_if_exists(state));
+    let fetch = Fetch { archive, identities, retry, state, progress: &|_progress| {} };
+    let (fetched, removed) = (fetch.run(Until::Newest, None), remove_if_exists(state));
     if archive.location().directory().is_some_and(|it| file_modes::is_private_to_another_user(&it))
     {
         // The sidecar must be able to read the result.
@@ -106,8 +142,8 @@ fn verify_one(archive: &Archive, identities: &Identities, state: &Path) -> Resul
     archive.read_clock();
     let verified_ms = archive.clocks().now().earliest_ms();
     let Fetched { backup, index, revision, .. } = fetched;
-    let stored =
-        archive.put_proof(&metastore_backups::Proof { verified_ms, backup, index, revision });
+    let proof = metastore_backups::Proof { verified_ms, backup, index, revision };
+    let stored = retry.run(|| archive.put_proof(&proof));
     stored.and_then(|()| archive.clear_damage()).map_err(|mut error| {
         error.message.insert_str(0, "the backup restores, but the proof cannot be stored: ");
         fault(error)

@@ -63,7 +63,7 @@ pub(crate) fn explain(settings: &Settings, answers: &Siblings) -> String {
     });
     format!(
         "this member was restored, and each other member of METASTORE_INITIAL_CLUSTER must run \
-         with an empty data directory: {}",
+         with an empty data directory: {}; if a host is lost, remove it from that list and restart",
         reasons.collect::<Vec<_>>().join("; ")
     )
 }

@@ -14,7 +14,8 @@ use tokio::time::{Instant, sleep};
 
 use super::token::Token;
 use crate::replica::{MemberStatus, Phase};
-use crate::restore::{self, Progress, Request, Restored, Source};
+use crate::restore::backup::Command;
+use crate::restore::{self, Progress, Request, Restored, Source, Stage};
 use crate::server::open::Opening;
 
 /// The pause after a failure doubles between these two: an attempt may download the whole source.
@@ -70,7 +71,13 @@ fn attempt(Opening { settings, directory, status, .. }: &Opening) -> Result<Rest
     let RestoreSettings { from, to, bump_revision, .. } = token.restore.clone();
     tracing::info!(from, to = to.to_string(), "no pod has data, so this one restores it");
     let identity_file = settings.backup.identity_file.clone();
-    let source = Source { location: from, until: to, identity_file, skip_hash_check: false };
+    let source = Source {
+        location: from,
+        until: to,
+        identity_file,
+        skip_hash_check: false,
+        command: Command::Chart,
+    };
     let bump_revision = Some(bump_revision).filter(|it| *it != restore::BUMP_REVISION);
     status.set_waiting("opening the source");
     status.set_phase(Phase::Restoring);
@@ -84,8 +91,9 @@ fn attempt(Opening { settings, directory, status, .. }: &Opening) -> Result<Rest
 }
 
 fn in_words(Progress { stage, done, total }: Progress) -> String {
-    match total {
-        0 => format!("{}, {} MiB", stage.name(), done >> 20),
+    match (&stage, total) {
+        (Stage::Waiting(why), _) => format!("{}: {why}", stage.name()),
+        (_, 0) => format!("{}, {} MiB", stage.name(), done >> 20),
         _ => format!("{}, {} of {} MiB", stage.name(), done >> 20, total.div_ceil(1 << 20)),
     }
 }

@@ -10,26 +10,43 @@ use super::digest;
 use super::names::Id;
 use crate::error::{Error, Result};
 
+const PRIVATE: &str = "age-secret-key-";
+
+/// Hides each private key in a message, which may repeat an argument that was meant to be a path.
+pub fn without_private_keys(text: &str) -> String {
+    let (mut shown, mut rest) = (String::new(), text);
+    while let Some((before, key)) =
+        rest.to_ascii_lowercase().find(PRIVATE).map(|at| rest.split_at(at))
+    {
+        shown += before;
+        shown += "(a private key)";
+        rest = key.trim_start_matches(|it: char| it.is_ascii_alphanumeric() || it == '-');
+    }
+    shown + rest
+}
+
 /// Public keys. With none, nothing is encrypted.
 #[derive(Clone, Default)]
 pub struct Recipients {
     keys: Vec<Arc<dyn age::Recipient + Send + Sync>>,
     id: Id,
+    is_turned_off: bool,
 }
 
 impl Recipients {
-    /// Keys that commas or white space separate. The error never has the text, which may be a
-    /// private key.
+    /// Keys that commas or white space separate, or `none`. The error never has the text, which may
+    /// be a private key.
     pub fn parse(text: &str) -> Result<Self> {
         let words = text.split(|it: char| it == ',' || it.is_whitespace());
         let mut words: Vec<_> = words.filter(|it| !it.is_empty()).map(str::to_lowercase).collect();
         words.sort();
         words.dedup();
-        if words.is_empty() {
-            return Ok(Self::default());
+        if words.is_empty() || words == ["none"] {
+            return Ok(Self { is_turned_off: !words.is_empty(), ..Self::default() });
         }
         let keys = words.iter().map(|word| recipient(word)).collect::<Result<_>>()?;
-        let recipients = Self { keys, id: Id(digest::short(&[words.join(",").as_bytes()])) };
+        let id = Id(digest::short(&[words.join(",").as_bytes()]));
+        let recipients = Self { keys, id, is_turned_off: false };
         // age refuses a mix of post-quantum and classic keys.
         recipients.encrypt(Vec::new())?;
         Ok(recipients)
@@ -42,6 +59,11 @@ impl Recipients {
 
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
+    }
+
+    /// Whether these may follow a backup for the recipients `stored`. Only `none` ends encryption.
+    pub fn may_follow(&self, stored: Id) -> bool {
+        !self.is_empty() || self.is_turned_off || stored == Id(0)
     }
 
     /// An age file, or `plain` itself if there is no key.
@@ -68,7 +90,7 @@ fn recipient(word: &str) -> Result<Arc<dyn age::Recipient + Send + Sync>> {
         Ok(Arc::new(key))
     } else if let Ok(key) = word.parse::<age::pq::Recipient>() {
         Ok(Arc::new(key))
-    } else if word.starts_with("age-secret-key-") {
+    } else if word.starts_with(PRIVATE) {
         Err(Error::usage("it has a private key"))
     } else {
         Err(Error::usage("not a list of age public keys"))
@@ -88,6 +110,10 @@ pub struct Identities(Vec<Box<dyn age::Identity + Send + Sync>>);
 impl Identities {
     /// Reads a file as `age-keygen` writes it. It may have several keys.
     pub fn read(path: &Path) -> Result<Self> {
+        if path.to_string_lossy().to_ascii_lowercase().contains(PRIVATE) {
+            let remedy = "write the key to a file, and name that file";
+            return Err(Error::usage(format!("the identity is a key, not a path; {remedy}")));
+        }
         let failed = |error: &dyn fmt::Display| {
             Error::usage(format!("cannot read the age keys in {}: {error}", path.display()))
         };

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::digest::{HASH_BYTES, sha256, short};
 use super::keys::{Identities, Recipients};
 use super::names::{Id, SegmentName};
-use crate::clock::{CLOCK_TOLERANCE_MS, Reading};
+use crate::clock::{CLOCK_TOLERANCE_MS, Reading, STEP_BACK_MS};
 use crate::error::{Error, ErrorKind, Result};
 
 /// The number of the backup format.
@@ -110,7 +110,7 @@ impl Segment {
         else {
             return Err(Error::usage("a log segment needs consecutive entries"));
         };
-        let latest_ms = store_ms.map_or(i64::MAX, |it| it.saturating_add(2 * CLOCK_TOLERANCE_MS));
+        let latest_ms = store_ms.map_or(i64::MAX, |it| it.saturating_add(STEP_BACK_MS));
         let time = |entry: &Entry| entry.time().filter(|it| it.earliest_ms() <= latest_ms);
         let times: Vec<_> = self.entries.iter().filter(|it| it.is_write()).map(time).collect();
         let last_ms = times.last().copied().flatten().map_or(0, Reading::earliest_ms);
@@ -163,6 +163,11 @@ pub(crate) fn newer_format(path: &str, format: u32) -> Error {
         that wrote it"
     );
     Error::new(ErrorKind::Damaged, message)
+}
+
+/// Whether the header of a stored segment names no recipients.
+pub(crate) fn is_plain(bytes: &[u8]) -> bool {
+    bytes.get(MAGIC.len() + size_of::<u32>()..).is_some_and(|it| it.starts_with(&[0; 8]))
 }
 
 /// The entries of a segment. `path` is as for [`Segment::encode`].

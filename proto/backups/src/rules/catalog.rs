@@ -103,7 +103,12 @@ impl Catalog {
 
     /// No entry of the segment is later. The time in its name is too early if a clock was behind.
     pub(super) fn latest_ms(&self, segment: &SegmentName) -> i64 {
-        self.written_ms.get(segment).map_or(segment.until_ms, |it| segment.until_ms.max(*it))
+        segment.until_ms.max(self.written_ms(segment))
+    }
+
+    /// 0 unless the segment has uncertain times.
+    pub(super) fn written_ms(&self, segment: &SegmentName) -> i64 {
+        self.written_ms.get(segment).copied().unwrap_or_default()
     }
 
     /// The segment with which the log ends. Usually the sidecars continue the longest one. If they
@@ -122,6 +127,13 @@ impl Catalog {
     #[must_use]
     pub fn with_backups(mut self, keeps: impl Fn(&BackupName) -> bool) -> Self {
         self.backups.retain(keeps);
+        self
+    }
+
+    /// Without the segments for which `keeps` is false.
+    #[must_use]
+    pub(crate) fn with_segments(mut self, keeps: impl Fn(&SegmentName) -> bool) -> Self {
+        self.segments.retain(keeps);
         self
     }
 

@@ -4,8 +4,9 @@
 //! not later than the time, and the second one certainly is. The names of segments show where to
 //! look, and the entries decide.
 
-use super::catalog::{Link, Stretch};
-use crate::clock::{CLOCK_TOLERANCE_MS, Reading};
+use super::catalog::{Catalog, Link, Stretch};
+use super::labels::{Label, Labels};
+use crate::clock::{CLOCK_TOLERANCE_MS, Reading, STEP_BACK_MS};
 use crate::error::Result;
 use crate::format::documents::Manifest;
 use crate::format::names::BackupName;
@@ -21,14 +22,16 @@ pub(crate) trait Contents {
     fn manifest(&self, name: &BackupName) -> Result<Manifest>;
     /// All entries of the link's segment.
     fn entries(&self, link: &Link) -> Result<Vec<Entry>>;
+    /// The present, by the later one of the clocks.
+    fn now_ms(&self) -> i64;
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Cut {
     /// After this entry.
     At { position: Position, revision: i64 },
-    /// Somewhere from revision `from` to revision `to`. `None`: `from` was not found.
-    Uncertain { from: Option<i64>, to: i64, cause: Uncertainty },
+    /// The operator chooses. There is at least one choice, and the first one is the likeliest.
+    Uncertain { cause: Uncertainty, choices: Vec<Choice> },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,11 +41,27 @@ pub(super) enum Uncertainty {
     WentBack,
 }
 
+/// A revision that the time may mean.
+pub(super) type Choice = (i64, Basis);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Basis {
+    LeadersClock,
+    StoresClock,
+    BeforeStep,
+    AfterStep,
+    AtLeast,
+    AtMost,
+}
+
 /// A write, or the backup at the start of the stretch.
 #[derive(Clone, Copy)]
 struct Write {
     position: Position,
+    /// If it is not known, the last one that is. A member knows them since it has kept the log.
     revision: i64,
+    is_revision_known: bool,
+    /// By the leader's clock. The other clock is the object store's.
     time: Option<Reading>,
     latest_ms: i64,
 }
@@ -51,21 +70,78 @@ impl Write {
     fn is_after(&self, unix_ms: i64) -> bool {
         self.time.is_some_and(|time| time.earliest_ms() > unix_ms)
     }
+
+    fn label(&self) -> Label {
+        let Self { position: Position { index, .. }, revision, time, latest_ms, .. } = *self;
+        Label { index, revision, earliest_ms: time.map_or(0, Reading::earliest_ms), latest_ms }
+    }
 }
+
+/// What shows that the time has passed: the index of a write, and its earliest time.
+type Next = (u64, i64);
 
 /// None if the time is outside the stretch, and several if a clock went back.
 pub(super) fn cuts(
+    catalog: &Catalog,
     stretch: &Stretch<'_>,
     unix_ms: i64,
     contents: &dyn Contents,
 ) -> Result<Vec<Cut>> {
     let places = places(&stretch.links, unix_ms);
-    let search = Search { stretch, unix_ms, contents, has_one_place: places.len() == 1 };
+    let search = Search::new(catalog, stretch, unix_ms, contents);
+    let search = Search { has_one_place: places.len() == 1, ..search };
     if places.len() > PLACES_MAX {
-        let (from, to) = (Some(stretch.first.revision), stretch.span().last_revision);
-        return Ok(vec![Cut::Uncertain { from, to, cause: Uncertainty::WentBack }]);
+        return Ok(vec![search.anywhere(Uncertainty::WentBack)]);
     }
-    places.into_iter().filter_map(|at| search.around(at).transpose()).collect()
+    let found = places.into_iter().filter_map(|at| search.around(at).transpose());
+    let mut found: Vec<_> = found.collect::<Result<_>>()?;
+    // While the store is quiet, only heartbeats show the time after a step back.
+    let returned = search.labels.returned_to(unix_ms).map(|it| it.revision);
+    if let Some(revision) = returned.filter(|it| found.iter().all(|cut| cut.revision() < *it)) {
+        found.push(went_back(vec![(revision, Basis::AfterStep)]));
+    }
+    if found.len() > 1 {
+        // Each side of the step has its own cut, so their bounds add nothing.
+        for cut in &mut found {
+            if let Cut::Uncertain { cause: Uncertainty::WentBack, choices } = cut {
+                choices.truncate(1);
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// For a time that no stretch has by its labels. The last writes of this one may still be later by
+/// one of their clocks.
+pub(super) fn cut_at_end(
+    catalog: &Catalog,
+    stretch: &Stretch<'_>,
+    unix_ms: i64,
+    contents: &dyn Contents,
+) -> Result<Option<Cut>> {
+    if stretch.links.last().is_none_or(|it| it.segment.first_ms != 0) {
+        return Ok(None);
+    }
+    let search = Search::new(catalog, stretch, unix_ms, contents);
+    let cut = if search.is_too_early() {
+        None
+    } else {
+        search.before(stretch.links.len(), Vec::new(), None)?
+    };
+    Ok(cut.filter(|it| !matches!(it, Cut::Uncertain { cause: Uncertainty::NoTime, .. })))
+}
+
+impl Cut {
+    fn revision(&self) -> i64 {
+        match self {
+            Self::At { revision, .. } => *revision,
+            Self::Uncertain { choices, .. } => choices.first().map_or(0, |it| it.0),
+        }
+    }
+}
+
+fn went_back(choices: Vec<Choice>) -> Cut {
+    Cut::Uncertain { cause: Uncertainty::WentBack, choices }
 }
 
 /// The links at which the labels pass the time. The number of links stands for the end.
@@ -76,8 +152,7 @@ fn places(links: &[Link], unix_ms: i64) -> Vec<usize> {
             places.push(at);
             is_before = false;
         }
-        // The clocks of two leaders may differ by twice the tolerance.
-        is_before |= unix_ms.saturating_sub(segment.until_ms) > 2 * CLOCK_TOLERANCE_MS;
+        is_before |= unix_ms.saturating_sub(segment.until_ms) > STEP_BACK_MS;
     }
     places.extend(is_before.then_some(links.len()));
     places
@@ -87,91 +162,106 @@ struct Search<'a> {
     stretch: &'a Stretch<'a>,
     unix_ms: i64,
     contents: &'a dyn Contents,
+    labels: Labels,
+    /// The earliest time of the first backup.
+    start_ms: i64,
     has_one_place: bool,
 }
 
-impl Search<'_> {
+impl<'a> Search<'a> {
+    fn new(
+        catalog: &Catalog,
+        stretch: &'a Stretch<'a>,
+        unix_ms: i64,
+        contents: &'a dyn Contents,
+    ) -> Self {
+        // The name has only the object store's time. A stretch without a log needs no request.
+        let manifest = stretch.links.first().and_then(|_| contents.manifest(&stretch.first).ok());
+        let start_ms = manifest.map_or(stretch.first.unix_ms, |it| it.time().earliest_ms());
+        // If the time is in this host's future, its clock is not the operator's, and proves
+        // nothing.
+        let now_ms = Some(contents.now_ms()).filter(|it| unix_ms - it <= STEP_BACK_MS);
+        let labels = Labels::of(catalog, stretch, start_ms, now_ms.unwrap_or(i64::MAX));
+        Self { stretch, unix_ms, contents, labels, start_ms, has_one_place: false }
+    }
+
     fn around(&self, place: usize) -> Result<Option<Cut>> {
         let Self { stretch, unix_ms, .. } = *self;
-        // Needs no request for most stretches.
         if place == 0 && self.is_too_early() {
             return Ok(None);
         }
         for (at, link) in stretch.links.iter().enumerate().skip(place).take(SEGMENTS_MAX) {
             // The entry that is next need not be intact.
             if link.segment.first_ms > unix_ms {
-                return self.before(at, Vec::new(), true);
+                let next = (self.first_index(at), link.segment.first_ms);
+                return self.before(at, Vec::new(), Some(next));
             }
             let mut writes = self.writes(at)?;
             let Some(later) = writes.iter().position(|it| it.is_after(unix_ms)) else { continue };
             let rest = writes.split_off(later);
-            let is_earlier =
-                |it: &&Write| unix_ms.saturating_sub(it.latest_ms) > 2 * CLOCK_TOLERANCE_MS;
-            return match rest.iter().rfind(is_earlier) {
-                Some(&Write { revision: to, .. }) => {
-                    let from = writes.last().map(|it| it.revision);
-                    Ok(Some(Cut::Uncertain { from, to, cause: Uncertainty::WentBack }))
-                }
-                None => self.before(at, writes, true),
-            };
+            let next = rest.first().map(Write::label).map(|it| (it.index, it.earliest_ms));
+            let cut = self.before(at, writes, next)?;
+            let is_earlier = |it: &&Write| unix_ms.saturating_sub(it.latest_ms) > STEP_BACK_MS;
+            let Some(earlier) = rest.iter().rfind(is_earlier) else { return Ok(cut) };
+            let before = cut.map(|it| (it.revision(), Basis::BeforeStep));
+            let choices = [(earlier.revision, Basis::AfterStep)].into_iter().chain(before);
+            return Ok(Some(went_back(choices.collect())));
         }
         let end = stretch.links.len();
         if end - place > SEGMENTS_MAX {
-            let to = stretch.span().last_revision;
-            return Ok(Some(Cut::Uncertain { from: None, to, cause: Uncertainty::NoTime }));
+            return Ok(Some(self.anywhere(Uncertainty::NoTime)));
         }
-        let is_complete = self.is_complete()?;
+        let next = self.complete_ms()?.map(|it| (u64::MAX, it));
         // While a clock is behind, the last segments have later writes than their labels say. If
         // the labels pass the time at an earlier place, the search from there finds those writes.
         let may_hide_it = stretch.written_ms > unix_ms
             && (place < end || self.has_one_place)
             && !self.is_too_early();
-        if is_complete || may_hide_it {
-            self.before(end, Vec::new(), is_complete)
-        } else {
-            Ok(None)
-        }
+        if next.is_some() || may_hide_it { self.before(end, Vec::new(), next) } else { Ok(None) }
     }
 
     fn is_too_early(&self) -> bool {
-        self.stretch.first.unix_ms.saturating_sub(self.unix_ms) > CLOCK_TOLERANCE_MS
+        self.start_ms.saturating_sub(self.unix_ms) > CLOCK_TOLERANCE_MS
     }
 
-    /// Whether the stretch has all changes until the time.
-    fn is_complete(&self) -> Result<bool> {
+    fn anywhere(&self, cause: Uncertainty) -> Cut {
+        let (first, last) = (self.stretch.first.revision, self.stretch.span().last_revision);
+        Cut::Uncertain { cause, choices: vec![(first, Basis::AtLeast), (last, Basis::AtMost)] }
+    }
+
+    /// The earliest label which shows that the stretch has all changes until the time.
+    fn complete_ms(&self) -> Result<Option<i64>> {
         let Self { stretch, unix_ms, contents, .. } = *self;
         if unix_ms <= stretch.complete_ms {
-            return Ok(true);
+            let labels = self.labels.times_from(stretch.last_index()).filter(|it| *it >= unix_ms);
+            return Ok(labels.min().or(Some(stretch.complete_ms)));
         }
         let Some(witness) = stretch.witness.filter(|it| unix_ms <= it.unix_ms) else {
-            return Ok(false);
+            return Ok(None);
         };
         // The time of a backup of the next stretch belongs to that one.
         let is_own = witness.index == stretch.last_index();
-        Ok(unix_ms < contents.manifest(&witness)?.time().earliest_ms() + i64::from(is_own))
+        let witness_ms = contents.manifest(&witness)?.time().earliest_ms();
+        Ok((unix_ms < witness_ms + i64::from(is_own)).then_some(witness_ms))
     }
 
     /// The cut in or before `writes`, which are the first ones of link `at`. The labels of segments
-    /// are too early while a clock is behind, so it may be far back. Unless all that follows
-    /// `is_later`, one of these writes must show that the time has passed.
-    fn before(&self, at: usize, mut writes: Vec<Write>, is_later: bool) -> Result<Option<Cut>> {
-        let (mut uncertain, mut has_moved) = (None, false);
+    /// are too early while a clock is behind, so it may be far back. Without `next`, one of these
+    /// writes must show that the time has passed.
+    fn before(&self, at: usize, mut writes: Vec<Write>, next: Option<Next>) -> Result<Option<Cut>> {
+        let (mut uncertain, mut has_moved, mut next) = (None, false, next);
         let mut earlier = (0..=at).rev().take(SEGMENTS_MAX);
         loop {
-            for write @ &Write { position, revision, time, latest_ms } in writes.iter().rev() {
+            while let Some(write) = writes.pop() {
                 if write.is_after(self.unix_ms) {
-                    (uncertain, has_moved) = (None, true);
-                } else if latest_ms > self.unix_ms {
-                    let cause =
-                        time.map_or(Uncertainty::NoTime, |it| Uncertainty::Skew(it.skew_ms));
-                    uncertain.get_or_insert((revision, cause));
+                    let Label { index, earliest_ms, .. } = write.label();
+                    (uncertain, has_moved, next) = (None, true, Some((index, earliest_ms)));
+                } else if write.latest_ms > self.unix_ms {
+                    uncertain.get_or_insert(write);
+                } else if let Some(last) = uncertain {
+                    return self.uncertain(Some(write), last).map(Some);
                 } else {
-                    return Ok(match uncertain {
-                        Some((to, cause)) => {
-                            Some(Cut::Uncertain { from: Some(revision), to, cause })
-                        }
-                        None => (is_later || has_moved).then_some(Cut::At { position, revision }),
-                    });
+                    return Ok(next.map(|next| self.between(&writes, write, next)));
                 }
             }
             writes = match earlier.next().map(|at| at.checked_sub(1)) {
@@ -180,35 +270,115 @@ impl Search<'_> {
                 None => break,
             };
         }
-        let uncertain = uncertain.filter(|_| !has_moved);
-        Ok(uncertain.map(|(to, cause)| Cut::Uncertain { from: None, to, cause }))
+        match uncertain {
+            Some(last) if !has_moved || last.time.is_some() => self.uncertain(None, last).map(Some),
+            _ => Ok(None),
+        }
+    }
+
+    /// The cut after `write`, unless a clock went back before it or after `next`. `earlier` are the
+    /// writes before it in its segment.
+    fn between(&self, earlier: &[Write], write: Write, (next, next_ms): Next) -> Cut {
+        let Write { position, revision, latest_ms, .. } = write;
+        if let Some(back) = self.labels.earlier_after(next, next_ms) {
+            return went_back(vec![(revision, Basis::BeforeStep), (back.revision, Basis::AtMost)]);
+        }
+        let before =
+            earlier.iter().map(Write::label).chain(self.labels.highest_before(position.index));
+        let highest = before.max_by_key(|it| it.earliest_ms);
+        let Some(high) = highest.filter(|it| it.earliest_ms - latest_ms > STEP_BACK_MS) else {
+            return Cut::At { position, revision };
+        };
+        // The write is older than any later label of a clock that has caught up.
+        let backups = self.stretch.backups.iter().filter(|it| it.index >= position.index);
+        let mut later = self.labels.times_from(position.index).chain(backups.map(|it| it.unix_ms));
+        match later.any(|it| (high.earliest_ms..=self.unix_ms).contains(&it)) {
+            true => Cut::At { position, revision },
+            false => went_back(vec![(revision, Basis::AfterStep), (high.revision, Basis::AtLeast)]),
+        }
+    }
+
+    /// The writes after `certain` and up to `last` may be before or after the time.
+    fn uncertain(&self, certain: Option<Write>, last: Write) -> Result<Cut> {
+        let Some(time) = last.time else {
+            let from = certain.map_or(self.stretch.first.revision, |it| it.revision);
+            let to = if last.is_revision_known { last.revision } else { self.at_most(last) };
+            let choices = vec![(from, Basis::AtLeast), (to, Basis::AtMost)];
+            return Ok(Cut::Uncertain { cause: Uncertainty::NoTime, choices });
+        };
+        let indexes = (certain.map_or(0, |it| it.position.index), last.position.index);
+        let choices = vec![
+            (self.by_clock(indexes, |it| it.unix_ms)?, Basis::LeadersClock),
+            (self.by_clock(indexes, Reading::other_ms)?, Basis::StoresClock),
+        ];
+        Ok(Cut::Uncertain { cause: Uncertainty::Skew(time.skew_ms), choices })
+    }
+
+    /// The first revision that a later segment states.
+    fn at_most(&self, write: Write) -> i64 {
+        let later = self.stretch.links.iter().filter(|it| it.last >= write.position.index);
+        let stated = later.map(|it| it.segment.revision).find(|it| *it != 0);
+        stated.unwrap_or_else(|| self.stretch.span().last_revision)
+    }
+
+    /// The revision at the time by one clock, among the entries from `first` to `last`. This is a
+    /// binary search, because a large skew leaves thousands of segments uncertain.
+    fn by_clock(&self, (first, last): (u64, u64), clock: fn(Reading) -> i64) -> Result<i64> {
+        let link_of = |index| self.stretch.links.partition_point(|it| it.last < index);
+        let (mut low, mut high) = (link_of(first), link_of(last) + 1);
+        let mut revision = self.stretch.first.revision;
+        while low < high {
+            let middle = low + (high - low) / 2;
+            let writes = self.writes(middle)?;
+            let is_past = |it: &&Write| {
+                it.position.index <= last && it.time.map_or(it.latest_ms, clock) <= self.unix_ms
+            };
+            match writes.iter().rfind(is_past) {
+                Some(write) => (revision, low) = (write.revision, middle + 1),
+                None if writes.is_empty() => low = middle + 1,
+                None => high = middle,
+            }
+        }
+        Ok(revision)
     }
 
     fn start(&self) -> Result<Write> {
         let manifest = self.contents.manifest(&self.stretch.first)?;
+        // The manifest has the object store's clock first.
+        let time = Reading { unix_ms: manifest.time().other_ms(), skew_ms: -manifest.skew_ms };
         Ok(Write {
             position: manifest.last_with_data.unwrap_or(manifest.position()),
             revision: manifest.name.revision,
-            time: Some(manifest.time()),
-            latest_ms: manifest.time().latest_ms(),
+            is_revision_known: true,
+            time: Some(time),
+            latest_ms: time.latest_ms(),
         })
     }
 
+    /// The first entry that is taken from link `at`.
+    fn first_index(&self, at: usize) -> u64 {
+        let previous = at.checked_sub(1).and_then(|it| self.stretch.links.get(it));
+        previous.map_or(self.stretch.first.index, |it| it.last) + 1
+    }
+
     fn writes(&self, at: usize) -> Result<Vec<Write>> {
-        let links = &self.stretch.links;
-        let Some(link) = links.get(at) else { return Ok(Vec::new()) };
-        let previous = at.checked_sub(1).and_then(|it| links.get(it));
-        let own = previous.map_or(self.stretch.first.index, |it| it.last) + 1..=link.last;
+        let Some(link) = self.stretch.links.get(at) else { return Ok(Vec::new()) };
+        let own = self.first_index(at)..=link.last;
         let entries = self.contents.entries(link)?;
         // A write without a time was made before the segment, if the clocks agreed.
         let is_exact = entries.iter().filter_map(Entry::time).all(|it| it.skew_ms == 0);
         let stored_ms =
             Some(link.segment.until_ms).filter(|it| *it > 0 && is_exact).unwrap_or(i64::MAX);
+        let earlier = self.stretch.links.iter().take(at).filter(|it| it.last == it.segment.last);
+        let mut known =
+            earlier.map(|it| it.segment.revision).fold(self.stretch.first.revision, i64::max);
         let write = |entry: &Entry| {
-            let (position, revision, time) = (entry.position(), entry.revision, entry.time());
+            let (position, time) = (entry.position(), entry.time());
+            known = known.max(entry.revision);
             Write {
                 position,
-                revision,
+                revision: known,
+                is_revision_known: entry.revision != 0,
                 time,
                 latest_ms: time.map_or(stored_ms, Reading::latest_ms),
             }

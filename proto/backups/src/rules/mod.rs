@@ -1,9 +1,12 @@
 //! What can be restored and what can be deleted, as pure functions of a listing.
 
 pub(super) mod catalog;
+pub(super) mod choices;
 pub(super) mod cut;
+mod labels;
 pub(super) mod plan;
 pub(super) mod retention;
+pub(super) mod unusable;
 
 #[cfg(test)]
 mod tests;

@@ -4,7 +4,9 @@ use std::cell::LazyCell;
 use std::cmp::Ordering;
 
 use super::catalog::{Catalog, Link, Span, Stretch};
-use super::cut::{Contents, Cut, Uncertainty, cuts};
+use super::choices::{Command, Meaning, refusal};
+use super::cut::{Contents, Cut, cut_at_end, cuts};
+use crate::clock::STEP_BACK_MS;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::names::{BackupName, Id};
 use crate::format::segment::Position;
@@ -15,7 +17,7 @@ use crate::moment::{Until, shown_time};
 const TAKEOVER_MS: i64 = 5000;
 /// A slow request takes as long with a short interval. Earlier releases do not record theirs.
 const SILENCE_MIN_MS: i64 = 25_000;
-/// The timelines or revisions that a message lists.
+/// The timelines that a message lists.
 const NAMED_MAX: usize = 4;
 const CHOOSE: &str = "append the id of a timeline to the source: URL/CLUSTER/TIMELINE";
 
@@ -28,31 +30,53 @@ pub(crate) struct Plan {
     pub links: Vec<Link>,
     /// No later entry is applied. A restore to a revision stops at that revision.
     pub last_index: u64,
+    /// The revision that a time means.
+    pub revision: Option<i64>,
+    /// All that the stretch of the moment can restore.
+    pub end: Span,
     /// Names other histories that the operator may have meant.
     pub warning: Option<String>,
 }
 
-pub(crate) fn plan(catalog: &Catalog, until: Until, contents: &dyn Contents) -> Result<Plan> {
+pub(crate) fn plan(
+    catalog: &Catalog,
+    until: Until,
+    contents: &dyn Contents,
+    command: Command<'_>,
+) -> Result<Plan> {
     let stretches = catalog.stretches();
     let plan = match until {
-        Until::Newest => newest(&stretches, contents)?,
+        Until::Newest => newest(catalog, &stretches, contents)?,
         Until::Revision(revision) => to_revision(&stretches, revision, contents)?,
-        Until::Time(unix_ms) => to_time(&stretches, unix_ms, contents)?,
+        Until::Time(unix_ms) => to_time(catalog, &stretches, unix_ms, contents, command)?,
     };
     plan.ok_or_else(|| not_stored(&stretches, until))
 }
 
-fn newest(stretches: &[Stretch<'_>], contents: &dyn Contents) -> Result<Option<Plan>> {
+fn newest(
+    catalog: &Catalog,
+    stretches: &[Stretch<'_>],
+    contents: &dyn Contents,
+) -> Result<Option<Plan>> {
     let Some(last) = stretches.last() else { return Ok(None) };
     if last.gap.is_some() {
         return Ok(None);
     }
     let timelines = timelines(stretches);
     let Some((own, older)) = timelines.split_last() else { return Ok(None) };
+    // A clock that was ahead has left times in the future. They count only if the newest timeline
+    // ends there too: then this host's clock may be the wrong one.
+    let now_ms = contents.now_ms().saturating_add(STEP_BACK_MS);
+    let is_now_right =
+        own.times(catalog).any(|(index, it)| index >= own.last_index && it <= now_ms);
+    let written_ms = |it: &Timeline| match is_now_right && it.written_ms > now_ms {
+        true => it.times(catalog).map(|it| it.1).filter(|it| *it <= now_ms).max().unwrap_or(0),
+        false => it.written_ms,
+    };
     let is_alive = |it: &&Timeline| {
         (it.has_log || it.end.last_revision > own.end.last_revision)
-            && it.written_ms > own.first.unix_ms
-            && it.written_ms > own.written_ms.saturating_sub(it.silence_ms(contents))
+            && written_ms(it) > own.first.unix_ms
+            && written_ms(it) > written_ms(own).saturating_sub(it.silence_ms(contents))
     };
     let alive: Vec<_> = older.iter().rev().filter(is_alive).collect();
     if !alive.is_empty() {
@@ -76,7 +100,10 @@ fn to_revision(
         let Some(stretch) = timeline.iter().rfind(|it| it.first.revision <= revision) else {
             continue;
         };
-        if revision > stretch.span().last_revision {
+        // The last segment may not state its revision. Then only the restore shows it.
+        let may_reach = stretch.links.last().is_some_and(|it| it.segment.revision == 0)
+            && stretches.last().is_some_and(|last| last.first == stretch.first);
+        if revision > stretch.span().last_revision && !may_reach {
             match gap(stretch, Until::Revision(revision)) {
                 Some(error) => return Err(error),
                 None => continue,
@@ -96,65 +123,62 @@ fn to_revision(
 
 /// Looks in all timelines: a time must have exactly one meaning.
 fn to_time(
+    catalog: &Catalog,
     stretches: &[Stretch<'_>],
     unix_ms: i64,
     contents: &dyn Contents,
+    command: Command<'_>,
 ) -> Result<Option<Plan>> {
-    let (mut found, mut uncertain) = (Vec::new(), None);
-    for stretch in stretches.iter().rev() {
-        for cut in cuts(stretch, unix_ms, contents)? {
-            match cut {
-                Cut::At { position, revision } => {
-                    // A member that has installed a snapshot knows no checksum.
-                    let is_same = |(_, known, known_revision): &(_, Position, i64)| {
-                        *known_revision == revision && known.agrees_with(position.checksum)
-                    };
-                    if !found.iter().any(is_same) {
-                        found.push((stretch, position, revision));
-                    }
+    let (mut found, mut meanings, mut uncertainty) = (Vec::new(), Vec::new(), None);
+    for (stretch, cut) in all_cuts(catalog, stretches, unix_ms, contents)? {
+        let timeline = stretch.first.timeline;
+        match cut {
+            Cut::At { position, revision } => {
+                // A member that has installed a snapshot knows no checksum.
+                let is_same = |(_, known, known_revision): &(_, Position, i64)| {
+                    *known_revision == revision && known.agrees_with(position.checksum)
+                };
+                if !found.iter().any(is_same) {
+                    found.push((stretch, position, revision));
+                    meanings.push(Meaning { timeline, revision, basis: None });
                 }
-                Cut::Uncertain { from, to, cause } => {
-                    uncertain.get_or_insert_with(|| why_uncertain(from, to, cause));
-                }
+            }
+            Cut::Uncertain { cause, choices } => {
+                uncertainty.get_or_insert(cause);
+                let meaning = |(revision, it)| Meaning { timeline, revision, basis: Some(it) };
+                meanings.extend(choices.into_iter().map(meaning));
             }
         }
     }
-    let refusal =
-        |why: &str| Err(Error::usage(format!("cannot restore {}: {why}", shown_time(unix_ms))));
-    match (found.as_slice(), uncertain) {
+    match (found.as_slice(), uncertainty) {
         ([], None) => Ok(None),
-        (_, Some(why)) => refusal(&why),
-        ([(stretch, position, _)], None) => {
-            Ok(Some(up_to(stretch, position.index.max(stretch.first.index))))
+        (&[(stretch, position, revision)], None) => {
+            let plan = up_to(stretch, position.index.max(stretch.first.index));
+            Ok(Some(Plan { revision: Some(revision), ..plan }))
         }
-        (several, None) => {
-            let meanings = several.iter().take(NAMED_MAX).map(|(stretch, _, revision)| {
-                format!("revision {revision} of timeline {}", stretch.first.timeline)
-            });
-            refusal(&format!(
-                "a clock went back, or two histories were stored at the same time, so it may mean \
-                {}; restore a revision, or {CHOOSE}",
-                meanings.collect::<Vec<_>>().join(" or ")
-            ))
+        _ => {
+            let has_several = catalog.timelines().count() > 1;
+            let command = |timeline, revision| command(has_several.then_some(timeline), revision);
+            Err(refusal(unix_ms, uncertainty, &meanings, &command))
         }
     }
 }
 
-fn why_uncertain(from: Option<i64>, to: i64, cause: Uncertainty) -> String {
-    let writes = match from {
-        Some(from) => format!("the writes after revision {from}"),
-        None => "the writes around it".to_owned(),
-    };
-    let cause = match cause {
-        Uncertainty::NoTime => "have no time, because the leader's sidecar did not run".to_owned(),
-        Uncertainty::WentBack => "have an uncertain time, because a clock went back".to_owned(),
-        Uncertainty::Skew(skew_ms) => format!(
-            "have an uncertain time, because the clocks of a member and of the object store \
-            differed by {} s",
-            skew_ms.unsigned_abs().div_ceil(1000)
-        ),
-    };
-    format!("{writes} {cause}; it means revision {to} at most; restore a revision, or another time")
+/// The newest stretch first.
+fn all_cuts<'s>(
+    catalog: &Catalog,
+    stretches: &'s [Stretch<'s>],
+    unix_ms: i64,
+    contents: &dyn Contents,
+) -> Result<Vec<(&'s Stretch<'s>, Cut)>> {
+    let mut all = Vec::new();
+    for stretch in stretches.iter().rev() {
+        all.extend(cuts(catalog, stretch, unix_ms, contents)?.into_iter().map(|it| (stretch, it)));
+    }
+    for stretch in if all.is_empty() { stretches } else { &[] }.iter().rev() {
+        all.extend(cut_at_end(catalog, stretch, unix_ms, contents)?.map(|it| (stretch, it)));
+    }
+    Ok(all)
 }
 
 fn up_to(stretch: &Stretch<'_>, last_index: u64) -> Plan {
@@ -164,6 +188,8 @@ fn up_to(stretch: &Stretch<'_>, last_index: u64) -> Plan {
         backups: stretch.backups.iter().filter(|it| it.index <= last_index).copied().collect(),
         links: stretch.links.iter().take(count).copied().collect(),
         last_index,
+        revision: None,
+        end: stretch.span(),
         warning: None,
     }
 }
@@ -181,6 +207,16 @@ struct Timeline {
 }
 
 impl Timeline {
+    /// The index and the time of each of its objects.
+    fn times<'c>(&self, catalog: &'c Catalog) -> impl Iterator<Item = (u64, i64)> + use<'c> {
+        let own = self.first.timeline;
+        let segments = catalog.segments_of(own).iter().map(|it| (it.last, catalog.latest_ms(it)));
+        let beats = catalog.heartbeats().iter().filter(move |it| it.timeline == own);
+        let backups = catalog.backups().iter().filter(move |it| it.timeline == own);
+        let beats = beats.map(|it| (it.index, it.until_ms));
+        segments.chain(beats).chain(backups.map(|it| (it.index, it.unix_ms)))
+    }
+
     fn silence_ms(&self, contents: &dyn Contents) -> i64 {
         let interval_ms = contents.manifest(&self.last).map_or(0, |it| it.log_interval_ms);
         interval_ms.saturating_mul(2).saturating_add(TAKEOVER_MS).max(SILENCE_MIN_MS)
@@ -261,7 +297,10 @@ fn not_stored(stretches: &[Stretch<'_>], until: Until) -> Error {
         (None, Some(after)) => (ErrorKind::Usage, format!("the oldest stored moment is {after}")),
         (Some(before), None) => (
             ErrorKind::Usage,
-            format!("the newest stored moment is {before}; to restore that one, name no moment"),
+            format!(
+                "the newest stored moment is {before}; if the cluster runs, try again after its log \
+                interval; to restore that moment instead, name no moment"
+            ),
         ),
         (Some(before), Some(after)) => {
             (ErrorKind::Damaged, format!("the stored log has a gap between {before} and {after}"))

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::catalog::Catalog;
+use super::labels::contradicts;
 use crate::clock::milliseconds;
 use crate::format::names::{BackupName, Heartbeat, SegmentName};
 
@@ -101,8 +102,11 @@ pub(crate) fn expired(catalog: &Catalog, keep: &Retention, now_ms: i64) -> Expir
     let replaced = catalog.heartbeats().chunk_by(|a, b| a.timeline == b.timeline).flat_map(|all| {
         let is_kept =
             |it: &Heartbeat| starts.contains_key(&it.timeline) || it.timeline > newest.timeline;
-        let is_replaced =
-            |it: &&Heartbeat| all.last().is_some_and(|last| last.until_ms - it.until_ms > HOUR_MS);
+        let segments = all.first().map(|it| catalog.segments_of(it.timeline));
+        let shows_step = contradicts(catalog, segments.unwrap_or_default());
+        let is_replaced = move |it: &&Heartbeat| {
+            all.last().is_some_and(|last| last.until_ms - it.until_ms > HOUR_MS) && !shows_step(it)
+        };
         all.iter().filter(move |it| !is_kept(it) || is_replaced(it))
     });
     Expired {

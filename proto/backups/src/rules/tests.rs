@@ -6,7 +6,7 @@ use super::catalog::{Catalog, Link};
 use super::cut::Contents;
 use super::plan::Plan;
 use super::retention::{Retention, expired};
-use crate::error::{ErrorKind, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::format::documents::Manifest;
 use crate::format::names::{BackupName, Heartbeat, Id, SegmentName};
 use crate::format::segment::Entry;
@@ -66,10 +66,18 @@ impl Contents for ByNames {
         };
         Ok((segment.first..=segment.last).map(entry).collect())
     }
+
+    fn now_ms(&self) -> i64 {
+        at(1_000_000)
+    }
 }
 
 fn plan(catalog: &Catalog, until: Until) -> Result<Plan> {
-    super::plan::plan(catalog, until, &ByNames)
+    super::plan::plan(catalog, until, &ByNames, &command)
+}
+
+fn command(timeline: Option<Id>, revision: i64) -> String {
+    format!("restore {:?} {revision}", timeline.map(|it| it.0))
 }
 
 /// The timeline and the index of the best backup, and the ranges of the entries after it.
@@ -282,10 +290,60 @@ fn a_time_that_a_clock_has_shown_twice_is_refused() {
     let catalog = Catalog::new(vec![backup(1, 1)], vec![segment(1, 2, 9), early, again]);
     let error = plan(&catalog, Until::Time(at(5))).unwrap_err();
     assert!(
-        error.message.contains("revision 5 of timeline") && error.message.contains("revision 13"),
+        error.message.contains("`restore None 5`") && error.message.contains("`restore None 13`"),
         "{error}"
     );
     assert!(catalog.spans()[0].has_uncertain_times);
+}
+
+/// Entries 6 to 9 were written just after entry 5, by a clock that was 100 hours ahead.
+fn ahead_and_corrected() -> Catalog {
+    let ahead = SegmentName { first_ms: at(106), until_ms: at(109), ..segment(1, 6, 9) };
+    let beat = |until_ms| Heartbeat {
+        timeline: Id(1),
+        index: 9,
+        checksum: Id(1009),
+        until_ms,
+        member: Id(1),
+    };
+    let catalog = Catalog::new(vec![backup(1, 1)], vec![segment(1, 2, 5), ahead]);
+    catalog.with_heartbeats(vec![beat(at(10)), beat(at(150)), beat(at(200))])
+}
+
+#[test]
+fn a_heartbeat_shows_that_the_writes_before_it_had_a_clock_that_was_ahead() {
+    let catalog = ahead_and_corrected();
+    for hour in [6, 20] {
+        let Error { kind, message } = plan(&catalog, Until::Time(at(hour))).unwrap_err();
+        let has_both = message.contains("`restore None 5`") && message.contains("`restore None 9`");
+        assert!(kind == ErrorKind::Ambiguous && has_both, "{message}");
+    }
+    assert_eq!(planned(&catalog, Until::Time(at(4))), (1, 1, vec![(2, 4)]));
+    assert_eq!(planned(&catalog, Until::Time(at(160))), (1, 1, vec![(2, 5), (6, 9)]));
+}
+
+#[test]
+fn retention_keeps_the_heartbeat_that_shows_a_step_back() {
+    let keep = Retention { log: Duration::from_secs(1000 * 3600), ..DEFAULT };
+    let expired = expired(&ahead_and_corrected(), &keep, at(200)).heartbeats;
+    assert_eq!(expired.iter().map(|it| it.until_ms).collect::<Vec<_>>(), [at(150)]);
+}
+
+#[test]
+fn a_write_of_a_clock_that_was_behind_is_not_taken_for_an_earlier_one() {
+    let behind = SegmentName {
+        first_ms: at(6) - 50 * HOUR,
+        until_ms: at(6) - 50 * HOUR,
+        ..segment(1, 6, 6)
+    };
+    let later = SegmentName { first_ms: at(9), until_ms: at(9), ..segment(1, 7, 7) };
+    let catalog = Catalog::new(vec![backup(1, 1)], vec![segment(1, 2, 5), behind, later]);
+    let message = plan(&catalog, Until::Time(at(7))).unwrap_err().message;
+    assert!(
+        message.contains("`restore None 5`") && message.contains("`restore None 6`"),
+        "{message}"
+    );
+    assert_eq!(plan(&catalog, Until::Time(at(9))).unwrap().last_index, 7);
 }
 
 #[test]
@@ -343,12 +401,16 @@ fn a_timeline_has_ended_when_it_is_silent_for_two_of_its_log_intervals() {
         fn entries(&self, link: &Link) -> Result<Vec<Entry>> {
             ByNames.entries(link)
         }
+
+        fn now_ms(&self) -> i64 {
+            ByNames.now_ms()
+        }
     }
     let is_clear = |interval_s: i64, silent_s: i64| {
         let rival = SegmentName { until_ms: at(15) + 1000 * silent_s, ..segment(2, 13, 15) };
         let catalog =
             Catalog::new(vec![backup(1, 10), backup(2, 12)], vec![segment(1, 11, 15), rival]);
-        super::plan::plan(&catalog, Until::Newest, &Interval(1000 * interval_s)).is_ok()
+        super::plan::plan(&catalog, Until::Newest, &Interval(1000 * interval_s), &command).is_ok()
     };
     // Earlier releases do not record the interval.
     for (interval_s, silent_s) in [(0, 25), (1, 25), (10, 25), (300, 605)] {

@@ -1,21 +1,20 @@
 //! Makes the client of an object store from the variables of its cloud.
 
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use object_store::aws::{AmazonS3Builder, Checksum};
 use object_store::azure::MicrosoftAzureBuilder;
-use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
-};
+use object_store::client::{HttpClient, HttpConnector, ReqwestConnector};
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::{ClientOptions, ObjectStore, RetryConfig};
 use url::Url;
 
 use super::location::{Location, Service};
+use super::transport::Transport;
 use super::trust::{Pinned, is_true};
-use crate::clock::{Clocks, milliseconds};
+use crate::clock::Clocks;
 
 /// For one attempt, with its body. `AWS_TIMEOUT` and its like replace it.
 const REQUEST_TIMEOUT: &str = "60s";
@@ -130,42 +129,11 @@ impl HttpConnector for Connector {
             Some(client) => client,
             None => ReqwestConnector::default().connect(options)?,
         };
-        Ok(HttpClient::new(DateReader {
+        Ok(HttpClient::new(Transport {
             bucket: self.bucket.clone(),
             client,
             clocks: Arc::clone(&self.clocks),
         }))
-    }
-}
-
-/// Reads the object store's clock from each response.
-#[derive(Debug)]
-struct DateReader {
-    bucket: String,
-    client: HttpClient,
-    clocks: Arc<Clocks>,
-}
-
-#[tonic::async_trait]
-impl HttpService for DateReader {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let sent = self.clocks.monotonic();
-        // Credentials are fetched with the same client, often from an agent on this host.
-        let uri = request.uri();
-        let mut names = uri.path().split('/').chain(uri.host());
-        let is_bucket = |name: &str| {
-            name.strip_prefix(&self.bucket).is_some_and(|it| it.is_empty() || it.starts_with('.'))
-        };
-        let is_to_bucket = names.any(is_bucket);
-        let response = self.client.execute(request).await?;
-        // A response from a cache has an age, and the date of the original.
-        let headers = Some(response.headers()).filter(|it| is_to_bucket && !it.contains_key("age"));
-        let date =
-            headers.and_then(|it| httpdate::parse_http_date(it.get("date")?.to_str().ok()?).ok());
-        if let Some(since) = date.and_then(|date| date.duration_since(UNIX_EPOCH).ok()) {
-            self.clocks.note_store(sent, milliseconds(since));
-        }
-        Ok(response)
     }
 }
 

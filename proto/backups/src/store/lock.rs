@@ -7,16 +7,19 @@
 //! Each lock has a new name, because some buckets neither overwrite nor delete.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
 use super::archive::Archive;
-use super::objects::Listed;
+use super::directory::Listed;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::names::{Id, LOCKS};
 
 const RENEW_AFTER: Duration = Duration::from_secs(5);
+/// The pause after a restore has failed to renew its lock.
+const RETRY_AFTER: Duration = Duration::from_secs(30);
 /// A holder that has not renewed its lock for this time gives up. Its last request ends well
 /// before the others take the lock as expired.
 const VALID_FOR: Duration = Duration::from_secs(150);
@@ -46,15 +49,6 @@ impl Lock {
     pub(super) fn for_upload(archive: &Archive, holder: Id) -> Result<Option<Self>> {
         archive.objects.create_directory()?;
         Self::after_retention(archive, holder, UPLOAD)
-    }
-
-    /// As [`Self::for_upload`]. In a directory it creates no folder, which would belong to the user
-    /// of the restore.
-    pub(super) fn for_reading(archive: &Archive, holder: Id) -> Result<Option<Self>> {
-        if archive.location().directory().is_some_and(|it| !it.join(LOCKS).is_dir()) {
-            return Ok(None);
-        }
-        Self::after_retention(archive, holder, READ)
     }
 
     /// `None`: a backup is being uploaded or restored, or retention is running. Of two runs, each
@@ -117,6 +111,31 @@ impl Lock {
             self.renewed = now;
         }
         Ok(())
+    }
+}
+
+/// The lock of a restore, which may have no permission to write, and so also works without it.
+pub(super) struct ReadLock {
+    lock: Option<Lock>,
+    /// When a renewal last failed.
+    failed: Option<Instant>,
+}
+
+impl ReadLock {
+    /// In a directory it creates no folder, which would belong to the user of the restore.
+    pub(super) fn new(archive: &Archive, holder: Id) -> Self {
+        let may_write = archive.location().directory().is_none_or(|it| it.join(LOCKS).is_dir());
+        let lock = may_write.then(|| Lock::after_retention(archive, holder, READ).ok()?).flatten();
+        Self { lock, failed: None }
+    }
+
+    /// After an outage the lock protects again what retention has not deleted meanwhile.
+    pub(super) fn renew(&mut self) {
+        let Some(lock) = &mut self.lock else { return };
+        let clocks = Arc::clone(lock.archive.clocks());
+        if self.failed.is_none_or(|at| clocks.elapsed(at) > RETRY_AFTER) {
+            self.failed = lock.renew().is_err().then(|| clocks.monotonic());
+        }
     }
 }
 

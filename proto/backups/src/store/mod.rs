@@ -2,7 +2,7 @@
 
 pub(super) mod archive;
 mod connect;
-mod download;
+mod directory;
 pub(super) mod location;
 pub(super) mod lock;
 mod objects;
@@ -10,6 +10,8 @@ pub(super) mod prune;
 mod redact;
 pub(super) mod repository;
 pub(super) mod restore;
+pub(super) mod retry;
+mod transport;
 mod trust;
 pub(super) mod upload;
 

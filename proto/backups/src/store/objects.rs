@@ -23,6 +23,7 @@ use tokio::task::{JoinError, JoinHandle};
 use tokio::time::timeout;
 
 use super::connect::{Variables, checked, connect};
+use super::directory::{Listed, subdirectories, walk};
 use super::location::{Location, Service};
 use super::redact;
 use crate::clock::Clocks;
@@ -40,15 +41,6 @@ static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
     builder.worker_threads(2).max_blocking_threads(8).thread_name("object-store");
     builder.enable_all().build()
 });
-
-/// An object in a listing.
-#[derive(Clone, Debug)]
-pub(super) struct Listed {
-    pub(super) name: String,
-    pub(super) bytes: u64,
-    /// By the object store's clock.
-    pub(super) modified_ms: i64,
-}
 
 #[derive(Clone)]
 pub(super) struct Objects {
@@ -110,7 +102,13 @@ impl<T> Pending<T> {
 fn cancelled(_: JoinError) -> Error {
     let message = "a request to the object store could not be made: check the endpoint, the \
         region and the credentials for unusual characters";
-    Error::new(ErrorKind::Unavailable, message)
+    Error::new(ErrorKind::Refused, message)
+}
+
+/// Whether a request has failed for a wrong certificate, scheme or region. Waiting does not help.
+fn is_misconfigured(reason: &str) -> bool {
+    let signs = ["invalid peer certificate", "InvalidContentType", "redirect without LOCATION"];
+    signs.iter().any(|it| reason.contains(it))
 }
 
 /// Two encryptions of the same bytes differ, also in the size of their headers.
@@ -249,7 +247,7 @@ impl Objects {
                 return Error::new(ErrorKind::Missing, format!("{object} does not exist"));
             }
             _ if reason.contains("No space left") => ErrorKind::NoSpace,
-            _ if redact::is_refusal(error) => ErrorKind::Refused,
+            _ if redact::is_refusal(error) || is_misconfigured(&reason) => ErrorKind::Refused,
             _ => ErrorKind::Unavailable,
         };
         let remedy = match redact::status(error) {
@@ -264,6 +262,14 @@ impl Objects {
             _ => "",
         };
         Error::new(kind, format!("cannot {action} {object}: {reason}{remedy}"))
+    }
+
+    fn unlisted(&self, directory: &str, error: &std::io::Error) -> Error {
+        let url = format!("{}/{directory}", self.location);
+        Error::new(
+            ErrorKind::Unavailable,
+            format!("cannot list {}: {error}", url.trim_end_matches('/')),
+        )
     }
 
     fn spawn<T: Send + 'static>(
@@ -432,6 +438,12 @@ impl Objects {
         mut keep: impl FnMut(Listed) -> Option<T>,
     ) -> Result<Vec<T>> {
         self.check_root()?;
+        if let Some(root) = self.location.directory() {
+            let mut kept = Vec::new();
+            let visit = &mut |it| kept.extend(keep(it));
+            let walked = walk(&root, directory, after.unwrap_or_default(), visit);
+            return walked.map(|()| kept).map_err(|error| self.unlisted(directory, &error));
+        }
         let prefix = self.path(directory);
         let listed = self.block_on(async {
             let mut objects = match after {
@@ -452,6 +464,9 @@ impl Objects {
 
     /// The names of the directories at the prefix.
     pub(super) fn directories(&self) -> Result<Vec<String>> {
+        if let Some(root) = self.location.directory() {
+            return subdirectories(&root).map_err(|error| self.unlisted("", &error));
+        }
         let listed = self.client.store.list_with_delimiter(Some(&self.location.prefix));
         let listed = self.block_on(listed).map_err(|it| self.failed("list", "", &it))?;
         Ok(listed.common_prefixes.iter().filter_map(Path::filename).map(str::to_owned).collect())

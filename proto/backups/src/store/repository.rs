@@ -14,12 +14,16 @@ use object_store::ObjectStore;
 use super::archive::Archive;
 use super::location::Location;
 use super::objects::Objects;
+use super::retry::Retry;
 use crate::clock::Clocks;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::digest::{hex, sha256};
-use crate::format::documents::{PIECE_BYTES, UsedToken};
-use crate::format::names::{BACKUPS, TOKENS};
+use crate::format::documents::{Manifest, PIECE_BYTES, UsedToken};
+use crate::format::names::{BACKUPS, Id, TOKENS};
 use crate::moment::shown_time;
+
+/// The directories, and the manifests in each, that are read to find a renamed cluster.
+const RENAMED_MAX: usize = 64;
 
 #[derive(Clone)]
 pub struct Repository {
@@ -88,7 +92,7 @@ impl Repository {
     /// Fails if the location is a local path, and no directory is there. A timeline has none, so
     /// that of its cluster counts.
     pub fn check_root(&self) -> Result<()> {
-        let cluster = self.as_timeline().map(|archive| archive.objects);
+        let cluster = self.location().timeline().and_then(|_| self.parent()).map(|it| it.objects);
         self.objects.check_root().or_else(|error| cluster.ok_or(error)?.check_root())
     }
 
@@ -101,38 +105,72 @@ impl Repository {
         }
     }
 
-    /// The directories of all clusters; or of one, if the location ends with its id, or with its id
-    /// and that of a timeline.
+    /// The directories of all clusters; or of one, if the location is that directory, with or
+    /// without the id of a timeline. An operator may have renamed the directory of a cluster.
     pub fn archives(&self) -> Result<Vec<Archive>> {
         let mut directories = self.objects.directories()?;
         directories.sort();
-        let ids: Vec<_> = directories.iter().filter_map(|name| cluster_id(name)).collect();
         let named = match directories.iter().any(|name| name == BACKUPS) {
-            true => self.as_archive(),
-            false if directories.is_empty() => self.as_timeline(),
+            true => self.as_archive()?,
+            false if directories.is_empty() => self.as_timeline()?,
             false => None,
         };
-        Ok(named
-            .map_or_else(|| ids.into_iter().map(|id| self.archive(id)).collect(), |it| vec![it]))
+        if let Some(named) = named {
+            return Ok(vec![named]);
+        }
+        let below = |name: &String| Self { objects: self.objects.below(name) }.as_archive();
+        let (mut archives, mut has_backups) = (Vec::new(), false);
+        for (name, id) in directories.iter().filter_map(|it| Some((it, cluster_id(it)?))) {
+            let found = below(name)?;
+            has_backups |= found.is_some();
+            archives.push(found.unwrap_or_else(|| self.archive(id)));
+        }
+        if !has_backups {
+            // The other directories may be anybody's, so their errors do not count.
+            archives.extend(directories.iter().take(RENAMED_MAX).filter_map(|it| below(it).ok()?));
+        }
+        Ok(archives)
     }
 
     /// The prefix that contains the directories of clusters.
-    pub fn top(&self) -> Result<Self> {
+    fn top(&self) -> Result<Self> {
         let archives = self.archives()?;
+        let has_its_name = |it: &&Archive| {
+            it.location().split_last().and_then(|(_, name)| cluster_id(&name))
+                == Some(it.cluster_id)
+        };
         let parent = |it: &Archive| Self { objects: it.objects.clone() }.parent();
-        Ok(archives.first().and_then(parent).unwrap_or_else(|| self.clone()))
+        Ok(archives.first().filter(has_its_name).and_then(parent).unwrap_or_else(|| self.clone()))
     }
 
-    fn as_archive(&self) -> Option<Archive> {
-        let cluster_id = cluster_id(&self.location().split_last()?.1)?;
-        Some(Archive { objects: self.objects.clone(), cluster_id, timeline: None })
+    /// `None` if the location has no backups. Their manifests name the cluster.
+    fn as_archive(&self) -> Result<Option<Archive>> {
+        let archive = Archive { objects: self.objects.clone(), cluster_id: 0, timeline: None };
+        let backups = archive.backups()?;
+        let by_name = self.location().split_last().and_then(|(_, name)| cluster_id(&name));
+        let mut found = None;
+        for backup in backups.iter().rev().take(RENAMED_MAX) {
+            match self.objects.document::<Manifest>(&backup.path()) {
+                Err(error) if error.kind == ErrorKind::Unavailable => return Err(error),
+                Ok(Some(Manifest { cluster_id: Id(id), .. })) => {
+                    if by_name.is_none_or(|it| it == id) {
+                        found = Some(id);
+                        break;
+                    }
+                    found.get_or_insert(id);
+                }
+                Ok(None) | Err(_) => {}
+            }
+        }
+        let cluster_id = found.or(by_name).unwrap_or_default();
+        Ok((!backups.is_empty()).then_some(Archive { cluster_id, ..archive }))
     }
 
-    fn as_timeline(&self) -> Option<Archive> {
-        Some(Archive {
-            timeline: Some(self.location().timeline()?),
-            ..self.parent()?.as_archive()?
-        })
+    fn as_timeline(&self) -> Result<Option<Archive>> {
+        let Some((timeline, parent)) = self.location().timeline().zip(self.parent()) else {
+            return Ok(None);
+        };
+        Ok(parent.as_archive()?.map(|it| Archive { timeline: Some(timeline), ..it }))
     }
 
     /// The highest revision that a cluster below the prefix has stored.
@@ -219,14 +257,20 @@ impl Repository {
 
     /// Copies the object at the location itself, such as a snapshot of etcd, to the file `to`.
     /// `progress` gets the bytes so far, and all bytes.
-    pub fn download_object(&self, to: &Path, progress: &dyn Fn(u64, u64)) -> Result<()> {
-        let bytes = self.objects.size("")?;
+    pub fn download_object(
+        &self,
+        to: &Path,
+        retry: &Retry<'_>,
+        progress: &dyn Fn(u64, u64),
+    ) -> Result<()> {
+        let bytes = retry.run(|| self.objects.size(""))?;
         let failed = |error| Error::local("write", to, &error);
         let mut file = File::create(to).map_err(failed)?;
         let mut done = 0;
         while done < bytes {
             let end = bytes.min(done + PIECE_BYTES);
-            file.write_all(&self.objects.get_range("", done..end).wait()?).map_err(failed)?;
+            let part = retry.run(|| self.objects.get_range("", done..end).wait())?;
+            file.write_all(&part).map_err(failed)?;
             done = end;
             progress(done, bytes);
         }

@@ -9,9 +9,10 @@ use prost::Message;
 
 use super::archive::Archive;
 use super::location::Location;
-use super::lock::Lock;
+use super::lock::{Lock, ReadLock};
 use super::repository::Repository;
-use super::restore::{Restore, Target};
+use super::restore::{Outcome, Restore, Target};
+use super::retry::Retry;
 use super::upload::Upload;
 use crate::clock::{Clocks, HostClock};
 use crate::error::{ErrorKind, Result};
@@ -114,8 +115,20 @@ impl Target for Restored {
 
 fn restored(archive: &Archive, identities: &Identities, until: Until) -> Result<Restored> {
     let mut restored = Restored::default();
-    Restore { archive, identities, until, fallbacks: 0, holder: Id(9) }.run(&mut restored)?;
+    restore_into(&mut restored, archive, identities, until)?;
     Ok(restored)
+}
+
+fn restore_into(
+    target: &mut dyn Target,
+    archive: &Archive,
+    identities: &Identities,
+    until: Until,
+) -> Result<Outcome> {
+    let retry = &Retry::new(archive.location(), archive.clocks(), &|_| {});
+    let command = &|source: &str, revision| format!("{source} {revision}");
+    Restore { archive, identities, until, avoids_damage: false, holder: Id(9), retry, command }
+        .run(target)
 }
 
 /// Checks the tables of the backup, and returns the indexes of the log after it.
@@ -228,7 +241,7 @@ fn retention_and_an_upload_of_another_member_exclude_each_other() {
     assert_eq!((pruned.backups, pruned.pieces), (2, 1));
     assert_eq!(restore(&archive, &Identities::default(), Until::Newest), Ok(Vec::new()));
 
-    let _restoring = Lock::for_reading(&archive, Id(2)).unwrap().unwrap();
+    let _restoring = ReadLock::new(&archive, Id(2));
     assert_eq!(archive.prune(&ONLY_NEWEST, Id(1)), Ok(None));
 }
 
@@ -321,7 +334,8 @@ fn a_time_among_writes_without_a_time_is_refused() {
     let segment = Segment { timeline: Id(1), follows, entries, ..Segment::default() };
     archive.put_segment(segment, &Recipients::default()).unwrap();
     let restore = |hour| restore(&archive, &Identities::default(), Until::Time(hour * HOUR));
-    assert!(restore(3).unwrap_err().message.contains("after revision 2 have no time"));
+    let message = restore(3).unwrap_err().message;
+    assert!(message.contains("have no time") && message.contains("2 at least"), "{message}");
     assert_eq!(restore(5), Ok(vec![2, 3, 4, 5]));
 }
 
@@ -356,7 +370,8 @@ fn earlier_times_restore_while_the_log_ends_with_a_clock_that_is_far_behind() {
         assert_eq!(restore(3), Ok(vec![1002, 1003]));
         for hour in [4, 5] {
             let error = restore(hour).unwrap_err();
-            assert!(error.message.contains("after revision 1004 have an uncertain"), "{error}");
+            let by_store = format!("by the object store's clock it is revision {}", 1000 + hour);
+            assert!(error.message.contains(&by_store), "{error}");
         }
         // Later writes may be missing.
         assert!(restore(7).unwrap_err().message.contains("the newest stored moment"));
@@ -394,9 +409,7 @@ fn a_restore_tries_each_plan_that_it_makes_before_it_blames_retention() {
     let run = |times| {
         let (archive, identities) = (&repository().archive(1), &Identities::default());
         back_up(archive, &Recipients::default(), 1, &["first"]);
-        let until = Until::Newest;
-        let restore = Restore { archive, identities, until, fallbacks: 0, holder: Id(9) };
-        restore.run(&mut Overtaken(archive, times))
+        restore_into(&mut Overtaken(archive, times), archive, identities, Until::Newest)
     };
     assert_eq!(run(4).unwrap().backup.index, 5);
     assert!(run(5).unwrap_err().message.contains("retention keeps deleting"));

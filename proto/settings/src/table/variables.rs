@@ -436,7 +436,8 @@ variables! {
     precedes it."
 
     backup_recipients "METASTORE_BACKUP_RECIPIENTS" Sidecar Text = ""
-    "The comma-separated `age` public keys to which backups and the log are encrypted. Default: no encryption."
+    "The comma-separated `age` public keys to which backups and the log are encrypted. Default: no encryption, \
+    but nothing is stored after an encrypted backup. `none` turns encryption off."
 
     backup_identity_file "METASTORE_BACKUP_IDENTITY_FILE" Core Path = ""
     "A file of `age` private keys. Only a restore, `export` and `verify` read it."

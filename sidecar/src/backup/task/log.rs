@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use metastore_backups::{Heartbeat, Id, SEGMENT_BYTES};
+use metastore_backups::{Heartbeat, Id, SEGMENT_BYTES, STEP_BACK_MS};
 use tracing::debug;
 
 use super::state::{Task, Urgency};
@@ -56,7 +56,7 @@ impl Task {
         }
         let started = self.now();
         // Another member may have stored these entries meanwhile.
-        if !is_fresh && !self.refresh(own) {
+        if !is_fresh && !self.refresh(own) || self.is_unencrypted() {
             self.shipped = Some(started);
             return false;
         }
@@ -124,12 +124,27 @@ impl Task {
         let Some(until_ms) = self.shipper.complete_ms() else { return };
         let (Tip { timeline, position, .. }, member) = (self.shipper.tip(), Id(own.id));
         let (index, checksum) = (position.index, position.checksum);
+        let last_ms = self.last_label_ms();
+        // With a clock that is known to be behind, a heartbeat would look like a step back.
+        let is_behind = self.archive.clocks().now().skew_ms != 0;
+        let until_ms = if is_behind { until_ms.max(last_ms) } else { until_ms };
+        // The heartbeats around a step back stay: a restore may have no other sign of it.
+        let went_back = last_ms - until_ms > STEP_BACK_MS;
         let new = Heartbeat { timeline, index, until_ms, checksum, member };
-        let old = self.heartbeat.filter(|old| old.timeline == timeline);
+        let old = self.heartbeat.filter(|old| old.timeline == timeline && !went_back);
         let stored = self.archive.put_heartbeat(&new, old);
         if self.context.report.record(Step::Log, stored).is_some() {
-            self.heartbeat = Some(new);
+            self.heartbeat = Some(new).filter(|_| !went_back);
+            self.labelled = Some((new, self.head().segment));
             self.publish(own);
         }
+    }
+
+    /// The time of this process's last heartbeat, or that of a later segment.
+    fn last_label_ms(&self) -> i64 {
+        let segment = self.head().segment;
+        let own = self.labelled.filter(|(it, _)| it.timeline == self.shipper.tip().timeline);
+        let later = segment.filter(|_| own.is_none_or(|(_, known)| known != segment));
+        own.map(|(it, _)| it.until_ms).max(later.map(|it| it.until_ms)).unwrap_or_default()
     }
 }

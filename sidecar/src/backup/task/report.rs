@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use metastore_backups::Id;
 use tracing::{debug, warn};
 
 use super::state::Task;
 use crate::backup::head::is_past;
 use crate::backup::policy::Own;
 use crate::backup::relation::Relation;
-use crate::backup::state::{Ahead, Step};
+use crate::backup::state::{Ahead, LACKS_RECIPIENTS, Step};
 
 /// How long the page names a history that the cluster has left.
 const ABANDONED_SHOWN: Duration = Duration::from_secs(24 * 3600);
@@ -73,7 +74,15 @@ impl Task {
         let abandoned =
             self.abandoned.as_ref().filter(|it| !self.is_older(Some(it.0), ABANDONED_SHOWN));
         let ahead = is_stale.then(|| self.ahead(own, false)).or(abandoned.map(|it| it.1.clone()));
+        let lacks_recipients = self.is_unencrypted();
+        if lacks_recipients && !self.context.report.state.borrow().lacks_recipients {
+            warn!("{LACKS_RECIPIENTS}");
+        }
         self.context.report.update(|state| {
+            state.lacks_recipients = lacks_recipients;
+            if let Some(last) = head.backups.last() {
+                state.is_encrypted = last.recipients != Id(0);
+            }
             // Another member has done what has failed here.
             if head.author() != Some(own.id) && backup_ms > state.backup_ms {
                 state.failures.retain(|step, _| !matches!(step, Step::Backup | Step::Retention));

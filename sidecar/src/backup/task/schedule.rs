@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use metastore_backups::Id;
+
 use super::state::{DUE_POLL, Task};
 use crate::backup::policy::{Own, retry_after};
 use crate::backup::relation::Relation;
@@ -33,8 +35,9 @@ impl Task {
         let recipients = self.context.settings.recipients.id();
         let now_ms = self.archive.clocks().now().other_ms();
         let is_scheduled = self.head().last_backup(now_ms).is_none_or(|last| {
-            age(last.unix_ms, now_ms) >= interval
-                || (author == Some(own.id) && last.recipients != recipients)
+            // Any sidecar that has recipients turns encryption on, which stops those without them.
+            let may_change = author == Some(own.id) || last.recipients == Id(0);
+            age(last.unix_ms, now_ms) >= interval || may_change && last.recipients != recipients
         });
         let damage = self.context.report.state.borrow().damage;
         let needs_full = damage.is_some_and(|it| !it.has_full_backup);

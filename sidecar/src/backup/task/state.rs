@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use metastore_backups::{Archive, Heartbeat};
+use metastore_backups::{Archive, Heartbeat, SegmentName};
 
 use crate::backup::context::Context;
 use crate::backup::head::Head;
@@ -50,7 +50,10 @@ pub struct Task {
     pub(super) shipper: Shipper,
     /// When this member last tried to store a segment or a heartbeat.
     pub(super) shipped: Option<Instant>,
+    /// The heartbeat that the next one replaces.
     pub(super) heartbeat: Option<Heartbeat>,
+    /// The last heartbeat of this process, and the segment that it followed.
+    pub(super) labelled: Option<(Heartbeat, Option<SegmentName>)>,
     pub(super) abandoned: Option<(Instant, Ahead)>,
     /// When a backup last started that runs retention even if it fails.
     pub(super) pruned: Option<Instant>,
@@ -74,6 +77,7 @@ impl Task {
             shipper: Shipper::default(),
             shipped: None,
             heartbeat: None,
+            labelled: None,
             abandoned: None,
             pruned: None,
             running: None,
@@ -99,6 +103,11 @@ impl Task {
 
     pub(super) fn continues(&self) -> bool {
         self.timelines.relation == Some(Relation::Continues)
+    }
+
+    /// Whether this sidecar would store plain text after encrypted backups. It then stores nothing.
+    pub(super) fn is_unencrypted(&self) -> bool {
+        !self.head().accepts(&self.context.settings.recipients)
     }
 
     pub(super) fn is_rivalled(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use metastore_backups::{Id, Result};
+use metastore_backups::Result;
 use metastore_messages::file_modes::deny_others_below;
 use metastore_settings::BackupSettings;
 use tracing::warn;
@@ -24,10 +24,14 @@ impl Task {
         {
             return Next::default();
         }
+        if self.is_unencrypted() {
+            return Next::default();
+        }
         let has_more = self.context.settings.stores_log() && self.log(own, urgency, is_fresh);
         let starts = urgency == Urgency::Scheduled
             && self.is_own_backup_due(own)
             && self.refresh(own)
+            && !self.is_unencrypted()
             && self.is_own_backup_due(own);
         Next { has_more, backup: starts.then(|| self.start_backup(own)) }
     }
@@ -81,7 +85,7 @@ impl Task {
         }
         self.timelines.refresh(&self.context, &self.archive, own)?;
         if self.waits.is_backup_due() && self.running.is_none() {
-            let activity = self.archive.last_upload_activity(Id(own.boot_id))?;
+            let activity = self.archive.last_upload_activity(self.context.holder())?;
             if activity.is_some() && activity != self.upload_activity {
                 self.upload_activity = activity;
                 self.waits.note_upload(self.now());

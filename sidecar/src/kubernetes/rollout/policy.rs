@@ -119,7 +119,7 @@ pub(super) fn next(set: &Set) -> Step {
     if let Some(wait) = waits.into_iter().flatten().next().or_else(|| set.in_flight()) {
         return Step::Wait(wait);
     }
-    if let Some(pod) = set.pods.iter().find(|pod| set.is_waiting(pod)) {
+    if let Some(pod) = set.pods.iter().find(|pod| set.is_rolling && set.is_waiting(pod)) {
         let unavailable = set.unavailable(Duration::ZERO);
         return Step::Wait(unavailable.unwrap_or_else(|| Wait::Spared(pod.name.clone())));
     }

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use metastore_backups::{now_ms, shown_time};
+use metastore_backups::{Catalog, now_ms, shown_time};
 use metastore_tests::client::Client;
 use metastore_tests::client::requests::{delete, put};
 use metastore_tests::cluster::{Members, launch, list};
 use metastore_tests::eventually::eventually;
-use metastore_tests::member::{Core, ShiftedClock};
+use metastore_tests::member::{Core, ShiftedClock, core_binary};
 use metastore_tests::rounds::rounds;
 use metastore_tests::seed::seeded;
 use rand::Rng;
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use super::mock::Mock;
 use super::remote::{Remote, warning};
 use super::servers::Server;
-use crate::harness::{Bucket, LIMIT, refused_restore, restore, text};
+use crate::harness::{Bucket, LIMIT, Ran, refused_restore, restore, run, temporary, text};
 
 const MONTH_S: i64 = 30 * 24 * 3600;
 
@@ -94,6 +94,79 @@ async fn a_clock_that_is_a_month_off_deletes_no_log_and_its_times_are_refused() 
         refused_restore(&bucket.url, &["--to-time", &during])
             .await
             .assert_refused(64, &["uncertain time"]);
+    }
+}
+
+/// The revision that the refusal of a time gives after `basis`, and the command for it.
+fn choice<'r>(refused: &'r Ran, basis: &str) -> (i64, Vec<&'r str>) {
+    refused.assert_refused(64, &[basis]);
+    let rest = refused.output.split_once(&format!("{basis} it is revision ")).unwrap().1;
+    let (revision, rest) = rest.split_once(": `").unwrap();
+    (revision.parse().unwrap(), rest.split('`').next().unwrap().split(' ').collect())
+}
+
+#[tokio::test]
+async fn a_shared_clock_that_was_ahead_and_is_corrected_gives_no_old_moment() {
+    let (mock, clock) = (Mock::start(), ShiftedClock::new());
+    let (remote, mut core) =
+        (Remote::s3(&mock.address, &[]), Core::start_with(&clock.with(&[])).await);
+    let (client, mut sidecar) = (core.client(), remote.sidecar(&core, &clock.with(&[])).await);
+    remote.has(1).await;
+    let (first, mut last) = (client.set("key", "first").await, 0);
+    remote.has(first).await;
+    // No sidecar sees the two clocks differ, and core learns the object store's anew.
+    for shift_s in [7200, 0] {
+        drop(sidecar);
+        core.kill();
+        clock.set(shift_s);
+        mock.set_skew(shift_s);
+        core.restart().await;
+        sidecar = remote.sidecar(&core, &clock.with(&[])).await;
+        let shown_ms = || now_ms() + 1000 * shift_s;
+        let since_ms = shown_ms();
+        let is_quiet = |it: &Catalog| {
+            it.heartbeats().iter().any(|it| (since_ms..shown_ms()).contains(&it.until_ms))
+        };
+        remote.wait_until("a heartbeat has the new time", is_quiet).await;
+        for _ in 0..if shift_s == 0 { 0 } else { 20 } {
+            last = core.client().set("key", "ahead").await;
+        }
+        remote.has(last).await;
+    }
+    for has_write in [false, true] {
+        if has_write {
+            last = core.client().set("key", "corrected").await;
+            remote.has(last).await;
+        }
+        let refused = remote.attempt("restore", &remote.url, &["--to-time", &pause().await]).await;
+        assert_eq!(choice(&refused, "before it went back").0, first);
+        assert_eq!(choice(&refused, "after it went back").0, last);
+    }
+}
+
+#[tokio::test]
+async fn an_uncertain_time_names_the_revision_by_each_clock_and_its_command() {
+    for skew_s in [4, -4, 20] {
+        let (mock, core) = (Mock::start(), Core::start().await);
+        mock.set_skew(skew_s);
+        let remote = Remote::s3(&mock.address, &[("METASTORE_BACKUP_LOG_INTERVAL", "100ms")]);
+        let (sidecar, mut moments) = (remote.sidecar(&core, &[]).await, Vec::new());
+        warning(&sidecar, &["the clock of this host is"]).await;
+        remote.has(1).await;
+        for _ in 0..(5 * skew_s.abs() + 15) {
+            write(&core.client(), &mut moments).await;
+        }
+        remote.has(moments.last().unwrap().revision).await;
+        let wanted = &moments[if skew_s > 0 { moments.len() - 5 } else { 5 }];
+        let data = temporary();
+        let (time, data_dir) = (shown_time(wanted.unix_ms), data.path().join("data"));
+        let arguments = ["restore", &remote.url, "--to-time", &time, "--data-dir", text(&data_dir)];
+        let refused = run(&core_binary(), &arguments, &remote.variables(&[])).await;
+        let (by_leader, command) = choice(&refused, "by the leader's clock");
+        let by_store = choice(&refused, "by the object store's clock").0;
+        assert_eq!((by_leader, by_leader.cmp(&by_store)), (wanted.revision, skew_s.cmp(&0)));
+        let restored = run(&core_binary(), &command[1..], &remote.variables(&[])).await;
+        restored.assert_refused(0, &[&format!("restored revision {by_leader} "), text(&data_dir)]);
     }
 }
 

@@ -6,7 +6,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use metastore_backups::{now_ms, shown_time};
 use parking_lot::Mutex;
@@ -37,16 +37,24 @@ pub(super) enum Fault {
     Immutable,
     /// A proxy refuses bodies of more bytes.
     LimitsBodies(usize),
+    /// The next upload of a segment gets no response, and all other requests work.
+    LosesOneSegment,
+    /// An outage that begins with the first download of a segment.
+    FailsFromLog,
 }
 
 #[derive(Default)]
 struct State {
+    /// How far its clock is ahead.
+    skew_ms: i64,
     /// The bytes of each object, and when it was written.
     objects: BTreeMap<String, (Vec<u8>, i64)>,
     fault: Fault,
     /// The requests that a fault has hit.
     hits: usize,
     puts: usize,
+    /// The names of the objects that were downloaded.
+    gets: Vec<String>,
 }
 
 /// Its threads end with the test program.
@@ -76,12 +84,20 @@ impl Mock {
         (state.fault, state.hits) = (fault, 0);
     }
 
+    pub(super) fn set_skew(&self, seconds: i64) {
+        self.state.lock().skew_ms = 1000 * seconds;
+    }
+
     pub(super) fn hits(&self) -> usize {
         self.state.lock().hits
     }
 
     pub(super) fn puts(&self) -> usize {
         self.state.lock().puts
+    }
+
+    pub(super) fn take_gets(&self) -> Vec<String> {
+        std::mem::take(&mut self.state.lock().gets)
     }
 
     /// Adds an object, as another member would.
@@ -106,7 +122,20 @@ impl Mock {
     fn fault_of(&self, [method, target, head]: [&str; 3], body_bytes: usize) -> Fault {
         let is_upload = |folder| method == "PUT" && target.contains(folder);
         let exists = !self.names(target.trim_start_matches("/bucket/")).is_empty();
-        match self.state.lock().fault {
+        let mut state = self.state.lock();
+        match state.fault {
+            Fault::LosesOneSegment if is_upload("/log/") => {
+                state.fault = Fault::None;
+                Fault::Hangs
+            }
+            Fault::FailsFromLog
+                if target.contains("/log/")
+                    && state.gets.iter().any(|it| it.contains("/files/")) =>
+            {
+                state.fault = Fault::Status("503 Service Unavailable");
+                state.fault
+            }
+            Fault::LosesOneSegment | Fault::FailsFromLog => Fault::None,
             Fault::RequiresChecksums if method != "PUT" || head.contains("x-amz-checksum-") => {
                 Fault::None
             }
@@ -147,7 +176,11 @@ impl Mock {
             | Fault::RefusesWrites
             | Fault::RefusesProof
             | Fault::RefusesPrefix => ("403 Forbidden", refusal()),
-            Fault::Slow | Fault::Stalls | Fault::None => {
+            Fault::Slow
+            | Fault::Stalls
+            | Fault::None
+            | Fault::LosesOneSegment
+            | Fault::FailsFromLog => {
                 while fault == Fault::Stalls && self.state.lock().fault == fault {
                     std::thread::sleep(Duration::from_millis(20));
                 }
@@ -159,7 +192,9 @@ impl Mock {
                 self.state.lock().respond(method, target, body)
             }
         };
-        let date = httpdate::fmt_http_date(std::time::SystemTime::now());
+        let unix_ms = now_ms() + self.state.lock().skew_ms;
+        let date =
+            httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(unix_ms.unsigned_abs()));
         let headers =
             format!("ETag: \"1\"\r\nDate: {date}\r\nLast-Modified: {date}\r\nConnection: close");
         let head =
@@ -176,12 +211,15 @@ impl State {
         let found = match method {
             "PUT" => {
                 self.puts += 1;
-                self.objects.insert(name.to_owned(), (body, now_ms()));
+                self.objects.insert(name.to_owned(), (body, now_ms() + self.skew_ms));
                 Some(Vec::new())
             }
             "POST" => Some(self.delete(&String::from_utf8(body).unwrap()).into()),
             _ if name.is_empty() => Some(self.list(query).into()),
-            _ => self.objects.get(name).map(|(bytes, _)| bytes.clone()),
+            _ => {
+                self.gets.push(name.to_owned());
+                self.objects.get(name).map(|(bytes, _)| bytes.clone())
+            }
         };
         found.map_or(("404 Not Found", Vec::new()), |body| ("200 OK", body))
     }

@@ -9,3 +9,4 @@ mod mock;
 mod remote;
 mod sample;
 mod servers;
+mod waits;

@@ -12,7 +12,7 @@ use aws_lc_rs::hmac;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use metastore_backups::{
     Archive, BackupName, Entry, Id, Identities, Location, Manifest, Recipients, Repository,
-    Restore, Retention, Segment, StoredFile, Target, Until, Upload, now_ms, shown_time,
+    Restore, Retention, Retry, Segment, StoredFile, Target, Until, Upload, now_ms, shown_time,
 };
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Process, core_binary, free_port};
@@ -266,7 +266,9 @@ impl Download {
     fn of(archive: &Archive, name: &BackupName, by_log: bool) -> Self {
         let mut download = Self { refused: by_log.then_some(name.index), ..Self::default() };
         let (identities, until) = (&Identities::default(), Until::Revision(name.revision));
-        Restore { archive, identities, until, fallbacks: 1, holder: Id(1) }
+        let retry = &Retry::new(archive.location(), archive.clocks(), &|_| {});
+        let command = &|_: &str, _| String::new();
+        Restore { archive, identities, until, avoids_damage: true, holder: Id(1), retry, command }
             .run(&mut download)
             .unwrap();
         download

@@ -1,0 +1,138 @@
+//! Reads the files of a backup and the log after it. Every hash is verified.
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::digest::{hex, sha256};
+use crate::format::documents::{Manifest, PIECE_BYTES, StoredFile};
+use crate::format::keys::Identities;
+use crate::format::names::{Id, piece_path};
+use crate::format::segment::{self, Entry, Position};
+use crate::rules::catalog::Link;
+use crate::store::archive::Archive;
+use crate::store::objects::Pending;
+use crate::store::retry::Retry;
+
+/// Objects that are requested ahead. Each has about 8 MiB at most.
+const AHEAD: usize = 4;
+/// A piece with the header and the tags of age.
+const PIECE_BYTES_MAX: u64 = PIECE_BYTES + (1 << 20);
+/// A segment's last entry may be as large as the largest request.
+const SEGMENT_BYTES_MAX: u64 = (1 << 30) + (32 << 20);
+
+pub(super) struct Reader<'a> {
+    pub archive: &'a Archive,
+    pub identities: &'a Identities,
+    pub retry: &'a Retry<'a>,
+    /// The highest first index of the segments that were read and were not encrypted.
+    pub last_plain: Cell<u64>,
+}
+
+/// The objects with the given names, in their order.
+struct Prefetch<'a> {
+    reader: &'a Reader<'a>,
+    names: Box<dyn Iterator<Item = String> + 'a>,
+    bytes_max: u64,
+    requested: VecDeque<(String, Pending<Bytes>)>,
+}
+
+impl<'a> Prefetch<'a> {
+    fn new(
+        reader: &'a Reader<'a>,
+        names: impl Iterator<Item = String> + 'a,
+        bytes_max: u64,
+    ) -> Self {
+        Self { reader, names: Box::new(names), bytes_max, requested: VecDeque::new() }
+    }
+
+    fn take(&mut self) -> Result<Bytes> {
+        let objects = &self.reader.archive.objects;
+        for name in self.names.by_ref().take(AHEAD - self.requested.len()) {
+            let request = objects.get(&name, self.bytes_max);
+            self.requested.push_back((name, request));
+        }
+        let Some((name, request)) = self.requested.pop_front() else { return Ok(Bytes::new()) };
+        let mut first = Some(request);
+        let attempt = || first.take().unwrap_or_else(|| objects.get(&name, self.bytes_max)).wait();
+        self.reader.retry.run(attempt).map_err(|error| match error.kind {
+            ErrorKind::Missing => Error::damaged("the backup", error),
+            _ => error,
+        })
+    }
+}
+
+impl Reader<'_> {
+    /// The pieces of a backup in their order, each with its file and its hash. An empty file has an
+    /// empty piece. One that cannot be read is also looked for among those of the `other`
+    /// recipients.
+    pub(super) fn pieces<'a>(
+        &'a self,
+        manifest: &'a Manifest,
+        other: &'a [Id],
+    ) -> impl Iterator<Item = (&'a StoredFile, &'a str, Result<Bytes>)> + 'a {
+        let own = manifest.name.recipients;
+        let hashes = manifest.files.iter().flat_map(|file| &file.pieces);
+        let names = hashes.map(move |hash| piece_path(own, hash));
+        let mut objects = Prefetch::new(self, names, PIECE_BYTES_MAX);
+        let of_file = |file: &'a StoredFile| {
+            let empty = file.pieces.is_empty().then_some(("", 0));
+            file.sized_pieces().chain(empty).map(move |(hash, bytes)| (file, hash, bytes))
+        };
+        manifest.files.iter().flat_map(of_file).map(move |(file, hash, bytes)| {
+            if bytes == 0 {
+                return (file, hash, Ok(Bytes::new()));
+            }
+            let open = |recipients, stored: Result<Bytes>| {
+                let object = format!("{} (of {})", piece_path(recipients, hash), file.name);
+                let piece = match recipients {
+                    Id(0) => stored?,
+                    _ => self.identities.decrypt(&object, &stored?)?.into(),
+                };
+                let is_right = piece.len() as u64 == bytes && hex(&sha256(&[&piece])) == hash;
+                if is_right { Ok(piece) } else { Err(Error::damaged(&object, "its hash is wrong")) }
+            };
+            let copy = |it: &Id| {
+                let name = [piece_path(*it, hash)].into_iter();
+                open(*it, Prefetch::new(self, name, PIECE_BYTES_MAX).take()).ok()
+            };
+            let piece = open(own, objects.take());
+            let mut others = other.iter().filter(|it| **it != own);
+            (file, hash, piece.or_else(|error| others.find_map(copy).ok_or(error)))
+        })
+    }
+
+    /// The entries of each link, with those that the links before and after it contain too.
+    pub(super) fn segments<'a>(
+        &'a self,
+        links: &'a [Link],
+    ) -> impl Iterator<Item = Result<Vec<Entry>>> + 'a {
+        let names = links.iter().map(|link| link.segment.path());
+        let mut objects = Prefetch::new(self, names, SEGMENT_BYTES_MAX);
+        links.iter().map(move |Link { segment, .. }| {
+            let (path, bytes) = (self.archive.hashed_path(segment), objects.take()?);
+            let is_plain = segment::is_plain(&bytes);
+            let entries = segment::decode(&path, segment, bytes, self.identities)?;
+            if is_plain {
+                self.last_plain.set(self.last_plain.get().max(segment.first));
+            }
+            Ok(entries)
+        })
+    }
+
+    pub(super) fn segment(&self, link: &Link) -> Result<Vec<Entry>> {
+        self.segments(std::slice::from_ref(link)).next().unwrap_or(Ok(Vec::new()))
+    }
+}
+
+/// Whether the `entries` of `link` are of the history that has the entry at `position`.
+pub(super) fn continues(link: &Link, entries: &[Entry], position: Position) -> bool {
+    match entries.iter().find(|entry| entry.index == position.index) {
+        Some(same) => position.agrees_with(same.position().checksum),
+        None => {
+            link.segment.first - 1 == position.index && position.agrees_with(link.segment.follows)
+        }
+    }
+}

@@ -220,7 +220,7 @@ backup:
     # -- How long the log is kept, so that any second can be restored. (METASTORE_BACKUP_KEEP_LOG; `168h`)
     # @schema duration
     log: ""
-  # -- Public keys of age (`age1…`) for which backups are encrypted. Empty: no encryption. (METASTORE_BACKUP_RECIPIENTS)
+  # -- Public keys of age (`age1…`) for which backups are encrypted. Empty: no encryption, but nothing is stored after an encrypted backup. `[none]` turns encryption off. (METASTORE_BACKUP_RECIPIENTS)
   # @schema names
   recipients: []
   decryption:

@@ -150,6 +150,7 @@ REFUSED = [
     ({**ON_VOLUME, "persistence": {"existingClaim": "backups"}}, "backup.existingClaim is the claim of the data"),
     ({"backup": {"recipients": ["AGE-SECRET-KEY-1hidden"]}}, "backup.recipients[0] is no public key"),
     (merged(S3, {"backup": {"recipients": ["age1a"]}}), "backup.recipients is set, so the job"),
+    ({"backup": {"recipients": ["age1a", "none"]}}, "backup.recipients[1] is no public key"),
     ({"backup": {"s3": {"endpoint": "id:hidden@host"}}}, "backup.s3.endpoint is"),
     ({"backup": {"ca": {"existingSecret": "a", "existingConfigMap": "b"}}}, "backup.ca has"),
     ({"backup": {"workloadIdentity": {"audience": "a"}}}, "backup.workloadIdentity.audience is set"),
@@ -182,3 +183,8 @@ def test_the_notes_say_what_is_missing_and_what_to_remove() -> None:
     said = notes(release(ALL))
     assert "--from=cronjob/store-metastore-verify" in said and "--set restore.from=" in said
     assert "no credentials" not in said
+
+
+def test_encryption_is_turned_off_by_none_which_needs_no_private_key():
+    chart = release(merged(S3, {"backup": {"recipients": ["none"]}}))
+    assert chart.variables()["METASTORE_BACKUP_RECIPIENTS"] == "none"

@@ -15,6 +15,9 @@ pub const LACKS_RECIPIENTS: &str = "the backups of this cluster are encrypted, a
     METASTORE_BACKUP_RECIPIENTS is not set here, so nothing is stored from here: set it to the public \
     keys, or to `none` to turn encryption off";
 
+const MIXED: &str = "the last backup is encrypted, but METASTORE_BACKUP_RECIPIENTS is `none` here, \
+    so this sidecar may store the log unencrypted: give every sidecar the same value";
+
 /// What can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
@@ -59,6 +62,8 @@ pub struct BackupState {
     pub is_encrypted: bool,
     /// This sidecar stores nothing, because it would not encrypt it.
     pub lacks_recipients: bool,
+    /// Encryption is turned off here, and the last backup is encrypted.
+    pub is_mixed: bool,
     /// Whether the object store was read. Until then the times are not known.
     pub is_listed: bool,
     pub is_uploader: bool,
@@ -155,6 +160,7 @@ impl BackupState {
         let skew = skew_warning(self.skew_ms).map(|(reason, remedy)| format!("{reason}: {remedy}"));
         let ahead = self.ahead.as_ref().map(Ahead::warning);
         let plain = self.lacks_recipients.then(|| LACKS_RECIPIENTS.to_owned());
+        let plain = plain.or_else(|| self.is_mixed.then(|| MIXED.to_owned()));
         failures.chain([plain, ahead, damage, late, shared, skew].into_iter().flatten()).collect()
     }
 }

@@ -30,17 +30,17 @@ pub(crate) struct Bucket {
 
 /// The connection of a process to a path in the bucket. Its host is a pod, or else the operator's.
 pub(crate) fn connect(process: usize, pod: Option<usize>, path: &str) -> Repository {
-    open(process, pod, path, pod.is_some())
+    open(process, pod, path, if pod.is_some() { i64::MAX } else { 0 })
 }
 
-/// A restore meets the same outages and failures as the pods.
+/// A restore meets the same outages and failures as the pods, for two minutes.
 pub(crate) fn connect_restore(process: usize, path: &str) -> Repository {
-    open(process, None, path, true)
+    open(process, None, path, with(|world| world.now_ms) + 120_000)
 }
 
-fn open(process: usize, pod: Option<usize>, path: &str, is_faulty: bool) -> Repository {
+fn open(process: usize, pod: Option<usize>, path: &str, faulty_until_ms: i64) -> Repository {
     let clocks = Arc::new(Clocks::new(Clock(pod)));
-    let client = Client { process, is_faulty, clocks: Arc::clone(&clocks) };
+    let client = Client { process, faulty_until_ms, clocks: Arc::clone(&clocks) };
     let location = Location::parse(&format!("s3://bucket/{path}")).unwrap();
     Repository::in_memory(location, Arc::new(client), clocks)
 }
@@ -48,7 +48,7 @@ fn open(process: usize, pod: Option<usize>, path: &str, is_faulty: bool) -> Repo
 #[derive(Clone, Debug)]
 struct Client {
     process: usize,
-    is_faulty: bool,
+    faulty_until_ms: i64,
     clocks: Arc<Clocks>,
 }
 
@@ -66,7 +66,9 @@ impl Client {
     fn request<T>(&self, effect: impl FnOnce(&mut World) -> Result<T>) -> Result<T> {
         let sent = self.clocks.monotonic();
         let fails = |world: &mut World| {
-            let is_flaky = self.is_faulty && !world.is_calm && world.has("failing request");
+            let is_flaky = world.now_ms < self.faulty_until_ms
+                && !world.is_calm
+                && world.has("failing request");
             is_flaky && world.one_in(40) && {
                 world.count("failing request", self.process);
                 true
@@ -84,7 +86,7 @@ impl Client {
             None => {}
         }
         let (result, store_ms) = with(|world| {
-            let is_down = self.is_faulty && world.now_ms < world.bucket.down_until_ms;
+            let is_down = world.now_ms < world.bucket.down_until_ms.min(self.faulty_until_ms);
             if is_down || !world.processes[self.process] || fails(world) {
                 return Err(refusal("503"));
             }

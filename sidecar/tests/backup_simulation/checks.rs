@@ -117,13 +117,16 @@ impl World {
             |it: &crate::world::Committed| it.is_mislabelled && it.shared_skew_ms == 0;
         let is_behind =
             self.writes().any(|it| it.entry.index <= store.index && it.shared_skew_ms < 0);
+        // The log may start from such a backup. Nothing orders two backups of one index.
         let starts_behind = |name: &String| {
+            let field = |at: usize| name.split('-').nth(at).unwrap().parse::<i64>().unwrap();
             name.contains(&format!("/backups/{}", outcome.backup.timeline))
-                && name.split('-').nth(2).unwrap().parse::<i64>().unwrap() < crate::world::START_MS
+                && field(2) < crate::world::START_MS
+                && (is_behind || field(1) as u64 == store.index)
         };
         self.writes().any(is_of_one_host)
             || self.shared_skew_ms != 0
-            || is_behind && self.bucket.objects.keys().any(starts_behind)
+            || self.bucket.objects.keys().any(starts_behind)
     }
 }
 
@@ -239,8 +242,10 @@ pub(crate) fn check_time(unix_ms: i64, store: &Store, outcome: &Outcome) {
         let margin_ms = if world.has_wrong_clocks() { CLOCK_TOLERANCE_MS } else { 0 };
         let (from_ms, to_ms) = (unix_ms - margin_ms, unix_ms + margin_ms);
         let is_right = world.clusters.iter().any(|it| it.had_between(store, from_ms, to_ms));
+        // The listing shows the times of a clock that was ahead, and no true time is meant then.
+        let is_future = world.has("wrong shared clock") && unix_ms > world.now_ms;
         assert!(
-            is_right || world.hides_wrong_labels(store, outcome),
+            is_right || is_future || world.hides_wrong_labels(store, outcome),
             "{unix_ms} gives another moment: {store:?} {outcome:?}"
         );
         world.count("restored time", unix_ms);

@@ -62,9 +62,11 @@ async fn one_sidecar_with_recipients_turns_encryption_on_and_none_turns_it_off()
     assert!(!shows(&bucket, "the secret"));
     drop((plain, encrypting));
 
-    let _off = bucket.sidecar(&cores[0], &[(RECIPIENTS, "none")]).await;
+    let off = bucket.sidecar(&cores[0], &[(RECIPIENTS, "none")]).await;
     bucket.has(client.set("key", "public again").await).await;
     assert!(shows(&bucket, "public again"));
+    let report = off.probe("/report.json").await.body;
+    assert!(report.contains("may store the log unencrypted"), "{report}");
     let with_key = ["--identity", &*private];
     verify(&bucket.url, &with_key).await.assert_refused(0, &["a part of the log after it is not"]);
     assert_eq!(

@@ -154,7 +154,8 @@ async fn a_sidecar_that_is_another_user_of_the_group_makes_backups() {
     let group = rustix::process::getegid().as_raw();
     let as_nobody = format!("setpriv --reuid 65534 --regid {group} --clear-groups");
     // Root makes the first backup, and must not lock the sidecar out.
-    let own = "METASTORE_DATA_DIR=$PWD/data METASTORE_BACKUP_URL=file://$PWD/backups";
+    let own =
+        "env -i PATH=$PATH METASTORE_DATA_DIR=$PWD/data METASTORE_BACKUP_URL=file://$PWD/backups";
     host.shell(&format!("{own} ./program backup >/dev/null"));
     host.shell(&format!("{own} {as_nobody} ./program backup >/dev/null; rm backups/*/backups/*"));
     let _sidecar = host.back_up(&format!("{as_nobody} ./program")).await;

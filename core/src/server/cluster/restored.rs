@@ -61,9 +61,13 @@ pub(crate) fn explain(settings: &Settings, answers: &Siblings) -> String {
         Sibling::Unreachable(why) => Some(format!("{name} {why}")),
         _ => None,
     });
+    let remedy = match answers.values().any(|it| matches!(it, Sibling::Unreachable(_))) {
+        true => "; if a host is lost, remove it from that list and restart",
+        false => "",
+    };
     format!(
         "this member was restored, and each other member of METASTORE_INITIAL_CLUSTER must run \
-         with an empty data directory: {}; if a host is lost, remove it from that list and restart",
+         with an empty data directory: {}{remedy}",
         reasons.collect::<Vec<_>>().join("; ")
     )
 }

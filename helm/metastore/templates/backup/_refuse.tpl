@@ -11,12 +11,13 @@
 {{- if and .existingClaim (eq .existingClaim $.Values.persistence.existingClaim) -}}
 {{- $no = append $no "backup.existingClaim is the claim of the data: the backups would be lost with it; name another one" -}}
 {{- end -}}
-{{- range $at, $key := .recipients -}}
+{{- $keys := ternary list .recipients (eq (toJson .recipients) `["none"]`) -}}
+{{- range $at, $key := $keys -}}
 {{- if not (regexMatch "^age1[0-9a-z]+$" $key) -}}
 {{- $no = append $no (printf "backup.recipients[%d] is no public key of age: write one that begins with age1; a private key belongs into backup.decryption.existingSecret" $at) -}}
 {{- end -}}
 {{- end -}}
-{{- if and .url .recipients .verify.enabled (not .decryption.existingSecret) -}}
+{{- if and .url $keys .verify.enabled (not .decryption.existingSecret) -}}
 {{- $no = append $no "backup.recipients is set, so the job of backup.verify needs a private key: set backup.decryption.existingSecret, or set backup.verify.enabled to false" -}}
 {{- end -}}
 {{- if and .ca.existingSecret .ca.existingConfigMap -}}

@@ -157,6 +157,14 @@ impl Catalog {
         self.backups.chunk_by(|a, b| a.timeline == b.timeline)
     }
 
+    /// The newest timeline after `timeline` that has a log and no backup, and its last time.
+    pub(super) fn orphan_after(&self, timeline: Id) -> Option<(Id, i64)> {
+        let segments = self.segments.iter().map(|it| (it.timeline, self.latest_ms(it)));
+        let all = segments.chain(self.heartbeats.iter().map(|it| (it.timeline, it.until_ms)));
+        let has_backup = |id: Id| self.backups.binary_search_by_key(&id, |it| it.timeline).is_ok();
+        all.filter(|(id, _)| *id > timeline && !has_backup(*id)).max()
+    }
+
     pub(super) fn segments_of(&self, timeline: Id) -> &[SegmentName] {
         let start = self.segments.partition_point(|it| it.timeline < timeline);
         let end = self.segments.partition_point(|it| it.timeline <= timeline);
@@ -238,7 +246,13 @@ impl Catalog {
         let is_beyond = |it: &&Heartbeat| it.timeline == first.timeline && it.index > stored;
         let lost_end = self.heartbeats.iter().rfind(is_beyond);
         // Lost entries that changed no key may have changed users or leases.
-        let idle = beyond.first().filter(|it| it.revision == revision && lost_end.is_none());
+        // Retention leaves such gaps only between backups without a log.
+        let has_no_loss = |idle: &&BackupName| {
+            let is_expired =
+                |next: &Link| stretch.links.is_empty() && next.segment.first > idle.index;
+            lost_end.is_none() && after_gap.first().is_none_or(is_expired)
+        };
+        let idle = beyond.first().filter(|it| it.revision == revision).filter(has_no_loss);
         let next_segment = after_gap.first().map(|link| link.segment.first - 1);
         let next_segment = next_segment.or(lost_end.map(|it| it.index));
         Stretch {

@@ -38,7 +38,7 @@ pub(super) fn refusal(
         }
         Some(Uncertainty::Skew(skew_ms)) => format!(
             "the writes around it have an uncertain time, because the clocks of a member and of the \
-            object store differed by {} s",
+            object store differed by about {} s",
             skew_ms.unsigned_abs().div_ceil(1000)
         ),
     };

@@ -5,7 +5,7 @@
 //! look, and the entries decide.
 
 use super::catalog::{Catalog, Link, Stretch};
-use super::labels::{Label, Labels};
+use super::labels::{END, Label, Labels};
 use crate::clock::{CLOCK_TOLERANCE_MS, Reading, STEP_BACK_MS};
 use crate::error::Result;
 use crate::format::documents::Manifest;
@@ -178,10 +178,13 @@ impl<'a> Search<'a> {
         // The name has only the object store's time. A stretch without a log needs no request.
         let manifest = stretch.links.first().and_then(|_| contents.manifest(&stretch.first).ok());
         let start_ms = manifest.map_or(stretch.first.unix_ms, |it| it.time().earliest_ms());
+        let latest_ms = |name: &BackupName| {
+            contents.manifest(name).map_or(name.unix_ms, |it| it.time().latest_ms())
+        };
         // If the time is in this host's future, its clock is not the operator's, and proves
         // nothing.
         let now_ms = Some(contents.now_ms()).filter(|it| unix_ms - it <= STEP_BACK_MS);
-        let labels = Labels::of(catalog, stretch, start_ms, now_ms.unwrap_or(i64::MAX));
+        let labels = Labels::of(catalog, stretch, start_ms, now_ms.unwrap_or(i64::MAX), &latest_ms);
         Self { stretch, unix_ms, contents, labels, start_ms, has_one_place: false }
     }
 
@@ -211,7 +214,7 @@ impl<'a> Search<'a> {
         if end - place > SEGMENTS_MAX {
             return Ok(Some(self.anywhere(Uncertainty::NoTime)));
         }
-        let next = self.complete_ms()?.map(|it| (u64::MAX, it));
+        let next = self.complete_ms()?.map(|it| (END, it));
         // While a clock is behind, the last segments have later writes than their labels say. If
         // the labels pass the time at an earlier place, the search from there finds those writes.
         let may_hide_it = stretch.written_ms > unix_ms
@@ -241,7 +244,15 @@ impl<'a> Search<'a> {
         };
         // The time of a backup of the next stretch belongs to that one.
         let is_own = witness.index == stretch.last_index();
-        let witness_ms = contents.manifest(&witness)?.time().earliest_ms();
+        let manifest = contents.manifest(&witness)?;
+        let users = |it: &Manifest| (it.auth_changes, it.auth_checksum);
+        if !is_own
+            && stretch.links.is_empty()
+            && users(&contents.manifest(&stretch.first)?) != users(&manifest)
+        {
+            return Ok(None);
+        }
+        let witness_ms = manifest.time().earliest_ms();
         Ok((unix_ms < witness_ms + i64::from(is_own)).then_some(witness_ms))
     }
 
@@ -280,8 +291,8 @@ impl<'a> Search<'a> {
     /// writes before it in its segment.
     fn between(&self, earlier: &[Write], write: Write, (next, next_ms): Next) -> Cut {
         let Write { position, revision, latest_ms, .. } = write;
-        if let Some(back) = self.labels.earlier_after(next, next_ms) {
-            return went_back(vec![(revision, Basis::BeforeStep), (back.revision, Basis::AtMost)]);
+        if let Some(back) = self.labels.earlier_after(next, revision, next_ms) {
+            return went_back(vec![(revision, Basis::BeforeStep), (back, Basis::AtMost)]);
         }
         let before =
             earlier.iter().map(Write::label).chain(self.labels.highest_before(position.index));
@@ -307,10 +318,15 @@ impl<'a> Search<'a> {
             return Ok(Cut::Uncertain { cause: Uncertainty::NoTime, choices });
         };
         let indexes = (certain.map_or(0, |it| it.position.index), last.position.index);
-        let choices = vec![
-            (self.by_clock(indexes, |it| it.unix_ms)?, Basis::LeadersClock),
-            (self.by_clock(indexes, Reading::other_ms)?, Basis::StoresClock),
-        ];
+        let by_leader = self.by_clock(indexes, |it| it.unix_ms)?;
+        let by_store = self.by_clock(indexes, Reading::other_ms)?;
+        let mut choices = vec![(by_leader, Basis::LeadersClock), (by_store, Basis::StoresClock)];
+        if by_leader == by_store {
+            // Only the precision of the object store's clock leaves a doubt.
+            let least = certain.map(|it| (it.revision, Basis::AtLeast));
+            let bounds = least.into_iter().chain([(last.revision, Basis::AtMost)]);
+            choices.extend(bounds.filter(|it| it.0 != by_leader));
+        }
         Ok(Cut::Uncertain { cause: Uncertainty::Skew(time.skew_ms), choices })
     }
 

@@ -5,10 +5,16 @@
 
 use super::catalog::{Catalog, Link, Stretch};
 use crate::clock::STEP_BACK_MS;
-use crate::format::names::{Heartbeat, SegmentName};
+use crate::format::names::{BackupName, Heartbeat, SegmentName};
 
 /// A backup is dated when its checkpoint is complete, and writes go on meanwhile.
 const CHECKPOINT_MS: i64 = 60_000;
+
+/// A backup is compared with this many labels before it. An earlier step shows in those.
+const RECENT: usize = 8;
+
+/// Stands for the next write after a stretch.
+pub(super) const END: u64 = u64::MAX;
 
 /// A time after the entry `index`, and before the next write.
 #[derive(Clone, Copy, Debug)]
@@ -22,13 +28,22 @@ pub(super) struct Label {
 /// By index. At one index, the label of a segment comes before those of heartbeats.
 pub(super) struct Labels {
     stored: Vec<Label>,
+    /// The backups in and after the stretch whose time may go back.
+    backups: Vec<Label>,
     /// The present, which follows all that is stored.
     now: Label,
 }
 
 impl Labels {
-    /// `start_ms` is the earliest time of the first backup.
-    pub(super) fn of(catalog: &Catalog, stretch: &Stretch<'_>, start_ms: i64, now_ms: i64) -> Self {
+    /// `start_ms` is the earliest time of the first backup. `latest_ms` reads the latest time of a
+    /// backup, and is called only if its name goes back.
+    pub(super) fn of(
+        catalog: &Catalog,
+        stretch: &Stretch<'_>,
+        start_ms: i64,
+        now_ms: i64,
+        latest_ms: &dyn Fn(&BackupName) -> i64,
+    ) -> Self {
         let Stretch { first, ref links, .. } = *stretch;
         let (index, revision) = (first.index, first.revision);
         let earliest_ms = if start_ms > now_ms { start_ms } else { start_ms - CHECKPOINT_MS };
@@ -55,20 +70,35 @@ impl Labels {
         let mut stored: Vec<_> = [start].into_iter().chain(segments).collect();
         stored.extend(heartbeats.filter_map(of_heartbeat));
         stored.sort_by_key(|it| it.index);
+        let of_backup = |backup: BackupName| {
+            let index = if stretch.backups.contains(&backup) { backup.index } else { END };
+            Label {
+                index,
+                revision: backup.revision,
+                earliest_ms: 0,
+                latest_ms: latest_ms(&backup),
+            }
+        };
+        let backups = going_back(catalog, stretch, &stored).into_iter().map(of_backup).collect();
+        let revision = stretch.span().last_revision;
+        let now = Label { index: END, revision, earliest_ms: 0, latest_ms: now_ms };
         // A member does not know the revisions from before it kept the log.
         stored.iter_mut().fold(0, |known, it| {
             it.revision = it.revision.max(known);
             it.revision
         });
-        let revision = stretch.span().last_revision;
-        let now = Label { index: u64::MAX, revision, earliest_ms: 0, latest_ms: now_ms };
-        Self { stored, now }
+        Self { stored, backups, now }
     }
 
-    /// The first label from entry `index` on that is before `unix_ms`, the time of that entry.
-    pub(super) fn earlier_after(&self, index: u64, unix_ms: i64) -> Option<Label> {
-        let later = self.stored.iter().chain([&self.now]).filter(|it| it.index >= index);
-        later.copied().find(|it| unix_ms.saturating_sub(it.latest_ms) > STEP_BACK_MS)
+    /// The first label that follows a write and is before `unix_ms`, the time of that write. The
+    /// write is at `index` or later, and follows `revision`. Returns the label's revision.
+    pub(super) fn earlier_after(&self, index: u64, revision: i64, unix_ms: i64) -> Option<i64> {
+        // With the same revision, a backup may be of the empty entries before the write.
+        let backups = self.backups.iter().filter(|it| it.revision > revision);
+        let mut later = self.stored.iter().chain(backups).chain([&self.now]);
+        let is_earlier =
+            |it: &&Label| it.index >= index && unix_ms.saturating_sub(it.latest_ms) > STEP_BACK_MS;
+        later.find(is_earlier).map(|it| it.revision.min(self.now.revision))
     }
 
     /// The highest label before entry `index`.
@@ -95,6 +125,19 @@ impl Labels {
         }
         found
     }
+}
+
+/// The backups in and after the stretch whose names have an earlier time than a label before them.
+fn going_back(catalog: &Catalog, stretch: &Stretch<'_>, labels: &[Label]) -> Vec<BackupName> {
+    let first = stretch.first;
+    let follows = |it: &&BackupName| {
+        **it > first && (it.timeline == first.timeline || it.index >= stretch.last_index())
+    };
+    let goes_back = |backup: &&BackupName| {
+        let before = labels.iter().rev().skip_while(|it| it.index > backup.index);
+        before.take(RECENT).any(|it| it.earliest_ms - backup.unix_ms > STEP_BACK_MS)
+    };
+    catalog.backups().iter().filter(follows).filter(goes_back).copied().collect()
 }
 
 /// Returns a function that tells whether a heartbeat and a segment of its timeline contradict each

@@ -50,7 +50,16 @@ pub(crate) fn plan(
         Until::Revision(revision) => to_revision(&stretches, revision, contents)?,
         Until::Time(unix_ms) => to_time(catalog, &stretches, unix_ms, contents, command)?,
     };
-    plan.ok_or_else(|| not_stored(&stretches, until))
+    let mut plan = plan.ok_or_else(|| not_stored(&stretches, until))?;
+    if let (Until::Revision(_), Some((orphan, _))) =
+        (until, catalog.orphan_after(plan.end.timeline))
+    {
+        let own = plan.end.timeline;
+        plan.warning.get_or_insert_with(|| {
+            format!("this is timeline {own}; timeline {orphan} is newer, but has lost its backups")
+        });
+    }
+    Ok(plan)
 }
 
 fn newest(
@@ -78,6 +87,18 @@ fn newest(
             && written_ms(it) > own.first.unix_ms
             && written_ms(it) > written_ms(own).saturating_sub(it.silence_ms(contents))
     };
+    let has_ended_before = |orphan_ms| written_ms(own) > own.silence_ms(contents) + orphan_ms;
+    if let Some((orphan, last_ms)) =
+        catalog.orphan_after(own.first.timeline).filter(|it| !has_ended_before(it.1))
+    {
+        let message = format!(
+            "cannot restore the newest moment: timeline {orphan} has a log until {}, but no backup; \
+            {}; to restore that one, {CHOOSE}",
+            shown_time(last_ms),
+            listed(std::iter::once(own))
+        );
+        return Err(Error::new(ErrorKind::Damaged, message));
+    }
     let alive: Vec<_> = older.iter().rev().filter(is_alive).collect();
     if !alive.is_empty() {
         return Err(Error::usage(format!(
@@ -240,10 +261,10 @@ fn timelines(stretches: &[Stretch<'_>]) -> Vec<Timeline> {
 }
 
 /// A timeline that starts before the end of an older one does not continue it, nor does one
-/// whose first backup says so.
+/// whose first backup says so or cannot be read.
 fn other_histories(timelines: &[Timeline], chosen: Id, contents: &dyn Contents) -> Option<String> {
     let own = timelines.iter().find(|it| it.first.timeline == chosen)?;
-    let is_fork = |it: &Timeline| contents.manifest(&it.first).is_ok_and(|it| it.is_fork);
+    let is_fork = |it: &Timeline| contents.manifest(&it.first).map_or(true, |it| it.is_fork);
     let is_own_fork = LazyCell::new(|| is_fork(own));
     let goes_back = |older: &Timeline, newer: &Timeline, is_fork: &dyn Fn() -> bool| {
         newer.first.revision < older.end.last_revision

@@ -262,7 +262,14 @@ fn the_time_of_a_backup_does_not_choose_it() {
         backups[7].unix_ms += shift * HOUR;
         let catalog = Catalog::new(backups, segments);
         for hour in 1..=10 {
-            assert_eq!(planned(&catalog, Until::Time(at(hour))).1, hour, "shifted by {shift}");
+            match plan(&catalog, Until::Time(at(hour))) {
+                Ok(plan) => assert_eq!(plan.backups.last().unwrap().index, hour, "{shift}"),
+                // The backup may have the right time, and the writes before it a wrong one.
+                Err(Error { message, .. }) => {
+                    let is_offered = message.contains(&format!("`restore None {hour}`"));
+                    assert!(is_offered && shift < 0 && hour < 8, "{shift}: {message}");
+                }
+            }
         }
     }
 }
@@ -320,6 +327,33 @@ fn a_heartbeat_shows_that_the_writes_before_it_had_a_clock_that_was_ahead() {
     }
     assert_eq!(planned(&catalog, Until::Time(at(4))), (1, 1, vec![(2, 4)]));
     assert_eq!(planned(&catalog, Until::Time(at(160))), (1, 1, vec![(2, 5), (6, 9)]));
+}
+
+#[test]
+fn so_does_a_backup_also_after_a_gap_or_of_a_later_timeline() {
+    let ahead = SegmentName { first_ms: at(106), until_ms: at(109), ..segment(1, 6, 9) };
+    for later in [backup(1, 9), backup(1, 12), backup(2, 12)] {
+        let catalog = Catalog::new(vec![backup(1, 1), later], vec![segment(1, 2, 5), ahead]);
+        assert_eq!(plan(&catalog, Until::Time(at(8))).unwrap_err().kind, ErrorKind::Ambiguous);
+    }
+}
+
+#[test]
+fn a_newer_timeline_that_has_lost_its_backups_is_not_passed_over() {
+    let catalog =
+        |end| Catalog::new(vec![backup(1, 10)], vec![segment(1, 11, end), segment(2, 14, 20)]);
+    let error = plan(&catalog(15), Until::Newest).unwrap_err();
+    assert!(error.kind == ErrorKind::Damaged && error.message.contains("but no backup"), "{error}");
+    assert!(plan(&catalog(15), Until::Revision(14)).unwrap().warning.is_some());
+    assert_eq!(planned(&catalog(30), Until::Newest), (1, 10, vec![(11, 30)]));
+}
+
+#[test]
+fn a_backup_with_the_same_revision_does_not_bridge_a_gap_in_the_log() {
+    let users = SegmentName { revision: 15, ..segment(1, 18, 18) };
+    let idle = BackupName { revision: 15, ..backup(1, 18) };
+    let catalog = Catalog::new(vec![backup(1, 10), idle], vec![segment(1, 11, 15), users]);
+    assert!(plan(&catalog, Until::Time(at(17))).unwrap_err().message.contains("a gap"));
 }
 
 #[test]

@@ -71,8 +71,15 @@ impl Unusable {
                     && (plan.last_index >= first.last_index || got.last_ms > wanted.last_ms)
             }
             // Another history may have had the time in a segment that cannot be read.
-            Until::Time(_) => {
+            Until::Time(unix_ms) => {
+                let is_at_end = plan.revision == Some(got.last_revision);
+                let may_be_earlier = |it: &SegmentName| {
+                    it.first > plan.last_index
+                        && it.first_ms <= unix_ms
+                        && (it.first_ms != 0 || is_at_end)
+                };
                 plan.revision == first.revision
+                    && !self.segments.iter().any(may_be_earlier)
                     && self.segments.iter().all(|it| it.timeline == got.timeline)
             }
         };
@@ -80,9 +87,7 @@ impl Unusable {
     }
 
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let replaced = "an earlier backup and its log have the same moment";
-        let replaced = if self.segments.is_empty() { replaced } else { "other objects replace it" };
-        self.named().into_iter().map(|it| format!("{it}; {replaced}")).collect()
+        self.named().into_iter().map(|it| format!("{it}; the restore uses other objects")).collect()
     }
 
     /// The first error determines the kind.

@@ -80,11 +80,13 @@ impl Archive {
 
     /// Lists all backups and the whole log.
     pub fn catalog(&self) -> Result<Catalog> {
-        let heartbeats = self.objects.list(HEARTBEATS, None, |it| Heartbeat::parse(&it.name))?;
+        let is_wanted = |timeline: Id| self.timeline.is_none_or(|only| only == timeline);
+        let heartbeat = |name: &str| Heartbeat::parse(name).filter(|it| is_wanted(it.timeline));
+        let heartbeats = self.objects.list(HEARTBEATS, None, |it| heartbeat(&it.name))?;
         // Retention deletes backups before their log. In this order, a listed backup has its log.
         let mut written = Vec::new();
         let segments = self.objects.list(LOG, None, |it| {
-            let name = SegmentName::parse(&it.name)?;
+            let name = SegmentName::parse(&it.name).filter(|it| is_wanted(it.timeline))?;
             written.extend((name.first_ms == 0).then_some((name, it.modified_ms)));
             Some(name)
         })?;

@@ -119,15 +119,22 @@ impl Repository {
             return Ok(vec![named]);
         }
         let below = |name: &String| Self { objects: self.objects.below(name) }.as_archive();
-        let (mut archives, mut has_backups) = (Vec::new(), false);
+        let mut archives = Vec::new();
         for (name, id) in directories.iter().filter_map(|it| Some((it, cluster_id(it)?))) {
-            let found = below(name)?;
-            has_backups |= found.is_some();
-            archives.push(found.unwrap_or_else(|| self.archive(id)));
+            archives.push(below(name)?.unwrap_or_else(|| self.archive(id)));
         }
-        if !has_backups {
-            // The other directories may be anybody's, so their errors do not count.
-            archives.extend(directories.iter().take(RENAMED_MAX).filter_map(|it| below(it).ok()?));
+        // The other directories may be anybody's, so only an outage counts as an error.
+        let is_remote = self.location().directory().is_none();
+        for name in directories.iter().filter(|it| cluster_id(it).is_none()).take(RENAMED_MAX) {
+            match below(name) {
+                Err(error) if is_remote && error.kind == ErrorKind::Unavailable => {
+                    return Err(error);
+                }
+                Ok(Some(renamed)) if !is_copy(&renamed, &archives) => {
+                    archives.push(renamed);
+                }
+                Ok(_) | Err(_) => {}
+            }
         }
         Ok(archives)
     }
@@ -276,6 +283,13 @@ impl Repository {
         }
         file.sync_all().map_err(failed)
     }
+}
+
+/// Whether the directory that is named by the cluster's id still has backups.
+fn is_copy(renamed: &Archive, others: &[Archive]) -> bool {
+    let name = format!("{:x}", renamed.cluster_id);
+    let has_name = |it: &&Archive| it.location().split_last().is_some_and(|it| it.1 == name);
+    others.iter().filter(has_name).any(|it| it.backups().is_ok_and(|all| !all.is_empty()))
 }
 
 fn token_path(token: &str) -> String {

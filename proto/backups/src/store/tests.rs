@@ -107,7 +107,9 @@ impl Target for Restored {
         Ok(())
     }
 
-    fn apply(&mut self, entries: &[Entry], _: i64) -> Result<i64> {
+    fn apply(&mut self, entries: &[Entry], last_revision: i64) -> Result<i64> {
+        let entries =
+            entries.split_at(entries.partition_point(|it| it.revision <= last_revision)).0;
         self.indexes.extend(entries.iter().map(|entry| entry.index));
         Ok(entries.last().map_or(0, |entry| entry.revision))
     }
@@ -127,7 +129,7 @@ fn restore_into(
 ) -> Result<Outcome> {
     let retry = &Retry::new(archive.location(), archive.clocks(), &|_| {});
     let command = &|source: &str, revision| format!("{source} {revision}");
-    Restore { archive, identities, until, avoids_damage: false, holder: Id(9), retry, command }
+    Restore { archive, identities, until, avoids_damage: true, holder: Id(9), retry, command }
         .run(target)
 }
 
@@ -196,7 +198,7 @@ fn a_large_file_is_stored_in_pieces_and_only_once() {
 #[test]
 fn after_a_change_of_recipients_a_backup_needs_only_the_new_key() {
     let (archive, (old, _), (new, identities)) = (repository().archive(1), generate(), generate());
-    back_up(&archive, &old, 1, &["same"]);
+    back_up(&archive, &old, 1, &["same", "old"]);
     back_up(&archive, &new, 2, &["same"]);
     assert_eq!(restore(&archive, &identities, Until::Newest), Ok(Vec::new()));
     let error = restore(&archive, &identities, Until::Revision(1)).unwrap_err();
@@ -377,6 +379,54 @@ fn earlier_times_restore_while_the_log_ends_with_a_clock_that_is_far_behind() {
         assert!(restore(7).unwrap_err().message.contains("the newest stored moment"));
         assert!(restore(0).unwrap_err().message.contains("the oldest stored moment"));
     }
+}
+
+/// A backup at entry 1, and a log to entry 9 whose segment from entry 4 to `last` is damaged.
+fn with_a_damaged_segment(last: u64) -> Archive {
+    let archive = repository().archive(1);
+    back_up(&archive, &Recipients::default(), 1, &[]);
+    store_log(&archive, 2, 3, "a");
+    store_log(&archive, 4, last, "a");
+    archive.objects.put(&names(&archive, "log")[1], vec!["other bytes".into()]).wait().unwrap();
+    if last < 9 {
+        store_log(&archive, last + 1, 9, "a");
+    }
+    archive
+}
+
+#[test]
+fn only_a_segment_of_the_same_history_replaces_a_damaged_one() {
+    for (history, last) in [("a", 6), ("a", 7), ("copy", 6), ("copy", 7)] {
+        let archive = with_a_damaged_segment(6);
+        let entries = (4..=last).map(|index| entry(index, history)).collect();
+        let (follows, member) = (entry(3, "a").position(), Id(2));
+        let other = Segment { timeline: Id(1), member, follows, entries, ..Segment::default() };
+        archive.put_segment(other, &Recipients::default()).unwrap();
+        for until in [Until::Revision(5), Until::Time(5 * HOUR)] {
+            let expected = (history == "a").then(|| vec![2, 3, 4, 5]);
+            assert_eq!(restore(&archive, &Identities::default(), until).ok(), expected, "{last}");
+        }
+    }
+}
+
+#[test]
+fn a_damaged_last_segment_gives_no_earlier_moment() {
+    let archive = with_a_damaged_segment(9);
+    for until in [Until::Newest, Until::Time(5 * HOUR)] {
+        let error = restore(&archive, &Identities::default(), until).unwrap_err();
+        assert!(error.kind == ErrorKind::Damaged && error.message.contains("checksum"), "{error}");
+    }
+}
+
+#[test]
+fn a_damaged_manifest_does_not_lead_to_an_abandoned_timeline() {
+    let archive = repository().archive(1);
+    back_up(&archive, &Recipients::default(), 1, &[]);
+    store_log(&archive, 2, 3, "a");
+    let name = BackupName { timeline: Id(2), index: 4, ..manifest(3).name };
+    archive.objects.put(&name.path(), vec!["other bytes".into()]).wait().unwrap();
+    let refused = restore(&archive, &Identities::default(), Until::Revision(3));
+    assert_eq!(refused.unwrap_err().kind, ErrorKind::Damaged);
 }
 
 /// Retention replaces the backup that a restore has begun with, this many times.

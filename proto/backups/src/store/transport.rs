@@ -60,8 +60,8 @@ impl Transport {
         {
             return response;
         }
-        // A bucket that never overwrites refuses the second upload if the first one has arrived.
-        let is_final = |it: &HttpResponse| !matches!(it.status().as_u16(), 403 | 409 | 412);
+        // The object store may refuse the second request because of the first one.
+        let is_final = |it: &HttpResponse| it.status().is_success() || it.status() == 404;
         let second = async { self.send(request).await.ok().filter(is_final) };
         tokio::select! {
             response = &mut first => response,

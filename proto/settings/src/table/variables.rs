@@ -494,8 +494,8 @@ variables! {
 
     sidecar_shutdown_grace "METASTORE_SIDECAR_SHUTDOWN_GRACE" Sidecar Duration = "25s"
     "How long the sidecar keeps serving after SIGTERM while core is running. It must be shorter than the pod's grace \
-    period. With METASTORE_MANAGE_MEMBERS, METASTORE_LEAVE_TIMEOUT is added. Outside Kubernetes the sidecar exits \
-    immediately unless this is set."
+    period. With METASTORE_MANAGE_MEMBERS, METASTORE_LEAVE_TIMEOUT is added, and with POD_REVISION there is no limit. \
+    Outside Kubernetes the sidecar exits immediately unless this is set."
 }
 
 #[cfg(test)]

@@ -81,7 +81,9 @@ impl Task {
         self.context.report.update(|state| {
             state.lacks_recipients = lacks_recipients;
             if let Some(last) = head.backups.last() {
-                state.is_encrypted = last.recipients != Id(0);
+                let is_off = self.context.settings.recipients.is_empty() && !lacks_recipients;
+                state.is_encrypted = last.recipients != Id(0) && !is_off;
+                state.is_mixed = last.recipients != Id(0) && is_off;
             }
             // Another member has done what has failed here.
             if head.author() != Some(own.id) && backup_ms > state.backup_ms {

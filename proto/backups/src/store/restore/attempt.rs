@@ -8,7 +8,7 @@ use super::download::{Reader, continues};
 use super::request::{Outcome, Restore, Target};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::documents::Manifest;
-use crate::format::names::{BackupName, Id};
+use crate::format::names::{BackupName, Id, SegmentName};
 use crate::format::segment::Entry;
 use crate::moment::Until;
 use crate::rules::catalog::{Catalog, Link};
@@ -60,7 +60,8 @@ impl<'a> Attempt<'a> {
             let error = match self.plan() {
                 Ok(plan) => {
                     let first = self.first_plan.get_or_insert_with(|| plan.clone());
-                    if !self.unusable.borrow().allows(self.restore.until, first, &plan) {
+                    let is_same = self.unusable.borrow().allows(self.restore.until, first, &plan);
+                    if !is_same || self.has_rival() {
                         return Err(self.failure());
                     }
                     match self.follow(&plan, target, lock) {
@@ -78,6 +79,26 @@ impl<'a> Attempt<'a> {
                 return Err(unusable.failure().filter(|_| unusable.lost() > 0).unwrap_or(error));
             }
         }
+    }
+
+    /// Whether a segment that could replace a lost one is of another history. A copy of the cluster
+    /// may have written to the same timeline.
+    fn has_rival(&self) -> bool {
+        let differs = |lost: &SegmentName, other: &SegmentName| {
+            let times = [lost.first_ms, other.first_ms];
+            let at_end = || {
+                let entries =
+                    self.reader.segment(&Link { segment: *other, last: other.last }).ok()?;
+                Some(entries.iter().find(|it| it.index == lost.last)?.position().checksum)
+            };
+            lost.first == other.first && !times.contains(&0) && lost.first_ms != other.first_ms
+                || (other.first..=other.last).contains(&lost.last)
+                    && at_end().is_some_and(|it| it != lost.checksum)
+        };
+        self.unusable.borrow().segments.iter().any(|lost| {
+            let mut others = self.catalog.segments().iter().filter(|it| *it != lost);
+            others.any(|other| other.timeline == lost.timeline && differs(lost, other))
+        })
     }
 
     fn failure(&self) -> Error {
@@ -108,9 +129,8 @@ impl<'a> Attempt<'a> {
                 }
                 Ok(None) => {}
                 Err(error) => {
-                    let Error { kind, message } = self.unless_fatal(error)?;
-                    let message = format!("{}: {message}", self.url(&backup));
-                    self.unusable.borrow_mut().note(Error { kind, message });
+                    let error = self.of_backup(&backup, self.unless_fatal(error)?);
+                    self.unusable.borrow_mut().note(error);
                     if !self.restore.avoids_damage {
                         break;
                     }
@@ -123,6 +143,10 @@ impl<'a> Attempt<'a> {
 
     fn url(&self, backup: &BackupName) -> String {
         format!("{}/{}", self.restore.archive.location(), backup.path())
+    }
+
+    fn of_backup(&self, backup: &BackupName, Error { kind, message }: Error) -> Error {
+        Error::new(kind, format!("{}: {message}", self.url(backup)))
     }
 
     fn warnings(&self, plan: &Plan, backup: &BackupName) -> Vec<String> {
@@ -204,16 +228,17 @@ impl<'a> Attempt<'a> {
                 break;
             }
             lock.renew();
+            let Some(entries) = segments.next() else { break };
+            // No other segment helps then.
+            if entries.as_ref().is_ok_and(|it| !continues(link, it, position)) {
+                return Err(other_history(link, position.index, revision));
+            }
             let mut apply = |mut entries: Vec<Entry>| {
-                if !continues(link, &entries, position) {
-                    return Err(other_history(link, position.index));
-                }
                 let wanted = position.index + 1..=link.last.min(plan.last_index);
                 entries.retain(|entry| wanted.contains(&entry.index));
                 position = entries.last().map_or(position, Entry::position);
                 target.apply(&entries, last_revision)
             };
-            let Some(entries) = segments.next() else { break };
             revision = entries.and_then(&mut apply).map_err(|mut error| {
                 if error.kind == ErrorKind::Damaged {
                     error.message += &format!("; the log before it reaches revision {revision}");
@@ -238,7 +263,8 @@ impl<'a> Attempt<'a> {
 
 impl Contents for Attempt<'_> {
     fn manifest(&self, name: &BackupName) -> Result<Manifest> {
-        self.restore.retry.run(|| self.restore.archive.manifest(name)).inspect_err(|error| {
+        let manifest = self.restore.retry.run(|| self.restore.archive.manifest(name));
+        manifest.map_err(|error| self.of_backup(name, error)).inspect_err(|error| {
             let mut unusable = self.unusable.borrow_mut();
             unusable.manifests.insert(*name);
             unusable.note(error.clone());
@@ -266,10 +292,10 @@ fn is_on_the_log(manifest: &Manifest, link: &Link, entries: &[Entry]) -> bool {
     continues(link, entries, own) && entries.iter().all(is_same)
 }
 
-fn other_history(link: &Link, index: u64) -> Error {
+fn other_history(link: &Link, index: u64, revision: i64) -> Error {
     let message = format!(
         "{} does not follow entry {index} of the same history: two clusters with one id have \
-        written here; restore another moment",
+        written here; the log before it reaches revision {revision}",
         link.segment.path()
     );
     Error::new(ErrorKind::Damaged, message)

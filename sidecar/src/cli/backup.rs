@@ -24,8 +24,8 @@ fn make(settings: &Settings, repository: &Repository, is_full: bool) -> Result<S
     let not_open = || Error::new(ErrorKind::Unavailable, "core has not opened its store yet");
     let own = Own::of(&member.observe()?).ok_or_else(not_open)?;
     let archive = repository.archive(own.cluster_id);
-    // The running sidecar must be able to read a backup that root makes.
-    if let Some(directory) = archive.location().directory() {
+    // The running sidecar must be able to read a backup that root makes, and to write beside it.
+    for directory in archive.upload_directories(&settings.backup.recipients) {
         let created = create_for_owner(&directory, &settings.admin.socket);
         created.map_err(|error| Error::local("create", &directory, &error))?;
     }

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::location::Location;
@@ -11,7 +12,7 @@ use crate::error::Result;
 use crate::format::documents::{Damage, Manifest, Proof};
 use crate::format::keys::Recipients;
 use crate::format::names::{
-    BACKUPS, BackupName, DAMAGE, FILES, HEARTBEATS, Heartbeat, Id, LOG, PROOF, SegmentName,
+    BACKUPS, BackupName, DAMAGE, FILES, HEARTBEATS, Heartbeat, Id, LOCKS, LOG, PROOF, SegmentName,
     piece_path,
 };
 use crate::format::segment::Segment;
@@ -224,6 +225,14 @@ impl Archive {
             // A record that cannot be read has no effect.
             Ok(None) | Err(_) => Ok(()),
         }
+    }
+
+    /// The local directories to which an upload writes, each after its parent.
+    pub fn upload_directories(&self, recipients: &Recipients) -> Vec<PathBuf> {
+        let Some(top) = self.location().directory() else { return Vec::new() };
+        let below =
+            [LOCKS, BACKUPS, FILES, &format!("{FILES}/{}", recipients.id())].map(|it| top.join(it));
+        [top].into_iter().chain(below).collect()
     }
 
     /// Creates the repository's local directory. Only for a process that has never seen it: one

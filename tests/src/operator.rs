@@ -5,6 +5,7 @@ use std::path::Path;
 
 use metastore_messages::etcdserverpb as pb;
 
+use crate::client::Client;
 use crate::cluster::{LIMIT, Members, launch};
 use crate::eventually::eventually;
 use crate::member::Core;
@@ -83,4 +84,12 @@ pub async fn replace(members: &mut Members, index: usize) {
     lose_volume(&mut members.cores[index]);
     members.cores[index].restart().await;
     members.all_vote().await;
+}
+
+/// Removes a member through `client` while it is down, so only the others can tell it.
+pub async fn kill_and_remove(core: &mut Core, client: &Client) {
+    let id = id_of(core).await;
+    core.kill();
+    let remove = async || client.member_remove(pb::MemberRemoveRequest { id }).await.ok();
+    eventually("the member is removed", LIMIT, remove).await;
 }

@@ -4,7 +4,9 @@ use metastore_messages::etcdserverpb as pb;
 use metastore_tests::cluster::{LIMIT, Members, launch_on, list};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
-use metastore_tests::operator::{announce, first_of, id_of, launch_next, logged, make_leader};
+use metastore_tests::operator::{
+    announce, first_of, id_of, kill_and_remove, launch_next, logged, make_leader,
+};
 
 const ELECTED: &str = "the cluster has a new leader";
 const NO_CONNECTION: &str = "no connection to another member";
@@ -102,12 +104,8 @@ async fn a_replay_logs_no_change_of_members() {
 async fn a_removed_member_that_starts_again_does_not_serve() {
     let mut members = Members::start(3, &[]).await;
     let leader = members.leader().await;
-    // Down while it is removed, so only the others can tell it.
     let (client, core) = (members.client(leader), &mut members.cores[(leader + 1) % 3]);
-    let id = id_of(core).await;
-    core.kill();
-    let remove = async || client.member_remove(pb::MemberRemoveRequest { id }).await.ok();
-    eventually("the member is removed", LIMIT, remove).await;
+    kill_and_remove(core, &client).await;
     let from = core.output().len();
     core.launch_again();
     assert_eq!(core.process().ended().await.code(), Some(65));

@@ -33,7 +33,7 @@ pub(super) fn drain(
     let scale = status.scale.get();
     let mut drain =
         scale.drain.unwrap_or(Drain { began_at: now_ms, leader_at: now_ms, decision: None });
-    if status.leader() != 0 && !context.has_lost_leader() {
+    if context.reaches_leader() {
         drain.leader_at = now_ms;
     }
     let members = status.members();

@@ -145,7 +145,7 @@ impl PeerService {
             return Err(Status::unavailable(UNCONFIRMED));
         }
         check_single(context, hello).await?;
-        let has_leader = context.replica.status.leader() != 0 && !context.has_lost_leader();
+        let has_leader = context.reaches_leader();
         if from != to && context.peers.accept(*from, peer_urls.clone(), has_leader) {
             Ok(*from)
         } else {

@@ -191,10 +191,15 @@ impl Context {
         ![0, self.identity.member_id].contains(&leader) && !self.is_connected(leader)
     }
 
+    /// Whether this member leads, or knows a leader to which it is connected.
+    pub(crate) fn reaches_leader(&self) -> bool {
+        self.replica.status.leader() != 0 && !self.has_lost_leader()
+    }
+
     /// Whether a rollout may count on this member's vote.
     pub(crate) fn availability(&self) -> Availability {
         let status = &self.replica.status;
-        let takes_part = status.leader() != 0 && !self.has_lost_leader() && !status.is_behind();
+        let takes_part = self.reaches_leader() && !status.is_behind();
         match status.phase() {
             Phase::Serving if takes_part => Availability::Available,
             Phase::Draining if takes_part && status.scale.is_waiting() => Availability::Waiting,

@@ -322,7 +322,7 @@ impl<'a> Search<'a> {
         let by_store = self.by_clock(indexes, Reading::other_ms)?;
         let mut choices = vec![(by_leader, Basis::LeadersClock), (by_store, Basis::StoresClock)];
         if by_leader == by_store {
-            // Only the precision of the object store's clock leaves a doubt.
+            // The object store's clock is read only to a second, so give the bounds too.
             let least = certain.map(|it| (it.revision, Basis::AtLeast));
             let bounds = least.into_iter().chain([(last.revision, Basis::AtMost)]);
             choices.extend(bounds.filter(|it| it.0 != by_leader));

@@ -57,6 +57,10 @@ impl Archive {
         self.timeline.is_some()
     }
 
+    fn covers(&self, timeline: Id) -> bool {
+        self.timeline.is_none_or(|only| only == timeline)
+    }
+
     pub fn clocks(&self) -> &Arc<Clocks> {
         self.objects.clocks()
     }
@@ -74,20 +78,19 @@ impl Archive {
     /// By timeline and index: the last one is the newest.
     pub fn backups(&self) -> Result<Vec<BackupName>> {
         let mut backups = self.objects.list(BACKUPS, None, |it| BackupName::parse(&it.name))?;
-        backups.retain(|it| self.timeline.is_none_or(|only| only == it.timeline));
+        backups.retain(|it| self.covers(it.timeline));
         backups.sort_unstable();
         Ok(backups)
     }
 
     /// Lists all backups and the whole log.
     pub fn catalog(&self) -> Result<Catalog> {
-        let is_wanted = |timeline: Id| self.timeline.is_none_or(|only| only == timeline);
-        let heartbeat = |name: &str| Heartbeat::parse(name).filter(|it| is_wanted(it.timeline));
+        let heartbeat = |name: &str| Heartbeat::parse(name).filter(|it| self.covers(it.timeline));
         let heartbeats = self.objects.list(HEARTBEATS, None, |it| heartbeat(&it.name))?;
         // Retention deletes backups before their log. In this order, a listed backup has its log.
         let mut written = Vec::new();
         let segments = self.objects.list(LOG, None, |it| {
-            let name = SegmentName::parse(&it.name).filter(|it| is_wanted(it.timeline))?;
+            let name = SegmentName::parse(&it.name).filter(|it| self.covers(it.timeline))?;
             written.extend((name.first_ms == 0).then_some((name, it.modified_ms)));
             Some(name)
         })?;

@@ -142,10 +142,7 @@ impl Repository {
     /// The prefix that contains the directories of clusters.
     fn top(&self) -> Result<Self> {
         let archives = self.archives()?;
-        let has_its_name = |it: &&Archive| {
-            it.location().split_last().and_then(|(_, name)| cluster_id(&name))
-                == Some(it.cluster_id)
-        };
+        let has_its_name = |it: &&Archive| id_in_name(it.location()) == Some(it.cluster_id);
         let parent = |it: &Archive| Self { objects: it.objects.clone() }.parent();
         Ok(archives.first().filter(has_its_name).and_then(parent).unwrap_or_else(|| self.clone()))
     }
@@ -154,7 +151,7 @@ impl Repository {
     fn as_archive(&self) -> Result<Option<Archive>> {
         let archive = Archive { objects: self.objects.clone(), cluster_id: 0, timeline: None };
         let backups = archive.backups()?;
-        let by_name = self.location().split_last().and_then(|(_, name)| cluster_id(&name));
+        let by_name = id_in_name(self.location());
         let mut found = None;
         for backup in backups.iter().rev().take(RENAMED_MAX) {
             match self.objects.document::<Manifest>(&backup.path()) {
@@ -287,13 +284,16 @@ impl Repository {
 
 /// Whether the directory that is named by the cluster's id still has backups.
 fn is_copy(renamed: &Archive, others: &[Archive]) -> bool {
-    let name = format!("{:x}", renamed.cluster_id);
-    let has_name = |it: &&Archive| it.location().split_last().is_some_and(|it| it.1 == name);
+    let has_name = |it: &&Archive| id_in_name(it.location()) == Some(renamed.cluster_id);
     others.iter().filter(has_name).any(|it| it.backups().is_ok_and(|all| !all.is_empty()))
 }
 
 fn token_path(token: &str) -> String {
     format!("{TOKENS}/{}.json", hex(&sha256(&[token.as_bytes()])))
+}
+
+fn id_in_name(directory: &Location) -> Option<u64> {
+    cluster_id(&directory.split_last()?.1)
 }
 
 fn cluster_id(name: &str) -> Option<u64> {

@@ -114,7 +114,7 @@ async fn a_shared_clock_that_was_ahead_and_is_corrected_gives_no_old_moment() {
     remote.has(1).await;
     let (first, mut last) = (client.set("key", "first").await, 0);
     remote.has(first).await;
-    // No sidecar sees the two clocks differ, and core learns the object store's anew.
+    // No sidecar sees the two clocks differ, and core reads the object store's again.
     for shift_s in [7200, 0] {
         drop(sidecar);
         core.kill();

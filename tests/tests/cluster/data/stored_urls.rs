@@ -9,7 +9,7 @@ use metastore_tests::client::requests::put;
 use metastore_tests::cluster::{LIMIT, Members, launch, launch_on, list};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, copy_directory, free_port};
-use metastore_tests::operator::{id_of, logged, mark_for_snapshot};
+use metastore_tests::operator::{id_of, kill_and_remove, logged, mark_for_snapshot};
 use tokio::time::timeout;
 
 use crate::harness::preload::Preload;
@@ -133,10 +133,7 @@ async fn a_member_without_a_configured_url_exits_if_it_was_removed_while_stopped
     let mut members = without_peer_urls().await;
     let leader = members.leader().await;
     let (client, core) = (members.client(leader), &mut members.cores[(leader + 1) % 3]);
-    let id = id_of(core).await;
-    core.kill();
-    let remove = async || client.member_remove(pb::MemberRemoveRequest { id }).await.ok();
-    eventually("the member is removed", LIMIT, remove).await;
+    kill_and_remove(core, &client).await;
     core.launch_again();
     assert_eq!(core.process().ended().await.code(), Some(65));
     assert!(core.output().contains("this member was removed from the cluster"));

@@ -77,9 +77,11 @@ impl Restore<'_> {
     /// A revision was made before the restore was `asked` for it.
     fn is_about_to_be_stored(&self, catalog: &Catalog, asked_ms: i64) -> bool {
         let now = self.archive.clocks().now();
-        let unix_ms = match (self.until, catalog.spans().last()) {
-            (Until::Time(unix_ms), _) => unix_ms,
-            (Until::Revision(wanted), Some(span)) if wanted > span.last_revision => asked_ms,
+        let is_beyond =
+            |revision| catalog.spans().last().is_some_and(|it| revision > it.last_revision);
+        let unix_ms = match self.until {
+            Until::Time(unix_ms) => unix_ms,
+            Until::Revision(wanted) if is_beyond(wanted) => asked_ms,
             _ => return false,
         };
         let latest_ms = now.latest_ms().saturating_add(CLOCK_TOLERANCE_MS);

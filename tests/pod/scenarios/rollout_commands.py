@@ -14,7 +14,7 @@ from scenarios.acceptance import NO_REGISTRY, cannot_pull
 from scenarios.rollouts import three_serving
 from scenarios.single import WRITES_PER_SECOND
 
-PAGE = ROOT / "docs/operations/rollouts.md"
+PAGE = ROOT / "docs/operations/upgrade.md"
 # For Helm's attempt, and again for its rollback.
 ATOMIC_SECONDS = 90
 

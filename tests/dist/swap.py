@@ -1,4 +1,4 @@
-"""Follows docs/operations/migrate.md on a host with the real etcd. The unit's flags stay the same throughout."""
+"""Follows docs/deploy/migrate.md on a host with the real etcd. The unit's flags stay the same throughout."""
 
 import os
 import re
@@ -7,7 +7,7 @@ from pathlib import Path
 
 from serving import ROOT, SECONDS, free_port, run, until
 
-PAGE = (ROOT / "docs/operations/migrate.md").read_text()
+PAGE = (ROOT / "docs/deploy/migrate.md").read_text()
 DROP_IN = "/etc/systemd/system/etcd.service.d/metastore.conf"
 
 

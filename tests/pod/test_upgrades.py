@@ -18,7 +18,7 @@ BEFORE = release()
 POD = "StatefulSet/store-metastore.spec.template"
 RUN_FILE = "ConfigMap/store-metastore-run.data.run.env"
 
-# Names and volumes are fixed at the install, as docs/operations/install.md says. Kubernetes refuses to change them.
+# Names and volumes are fixed at the install, as docs/deploy/kubernetes.md says. Kubernetes refuses to change them.
 AT_INSTALL = {
     "nameOverride",
     "fullnameOverride",
@@ -36,7 +36,7 @@ AT_INSTALL = {
     "persistence.selector",
     "persistence.existingClaim",
 }
-OPERATIONS = (BEFORE.chart.parents[1] / "docs" / "operations" / "install.md").read_text()
+OPERATIONS = (BEFORE.chart.parents[1] / "docs" / "deploy" / "kubernetes.md").read_text()
 OTHERS = [value for value in read() if value.kind != "rest" and value.name not in AT_INSTALL]
 
 

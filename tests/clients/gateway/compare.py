@@ -26,7 +26,7 @@ from client import Client, Seen
 from servers import Server
 
 ROOT = Path(__file__).resolve().parents[3]
-REFERENCE = ("docs/reference/gateway.md", "docs/reference/compatibility.md")
+REFERENCE = ("docs/reference/gateway.md", "docs/concepts/compatibility.md")
 SHOWN_CHARACTERS = 700
 
 Scenario = Callable[[Client], None]

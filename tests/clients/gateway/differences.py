@@ -17,7 +17,7 @@ COOKIE = "never from a cookie"
 FOREIGN_ORIGIN = "A request whose `Origin` is not allowed is refused"
 HOST_CASE = "The host whitelist ignores case"
 
-EXPIRED_WAITER = "A waiter whose key goes fails at once"
+EXPIRED_WAITER = "A waiter fails as soon as its key is deleted"
 PROCLAIM = "`Proclaim` with `rev` 0"
 DOWNGRADE = "`Downgrade` has no valid target"
 MOVE_LEADER = "The response of MoveLeader has a header"

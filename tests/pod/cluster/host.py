@@ -11,7 +11,7 @@ from cluster.control_plane import free_port
 from cluster.stories import until
 from values_yaml import CHART
 
-MANUAL = CHART.parents[1] / "docs" / "operations" / "migrate.md"
+MANUAL = CHART.parents[1] / "docs" / "deploy" / "migrate.md"
 SECONDS = 60
 
 

@@ -2,16 +2,17 @@
 # targets core-prebuilt and sidecar-prebuilt only copy them:
 #
 #   docker build --target core .
+#   .ci/dist/notices a-directory-with-metastore-core
 #   docker build --target core-prebuilt -f Dockerfile a-directory-with-metastore-core
 #
 # Core alone serves port 2379 and keeps its data in a volume:
 #
-#   docker run -p 2379:2379 -v metastore:/var/lib/metastore metastore-core:0.1.0
+#   docker run -p 2379:2379 -v metastore:/var/lib/metastore metastore-core:0.2.0
 #
 # Both programs run without a shell, as user 65532, on a read-only root. They write only to the data volume
 # and to the directory of the admin socket.
 #
-# The targets etcd and etcd-prebuilt give core the shape of etcd's image (docs/operations/images.md).
+# The targets etcd and etcd-prebuilt give core the shape of etcd's image (docs/deploy/install.md).
 ARG BUILD_IMAGE=docker.io/library/rust:1.95-bookworm
 # Has the libraries that the programs are linked to, glibc and libgcc, and little else. It also has the
 # CA certificates in /etc/ssl/certs, without which no object store of a cloud can be reached.
@@ -22,7 +23,7 @@ ARG ETCD_IMAGE=gcr.io/etcd-development/etcd:v3.7.1
 FROM ${BUILD_IMAGE} AS builder
 # hadolint ignore=DL3008
 RUN apt-get update \
- && apt-get install -y --no-install-recommends libclang-dev \
+ && apt-get install -y --no-install-recommends libclang-dev python3 \
  && rm -rf /var/lib/apt/lists/*
 ENV METASTORE_CACHE=/cache CARGO_TARGET_DIR=/cache/target
 WORKDIR /src
@@ -53,6 +54,10 @@ RUN --mount=type=cache,id=metastore-rocksdb,target=/cache/rocksdb \
  && bash -euc '. .ci/env; cargo build --profile "$PROFILE" --locked --bin metastore-core --bin metastore-sidecar' \
  && cargo clean --profile "$PROFILE" --workspace
 
+COPY LICENSE ./
+COPY .ci/dist/notices .ci/dist/
+RUN .ci/dist/notices /notices
+
 COPY proto proto
 COPY core core
 COPY sidecar sidecar
@@ -70,7 +75,7 @@ RUN --mount=type=cache,id=metastore-rocksdb,target=/cache/rocksdb \
 
 FROM ${BASE_IMAGE} AS runtime
 ARG BASE_IMAGE
-ARG VERSION=0.1.0
+ARG VERSION=0.2.0
 ARG REVISION=unknown
 ARG CREATED=1970-01-01T00:00:00Z
 LABEL org.opencontainers.image.vendor="metastore" \
@@ -115,24 +120,30 @@ EXPOSE 2379 2380
 CMD ["/usr/local/bin/etcd"]
 
 FROM etcd-image AS etcd-prebuilt
+COPY LICENSE THIRD-PARTY-NOTICES /usr/share/doc/metastore/
 COPY --chmod=755 metastore-core /usr/local/bin/metastore-core
 # A second copy: there is no shell to make a link.
 COPY --chmod=755 metastore-core /usr/local/bin/etcd
 
 FROM etcd-image AS etcd
+COPY --from=builder /notices/ /usr/share/doc/metastore/
 COPY --from=builder /out/metastore-core /usr/local/bin/metastore-core
 COPY --from=builder /links/ /usr/local/bin/
 
 FROM core-image AS core-prebuilt
+COPY LICENSE THIRD-PARTY-NOTICES /usr/share/doc/metastore/
 COPY --chmod=755 metastore-core /usr/local/bin/metastore-core
 COPY --chmod=755 metastore-core /usr/local/bin/etcd
 
 FROM sidecar-image AS sidecar-prebuilt
+COPY LICENSE THIRD-PARTY-NOTICES /usr/share/doc/metastore/
 COPY --chmod=755 metastore-sidecar /usr/local/bin/metastore-sidecar
 
 FROM sidecar-image AS sidecar
+COPY --from=builder /notices/ /usr/share/doc/metastore/
 COPY --from=builder /out/metastore-sidecar /usr/local/bin/metastore-sidecar
 
 FROM core-image AS core
+COPY --from=builder /notices/ /usr/share/doc/metastore/
 COPY --from=builder /out/metastore-core /usr/local/bin/metastore-core
 COPY --from=builder /links/ /usr/local/bin/

@@ -10,6 +10,7 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
+import notices
 from serving import ROOT, run, until
 
 STORAGE_DRIVER = ROOT / "tests/pod/storage-driver"
@@ -60,6 +61,8 @@ def check(programs: str, work: Path) -> None:
     podman = Podman(work)
     for part in ("core", "etcd"):
         podman("load", "--quiet", "--input", archives / f"{part}.tar")
+    for image in (CORE, ETCD):
+        check_the_notices(podman, image)
 
     # What it is, the arguments of `run`, where the volume is, the data directory in it, and the URL.
     manifest = ["--entrypoint", json.dumps(["etcd", *FLAGS])]
@@ -82,6 +85,16 @@ def check(programs: str, work: Path) -> None:
                 check_serving(podman, url)
             assert (volume / data / "IDENTITY").exists(), f"{image}, {what}: the data is not in the volume"
             print(f"{image}, {what}: serves a put, and its data is in the volume")
+
+
+def check_the_notices(podman: Podman, image: str) -> None:
+    root = Path(podman("image", "mount", image).strip())
+    try:
+        documents = root / "usr/share/doc/metastore"
+        assert (documents / "LICENSE").read_text() == (ROOT / "LICENSE").read_text()
+        notices.check((documents / "THIRD-PARTY-NOTICES").read_text(), [root / "usr/local/bin/metastore-core"])
+    finally:
+        podman("image", "unmount", image)
 
 
 def check_serving(podman: Podman, url: str) -> None:

@@ -8,6 +8,7 @@ import stat
 import subprocess
 from pathlib import Path
 
+import notices
 from serving import NAMES, ROOT, Store, run, skip
 
 # The tools of dpkg and of systemd are here.
@@ -73,7 +74,10 @@ def check_the_archive(archive: Path, work: Path) -> None:
 
 
 def check_the_files(prefix: Path, zsh: str, licence: str) -> None:
-    assert (prefix / "share/doc/metastore" / licence).read_text() == (ROOT / "LICENSE").read_text()
+    documents = prefix / "share/doc/metastore"
+    assert {it.name for it in documents.iterdir()} == {"CHANGELOG.md", "THIRD-PARTY-NOTICES", licence}
+    assert (documents / licence).read_text().endswith((ROOT / "LICENSE").read_text())
+    notices.check((documents / "THIRD-PARTY-NOTICES").read_text(), [prefix / "bin" / it for it in NAMES])
     for name in NAMES:
         assert "libstdc++" not in run("ldd", prefix / "bin" / name)
         imported = run("nm", "--dynamic", "--undefined-only", prefix / "bin" / name)
@@ -141,6 +145,8 @@ def check_the_deb(deb: Path, work: Path) -> None:
     user, group = host.user()
     assert owner_and_mode(data) == (user, group, 0o750) and owner_and_mode(settings) == (0, group, 0o640)
     check_the_files(host.root / "usr", "vendor-completions", "copyright")
+    documents = "usr/share/doc/metastore"
+    assert f"/{documents}/THIRD-PARTY-NOTICES" in (host.root / documents / "copyright").read_text()
     commands, store = commands_of_units(host.root, host.root / "usr"), Store(work / "store", data, settings)
 
     edited = f"{settings.read_text()}METASTORE_LOG_LEVEL=warn\n"

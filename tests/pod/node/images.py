@@ -21,7 +21,7 @@ PARTS = ("core", "sidecar")
 # The registry that an image without one belongs to.
 REGISTRY = "docker.io/library"
 # A second tag of the same images, for upgrades.
-NEXT = "0.1.1-next"
+NEXT = "next"
 # It has a shell and etcdctl, and it sleeps unless it is given a command.
 PAUSE = "localhost/pause:1"
 CHART = paths.ROOT / "helm/metastore"
@@ -34,7 +34,8 @@ def build(programs: Path | None, dockerfile: str = "") -> Path:
     """Returns a directory with core.tar and sidecar.tar. Without `programs`, the Dockerfile compiles them."""
     dockerfile = dockerfile or (paths.ROOT / "Dockerfile").read_text()
     files = [(programs / f"metastore-{it}").stat() for it in PARTS] if programs else []
-    key = [dockerfile, (paths.ROOT / "tests/pod/image").read_text(), [(it.st_size, it.st_mtime_ns) for it in files]]
+    scripts = [(paths.ROOT / it).read_text() for it in ("tests/pod/image", ".ci/dist/notices")]
+    key = [dockerfile, scripts, [(it.st_size, it.st_mtime_ns) for it in files]]
     archives = paths.CACHE / "archives" / hashlib.sha256(repr(key).encode()).hexdigest()[:12]
     archives.mkdir(parents=True, exist_ok=True)
     archives.touch()

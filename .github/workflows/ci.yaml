@@ -1,5 +1,5 @@
 # CI, and for a tag the release. The work is in make targets, so that it also runs without GitHub.
-# docs/operations/images.md says which steps have never run.
+# tests/README.md says which steps have never run.
 name: CI
 
 on:

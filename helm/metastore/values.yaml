@@ -50,7 +50,7 @@ allowEvenReplicaCount: false
 # -- Whether a member with damaged data sets it aside and joins again, if the others have a healthy quorum. (METASTORE_AUTO_REJOIN; `true`)
 # @schema switch
 autoRejoin: ""
-# -- After a majority is lost for good: the name of the surviving pod. It becomes the only member, and the other pods join it. Each value works once; a second recovery from the same pod requires `POD:2`. Read docs/operations/volumes.md first. Takes effect without a restart. (METASTORE_RECOVER_FROM)
+# -- After a majority is lost for good: the name of the surviving pod. It becomes the only member, and the other pods join it. Each value works once; a second recovery from the same pod requires `POD:2`. Read docs/operations/recovery.md first. Takes effect without a restart. (METASTORE_RECOVER_FROM)
 recoverFrom: ""
 
 auth:
@@ -450,7 +450,7 @@ core:
   # -- Raft log entries that are kept after they were applied. (METASTORE_SNAPSHOT_CATCHUP_ENTRIES; `5000`)
   # @schema count
   snapshotCatchupEntries: ""
-  # -- Whether large entries are compressed in the raft log. `auto` means `none` in a cluster that d865b6d or an earlier release has created, and otherwise `lz4`. Upgrade with `none` before you roll back to such a release. (METASTORE_RAFT_LOG_COMPRESSION; `auto`)
+  # -- Whether large entries are compressed in the raft log. `auto` means `none` in a cluster that was created by 0.1.0 build 3 or earlier, and otherwise `lz4`. Upgrade with `none` before you roll back to such a release. (METASTORE_RAFT_LOG_COMPRESSION; `auto`)
   # @schema {"enum": ["", "auto", "lz4", "none"]}
   raftLogCompression: ""
   # -- How often each member verifies its files, and the leader runs a consistency check of all members. (METASTORE_CORRUPT_CHECK_TIME; `24h`)
@@ -743,7 +743,7 @@ networkPolicy:
     # @schema objects
     to: []
   serviceMesh:
-    # -- The service mesh that the pods belong to. The policies then allow its control plane and its tunnel. With `istio-ambient` and `linkerd`, every peer in `clients` can reach all ports through the tunnel: read docs/operations/platforms.md.
+    # -- The service mesh that the pods belong to. The policies then allow its control plane and its tunnel. With `istio-ambient` and `linkerd`, every peer in `clients` can reach all ports through the tunnel: read docs/deploy/kubernetes.md.
     # @schema {"enum": ["", "istio", "istio-ambient", "linkerd"]}
     type: ""
     # -- The namespace of the mesh's control plane. Empty: `istio-system` or `linkerd`.

@@ -11,6 +11,7 @@ import yaml
 
 from values_yaml import CHART
 
+VERSION = yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
 HELMS = ["helm3", "helm4"]
 KUBES = [f"1.{minor}.0" for minor in range(28, 38)]
 VALUE_SETS = sorted(path.stem for path in (CHART / "ci").glob("*.yaml"))

@@ -2,8 +2,9 @@
 
 import pytest
 
-from helm import notes, release
+from helm import VERSION, notes, release
 
+IMAGES = f"metastore-core:{VERSION} metastore-sidecar:{VERSION}"
 REGISTRY = {"image": {"registry": "registry.example.org"}}
 
 
@@ -24,9 +25,9 @@ def test_notes_say_what_to_do_next():
 @pytest.mark.parametrize(
     ("values", "warning"),
     [
-        ({}, "kind load docker-image metastore-core:0.1.0 metastore-sidecar:0.1.0"),
-        ({}, "k3d image import metastore-core:0.1.0 metastore-sidecar:0.1.0"),
-        ({}, "minikube image load metastore-core:0.1.0 metastore-sidecar:0.1.0"),
+        ({}, f"kind load docker-image {IMAGES}"),
+        ({}, f"k3d image import {IMAGES}"),
+        ({}, f"minikube image load {IMAGES}"),
         ({"recoverFrom": "store-metastore-0"}, "Remove it when all pods are ready"),
         ({"replicaCount": 0}, "Scale it back to the previous number first"),
         ({"replicaCount": 3, "sidecar": {"readinessMode": "local"}}, "a rollout or a drain can take the quorum"),

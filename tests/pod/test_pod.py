@@ -1,10 +1,12 @@
-"""The pod has the probes, the order and the volumes that docs/operations/probes.md describes."""
+"""The pod has the probes, the order and the volumes that docs/operations/monitoring.md describes."""
 
 import re
+import tomllib
 
 import pytest
+import yaml
 
-from helm import KUBES, release
+from helm import KUBES, VERSION, release
 from values_yaml import CHART
 
 
@@ -216,16 +218,26 @@ def test_the_chart_overrides_what_the_image_sets_for_a_container_alone():
     assert {name.replace("_DEFAULT", "") for name in of_the_image} <= set(release().variables())
 
 
+def test_the_chart_and_the_images_have_the_version_of_the_programs():
+    root = CHART.parents[1]
+    version = tomllib.loads((root / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+    chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
+    assert (chart["version"], chart["appVersion"]) == (version, version)
+    assert f"\nARG VERSION={version}\n" in (root / "Dockerfile").read_text()
+    for file in (root / "Dockerfile", root / "README.md", CHART / "README.md"):
+        assert set(re.findall(r"metastore-(?:core|sidecar):(\d+\.\d+\.\d+)", file.read_text())) <= {version.split("-")[0]}, file
+
+
 def test_images_have_a_registry_a_tag_or_a_digest():
     def images(values):
         return [release(values).container(name)["image"] for name in ("core", "sidecar")]
 
     digest = "sha256:" + "1" * 64
-    assert images({}) == ["metastore-core:0.1.0", "metastore-sidecar:0.1.0"]
+    assert images({}) == [f"metastore-core:{VERSION}", f"metastore-sidecar:{VERSION}"]
     assert images({"image": {"registry": "r.example", "tag": "2"}}) == ["r.example/metastore-core:2", "r.example/metastore-sidecar:2"]
     assert images({"core": {"image": {"digest": digest}}})[0] == f"metastore-core@{digest}"
     assert images({"sidecar": {"image": {"registry": "s", "repository": "a/b", "tag": "3"}}})[1] == "s/a/b:3"
-    assert images({"global": {"imageRegistry": "g"}, "image": {"registry": "r"}})[0] == "g/metastore-core:0.1.0"
+    assert images({"global": {"imageRegistry": "g"}, "image": {"registry": "r"}})[0] == f"g/metastore-core:{VERSION}"
 
 
 def test_pull_secrets_are_named_once_each():

@@ -99,7 +99,9 @@ def upgrade_under_quota(at: Release) -> None:
     least = {"limits": [{"type": "Container", "min": {"memory": "64Mi"}}]}
     at.api.post(f"{at.namespace.path}/limitranges", {"metadata": {"name": "least"}, "spec": least})
     limited = {"resources": {"limits": {"cpu": "1"}}}
-    at.install(3, {"core": limited, "sidecar": limited}, chart_of(at, ROLLING_UPDATE_RELEASE))
+    # The node has no images with the old chart's default tag.
+    values = {"core": limited, "sidecar": limited, "image": {"tag": images.chart_tag()}}
+    at.install(3, values, chart_of(at, ROLLING_UPDATE_RELEASE))
     with same_members(at), quorum_is_spared(at), at.step("an upgrade under a ResourceQuota and a LimitRange"):
         at.apply({})
         at.rollout_status()

@@ -57,7 +57,7 @@
 {{- if and $isExposed (lt $ready (include "metastore.installed" . | fromJson | dig "spec" "replicas" 0 | int)) }}true{{ end -}}
 {{- end }}
 
-{{/* `true` if several members are wanted and pod 0 has no peer port, as in the chart of c39ef61. The other pods cannot become ready
+{{/* `true` if several members are wanted and pod 0 has no peer port, as in the chart of 0.1.0 build 2. The other pods cannot become ready
 before it is replaced, and the StatefulSet controller does not replace it before they are ready. */}}
 {{- define "metastore.firstPodBlocks" -}}
 {{- if gt (int .Values.replicaCount) 1 -}}

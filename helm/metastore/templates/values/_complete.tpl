@@ -29,7 +29,7 @@ one, GitOps tools report a difference forever. So the chart adds those defaults 
 {{- end -}}
 {{- end }}
 
-{{/* Gives rollout.resources, unless it is empty, the defaults that it had in the chart of 2624985. The sidecar's request could exceed
+{{/* Gives rollout.resources, unless it is empty, the defaults that it had in the chart of 0.1.0. The sidecar's request could exceed
 a limit that is set there. This runs before the check, which removes null: a null must remove its default. */}}
 {{- define "metastore.completeRolloutResources" -}}
 {{- $found := dict -}}

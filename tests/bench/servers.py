@@ -23,7 +23,7 @@ REPEATS = 2
 # and only while there is patience left: seconds, for all waiting for a quiet machine and all repeats together.
 patience = 300.0
 
-CORE = pathlib.Path(os.environ["METASTORE_CORE_BIN"]).absolute()
+CORE = pathlib.Path(os.environ.get("METASTORE_CORE_BIN") or "metastore-core").absolute()
 SIDECAR = pathlib.Path(os.environ.get("METASTORE_SIDECAR_BIN") or CORE.with_name("metastore-sidecar")).absolute()
 LOAD = pathlib.Path(os.environ.get("METASTORE_LOAD_BIN") or CORE.with_name("metastore-load")).absolute()
 

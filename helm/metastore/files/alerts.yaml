@@ -181,7 +181,7 @@ alerts:
     for: 10m
     severity: critical
     summary: The quota is nearly used up.
-    description: "{{ $labels.pod }}: {{ $value }} % of the quota is used; at 100 % core refuses writes."
+    description: "{{ $labels.pod }}: {{ $value }} % of the quota is used; at 100 % core refuses writes. Run `metastore-sidecar usage` to find the largest prefixes."
 
   - alert: MetastoreExcessiveDatabaseGrowth
     expr: |
@@ -190,14 +190,14 @@ alerts:
     for: 10m
     severity: warning
     summary: The store will reach its quota within four hours.
-    description: "{{ $labels.pod }}: at the pace of the last four hours the store has {{ $value }} bytes four hours from now."
+    description: "{{ $labels.pod }}: at the pace of the last four hours the store has {{ $value }} bytes four hours from now. Run `metastore-sidecar usage` to see which prefixes are large and often written."
 
   - alert: MetastoreDiskLow
     expr: metastore_sidecar_disk_level{WHERE,level="low"} == 1
     for: 0m
     severity: critical
     summary: The disk is low and writes are refused.
-    description: "{{ $labels.pod }}: less than a tenth of the disk is free; core has raised the alarm NOSPACE."
+    description: "{{ $labels.pod }}: less than the reserve (at most 1 GiB) is free; core has raised the alarm NOSPACE, or left the clients to the other members."
 
   - alert: MetastoreDiskWarn
     expr: metastore_sidecar_disk_level{WHERE,level="warn"} == 1

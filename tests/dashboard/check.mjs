@@ -30,6 +30,8 @@ const SETTINGS = {
   METASTORE_KEEP_REVISIONS: '1500',
   METASTORE_KEEP_DURATION: '0s',
   METASTORE_CHECK_INTERVAL: '20s',
+  // So that a scan finds the prefixes of the load, however short the run is.
+  METASTORE_USAGE_INTERVAL: '5s',
 };
 
 const dashboard = JSON.parse(readFileSync(new URL('../../helm/metastore/files/dashboard.json', import.meta.url)));

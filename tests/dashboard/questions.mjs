@@ -34,7 +34,7 @@ export function intervals({ from, to, width, scrape }) {
   const step = Math.max(scrape, Math.ceil((to - from) / width));
   const aligned = (at) => Math.floor(at / step) * step;
   const rate = Math.max(step + scrape, 4 * scrape);
-  const words = { __interval: `${step}s`, __rate_interval: `${rate}s`, __range: `${to - from}s` };
+  const words = { __interval: `${step}s`, __rate_interval: `${rate}s`, __range: `${Math.round(to - from)}s` };
   return { start: aligned(from), end: aligned(to), step, words };
 }
 

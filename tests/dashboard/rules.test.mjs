@@ -39,6 +39,10 @@ test('a long range has a point a pixel at most', () => {
   assert.equal(words.__rate_interval, '221s');
 });
 
+test('the range is in whole seconds, because Prometheus refuses a fraction', () => {
+  assert.equal(intervals({ from: 100.25, to: 160.5, width: 400, scrape: 5 }).words.__range, '60s');
+});
+
 test('an unknown variable in a query is an error', () => {
   assert.equal(substitute('a{n="$n"}[${window}]', { n: 'shop', window: '20s' }), 'a{n="shop"}[20s]');
   assert.throws(() => substitute('rate(a[$__interval_ms])', {}), /\$__interval_ms/);

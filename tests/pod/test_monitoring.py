@@ -29,7 +29,7 @@ ALL = {"metrics": {"detail": "extensive", "prometheusRule": {"enabled": True}}, 
 
 def series(expression: str) -> set[str]:
     """The names of the series in an expression, which must parse."""
-    text = re.sub(r"\$__rate_interval|\$__interval", "5m", expression)
+    text = re.sub(r"\$__rate_interval|\$__interval|\$__range", "5m", expression)
     promql_parser.parse(text)
     without_strings = re.sub(r'"[^"]*"', '""', text)
     return set(re.findall(r"\b((?:etcd|metastore|grpc|process)_\w+)\s*(?=[{\[])", without_strings))
@@ -181,3 +181,35 @@ def test_alerts_fire_and_only_when_they_should(promtool, tmp_path):
         assert done.returncode == 0, done.stdout + done.stderr
     tested = set(re.findall(r"alertname: (\w+)\n *exp_alerts:\n", cases))
     assert tested == {it["alert"] for it in ALERTS}, "each alert has a case in which it fires"
+
+
+# For each store: the value of each prefix by level, and the prefixes that the panels must show.
+USAGE = {
+    "two levels": ({0: {"": 9}, 1: {"/registry/": 9}, 2: {"/registry/events/": 7, "/registry/pods/": 2}}, ["/registry/", "/registry/events/", "/registry/pods/"]),
+    "one level": ({0: {"": 9}, 1: {"order/": 6, "user:": 3}}, ["order/", "user:"]),
+    "mixed levels": ({0: {"": 9}, 1: {"order/": 6, "/app/": 3}, 2: {"/app/jobs/": 3}}, ["order/", "/app/", "/app/jobs/"]),
+    "hidden names": ({0: {"": 9}}, []),
+    "many prefixes": ({0: {"": 210}, 1: {f"{n}/": n for n in range(1, 21)}}, [f"{n}/" for n in range(11, 21)]),
+}
+
+
+@pytest.mark.parametrize("store", USAGE)
+@pytest.mark.parametrize(("title", "factor"), [("Largest prefixes", 110), ("Writes by prefix", 1)])
+def test_usage_panels_show_the_heaviest_prefixes_once_for_three_members(promtool, tmp_path, title, factor, store):
+    levels, shown = USAGE[store]
+    values = {prefix: value for level in levels.values() for prefix, value in level.items()}
+    inputs = [
+        {"series": f'metastore_usage_{name}{{namespace="n",pod="p{pod}",level="{level}",prefix="{prefix}"}}', "values": f"{value * scale}+0x5"}
+        for name, scale in (("live_bytes", 100), ("history_bytes", 10), ("writes_per_second", 1))
+        for pod in range(3)
+        for level, prefixes in levels.items()
+        for prefix, value in prefixes.items()
+    ]
+    total = [{"labels": "{}", "value": values[""] * factor}]
+    by_prefix = [{"labels": f'{{prefix="{prefix}"}}', "value": values[prefix] * factor} for prefix in shown]
+    targets = next(panel["targets"] for panel in panels() if panel["title"] == title)
+    queries = [it["expr"].replace("$namespace", "n").replace("$pod", "p.").replace("$__range", "1h") for it in targets]
+    cases = [{"expr": query, "eval_time": "5m", "exp_samples": samples} for query, samples in zip(queries, (total, by_prefix), strict=True)]
+    (tmp_path / "cases.yaml").write_text(yaml.safe_dump({"tests": [{"interval": "1m", "input_series": inputs, "promql_expr_test": cases}]}))
+    done = subprocess.run([promtool, "test", "rules", "cases.yaml"], cwd=tmp_path, capture_output=True, text=True, timeout=60)
+    assert done.returncode == 0, done.stdout + done.stderr

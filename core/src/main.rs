@@ -24,6 +24,7 @@ fn main() -> ExitCode {
             prestop::execute(seconds.as_deref(), quorum_seconds.as_deref())
         }
         Some(Command::RootPassword { file }) => root_password::execute(file.as_deref()),
+        Some(Command::Inspect(command)) => command.execute(),
         Some(Command::Restore(command)) => command.execute(),
         Some(Command::Export(command)) => command.execute(),
         Some(Command::Verify(command)) => command.execute(),

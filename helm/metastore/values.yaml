@@ -50,7 +50,7 @@ allowEvenReplicaCount: false
 # -- Whether a member with damaged data sets it aside and joins again, if the others have a healthy quorum. (METASTORE_AUTO_REJOIN; `true`)
 # @schema switch
 autoRejoin: ""
-# -- After a majority is lost for good: the name of the surviving pod. It becomes the only member, and the other pods join it. Each value works once; a second recovery from the same pod requires `POD:2`. Read docs/operations/recovery.md first. Takes effect without a restart. (METASTORE_RECOVER_FROM)
+# -- After a majority is lost for good: the name of the surviving pod. It becomes the only member, and the other pods join it. Each value works once; a second recovery from the same pod requires `POD:2`. Read docs/operations/recovery.md#when-most-volumes-are-lost first. Takes effect without a restart. (METASTORE_RECOVER_FROM)
 recoverFrom: ""
 
 auth:
@@ -465,6 +465,12 @@ core:
   # -- Core counts and logs a group of writes whose application takes longer. Takes effect without a restart. (METASTORE_WARNING_APPLY_DURATION; `100ms`)
   # @schema duration
   warningApplyDuration: ""
+  # -- The time between two scans for the heaviest key prefixes; 0: only on request. Takes effect without a restart. (METASTORE_USAGE_INTERVAL; `1m`)
+  # @schema duration
+  usageInterval: ""
+  # -- How many levels of key prefixes the metrics and the status page name. `auto` means 2, or 0 if users or client certificates are required. (METASTORE_USAGE_PUBLIC_DEPTH; `auto`)
+  # @schema {"type": ["string", "integer"], "pattern": "^(auto|[0-6])?$", "minimum": 0, "maximum": 6, "title": "auto, or a number from 0 to 6"}
+  usagePublicDepth: ""
   # -- How long requests may take to finish after SIGTERM. (METASTORE_SHUTDOWN_GRACE; `10s`)
   # @schema duration
   shutdownGrace: ""

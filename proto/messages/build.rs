@@ -29,6 +29,13 @@ const WITH_SECRETS: [&str; 4] = [
     ".etcdserverpb.AuthUserAddRequest",
     ".etcdserverpb.AuthUserChangePasswordRequest",
 ];
+/// The messages that commands and the status page print as JSON.
+const AS_JSON: [&str; 3] = [
+    ".metastore.admin.v1.UsageReport",
+    ".metastore.admin.v1.KeyGroup",
+    ".metastore.admin.v1.HotKey",
+];
+const SERDE: &str = "#[derive(serde::Serialize, serde::Deserialize)] #[serde(default)]";
 
 fn main() -> Result<(), Box<dyn Error>> {
     for changed in ["build.rs", "../etcd", "../metastore"] {
@@ -52,7 +59,10 @@ fn generate(
     files: impl IntoIterator<Item = &'static str>,
     serve: Serve,
 ) -> Result<(), Box<dyn Error>> {
-    tonic_prost_build::configure()
+    let as_json = |builder: tonic_prost_build::Builder, name| builder.type_attribute(name, SERDE);
+    AS_JSON
+        .into_iter()
+        .fold(tonic_prost_build::configure(), as_json)
         .bytes(".")
         .skip_debug(WITH_SECRETS)
         .build_server(serve == Serve::Yes)

@@ -31,4 +31,3 @@ pub mod report;
 pub mod reload;
 pub mod tunable;
 pub mod wall_clock;
-pub mod words;

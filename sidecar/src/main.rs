@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use metastore_sidecar::cli::arguments::{self, Command, Format, Invocation};
-use metastore_sidecar::cli::{backup, backups, rollout, serve, settings, status, validate};
+use metastore_sidecar::cli::{backup, backups, rollout, serve, settings, status, usage, validate};
 
 fn main() -> ExitCode {
     let Invocation { flags, command } = match arguments::parse(std::env::args_os()) {
@@ -15,6 +15,7 @@ fn main() -> ExitCode {
         None => serve::execute(),
         Some(Command::Validate { explain, format }) => validate::execute(explain, format),
         Some(Command::Status { watch, format }) => status::execute(watch, format),
+        Some(Command::Usage(arguments)) => usage::execute(arguments),
         Some(Command::Backup { full }) => backup::execute(full),
         Some(Command::Backups { json, format }) => backups::execute(json || format == Format::Json),
         Some(Command::Rollout(arguments)) => rollout::execute(arguments),

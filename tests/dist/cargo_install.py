@@ -1,4 +1,4 @@
-"""`cargo install --git`, as docs/operations/packages.md has it, from this repository's last commit."""
+"""`cargo install --git`, as docs/deploy/install.md has it, from this repository's last commit."""
 
 import os
 import subprocess

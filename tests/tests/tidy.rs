@@ -24,9 +24,11 @@ mod text;
 use circles::circles;
 use circles::crowded;
 use circles::folder_circles;
+use pages::MANUAL_WORDS_MAX;
 use pages::broken_links;
 use pages::broken_mentions;
 use pages::long_page;
+use pages::words;
 use rules::LAYERS;
 use rules::LINES_REPORTED;
 use rules::MODULES_REPORTED;
@@ -189,6 +191,16 @@ fn crowded_folders_are_reported() {
 }
 
 #[test]
+fn the_manual_is_short() {
+    let manual = pages().into_iter().filter(|(path, _)| path.starts_with("docs/"));
+    let words: usize = manual.map(|(_, page)| words(&page)).sum();
+    assert!(
+        words <= MANUAL_WORDS_MAX,
+        "docs/ has {words} words; remove what is repeated or outdated"
+    );
+}
+
+#[test]
 fn long_pages_are_reported() {
     for advice in pages().iter().filter_map(|(path, page)| long_page(path, page)) {
         remark(&format!("{advice}\n"));
@@ -273,7 +285,7 @@ fn comments_name_files_that_exist() {
 
 #[test]
 fn the_compatibility_page_mentions_every_rpc() {
-    let page = fs::read_to_string(root().join("docs/reference/compatibility.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/concepts/compatibility.md")).unwrap();
     let protos = files("proto/etcd");
     let findings: Vec<_> =
         protos.iter().flat_map(|(_, proto)| rpcs_not_mentioned(proto, &page)).collect();

@@ -214,7 +214,8 @@ pub enum Mutation {
     RemoveMember {
         id: u64,
     },
-    /// `revision` was the newest at `unix_ms`, which is a steady time (docs/design/time.md).
+    /// `revision` was the newest at `unix_ms`, which is a steady time
+    /// (docs/design/replication.md#time).
     Mark {
         unix_ms: i64,
         revision: i64,

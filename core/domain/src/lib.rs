@@ -18,6 +18,7 @@ pub mod machine;
 pub mod mvcc;
 pub mod rejection;
 pub mod txn;
+pub mod usage;
 pub mod vacancy;
 pub mod view;
 pub mod watch;

@@ -17,6 +17,7 @@ pub mod router;
 pub mod status;
 pub mod telemetry;
 pub mod transport;
+pub mod usage;
 pub mod version;
 pub mod wire;
 pub mod worker;

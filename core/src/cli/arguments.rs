@@ -9,17 +9,19 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use metastore_settings::Process;
 
+use crate::cli::inspect::Inspect;
 use crate::cli::output::{EX_USAGE, print_line};
 use crate::cli::probe::Probe;
 use crate::cli::restore::{Export, Restore, Verify};
 
 const PROGRAM: &str = "metastore-core";
-const USAGE: &str = "metastore-core [FLAGS OF ETCD]\n       metastore-core <COMMAND>";
+const USAGE: &str = "metastore-core [ETCD FLAGS]\n       metastore-core <COMMAND>";
 const EXAMPLES: &str = "\
 Examples:
-  metastore-core --name a --data-dir /var/lib/metastore --listen-client-urls http://127.0.0.1:2379
-  metastore-core --config-file /etc/etcd/etcd.yml
   METASTORE_DATA_DIR=/var/lib/metastore metastore-core
+  metastore-core --name a --data-dir /var/lib/metastore --auto-compaction-retention 1h
+  metastore-core --config-file /etc/etcd/etcd.yml
+  metastore-core inspect snapshot.db
   metastore-core validate --explain --config-file /etc/etcd/etcd.yml
 
 Exit codes:
@@ -31,7 +33,7 @@ Exit codes:
   74  the disk is full or fails
 ";
 
-/// Serves etcd's v3 API. The commands that call a running core need the same settings.
+/// Serves etcd's v3 API. Commands that call a running core require its settings.
 #[derive(Debug, Parser)]
 #[command(name = PROGRAM, bin_name = PROGRAM, override_usage = USAGE)]
 struct Arguments {
@@ -41,19 +43,22 @@ struct Arguments {
 
 #[derive(Debug, PartialEq, Eq, Subcommand)]
 pub(crate) enum Command {
-    /// Check the settings without serving; exit with code 0, or 64 if there is an error
-    #[command(override_usage = "metastore-core validate [--explain] [FLAGS OF ETCD]")]
+    /// Check the settings without serving
+    #[command(after_help = "Exit code: 0 without errors, 64 with errors.")]
+    #[command(override_usage = "metastore-core validate [--explain] [ETCD FLAGS]")]
     Validate {
         /// Also print each setting with its value and source, and what a start would do
         #[arg(long)]
         explain: bool,
     },
-    /// Probe the sidecar, or core if the sidecar does not respond; exit with code 0 or 1
+    /// Probe the sidecar, or core if the sidecar does not respond
+    #[command(after_help = "Exit code: 0 if the probe succeeds, otherwise 1.")]
     Probe {
         /// The probe to run
         probe: Probe,
     },
-    /// Make core unready, and wait while it keeps serving; always exit with code 0
+    /// Make core unready, and wait while it keeps serving
+    #[command(after_help = "Exit code: always 0.")]
     Prestop {
         /// How long to wait, from 0 to 600; 5 if it is missing or invalid
         seconds: Option<OsString>,
@@ -62,24 +67,26 @@ pub(crate) enum Command {
         #[arg(hide = true)]
         ignored: Vec<OsString>,
     },
-    /// Give the user root a new password, which is read from standard input
+    /// Set root's password, which is read from standard input
     RootPassword {
         /// Read the password from this file
         #[arg(long)]
         file: Option<PathBuf>,
     },
-    /// Make the data directory of a new cluster's first member; the others start empty and join
+    /// Show what a stopped store, a backup or a snapshot contains
+    Inspect(Inspect),
+    /// Create the data directory of a new cluster's first member
     Restore(Restore),
-    /// Write a snapshot file that etcd restores, of a stopped store or of backups
+    /// Write a stopped store or a backup as a snapshot for etcd
     Export(Export),
-    /// Restore the newest backup and its log into scratch space, and compare the hash
+    /// Test that the newest backup and its log can be restored
     Verify(Verify),
-    /// Print the script that completes commands and flags in a shell
+    /// Print the completion script for a shell
     Completions {
         /// The shell
         shell: Shell,
     },
-    /// Print the version, the commit, and the version of etcd that clients are told
+    /// Print the version, the commit and the version of the etcd API
     Version,
 }
 
@@ -97,7 +104,8 @@ fn command() -> clap::Command {
     Arguments::command()
         .version(VERSION.as_str())
         .term_width(metastore_settings::HELP_WIDTH)
-        .after_help(after_help)
+        .after_help(metastore_settings::MORE_HELP)
+        .after_long_help(after_help)
 }
 
 /// Parses `words`, which begin with the program's name.
@@ -197,7 +205,7 @@ mod tests {
             ("help", "Exit codes:"),
             ("--name a -help", "Examples:"),
             ("-version", "\netcd Version: 3.7.1\n"),
-            ("-h wrong", "METASTORE_DATA_DIR="),
+            ("-h wrong", "Run with --help"),
             ("probe dead --help", "Usage: metastore-core probe"),
             ("prestop 5 now -h", "Usage: metastore-core prestop"),
             ("--version", version),
@@ -212,6 +220,8 @@ mod tests {
     fn a_usage_error_says_what_is_expected() {
         for (line, expected) in [
             ("prob", "unrecognized subcommand 'prob'"),
+            ("restor", "'restore'"),
+            ("inspect a --values", "--key <KEY>"),
             ("restore --name a", "'--name'"),
             ("probe", "Usage: metastore-core probe"),
             ("probe dead", "startup, ready, live"),

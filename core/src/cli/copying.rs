@@ -1,4 +1,4 @@
-//! Makes copies of memory fast on every processor: `docs/design/threads.md`.
+//! Makes copies of memory fast on every processor: `docs/design/requests.md#threads`.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;

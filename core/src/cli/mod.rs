@@ -2,6 +2,7 @@
 //! the binary, not to the library.
 
 pub(crate) mod arguments;
+pub(crate) mod inspect;
 pub(crate) mod prestop;
 pub(crate) mod probe;
 pub(crate) mod restore;

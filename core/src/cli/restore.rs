@@ -25,11 +25,11 @@ use crate::cli::progress::shown;
 pub(crate) struct Restore {
     #[command(flatten)]
     source: SourceArguments,
-    /// The directory to make; it must have no data
+    /// The directory to create; it must contain no data
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
     /// Add N to the revision and compact all history, so that clients list again; 0 for a move
-    /// [default: to above all revisions of the source and of earlier restores]
+    /// [default: enough to exceed all revisions of the source and of earlier restores]
     #[arg(long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(i64).range(0..=REVISION_MAX))]
     bump_revision: Option<i64>,
@@ -57,20 +57,20 @@ pub(crate) struct Verify {
 }
 
 #[derive(Debug, PartialEq, Eq, Args)]
-struct SourceArguments {
-    /// A snapshot file, the data directory of a stopped etcd or metastore, or backups; path or URL
+pub(super) struct SourceArguments {
+    /// The path or URL of a snapshot, of backups, or of a stopped etcd or metastore
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     source: String,
-    /// Of backups: the time to go back to, such as 2026-03-01T12:00:00Z [default: the newest]
+    /// Use the backups as of this time, such as 2026-03-01T12:00:00Z
     #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "to_revision")]
     to_time: Option<i64>,
-    /// Of backups: the revision to go back to
+    /// Use the backups as of this revision
     #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(1..))]
     to_revision: Option<i64>,
     /// The private keys of encrypted backups [default: METASTORE_BACKUP_IDENTITY_FILE]
     #[arg(long, value_name = "FILE")]
     identity: Option<PathBuf>,
-    /// Accept a file without the right hash, such as a copy of etcd's member/snap/db
+    /// Accept a file with a missing or wrong hash, such as member/snap/db
     #[arg(long)]
     skip_hash_check: bool,
 }
@@ -81,7 +81,11 @@ fn time(text: &str) -> Result<i64, &'static str> {
 
 impl SourceArguments {
     /// `rest` are the other arguments of the command `name`.
-    fn into_source(self, name: &'static str, mut rest: Vec<String>) -> Result<Source, Fault> {
+    pub(super) fn into_source(
+        self,
+        name: &'static str,
+        mut rest: Vec<String>,
+    ) -> Result<Source, Fault> {
         rest.extend(self.identity.iter().flat_map(|it| option("--identity", it.display())));
         let until = self.to_time.map(Until::Time).or(self.to_revision.map(Until::Revision));
         Ok(Source {
@@ -201,7 +205,10 @@ fn complain(name: &str, text: &str) {
 }
 
 /// Runs a command that returns its summary and its warnings, and prints them, or its fault.
-fn finish(name: &str, run: impl FnOnce() -> Result<(String, Vec<String>), Fault>) -> ExitCode {
+pub(super) fn finish(
+    name: &str,
+    run: impl FnOnce() -> Result<(String, Vec<String>), Fault>,
+) -> ExitCode {
     copying::make_fast();
     file_modes::restrict_umask();
     match run() {

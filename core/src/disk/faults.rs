@@ -69,7 +69,7 @@ pub(crate) fn disk_fault(what: String, kind: ErrorKind) -> Fault {
         }
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => (
             FaultKind::Full,
-            "free space or enlarge the volume: docs/operations/disk.md, \"Full disk\"",
+            "free space or enlarge the volume: docs/operations/space.md, \"Full disk\"",
         ),
         _ => (FaultKind::Disk, "check the disk, and the log of the kernel"),
     };

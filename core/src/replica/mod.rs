@@ -59,4 +59,5 @@ pub use crate::store::columns::{FORMAT, LEVEL, LEVEL_AUTH, LEVEL_FIRST};
 pub use crate::store::etcd::layout::HASH_LEN;
 pub use crate::store::etcd::write::{Exported, SnapshotFile, Supervisor, WriteError};
 pub use crate::store::read::hash::KvHash;
+pub use crate::store::read::usage::{Scanned, UsageScan};
 pub use crate::store::snapshot::{Checkpoint, Frozen, Summary, has_unfinished_change};

@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 use metastore_domain::Fault;
 
 use super::etcd_requests::{always_changes, would_change};
+use super::loaded::{Loaded, Origin, OriginKind, Purpose};
 use super::scratch::{Scratch, open_stopped, unreadable};
 use super::snapshot;
-use crate::store::Store;
-use crate::store::etcd::read::Bolt;
-use crate::store::etcd::read::wal::Tail;
+use crate::store::etcd::read::wal::{Entry, Tail};
+use crate::store::etcd::read::{Bolt, Contents};
 
 const DATABASE: &str = "snap/db";
 const CLEAN_COPY: &str = "start etcd on this directory (if you have renamed `member`, rename it \
@@ -32,21 +32,19 @@ pub(super) fn find(path: &Path) -> Option<PathBuf> {
     }
 }
 
-/// Also returns a warning if other members may have later writes.
-pub(super) fn load(
-    member: &Path,
-    keeps_history: bool,
-    scratch: Scratch<'_>,
-) -> Result<(Store, Option<String>), Fault> {
+/// Warns if other members may have later writes.
+pub(super) fn load(member: &Path, purpose: Purpose, scratch: Scratch<'_>) -> Result<Loaded, Fault> {
     let path = member.join(DATABASE);
     let file = open_stopped(&path, "etcd")?;
     let len = file.metadata().map_err(|error| unreadable(&path, &error))?.len();
     let bolt = Bolt::open(&file, len, &path.display().to_string())?;
     let contents = snapshot::check(&bolt, scratch)?;
+    if purpose == Purpose::Inspection {
+        return inspect(member, &bolt, &contents, scratch);
+    }
     let applied = contents.applied_index;
     let tail = read_log(member, applied)?;
-    // etcd acknowledges a write before its log says that it is committed. So each entry counts.
-    let last = tail.commit.max(tail.last).max(newest_snapshot(&member.join("snap"))?);
+    let last = last_entry(member, &tail)?;
     let lacks = || {
         Fault::corrupt(format!(
             "{}: etcd's log has entries up to {last}, and its db ends with entry {applied}, so \
@@ -55,12 +53,8 @@ pub(super) fn load(
             member.display()
         ))
     };
-    let count = usize::try_from(last.saturating_sub(applied)).unwrap_or(usize::MAX);
-    let entries = tail.entries.get(..count).ok_or_else(lacks)?;
-    if entries.iter().any(always_changes) {
-        return Err(lacks());
-    }
-    let store = snapshot::write(&bolt, &contents, keeps_history, scratch)?;
+    let entries = unapplied(&tail, applied, last).ok_or_else(lacks)?;
+    let store = snapshot::write(&bolt, &contents, purpose, scratch)?;
     if would_change(entries, &store, contents.compacted)? {
         return Err(lacks());
     }
@@ -74,7 +68,43 @@ pub(super) fn load(
             contents.revision
         )
     });
-    Ok((store, warning))
+    Ok(Loaded {
+        store,
+        origin: OriginKind::EtcdDirectory.into(),
+        warnings: Vec::from_iter(warning),
+    })
+}
+
+/// An inspection shows the database also if the log is ahead of it, or cannot be read.
+fn inspect(
+    member: &Path,
+    bolt: &Bolt<'_>,
+    contents: &Contents,
+    scratch: Scratch<'_>,
+) -> Result<Loaded, Fault> {
+    let etcd = snapshot::describe(bolt, Purpose::Inspection)?;
+    let store = snapshot::write(bolt, contents, Purpose::Inspection, scratch)?;
+    let (applied, tail) = (contents.applied_index, read_log(member, contents.applied_index).ok());
+    let entries = tail.as_ref().and_then(|it| unapplied(it, applied, last_entry(member, it).ok()?));
+    let lacks_writes =
+        entries.map_or(Ok(true), |it| would_change(it, &store, contents.compacted))?;
+    let warning = lacks_writes
+        .then(|| "only etcd's database is shown, and its log may contain later writes".to_owned());
+    let ids = tail.and_then(|it| it.ids);
+    let (cluster_id, member_id) = (ids.map(|it| it.cluster), ids.map(|it| it.member));
+    let origin = Origin { cluster_id, member_id, etcd, ..OriginKind::EtcdDirectory.into() };
+    Ok(Loaded { store, origin, warnings: Vec::from_iter(warning) })
+}
+
+/// etcd acknowledges a write before its log says that it is committed. So each entry counts.
+fn last_entry(member: &Path, tail: &Tail) -> Result<u64, Fault> {
+    Ok(tail.commit.max(tail.last).max(newest_snapshot(&member.join("snap"))?))
+}
+
+/// The entries after the database's; `None` if one is missing, or is certain to be a write.
+fn unapplied(tail: &Tail, applied: u64, last: u64) -> Option<&[Entry]> {
+    let entries = tail.entries.get(..usize::try_from(last.saturating_sub(applied)).ok()?)?;
+    (!entries.iter().any(always_changes)).then_some(entries)
 }
 
 fn read_log(member: &Path, applied: u64) -> Result<Tail, Fault> {

@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use metastore_domain::Fault;
 use rustix::fs::FlockOperation;
 
+use super::loaded::{Loaded, Purpose};
 use super::progress::{Progress, Stage};
 use super::request::Source;
 use super::scratch::Scratch;
-use super::sources::{self, Loaded};
+use super::sources;
 use crate::disk::directories::remove_if_exists;
 use crate::store::directory::sync;
 use crate::store::etcd::layout::{MAGIC, PAGE_HEADER_LEN};
@@ -54,10 +55,10 @@ fn check_target(file: &Path) -> Result<(), Fault> {
     match file.symlink_metadata() {
         // The rename would replace a device, or a link such as /dev/stdout.
         Ok(about) if !about.is_file() => {
-            Err(Fault::setting(format!("{name}: it is no regular file; name one, or a new one")))
+            Err(Fault::setting(format!("{name}: it is not a regular file; name a new file")))
         }
         Ok(about) if about.len() > 0 && !is_snapshot(file) => Err(Fault::taken(format!(
-            "{name}: it exists, and is no snapshot; remove it, or name a new file"
+            "{name}: it exists, and is not a snapshot; remove it, or name a new file"
         ))),
         _ => Ok(()),
     }
@@ -77,7 +78,7 @@ fn write_part(
     remove_if_exists(scratch.path)?;
     let created = fs::DirBuilder::new().mode(0o700).create(scratch.path);
     created.map_err(|error| unwritable(scratch.path, &error))?;
-    let Loaded { store, warnings, .. } = sources::load(source, true, scratch)?;
+    let Loaded { store, warnings, .. } = sources::load(source, Purpose::History, scratch)?;
     let mut out = BufWriter::with_capacity(1 << 20, Reported { file, scratch, bytes: 0 });
     scratch.report(Stage::Exporting, 0, 0);
     let exported = write::export(&store, scratch.path, &mut out)?;

@@ -4,11 +4,14 @@
 //! `sources.rs` turns any source into a store in a scratch directory. For a restore, `renew.rs`
 //! makes it that of a new cluster, and `target.rs` installs it. The first start then names the
 //! members (`server/cluster/restored.rs`). For an export, `store/etcd/write/` writes it out.
+//! `inspect.rs` only reads it.
 
 pub mod backup;
 mod etcd_member;
 mod etcd_requests;
 mod export;
+mod inspect;
+mod loaded;
 mod progress;
 mod renew;
 mod request;
@@ -18,9 +21,12 @@ mod snapshot;
 mod sources;
 mod stopped;
 mod target;
+mod temporary;
 mod unpack;
 
 pub use export::export;
+pub use inspect::{Answer, Inspected, Question, inspect};
+pub use loaded::{Origin, OriginKind};
 pub use progress::{Progress, Stage};
 pub(crate) use renew::{random_id, replace_members};
 pub use request::{BUMP_REVISION, Request, Restored, Source};

@@ -14,6 +14,7 @@ pub enum Stage {
     Importing,
     Copying,
     Exporting,
+    Scanning,
 }
 
 impl Stage {
@@ -28,6 +29,7 @@ impl Stage {
             Self::Importing => "importing",
             Self::Copying => "copying",
             Self::Exporting => "exporting",
+            Self::Scanning => "scanning",
         }
     }
 }

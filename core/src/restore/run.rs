@@ -5,11 +5,12 @@ use std::path::Path;
 use metastore_domain::Fault;
 
 use super::backup;
+use super::loaded::{Loaded, Origin, Purpose};
 use super::progress::Progress;
 use super::renew::{EPOCH_MS, first_unused_revision, random_id, renew};
 use super::request::{Request, Restored};
 use super::scratch::Scratch;
-use super::sources::{self, Loaded};
+use super::sources;
 use super::target::Target;
 use crate::store::columns::FORMAT;
 use crate::store::directory::{Directory, Identity, Name};
@@ -67,9 +68,10 @@ fn write_rows(
     identity: &Identity,
     scratch: Scratch<'_>,
 ) -> Result<Restored, Fault> {
-    let keeps_history = request.bump_revision == Some(0);
-    let Loaded { store, unix_ms, mut warnings } =
-        sources::load(&request.source, keeps_history, scratch)?;
+    let purpose =
+        if request.bump_revision == Some(0) { Purpose::History } else { Purpose::LiveKeys };
+    let Loaded { store, origin: Origin { unix_ms, .. }, mut warnings } =
+        sources::load(&request.source, purpose, scratch)?;
     let (source_revision, now_ms) = (store.recover()?.machine.revision, crate::clock::unix_ms());
     let bump = match request.bump_revision {
         Some(bump) => bump,

@@ -4,12 +4,13 @@ use std::path::Path;
 
 use metastore_domain::Fault;
 
+use super::loaded::{Loaded, Origin, OriginKind, Purpose};
 use super::progress::Stage;
 use super::scratch::{Scratch, open_stopped, unreadable};
 use super::unpack::unpacked;
 use crate::disk::volume::check_space;
 use crate::store::Store;
-use crate::store::etcd::read::{Bolt, Contents, check_hash, import};
+use crate::store::etcd::read::{Bolt, Contents, Description, check_hash, import};
 
 /// How a snapshot is read.
 #[derive(Debug, Clone, Copy)]
@@ -17,14 +18,14 @@ pub(super) struct Reading<'r> {
     /// Stands for the file in errors.
     pub name: &'r str,
     pub skip_hash_check: bool,
-    pub keeps_history: bool,
+    pub purpose: Purpose,
 }
 
 pub(super) fn load(
     path: &Path,
     reading: Reading<'_>,
     scratch: Scratch<'_>,
-) -> Result<Store, Fault> {
+) -> Result<Loaded, Fault> {
     let name = reading.name;
     let file = unpacked(open_stopped(path, "etcd")?, name, scratch)?;
     let len = file.metadata().map_err(|error| unreadable(path, &error))?.len();
@@ -38,7 +39,15 @@ pub(super) fn load(
     // The error of a page comes first: it has the place.
     let contents = contents?;
     hashed?;
-    write(&bolt, &contents, reading.keeps_history, scratch)
+    let origin =
+        Origin { etcd: describe(&bolt, reading.purpose)?, ..OriginKind::EtcdSnapshot.into() };
+    let store = write(&bolt, &contents, reading.purpose, scratch)?;
+    Ok(Loaded { store, origin, warnings: Vec::new() })
+}
+
+/// Only an inspection is worth another pass over the file.
+pub(super) fn describe(bolt: &Bolt<'_>, purpose: Purpose) -> Result<Option<Description>, Fault> {
+    (purpose == Purpose::Inspection).then(|| Description::read(bolt)).transpose()
 }
 
 pub(super) fn check(bolt: &Bolt<'_>, scratch: Scratch<'_>) -> Result<Contents, Fault> {
@@ -51,10 +60,10 @@ pub(super) fn check(bolt: &Bolt<'_>, scratch: Scratch<'_>) -> Result<Contents, F
 pub(super) fn write(
     bolt: &Bolt<'_>,
     contents: &Contents,
-    keeps_history: bool,
+    purpose: Purpose,
     scratch: Scratch<'_>,
 ) -> Result<Store, Fault> {
-    let total = contents.change_bytes;
+    let (total, keeps_history) = (contents.change_bytes, purpose != Purpose::LiveKeys);
     check_space(scratch.path, total + if keeps_history { contents.event_bytes } else { 0 })?;
     scratch.report(Stage::Importing, 0, total);
     let store = scratch.open(true)?;

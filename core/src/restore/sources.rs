@@ -7,24 +7,15 @@ use metastore_domain::Fault;
 use metastore_messages::data_dir::{of_etcd_beside, renamed_member};
 
 use super::backup::{self, BackupSource};
+use super::loaded::{Loaded, Origin, OriginKind, Purpose};
 use super::progress::Progress;
 use super::request::Source;
 use super::scratch::{Scratch, unreadable};
 use super::snapshot::{self, Reading};
 use super::{etcd_member, stopped};
 use crate::disk::faults::io_fault;
-use crate::store::Store;
 use crate::store::directory::Name;
 use crate::store::snapshot::has_unfinished_change;
-
-/// An open store in the scratch directory. It has the members of its source, if any.
-pub(super) struct Loaded {
-    pub store: Store,
-    /// The time of the restored moment, if the source is a backup.
-    pub unix_ms: Option<i64>,
-    /// Sentences for the operator, about data that may be missing.
-    pub warnings: Vec<String>,
-}
 
 enum Kind {
     File(PathBuf),
@@ -112,13 +103,12 @@ fn below(path: &Path) -> Result<Option<PathBuf>, Fault> {
     Ok(found.pop().map(|it| it.join("member")))
 }
 
-/// Without `keeps_history`, the store may have only the live keys.
 pub(super) fn load(
     source: &Source,
-    keeps_history: bool,
+    purpose: Purpose,
     scratch: Scratch<'_>,
 ) -> Result<Loaded, Fault> {
-    let loaded = load_kind(source, keeps_history, scratch)?;
+    let loaded = load_kind(source, purpose, scratch)?;
     if has_unfinished_change(loaded.store.engine().newest())? {
         return Err(Fault::corrupt(
             "the source ends in the middle of a large delete; use a later moment, or another member",
@@ -127,35 +117,33 @@ pub(super) fn load(
     Ok(loaded)
 }
 
-fn load_kind(source: &Source, keeps_history: bool, scratch: Scratch<'_>) -> Result<Loaded, Fault> {
+fn load_kind(source: &Source, purpose: Purpose, scratch: Scratch<'_>) -> Result<Loaded, Fault> {
     let Source { location, until, identity_file, skip_hash_check, command } = source.clone();
-    let reading = Reading { name: &location, skip_hash_check, keeps_history };
-    let (store, warning) = match kind(source, scratch.progress)? {
+    let reading = Reading { name: &location, skip_hash_check, purpose };
+    match kind(source, scratch.progress)? {
         Kind::Backups => {
             let source = BackupSource { location, identity_file };
-            let fetched =
-                backup::fetch(&source, until, &command, &scratch.state(), scratch.progress)?;
-            let (store, unix_ms) = (scratch.open(false)?, Some(fetched.unix_ms));
-            return Ok(Loaded { store, unix_ms, warnings: fetched.warnings });
+            let (locks, state) = (purpose != Purpose::Inspection, scratch.state());
+            let fetched = backup::fetch(&source, until, &command, locks, &state, scratch.progress)?;
+            let (cluster_id, unix_ms) = (Some(fetched.cluster_id), Some(fetched.unix_ms));
+            let origin = Origin { cluster_id, unix_ms, ..OriginKind::Backup.into() };
+            Ok(Loaded { store: scratch.open(false)?, origin, warnings: fetched.warnings })
         }
-        _ if until != Until::Newest => {
-            return Err(Fault::setting(format!(
-                "{location} has one moment, and only backups go back to {until}; leave the time or \
-                 the revision out"
-            )));
-        }
-        Kind::File(path) => (snapshot::load(&path, reading, scratch)?, None),
+        _ if until != Until::Newest => Err(Fault::setting(format!(
+            "{location} contains only one state, and only backups can go back to {until}; omit \
+                 the time or the revision"
+        ))),
+        Kind::File(path) => snapshot::load(&path, reading, scratch),
         Kind::Object => {
             let path = scratch.path.join(Name::Downloaded);
             backup::download(&location, &path, scratch.progress)?;
-            let store = snapshot::load(&path, reading, scratch)?;
+            let loaded = snapshot::load(&path, reading, scratch)?;
             std::fs::remove_file(&path).map_err(|error| io_fault(&path, "remove", &error))?;
-            (store, None)
+            Ok(loaded)
         }
-        Kind::Etcd(member) => etcd_member::load(&member, keeps_history, scratch)?,
-        Kind::Stopped(path) => stopped::load(&path, scratch)?,
-    };
-    Ok(Loaded { store, unix_ms: None, warnings: Vec::from_iter(warning) })
+        Kind::Etcd(member) => etcd_member::load(&member, purpose, scratch),
+        Kind::Stopped(path) => stopped::load(&path, scratch),
+    }
 }
 
 /// Refuses a target in the data directory that is read: that must stay untouched.

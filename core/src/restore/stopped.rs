@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use metastore_domain::Fault;
 
+use super::loaded::{Loaded, Origin, OriginKind};
 use super::progress::Stage;
 use super::scratch::{Scratch, open_stopped, unreadable};
 use crate::disk::ballast::Ballast;
@@ -29,11 +30,11 @@ pub(super) fn is_at(path: &Path) -> bool {
     path.join(Name::Identity).exists()
 }
 
-/// Returns the store, and a warning if the log has entries that only other members can judge.
-pub(super) fn load(path: &Path, scratch: Scratch<'_>) -> Result<(Store, Option<String>), Fault> {
+/// Warns if the log has entries that only other members can judge.
+pub(super) fn load(path: &Path, scratch: Scratch<'_>) -> Result<Loaded, Fault> {
     let lock = path.join(Name::Lock);
     let _lock = lock.exists().then(|| open_stopped(&lock, "core")).transpose()?;
-    let member = member_id(path)?;
+    let (cluster, member) = identity(path)?;
     let log = scratch.path.join(Name::Log);
     copy(&path.join(Name::State), &scratch.state(), scratch)?;
     copy(&path.join(Name::Log), &log, scratch)?;
@@ -48,11 +49,16 @@ pub(super) fn load(path: &Path, scratch: Scratch<'_>) -> Result<(Store, Option<S
              too; if other members ran longer, use the one that stopped last"
         )
     });
-    Ok((store, warning))
+    let origin = Origin {
+        cluster_id: Some(cluster),
+        member_id: Some(member),
+        ..OriginKind::Directory.into()
+    };
+    Ok(Loaded { store, origin, warnings: Vec::from_iter(warning) })
 }
 
-/// Refuses data that core would not serve as it is.
-fn member_id(path: &Path) -> Result<u64, Fault> {
+/// The ids of the cluster and the member. Refuses data that core would not serve as it is.
+fn identity(path: &Path) -> Result<(u64, u64), Fault> {
     let name = path.display();
     let identity = directory::identity_of_any_format(path).ok().flatten();
     let identity = identity.ok_or_else(|| damaged(format!("{name}: IDENTITY cannot be read")))?;
@@ -69,7 +75,7 @@ fn member_id(path: &Path) -> Result<u64, Fault> {
             "{name}: this member was replacing its data with a snapshot; use another member"
         )));
     }
-    Ok(identity.member_id)
+    Ok((identity.cluster_id, identity.member_id))
 }
 
 /// Tables never change, so a link serves as their copy where the file system allows one.

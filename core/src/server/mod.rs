@@ -18,6 +18,7 @@
 //! | `bcrypt` | `api/auth/hashers.rs` | hashes passwords at a low priority; one thread for each two processors, at most 4 |
 //! | `upkeep` | `maintenance/upkeep.rs`, `maintenance/flushes.rs` | each second: measures the disk, flushes the store, allows log truncation |
 //! | `reclaim` | `maintenance/reclaim.rs` | frees the disk space of compacted history |
+//! | `usage` | `maintenance/usage.rs` | scans the store for the heaviest prefixes |
 //! | `traces` | `maintenance/traces.rs` | sends traces to a collector |
 //! | `files` | `api/peer/snapshot.rs` | sends a snapshot to another member; one thread for each transfer |
 //! | `snapshot` | `api/etcd/snapshot.rs` | sorts the rows and writes an etcd file for a client; one thread for each stream |

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::consensus::{self, Consensus};
 use super::maintenance::upkeep::{self, Upkeep};
-use super::maintenance::{stall, traces};
+use super::maintenance::{stall, traces, usage};
 use super::net::serving;
 use super::open::Opened;
 use crate::api::auth::Secrets;
@@ -29,6 +29,7 @@ pub(super) struct Running {
     inbox: Arc<Inbox>,
     upkeep: Arc<Upkeep>,
     consensus: JoinHandle<()>,
+    usage: JoinHandle<()>,
     store: Store,
 }
 
@@ -74,6 +75,7 @@ impl Running {
         tokio::spawn(Arc::clone(&context).run_lease_clock());
         let workers = serving::start(settings.listen.serving_threads, &context)?;
         let upkeep = upkeep::start(&context, store.clone(), freed_sender, faults.clone())?;
+        let usage = usage::start(&context, store.clone(), workers.grpc.clone())?;
         let (recovered, is_recovered) = watch::channel(false);
         let consensus = consensus::start(Consensus {
             replica,
@@ -86,13 +88,14 @@ impl Running {
             faults,
         })?;
         let root_password = secrets.root_password.clone();
-        Ok(Self { workers, is_recovered, root_password, inbox, upkeep, consensus, store })
+        Ok(Self { workers, is_recovered, root_password, inbox, upkeep, consensus, usage, store })
     }
 
     /// Waits for the requests under way, at most for `grace`, and for `without_clients`. Then
     /// refuses new proposals, ends the threads, and flushes the store and the traces.
     pub(super) async fn stop(self, grace: Duration, without_clients: impl Future<Output = ()>) {
         let context = Arc::clone(&self.workers.admin.context);
+        context.usage.stop();
         self.workers.stop(grace).await;
         wait_for_stored_log(&context.replica.status).await;
         without_clients.await;
@@ -100,6 +103,8 @@ impl Running {
         self.upkeep.stop();
         let ended = tokio::task::spawn_blocking(move || {
             let joined = self.consensus.join();
+            // A panic of that thread is in the log already.
+            drop(self.usage.join());
             (joined.is_ok(), self.store.engine().flush())
         });
         match ended.await {

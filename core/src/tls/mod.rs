@@ -1,5 +1,5 @@
 //! TLS on both ports: the files, who is trusted, and the connection that results.
-//! docs/design/tls.md has the reasons, and `server/net/` accepts the connections.
+//! docs/design/security.md#tls has the reasons, and `server/net/` accepts the connections.
 //!
 //! `files.rs` reads what `credentials.rs` turns into the configurations of rustls. Their verifier
 //! (`verifier.rs`) asks `x509/`. A [`Port`] has the credentials in use, replaces them when the

@@ -152,6 +152,8 @@ core.corruptCheckTime: ""
 core.watchProgressNotifyInterval: ""
 core.warningUnaryRequestDuration: ""
 core.warningApplyDuration: ""
+core.usageInterval: ""
+core.usagePublicDepth: ""
 core.shutdownGrace: ""
 core.liveness: "exec"
 core.startupProbe.periodSeconds: 1

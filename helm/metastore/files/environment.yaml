@@ -74,6 +74,7 @@ variables:
   METASTORE_DISCOVERY_SRV_NAME: {chart: the members are the pods of the StatefulSet, extra: true}
   METASTORE_SERVING_THREADS: {value: core.servingThreads, into: start}
   METASTORE_WATCH_PROGRESS_NOTIFY_INTERVAL: {value: core.watchProgressNotifyInterval, into: start}
+  METASTORE_USAGE_PUBLIC_DEPTH: {value: core.usagePublicDepth, into: start}
   METASTORE_METRICS: {value: metrics.detail, into: start}
   METASTORE_SHUTDOWN_GRACE: {value: core.shutdownGrace, into: start}
   METASTORE_CERT_FILE: {chart: it is in the Secret of auth.client, extra: true}
@@ -111,6 +112,7 @@ variables:
   METASTORE_RATE_LIMIT_EXEMPT: {value: rateLimitExempt, into: run}
   METASTORE_WARNING_UNARY_REQUEST_DURATION: {value: core.warningUnaryRequestDuration, into: run}
   METASTORE_WARNING_APPLY_DURATION: {value: core.warningApplyDuration, into: run}
+  METASTORE_USAGE_INTERVAL: {value: core.usageInterval, into: run}
   METASTORE_ENABLE_DISTRIBUTED_TRACING: {value: tracing.enabled, into: run}
   METASTORE_DISTRIBUTED_TRACING_ADDRESS: {value: tracing.endpoint, into: run}
   METASTORE_DISTRIBUTED_TRACING_SERVICE_NAME: {value: tracing.serviceName, into: run}

@@ -187,7 +187,7 @@ pub fn foreign(directory: &Path) -> io::Result<Option<Foreign>> {
         let reason = "this is the data of etcd".to_owned();
         let remedy = format!(
             "to move it, stop etcd, run `metastore-core restore {} --data-dir NEW --bump-revision 0`, \
-             and make NEW the data directory: docs/operations/migrate.md",
+             and make NEW the data directory: docs/deploy/migrate.md",
             directory.display()
         );
         return Ok(Some(Foreign { reason, remedy }));

@@ -6,6 +6,7 @@
 //! - The volume that both programs use: the names in it ([`data_dir`]), how much of it stays free
 //!   ([`free_space`]), and who may read the files ([`file_modes`]).
 //! - [`web`]: the conventions of both HTTP servers.
+//! - Text for people: numbers ([`words`]), and the usage by prefix ([`usage`]).
 
 pub mod cause;
 pub mod data_dir;
@@ -15,7 +16,9 @@ pub mod http;
 pub mod rpcs;
 mod secrets;
 pub mod socket_path;
+pub mod usage;
 pub mod web;
+pub mod words;
 
 /// The release of etcd whose API is served.
 pub const ETCD_VERSION: &str = "3.7.1";

@@ -4,7 +4,7 @@
 //! Two rules hold at the same time: a number of revisions and a duration. What either of them keeps
 //! stays. Times come from the time marks in the replicated store, and core reports the present time
 //! by the same clock: a restart of the sidecar, a change of leader or a change of the system clock
-//! does not move the window (docs/design/time.md).
+//! does not move the window (docs/design/replication.md#time).
 //!
 //! A mark says that a revision was readable at a time. All later revisions are younger than the
 //! mark. The policy therefore compacts to the newest mark that is older than the window: each

@@ -69,7 +69,7 @@ an error. If only one of the two has the `experimental` prefix, the flag wins.
 * **Encodings and pipes.** The YAML file and the settings file are UTF-8, or UTF-16 with a byte order mark. Either may be a pipe,
   as in `--config-file <(…)`, which must not be empty and must be closed within 10 s. A pipe is read only once: when core restarts
   itself to repair its data, it exits with code 64 and must be started again.
-* **Pods of the Helm chart** ignore `ETCD_` variables; use [chart values](../operations/bitnami.md) instead. Each such variable causes a
+* **Pods of the Helm chart** ignore `ETCD_` variables; use [chart values](../deploy/migrate.md#translate-bitnamis-values) instead. Each such variable causes a
   warning. It is an error if it configures TLS, a password or other members and the corresponding `METASTORE_` variable is not set.
 
 ### etcd's defaults
@@ -80,7 +80,7 @@ a YAML file or an `ETCD_` variable that has an effect, unless `METASTORE_DATA_DI
 | setting | etcd's default | otherwise |
 |---|---|---|
 | data directory | `NAME.etcd` | `./data` |
-| log format | `json`, with etcd's keys | `text` |
+| log format | `json`; core uses etcd's keys, and the sidecar its own | `text` |
 | initial cluster token | `etcd-cluster` | `metastore-cluster` |
 | service name in traces | `etcd` | `metastore` |
 | automatic compaction | only with a retention or a `METASTORE_KEEP_` variable | by the sidecar |
@@ -189,7 +189,7 @@ use, so you can run it while etcd is still serving. Neither command looks up SRV
   `environment`, `file`, `flag` or `config file`), the meaning of each size and duration, and the effective quota if it is set to 0.
   Values of unknown variables are omitted, and secrets are printed as `<hidden>`. Core's command then prints
   [the steps that a start would take](commands.md#what-a-start-would-do).
-* `--format json` prints one object with the keys `valid`, `errors`, `warnings` and `core`, and with `--explain` also `settings`.
+* `--format json`, an option of the sidecar's command, prints one object with the keys `valid`, `errors`, `warnings` and `core`, and with `--explain` also `settings`.
   Later versions may add keys but will not remove any.
   * `errors` and `warnings` are lists of objects with `variable`, `value`, `reason` and `remedy`.
   * `core` contains core's own `warnings` and its `state`: `absent`, `silent`, `answers`, or `unknown` if the user may not access

@@ -13,12 +13,15 @@ const COMMIT: &str = env!("BUILT_FROM");
 /// The columns of `--help`.
 pub const HELP_WIDTH: usize = 100;
 
+/// The end of `-h`.
+pub const MORE_HELP: &str = "Run with --help for examples, exit codes and all settings.";
+
 const PRECEDENCE: &str = "A setting with a flag is also a variable that begins with ETCD_, and a \
     key of the YAML file of --config-file, as in etcd. A flag overrides a METASTORE_ variable, and \
-    that overrides an ETCD_ variable and the file. The file silences flags and ETCD_ variables. \
-    etcd's other flags are accepted with a warning. Started with flags, the file or ETCD_ \
-    variables, the defaults are etcd's: the directory NAME.etcd, a log in JSON, and no automatic \
-    compaction.";
+    that overrides an ETCD_ variable and the file. The file disables flags and ETCD_ variables. \
+    etcd's other flags are accepted with a warning. With any flag, etcd's defaults apply: the \
+    directory NAME.etcd, a log in JSON, and no automatic compaction. The file and ETCD_ variables \
+    also select them, unless METASTORE_DATA_DIR is set.";
 
 /// A flag that sets a variable of the table.
 pub(super) struct FlagHelp {

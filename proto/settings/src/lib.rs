@@ -41,7 +41,7 @@ pub use effective::{Effective, Source};
 pub use etcd::flags::{divide, is_flag};
 pub use file::read_file;
 pub use finding::{ConfigError, Finding, Warning};
-pub use help::{HELP_WIDTH, help, version};
+pub use help::{HELP_WIDTH, MORE_HELP, help, version};
 pub use read::{Input, Review, read, read_with, review};
 pub use settings::auth::{
     AuthSettings, JwtSettings, PASSWORD_BYTES_MAX, RootPassword, Secret, SignMethod,
@@ -56,6 +56,7 @@ pub use settings::restore::RestoreSettings;
 pub use settings::sidecar::{CompactionSettings, DiskSettings, HealthSettings, SidecarSettings};
 pub use settings::tls::{PortTlsSettings, TlsFile, TlsSettings};
 pub use settings::traces::TraceSettings;
+pub use settings::usage::{USAGE_DEPTH_MAX, UsageSettings};
 pub use settings::{
     AdminSettings, DEFAULT_QUOTA, LimitSettings, ListenSettings, MemberSettings, RaftSettings,
     RateSettings, Settings, StoreSettings, Suspects, WarningSettings, WatchSettings,

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use metastore_backups::{Damage, shown_time};
+use metastore_messages::words::{duration, id};
 use metastore_settings::BackupSettings;
-
-use crate::words::{duration, id};
 
 /// A backup is late when this much more than two intervals have passed.
 const LATE_AFTER: Duration = Duration::from_secs(600);

@@ -7,19 +7,20 @@ use std::sync::LazyLock;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
-use metastore_settings::Process;
+use metastore_settings::{Process, USAGE_DEPTH_MAX};
 
 use crate::cli::process::{output, refuse};
 
 const PROGRAM: &str = "metastore-sidecar";
 const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-const USAGE: &str = "metastore-sidecar [COMMAND] [FLAGS OF ETCD]";
+const USAGE: &str = "metastore-sidecar [COMMAND] [ETCD FLAGS]";
 const EXAMPLES: &str = "\
 Examples:
   METASTORE_DATA_DIR=/var/lib/metastore metastore-sidecar
   metastore-sidecar --config-file /etc/etcd/etcd.yml
   metastore-sidecar validate --explain --name a --data-dir /var/lib/metastore
   metastore-sidecar status --watch
+  metastore-sidecar usage --depth 4
 
 Exit codes:
   0   stopped by SIGTERM or SIGINT
@@ -28,12 +29,12 @@ Exit codes:
   70  the system refuses threads or signal handlers
 ";
 
-/// Without a command, serves the probes and metrics of a metastore core, compacts its history,
-/// and stores its backups. Give it the flags, variables or file of that core.
+/// Serves the probes and metrics of a core, compacts its history, and backs it up.
+/// Pass it the flags, variables or file of that core.
 #[derive(Debug, Parser)]
 #[command(name = PROGRAM, bin_name = PROGRAM, override_usage = USAGE)]
 // An option may be repeated, and its last value counts.
-#[command(args_override_self = true)]
+#[command(args_override_self = true, verbatim_doc_comment)]
 struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,
@@ -41,7 +42,7 @@ struct Arguments {
 
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
 pub enum Command {
-    /// Check the settings and this machine, and print each error and warning with its remedy
+    /// Check the settings and this machine
     #[command(after_help = "Exit code: 0 without errors, 64 with errors.")]
     Validate {
         /// Also print each variable with its value and source
@@ -51,7 +52,7 @@ pub enum Command {
         #[arg(long, value_enum, default_value_t)]
         format: Format,
     },
-    /// Print the status page of the sidecar at METASTORE_SIDECAR_LISTEN
+    /// Print the status page of the running sidecar
     #[command(after_help = "Exit code: 0 if core is healthy, 1 if not, 69 if no sidecar responds.")]
     Status {
         /// Print it again every 2 s
@@ -61,7 +62,13 @@ pub enum Command {
         #[arg(long, value_enum, default_value_t)]
         format: Format,
     },
-    /// Make a backup now, and store it at METASTORE_BACKUP_URL
+    /// Show the key prefixes that occupy the most space
+    #[command(
+        after_help = "Exit code: 0, 64 with wrong settings, 65 if the data is damaged, 69 if \
+        core is unavailable or has no result yet."
+    )]
+    Usage(Usage),
+    /// Store a backup at METASTORE_BACKUP_URL now
     #[command(after_help = "Exit code: 0 if it is stored, 64 with wrong settings, 69 if core or \
         the object store is unavailable, 74 if a disk fails or is full.")]
     Backup {
@@ -69,7 +76,7 @@ pub enum Command {
         #[arg(long)]
         full: bool,
     },
-    /// List the backups at METASTORE_BACKUP_URL, and the moments that can be restored
+    /// List the backups, and the times that can be restored
     #[command(
         after_help = "Exit code: 0, also without backups; 64 with wrong settings, 69 if the \
         object store is unavailable."
@@ -82,17 +89,35 @@ pub enum Command {
         #[arg(long, value_enum, default_value_t)]
         format: Format,
     },
-    /// Replace the outdated pods of a StatefulSet in an order that keeps the quorum
+    /// Replace outdated pods in an order that keeps the quorum
     #[command(after_help = "The chart runs this command. Exit code: 0 after SIGTERM, 64 outside \
         Kubernetes, 69 if the port is in use.")]
     Rollout(Rollout),
-    /// Print the script that completes commands and flags in a shell
+    /// Print the completion script for a shell
     Completions {
         /// The shell
         shell: Shell,
     },
-    /// Print the version, the commit, and the version of etcd that clients are told
+    /// Print the version, the commit and the version of the etcd API
     Version,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Args)]
+pub struct Usage {
+    /// The levels of prefixes to show
+    #[arg(long, value_name = "N", default_value_t = 3)]
+    #[arg(value_parser = clap::value_parser!(u32).range(0..=i64::from(USAGE_DEPTH_MAX)))]
+    pub depth: u32,
+    /// How long to wait for a new scan; 0 shows the last result
+    #[arg(long, value_name = "SECONDS", default_value_t = 10)]
+    #[arg(value_parser = clap::value_parser!(u64).range(0..=3600))]
+    pub wait: u64,
+    /// The same as --format json
+    #[arg(long)]
+    pub json: bool,
+    /// The output format
+    #[arg(long, value_enum, default_value_t)]
+    pub format: Format,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
@@ -135,7 +160,8 @@ fn command() -> clap::Command {
     Arguments::command()
         .version(VERSION.as_str())
         .term_width(metastore_settings::HELP_WIDTH)
-        .after_help(after_help)
+        .after_help(metastore_settings::MORE_HELP)
+        .after_long_help(after_help)
 }
 
 /// Parses `words`, which begin with the program's name.
@@ -204,7 +230,7 @@ mod tests {
         let version = concat!("metastore-sidecar ", env!("CARGO_PKG_VERSION"), "\n");
         for (line, expected) in [
             ("--help", "METASTORE_SIDECAR_LISTEN="),
-            ("-h wrong", "METASTORE_SIDECAR_LISTEN="),
+            ("-h wrong", "Run with --help"),
             ("status --help wrong", "Usage: metastore-sidecar status"),
             ("validate --explain -h", "Usage: metastore-sidecar validate"),
             ("--version", version),

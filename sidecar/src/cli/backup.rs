@@ -6,6 +6,7 @@ use metastore_backups::{Error, ErrorKind, Id, Repository, Result, shown_time};
 use metastore_messages::file_modes::{
     create_for_owner, is_private_to_another_user, open_umask, restrict_umask,
 };
+use metastore_messages::words::bytes;
 use metastore_settings::Settings;
 
 use crate::backup::head::Head;
@@ -13,7 +14,6 @@ use crate::backup::make::Job;
 use crate::backup::policy::Own;
 use crate::backup::socket::SocketMember;
 use crate::cli::process::with_repository;
-use crate::words::bytes;
 
 pub fn execute(is_full: bool) -> ExitCode {
     with_repository(|settings, repository| make(settings, repository, is_full))

@@ -7,11 +7,11 @@ use std::process::ExitCode;
 use metastore_backups::{
     Archive, BackupName, ErrorKind, Id, Manifest, Repository, Result, Span, shown_time,
 };
+use metastore_messages::words::{bytes, counted, id};
 use metastore_settings::{harmless, harmless_json};
 use serde::Serialize;
 
 use crate::cli::process::with_repository;
-use crate::words::{bytes, counted, id};
 
 #[derive(Serialize)]
 struct Listing {

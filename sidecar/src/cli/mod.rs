@@ -7,6 +7,7 @@ pub mod rollout;
 pub mod serve;
 pub mod settings;
 pub mod status;
+pub mod usage;
 pub mod validate;
 
 pub mod app;

@@ -11,8 +11,8 @@ use crate::cli::settings;
 
 /// `EX_USAGE`: the environment or the command line is wrong.
 pub(super) const EXIT_CONFIGURATION: u8 = 64;
-/// `EX_DATAERR`: a backup is damaged.
-const EXIT_DAMAGED: u8 = 65;
+/// `EX_DATAERR`: a backup or the store is damaged.
+pub(super) const EXIT_DAMAGED: u8 = 65;
 /// `EX_UNAVAILABLE`: the port is in use, or no sidecar answers.
 pub(super) const EXIT_UNAVAILABLE: u8 = 69;
 /// `EX_SOFTWARE`: the system refuses what the process needs.
@@ -37,29 +37,38 @@ pub(super) fn refuse(text: &str) -> ExitCode {
     ExitCode::from(EXIT_CONFIGURATION)
 }
 
+/// Prints an error or a warning on standard error.
+pub(super) fn complain(level: &str, text: &str) {
+    drop(writeln!(io::stderr(), "{level}: {}", harmless(text)));
+}
+
+/// Runs a command unless the settings have errors.
+pub(super) fn with_settings(command: impl FnOnce(&Settings) -> ExitCode) -> ExitCode {
+    match settings::review().into_result() {
+        Ok((settings, _)) => command(&settings),
+        Err(errors) => refuse(&errors.iter().map(|it| format!("{it}\n")).collect::<String>()),
+    }
+}
+
 /// Runs a command on the object store of the settings, and prints its text or its error.
 pub(super) fn with_repository(
     command: impl FnOnce(&Settings, &Repository) -> metastore_backups::Result<String>,
 ) -> ExitCode {
-    let settings = match settings::review().into_result() {
-        Ok((settings, _)) => settings,
-        Err(errors) => {
-            return refuse(&errors.iter().map(|it| format!("{it}\n")).collect::<String>());
+    with_settings(|settings| {
+        let Some(location) = &settings.backup.url else {
+            return refuse("METASTORE_BACKUP_URL is not set: set it to a bucket or a directory\n");
+        };
+        match Repository::open(location).and_then(|repository| command(settings, &repository)) {
+            Ok(text) => output(&text),
+            Err(error) => {
+                complain("error", &error.message);
+                ExitCode::from(match error.kind {
+                    ErrorKind::Usage | ErrorKind::Ambiguous => EXIT_CONFIGURATION,
+                    ErrorKind::Damaged | ErrorKind::Missing => EXIT_DAMAGED,
+                    ErrorKind::Unavailable | ErrorKind::Refused => EXIT_UNAVAILABLE,
+                    ErrorKind::NoSpace | ErrorKind::Local => EXIT_DISK,
+                })
+            }
         }
-    };
-    let Some(location) = &settings.backup.url else {
-        return refuse("METASTORE_BACKUP_URL is not set: set it to a bucket or a directory\n");
-    };
-    match Repository::open(location).and_then(|repository| command(&settings, &repository)) {
-        Ok(text) => output(&text),
-        Err(error) => {
-            drop(writeln!(io::stderr(), "error: {}", harmless(&error.message)));
-            ExitCode::from(match error.kind {
-                ErrorKind::Usage | ErrorKind::Ambiguous => EXIT_CONFIGURATION,
-                ErrorKind::Damaged | ErrorKind::Missing => EXIT_DAMAGED,
-                ErrorKind::Unavailable | ErrorKind::Refused => EXIT_UNAVAILABLE,
-                ErrorKind::NoSpace | ErrorKind::Local => EXIT_DISK,
-            })
-        }
-    }
+    })
 }

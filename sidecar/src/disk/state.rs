@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use metastore_messages::words::{bytes, count};
 use tokio::time::Instant;
 
 use super::levels::Level;
 use super::space::Space;
-use crate::words::{bytes, count};
 
 /// Published after each measurement.
 #[derive(Clone, Debug, Default)]

@@ -1,8 +1,7 @@
 //! Facts that follow from a single response of core.
 
 use metastore_messages::admin::{ObserveResponse, Phase, Process, Role};
-
-use crate::words::count;
+use metastore_messages::words::count;
 
 pub fn phase(response: &ObserveResponse) -> Phase {
     response.process.as_ref().map_or(Phase::Unspecified, Process::phase)

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use metastore_messages::admin::{ClusterMember, ObserveResponse, TlsExpiry, TlsPort};
+use metastore_messages::words;
 
 use super::response::{lag, memory};
 use super::trend::LAG_MAX;
-use crate::words;
 
 /// Every write waits for a sync of the log. etcd alerts above the same duration.
 const SYNC_SLOW: Duration = Duration::from_millis(500);

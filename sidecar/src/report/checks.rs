@@ -13,7 +13,7 @@ const ROWS: [Row; 16] = [
         name: "observed",
         meaning: "the sidecar has a recent response from core",
         advice: "Read the end of core's log, and start core if it has exited: the sidecar does not. \
-                 For exit code 65 see docs/operations/cluster.md, \"A member exits with code 65\".",
+                 For exit code 65 see docs/operations/members.md, \"A member exits with code 65\".",
     },
     Row {
         name: "answering",

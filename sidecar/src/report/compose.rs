@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use metastore_messages::admin::{self as pb, AlarmCause, AlarmKind, ObserveResponse};
+use metastore_messages::words;
 use metastore_settings::CompactionSettings;
 use tokio::time::Instant;
 
@@ -25,7 +26,6 @@ use crate::health::verdict::{self, Verdict};
 use crate::health::warnings::{is_unreachable, name};
 use crate::tunable::Tunable;
 use crate::wall_clock::{rfc3339, unix_ms};
-use crate::words;
 
 /// The basis of a report.
 pub struct Facts<'a> {
@@ -60,6 +60,7 @@ pub fn compose(facts: &Facts<'_>) -> Report {
         compaction: compaction(facts),
         disk: disk(facts),
         database: response.and_then(|response| response.disk.as_ref()).map(database),
+        usage: response.and_then(|response| response.usage.clone()),
         work: response.map(work),
         memory: response.and_then(memory),
         cluster: all(response, cluster),

@@ -2,8 +2,9 @@
 //!
 //! Each scale begins at 0, so that the height of a curve is proportional to its value.
 
+use metastore_messages::words;
+
 use super::model::{Hour, Report};
-use crate::words;
 
 /// The height of a drawing, in its own units.
 pub const HEIGHT: u64 = 100;

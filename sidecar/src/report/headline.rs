@@ -1,12 +1,13 @@
 //! The most important fact of a report, with advice. Pure, without markup.
 
+use metastore_messages::words::counted;
+
 use super::checks::advice;
 use super::model::{Quorum, Report, Status};
 use super::rows::{Level, age};
-use crate::words::counted;
 
 const REMOVED: &str = "This member was removed from its cluster, and does not start on this data. \
-    See docs/operations/cluster.md, \"A member exits with code 65\".";
+    See docs/operations/members.md, \"A member exits with code 65\".";
 const MEMBER_DOWN: &str =
     "Start the missing members, or repair the network. Restart no other member meanwhile.";
 const POD_DOWN: &str = "During a rollout or a drain this ends by itself. Otherwise see what the \

@@ -19,6 +19,7 @@ pub mod model;
 pub mod rows;
 pub mod text;
 pub mod traffic;
+pub mod usage;
 
 pub use compose::{Facts, compose};
 pub use history::{LastHour, Sampler};

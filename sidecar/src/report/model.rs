@@ -5,6 +5,7 @@
 //! with 53 bits. An unknown value is `null`. Values of core stay after core has become silent:
 //! `heard` has their age.
 
+use metastore_messages::admin::UsageReport;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -25,6 +26,9 @@ pub struct Report {
     pub compaction: Compaction,
     pub disk: Disk,
     pub database: Option<Database>,
+    /// The heaviest prefixes; `null` before core's first scan.
+    #[serde(default)]
+    pub usage: Option<UsageReport>,
     pub work: Option<Work>,
     /// `null` where core does not tell it.
     #[serde(default)]

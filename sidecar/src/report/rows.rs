@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
+use metastore_messages::words::{
+    bytes, count, counted, duration, id, microseconds, milliseconds, moment,
+};
+
 use super::model::{
     Backup, Compaction, Database, Disk, Expiry, Heard, Member, Memory, Reading, Report,
     RequestRate, Requests, Space, Status, TlsPort, Work,
 };
 use crate::health::response::is_short;
 use crate::health::warnings::EXPIRY_NEAR_SECONDS;
-use crate::words::{bytes, count, counted, duration, id, microseconds, milliseconds, moment};
 
 /// The severity of a text, shown as a colour. The text must be clear without the colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -274,7 +277,7 @@ fn database(database: &Database) -> Vec<Row> {
     ];
     if database.ballast_bytes > 0 {
         rows.push(row(
-            "reserve",
+            "ballast",
             bytes(database.ballast_bytes),
             "core frees it when the disk is full",
         ));

@@ -1,6 +1,7 @@
 //! The report for a terminal: at most 80 columns, readable without colour. No text of a report can
 //! contain control characters.
 
+use metastore_messages::words::moment;
 use metastore_settings::harmless;
 
 use super::drawing::{Drawing, HEIGHT, drawings};
@@ -8,7 +9,7 @@ use super::headline::headline;
 use super::model::{Alarm, Report};
 use super::rows::{Level, Row, reading, sections, stale, status};
 use super::traffic::{Table, members, tables};
-use crate::words::moment;
+use super::usage;
 
 const WIDTH: usize = 80;
 const LABEL: usize = 16;
@@ -60,7 +61,7 @@ pub fn render(report: &Report, colour: Colour) -> String {
             page.row(row);
         }
     }
-    for table in tables(report) {
+    for table in report.usage.iter().map(usage::table).chain(tables(report)) {
         page.table(&table);
     }
     page.title("LAST HOUR");
@@ -185,6 +186,9 @@ impl Page {
                 self.wrapped("  ", 2, Level::Plain, &name);
                 self.wrapped(&" ".repeat(NAME + 2), NAME + 2, line.level, &line.phrase);
             }
+        }
+        if !table.note.is_empty() {
+            self.wrapped("  ", 2, Level::Plain, &table.note);
         }
     }
 

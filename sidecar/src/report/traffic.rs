@@ -3,12 +3,12 @@
 //! as with an older core.
 
 use metastore_messages::admin as pb;
+use metastore_messages::words::{self, bytes, count, counted, microseconds, milliseconds};
 
 use super::model::{
     Client, ClusterMember, Failure, Limit, Report, RequestRate, Requests, SlowCall, Stage,
 };
 use super::rows::Level;
-use crate::words::{self, bytes, count, counted, microseconds, milliseconds};
 
 /// Stages shorter than 1 ms are left out of the table of slow calls.
 const STAGE_MIN_US: u64 = 1000;
@@ -22,6 +22,8 @@ pub struct Table {
     pub caption: &'static str,
     pub heads: &'static [&'static str],
     pub lines: Vec<Line>,
+    /// Sentences below the table, if any.
+    pub note: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +34,15 @@ pub struct Line {
     pub cells: Vec<String>,
     /// The cells as a phrase, for a terminal.
     pub phrase: String,
+    /// The page draws it in the first cell.
+    pub bar: Option<Bar>,
+}
+
+/// The two parts of a bar, in thousandths of its full width.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Bar {
+    pub solid: u16,
+    pub light: u16,
 }
 
 pub(super) fn limit(rule: &pb::RateRule) -> Limit {
@@ -116,6 +127,7 @@ pub fn members(report: &Report) -> Option<Table> {
                   it waits for.",
         heads: &["member", "role", "version", "lacks", "last seen", "waits for"],
         lines: report.cluster.iter().map(member_in_words).collect(),
+        note: String::new(),
     })
 }
 
@@ -129,6 +141,7 @@ pub fn tables(report: &Report) -> Vec<Table> {
                       only counts: nothing was delayed or refused.",
             heads: &["limit", "used", "admitted", "delayed", "refused"],
             lines: report.limits.iter().map(limit_in_words).collect(),
+            note: String::new(),
         },
         Table {
             id: "clients",
@@ -137,6 +150,7 @@ pub fn tables(report: &Report) -> Vec<Table> {
                       minute.",
             heads: &["client", "calls/s", "data/s", "under way", "waiting", "refused"],
             lines: report.clients.iter().map(client_in_words).collect(),
+            note: String::new(),
         },
         Table {
             id: "slow",
@@ -144,6 +158,7 @@ pub fn tables(report: &Report) -> Vec<Table> {
             caption: "Each call with the time of its stages.",
             heads: &["call", "took", "ended", "client", "stages"],
             lines: report.slow_calls.iter().map(slow_call_in_words).collect(),
+            note: String::new(),
         },
     ];
     all.into_iter().filter(|table| !table.lines.is_empty()).collect()
@@ -169,6 +184,7 @@ fn member_in_words(member: &ClusterMember) -> Line {
         name: if member.name.is_empty() { member.id.clone() } else { member.name.clone() },
         level: if is_silent || member.waits_for.is_some() { Level::Warn } else { Level::Plain },
         phrase,
+        bar: None,
         cells: facts.into_iter().map(|(_, fact)| fact.unwrap_or_else(|| "-".to_owned())).collect(),
     }
 }
@@ -185,6 +201,7 @@ fn limit_in_words(limit: &Limit) -> Line {
         level: if is_reached { Level::Warn } else { Level::Plain },
         cells: [used].into_iter().chain(counts).collect(),
         phrase,
+        bar: None,
     }
 }
 
@@ -200,6 +217,7 @@ fn client_in_words(client: &Client) -> Line {
         level: if client.calls_refused > 0 { Level::Warn } else { Level::Plain },
         cells: [calls, data].into_iter().chain(counts).collect(),
         phrase,
+        bar: None,
     }
 }
 
@@ -214,5 +232,5 @@ fn slow_call_in_words(call: &SlowCall) -> Line {
         (milliseconds(call.took_ms), format!("{} ago", milliseconds(call.ended_ago_ms)));
     let phrase = format!("{took}, {ended}, from {}: {stages}", call.client);
     let cells = vec![took, ended, call.client.clone(), stages];
-    Line { name: call.method.clone(), level: Level::Plain, cells, phrase }
+    Line { name: call.method.clone(), level: Level::Plain, cells, phrase, bar: None }
 }

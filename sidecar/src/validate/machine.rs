@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use metastore_backups::Repository;
 use metastore_messages::data_dir;
+use metastore_messages::words::bytes;
 use metastore_settings::listen;
 use metastore_settings::{DEFAULT_QUOTA, Finding, Settings, wrong_store};
 use rustix::fs::{Access, StatVfsMountFlags, access, statfs, statvfs};
@@ -18,7 +19,6 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::disk::space::measure;
-use crate::words::bytes;
 
 const DATA: &str = "METASTORE_DATA_DIR";
 const SOCKET: &str = "METASTORE_ADMIN_SOCKET";

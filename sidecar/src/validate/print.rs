@@ -3,13 +3,13 @@
 
 use std::fmt::Write;
 
+use metastore_messages::words::bytes;
 use metastore_settings::{Effective, Finding, harmless};
 use serde::Serialize;
 
 use super::core::CoreState;
 use super::machine::QUOTA;
 use super::report::Report;
-use crate::words::bytes;
 
 /// `explain` adds all variables.
 pub fn text(report: &Report, explain: bool) -> String {

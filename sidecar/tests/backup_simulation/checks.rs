@@ -142,7 +142,7 @@ pub(crate) fn restore(source: &str, until: Until) -> Result<(Store, Outcome)> {
     let command = &|source: &str, revision| format!("{source} {revision}");
     let outcome = retry.run(|| repository.only_archive()).and_then(|ref archive| {
         let avoids_damage = true;
-        Restore { archive, identities, until, avoids_damage, holder, retry, command }
+        Restore { archive, identities, until, avoids_damage, holder: Some(holder), retry, command }
             .run(&mut store)
     });
     with(|world| {

@@ -126,6 +126,12 @@ async fn help_version_and_completions_are_printed() {
         for part in ["Examples:", "Exit codes:", "validate", "--data-dir, METASTORE_DATA_DIR"] {
             assert!(help.contains(part), "{part}");
         }
+        let short = printed("-h");
+        assert!(short.lines().count() <= 24 && short.lines().all(|it| it.len() <= 80), "{short}");
+        assert!(short.contains("validate") && short.contains("--help"), "{short}");
+        let misspelt = Command::new(&program).arg("valdiate").output().unwrap();
+        assert_eq!(misspelt.status.code(), Some(64));
+        assert!(String::from_utf8(misspelt.stderr).unwrap().contains("'validate'"));
         assert!(version.contains("\nCommit: ") && version.ends_with("\netcd Version: 3.7.1\n"));
         for shell in ["bash", "zsh", "fish"] {
             let script = printed(&format!("completions {shell}"));

@@ -20,11 +20,11 @@ struct Row {
 
 impl Row {
     fn find(scenario: &str) -> Self {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operations/probes.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operations/monitoring.md");
         let page = std::fs::read_to_string(path).unwrap();
         let line = page.lines().find(|line| line.starts_with(&format!("| {scenario} |")));
         let line =
-            line.unwrap_or_else(|| panic!("docs/operations/probes.md has no row {scenario:?}"));
+            line.unwrap_or_else(|| panic!("docs/operations/monitoring.md has no row {scenario:?}"));
         let cells = line.trim_matches('|').split('|').skip(1).map(str::trim);
         let expected = cells.map(|cell| {
             let (status, reason) = cell.split_once(' ').unwrap_or((cell, ""));
@@ -74,7 +74,7 @@ pub(crate) async fn reached(scenario: &str, sidecar: &Sidecar) {
 fn every_row_has_a_test() {
     let page = std::fs::read_to_string(concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../docs/operations/probes.md"
+        "/../docs/operations/monitoring.md"
     ));
     let page = page.unwrap();
     let tests = [include_str!("real.rs"), include_str!("fake_core.rs")].concat();

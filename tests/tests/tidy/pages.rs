@@ -3,13 +3,20 @@
 use crate::text::is_identifier;
 
 /// Pages in `docs/reference/` are for look-up, and may be longer.
-const PAGE_LINES_REPORTED: usize = 170;
+const PAGE_WORDS_REPORTED: usize = 2400;
+/// The manual can be read in an evening.
+pub(crate) const MANUAL_WORDS_MAX: usize = 55_000;
+
+/// As `wc -w` counts them.
+pub(crate) fn words(page: &str) -> usize {
+    page.split_whitespace().count()
+}
 
 pub(crate) fn long_page(path: &str, page: &str) -> Option<String> {
-    let lines = page.lines().count();
+    let words = words(page);
     let is_limited = path.starts_with("docs/") && !path.starts_with("docs/reference/");
-    (is_limited && lines > PAGE_LINES_REPORTED)
-        .then(|| format!("{path}: {lines} lines: does it still have one topic?"))
+    (is_limited && words > PAGE_WORDS_REPORTED)
+        .then(|| format!("{path}: {words} words: does it still have one topic?"))
 }
 
 /// The relative links of a page whose file or anchor does not exist. `read` takes a path from the
@@ -165,9 +172,9 @@ mod tests {
 
     #[test]
     fn a_long_page_is_found_outside_the_reference() {
-        let long = "x\n".repeat(PAGE_LINES_REPORTED + 1);
+        let long = "x\n".repeat(PAGE_WORDS_REPORTED + 1);
         assert!(long_page("docs/design/log.md", &long).is_some());
-        assert!(long_page("docs/design/log.md", &"x\n".repeat(PAGE_LINES_REPORTED)).is_none());
+        assert!(long_page("docs/design/log.md", &"x\n".repeat(PAGE_WORDS_REPORTED)).is_none());
         assert!(long_page("docs/reference/metrics.md", &long).is_none());
         assert!(long_page("CHANGELOG.md", &long).is_none());
     }

@@ -210,7 +210,7 @@ pub(crate) fn rpcs_not_mentioned(proto: &str, document: &str) -> Vec<String> {
         .filter_map(|line| line.trim_start().strip_prefix("rpc "))
         .map(leading_identifier)
         .filter(|rpc| !words(document).any(|word| word.text == *rpc))
-        .map(|rpc| format!("RPC {rpc} is not in docs/reference/compatibility.md"))
+        .map(|rpc| format!("RPC {rpc} is not in docs/concepts/compatibility.md"))
         .collect()
 }
 
@@ -337,7 +337,7 @@ mod tests {
             "service KV {\n  // rpc Old(A)\n  rpc Range(A) returns (B);\n  rpc RangeStream(A);\n}";
         assert_eq!(
             rpcs_not_mentioned(proto, "| KV.RangeStream | done |"),
-            ["RPC Range is not in docs/reference/compatibility.md"]
+            ["RPC Range is not in docs/concepts/compatibility.md"]
         );
         assert_none(&rpcs_not_mentioned(proto, "Range, RangeStream"));
     }

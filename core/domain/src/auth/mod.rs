@@ -3,7 +3,7 @@
 //! `needs.rs` names the rights that a request needs, and [`Tables::check`] compares them with those
 //! of the caller. The same check runs before a read, before a proposal, and when the proposal is
 //! applied. `change.rs` and `tokens.rs` have the rules of the commands; they return the [`Row`]s to
-//! store. docs/design/auth.md has the reasons.
+//! store. docs/design/security.md has the reasons.
 
 mod caller;
 mod change;

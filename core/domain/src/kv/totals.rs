@@ -1,6 +1,6 @@
 //! Numbers and sizes of all rows, kept up to date by each write.
 
-use crate::Version;
+use crate::{RowRef, Version};
 
 /// Bytes that count for a row beside its key and fields, in the sizes that clients see.
 const ROW_OVERHEAD: i64 = 48;
@@ -57,8 +57,15 @@ impl Totals {
     }
 }
 
+impl RowRef<'_> {
+    /// The bytes that this version counts toward the quota.
+    pub fn logical_bytes(&self) -> i64 {
+        (self.key.len() + self.whole_len()) as i64 + ROW_OVERHEAD
+    }
+}
+
 fn row_bytes(key: &[u8], version: &Version) -> i64 {
-    (key.len() + version.whole_len()) as i64 + ROW_OVERHEAD
+    RowRef { key, modified: version.modified, fields: &version.fields }.logical_bytes()
 }
 
 /// The most bytes of the disk that deleting a key takes, when its row has these fields. The row is

@@ -35,8 +35,9 @@ impl Marks {
         Arc::clone(&self.points)
     }
 
-    /// Notes that `revision` is the newest at `now`, in steady time (docs/design/time.md). Makes no
-    /// mark if the newest one is less than ten seconds older, or is from a later time.
+    /// Notes that `revision` is the newest at `now`, in steady time
+    /// (docs/design/replication.md#time). Makes no mark if the newest one is less than ten seconds
+    /// older, or is from a later time.
     pub fn note(&mut self, now: i64, revision: i64, mutations: &mut Vec<Mutation>) {
         if self.points.last().is_some_and(|(at, _)| now < at.saturating_add(INTERVAL_MS)) {
             return;

@@ -65,7 +65,7 @@ impl Checkpoints {
         // A checkpoint flushes, and a flush that fails ends the member.
         if status.space.free() == 0 || !status.space.left_for_deletes().1 {
             return Err(Status::resource_exhausted(
-                "the disk of this member is full; see docs/operations/disk.md, \"Full disk\"",
+                "the disk of this member is full; see docs/operations/space.md, \"Full disk\"",
             ));
         }
         let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_none| {

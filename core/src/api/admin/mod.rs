@@ -14,6 +14,7 @@ pub mod observe;
 mod requests;
 mod scale;
 mod service;
+mod usage;
 
 pub use backups::BackupsService;
 pub use compaction::FROM_COMMAND;

@@ -61,6 +61,7 @@ pub fn observe(
         clients: Vec::new(),
         slow_calls: Vec::new(),
         requests: None,
+        usage: None,
         data_dir: String::new(),
     }
 }

@@ -25,6 +25,8 @@ use crate::api::worker::state::Worker;
 use crate::clock;
 use crate::replica::MemberStatus;
 
+/// Clients choose the names, and the sidecar refuses an observation of more than 256 KiB.
+const PREFIXES_OBSERVED: usize = 10;
 const NO_READ_YET: &str = "no linearizable read has completed since the start";
 
 /// Answers `observe` from the start of the process. Methods that need the store are refused until
@@ -103,6 +105,7 @@ impl Admin for AdminService {
         let mut report = observe(&self.status, &process, physical, waiting);
         if let Some(context) = context {
             clients::add(context, &mut report);
+            report.usage = context.public_usage().map(|it| it.heaviest(PREFIXES_OBSERVED));
             report.warnings.extend(wrong_peer_url(context));
             report.warnings.extend(context.open_peer_port().map(str::to_owned));
             let data_dir = context.settings().member.absolute_data_dir();

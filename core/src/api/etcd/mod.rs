@@ -2,7 +2,7 @@
 //! (`check.rs`, `compares.rs`), the conversion to commands (`convert.rs`) and the encoding of
 //! responses (`responses.rs`, `builder.rs`).
 //!
-//! docs/reference/compatibility.md says what is served of each RPC.
+//! docs/concepts/compatibility.md says what is served of each RPC.
 
 pub mod auth;
 pub mod builder;

@@ -1,5 +1,5 @@
 //! Plain HTTP on the client port: health, probes, metrics, version and the JSON gateway, on etcd's
-//! paths. docs/reference/compatibility.md lists them.
+//! paths. docs/concepts/compatibility.md lists them.
 
 mod access;
 pub mod gateway;

@@ -1,4 +1,4 @@
-//! The memory budget of callers without a user, while auth is on (docs/design/memory.md).
+//! The memory budget of callers without a user, while auth is on (docs/design/storage.md#memory).
 //!
 //! A connection is charged until one of its calls names a valid user. Its charge is the most that
 //! it has held at any time, because the libraries for HTTP and TLS do not shrink their buffers.

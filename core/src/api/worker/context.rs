@@ -9,6 +9,7 @@ use arc_swap::{ArcSwap, Guard};
 use metastore_domain::cluster::member::Member;
 use metastore_domain::cluster::rollout::Availability;
 use metastore_domain::rejection::AuthError;
+use metastore_messages::admin::UsageReport;
 use metastore_messages::rpcs::Kind;
 use metastore_settings::{ConfigError, LogLevel, PortTlsSettings, Settings, Warning};
 use parking_lot::Mutex;
@@ -30,6 +31,7 @@ use crate::api::telemetry::record::CallRecord;
 use crate::api::telemetry::slow::SlowCalls;
 use crate::api::telemetry::traces::Traces;
 use crate::api::transport::{Peer, Peers};
+use crate::api::usage::{self, Usage};
 use crate::api::wire::partial_requests::PartialRequests;
 use crate::clock;
 use crate::replica::{Inbox, LeaseKeeper, MemberStatus, Phase, Proposer, Quota, Reader, Role};
@@ -51,6 +53,7 @@ pub struct Context {
     pub auth: Arc<Authenticator>,
     pub admission: AdmissionControl,
     pub telemetry: Telemetry,
+    pub usage: Usage,
     pub peers: Peers,
     /// The calls that wait for a lock, or observe an election.
     pub queues: Arc<Queues>,
@@ -164,6 +167,7 @@ impl Context {
             auth,
             admission,
             telemetry,
+            usage: Usage::default(),
             peers: Peers::default(),
             queues: Arc::default(),
             changing_members: tokio::sync::Mutex::default(),
@@ -324,7 +328,19 @@ impl Context {
     pub fn metrics_text(&self) -> String {
         let ReplicaHandles { status, leases, quota, .. } = &self.replica;
         let (rates, dropped) = (&self.admission.rates, (self.hooks.dropped_log_lines)());
-        self.telemetry.metrics.render(status, leases, rates, quota.physical_bytes(), dropped)
+        let mut text =
+            self.telemetry.metrics.render(status, leases, rates, quota.physical_bytes(), dropped);
+        // Only a wrong constant could cause an error.
+        text.extend(self.public_usage().and_then(|it| usage::metrics_text(&it).ok()));
+        text
+    }
+
+    /// The usage with only those names that a caller without a user may see.
+    pub(crate) fn public_usage(&self) -> Option<UsageReport> {
+        let (status, settings) = (&self.replica.status, self.settings());
+        // Auth may have been enabled while this member was down.
+        let requires_users = status.auth().is_enabled() || !status.has_caught_up();
+        self.usage.public_report(settings.usage.public_depth(&settings.tls.client, requires_users))
     }
 
     /// How long a request may wait for consensus: as in etcd, 5 s and two election timeouts.

@@ -1,5 +1,5 @@
 //! Whether this member serves clients: its own linearizable reads complete (`read_probe.rs`), and
-//! it accepts connections. `docs/operations/probes.md` describes the consequences.
+//! it accepts connections. `docs/operations/monitoring.md` describes the consequences.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

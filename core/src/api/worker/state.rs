@@ -91,6 +91,7 @@ impl Worker {
             if self.thread == 0 {
                 let auth_changes = self.context.replica.status.auth().switch().changes;
                 self.context.queues.follow(mail.gap, &mail.batches, auth_changes);
+                self.context.usage.sample(&mail.batches);
             }
             for ProposalOutcome { counter, outcome } in mail.outcomes {
                 self.proposals.complete(counter, outcome);

@@ -15,6 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use metastore_domain::auth::{Caller, Need};
 use metastore_domain::command::Access;
 use metastore_domain::effects::Event;
@@ -179,6 +180,12 @@ impl WatchHub {
             self.place(id, start);
         }
         id
+    }
+
+    /// The first key of the range of each watcher with a higher id than `after`.
+    pub fn starts(&self, after: WatcherId) -> impl Iterator<Item = (WatcherId, Bytes)> {
+        let later = self.watchers.range(WatcherId(after.0 + 1)..);
+        later.map(|(id, watcher)| (*id, watcher.spec.range.start().clone()))
     }
 
     pub fn cancel(&mut self, id: WatcherId) {

@@ -1,4 +1,5 @@
-//! The steady time of the store (docs/design/time.md), and which revision could be read when.
+//! The steady time of the store (docs/design/replication.md#time), and which revision could be read
+//! when.
 
 use std::sync::atomic::Ordering;
 

@@ -1,5 +1,5 @@
-//! The steady time of the store (docs/design/time.md). A change of the time of day does not move
-//! it.
+//! The steady time of the store (docs/design/replication.md#time). A change of the time of day does
+//! not move it.
 //!
 //! A new store begins with the time of day. From then on its time passes only while the consensus
 //! loop runs: not while the store is down, and not while the process is stopped. So history is

@@ -44,10 +44,12 @@ pub struct Fetched {
 }
 
 /// Leaves a closed store in the new directory `state`. It still has the members of its old cluster.
+/// Without `locks`, nothing is written to the object store, and retention may run meanwhile.
 pub fn fetch(
     source: &BackupSource,
     until: Until,
     command: &Command,
+    locks: bool,
     state: &Path,
     progress: &dyn Fn(Progress),
 ) -> Result<Fetched, Fault> {
@@ -55,7 +57,8 @@ pub fn fetch(
     progress(Stage::Listing.into());
     retrying(&repository, progress, |retry| {
         let archive = retry.run(|| repository.only_archive()).map_err(fault)?;
-        let fetch = Fetch { archive: &archive, identities: &identities, retry, state, progress };
+        let fetch =
+            Fetch { archive: &archive, identities: &identities, retry, locks, state, progress };
         fetch.run(until, Some(command))
     })
 }
@@ -64,6 +67,7 @@ pub(super) struct Fetch<'f> {
     pub archive: &'f Archive,
     pub identities: &'f Identities,
     pub retry: &'f Retry<'f>,
+    pub locks: bool,
     pub state: &'f Path,
     pub progress: &'f dyn Fn(Progress),
 }
@@ -71,10 +75,10 @@ pub(super) struct Fetch<'f> {
 impl Fetch<'_> {
     /// Without `command` this is a verification, in which no object replaces a damaged one.
     pub(super) fn run(&self, until: Until, command: Option<&Command>) -> Result<Fetched, Fault> {
-        let Self { archive, identities, retry, state, progress } = *self;
+        let Self { archive, identities, retry, locks, state, progress } = *self;
         let mut target =
             NewStore { state, progress, bytes: (0, 0), file: None, log: None, fault: None };
-        let (holder, avoids_damage) = (Id(rand::random()), command.is_some());
+        let (holder, avoids_damage) = (locks.then(|| Id(rand::random())), command.is_some());
         let command =
             &|source: &str, it| command.map(|command| command.of(source, it)).unwrap_or_default();
         let restore = Restore { archive, identities, until, avoids_damage, holder, retry, command };

@@ -1,8 +1,6 @@
 //! Proves that the newest backup and the log after it restore.
 
-use std::fs::{DirBuilder, File};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use metastore_backups::{Archive, Damage, Identities, Retry, Span, Until};
 use metastore_domain::{Fault, FaultKind};
@@ -13,8 +11,7 @@ use super::source::{BackupSource, fault, retrying};
 use crate::disk::directories::remove_if_exists;
 use crate::disk::faults::cause;
 use crate::restore::progress::Progress;
-
-const SCRATCH_PREFIX: &str = "metastore-verify-";
+use crate::restore::temporary::Temporary;
 
 /// What was restored. The object store has it, too.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,8 +26,8 @@ impl std::fmt::Display for Proof {
         let entries = index - backup.index;
         write!(
             f,
-            "the backup of cluster {cluster_id:x} from {} (revision {}) has the hash of its \
-             manifest; with {entries} log {} it restores revision {revision} of {}",
+            "the backup of cluster {cluster_id:x} from {} (revision {}) is verified; \
+             with {entries} log {} it restores revision {revision} of {}",
             metastore_backups::shown_time(backup.unix_ms),
             backup.revision,
             if entries == 1 { "entry" } else { "entries" },
@@ -64,7 +61,7 @@ pub fn verify(
     repository.check_root().map_err(fault)?;
     retrying(&repository, progress, |retry| {
         let archives = retry.run(|| repository.used_archives()).map_err(fault)?;
-        verify_all(&archives, &identities, retry, &Scratch::new(scratch)?)
+        verify_all(&archives, &identities, retry, &Temporary::new(scratch, "metastore-verify-")?)
     })
 }
 
@@ -72,7 +69,7 @@ fn verify_all(
     archives: &[Archive],
     identities: &Identities,
     retry: &Retry<'_>,
-    scratch: &Scratch,
+    scratch: &Temporary,
 ) -> Result<Verified, Fault> {
     let (mut verified, mut faults) = (Verified::default(), Vec::new());
     let (mut locked, mut proven) = (Vec::new(), Vec::new());
@@ -125,7 +122,7 @@ fn verify_one(
     state: &Path,
 ) -> Result<Proof, Fault> {
     file_modes::restrict_umask();
-    let fetch = Fetch { archive, identities, retry, state, progress: &|_progress| {} };
+    let fetch = Fetch { archive, identities, retry, locks: true, state, progress: &|_progress| {} };
     let (fetched, removed) = (fetch.run(Until::Newest, None), remove_if_exists(state));
     if archive.location().directory().is_some_and(|it| file_modes::is_private_to_another_user(&it))
     {
@@ -149,51 +146,6 @@ fn verify_one(
         fault(error)
     })?;
     Ok(Proof { fetched, verified_ms })
-}
-
-/// A private directory, which is locked while it is in use.
-struct Scratch {
-    path: PathBuf,
-    _lock: File,
-}
-
-impl Scratch {
-    /// Also removes the decrypted data that a killed run of this user has left.
-    fn new(parent: &Path) -> Result<Self, Fault> {
-        let lock = |path: &Path| File::open(path).and_then(|it| Ok(it.try_lock().map(|()| it)?));
-        for entry in std::fs::read_dir(parent).into_iter().flatten().flatten() {
-            let name = entry.file_name();
-            let id = name.to_str().and_then(|name| name.strip_prefix(SCRATCH_PREFIX));
-            let is_own = |it: std::fs::Metadata| {
-                it.is_dir() && it.uid() == rustix::process::geteuid().as_raw()
-            };
-            // A run that has not locked its directory yet has nothing in it.
-            if id.is_some_and(|id| u64::from_str_radix(id, 16).is_ok())
-                && entry.metadata().is_ok_and(is_own)
-                && entry.path().join("state").exists()
-                && let Ok(_lock) = lock(&entry.path())
-            {
-                remove_if_exists(&entry.path())?;
-            }
-        }
-        let path = parent.join(format!("{SCRATCH_PREFIX}{:x}", rand::random::<u64>()));
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(&path);
-        let locked = created.and_then(|()| File::open(&path)).map_err(|error| {
-            Fault::unusable(format!(
-                "{}: cannot create a directory in it: {error}; name another one with --scratch",
-                parent.display()
-            ))
-        })?;
-        // Where directories cannot be locked, no other run removes this one either.
-        drop(locked.try_lock());
-        Ok(Self { path, _lock: locked })
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        drop(remove_if_exists(&self.path));
-    }
 }
 
 /// Tells the sidecars of damage: their later backups would use the damaged objects again.

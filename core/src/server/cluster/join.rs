@@ -64,7 +64,7 @@ fn reason(settings: &Settings, url: &str, refusal: &Status) -> String {
         let remedy = match settings.pod {
             Some(_) => {
                 "a majority must be connected; if most volumes are lost, set the chart's recoverFrom: \
-                        docs/operations/scaling.md#when-most-volumes-are-lost"
+                        docs/operations/recovery.md#when-most-volumes-are-lost"
             }
             None => {
                 "start the other members, because a majority must be connected; if their volumes are lost: \

@@ -1,4 +1,4 @@
-//! Background work: flushes, log truncation, reclaiming disk space, and traces.
+//! Background work: flushes, log truncation, reclaiming disk space, usage by prefix, and traces.
 
 mod flushes;
 pub(super) mod quota;
@@ -6,3 +6,4 @@ mod reclaim;
 pub(super) mod stall;
 pub(super) mod traces;
 pub(super) mod upkeep;
+pub(super) mod usage;

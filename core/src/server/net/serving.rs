@@ -48,6 +48,8 @@ pub(crate) struct Mailboxes {
 pub(crate) struct Workers {
     pub threads: ServingThreads,
     pub mailboxes: Mailboxes,
+    /// The workers of the gRPC threads, which have all watchers.
+    pub grpc: Vec<Arc<Worker>>,
     /// The worker of the admin API. It has no client connections.
     pub admin: Arc<Worker>,
     /// The worker of the thread `peers`.
@@ -152,14 +154,17 @@ pub(crate) fn start(configured: usize, context: &Arc<Context>) -> Result<Workers
         let target = Target { connections: Arc::clone(&connections), sender: mover };
         Ok::<_, Fault>((Serving { connections, sender }, target))
     };
-    let grpc = (0..count).map(|number| start(format!("serve-{number}"), next_worker(), Vec::new()));
+    let workers: Vec<_> = (0..count).map(|_| next_worker()).collect();
+    let numbered = workers.iter().cloned().enumerate();
+    let grpc =
+        numbered.map(|(number, worker)| start(format!("serve-{number}"), worker, Vec::new()));
     let (grpc, targets) = grpc.collect::<Result<(Vec<_>, Vec<_>), _>>()?;
     let http = start("http".to_owned(), next_worker(), targets)?.0;
     let unauthenticated = Arc::clone(&context.admission.unauthenticated);
     let threads = ServingThreads { grpc, http, unauthenticated };
     let (admin, peers) = (next_worker(), next_worker());
     let mailboxes = Mailboxes { all: mailboxes, grpc: count };
-    Ok(Workers { threads, mailboxes, admin, peers, ended, stop })
+    Ok(Workers { threads, mailboxes, grpc: workers, admin, peers, ended, stop })
 }
 
 /// Half of the cores: the others are for consensus and the disk. With two or three cores there are

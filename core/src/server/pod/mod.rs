@@ -3,7 +3,7 @@
 //! no pod has any.
 //!
 //! The sidecar reads the StatefulSet (`sidecar/src/kubernetes/scaling/`), and reports to
-//! `api/admin/scale.rs`. `docs/design/scaling.md` has the reasons.
+//! `api/admin/scale.rs`. `docs/design/pods.md#scaling` has the reasons.
 
 pub(super) mod discovery;
 pub(super) mod leave;

@@ -37,7 +37,7 @@ impl<'a> Token<'a> {
             Some(UsedToken { used_ms, used_by }) => Err(format!(
                 "no pod has data, and the restore token {:?} has been used by {used_by} at {}; to \
                  restore, check the source and set a new token; to begin with an empty store, remove \
-                 the source: docs/operations/chart-backup.md#restore",
+                 the source: docs/operations/restore.md#restore-with-the-chart",
                 self.restore.token,
                 shown_time(used_ms)
             )),

@@ -1,4 +1,4 @@
-//! Reads of the rows: keys at any revision, counts of ranges, and hashes.
+//! Reads of the rows: keys at any revision, counts of ranges, hashes, and usage.
 
 pub(super) mod births;
 mod checksum_runs;
@@ -8,7 +8,9 @@ mod crc;
 pub mod deleted;
 mod fetch;
 pub mod hash;
+pub mod key_history;
 mod past;
 pub mod prefetch;
 pub mod rows;
+pub mod usage;
 pub mod users;

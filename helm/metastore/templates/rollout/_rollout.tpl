@@ -1,4 +1,4 @@
-{{/* The controller that replaces outdated members (docs/design/rollouts.md). Only the order may depend on `lookup`. */}}
+{{/* The controller that replaces outdated members (docs/design/pods.md#rollouts). Only the order may depend on `lookup`. */}}
 
 {{/* `true` if the release has the controller. A single member has no order of restarts. */}}
 {{- define "metastore.hasRollout" -}}

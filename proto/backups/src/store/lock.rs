@@ -115,6 +115,7 @@ impl Lock {
 }
 
 /// The lock of a restore, which may have no permission to write, and so also works without it.
+#[derive(Default)]
 pub(super) struct ReadLock {
     lock: Option<Lock>,
     /// When a renewal last failed.

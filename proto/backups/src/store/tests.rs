@@ -129,7 +129,7 @@ fn restore_into(
 ) -> Result<Outcome> {
     let retry = &Retry::new(archive.location(), archive.clocks(), &|_| {});
     let command = &|source: &str, revision| format!("{source} {revision}");
-    Restore { archive, identities, until, avoids_damage: true, holder: Id(9), retry, command }
+    Restore { archive, identities, until, avoids_damage: true, holder: Some(Id(9)), retry, command }
         .run(target)
 }
 

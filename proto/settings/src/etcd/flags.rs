@@ -67,7 +67,8 @@ pub fn divide(
         return split(words, |name| is_setting(&first, name));
     }
     let question = |name: &str| match name {
-        "h" | "help" => Some("--help"),
+        "h" => Some("-h"),
+        "help" => Some("--help"),
         "V" | "version" => Some("--version"),
         _ => None,
     };

@@ -88,7 +88,7 @@ fn all_errors_of_a_command_line_come_at_once() {
 #[test]
 fn a_question_counts_where_a_flag_may_stand() {
     for (line, own) in [
-        ("--name a -h", "--help"),
+        ("--name a -h", "-h"),
         ("--auto-tls -version", "--version"),
         ("--name --help", ""),
         ("-- --help", ""),

@@ -15,6 +15,7 @@ pub(super) mod sidecar;
 mod spelling;
 pub(super) mod tls;
 pub(super) mod traces;
+pub(super) mod usage;
 
 pub(crate) use sections::TXN_OPS_MAX;
 pub use sections::{

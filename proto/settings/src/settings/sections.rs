@@ -16,6 +16,7 @@ use super::rates::{self, Exempt, RateRule};
 use super::sidecar::SidecarSettings;
 use super::tls::TlsSettings;
 use super::traces::TraceSettings;
+use super::usage::UsageSettings;
 use crate::effective::{Effective, Source, Way};
 use crate::finding::{ConfigError, Finding};
 use crate::shown::shortened;
@@ -57,6 +58,7 @@ pub struct Settings {
     pub rates: RateSettings,
     pub warnings: WarningSettings,
     pub traces: TraceSettings,
+    pub usage: UsageSettings,
     pub auth: AuthSettings,
     pub watch: WatchSettings,
     pub metrics: MetricsDetail,
@@ -294,6 +296,7 @@ impl Settings {
             rates: RateSettings::parse(fields, errors),
             warnings: WarningSettings::parse(fields, errors),
             traces: TraceSettings::parse(fields, errors),
+            usage: UsageSettings::parse(fields, errors),
             auth: AuthSettings::parse(fields, errors),
             watch: WatchSettings::parse(fields, errors),
             metrics: fields.metrics.take(errors, MetricsDetail::parse),

@@ -32,6 +32,7 @@ pub(super) const AT_RUN_TIME: &[&str] = &[
     "METASTORE_RATE_LIMIT_EXEMPT",
     "METASTORE_WARNING_UNARY_REQUEST_DURATION",
     "METASTORE_WARNING_APPLY_DURATION",
+    "METASTORE_USAGE_INTERVAL",
     "METASTORE_ENABLE_DISTRIBUTED_TRACING",
     "METASTORE_DISTRIBUTED_TRACING_ADDRESS",
     "METASTORE_DISTRIBUTED_TRACING_SERVICE_NAME",
@@ -275,11 +276,11 @@ variables! {
     recover_from "METASTORE_RECOVER_FROM" Core Text = ""
     "The name of the pod that becomes the only member after a majority is lost. Each value takes effect \
     once: a second recovery from the same pod requires `POD:2`. Read \
-    docs/operations/scaling.md#when-most-volumes-are-lost first, and remove the variable afterwards."
+    docs/operations/recovery.md#when-most-volumes-are-lost first, and remove the variable afterwards."
 
     restore_from "METASTORE_RESTORE_FROM" Core Text = ""
     "The URL or path of backups, or of an etcd snapshot, that pod 0 of a StatefulSet restores if no pod has data. \
-    While it is set, no pod starts an empty cluster. Read docs/operations/chart-backup.md#restore first."
+    While it is set, no pod starts an empty cluster. Read docs/operations/restore.md#restore-with-the-chart first."
 
     restore_to "METASTORE_RESTORE_TO" Core Text = ""
     "The time (RFC 3339) or revision to which the pod restores from backups. Default: the latest."
@@ -303,8 +304,8 @@ variables! {
     "The number of raft log entries that are kept after they are applied. 0 means 5000."
 
     raft_log_compression "METASTORE_RAFT_LOG_COMPRESSION" Core Choice(RaftLogCompression::NAMES) = "auto"
-    "Whether large entries are compressed in the raft log. d865b6d and earlier releases cannot read such a log, so \
-    `auto` means `none` in a cluster that one of them has created, and otherwise `lz4`."
+    "Whether large entries are compressed in the raft log. `auto` means `none` in a cluster that was created by a \
+    release that cannot read such a log (storage format 2 or earlier), and otherwise `lz4`."
 
     corrupt_check_time "METASTORE_CORRUPT_CHECK_TIME" Core Duration = "24h"
     "How often each member verifies its files and the leader compares the data of all members. 0 disables the check."
@@ -318,8 +319,8 @@ variables! {
     limit (64MiB of 512MiB, 960MiB of 4GiB)."
 
     ballast_bytes "METASTORE_BALLAST_BYTES" Core Bytes = "128MiB"
-    "Disk space that core reserves and releases when the disk is full, so that deletes still work. 0 disables the \
-    reserve."
+    "The size of the ballast: files that core removes when the disk is full, so that deletes still work. 0 disables \
+    the ballast."
 
     max_request_bytes "METASTORE_MAX_REQUEST_BYTES" Core Bytes = "1572864"
     "The maximum size of a request. Values above 1GiB are treated as 1GiB."
@@ -393,6 +394,14 @@ variables! {
 
     warning_apply_duration "METASTORE_WARNING_APPLY_DURATION" Core Duration = "100ms"
     "Core counts and logs groups of writes that take longer than this to apply."
+
+    usage_interval "METASTORE_USAGE_INTERVAL" Core Duration = "1m"
+    "The time between two scans for the heaviest key prefixes. With 0, core scans only on request and does not \
+    sample writes."
+
+    usage_public_depth "METASTORE_USAGE_PUBLIC_DEPTH" Core Text = "auto"
+    "How many levels of key prefixes the metrics and the status page name, from 0 to 6. `auto` means 2, or 0 if \
+    users or client certificates are required."
 
     enable_distributed_tracing "METASTORE_ENABLE_DISTRIBUTED_TRACING" Core Bool = "false"
     "Whether core sends traces to an OpenTelemetry collector. `OTEL_RESOURCE_ATTRIBUTES`, \

@@ -6,7 +6,7 @@
 //!  sidecars ────► reports ─┘                  └────────► routes (/readyz)
 //! ```
 //!
-//! It keeps no state that a restart would miss. `docs/design/rollouts.md` has the reasons.
+//! It keeps no state that a restart would miss. `docs/design/pods.md#rollouts` has the reasons.
 
 mod controller;
 mod objects;

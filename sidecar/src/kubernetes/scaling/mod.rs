@@ -6,7 +6,7 @@
 //! ```
 //!
 //! New pods add themselves, once their sidecar has told core that they are wanted. Removals are
-//! decided here. `docs/design/scaling.md` has the reasons.
+//! decided here. `docs/design/pods.md#scaling` has the reasons.
 
 mod metrics;
 mod policy;

@@ -61,7 +61,7 @@ pub(super) fn lost_by_scaling(known: &Knowledge, core: &ScaleResponse) -> Option
     (!core.has_leader && replicas > 0 && 2 * wanted <= core.members.len()).then(|| {
         format!(
             "the StatefulSet has {replicas} of the cluster's {needed} pods, which is no majority; scale it to \
-             {needed} and then down again, or see docs/operations/scaling.md#when-most-volumes-are-lost"
+             {needed} and then down again, or see docs/operations/recovery.md#when-most-volumes-are-lost"
         )
     })
 }

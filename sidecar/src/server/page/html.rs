@@ -1,5 +1,7 @@
 //! The report as an HTML document.
 
+use metastore_messages::words::moment;
+
 use super::chart::chart;
 use super::markup::Markup;
 use crate::report::Report;
@@ -7,8 +9,8 @@ use crate::report::drawing::drawings;
 use crate::report::headline::{Headline, headline};
 use crate::report::model::{Alarm, Check, Probe};
 use crate::report::rows::{Level, Row, Section, reading, sections, stale, status};
-use crate::report::traffic::{Table, members, tables};
-use crate::words::moment;
+use crate::report::traffic::{Bar, Table, members, tables};
+use crate::report::usage;
 
 pub(super) const STYLE: &str = include_str!("page.css");
 pub(super) const SCRIPT: &str = include_str!("page.js");
@@ -41,6 +43,11 @@ pub(super) fn render(report: &Report) -> String {
     warnings(&mut page, &report.warnings);
     page.raw("</div>");
     hour(&mut page, report);
+    page.raw("<div id=\"prefixes\">");
+    if let Some(report) = &report.usage {
+        lines(&mut page, &usage::table(report));
+    }
+    page.raw("</div>");
     columns(&mut page, report);
     traffic(&mut page, report);
     checks(&mut page, &report.checks);
@@ -270,13 +277,33 @@ fn lines(page: &mut Markup, table: &Table) {
         page.attribute("class", class(line.level)).raw(">");
         shape(page, line.level);
         page.text(&line.name).raw("</span></th>");
+        let mut parts = line.bar;
         for (cell, head) in line.cells.iter().zip(table.heads.iter().skip(1)) {
             page.raw("<td role=\"cell\"").attribute("data-head", head).raw(">");
+            if let Some(parts) = parts.take() {
+                bar(page, parts);
+            }
             page.text(cell).raw("</td>");
         }
         page.raw("</tr>");
     }
-    page.raw("</tbody></table></section>");
+    page.raw("</tbody></table>");
+    if !table.note.is_empty() {
+        page.raw("<p class=\"note\">");
+        for (part, is_code) in table.note.split('`').zip([false, true].into_iter().cycle()) {
+            let (begin, end) = if is_code { ("<code>", "</code>") } else { ("", "") };
+            page.element(begin, part, end);
+        }
+        page.raw("</p>");
+    }
+    page.raw("</section>");
+}
+
+/// Screen readers skip the bar, because its line has the same numbers.
+fn bar(page: &mut Markup, Bar { solid, light }: Bar) {
+    page.raw("<svg class=\"bar\" aria-hidden=\"true\" viewBox=\"0 0 1000 1\" preserveAspectRatio=\"none\">");
+    page.raw("<rect class=\"light\" height=\"1\"").attribute("width", &(solid + light).to_string());
+    page.raw("/><rect height=\"1\"").attribute("width", &solid.to_string()).raw("/></svg>");
 }
 
 fn rows(page: &mut Markup, section: &Section) {

@@ -268,9 +268,17 @@ impl Download {
         let (identities, until) = (&Identities::default(), Until::Revision(name.revision));
         let retry = &Retry::new(archive.location(), archive.clocks(), &|_| {});
         let command = &|_: &str, _| String::new();
-        Restore { archive, identities, until, avoids_damage: true, holder: Id(1), retry, command }
-            .run(&mut download)
-            .unwrap();
+        Restore {
+            archive,
+            identities,
+            until,
+            avoids_damage: true,
+            holder: Some(Id(1)),
+            retry,
+            command,
+        }
+        .run(&mut download)
+        .unwrap();
         download
     }
 }

@@ -18,7 +18,7 @@ use Verdict::{Accepted, OnlyEtcd, Refused};
 enum Verdict {
     Accepted,
     Refused(&'static str),
-    /// A difference that docs/reference/compatibility.md lists.
+    /// A difference that docs/concepts/compatibility.md lists.
     OnlyEtcd(&'static str),
 }
 

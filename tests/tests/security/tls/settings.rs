@@ -12,7 +12,7 @@ use crate::harness::dial::tls_of;
 use crate::harness::files::Files;
 use crate::harness::hello::{AES_128_GCM, TLS_1_2, is_accepted};
 use crate::harness::pki::in_days;
-use crate::harness::server::{Server, Settings, Site, assert_no_start, setting, urls};
+use crate::harness::server::{Server, Settings, Site, assert_no_start, is_etcd, setting, urls};
 
 #[tokio::test]
 async fn the_versions_are_those_of_the_settings() {
@@ -137,5 +137,22 @@ async fn settings_that_contradict_each_other_stop_the_start() {
         (setting("CIPHER_SUITES", "TLS_NO_SUCH_SUITE"), &["CIPHER_SUITES"]),
     ] {
         assert_no_start(&["https"], &site.serving().and(&settings), variables).await;
+    }
+}
+
+#[tokio::test]
+async fn the_metrics_name_no_prefix_if_client_certificates_are_required() {
+    if is_etcd() {
+        return;
+    }
+    let site = Site::new();
+    for (settings, expected) in [(site.serving(), Some(1.0)), (site.demanding(), None)] {
+        let server = site.start(&settings.with("USAGE_INTERVAL", "1s")).await;
+        server.caller().set("/a/1", "1").await.unwrap();
+        server.until_metric(r#"metastore_usage_keys{level="0",prefix=""}"#, 1.0).await;
+        assert_eq!(
+            server.metric(r#"metastore_usage_keys{level="1",prefix="/a/"}"#).await,
+            expected
+        );
     }
 }

@@ -56,7 +56,7 @@ async fn the_file_of_another_program_is_refused() {
     let Some(site) = Site::new() else { return };
     let text = b"SQLite format 3\0".repeat(600_000);
     for bytes in [&text[..9000], &gzip(&text), &[0; 8224]] {
-        site.assert_refused(&write(&site, bytes), &[], 65, "is no snapshot of etcd").await;
+        site.assert_refused(&write(&site, bytes), &[], 65, "is not a snapshot of etcd").await;
     }
     let mut other = fs::read(site.snapshot(3, 10).await).unwrap();
     while let Some(at) = other.windows(9).position(|it| it == b"authUsers") {

@@ -51,7 +51,7 @@ async fn a_failed_export_leaves_the_older_file() {
     assert!(fs::read(&file).unwrap() == older);
     let link = site.path("link");
     std::os::unix::fs::symlink(&file, &link).unwrap();
-    site.core(&["export", text(core.data()), text(&link)]).await.assert(64, "no regular file");
+    site.core(&["export", text(core.data()), text(&link)]).await.assert(64, "not a regular file");
     let part = site.path("other.db.part");
     fs::write(&part, "source").unwrap();
     site.core(&["export", text(&part), text(&site.path("other.db"))]).await.assert(64, "source");
@@ -118,7 +118,7 @@ async fn an_export_replaces_only_an_empty_file_or_a_snapshot() {
     let export = ["export", text(core.data()), text(&file)];
     let notes = "the notes of an operator";
     fs::write(&file, notes).unwrap();
-    site.core(&export).await.assert(69, "is no snapshot");
+    site.core(&export).await.assert(69, "is not a snapshot");
     assert_eq!(fs::read_to_string(&file).unwrap(), notes);
     fs::write(&file, "").unwrap();
     site.core(&export).await.assert(0, "exported");

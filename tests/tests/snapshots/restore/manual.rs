@@ -1,4 +1,4 @@
-//! Runs the commands for hosts as docs/operations/migrate.md has them. Only paths, URLs and owners
+//! Runs the commands for hosts as docs/deploy/migrate.md has them. Only paths, URLs and owners
 //! are replaced, and the test stands in for systemd.
 
 use std::path::Path;
@@ -7,7 +7,7 @@ use metastore_tests::etcd::programs::{Etcd, build, run};
 use metastore_tests::etcd::site::{Site, text};
 use metastore_tests::member::{Core, core_binary};
 
-const PAGE: &str = include_str!("../../../../docs/operations/migrate.md");
+const PAGE: &str = include_str!("../../../../docs/deploy/migrate.md");
 
 /// The commands of the `sh` blocks between this heading and the next one.
 fn commands(heading: &str) -> Vec<String> {

@@ -3,7 +3,8 @@
 //! [`next`] returns one [`Step`] for the [`Facts`]: the contents of the data directory, the
 //! settings, and what this process has learnt. `server/start/` performs the step, reads the
 //! directory again, and asks for the next one. A start after a crash is therefore no special case.
-//! `walk_tests.rs` visits every reachable state. `docs/design/start.md` has the reasons.
+//! `walk_tests.rs` visits every reachable state. `docs/design/replication.md#the-start` has the
+//! reasons.
 
 mod effects;
 mod facts;

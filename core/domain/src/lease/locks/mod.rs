@@ -1,4 +1,4 @@
-//! The rules of locks and elections (docs/design/locks.md).
+//! The rules of locks and elections (docs/design/requests.md#locks-and-elections).
 //!
 //! Every key below `name/` is in the queue of that name, and the oldest one holds the lock or
 //! leads. `queue.rs` has that order, `mirror.rs` keeps it current from events, and `commands.rs`

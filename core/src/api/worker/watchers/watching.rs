@@ -143,6 +143,17 @@ impl Watching {
         }
     }
 
+    /// Visits the first key of each watcher's range. Events wait for a thousand watchers at most.
+    pub fn visit_starts(&self, mut visit: impl FnMut(&[u8])) {
+        let mut after = WatcherId(0);
+        loop {
+            let starts: Vec<_> = self.inner.lock().hub.starts(after).take(1000).collect();
+            starts.iter().for_each(|(_, key)| visit(key));
+            let Some((last, _)) = starts.last() else { return };
+            after = *last;
+        }
+    }
+
     /// Whether the server has ended the watcher.
     pub fn is_gone(&self, id: WatcherId) -> bool {
         !self.inner.lock().owners.contains_key(&id)

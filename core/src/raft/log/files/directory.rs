@@ -2,7 +2,7 @@
 //! `<salt>.spare`.
 //!
 //! A segment that is not needed any more becomes a spare file, and the next segment is written over
-//! it. Its blocks are already part of the file then, which makes each sync a third cheaper.
+//! it. Its blocks are already part of the file then, which makes each sync cheaper.
 
 use std::ffi::OsStr;
 use std::fs::File;

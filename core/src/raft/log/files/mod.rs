@@ -4,7 +4,8 @@
 //! `0000000002.log` and so on. Records are appended to the newest one, the *active* segment. When
 //! it is full, the next one is created. Entries that are not needed any more go by whole segments,
 //! the oldest first. Each byte is written once, and a sync is one system call
-//! (`docs/design/raft-log.md`; the bytes are in `docs/reference/storage-format.md`).
+//! (`docs/design/replication.md#the-raft-log`; the bytes are in
+//! `docs/reference/storage-format.md`).
 //!
 //! A segment may contain compressed entries if its header says so. The size at which it is full is
 //! that without compression. So the bounds of the log also bound the work of reading it, and the

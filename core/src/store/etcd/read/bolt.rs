@@ -118,17 +118,28 @@ impl<'i> Bolt<'i> {
     /// first start, so a missing one is an error.
     pub(super) fn rows(&self, bucket: &[u8], visit: Visit<'_>) -> Result<(), Fault> {
         let mut found = None;
-        let mut find = |row: Row| {
-            if row.is_bucket && row.key == bucket {
+        self.buckets(&mut |row| {
+            if row.key == bucket {
                 found = Some(row);
             }
             Ok(())
-        };
-        self.walk(&mut find).page(0, self.meta.root)?;
-        let Some(Row { page, mut value, .. }) = found else {
+        })?;
+        let Some(found) = found else {
             let why = format!("it has no bucket {}", String::from_utf8_lossy(bucket));
             return Err(not_etcd(&self.name, &why));
         };
+        self.rows_of(found, visit)
+    }
+
+    /// Visits the buckets in the order of their names.
+    pub(super) fn buckets(&self, visit: Visit<'_>) -> Result<(), Fault> {
+        let mut bucket = |row: Row| if row.is_bucket { visit(row) } else { Ok(()) };
+        self.walk(&mut bucket).page(0, self.meta.root)
+    }
+
+    /// Visits the rows of one of the [`Self::buckets`].
+    pub(super) fn rows_of(&self, bucket: Row, visit: Visit<'_>) -> Result<(), Fault> {
+        let Row { page, mut value, .. } = bucket;
         if value.len() < BUCKET_HEADER_LEN {
             return Err(self.damaged_at(page, "a bucket is shorter than its header"));
         }
@@ -233,7 +244,7 @@ impl Walk<'_> {
 
 fn not_etcd(name: &str, why: &str) -> Fault {
     Fault::corrupt(format!(
-        "{name} is no snapshot of etcd or metastore: {why}; make one with `etcdctl snapshot save`"
+        "{name} is not a snapshot of etcd or metastore: {why}; save one with `etcdctl snapshot save`"
     ))
 }
 

@@ -9,6 +9,7 @@ use std::io::{self, Read};
 use bytes::Bytes;
 use prost::Message;
 
+const METADATA: i64 = 1;
 const ENTRY: i64 = 2;
 const HARD_STATE: i64 = 3;
 /// The first record of a file. It has the checksum of the file before.
@@ -41,6 +42,15 @@ pub struct Entry {
     pub data: Bytes,
 }
 
+/// Each file begins with the ids of its member.
+#[derive(Clone, Copy, Message)]
+pub struct Ids {
+    #[prost(uint64, tag = "1")]
+    pub member: u64,
+    #[prost(uint64, tag = "2")]
+    pub cluster: u64,
+}
+
 #[derive(Message)]
 struct HardState {
     #[prost(uint64, tag = "3")]
@@ -57,6 +67,7 @@ struct Snapshot {
 #[derive(Debug, Default)]
 pub struct Tail {
     applied: u64,
+    pub ids: Option<Ids>,
     /// Without gaps, from the entry after `applied` on. They end early at a gap, and at 64 MiB.
     pub entries: Vec<Entry>,
     /// The newest entry that the member knew to be committed.
@@ -103,6 +114,7 @@ impl Tail {
         (is_first || crc32c::crc32c_append(self.crc, &data) == crc).then_some(())?;
         self.crc = crc;
         match kind {
+            METADATA => self.ids = Ids::decode(data).ok(),
             ENTRY => self.add_entry(Entry::decode(data).ok()?),
             HARD_STATE => self.commit = self.commit.max(HardState::decode(data).ok()?.commit),
             SNAPSHOT => self.commit = self.commit.max(Snapshot::decode(data).ok()?.index),

@@ -27,8 +27,8 @@ pub struct Restore<'a> {
     pub until: Until,
     /// Whether other objects may replace damaged ones. A verification must fail instead.
     pub avoids_damage: bool,
-    /// Names the lock, so it must be random.
-    pub holder: Id,
+    /// Names the lock, so it must be random. `None`: no lock is taken, and nothing is written.
+    pub holder: Option<Id>,
     pub retry: &'a Retry<'a>,
     /// Words the command that restores a revision of a source, for the refusal of a time.
     pub command: &'a dyn Fn(&str, i64) -> String,

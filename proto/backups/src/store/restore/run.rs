@@ -22,7 +22,7 @@ const LISTINGS_MAX: usize = 5;
 impl Restore<'_> {
     /// Damage is reported only if a new listing leads to the same attempt.
     pub fn run(&self, target: &mut dyn Target) -> Result<Outcome> {
-        let mut lock = ReadLock::new(self.archive, self.holder);
+        let mut lock = self.holder.map(|it| ReadLock::new(self.archive, it)).unwrap_or_default();
         let mut catalog = self.first_catalog(&mut lock)?;
         let mut earlier = None;
         for _ in 0..LISTINGS_MAX {

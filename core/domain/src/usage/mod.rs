@@ -1,0 +1,12 @@
+//! What occupies the store, by key prefix, in bounded memory (`docs/design/usage.md`).
+//!
+//! `names.rs` divides a key into prefixes. A [`Census`] adds up the sizes of all rows, and a
+//! [`WriteSample`] estimates how often keys are written.
+
+mod census;
+pub mod names;
+mod sketch;
+mod writes;
+
+pub use census::{Census, Group, HEAVIEST, Size, Sizes};
+pub use writes::{Rate, WriteSample};

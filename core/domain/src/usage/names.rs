@@ -1,0 +1,114 @@
+//! The prefixes of a key, and keys as text.
+
+use std::fmt::Write;
+
+/// The most levels of prefixes.
+pub const DEPTH_MAX: usize = 6;
+/// The longest prefix, and the part of a key that is shown.
+const NAME_BYTES_MAX: usize = 256;
+
+/// The prefixes of `key`, shortest first: `/registry/` and `/registry/pods/` for
+/// `/registry/pods/a`. A prefix ends with the first `/` or `:` after other bytes. That depends only
+/// on its own bytes, so it is a prefix of the same level for all keys that begin with it.
+pub fn prefixes(key: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let is_separator = |byte: &u8| matches!(byte, b'/' | b':');
+    let pairs = key.windows(2).take(NAME_BYTES_MAX - 1).enumerate();
+    let ends =
+        pairs.filter(move |(_, it)| matches!(it, [a, b] if !is_separator(a) && is_separator(b)));
+    ends.filter_map(|(at, _)| key.get(..at + 2)).take(DEPTH_MAX)
+}
+
+/// The part of a key by which it is counted. Its last byte tells [`shown`] that the key is longer.
+pub fn shortened(key: &[u8]) -> &[u8] {
+    key.get(..=NAME_BYTES_MAX).unwrap_or(key)
+}
+
+/// A key as [`escaped`] text, which ends with `…` if the key is too long.
+pub fn shown(key: &[u8]) -> String {
+    match key.split_at_checked(NAME_BYTES_MAX) {
+        Some((start, [_, ..])) => escaped(start) + "…",
+        _ => escaped(key),
+    }
+}
+
+/// Visible characters stay, a backslash is doubled, and every other byte becomes `\xNN`. Different
+/// bytes give different texts.
+pub fn escaped(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    let escape = |text: &mut String, bytes: &[u8]| {
+        // A string accepts all writes.
+        bytes.iter().for_each(|byte| _ = write!(text, "\\x{byte:02x}"));
+    };
+    for chunk in bytes.utf8_chunks() {
+        for letter in chunk.valid().chars() {
+            match letter {
+                '\\' => text.push_str("\\\\"),
+                '"' | '\'' => text.push(letter),
+                _ if letter.escape_debug().len() == 1 => text.push(letter),
+                _ => escape(&mut text, letter.encode_utf8(&mut [0; 4]).as_bytes()),
+            }
+        }
+        escape(&mut text, chunk.invalid());
+    }
+    text
+}
+
+/// The inverse of [`escaped`]. A backslash that begins no escape stands for itself.
+pub fn unescaped(mut text: &[u8]) -> Vec<u8> {
+    let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|it| u8::try_from(it).ok());
+    let mut bytes = Vec::with_capacity(text.len());
+    loop {
+        let (byte, rest) = match text {
+            [] => return bytes,
+            [b'\\', b'\\', rest @ ..] => (b'\\', rest),
+            [b'\\', b'x', a, b, rest @ ..] if let (Some(a), Some(b)) = (digit(*a), digit(*b)) => {
+                (a << 4 | b, rest)
+            }
+            [byte, rest @ ..] => (*byte, rest),
+        };
+        bytes.push(byte);
+        text = rest;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn a_prefix_ends_with_a_separator_that_follows_a_name() {
+        let of = |key: &str| prefixes(key.as_bytes()).map(shown).collect::<Vec<_>>();
+        assert_eq!(of("/registry/pods/a"), ["/registry/", "/registry/pods/"]);
+        assert_eq!(of("user:7/"), ["user:", "user:7/"]);
+        assert_eq!(of("//a//b/c"), ["//a/", "//a//b/"]);
+        assert_eq!((of("plain").len(), of("/").len(), of("").len()), (0, 0, 0));
+        assert_eq!(of(&"a/".repeat(100)).len(), DEPTH_MAX);
+        assert_eq!(
+            (of(&("a".repeat(255) + "/")).len(), of(&("a".repeat(256) + "/")).len()),
+            (1, 0)
+        );
+    }
+
+    #[test]
+    fn a_key_is_shown_as_one_short_line_of_visible_characters() {
+        assert_eq!(
+            shown("/é \"a\"\\\n\x1b[2J\u{202e}".as_bytes()),
+            r#"/é "a"\\\x0a\x1b[2J\xe2\x80\xae"#
+        );
+        assert_eq!(shown(&[0, 0xff]), r"\x00\xff");
+        assert_eq!(shown(&[b'a'; 256]), "a".repeat(256));
+        assert_eq!(shown(shortened(&vec![b'a'; 1 << 20])), "a".repeat(256) + "…");
+        assert_eq!(unescaped(br"a\b\x+1\x4"), br"a\b\x+1\x4");
+    }
+
+    proptest! {
+        #[test]
+        fn escaping_can_be_undone(bytes: Vec<u8>, text in r"[\\x0-9a-f\n]{0,12}") {
+            for key in [&bytes[..], text.as_bytes()] {
+                prop_assert_eq!(unescaped(escaped(key).as_bytes()), key);
+            }
+        }
+    }
+}

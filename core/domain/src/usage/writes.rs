@@ -1,0 +1,153 @@
+//! Estimates the writes per second of keys and prefixes from a uniform sample of the last minute.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use super::names::shortened;
+
+/// Each period has its own reservoir, so that old writes can be dropped.
+const PERIOD_MS: i64 = 10_000;
+/// The periods that are kept before the present one.
+const PERIODS: i64 = 6;
+/// The keys in a reservoir. Up to 100 writes a second, the sample is complete.
+const CAPACITY: usize = 1024;
+
+/// An estimate of writes per second.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Rate {
+    pub per_second: f64,
+    /// Three standard deviations; 0 if the sample is complete.
+    pub error: f64,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct WriteSample {
+    /// When the sample began.
+    since_ms: i64,
+    /// Oldest first, without the periods in which nothing was written.
+    reservoirs: VecDeque<Reservoir>,
+}
+
+#[derive(Debug, Clone)]
+struct Reservoir {
+    period: i64,
+    writes: u64,
+    keys: Vec<Arc<[u8]>>,
+}
+
+impl WriteSample {
+    pub fn since(now_ms: i64) -> Self {
+        Self { since_ms: now_ms, reservoirs: VecDeque::new() }
+    }
+
+    /// Counts a put or a delete of `key`. `random` is uniformly distributed.
+    pub fn add(&mut self, key: &[u8], now_ms: i64, random: u64) {
+        let period = now_ms / PERIOD_MS;
+        if self.reservoirs.back().is_none_or(|it| it.period != period) {
+            self.reservoirs.retain(|it| it.period >= period - PERIODS);
+            self.reservoirs.push_back(Reservoir { period, writes: 0, keys: Vec::new() });
+        }
+        let Some(Reservoir { writes, keys, .. }) = self.reservoirs.back_mut() else { return };
+        *writes += 1;
+        if keys.len() < CAPACITY {
+            keys.push(shortened(key).into());
+        } else if let Some(slot) =
+            usize::try_from(random % *writes).ok().and_then(|it| keys.get_mut(it))
+        {
+            *slot = shortened(key).into();
+        }
+    }
+
+    /// The time that the rates cover: 60 to 70 seconds, or less after a start.
+    pub fn window_ms(&self, now_ms: i64) -> i64 {
+        (now_ms - self.since_ms.max((now_ms / PERIOD_MS - PERIODS) * PERIOD_MS)).max(1000)
+    }
+
+    fn current(&self, now_ms: i64) -> impl Iterator<Item = &Reservoir> {
+        self.reservoirs.iter().filter(move |it| it.period >= now_ms / PERIOD_MS - PERIODS)
+    }
+
+    /// The rate of the [`shortened`] keys that pass `test`.
+    pub fn rate(&self, now_ms: i64, test: impl Fn(&[u8]) -> bool) -> Rate {
+        let (mut writes, mut variance) = (0.0, 0.0);
+        for reservoir in self.current(now_ms) {
+            let hits = reservoir.keys.iter().filter(|key| test(key)).count() as f64;
+            let weight = reservoir.weight();
+            writes += hits * weight;
+            // A sample may have missed a rare key, so few hits get a larger variance.
+            variance += (hits + 2.0) * weight * (weight - 1.0);
+        }
+        let seconds = self.window_ms(now_ms) as f64 / 1000.0;
+        Rate { per_second: writes / seconds, error: 3.0 * variance.sqrt() / seconds }
+    }
+
+    /// The rate of all keys, which is exact.
+    pub fn total(&self, now_ms: i64) -> Rate {
+        Rate { error: 0.0, ..self.rate(now_ms, |_| true) }
+    }
+
+    /// The keys that are written most often, without those that may be in the sample by chance.
+    pub fn hottest(&self, now_ms: i64, most: usize) -> Vec<(&[u8], Rate)> {
+        let mut writes = BTreeMap::<&[u8], f64>::new();
+        for reservoir in self.current(now_ms) {
+            for key in &reservoir.keys {
+                *writes.entry(key).or_default() += reservoir.weight();
+            }
+        }
+        let mut keys: Vec<_> = writes.into_iter().collect();
+        keys.sort_by_key(|(_, writes)| Reverse(*writes as u64));
+        let rates =
+            keys.into_iter().take(most).map(|(key, _)| (key, self.rate(now_ms, |it| it == key)));
+        rates.filter(|(_, rate)| rate.per_second > rate.error).collect()
+    }
+}
+
+impl Reservoir {
+    /// The number of writes that each key stands for.
+    fn weight(&self) -> f64 {
+        self.writes as f64 / self.keys.len() as f64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::hash::{DefaultHasher, Hash, Hasher};
+
+    use super::*;
+
+    /// Writes for `seconds` at `rate`: every fifth write to `hot`, and the others to distinct keys.
+    fn sample(seconds: i64, rate: i64) -> WriteSample {
+        let mut sample = WriteSample::since(0);
+        for number in 0..seconds * rate {
+            let key = if number % 5 == 0 { "hot".to_owned() } else { format!("/cold/{number}") };
+            let mut random = DefaultHasher::new();
+            number.hash(&mut random);
+            sample.add(key.as_bytes(), number * 1000 / rate, random.finish());
+        }
+        sample
+    }
+
+    #[test]
+    fn a_low_rate_is_exact_and_ends_with_its_window() {
+        let sample = sample(100, 50);
+        assert_eq!(
+            sample.hottest(100_000, 1),
+            [(&b"hot"[..], Rate { per_second: 10.0, error: 0.0 })]
+        );
+        assert_eq!(sample.total(130_000).per_second, 25.0);
+        assert_eq!((sample.total(160_000).per_second, sample.hottest(160_000, 1)), (0.0, vec![]));
+    }
+
+    #[test]
+    fn a_high_rate_is_within_its_error_in_bounded_memory() {
+        let sample = sample(100, 5000);
+        let kept: usize = sample.reservoirs.iter().map(|it| it.keys.len()).sum();
+        assert_eq!(kept, 7 * CAPACITY);
+        assert_eq!(sample.total(100_000), Rate { per_second: 5000.0, error: 0.0 });
+        let cold = sample.rate(100_000, |key| key.starts_with(b"/cold/"));
+        assert!((cold.per_second - 4000.0).abs() <= cold.error && cold.error < 200.0, "{cold:?}");
+        let [(key, hot)] = sample.hottest(100_000, 10)[..] else { panic!("a cold key is named") };
+        assert!(key == b"hot" && (hot.per_second - 1000.0).abs() <= hot.error, "{hot:?}");
+    }
+}

@@ -1,0 +1,59 @@
+//! The metrics of the usage by prefix. A report has at most 20 prefixes of each level, which bounds
+//! the number of series.
+
+use metastore_messages::admin::{KeyGroup, UsageReport};
+use prometheus::core::Collector;
+use prometheus::{Gauge, GaugeVec, Opts, TextEncoder};
+
+type Value = fn(&KeyGroup) -> Option<f64>;
+
+const BY_PREFIX: [(&str, &str, Value); 7] = [
+    ("metastore_usage_keys", "Live keys with the prefix.", |it| Some(it.keys as f64)),
+    ("metastore_usage_live_bytes", "Bytes of the live keys with the prefix.", |it| {
+        Some(it.live_bytes as f64)
+    }),
+    (
+        "metastore_usage_history_bytes",
+        "Bytes of the prefix's history that is not compacted.",
+        |it| Some(it.history_bytes as f64),
+    ),
+    (
+        "metastore_usage_error_bytes",
+        "The most by which each size of the prefix may be wrong.",
+        |it| Some(it.bytes_error as f64),
+    ),
+    (
+        "metastore_usage_writes_per_second",
+        "Puts and deletes of keys with the prefix, over the last minute.",
+        |it| it.writes_per_second,
+    ),
+    (
+        "metastore_usage_writes_error_per_second",
+        "Three standard deviations of the prefix's write rate.",
+        |it| it.writes_error,
+    ),
+    (
+        "metastore_usage_watchers",
+        "Watchers at this member whose key or range begins with the prefix.",
+        |it| it.watchers.map(|it| it as f64),
+    ),
+];
+
+/// The metrics in the Prometheus text format. They are new for each scrape, so that the series of a
+/// prefix end when it leaves the report.
+pub(crate) fn metrics_text(report: &UsageReport) -> prometheus::Result<String> {
+    let age = Gauge::new("metastore_usage_age_seconds", "The age of the sizes by prefix.")?;
+    age.set(report.age_ms as f64 / 1000.0);
+    let mut families = age.collect();
+    for (name, help, value) in BY_PREFIX {
+        let gauges = GaugeVec::new(Opts::new(name, help), &["level", "prefix"])?;
+        for group in report.total.iter().chain(&report.prefixes) {
+            if let Some(value) = value(group) {
+                gauges.with_label_values(&[&group.level.to_string(), &group.name]).set(value);
+            }
+        }
+        families.extend(gauges.collect());
+    }
+    families.retain(|it| !it.get_metric().is_empty());
+    TextEncoder::new().encode_to_string(&families)
+}

@@ -1,0 +1,86 @@
+//! Converts a scan, the sample of writes and the counts of watchers to a report. Pure.
+
+use std::collections::HashMap;
+
+use metastore_domain::usage::names::{DEPTH_MAX, prefixes, shown};
+use metastore_domain::usage::{Group, Rate, Size, WriteSample};
+use metastore_messages::admin as pb;
+
+use crate::replica::Scanned;
+
+const HOTTEST: usize = 10;
+const _: () = assert!(DEPTH_MAX == metastore_settings::USAGE_DEPTH_MAX as usize);
+
+/// What clients of a running store do.
+#[derive(Debug)]
+pub struct Activity<'s> {
+    /// `None` if writes are not sampled.
+    writes: Option<WriteSample>,
+    now_ms: i64,
+    /// By the prefixes of the scan; the empty one has all watchers.
+    watchers: HashMap<&'s [u8], u64>,
+}
+
+impl<'s> Activity<'s> {
+    pub fn new(scanned: &'s Scanned, writes: Option<WriteSample>, now_ms: i64) -> Self {
+        let names = scanned.sizes.prefixes.iter().map(|it| it.name.as_slice());
+        Self { writes, now_ms, watchers: names.chain([&[][..]]).map(|it| (it, 0)).collect() }
+    }
+
+    /// Counts a watcher whose range begins at `key`.
+    pub fn add_watcher(&mut self, key: &[u8]) {
+        for prefix in prefixes(key).chain([&[][..]]) {
+            if let Some(count) = self.watchers.get_mut(prefix) {
+                *count += 1;
+            }
+        }
+    }
+
+    fn rate(&self, prefix: &[u8]) -> Option<Rate> {
+        self.writes.as_ref().map(|writes| match prefix {
+            [] => writes.total(self.now_ms),
+            _ => writes.rate(self.now_ms, |key| key.starts_with(prefix)),
+        })
+    }
+}
+
+/// The report with all names, and without the times of the scan.
+pub fn report(scanned: &Scanned, activity: Option<&Activity<'_>>) -> pb::UsageReport {
+    let sized = |name: &[u8], size: &Size| pb::KeyGroup {
+        name: shown(name),
+        keys: size.keys,
+        live_bytes: size.live_bytes,
+        history_bytes: size.history_bytes,
+        keys_error: scanned.changed_keys,
+        bytes_error: scanned.changed_bytes + size.history_error,
+        ..pb::KeyGroup::default()
+    };
+    let prefix = |name: &[u8], size: &Size| {
+        let rate = activity.and_then(|it| it.rate(name));
+        pb::KeyGroup {
+            level: prefixes(name).count() as u32,
+            writes_per_second: rate.map(|it| it.per_second),
+            writes_error: rate.map(|it| it.error),
+            watchers: activity.and_then(|it| it.watchers.get(name).copied()),
+            ..sized(name, size)
+        }
+    };
+    let hot = |(key, rate): (&[u8], Rate)| pb::HotKey {
+        name: shown(key),
+        writes_per_second: rate.per_second,
+        writes_error: rate.error,
+    };
+    let writes = activity.and_then(|it| Some((it.writes.as_ref()?, it.now_ms)));
+    let hottest = writes.map(|(sample, now_ms)| sample.hottest(now_ms, HOTTEST));
+    let sizes = &scanned.sizes;
+    pb::UsageReport {
+        revision: scanned.revision,
+        window_ms: writes.map_or(0, |(sample, now_ms)| sample.window_ms(now_ms).unsigned_abs()),
+        depth: DEPTH_MAX as u32,
+        total: Some(prefix(&[], &sizes.total)),
+        prefixes: sizes.prefixes.iter().map(|Group { name, size }| prefix(name, size)).collect(),
+        largest_keys: sizes.keys.iter().map(|Group { name, size }| sized(name, size)).collect(),
+        hottest_keys: hottest.into_iter().flatten().map(hot).collect(),
+        ..pb::UsageReport::default()
+    }
+}

@@ -1,0 +1,106 @@
+//! What the thread `usage` shares with the others: the sample of writes, requests for a scan, and
+//! the newest report.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use metastore_domain::usage::WriteSample;
+use metastore_messages::admin as pb;
+use parking_lot::{Condvar, Mutex};
+use rand::RngCore;
+use tokio::sync::watch;
+
+use crate::clock;
+use crate::replica::EventBatch;
+
+#[derive(Debug, Default)]
+pub struct Usage {
+    /// `None` while writes are not sampled.
+    writes: Mutex<Option<WriteSample>>,
+    pending: Mutex<Pending>,
+    changed: Condvar,
+    /// The number of the last request that has ended, and why its scan has failed.
+    served: watch::Sender<(u64, Option<String>)>,
+    /// With the time at which the store had its sizes.
+    newest: Mutex<Option<(pb::UsageReport, Instant)>>,
+    pub scanned_percent: AtomicU32,
+}
+
+/// What the thread is asked to do.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Pending {
+    /// The number of the last request for a scan.
+    pub request: u64,
+    pub is_stopped: bool,
+}
+
+impl Usage {
+    pub fn set_sampling(&self, is_on: bool) {
+        let mut writes = self.writes.lock();
+        if writes.is_some() != is_on {
+            *writes = is_on.then(|| WriteSample::since(clock::monotonic_ms()));
+        }
+    }
+
+    pub(crate) fn sample(&self, batches: &[Arc<EventBatch>]) {
+        if !batches.is_empty()
+            && let Some(writes) = &mut *self.writes.lock()
+        {
+            let (now_ms, mut random) = (clock::monotonic_ms(), rand::rng());
+            for event in batches.iter().flat_map(|it| &it.events) {
+                writes.add(&event.key, now_ms, random.next_u64());
+            }
+        }
+    }
+
+    pub fn writes(&self) -> Option<WriteSample> {
+        self.writes.lock().clone()
+    }
+
+    /// Requests a scan that begins after this call, and waits for it. Returns why it has failed.
+    pub(crate) async fn measure(&self) -> Option<String> {
+        let request = self.change(|it| it.request += 1).request;
+        let mut served = self.served.subscribe();
+        served.wait_for(|(number, _)| *number >= request).await.ok()?.1.clone()
+    }
+
+    pub fn stop(&self) {
+        self.change(|it| it.is_stopped = true);
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Pending)) -> Pending {
+        let mut pending = self.pending.lock();
+        change(&mut pending);
+        self.changed.notify_one();
+        *pending
+    }
+
+    /// Blocks for `pause`, or until there is more to do than `known`.
+    pub fn wait(&self, known: Pending, pause: Duration) -> Pending {
+        let mut pending = self.pending.lock();
+        self.changed.wait_while_for(&mut pending, |it| *it == known, pause);
+        *pending
+    }
+
+    pub fn publish(&self, report: pb::UsageReport, measured: Instant) {
+        *self.newest.lock() = Some((report, measured));
+    }
+
+    pub fn end_requests(&self, last: u64, failure: Option<String>) {
+        self.scanned_percent.store(0, Ordering::Relaxed);
+        self.served.send_replace((last, failure));
+    }
+
+    /// The newest report, with all names. Only the admin socket may return it.
+    pub(crate) fn private_report(&self) -> Option<pb::UsageReport> {
+        let (report, measured) = self.newest.lock().clone()?;
+        Some(pb::UsageReport { age_ms: measured.elapsed().as_millis() as u64, ..report })
+    }
+
+    /// The newest report without keys, and with `depth` levels of prefixes.
+    pub(crate) fn public_report(&self, depth: u32) -> Option<pb::UsageReport> {
+        let report = self.private_report()?.to_depth(depth);
+        Some(pb::UsageReport { largest_keys: Vec::new(), hottest_keys: Vec::new(), ..report })
+    }
+}

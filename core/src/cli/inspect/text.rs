@@ -1,0 +1,77 @@
+//! The result of `inspect` for a terminal.
+
+use metastore_domain::usage::names::escaped;
+use metastore_messages::words::{bytes, count, counted};
+use metastore_settings::harmless;
+
+use super::document::{Change, Document, History, Member};
+
+pub(super) fn text(document: &Document) -> String {
+    let mut parts = vec![summary(document)];
+    parts.extend(document.usage.iter().map(|it| it.text()));
+    parts.extend(document.history.iter().map(history));
+    parts.join("\n").trim_end().to_owned()
+}
+
+fn summary(document: &Document) -> String {
+    let Document { revision, compacted_revision, .. } = document;
+    let etcd = document.etcd.as_ref();
+    let compacted = match compacted_revision {
+        0 => "never compacted".to_owned(),
+        _ => format!("compacted to {compacted_revision}"),
+    };
+    let auth = if document.auth_enabled { "enabled" } else { "disabled" };
+    let facts = [
+        ("source", Some(document.source.to_owned())),
+        ("time", document.time.clone()),
+        ("version", etcd.and_then(|it| it.version.clone())),
+        ("file", etcd.map(|it| format!("{}, hash {:x}", bytes(it.total_size), it.hash))),
+        ("cluster", document.cluster_id.clone()),
+        ("member", document.member_id.clone()),
+        ("revision", Some(format!("{revision}, {compacted}"))),
+        ("keys", Some(count(document.keys))),
+        ("leases", Some(count(document.leases as u64))),
+        ("auth", Some(format!("{auth}, {}", counted(document.users as u64, "user", "users")))),
+        ("alarms", Some(document.alarms.join(", ")).filter(|it| !it.is_empty())),
+    ];
+    let members = document.members.iter().enumerate();
+    let members = members.map(|(at, it)| (if at == 0 { "members" } else { "" }, Some(member(it))));
+    let known = facts.into_iter().chain(members).filter_map(|(label, fact)| Some((label, fact?)));
+    known.map(|(label, fact)| format!("{label:<10}{}\n", harmless(&fact))).collect()
+}
+
+fn member(Member { id, name, peer_urls, is_learner, .. }: &Member) -> String {
+    format!("{id}  {name}  {}{}", peer_urls.join(","), if *is_learner { "  learner" } else { "" })
+}
+
+fn history(History { key, changes, has_more }: &History) -> String {
+    if changes.is_empty() {
+        return format!("The key {key} does not exist, and has no history that is not compacted.");
+    }
+    let line = |[revision, change, version, size, lease]: [&str; 5], value: &str| {
+        let line = format!("{revision:>12}  {change:<6} {version:>9} {size:>10}  {lease:<16}");
+        if value.is_empty() {
+            format!("{}\n", line.trim_end())
+        } else {
+            format!("{line}  {value}\n")
+        }
+    };
+    let has_values = changes.iter().any(|it| matches!(it, Change::Put { value: Some(_), .. }));
+    let head = line(
+        ["REVISION", "CHANGE", "VERSION", "SIZE", "LEASE"],
+        if has_values { "VALUE" } else { "" },
+    );
+    let lines = changes.iter().map(|change| match change {
+        Change::Delete { revision } => line([&revision.to_string(), "delete", "", "", ""], ""),
+        Change::Put { revision, version, lease, value_bytes, value, .. } => {
+            let (revision, version) = (revision.to_string(), version.to_string());
+            let (size, lease) = (bytes(*value_bytes as u64), lease.as_deref().unwrap_or("-"));
+            line(
+                [&revision, "put", &version, &size, lease],
+                &escaped(value.as_deref().unwrap_or_default()),
+            )
+        }
+    });
+    let more = if *has_more { "There are older changes; raise --limit to see them." } else { "" };
+    format!("key {key}\n{head}{}{more}", lines.collect::<String>())
+}

@@ -1,0 +1,167 @@
+//! The thread `usage`: scans the store for the heaviest prefixes, and publishes them with their
+//! writes and watchers. It pauses after each slice, in proportion to the time that the slice took.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use metastore_domain::Fault;
+use metastore_domain::alarm::AlarmKind;
+
+use crate::api::usage::{Activity, Pending, report};
+use crate::api::{Context, Worker};
+use crate::clock;
+use crate::replica::{Phase, Scanned, UsageScan};
+use crate::server::threads::spawn;
+use crate::store::Store;
+
+/// A periodic scan works for 1 % of the time. One that is requested, or that runs under the alarm
+/// NOSPACE, works for half of it.
+const PAUSE_FACTOR: u32 = 99;
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// How often the settings and the interval are checked between scans.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Writes and watchers are counted this often, or for 0.2 % of the time if that is less.
+const ACTIVITY_INTERVAL: Duration = Duration::from_secs(5);
+const ACTIVITY_FACTOR: u32 = 500;
+
+struct Scanner {
+    context: Arc<Context>,
+    store: Store,
+    /// The workers that have watchers.
+    workers: Vec<Arc<Worker>>,
+    running: Option<Running>,
+    newest: Option<Measured>,
+    /// The number of the last request that a scan has taken.
+    request: u64,
+    /// When the last scan has ended or failed.
+    ended: Option<Instant>,
+    has_failed: bool,
+    next_activity: Instant,
+}
+
+struct Running {
+    scan: UsageScan,
+    began: Instant,
+    is_requested: bool,
+}
+
+struct Measured {
+    scanned: Scanned,
+    at: Instant,
+    took: Duration,
+}
+
+pub(crate) fn start(
+    context: &Arc<Context>,
+    store: Store,
+    workers: Vec<Arc<Worker>>,
+) -> Result<JoinHandle<()>, Fault> {
+    let scanner = Scanner {
+        context: Arc::clone(context),
+        store,
+        workers,
+        running: None,
+        newest: None,
+        request: 0,
+        ended: None,
+        has_failed: false,
+        next_activity: Instant::now(),
+    };
+    spawn("usage".to_owned(), move || scanner.run())
+}
+
+impl Scanner {
+    fn run(mut self) {
+        let mut pending = Pending::default();
+        while !pending.is_stopped {
+            let pause = self.step(pending.request).unwrap_or_else(|fault| {
+                self.fail(&fault);
+                POLL_INTERVAL
+            });
+            if !self.context.settings().usage.interval.is_zero()
+                && self.next_activity <= Instant::now()
+            {
+                self.publish();
+            }
+            pending = self.context.usage.wait(pending, pause);
+        }
+    }
+
+    /// Reads a slice if a scan is due or running. Returns the pause that follows.
+    fn step(&mut self, request: u64) -> Result<Duration, Fault> {
+        let began = Instant::now();
+        self.begin_if_due(request)?;
+        let Some(mut running) = self.running.take() else { return Ok(POLL_INTERVAL) };
+        if self.store.at_one_moment(|rows| running.scan.advance(rows))? {
+            let (at, took) = (Instant::now(), running.began.elapsed());
+            self.newest = Some(Measured { scanned: running.scan.finish(), at, took });
+            self.succeed();
+            return Ok(began.elapsed());
+        }
+        let (done, total) = running.scan.progress();
+        let percent = (done as f64 / total.max(1) as f64 * 100.0) as u32;
+        self.context.usage.scanned_percent.store(percent, Ordering::Relaxed);
+        let is_urgent =
+            running.is_requested || self.context.replica.status.has_alarm(AlarmKind::NoSpace);
+        self.running = Some(running);
+        Ok((began.elapsed() * if is_urgent { 1 } else { PAUSE_FACTOR }).min(PAUSE_MAX))
+    }
+
+    /// A request replaces a periodic scan, which is slow, and waits for the end of a requested one.
+    fn begin_if_due(&mut self, request: u64) -> Result<(), Fault> {
+        let (status, interval) =
+            (&self.context.replica.status, self.context.settings().usage.interval);
+        // The writes of a replay are not new.
+        let is_periodic =
+            !interval.is_zero() && matches!(status.phase(), Phase::Serving | Phase::Draining);
+        self.context.usage.set_sampling(is_periodic);
+        self.running.take_if(|it| !it.is_requested && (!is_periodic || request > self.request));
+        let is_requested = request > self.request;
+        let is_due = is_periodic && self.ended.is_none_or(|it| it.elapsed() >= interval);
+        if self.running.is_some() || !(is_requested || is_due) {
+            return Ok(());
+        }
+        self.request = request;
+        let scan = UsageScan::new(&self.store.newest())?;
+        match self.newest.as_mut().filter(|it| scan.would_repeat(&it.scanned)) {
+            Some(newest) => {
+                newest.at = Instant::now();
+                self.succeed();
+            }
+            None => self.running = Some(Running { scan, began: Instant::now(), is_requested }),
+        }
+        Ok(())
+    }
+
+    fn succeed(&mut self) {
+        (self.ended, self.has_failed) = (Some(Instant::now()), false);
+        self.publish();
+        self.context.usage.end_requests(self.request, None);
+    }
+
+    /// Damage does not stop the member here, because no client has asked for these rows. The
+    /// periodic verification of files repairs it.
+    fn fail(&mut self, fault: &Fault) {
+        if !self.has_failed {
+            tracing::warn!(error = %fault, "cannot measure the usage by prefix");
+        }
+        (self.ended, self.has_failed) = (Some(Instant::now()), true);
+        self.context.usage.end_requests(self.request, Some(fault.to_string()));
+    }
+
+    fn publish(&mut self) {
+        let Some(Measured { scanned, at, took }) = &self.newest else { return };
+        let (began, usage) = (Instant::now(), &self.context.usage);
+        let mut activity = Activity::new(scanned, usage.writes(), clock::monotonic_ms());
+        for worker in &self.workers {
+            worker.watching.visit_starts(|key| activity.add_watcher(key));
+        }
+        let mut report = report(scanned, Some(&activity));
+        report.scan_ms = took.as_millis() as u64;
+        usage.publish(report, *at);
+        let pause = (began.elapsed() * ACTIVITY_FACTOR).clamp(ACTIVITY_INTERVAL, PAUSE_MAX);
+        self.next_activity = Instant::now() + pause;
+    }
+}

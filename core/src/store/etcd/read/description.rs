@@ -1,0 +1,70 @@
+//! What `inspect` shows of a database of etcd beside its keys.
+
+use metastore_domain::Fault;
+use metastore_domain::cluster::member::Member;
+use serde::Deserialize;
+
+use super::bolt::Bolt;
+use crate::store::etcd::layout::{BUCKET_MEMBERS, BUCKET_META, STORAGE_VERSION};
+
+/// A file with more members is not of a real cluster. The others are not shown.
+const MEMBERS_MAX: usize = 100;
+
+/// Hash, size and version are those of `etcdutl snapshot status`.
+#[derive(Debug, Clone, Default)]
+pub struct Description {
+    /// CRC-32C of the name, the keys and the values of each bucket.
+    pub hash: u32,
+    pub bytes: u64,
+    /// etcd 3.4 and 3.5 store none.
+    pub storage_version: Option<String>,
+    pub members: Vec<Member>,
+}
+
+/// A row of the bucket `members`.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct MemberRow {
+    id: u64,
+    name: String,
+    #[serde(rename = "peerURLs")]
+    peer_urls: Option<Vec<String>>,
+    #[serde(rename = "clientURLs")]
+    client_urls: Option<Vec<String>>,
+    #[serde(rename = "isLearner")]
+    is_learner: bool,
+}
+
+impl Description {
+    /// Reads all rows.
+    pub fn read(bolt: &Bolt<'_>) -> Result<Self, Fault> {
+        let mut found = Self { bytes: bolt.bytes(), ..Self::default() };
+        bolt.buckets(&mut |bucket| {
+            found.hash = crc32c::crc32c_append(found.hash, &bucket.key);
+            let name = bucket.key.clone();
+            bolt.rows_of(bucket, &mut |row| {
+                found.hash = crc32c::crc32c_append(found.hash, &row.key);
+                found.hash = crc32c::crc32c_append(found.hash, &row.value);
+                if name == BUCKET_META && row.key == STORAGE_VERSION {
+                    found.storage_version = Some(String::from_utf8_lossy(&row.value).into_owned());
+                } else if name == BUCKET_MEMBERS && found.members.len() < MEMBERS_MAX {
+                    let member = member(&row.value);
+                    found
+                        .members
+                        .push(member.ok_or_else(|| {
+                            bolt.damaged_at(row.page, "a member does not decode")
+                        })?);
+                }
+                Ok(())
+            })
+        })?;
+        Ok(found)
+    }
+}
+
+fn member(json: &[u8]) -> Option<Member> {
+    let MemberRow { id, name, peer_urls, client_urls, is_learner } =
+        serde_json::from_slice(json).ok()?;
+    let (peer_urls, client_urls) = (peer_urls.unwrap_or_default(), client_urls.unwrap_or_default());
+    Some(Member { id, name, peer_urls, client_urls, is_learner, is_joining: false, incarnation: 0 })
+}

@@ -1,0 +1,37 @@
+//! The changes of one key that are not compacted.
+
+use metastore_domain::{Fault, Order, Revision, Version, View};
+
+use super::rows::Rows;
+use crate::store::codec::{self, encode_position};
+use crate::store::columns::Column;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum KeyChange {
+    /// A large value is not in the version.
+    Put(Version),
+    Delete {
+        revision: i64,
+    },
+}
+
+/// The newest `most` changes of `key`, newest first.
+pub fn key_history(rows: &Rows<'_>, key: &[u8], most: usize) -> Result<Vec<KeyChange>, Fault> {
+    let mut changes = Vec::from_iter(rows.live(key)?.map(KeyChange::Put));
+    let (state, escaped) = (rows.state()?, codec::escape_key(key));
+    let at = |revision| [&escaped[..], &encode_position(Revision::start_of(revision))].concat();
+    let (from, to) = (at(state.compacted + 1), at(state.revision + 1));
+    let mut cursor =
+        rows.reads().cursor_in(Order::Descending, Column::History, &from, Some(&to))?;
+    while let Some((name, _)) = cursor.row().filter(|_| changes.len() < most) {
+        let damaged = || codec::damaged_row(Column::History, name);
+        let position = encode_position(codec::split_history_key(name).ok_or_else(damaged)?.1);
+        let row = rows.reads().get(Column::Events, &position)?.ok_or_else(damaged)?;
+        let event = codec::decode_event(&position, &row).ok_or_else(damaged)?;
+        changes.extend(event.is_delete.then_some(KeyChange::Delete { revision: event.at.main }));
+        changes.extend(event.ended()?.map(KeyChange::Put));
+        cursor.advance()?;
+    }
+    changes.truncate(most);
+    Ok(changes)
+}

@@ -1,0 +1,146 @@
+//! Reads all rows for a [`Census`], in slices. Nothing is held between two slices, so a slow scan
+//! delays no compaction and keeps no file on the disk.
+
+use bytes::Bytes;
+use metastore_domain::kv::key::successor;
+use metastore_domain::usage::{Census, Sizes};
+use metastore_domain::{Fault, Revision, RowRef};
+
+use super::rows::Rows;
+use crate::store::codec::{self, encode_position};
+use crate::store::columns::Column;
+use crate::store::state::StateRow;
+
+/// A slice reads about 8 MiB, where each row counts 256 bytes more.
+const SLICE_BYTES: usize = 8 << 20;
+const ROW_BYTES: usize = 256;
+
+#[derive(Debug)]
+pub struct UsageScan {
+    census: Census,
+    first: StateRow,
+    last: StateRow,
+    next: Next,
+}
+
+/// The next row to read.
+#[derive(Debug)]
+enum Next {
+    Event(Revision),
+    Live(Bytes),
+    None,
+}
+
+/// The result of a scan.
+#[derive(Debug, Clone)]
+pub struct Scanned {
+    pub sizes: Sizes,
+    /// The store's revisions at the end of the scan.
+    pub revision: i64,
+    pub compacted: i64,
+    /// The versions and bytes that were written, replaced or compacted during the scan. No size
+    /// differs by more from that at `revision`.
+    pub changed_keys: u64,
+    pub changed_bytes: u64,
+}
+
+impl UsageScan {
+    pub fn new(rows: &Rows<'_>) -> Result<Self, Fault> {
+        let (first, next) = (rows.state()?, Next::Event(Revision::default()));
+        Ok(Self { census: Census::default(), first, last: first, next })
+    }
+
+    /// Reads one slice of `rows`, which must show one moment. Returns `true` after the last one.
+    pub fn advance(&mut self, rows: &Rows<'_>) -> Result<bool, Fault> {
+        self.advance_by(rows, SLICE_BYTES)
+    }
+
+    fn advance_by(&mut self, rows: &Rows<'_>, mut budget: usize) -> Result<bool, Fault> {
+        self.last = rows.state()?;
+        if let Next::Event(from) = self.next {
+            self.next = self.read_history(rows, from, &mut budget)?;
+        }
+        if let Next::Live(from) = &self.next {
+            self.next = self.read_live(rows, &from.clone(), &mut budget)?;
+        }
+        Ok(matches!(self.next, Next::None))
+    }
+
+    fn read_history(
+        &mut self,
+        rows: &Rows<'_>,
+        from: Revision,
+        budget: &mut usize,
+    ) -> Result<Next, Fault> {
+        let from = encode_position(from.max(Revision::start_of(self.last.compacted + 1)));
+        let to = encode_position(Revision::start_of(self.first.revision + 1));
+        if from < to {
+            let mut cursor = rows.reads().scan(Column::Events, &from, Some(&to))?;
+            while let Some((position, row)) = cursor.row() {
+                let damaged = || codec::damaged_row(Column::Events, position);
+                let event = codec::decode_event(position, row).ok_or_else(damaged)?;
+                if *budget == 0 {
+                    return Ok(Next::Event(event.at));
+                }
+                if !event.ended.is_empty() {
+                    let ended = codec::decode_row(event.key, event.ended).ok_or_else(damaged)?;
+                    self.census.add_history(ended.key, bytes(ended));
+                }
+                *budget = budget.saturating_sub(row.len() + ROW_BYTES);
+                cursor.advance()?;
+            }
+        }
+        Ok(Next::Live(Bytes::new()))
+    }
+
+    fn read_live(
+        &mut self,
+        rows: &Rows<'_>,
+        from: &[u8],
+        budget: &mut usize,
+    ) -> Result<Next, Fault> {
+        let mut cursor = rows.reads().scan(Column::Latest, from, None)?;
+        while let Some((key, row)) = cursor.row() {
+            self.census.add_live(key, bytes(codec::row_of_latest(key, row)?));
+            *budget = budget.saturating_sub(key.len() + row.len() + ROW_BYTES);
+            if *budget == 0 {
+                return Ok(Next::Live(successor(key)));
+            }
+            cursor.advance()?;
+        }
+        Ok(Next::None)
+    }
+
+    /// Whether `earlier` is exact, and the store has not changed since.
+    pub fn would_repeat(&self, earlier: &Scanned) -> bool {
+        (earlier.revision, earlier.compacted, earlier.changed_bytes)
+            == (self.first.revision, self.first.compacted, 0)
+    }
+
+    /// The bytes that are counted, and about all bytes.
+    pub fn progress(&self) -> (u64, u64) {
+        let total = self.first.totals.logical_bytes().unsigned_abs();
+        (self.census.bytes().min(total), total)
+    }
+
+    pub fn finish(self) -> Scanned {
+        let (first, last) = (self.first.totals, self.last.totals);
+        let ended = (last.dead.rows - first.dead.rows, last.dead.bytes - first.dead.bytes);
+        let written = (
+            last.live_rows - first.live_rows + ended.0,
+            last.live_bytes - first.live_bytes + ended.1,
+        );
+        let compacted = last.forgotten.bytes - first.forgotten.bytes;
+        Scanned {
+            sizes: self.census.finish(),
+            revision: self.last.revision,
+            compacted: self.last.compacted,
+            changed_keys: written.0.max(ended.0).unsigned_abs(),
+            changed_bytes: written.1.max(ended.1).max(compacted).unsigned_abs(),
+        }
+    }
+}
+
+fn bytes(row: RowRef<'_>) -> u64 {
+    row.logical_bytes().unsigned_abs()
+}

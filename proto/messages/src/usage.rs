@@ -1,0 +1,129 @@
+//! A [`UsageReport`] with fewer names, and as text for a terminal.
+
+use std::cmp::Reverse;
+
+use crate::admin::{KeyGroup, UsageReport};
+use crate::words::{bytes, count, counted, milliseconds};
+
+/// The largest keys that the text shows.
+const KEYS_SHOWN: usize = 5;
+
+impl UsageReport {
+    /// The report without the prefixes below the level `depth`.
+    pub fn to_depth(mut self, depth: u32) -> Self {
+        self.depth = self.depth.min(depth);
+        self.prefixes.retain(|it| it.level <= depth);
+        self
+    }
+
+    /// The report with only the `most` heaviest prefixes, in their order. A prefix is at least as
+    /// heavy as those within it, so they remain a tree.
+    pub fn heaviest(self, most: usize) -> Self {
+        let mut prefixes: Vec<_> = self.prefixes.into_iter().enumerate().collect();
+        prefixes.sort_by_key(|(_, it)| Reverse(it.bytes()));
+        prefixes.truncate(most);
+        prefixes.sort_by_key(|(at, _)| *at);
+        Self { prefixes: prefixes.into_iter().map(|(_, it)| it).collect(), ..self }
+    }
+
+    /// The share of a group in the store's bytes, from 0 to 1.
+    pub fn share(&self, group: &KeyGroup) -> f64 {
+        (group.bytes() as f64 / self.total.as_ref().map_or(0, KeyGroup::bytes).max(1) as f64)
+            .min(1.0)
+    }
+
+    /// Sentences about the errors of the sizes and the rates of `groups`.
+    pub fn accuracy<'g>(&self, groups: impl Iterator<Item = &'g KeyGroup> + Clone) -> String {
+        let most = |error: fn(&KeyGroup) -> u64| groups.clone().map(error).max().unwrap_or(0);
+        let sizes = match (most(|it| it.keys_error), most(|it| it.bytes_error)) {
+            (0, 0) => "Sizes are exact.".to_owned(),
+            (0, error) => format!("Sizes are within about {}.", bytes(error)),
+            (keys, error) => {
+                format!(
+                    "Sizes are within {} and about {}.",
+                    counted(keys, "key", "keys"),
+                    bytes(error)
+                )
+            }
+        };
+        let window = milliseconds(self.window_ms);
+        match groups.filter_map(|it| it.writes_error).reduce(f64::max) {
+            None => sizes,
+            Some(0.0) => format!("{sizes} Writes are counted over {window}."),
+            Some(error) => {
+                format!(
+                    "{sizes} Writes are sampled over {window}, within {} a second.",
+                    rate(error)
+                )
+            }
+        }
+    }
+
+    /// Tables of the prefixes and the keys. Names come last in a line, because they may be long.
+    pub fn text(&self) -> String {
+        let groups = || self.total.iter().chain(&self.prefixes);
+        let mut text = self.table("PREFIX", groups());
+        let largest = self.largest_keys.iter().take(KEYS_SHOWN);
+        if !self.largest_keys.is_empty() {
+            text += &format!("\n{}", self.table("LARGEST KEYS", largest.clone()));
+        }
+        if !self.hottest_keys.is_empty() {
+            text += &format!("\n{:>10} {:>10}  HOTTEST KEYS\n", "WRITES/S", "ERROR");
+            text.extend(self.hottest_keys.iter().map(|it| {
+                format!(
+                    "{:>10} {:>10}  {}\n",
+                    rate(it.writes_per_second),
+                    rate(it.writes_error),
+                    it.name
+                )
+            }));
+        }
+        text + "\n" + &self.accuracy(groups().chain(largest)) + "\n"
+    }
+
+    fn table<'g>(&self, title: &str, groups: impl Iterator<Item = &'g KeyGroup> + Clone) -> String {
+        let has_activity = groups.clone().any(|it| it.watchers.is_some());
+        let line = |[share, keys, live, history, writes, watchers]: [&str; 6], name: &str| {
+            let activity =
+                if has_activity { format!(" {writes:>9} {watchers:>9}") } else { String::new() };
+            format!("{share:>5} {keys:>12} {live:>10} {history:>10}{activity}  {name}\n")
+        };
+        let lines = groups.map(|it| {
+            let cells = [
+                percent(self.share(it)),
+                count(it.keys),
+                bytes(it.live_bytes),
+                bytes(it.history_bytes),
+                it.writes_per_second.map(rate).unwrap_or_default(),
+                it.watchers.map(count).unwrap_or_default(),
+            ];
+            let indent = "  ".repeat(it.level.saturating_sub(1) as usize);
+            let name = if it.name.is_empty() { "(all keys)" } else { &it.name };
+            line(cells.each_ref().map(String::as_str), &(indent + name))
+        });
+        line(["SHARE", "KEYS", "LIVE", "HISTORY", "WRITES/S", "WATCHERS"], title)
+            + &lines.collect::<String>()
+    }
+}
+
+impl KeyGroup {
+    /// Live bytes and history.
+    pub fn bytes(&self) -> u64 {
+        self.live_bytes.saturating_add(self.history_bytes)
+    }
+}
+
+/// A share from 0 to 1: `42%`, or `<1%`.
+pub fn percent(share: f64) -> String {
+    if share > 0.0 && share < 0.01 { "<1%".to_owned() } else { format!("{:.0}%", share * 100.0) }
+}
+
+/// Writes per second: `0.02`, `2.5`, `1,200`.
+pub fn rate(per_second: f64) -> String {
+    match per_second {
+        0.0 => "0".to_owned(),
+        ..1.0 => format!("{per_second:.2}"),
+        ..10.0 => format!("{per_second:.1}"),
+        _ => count(per_second.round() as u64),
+    }
+}

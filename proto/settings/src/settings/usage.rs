@@ -1,0 +1,53 @@
+//! How often core measures the usage by prefix, and which names it shows without a user.
+
+use std::time::Duration;
+
+use super::tls::PortTlsSettings;
+use crate::finding::ConfigError;
+use crate::table::Fields;
+use crate::value::parse::{self, Parsed, refusal};
+
+/// The levels of prefixes that core measures.
+pub const USAGE_DEPTH_MAX: u32 = 6;
+/// What `auto` means for a store that every client may read.
+const OPEN_DEPTH: u32 = 2;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UsageSettings {
+    /// Zero: core scans only on request, and samples no writes.
+    pub interval: Duration,
+    /// `None` is `auto`.
+    public_depth: Option<u32>,
+}
+
+impl UsageSettings {
+    pub(crate) fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
+        Self {
+            interval: fields.usage_interval.take(errors, parse::duration),
+            public_depth: fields.usage_public_depth.take(errors, depth),
+        }
+    }
+
+    /// The levels of prefixes that the metrics and the status page may name.
+    pub fn public_depth(&self, port: &PortTlsSettings, requires_users: bool) -> u32 {
+        let requires_certificates =
+            port.serves_tls && (port.trusted_ca_file.is_some() || port.client_cert_auth);
+        self.public_depth.unwrap_or(if requires_users || requires_certificates {
+            0
+        } else {
+            OPEN_DEPTH
+        })
+    }
+}
+
+fn depth(text: &str) -> Parsed<Option<u32>> {
+    if text.eq_ignore_ascii_case("auto") {
+        return Ok(None);
+    }
+    parse::count(0..=USAGE_DEPTH_MAX)(text).map(Some).map_err(|_range| {
+        refusal(
+            "not a number of levels",
+            format!("write auto, or a number from 0 to {USAGE_DEPTH_MAX}"),
+        )
+    })
+}

@@ -1,0 +1,13 @@
+//! The usage by prefix of a running store, and `inspect`.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    reason = "a test fails by panicking"
+)]
+
+mod harness;
+mod inspect;
+mod names;
+mod running;

@@ -749,7 +749,7 @@ networkPolicy:
     # @schema objects
     to: []
   serviceMesh:
-    # -- The service mesh that the pods belong to. The policies then allow its control plane and its tunnel. With `istio-ambient` and `linkerd`, every peer in `clients` can reach all ports through the tunnel: read docs/deploy/kubernetes.md.
+    # -- The service mesh that the pods belong to. The policies then allow its control plane and its tunnel. With `istio-ambient` and `linkerd`, every peer in `clients` can reach all ports through the tunnel: read docs/deploy/kubernetes.md#service-meshes.
     # @schema {"enum": ["", "istio", "istio-ambient", "linkerd"]}
     type: ""
     # -- The namespace of the mesh's control plane. Empty: `istio-system` or `linkerd`.

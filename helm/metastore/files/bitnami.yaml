@@ -37,8 +37,8 @@ refused:
   metrics.podMonitor.tlsConfig: *scrape
   disasterRecovery.enabled: set backup.url instead, or backup.existingClaim with file:///backup; a restore then needs restore.from (docs/operations/backup.md)
 
-  startFromSnapshot.enabled: set restore.existingClaim to the claim, restore.from to /restore/ and the file's name, and restore.token (docs/operations/restore.md)
-  diagnosticMode.enabled: "the images have no shell: mount the volume in another pod (docs/operations/recovery.md)"
+  startFromSnapshot.enabled: set restore.existingClaim to the claim, restore.from to /restore/ and the file's name, and restore.token (docs/operations/restore.md#restore-a-snapshot-file)
+  diagnosticMode.enabled: "the images have no shell: mount the volume in another pod (docs/operations/recovery.md#copy-the-files-from-the-volume)"
   resourcesPreset: set core.resources instead
   customStartupProbe: set core.startupProbe instead
   customReadinessProbe: set core.readinessProbe instead

@@ -100,7 +100,7 @@
 {{- range .spec.volumes }}{{ if eq .name "peer-tls" }}{{ $secret = dig "secret" "secretName" "" . }}{{ end }}{{ end -}}
 {{- if gt (max (sub $to $from) (sub $from $to)) 1 -}}
 {{- $next := index $advice (add $from (ternary 1 -1 (gt $to $from))) -}}
-{{- $no = append $no (printf "auth.peer: pods at the step `%s` cannot talk to pods at the step `%s`: upgrade with %s first, and wait for the rollout (docs/operations/chart-security.md)" $step $wanted $next) -}}
+{{- $no = append $no (printf "auth.peer: pods at the step `%s` cannot talk to pods at the step `%s`: upgrade with %s first, and wait for the rollout (docs/operations/chart-security.md#turn-it-on-in-a-running-release)" $step $wanted $next) -}}
 {{- else if and (gt (max $from $to) 1) $.auth.peer.ownCA (ne $secret $.auth.peer.secret) -}}
 {{- $no = append $no "auth.peer: the members would get a new CA, which the running pods do not trust: keep the source of their certificates, or change it while auth.peer.migration is listen" -}}
 {{- end -}}

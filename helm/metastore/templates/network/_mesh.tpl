@@ -1,4 +1,4 @@
-{{/* What a service mesh needs in a NetworkPolicy (docs/deploy/kubernetes.md). */}}
+{{/* What a service mesh needs in a NetworkPolicy (docs/deploy/kubernetes.md#service-meshes). */}}
 
 {{/* The port through which the mesh tunnels all connections between its pods. Empty: they keep their own ports. */}}
 {{- define "metastore.meshTunnel" -}}

@@ -48,7 +48,7 @@
 {{- include "metastore.note" (list $ "reasons" (printf "image.tag is %s, a tag of etcd: set it to \"\" for this chart's version, or set core.image.tag and sidecar.image.tag" .image.tag)) -}}
 {{- end -}}
 {{- if and .image.repository (eq .image.registry "docker.io") -}}
-{{- include "metastore.note" (list $ "reasons" "image.registry is docker.io, the registry of etcd's image: set it to one that has metastore's images (docs/deploy/install.md)") -}}
+{{- include "metastore.note" (list $ "reasons" "image.registry is docker.io, the registry of etcd's image: set it to one that has metastore's images (docs/deploy/install.md#build-the-images)") -}}
 {{- end -}}
 {{- end -}}
 {{- end }}

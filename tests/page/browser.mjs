@@ -121,7 +121,7 @@ class Tab {
   async picture(selector = 'html') {
     const clip = await this.evaluate(`(() => {
       const { x, y, width, height } = document.querySelector(${JSON.stringify(selector)}).getBoundingClientRect();
-      const margin = ${selector === 'html' ? 0 : 20};
+      const margin = ${selector === 'html' ? 0 : 'Math.min(20, x)'};
       return { x: x + scrollX - margin, y: y + scrollY - margin, width: width + 2 * margin, height: height + 2 * margin, scale: 1 };
     })()`);
     const { data } = await this.call('Page.captureScreenshot', { format: 'png', captureBeyondViewport: true, clip });

@@ -7,6 +7,7 @@ import { join } from 'node:path';
 
 import { Browser, until } from './browser.mjs';
 import { Pod } from './pod.mjs';
+import { checkUsage } from './usage.mjs';
 
 const [chromium, core, sidecar, pictures] = process.argv.slice(2);
 const pod = await Pod.start(core, sidecar, {
@@ -267,6 +268,8 @@ try {
     pod.sidecar = pod.run(sidecar, 'sidecar');
     await until('and that it is back', async () => (await text('#link')) === '', 10_000);
   });
+
+  await checkUsage(browser, core, sidecar, { check, picture, readable, tooWide: TOO_WIDE });
 
   console.log(`page: ${passed} checks passed in ${browser.version}`);
 } finally {

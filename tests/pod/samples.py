@@ -60,6 +60,7 @@ OF_NAME = {
     "pdb.maxUnavailable": 2,
     "networkPolicy.apiServer.to": [{"ipBlock": {"cidr": "10.0.0.7/32"}}],
     "core.preStopSeconds": 7,
+    "core.usagePublicDepth": 3,
     "rollout.order": "strict",
     "rollout.waitSeconds": 7,
     "core.heartbeatInterval": "150ms",

@@ -228,3 +228,7 @@ def test_a_containers_own_variable_takes_the_place_of_everybodys(container):
 ])
 def test_a_text_keeps_its_meaning_in_the_file(helm, text, written):
     assert places({"tracing": {"serviceName": text}}, "METASTORE_DISTRIBUTED_TRACING_SERVICE_NAME", helm=helm) == {"run": written}
+
+
+def test_a_public_depth_of_zero_reaches_core_at_its_start():
+    assert places({"core": {"usagePublicDepth": 0}}, "METASTORE_USAGE_PUBLIC_DEPTH") == {"start": "0"}

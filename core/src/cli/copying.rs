@@ -1,4 +1,5 @@
-//! Makes copies of memory fast on every processor: `docs/design/requests.md#threads`.
+//! Makes copies of memory fast on every processor:
+//! `docs/design/requests.md#memory-allocation-and-copies`.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;

@@ -214,7 +214,9 @@ pub(super) fn finish(
     match run() {
         Ok((summary, warnings)) => {
             warnings.iter().for_each(|warning| complain(name, &format!("warning: {warning}")));
-            print_line(&summary);
+            if !summary.is_empty() {
+                print_line(&summary);
+            }
             ExitCode::SUCCESS
         }
         Err(fault) => {

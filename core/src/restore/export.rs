@@ -8,11 +8,10 @@ use std::path::{Path, PathBuf};
 use metastore_domain::Fault;
 use rustix::fs::FlockOperation;
 
-use super::loaded::{Loaded, Purpose};
 use super::progress::{Progress, Stage};
 use super::request::Source;
 use super::scratch::Scratch;
-use super::sources;
+use super::sources::{self, Loaded, Purpose};
 use crate::disk::directories::remove_if_exists;
 use crate::store::directory::sync;
 use crate::store::etcd::layout::{MAGIC, PAGE_HEADER_LEN};

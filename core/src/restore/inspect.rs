@@ -3,13 +3,12 @@
 use std::path::Path;
 
 use metastore_domain::usage::names;
-use metastore_domain::{Fault, Machine, View};
+use metastore_domain::{Fault, FaultKind, Machine, View};
 
-use super::loaded::{Loaded, Origin, Purpose};
 use super::progress::{Progress, Stage};
 use super::request::Source;
 use super::scratch::Scratch;
-use super::sources;
+use super::sources::{self, Loaded, Origin, Purpose};
 use super::temporary::Temporary;
 use crate::store::Rows;
 use crate::store::read::key_history::{KeyChange, key_history};
@@ -49,16 +48,47 @@ pub struct Inspected {
     pub warnings: Vec<String>,
 }
 
-/// Writes only below `scratch`, and leaves nothing there. Blocks.
+/// Creates the directory for the copy of `source` in `parent`.
+pub fn temporary_for(source: &Source, parent: &Path) -> Result<Temporary, Fault> {
+    let refusal = |why: &str| {
+        Fault::setting(format!("{} {why}; name another directory with --scratch", parent.display()))
+    };
+    let absolute = parent.canonicalize().map_err(|_missing| refusal("does not exist"))?;
+    let source = sources::local(source)?.and_then(|it| it.canonicalize().ok());
+    if source.is_some_and(|it| absolute.starts_with(it)) {
+        return Err(refusal("is inside the source"));
+    }
+    Temporary::new(parent, "metastore-inspect-")
+}
+
+/// Writes only to `temporary`, and removes it. Blocks.
 pub fn inspect(
     source: &Source,
     question: &Question,
-    scratch: &Path,
+    temporary: Temporary,
     progress: &dyn Fn(Progress),
 ) -> Result<Inspected, Fault> {
-    sources::refuse_inside(source, scratch)?;
-    let temporary = Temporary::new(scratch, "metastore-inspect-")?;
-    let scratch = Scratch { path: &temporary.path, progress };
+    let inspected = read(source, question, Scratch { path: &temporary.path, progress });
+    inspected.map_err(|mut fault| {
+        match fault.kind {
+            FaultKind::Corrupt if fault.detail.ends_with("has no backup") => {
+                fault.detail += ", and is not a data directory of etcd or metastore";
+            }
+            // The damaged file is the source's.
+            FaultKind::Corrupt | FaultKind::DamagedRows => {
+                fault.detail =
+                    fault.detail.replace(&*temporary.path.to_string_lossy(), &source.location);
+            }
+            FaultKind::Taken if fault.detail.contains("core is running") => {
+                fault.detail += "; `metastore-sidecar usage` shows the prefixes of a running core";
+            }
+            _ => {}
+        }
+        fault
+    })
+}
+
+fn read(source: &Source, question: &Question, scratch: Scratch<'_>) -> Result<Inspected, Fault> {
     let Loaded { store, origin, warnings } = sources::load(source, Purpose::Inspection, scratch)?;
     let rows = store.newest();
     let answer = match question {

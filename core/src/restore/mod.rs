@@ -1,33 +1,28 @@
 //! Makes a data directory, or a snapshot file, of a snapshot, a backup, or the directory of a
 //! stopped etcd or metastore.
 //!
-//! `sources.rs` turns any source into a store in a scratch directory. For a restore, `renew.rs`
+//! `sources/` turns any source into a store in a scratch directory. For a restore, `renew.rs`
 //! makes it that of a new cluster, and `target.rs` installs it. The first start then names the
 //! members (`server/cluster/restored.rs`). For an export, `store/etcd/write/` writes it out.
 //! `inspect.rs` only reads it.
 
 pub mod backup;
-mod etcd_member;
-mod etcd_requests;
 mod export;
 mod inspect;
-mod loaded;
 mod progress;
 mod renew;
 mod request;
 mod run;
 mod scratch;
-mod snapshot;
 mod sources;
-mod stopped;
 mod target;
 mod temporary;
-mod unpack;
 
 pub use export::export;
-pub use inspect::{Answer, Inspected, Question, inspect};
-pub use loaded::{Origin, OriginKind};
+pub use inspect::{Answer, Inspected, Question, inspect, temporary_for};
 pub use progress::{Progress, Stage};
 pub(crate) use renew::{random_id, replace_members};
 pub use request::{BUMP_REVISION, Request, Restored, Source};
 pub use run::{run, run_in};
+pub use sources::{Origin, OriginKind};
+pub use temporary::Temporary;

@@ -5,12 +5,11 @@ use std::path::Path;
 use metastore_domain::Fault;
 
 use super::backup;
-use super::loaded::{Loaded, Origin, Purpose};
 use super::progress::Progress;
 use super::renew::{EPOCH_MS, first_unused_revision, random_id, renew};
 use super::request::{Request, Restored};
 use super::scratch::Scratch;
-use super::sources;
+use super::sources::{self, Loaded, Origin, Purpose};
 use super::target::Target;
 use crate::store::columns::FORMAT;
 use crate::store::directory::{Directory, Identity, Name};

@@ -9,7 +9,8 @@ use metastore_domain::Fault;
 use crate::disk::directories::remove_if_exists;
 
 /// A private directory, which is locked while it is in use.
-pub(super) struct Temporary {
+#[derive(Debug)]
+pub struct Temporary {
     pub path: PathBuf,
     _lock: File,
 }

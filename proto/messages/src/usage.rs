@@ -62,10 +62,14 @@ impl UsageReport {
     /// Tables of the prefixes and the keys. Names come last in a line, because they may be long.
     pub fn text(&self) -> String {
         let groups = || self.total.iter().chain(&self.prefixes);
-        let mut text = self.table("PREFIX", groups());
-        let largest = self.largest_keys.iter().take(KEYS_SHOWN);
+        let mut text = self.table("PREFIX", groups()) + &self.accuracy(groups()) + "\n";
         if !self.largest_keys.is_empty() {
-            text += &format!("\n{}", self.table("LARGEST KEYS", largest.clone()));
+            let largest = self.largest_keys.iter().take(KEYS_SHOWN);
+            text += &format!(
+                "\n{}{}\n",
+                self.table("LARGEST KEYS", largest.clone()),
+                self.accuracy(largest)
+            );
         }
         if !self.hottest_keys.is_empty() {
             text += &format!("\n{:>10} {:>10}  HOTTEST KEYS\n", "WRITES/S", "ERROR");
@@ -78,7 +82,7 @@ impl UsageReport {
                 )
             }));
         }
-        text + "\n" + &self.accuracy(groups().chain(largest)) + "\n"
+        text
     }
 
     fn table<'g>(&self, title: &str, groups: impl Iterator<Item = &'g KeyGroup> + Clone) -> String {

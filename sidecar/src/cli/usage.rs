@@ -61,6 +61,12 @@ fn explained(error: &CoreError, socket: &str) -> (u8, String) {
             (EXIT_UNAVAILABLE, "this core does not measure usage; upgrade it to 0.2.0".to_owned())
         }
         CoreError::Refused { code: Code::DataLoss, message } => (EXIT_DAMAGED, message.clone()),
+        CoreError::Broken(why) => (
+            EXIT_UNAVAILABLE,
+            format!(
+                "cannot call core at {socket}: {why}; check that core is running, and that this user may use the socket"
+            ),
+        ),
         _ => (EXIT_UNAVAILABLE, error.to_string()),
     }
 }

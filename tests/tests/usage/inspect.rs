@@ -1,17 +1,18 @@
 //! `metastore-core inspect`, on files of the real etcd, on a stopped store and on backups.
 
 use std::fs;
+use std::process::Command;
 
 use metastore_messages::etcdserverpb as pb;
 use metastore_tests::client::Client;
 use metastore_tests::client::requests::{delete, put};
 use metastore_tests::etcd::site::{Site, files_below, text};
 use metastore_tests::eventually::eventually;
-use metastore_tests::member::{Core, Sidecar};
+use metastore_tests::member::{Core, Process, Sidecar, core_binary};
 use metastore_tests::seed::seeded;
 use serde_json::{Value, json};
 
-use crate::harness::{LIMIT, Listed, inspect, write_randomly};
+use crate::harness::{LIMIT, Listed, inspect, run, write_randomly};
 
 /// The ids and the members, as `inspect` must show them.
 async fn identity(client: &Client) -> [Value; 3] {
@@ -39,6 +40,7 @@ async fn files_of_etcd_agree_with_etcdutl_and_with_a_full_list() {
     client.granted(600).await;
     let revision = client.set("last", "1").await;
     let (listed, ids) = (Listed::at(&client, compacted, revision).await, identity(&client).await);
+    client.alarms(pb::alarm_request::AlarmAction::Activate, pb::AlarmType::Nospace).await;
     let (file, directory) = (site.save(&etcd).await, site.path("etcd"));
     inspect(&directory, &[]).await.assert_refused(69, "etcd is running");
     etcd.process.stop().await;
@@ -53,7 +55,7 @@ async fn files_of_etcd_agree_with_etcdutl_and_with_a_full_list() {
         ["hash", "totalSize", "version"].map(|it| &status[it])
     );
     assert_eq!((&found["compacted_revision"], &found["leases"]), (&json!(compacted), &json!(1)));
-    assert_eq!(found["members"], ids[2]);
+    assert_eq!((&found["members"], &found["alarms"]), (&ids[2], &json!(["NOSPACE"])));
     listed.assert_within_error(&serde_json::from_value(found["usage"].clone()).unwrap());
 
     let ran = inspect(&directory, &["--json"]).await;
@@ -113,9 +115,10 @@ async fn the_history_of_a_key_has_values_only_on_request() {
     );
     assert!(inspect(data, &[r"--key=k\x00", "--values"]).await.text().contains("of a neighbour"));
     assert!(inspect(data, &["--key=absent"]).await.text().contains("does not exist"));
-    inspect(data, &["--scratch", text(&data.join("inside"))])
-        .await
-        .assert_refused(64, "inside the source");
+    for (scratch, why) in [("log", "inside the source"), ("absent", "does not exist")] {
+        inspect(data, &["--scratch", text(&data.join(scratch))]).await.assert_refused(64, why);
+    }
+    inspect(&data.join("state"), &[]).await.assert_refused(64, "name its parent");
     assert_eq!(files_below(data), before);
 }
 
@@ -160,7 +163,7 @@ async fn a_source_that_is_damaged_or_something_else_gets_a_sentence() {
     *bytes.last_mut().unwrap() ^= 1;
     inspect(&file("flipped", &bytes), &[]).await.assert_refused(65, "SHA-256");
     fs::create_dir(site.path("empty")).unwrap();
-    inspect(&site.path("empty"), &[]).await.assert_refused(65, "backup");
+    inspect(&site.path("empty"), &[]).await.assert_refused(65, "is not a data directory");
 
     let mut core = Core::start().await;
     core.client().set("a", "1").await;
@@ -172,5 +175,45 @@ async fn a_source_that_is_damaged_or_something_else_gets_a_sentence() {
         bytes[5] ^= 0xff;
         fs::write(table, bytes).unwrap();
     }
-    inspect(core.data(), &[]).await.assert_refused(65, "checksum");
+    inspect(core.data(), &[]).await.assert_refused(65, &format!("{}/state", text(core.data())));
+}
+
+#[tokio::test]
+async fn a_full_output_and_the_small_tmp_of_a_pod_are_errors() {
+    let mut core = Core::start().await;
+    core.stop().await;
+    let inspect = || {
+        let mut command = Command::new(core_binary());
+        command.env_clear().arg("inspect").arg(core.data());
+        command
+    };
+    let mut full = inspect();
+    full.stdout(fs::File::create("/dev/full").unwrap());
+    run(full).await.assert_refused(74, "cannot write the output");
+    let mut in_pod = inspect();
+    in_pod.env("KUBERNETES_SERVICE_HOST", "127.0.0.1");
+    run(in_pod).await.assert_refused(64, "--scratch");
+}
+
+#[tokio::test]
+async fn a_signal_removes_the_copy() {
+    let Some(site) = Site::new() else { return };
+    // The command waits for an object store that never responds.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let variables = [
+        ("AWS_ENDPOINT", format!("http://{}", silent.local_addr().unwrap())),
+        ("AWS_ALLOW_HTTP", "true".into()),
+        ("AWS_ACCESS_KEY_ID", "id".into()),
+        ("AWS_SECRET_ACCESS_KEY", "key".into()),
+    ];
+    let (variables, scratch) =
+        (variables.map(|(name, text)| (name.to_owned(), text)), site.path("scratch"));
+    fs::create_dir(&scratch).unwrap();
+    let arguments = ["inspect", "s3://bucket/store", "--scratch", text(&scratch)];
+    let mut process =
+        Process::start_with(&core_binary(), &arguments, &site.path("output"), &variables);
+    silent.set_nonblocking(true).unwrap();
+    let _request = eventually("the command calls", LIMIT, async || silent.accept().ok()).await;
+    assert_eq!(scratch.read_dir().unwrap().count(), 1);
+    assert_eq!((process.stop().await.code(), scratch.read_dir().unwrap().count()), (Some(143), 0));
 }

@@ -116,6 +116,26 @@ async fn each_member_counts_all_writes_and_its_own_watchers() {
 }
 
 #[tokio::test]
+async fn writes_that_a_member_has_missed_are_not_counted_as_new() {
+    let mut members = Members::start(3, &[OFTEN]).await;
+    let leader = members.leader().await;
+    let (late, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    members.cores[late].stop().await;
+    Values::of(1).fill(&members.client(leader), "/missed", 0..500, |_| 0).await;
+    [leader, other].iter().for_each(|it| members.cores[*it].pause());
+    members.cores[late].launch_again();
+    let is_scanned =
+        async || members.cores[late].metric::<f64>("metastore_usage_age_seconds").await;
+    eventually("the member serves without a leader", LIMIT, is_scanned).await;
+    [leader, other].iter().for_each(|it| members.cores[*it].resume());
+    let has_rates = async || {
+        let total = group(&measured(&members.cores[late]).await, "").clone();
+        total.writes_per_second.filter(|_| total.keys == 500)
+    };
+    assert_eq!(eventually("the member has caught up", LIMIT, has_rates).await, 0.0);
+}
+
+#[tokio::test]
 async fn under_nospace_the_page_and_the_command_name_the_prefix() {
     let core = Core::start_with(&[OFTEN, ("METASTORE_QUOTA_BACKEND_BYTES", "2MiB")]).await;
     let (client, sidecar) = (core.client(), Sidecar::start(&core, &[]).await);
@@ -145,6 +165,7 @@ async fn with_an_interval_of_zero_core_scans_only_on_request() {
     usage(core.data(), &["--wait=0"]).await.assert_refused(69, "no scan has finished");
     let report = measured(&core).await;
     assert_eq!((group(&report, "/a/").keys, group(&report, "/a/").writes_per_second), (1, None));
+    assert_eq!(core.metric::<f64>("metastore_usage_age_seconds").await, None);
     core.client().set("/a/2", "v").await;
     let last = usage(core.data(), &["--wait=0", "--format=json"]).await.report();
     assert_eq!(last.revision, report.revision);

@@ -1,4 +1,5 @@
-//! The memory budget of callers without a user, while auth is on (docs/design/storage.md#memory).
+//! The memory budget of callers without a user, while auth is on
+//! (docs/design/requests.md#callers-without-a-user).
 //!
 //! A connection is charged until one of its calls names a valid user. Its charge is the most that
 //! it has held at any time, because the libraries for HTTP and TLS do not shrink their buffers.

@@ -335,9 +335,13 @@ impl Context {
         text
     }
 
-    /// The usage with only those names that a caller without a user may see.
+    /// The usage with only those names that a caller without a user may see; `None` unless
+    /// it is measured periodically.
     pub(crate) fn public_usage(&self) -> Option<UsageReport> {
         let (status, settings) = (&self.replica.status, self.settings());
+        if settings.usage.interval.is_zero() {
+            return None;
+        }
         // Auth may have been enabled while this member was down.
         let requires_users = status.auth().is_enabled() || !status.has_caught_up();
         self.usage.public_report(settings.usage.public_depth(&settings.tls.client, requires_users))

@@ -1,6 +1,8 @@
 //! The arguments of `inspect`. Their doc comments are the text of `--help`.
 
+use std::env;
 use std::ffi::OsString;
+use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -12,6 +14,7 @@ use metastore_domain::usage::names::unescaped;
 use metastore_settings::{USAGE_DEPTH_MAX, harmless_json};
 
 use super::document::Document;
+use super::interrupt::remove_on_signal;
 use super::text::text;
 use crate::cli::progress::shown;
 use crate::cli::restore::{SourceArguments, finish};
@@ -52,16 +55,40 @@ impl Inspect {
                 with_values: values,
             });
             let source = source.into_source("inspect", Vec::new())?;
-            let scratch = scratch.unwrap_or_else(std::env::temp_dir);
-            let inspected = shown(|it| restore::inspect(&source, &question, &scratch, it))?;
-            let document = Document::new(&inspected, depth, values);
-            let output = if json {
-                let json = serde_json::to_string(&document);
-                harmless_json(&json.map_err(|error| Fault::system(error.to_string()))?)
-            } else {
-                text(&document)
-            };
-            Ok((output, inspected.warnings))
+            let temporary =
+                restore::temporary_for(&source, &scratch.map_or_else(default_scratch, Ok)?)?;
+            let handled = remove_on_signal(temporary.path.clone());
+            handled.map_err(|error| Fault::system(format!("cannot handle signals: {error}")))?;
+            let inspected = shown(|it| restore::inspect(&source, &question, temporary, it))?;
+            print(&Document::new(&inspected, depth, values), json)?;
+            Ok((String::new(), inspected.warnings))
         })
+    }
+}
+
+/// A pod's /tmp may have a limit that its file system does not show, as it has in the chart.
+fn default_scratch() -> Result<PathBuf, Fault> {
+    if env::var_os("KUBERNETES_SERVICE_HOST").is_some() && env::var_os("TMPDIR").is_none() {
+        return Err(Fault::setting(
+            "a copy of the store in /tmp could cause the eviction of this pod; name a directory with \
+             enough space with --scratch",
+        ));
+    }
+    Ok(env::temp_dir())
+}
+
+/// The output is the result, so a failure to write it is an error, unless the reader has left.
+fn print(document: &Document, as_json: bool) -> Result<(), Fault> {
+    let output = if as_json {
+        let json = serde_json::to_string(document);
+        harmless_json(&json.map_err(|error| Fault::system(error.to_string()))?)
+    } else {
+        text(document)
+    };
+    match writeln!(io::stdout(), "{output}") {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            Err(Fault::unusable(format!("cannot write the output: {error}")))
+        }
+        _ => Ok(()),
     }
 }

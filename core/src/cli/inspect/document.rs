@@ -31,7 +31,6 @@ pub(super) struct Document {
     pub leases: usize,
     pub users: usize,
     pub auth_enabled: bool,
-    /// Not known for etcd.
     pub alarms: Vec<&'static str>,
     pub usage: Option<UsageReport>,
     pub history: Option<History>,
@@ -91,10 +90,12 @@ impl Document {
             Some(etcd) => etcd.members.iter().map(Member::from).collect(),
             None => machine.membership.members.values().map(Member::from).collect(),
         };
-        let alarms = machine.alarms.all().iter().map(|it| match it.kind {
-            AlarmKind::NoSpace => "NOSPACE",
-            AlarmKind::Corrupt => "CORRUPT",
-        });
+        let is_raised = |kind: &AlarmKind| {
+            machine.alarms.is_raised(*kind)
+                || origin.etcd.as_ref().is_some_and(|it| it.alarms.contains(kind))
+        };
+        let alarms = [(AlarmKind::NoSpace, "NOSPACE"), (AlarmKind::Corrupt, "CORRUPT")].into_iter();
+        let alarms = alarms.filter(|(kind, _)| is_raised(kind)).map(|(_, name)| name);
         let (usage, history) = match answer {
             Answer::Usage(scanned) => (Some(report(scanned, None).to_depth(depth)), None),
             Answer::History { key, changes, has_more } => {

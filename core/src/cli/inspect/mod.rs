@@ -2,6 +2,7 @@
 
 mod command;
 mod document;
+mod interrupt;
 mod text;
 
 pub(crate) use command::Inspect;

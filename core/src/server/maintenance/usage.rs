@@ -80,9 +80,7 @@ impl Scanner {
                 self.fail(&fault);
                 POLL_INTERVAL
             });
-            if !self.context.settings().usage.interval.is_zero()
-                && self.next_activity <= Instant::now()
-            {
+            if self.next_activity <= Instant::now() {
                 self.publish();
             }
             pending = self.context.usage.wait(pending, pause);
@@ -113,10 +111,10 @@ impl Scanner {
     fn begin_if_due(&mut self, request: u64) -> Result<(), Fault> {
         let (status, interval) =
             (&self.context.replica.status, self.context.settings().usage.interval);
-        // The writes of a replay are not new.
         let is_periodic =
             !interval.is_zero() && matches!(status.phase(), Phase::Serving | Phase::Draining);
-        self.context.usage.set_sampling(is_periodic);
+        // The writes of a replay, and those that a member has missed, are not new.
+        self.context.usage.set_sampling(is_periodic && status.has_caught_up());
         self.running.take_if(|it| !it.is_requested && (!is_periodic || request > self.request));
         let is_requested = request > self.request;
         let is_due = is_periodic && self.ended.is_none_or(|it| it.elapsed() >= interval);

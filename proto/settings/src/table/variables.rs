@@ -396,8 +396,8 @@ variables! {
     "Core counts and logs groups of writes that take longer than this to apply."
 
     usage_interval "METASTORE_USAGE_INTERVAL" Core Duration = "1m"
-    "The time between two scans for the heaviest key prefixes. With 0, core scans only on request and does not \
-    sample writes."
+    "The time between two scans for the heaviest key prefixes. With 0, only `metastore-sidecar usage` scans and \
+    shows them, without write rates."
 
     usage_public_depth "METASTORE_USAGE_PUBLIC_DEPTH" Core Text = "auto"
     "How many levels of key prefixes the metrics and the status page name, from 0 to 6. `auto` means 2, or 0 if \
@@ -449,7 +449,7 @@ variables! {
     but nothing is stored after an encrypted backup. `none` turns encryption off."
 
     backup_identity_file "METASTORE_BACKUP_IDENTITY_FILE" Core Path = ""
-    "A file of `age` private keys. Only a restore, `export` and `verify` read it."
+    "A file of `age` private keys. Only a restore, `export`, `inspect` and `verify` read it."
 
     sidecar_listen "METASTORE_SIDECAR_LISTEN" Sidecar Address = "[::]:2381"
     "The address on which the sidecar serves health checks, metrics and its status page. `:2381` and `0.0.0.0:2381` \

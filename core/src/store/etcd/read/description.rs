@@ -1,11 +1,14 @@
 //! What `inspect` shows of a database of etcd beside its keys.
 
 use metastore_domain::Fault;
+use metastore_domain::alarm::AlarmKind;
 use metastore_domain::cluster::member::Member;
+use metastore_messages::etcdserverpb::{AlarmMember, AlarmType};
+use prost::Message;
 use serde::Deserialize;
 
 use super::bolt::Bolt;
-use crate::store::etcd::layout::{BUCKET_MEMBERS, BUCKET_META, STORAGE_VERSION};
+use crate::store::etcd::layout::{BUCKET_ALARM, BUCKET_MEMBERS, BUCKET_META, STORAGE_VERSION};
 
 /// A file with more members is not of a real cluster. The others are not shown.
 const MEMBERS_MAX: usize = 100;
@@ -19,6 +22,7 @@ pub struct Description {
     /// etcd 3.4 and 3.5 store none.
     pub storage_version: Option<String>,
     pub members: Vec<Member>,
+    pub alarms: Vec<AlarmKind>,
 }
 
 /// A row of the bucket `members`.
@@ -47,6 +51,8 @@ impl Description {
                 found.hash = crc32c::crc32c_append(found.hash, &row.value);
                 if name == BUCKET_META && row.key == STORAGE_VERSION {
                     found.storage_version = Some(String::from_utf8_lossy(&row.value).into_owned());
+                } else if name == BUCKET_ALARM {
+                    found.alarms.extend(alarm(&row.key).filter(|it| !found.alarms.contains(it)));
                 } else if name == BUCKET_MEMBERS && found.members.len() < MEMBERS_MAX {
                     let member = member(&row.value);
                     found
@@ -59,6 +65,14 @@ impl Description {
             })
         })?;
         Ok(found)
+    }
+}
+
+fn alarm(key: &[u8]) -> Option<AlarmKind> {
+    match AlarmMember::decode(key).ok()?.alarm() {
+        AlarmType::None => None,
+        AlarmType::Nospace => Some(AlarmKind::NoSpace),
+        AlarmType::Corrupt => Some(AlarmKind::Corrupt),
     }
 }
 

@@ -10,14 +10,14 @@ use std::sync::Arc;
 use metastore_domain::Fault;
 
 use super::loaded::{Loaded, Origin, OriginKind};
-use super::progress::Stage;
-use super::scratch::{Scratch, open_stopped, unreadable};
 use crate::disk::ballast::Ballast;
 use crate::disk::faults::{damaged, io_fault};
 use crate::disk::volume::check_space;
 use crate::raft::log::files::FileLog;
 use crate::raft::{Committed, LogEntry, LogStart, LogStore, members};
 use crate::replica::Replay;
+use crate::restore::progress::Stage;
+use crate::restore::scratch::{Scratch, open_stopped, unreadable};
 use crate::store::Store;
 use crate::store::columns::{FORMAT, FORMAT_COMPRESSED_LOG};
 use crate::store::directory::{self, Name};

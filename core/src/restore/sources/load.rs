@@ -6,14 +6,14 @@ use metastore_backups::{Location, Until};
 use metastore_domain::Fault;
 use metastore_messages::data_dir::{of_etcd_beside, renamed_member};
 
-use super::backup::{self, BackupSource};
 use super::loaded::{Loaded, Origin, OriginKind, Purpose};
-use super::progress::Progress;
-use super::request::Source;
-use super::scratch::{Scratch, unreadable};
 use super::snapshot::{self, Reading};
 use super::{etcd_member, stopped};
 use crate::disk::faults::io_fault;
+use crate::restore::backup::{self, BackupSource};
+use crate::restore::progress::Progress;
+use crate::restore::request::Source;
+use crate::restore::scratch::{Scratch, unreadable};
 use crate::store::directory::Name;
 use crate::store::snapshot::has_unfinished_change;
 
@@ -28,7 +28,7 @@ enum Kind {
 }
 
 /// The path of a source on this machine.
-fn local(source: &Source) -> Result<Option<PathBuf>, Fault> {
+pub(in crate::restore) fn local(source: &Source) -> Result<Option<PathBuf>, Fault> {
     if source.location.contains("://") {
         return Ok(Location::parse(&source.location).map_err(backup::fault)?.directory());
     }
@@ -57,6 +57,12 @@ fn kind(source: &Source, progress: &dyn Fn(Progress)) -> Result<Kind, Fault> {
     path.read_dir().map_err(|error| unreadable(&path, &error))?;
     refuse_two_stores(&path)?;
     Ok(match etcd_member::find(&path) {
+        _ if path.ends_with(Name::State) && path.parent().is_some_and(stopped::is_at) => {
+            let name = path.display();
+            return Err(Fault::setting(format!(
+                "{name} is only a part of a data directory; name its parent"
+            )));
+        }
         _ if stopped::is_at(&path) => Kind::Stopped(path),
         Some(member) => Kind::Etcd(member),
         None => below(&path)?.map_or(Kind::Backups, Kind::Etcd),
@@ -103,7 +109,7 @@ fn below(path: &Path) -> Result<Option<PathBuf>, Fault> {
     Ok(found.pop().map(|it| it.join("member")))
 }
 
-pub(super) fn load(
+pub(in crate::restore) fn load(
     source: &Source,
     purpose: Purpose,
     scratch: Scratch<'_>,
@@ -147,7 +153,7 @@ fn load_kind(source: &Source, purpose: Purpose, scratch: Scratch<'_>) -> Result<
 }
 
 /// Refuses a target in the data directory that is read: that must stay untouched.
-pub(super) fn refuse_inside(source: &Source, target: &Path) -> Result<(), Fault> {
+pub(in crate::restore) fn refuse_inside(source: &Source, target: &Path) -> Result<(), Fault> {
     let Some(source) = local(source)?.and_then(|path| path.canonicalize().ok()) else {
         return Ok(());
     };

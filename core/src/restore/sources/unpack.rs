@@ -10,10 +10,10 @@ use flate2::read::MultiGzDecoder;
 use metastore_domain::Fault;
 use zip::ZipArchive;
 
-use super::progress::Stage;
-use super::scratch::Scratch;
 use crate::disk::faults::io_fault;
 use crate::disk::volume::check_space;
+use crate::restore::progress::Stage;
+use crate::restore::scratch::Scratch;
 use crate::store::directory::Name;
 use crate::store::etcd::read::{Bolt, Input};
 

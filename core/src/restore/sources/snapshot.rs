@@ -5,10 +5,10 @@ use std::path::Path;
 use metastore_domain::Fault;
 
 use super::loaded::{Loaded, Origin, OriginKind, Purpose};
-use super::progress::Stage;
-use super::scratch::{Scratch, open_stopped, unreadable};
 use super::unpack::unpacked;
 use crate::disk::volume::check_space;
+use crate::restore::progress::Stage;
+use crate::restore::scratch::{Scratch, open_stopped, unreadable};
 use crate::store::Store;
 use crate::store::etcd::read::{Bolt, Contents, Description, check_hash, import};
 

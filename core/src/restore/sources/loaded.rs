@@ -4,7 +4,7 @@ use crate::store::Store;
 use crate::store::etcd::read::Description;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(in crate::restore) enum Purpose {
     /// The store may lack the history.
     LiveKeys,
     History,
@@ -13,7 +13,7 @@ pub(super) enum Purpose {
 }
 
 /// An open store in the scratch directory. It has the members of its source, unless that is etcd.
-pub(super) struct Loaded {
+pub(in crate::restore) struct Loaded {
     pub store: Store,
     pub origin: Origin,
     /// Sentences for the operator, about data that may be missing.

@@ -11,8 +11,8 @@ use metastore_domain::Fault;
 
 use super::etcd_requests::{always_changes, would_change};
 use super::loaded::{Loaded, Origin, OriginKind, Purpose};
-use super::scratch::{Scratch, open_stopped, unreadable};
 use super::snapshot;
+use crate::restore::scratch::{Scratch, open_stopped, unreadable};
 use crate::store::etcd::read::wal::{Entry, Tail};
 use crate::store::etcd::read::{Bolt, Contents};
 

@@ -245,6 +245,8 @@ def has_result(server: Server) -> bool:
 
 def measure_page(size: Size, server: Server) -> None:
     say("usage: the page during scans")
+    # Without periodic scans the page shows no usage.
+    server.variables = {}
     server.start()
     start_command(server).wait()
     port, log = servers.free_port(), server.log.with_suffix(".sidecar.log")

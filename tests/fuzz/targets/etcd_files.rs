@@ -9,7 +9,7 @@ use libfuzzer_sys::fuzz_target;
 use metastore_core::store::Store;
 use metastore_core::store::engine::memory::MemoryEngine;
 use metastore_core::store::etcd::read::wal::Tail;
-use metastore_core::store::etcd::read::{Bolt, Contents, import};
+use metastore_core::store::etcd::read::{Bolt, Contents, Description, import};
 use metastore_core::store::read::hash::hash_kv;
 
 fuzz_target!(|data: &[u8]| {
@@ -26,6 +26,7 @@ fn log(mut data: &[u8]) {
 
 fn database(data: &Vec<u8>) {
     let Ok(bolt) = Bolt::open(data, data.len() as u64, "db") else { return };
+    drop(Description::read(&bolt));
     let Ok(contents) = Contents::read(&bolt, &drop) else { return };
     for keeps_history in [true, false] {
         let store = Store::new(Arc::new(MemoryEngine::default()));

@@ -4,11 +4,15 @@ use std::fs;
 use std::path::Path;
 
 use metastore_messages::etcdserverpb as pb;
+use pb::auth_client::AuthClient;
 
 use crate::client::Client;
 use crate::cluster::{LIMIT, Members, launch};
 use crate::eventually::eventually;
 use crate::member::Core;
+
+/// The name and the password that [`enable_auth`] gives root.
+pub const ROOT: [&str; 2] = ["root", "secret"];
 
 pub async fn id_of(core: &Core) -> u64 {
     let status = async || core.client().status(pb::StatusRequest {}).await.ok()?.header;
@@ -92,4 +96,13 @@ pub async fn kill_and_remove(core: &mut Core, client: &Client) {
     core.kill();
     let remove = async || client.member_remove(pb::MemberRemoveRequest { id }).await.ok();
     eventually("the member is removed", LIMIT, remove).await;
+}
+
+pub async fn enable_auth(client: &Client) {
+    let mut auth = AuthClient::new(client.channel());
+    let [name, password] = ROOT.map(str::to_owned);
+    let grant = pb::AuthUserGrantRoleRequest { user: name.clone(), role: name.clone() };
+    auth.user_add(pb::AuthUserAddRequest { name, password, ..<_>::default() }).await.unwrap();
+    auth.user_grant_role(grant).await.unwrap();
+    auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
 }

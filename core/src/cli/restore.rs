@@ -204,24 +204,25 @@ fn complain(name: &str, text: &str) {
     drop(writeln!(stderr(), "metastore-core {name}: {text}"));
 }
 
+pub(super) fn warn(name: &str, warnings: &[String]) {
+    warnings.iter().for_each(|warning| complain(name, &format!("warning: {warning}")));
+}
+
 /// Runs a command that returns its summary and its warnings, and prints them, or its fault.
-pub(super) fn finish(
-    name: &str,
-    run: impl FnOnce() -> Result<(String, Vec<String>), Fault>,
-) -> ExitCode {
+fn finish(name: &str, run: impl FnOnce() -> Result<(String, Vec<String>), Fault>) -> ExitCode {
+    run_command(name, || {
+        let (summary, warnings) = run()?;
+        warn(name, &warnings);
+        print_line(&summary);
+        Ok(())
+    })
+}
+
+/// Prepares the process for a command that copies a store, runs it, and prints its fault.
+pub(super) fn run_command(name: &str, run: impl FnOnce() -> Result<(), Fault>) -> ExitCode {
     copying::make_fast();
     file_modes::restrict_umask();
-    match run() {
-        Ok((summary, warnings)) => {
-            warnings.iter().for_each(|warning| complain(name, &format!("warning: {warning}")));
-            if !summary.is_empty() {
-                print_line(&summary);
-            }
-            ExitCode::SUCCESS
-        }
-        Err(fault) => {
-            complain(name, &fault.to_string());
-            u8::try_from(fault.kind.exit_code()).map_or(ExitCode::FAILURE, ExitCode::from)
-        }
-    }
+    let Err(fault) = run() else { return ExitCode::SUCCESS };
+    complain(name, &fault.to_string());
+    u8::try_from(fault.kind.exit_code()).map_or(ExitCode::FAILURE, ExitCode::from)
 }

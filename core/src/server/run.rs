@@ -164,7 +164,7 @@ async fn prepare_and_serve(
     };
     tokio::select! {
         Some(fault) = faulted.recv() => Err(fault),
-        () = stop.recv() => Ok(End::Stopped),
+        _ = stop.recv() => Ok(End::Stopped),
         fault = leaving::when_removed(&worker.context) => Err(fault),
         acceptor = prepared => until_end(&worker.context, acceptor?, stop, faulted).await,
     }
@@ -188,7 +188,7 @@ async fn until_end(
     }
     let end = tokio::select! {
         Some(fault) = faulted.recv() => return Err(fault),
-        () = stop.recv() => End::Stopped,
+        _ = stop.recv() => End::Stopped,
         due = leaving::due(context) => due?,
         due = recover::due(context) => due.map(|()| End::Restart)?,
     };

@@ -6,6 +6,8 @@ use metastore_domain::Fault;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::timeout;
 
+use super::threads;
+
 const STOPS: [libc::c_int; 2] = [libc::SIGTERM, libc::SIGINT];
 /// Time for the runtime to deliver a signal that its handler has received.
 const DELIVERY: Duration = Duration::from_millis(10);
@@ -13,6 +15,13 @@ const DELIVERY: Duration = Duration::from_millis(10);
 pub(super) struct Signals {
     terminate: Signal,
     interrupt: Signal,
+}
+
+/// For a command that blocks: calls `then` on another thread, with the number of the signal.
+pub fn on_stop_signal(then: impl FnOnce(libc::c_int) + Send + 'static) -> Result<(), Fault> {
+    let runtime = threads::runtime(1)?;
+    let mut stop = runtime.block_on(async { Signals::new() })?;
+    threads::spawn("signals".to_owned(), move || then(runtime.block_on(stop.recv()))).map(drop)
 }
 
 impl Signals {
@@ -29,11 +38,11 @@ impl Signals {
         Ok(signals)
     }
 
-    /// Waits for SIGTERM or SIGINT.
-    pub(super) async fn recv(&mut self) {
+    /// Waits for SIGTERM or SIGINT, and returns its number.
+    pub(super) async fn recv(&mut self) -> libc::c_int {
         tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => libc::SIGTERM,
+            _ = self.interrupt.recv() => libc::SIGINT,
         }
     }
 

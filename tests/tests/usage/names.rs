@@ -1,10 +1,9 @@
 //! Which names the ports without users show, and that names stay text.
 
-use metastore_messages::etcdserverpb as pb;
 use metastore_tests::client::http;
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Sidecar};
-use pb::auth_client::AuthClient;
+use metastore_tests::operator::enable_auth;
 
 use crate::harness::{LIMIT, group, inspect, measured, usage};
 
@@ -25,15 +24,6 @@ async fn public(core: &Core, sidecar: &Sidecar, test: impl Fn(&str) -> bool) -> 
     bodies
 }
 
-async fn enable_auth(core: &Core) {
-    let mut auth = AuthClient::new(core.client().channel());
-    let [name, password] = ["root", "secret"].map(str::to_owned);
-    let grant = pb::AuthUserGrantRoleRequest { user: name.clone(), role: name.clone() };
-    auth.user_add(pb::AuthUserAddRequest { name, password, ..<_>::default() }).await.unwrap();
-    auth.user_grant_role(grant).await.unwrap();
-    auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
-}
-
 #[tokio::test]
 async fn open_ports_show_two_levels_and_none_once_users_are_required() {
     let mut core = Core::start_with(&[("METASTORE_BCRYPT_COST", "4")]).await;
@@ -47,7 +37,7 @@ async fn open_ports_show_two_levels_and_none_once_users_are_required() {
     let bodies = public(&core, &sidecar, |it| it.contains("/level1/level2/")).await;
     assert!(!bodies.concat().contains("level3"));
 
-    enable_auth(&core).await;
+    enable_auth(&core.client()).await;
     let metrics = http::get(&core.address(), "/metrics").await.unwrap().body;
     assert!(!metrics.contains("level1"), "the names end at once");
     assert!(metrics.contains("metastore_usage_keys{level=\"0\",prefix=\"\"} 1\n"), "{metrics}");

@@ -9,7 +9,7 @@ use super::names::{DEPTH_MAX, prefixes, shortened};
 use super::sketch::{Sketch, Sum};
 
 /// The prefixes of each level, and the keys, that a census reports.
-pub const HEAVIEST: usize = 20;
+const HEAVIEST: usize = 20;
 
 /// Bytes are those that count toward the quota.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use super::document::Document;
 use super::interrupt::remove_on_signal;
 use super::text::text;
 use crate::cli::progress::shown;
-use crate::cli::restore::{SourceArguments, finish};
+use crate::cli::restore::{SourceArguments, run_command, warn};
 
 #[derive(Debug, PartialEq, Eq, Args)]
 pub(crate) struct Inspect {
@@ -47,7 +47,7 @@ pub(crate) struct Inspect {
 
 impl Inspect {
     pub(crate) fn execute(self) -> ExitCode {
-        finish("inspect", || {
+        run_command("inspect", || {
             let Self { source, depth, key, limit, values, json, scratch } = self;
             let question = key.map_or(Question::Usage, |key| Question::History {
                 key: unescaped(key.as_bytes()),
@@ -57,11 +57,11 @@ impl Inspect {
             let source = source.into_source("inspect", Vec::new())?;
             let temporary =
                 restore::temporary_for(&source, &scratch.map_or_else(default_scratch, Ok)?)?;
-            let handled = remove_on_signal(temporary.path.clone());
-            handled.map_err(|error| Fault::system(format!("cannot handle signals: {error}")))?;
+            remove_on_signal(temporary.path.clone())?;
             let inspected = shown(|it| restore::inspect(&source, &question, temporary, it))?;
             print(&Document::new(&inspected, depth, values), json)?;
-            Ok((String::new(), inspected.warnings))
+            warn("inspect", &inspected.warnings);
+            Ok(())
         })
     }
 }

@@ -2,29 +2,17 @@
 //! hard links that keep the tables of a full volume.
 
 use std::path::PathBuf;
-use std::{fs, io, process, thread};
+use std::{fs, process};
 
-use tokio::signal::unix::{SignalKind, signal};
+use metastore_core::server::on_stop_signal;
+use metastore_domain::Fault;
 
 /// The store may create a file while the directory is being removed.
 const ATTEMPTS: usize = 100;
 
-pub(super) fn remove_on_signal(directory: PathBuf) -> io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (mut interrupt, mut terminate) = {
-        let _context = runtime.enter();
-        (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?)
-    };
-    let wait = async move {
-        tokio::select! {
-            _ = interrupt.recv() => libc::SIGINT,
-            _ = terminate.recv() => libc::SIGTERM,
-        }
-    };
-    let spawned = thread::Builder::new().name("signals".into()).spawn(move || {
-        let number = runtime.block_on(wait);
+pub(super) fn remove_on_signal(directory: PathBuf) -> Result<(), Fault> {
+    on_stop_signal(move |number| {
         (0..ATTEMPTS).any(|_| fs::remove_dir_all(&directory).is_ok() || !directory.exists());
         process::exit(128 + number);
-    });
-    spawned.map(drop)
+    })
 }

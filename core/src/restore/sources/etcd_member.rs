@@ -14,7 +14,7 @@ use super::loaded::{Loaded, Origin, OriginKind, Purpose};
 use super::snapshot;
 use crate::restore::scratch::{Scratch, open_stopped, unreadable};
 use crate::store::etcd::read::wal::{Entry, Tail};
-use crate::store::etcd::read::{Bolt, Contents};
+use crate::store::etcd::read::{Bolt, Contents, Description};
 
 const DATABASE: &str = "snap/db";
 const CLEAN_COPY: &str = "start etcd on this directory (if you have renamed `member`, rename it \
@@ -82,7 +82,7 @@ fn inspect(
     contents: &Contents,
     scratch: Scratch<'_>,
 ) -> Result<Loaded, Fault> {
-    let etcd = snapshot::describe(bolt, Purpose::Inspection)?;
+    let etcd = Some(Description::read(bolt)?);
     let store = snapshot::write(bolt, contents, Purpose::Inspection, scratch)?;
     let (applied, tail) = (contents.applied_index, read_log(member, contents.applied_index).ok());
     let entries = tail.as_ref().and_then(|it| unapplied(it, applied, last_entry(member, it).ok()?));

@@ -56,13 +56,13 @@ fn kind(source: &Source, progress: &dyn Fn(Progress)) -> Result<Kind, Fault> {
     // Without the permission, a data directory would pass for one without backups.
     path.read_dir().map_err(|error| unreadable(&path, &error))?;
     refuse_two_stores(&path)?;
+    if path.ends_with(Name::State) && path.parent().is_some_and(stopped::is_at) {
+        return Err(Fault::setting(format!(
+            "{} is only a part of a data directory; name its parent",
+            path.display()
+        )));
+    }
     Ok(match etcd_member::find(&path) {
-        _ if path.ends_with(Name::State) && path.parent().is_some_and(stopped::is_at) => {
-            let name = path.display();
-            return Err(Fault::setting(format!(
-                "{name} is only a part of a data directory; name its parent"
-            )));
-        }
         _ if stopped::is_at(&path) => Kind::Stopped(path),
         Some(member) => Kind::Etcd(member),
         None => below(&path)?.map_or(Kind::Backups, Kind::Etcd),

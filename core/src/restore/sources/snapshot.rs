@@ -39,15 +39,11 @@ pub(super) fn load(
     // The error of a page comes first: it has the place.
     let contents = contents?;
     hashed?;
-    let origin =
-        Origin { etcd: describe(&bolt, reading.purpose)?, ..OriginKind::EtcdSnapshot.into() };
+    // Only an inspection is worth another pass over the file.
+    let etcd = (reading.purpose == Purpose::Inspection).then(|| Description::read(&bolt));
+    let origin = Origin { etcd: etcd.transpose()?, ..OriginKind::EtcdSnapshot.into() };
     let store = write(&bolt, &contents, reading.purpose, scratch)?;
     Ok(Loaded { store, origin, warnings: Vec::new() })
-}
-
-/// Only an inspection is worth another pass over the file.
-pub(super) fn describe(bolt: &Bolt<'_>, purpose: Purpose) -> Result<Option<Description>, Fault> {
-    (purpose == Purpose::Inspection).then(|| Description::read(bolt)).transpose()
 }
 
 pub(super) fn check(bolt: &Bolt<'_>, scratch: Scratch<'_>) -> Result<Contents, Fault> {

@@ -52,10 +52,7 @@ impl UsageScan {
 
     /// Reads one slice of `rows`, which must show one moment. Returns `true` after the last one.
     pub fn advance(&mut self, rows: &Rows<'_>) -> Result<bool, Fault> {
-        self.advance_by(rows, SLICE_BYTES)
-    }
-
-    fn advance_by(&mut self, rows: &Rows<'_>, mut budget: usize) -> Result<bool, Fault> {
+        let mut budget = SLICE_BYTES;
         self.last = rows.state()?;
         if let Next::Event(from) = self.next {
             self.next = self.read_history(rows, from, &mut budget)?;

@@ -10,10 +10,11 @@ use metastore_messages::etcdserverpb as pb;
 use metastore_tests::client::Client;
 use metastore_tests::etcd::programs::{Programs, run};
 use metastore_tests::member::{Core, core_binary};
+use metastore_tests::operator::{ROOT, enable_auth};
 use metastore_tests::seed::seeded;
 use observed::{Data, Users};
 use rand::rngs::StdRng;
-use workload::{ROOT, Workload};
+use workload::Workload;
 
 const CORE: &[(&str, &str)] = &[("METASTORE_BCRYPT_COST", "4")];
 
@@ -28,7 +29,7 @@ impl Expected {
     async fn write(client: &Client, random: &mut StdRng) -> Self {
         Workload::new(client, random).run().await;
         let data = Data::of(client).await;
-        workload::enable_auth(client).await;
+        enable_auth(client).await;
         Self { data, users: Users::of(client).await }
     }
 

@@ -10,13 +10,14 @@ use metastore_messages::mvccpb::{Event, KeyValue};
 use metastore_tests::client::requests::{everything, watch_everything};
 use metastore_tests::client::watching::Watching;
 use metastore_tests::client::{Client, revision};
+use metastore_tests::operator::ROOT;
 use pb::auth_client::AuthClient;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
-use super::workload::{PASSWORDS, ROOT};
+use super::workload::PASSWORDS;
 
 pub(crate) struct Data {
     /// The newest revision, and the compacted one.

@@ -7,13 +7,12 @@ use metastore_tests::client::Client;
 use metastore_tests::client::requests::{
     OPEN, Operation, branches, bytes, delete, delete_span, missing, put, txn,
 };
+use metastore_tests::operator::ROOT;
 use pb::auth_client::AuthClient;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngCore};
 
-/// Name and password.
-pub(crate) const ROOT: [&str; 2] = ["root", "secret"];
 /// A user has one of these, or none.
 pub(crate) const PASSWORDS: [&str; 3] = [ROOT[1], "first", "second"];
 const USERS: [&str; 5] = ["ann", "bob", "bob/2", "zoë", "Z"];
@@ -159,13 +158,4 @@ impl<'w> Workload<'w> {
 
 fn name(number: u32) -> Bytes {
     format!("key/{number:03}").into()
-}
-
-pub(crate) async fn enable_auth(client: &Client) {
-    let mut auth = AuthClient::new(client.channel());
-    let [name, password] = ROOT.map(str::to_owned);
-    let grant = pb::AuthUserGrantRoleRequest { user: name.clone(), role: name.clone() };
-    auth.user_add(pb::AuthUserAddRequest { name, password, ..<_>::default() }).await.unwrap();
-    auth.user_grant_role(grant).await.unwrap();
-    auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
 }

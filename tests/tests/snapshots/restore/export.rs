@@ -8,11 +8,11 @@ use metastore_tests::client::requests::{key, put};
 use metastore_tests::cluster::Members;
 use metastore_tests::etcd::site::{MOVE, Site, files_below, text};
 use metastore_tests::member::Core;
+use metastore_tests::operator::{ROOT, enable_auth};
 use pb::alarm_request::AlarmAction;
 use pb::auth_client::AuthClient;
 
 use crate::interop::observed::{Data, as_root};
-use crate::interop::workload::{ROOT, enable_auth};
 
 #[tokio::test]
 async fn a_killed_store_is_exported_with_its_log_and_stays_untouched() {

@@ -20,6 +20,7 @@ pub mod history;
 pub mod member;
 pub mod model;
 pub mod operator;
+pub mod pki;
 pub mod rounds;
 pub mod seed;
 pub mod skip;

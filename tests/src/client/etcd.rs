@@ -64,6 +64,10 @@ impl Client {
         Self { channel: endpoint(url).local_address(Some(address)).connect_lazy() }
     }
 
+    pub fn of(channel: Channel) -> Self {
+        Self { channel }
+    }
+
     pub fn channel(&self) -> Channel {
         self.channel.clone()
     }

@@ -89,15 +89,19 @@ impl Programs {
 
     /// Starts etcd, and does not wait until it serves at `address`.
     pub fn launch(&self, data: &Path, address: &str) -> Process {
-        let arguments = [
-            format!("--data-dir={}", data.display()),
+        let flags = [
             format!("--listen-client-urls=http://{address}"),
             format!("--advertise-client-urls=http://{address}"),
             format!("--listen-peer-urls=http://127.0.0.1:{}", free_port()),
-            "--bcrypt-cost=4".to_owned(),
         ];
+        self.launch_with(data, flags)
+    }
+
+    pub fn launch_with(&self, data: &Path, flags: impl IntoIterator<Item = String>) -> Process {
+        let own = [format!("--data-dir={}", data.display()), "--bcrypt-cost=4".to_owned()];
+        let arguments: Vec<_> = own.into_iter().chain(flags).collect();
         let (etcd, output) = (self.version.join("etcd"), data.with_extension("output"));
-        let arguments = arguments.each_ref().map(String::as_str);
+        let arguments: Vec<_> = arguments.iter().map(String::as_str).collect();
         Process::start_with(&etcd, &arguments, &output, &[])
     }
 

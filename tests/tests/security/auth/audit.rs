@@ -7,10 +7,10 @@ use metastore_tests::eventually::eventually;
 use metastore_tests::member::free_port;
 use serde_json::Value;
 
-use crate::harness::pki::Authority;
 use crate::harness::refusals::{DENIED, refused};
 use crate::harness::server::{Server, Site, setting};
 use crate::harness::users::{named, new_password, new_user, on_prefix, revocation, user_role};
+use metastore_tests::pki::Authority;
 
 fn has(line: &Value, field: &str, part: &str) -> bool {
     line[field].as_str().is_some_and(|text| text.contains(part))

@@ -10,10 +10,10 @@ use tonic::Code;
 
 use crate::harness::files::Files;
 use crate::harness::jwt::{SECRET, decoded, hmac_settings, signed, unsigned};
-use crate::harness::pki::in_days;
 use crate::harness::refusals::{DENIED, INVALID_TOKEN, OLD_TOKEN, cancel_reason, refused};
 use crate::harness::server::{ETCD, Server, Settings, assert_no_start, setting};
 use crate::harness::users::{grant, named, new_password, on_prefix, password};
+use metastore_tests::pki::in_days;
 
 const P_256: &str = "EC -pkeyopt ec_paramgen_curve:P-256";
 

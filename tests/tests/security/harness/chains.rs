@@ -16,7 +16,7 @@
 //! | `bundle:COUNT` | of the leaf: its file also has the root and unrelated CAs, in a wrong order |
 
 use crate::harness::files::Files;
-use crate::harness::pki::{Authority, Leaf};
+use metastore_tests::pki::{Authority, Leaf};
 
 /// The CommonName of a leaf. A PrintableString cannot contain its underscore.
 pub(crate) const USER: &str = "shop_app";

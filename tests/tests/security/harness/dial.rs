@@ -20,7 +20,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tonic::transport::Endpoint;
 
 use crate::harness::caller::Caller;
-use crate::harness::pki::Leaf;
+use metastore_tests::pki::Leaf;
 
 /// A client that trusts the authorities in this PEM text, and shows `leaf` if it is asked.
 pub(crate) fn tls(authorities: &str, leaf: Option<&Leaf>) -> ClientConfig {

@@ -7,7 +7,6 @@ pub(crate) mod dial;
 pub(crate) mod files;
 pub(crate) mod hello;
 pub(crate) mod jwt;
-pub(crate) mod pki;
 pub(crate) mod refusals;
 pub(crate) mod server;
 pub(crate) mod users;

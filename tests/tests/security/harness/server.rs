@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::harness::caller::Caller;
 use crate::harness::dial::{Dial, tls};
 use crate::harness::files::Files;
-use crate::harness::pki::{Authority, Leaf};
+use metastore_tests::pki::{Authority, Leaf};
 
 /// etcd's program, if it can be built.
 pub(crate) static ETCD: LazyLock<Option<PathBuf>> = LazyLock::new(|| {

@@ -6,8 +6,8 @@ use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Sidecar, free_port};
 
 use crate::harness::dial::{Dial, tls};
-use crate::harness::pki::{Authority, LOCAL, in_days};
 use crate::harness::server::{Server, Site, borrowed, urls};
+use metastore_tests::pki::{Authority, LOCAL, in_days};
 
 #[tokio::test]
 async fn a_watch_gets_its_events_whatever_protocol_its_client_offers() {

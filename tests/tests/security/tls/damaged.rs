@@ -10,8 +10,8 @@ use rcgen::KeyPair;
 use super::kinds::chain;
 use crate::harness::chains::Chain;
 use crate::harness::dial::certificates;
-use crate::harness::pki::{Leaf, elements, with_signature};
 use crate::harness::server::{ETCD, Server, Site};
+use metastore_tests::pki::{Leaf, elements, with_signature};
 
 /// Has each extension that Go reads.
 const CHAIN: &str = "| LENGTH=0 NC=permitted;DNS:a.test,excluded;IP:10.0.0.0/255.0.0.0 \

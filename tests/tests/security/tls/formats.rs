@@ -4,8 +4,8 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 
 use crate::harness::dial::tls;
-use crate::harness::pki::{Authority, Leaf};
 use crate::harness::server::{Server, Site};
+use metastore_tests::pki::{Authority, Leaf};
 
 /// A site whose authority is openssl's: `ca.crt` and `ca.key`.
 fn of_openssl() -> Site {

@@ -13,8 +13,8 @@ use rustls::{SignatureScheme, SupportedProtocolVersion};
 
 use crate::harness::chains::unrelated;
 use crate::harness::dial::tls_of;
-use crate::harness::pki::Authority;
 use crate::harness::server::{Server, Site};
+use metastore_tests::pki::Authority;
 
 #[tokio::test]
 async fn a_server_name_need_not_be_a_dns_name() {

@@ -9,8 +9,8 @@ use tokio::time::timeout;
 
 use crate::harness::cluster::Cluster;
 use crate::harness::dial::{Dial, acceptor};
-use crate::harness::pki::{Authority, LOCAL, Leaf, in_days};
 use crate::harness::server::{Settings, Site, setting};
+use metastore_tests::pki::{Authority, LOCAL, Leaf, in_days};
 
 /// Whether the member answers the call with which a new member introduces itself.
 pub(super) async fn is_met(dial: &Dial) -> bool {

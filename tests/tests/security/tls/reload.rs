@@ -9,8 +9,8 @@ use metastore_tests::eventually::eventually;
 use tokio::time::Instant;
 
 use crate::harness::dial::tls;
-use crate::harness::pki::{Authority, LOCAL, Leaf, in_days};
 use crate::harness::server::{Server, Site};
+use metastore_tests::pki::{Authority, LOCAL, Leaf, in_days};
 
 const FAILED: &str = "metastore_tls_reload_failed{port=\"client\"}";
 /// The promised times: files are read again, and a connection without its right ends.

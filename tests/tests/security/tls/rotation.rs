@@ -16,9 +16,9 @@ use super::peers::is_met;
 use crate::harness::caller::Caller;
 use crate::harness::cluster::{Cluster, member};
 use crate::harness::dial::{Dial, tls};
-use crate::harness::pki::{Authority, Leaf};
 use crate::harness::server::{Settings, Site, setting, urls};
 use crate::harness::users::on_prefix;
+use metastore_tests::pki::{Authority, Leaf};
 
 /// A client that writes and reads at each member in turn.
 struct Load {

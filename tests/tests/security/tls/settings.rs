@@ -11,8 +11,8 @@ use crate::harness::cluster::Cluster;
 use crate::harness::dial::tls_of;
 use crate::harness::files::Files;
 use crate::harness::hello::{AES_128_GCM, TLS_1_2, is_accepted};
-use crate::harness::pki::in_days;
 use crate::harness::server::{Server, Settings, Site, assert_no_start, is_etcd, setting, urls};
+use metastore_tests::pki::in_days;
 
 #[tokio::test]
 async fn the_versions_are_those_of_the_settings() {

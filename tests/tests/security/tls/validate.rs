@@ -6,8 +6,8 @@ use metastore_tests::member::core_binary;
 
 use crate::harness::chains::Chain;
 use crate::harness::files::Files;
-use crate::harness::pki::{Authority, LOCAL, Leaf, in_days};
 use crate::harness::server::{Settings, Site, setting};
+use metastore_tests::pki::{Authority, LOCAL, Leaf, in_days};
 
 pub(super) struct Report {
     pub(super) is_valid: bool,

@@ -12,7 +12,7 @@ use metastore_tests::operator::{ROOT, enable_auth};
 use pb::alarm_request::AlarmAction;
 use pb::auth_client::AuthClient;
 
-use crate::interop::observed::{Data, as_root};
+use metastore_tests::etcd::observed::{Data, as_root};
 
 #[tokio::test]
 async fn a_killed_store_is_exported_with_its_log_and_stays_untouched() {

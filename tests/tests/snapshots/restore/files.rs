@@ -23,8 +23,8 @@ use metastore_tests::seed::seeded;
 use pb::alarm_request::AlarmAction;
 use tonic::Code;
 
-use crate::interop::observed::Data;
-use crate::interop::workload::Workload;
+use metastore_tests::etcd::observed::Data;
+use metastore_tests::etcd::workload::Workload;
 
 /// A snapshot of random writes without a compaction, and the revision of a delete in their middle.
 async fn random_snapshot(site: &Site) -> (PathBuf, i64) {

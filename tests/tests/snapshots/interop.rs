@@ -1,20 +1,17 @@
 //! A random store moves from metastore to etcd and from etcd to metastore, by snapshot and by
 //! directory, and clients see no difference.
 
-pub(crate) mod observed;
-pub(crate) mod workload;
-
 use std::path::Path;
 
 use metastore_messages::etcdserverpb as pb;
 use metastore_tests::client::Client;
+use metastore_tests::etcd::observed::{self, Data, Users};
 use metastore_tests::etcd::programs::{Programs, run};
+use metastore_tests::etcd::workload::Workload;
 use metastore_tests::member::{Core, core_binary};
 use metastore_tests::operator::{ROOT, enable_auth};
 use metastore_tests::seed::seeded;
-use observed::{Data, Users};
 use rand::rngs::StdRng;
-use workload::Workload;
 
 const CORE: &[(&str, &str)] = &[("METASTORE_BCRYPT_COST", "4")];
 

@@ -1,36 +1,37 @@
 //! Random puts, deletes, transactions, leases, compactions, users and roles.
 
+use crate::client::Client;
+use crate::client::requests::{
+    OPEN, Operation, branches, bytes, delete, delete_span, missing, put, txn,
+};
+use crate::operator::ROOT;
 use bytes::Bytes;
 use metastore_messages::authpb;
 use metastore_messages::etcdserverpb as pb;
-use metastore_tests::client::Client;
-use metastore_tests::client::requests::{
-    OPEN, Operation, branches, bytes, delete, delete_span, missing, put, txn,
-};
-use metastore_tests::operator::ROOT;
 use pb::auth_client::AuthClient;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngCore};
 
 /// A user has one of these, or none.
-pub(crate) const PASSWORDS: [&str; 3] = [ROOT[1], "first", "second"];
+pub const PASSWORDS: [&str; 3] = [ROOT[1], "first", "second"];
 const USERS: [&str; 5] = ["ann", "bob", "bob/2", "zoë", "Z"];
 const ROLES: [&str; 4] = ["reader", "writer", "rôle", "empty"];
 const KEYS: u32 = 300;
 
-pub(crate) struct Workload<'w> {
+#[derive(Debug)]
+pub struct Workload<'w> {
     client: &'w Client,
     random: &'w mut StdRng,
     leases: Vec<i64>,
 }
 
 impl<'w> Workload<'w> {
-    pub(crate) fn new(client: &'w Client, random: &'w mut StdRng) -> Self {
+    pub fn new(client: &'w Client, random: &'w mut StdRng) -> Self {
         Self { client, random, leases: Vec::new() }
     }
 
-    pub(crate) async fn run(&mut self) {
+    pub async fn run(&mut self) {
         let mut compacted = 0;
         for _ in 0..self.random.random_range(0..4) {
             self.change_keys(100).await;
@@ -50,7 +51,7 @@ impl<'w> Workload<'w> {
         }
     }
 
-    pub(crate) async fn change_keys(&mut self, times: usize) {
+    pub async fn change_keys(&mut self, times: usize) {
         let client = self.client;
         for _ in 0..times {
             let key = self.key();
@@ -115,7 +116,7 @@ impl<'w> Workload<'w> {
     }
 
     /// Many of these are refused, because the user or the role is missing or exists already.
-    async fn change_users(&mut self) {
+    pub async fn change_users(&mut self) {
         let mut auth = AuthClient::new(self.client.channel());
         let mut pick = |all: &[&str]| (*all.choose(self.random).unwrap()).to_owned();
         let (user, role, password) = (pick(&USERS), pick(&ROLES), pick(&PASSWORDS));

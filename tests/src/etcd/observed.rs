@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
+use crate::client::requests::{everything, watch_everything};
+use crate::client::watching::Watching;
+use crate::client::{Client, revision};
+use crate::operator::ROOT;
 use bytes::Bytes;
 use metastore_messages::authpb;
 use metastore_messages::etcdserverpb as pb;
 use metastore_messages::mvccpb::{Event, KeyValue};
-use metastore_tests::client::requests::{everything, watch_everything};
-use metastore_tests::client::watching::Watching;
-use metastore_tests::client::{Client, revision};
-use metastore_tests::operator::ROOT;
 use pb::auth_client::AuthClient;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -19,7 +19,8 @@ use tonic::{Code, Request};
 
 use super::workload::PASSWORDS;
 
-pub(crate) struct Data {
+#[derive(Debug)]
+pub struct Data {
     /// The newest revision, and the compacted one.
     revisions: (i64, i64),
     /// At the oldest revision that can be read, at the newest one, and at some between them.
@@ -32,12 +33,14 @@ pub(crate) struct Data {
 }
 
 impl Data {
-    pub(crate) async fn of(client: &Client) -> Self {
+    pub async fn of(client: &Client) -> Self {
+        // A standby refuses linearizable reads.
+        let at = |revision| pb::RangeRequest { revision, serializable: true, ..everything() };
         let hashed = client.hash_kv(pb::HashKvRequest { revision: 0 }).await.unwrap();
         let (newest, compacted) = (revision(&hashed.header), hashed.compact_revision);
         let (mut keys, mut hashes, oldest) = (Vec::new(), vec![hashed.hash], compacted.max(1));
         for revision in (oldest..newest).step_by(37).chain([newest]) {
-            let range = client.range(pb::RangeRequest { revision, ..everything() }).await;
+            let range = client.range(at(revision)).await;
             keys.extend(range.unwrap().kvs);
             // Versions of etcd differ in whether they hash at the compacted revision.
             if revision > oldest {
@@ -45,14 +48,14 @@ impl Data {
             }
         }
         if compacted > 1 {
-            let gone = pb::RangeRequest { revision: compacted - 1, ..everything() };
+            let gone = at(compacted - 1);
             assert_eq!(client.range(gone).await.unwrap_err().code(), Code::OutOfRange);
         }
         let (leases, events) = (leases(client).await, events(client, oldest, newest).await);
         Self { revisions: (newest, compacted), keys, hashes, leases, events }
     }
 
-    pub(crate) fn assert_is(&self, expected: &Self) {
+    pub fn assert_is(&self, expected: &Self) {
         assert_eq!(self.revisions, expected.revisions);
         assert_same("keys", &self.keys, &expected.keys);
         assert_same("events", &self.events, &expected.events);
@@ -94,7 +97,7 @@ async fn events(client: &Client, start_revision: i64, newest: i64) -> Vec<Event>
 }
 
 #[derive(Debug, PartialEq)]
-pub(crate) struct Users {
+pub struct Users {
     /// Whether auth is on, and its revision.
     status: (bool, u64),
     /// The roles of each user, and the passwords that it can log in with.
@@ -103,7 +106,7 @@ pub(crate) struct Users {
 }
 
 impl Users {
-    pub(crate) async fn of(client: &Client) -> Self {
+    pub async fn of(client: &Client) -> Self {
         let mut root = as_root(client).await;
         let status = root.auth_status(pb::AuthStatusRequest {}).await.unwrap().into_inner();
         let (mut users, mut roles) = (BTreeMap::new(), BTreeMap::new());
@@ -124,7 +127,7 @@ impl Users {
 }
 
 /// The token; `None` if the password is wrong.
-async fn login(client: &Client, name: &str, password: &str) -> Option<String> {
+pub async fn login(client: &Client, name: &str, password: &str) -> Option<String> {
     let request = pb::AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
     match AuthClient::new(client.channel()).authenticate(request).await {
         Ok(response) => Some(response.into_inner().token),
@@ -135,7 +138,7 @@ async fn login(client: &Client, name: &str, password: &str) -> Option<String> {
     }
 }
 
-pub(crate) async fn as_root(
+pub async fn as_root(
     client: &Client,
 ) -> AuthClient<InterceptedService<Channel, impl Interceptor + use<>>> {
     let token = login(client, ROOT[0], ROOT[1]).await.expect("root can log in");

@@ -10,61 +10,62 @@ use rcgen::{
 use time::{Duration, OffsetDateTime};
 
 /// The names under which tests reach a server.
-pub(crate) const LOCAL: &[&str] = &["127.0.0.1", "localhost"];
+pub const LOCAL: &[&str] = &["127.0.0.1", "localhost"];
 
-pub(crate) fn in_days(days: i64) -> OffsetDateTime {
+pub fn in_days(days: i64) -> OffsetDateTime {
     OffsetDateTime::now_utc() + Duration::days(days)
 }
 
 /// A certificate with its key, both as PEM.
-#[derive(Clone, Default)]
-pub(crate) struct Leaf {
-    pub(crate) certificate: String,
-    pub(crate) key: String,
-    pub(crate) serial: u64,
+#[derive(Clone, Debug, Default)]
+pub struct Leaf {
+    pub certificate: String,
+    pub key: String,
+    pub serial: u64,
     /// Unix time.
-    pub(crate) not_after: i64,
+    pub not_after: i64,
 }
 
-pub(crate) struct Authority(CertifiedIssuer<'static, KeyPair>);
+#[derive(Debug)]
+pub struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
-    pub(crate) fn new(name: &str) -> Self {
+    pub fn new(name: &str) -> Self {
         Self::until(name, in_days(3650))
     }
 
-    pub(crate) fn until(name: &str, not_after: OffsetDateTime) -> Self {
+    pub fn until(name: &str, not_after: OffsetDateTime) -> Self {
         let key = new_key();
         Self(CertifiedIssuer::self_signed(of_authority(name, not_after), key).unwrap())
     }
 
-    pub(crate) fn intermediate(&self, name: &str) -> Self {
+    pub fn intermediate(&self, name: &str) -> Self {
         let (params, key) = (of_authority(name, in_days(1000)), new_key());
         Self(CertifiedIssuer::signed_by(params, key, &self.0).unwrap())
     }
 
     /// A CA with the same key under another name, issued by this one.
-    pub(crate) fn renamed(&self, name: &str) -> Self {
+    pub fn renamed(&self, name: &str) -> Self {
         let key = KeyPair::from_pem(&self.0.key().serialize_pem()).unwrap();
         Self(CertifiedIssuer::signed_by(of_authority(name, in_days(1000)), key, &self.0).unwrap())
     }
 
-    pub(crate) fn pem(&self) -> String {
+    pub fn pem(&self) -> String {
         self.0.pem()
     }
 
     /// A certificate for a server or a client on this machine.
-    pub(crate) fn issue(&self, common_name: &str) -> Leaf {
+    pub fn issue(&self, common_name: &str) -> Leaf {
         self.issue_for(common_name, LOCAL, in_days(365))
     }
 
-    pub(crate) fn issue_for(&self, name: &str, hosts: &[&str], not_after: OffsetDateTime) -> Leaf {
+    pub fn issue_for(&self, name: &str, hosts: &[&str], not_after: OffsetDateTime) -> Leaf {
         let purposes = [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         self.sign(named(name, hosts, not_after), &purposes)
     }
 
     /// A certificate with which no client is let in.
-    pub(crate) fn issue_to_server(&self, hosts: &[&str]) -> Leaf {
+    pub fn issue_to_server(&self, hosts: &[&str]) -> Leaf {
         self.sign(named("server", hosts, in_days(365)), &[ExtendedKeyUsagePurpose::ServerAuth])
     }
 
@@ -80,11 +81,11 @@ impl Authority {
     }
 
     /// A revocation list in DER, the form that etcd reads.
-    pub(crate) fn revoke(&self, leaves: &[&Leaf]) -> Vec<u8> {
+    pub fn revoke(&self, leaves: &[&Leaf]) -> Vec<u8> {
         self.revoke_until(leaves, in_days(30))
     }
 
-    pub(crate) fn revoke_until(&self, leaves: &[&Leaf], next_update: OffsetDateTime) -> Vec<u8> {
+    pub fn revoke_until(&self, leaves: &[&Leaf], next_update: OffsetDateTime) -> Vec<u8> {
         let entry = |leaf: &&Leaf| RevokedCertParams {
             serial_number: leaf.serial.into(),
             revocation_time: in_days(-20),
@@ -103,7 +104,7 @@ impl Authority {
     }
 
     /// A list without `nextUpdate`, which neither rcgen nor openssl writes.
-    pub(crate) fn revoke_for_ever(&self, leaves: &[&Leaf]) -> Vec<u8> {
+    pub fn revoke_for_ever(&self, leaves: &[&Leaf]) -> Vec<u8> {
         let list = self.revoke(leaves);
         let [signed, algorithm, _] = elements(&list)[..] else { panic!("a signed list") };
         // It follows the version, the algorithm, the issuer and `thisUpdate`.
@@ -113,7 +114,7 @@ impl Authority {
     }
 }
 
-pub(crate) fn with_signature(signed: &[u8], algorithm: &[u8], key: &KeyPair) -> Vec<u8> {
+pub fn with_signature(signed: &[u8], algorithm: &[u8], key: &KeyPair) -> Vec<u8> {
     let signature = [vec![0], key.sign(signed).unwrap()].concat();
     der(SEQUENCE, &[signed, algorithm, &der(BIT_STRING, &signature)].concat())
 }
@@ -131,7 +132,7 @@ fn der(tag: u8, content: &[u8]) -> Vec<u8> {
 }
 
 /// The elements of a SEQUENCE, each with its tag and length.
-pub(crate) fn elements(sequence: &[u8]) -> Vec<&[u8]> {
+pub fn elements(sequence: &[u8]) -> Vec<&[u8]> {
     let lengths = |element: &[u8]| match element[1] {
         0x81 => (3, usize::from(element[2])),
         0x82 => (4, usize::from(u16::from_be_bytes([element[2], element[3]]))),

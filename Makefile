@@ -24,7 +24,7 @@ all_before = $(abspath $(or $(BEFORE),$(releases:%=$(cache)/released/%/metastore
 
 .PHONY: help run build test test-pod test-replicas test-chart test-run test-builds test-kubernetes test-cluster test-upgrade
 .PHONY: test-migration keep-data test-etcd check verify lint fix sim crashes abuse fuzz bench image tidy
-.PHONY: test-backups test-programs keep-backup test-dist
+.PHONY: test-backups test-standby test-programs keep-backup test-dist
 
 help: ## Print this list.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -146,6 +146,12 @@ test-migration: ## Kill core ROUNDS (30) times while it migrates old data, and c
 	export $(call binaries,debug); \
 	cargo build --workspace --bins --tests --locked; \
 	METASTORE_TESTS_ROUNDS=$(or $(ROUNDS),30) cargo test --workspace --locked --test formats -- --nocapture during_a_migration
+
+test-standby: ## Run the long tests of a standby: ROUNDS (20) kills at both sides, and deletes of a million keys.
+	@. .ci/env; \
+	export $(call binaries,debug) METASTORE_TESTS_ROUNDS=$(or $(ROUNDS),20); \
+	cargo build --workspace --bins --tests --locked; \
+	cargo test --workspace --locked --test standby -- --nocapture --include-ignored --test-threads 1 secured:: million
 
 test-backups: ## Run the long tests of backups: ROUNDS (30) random moments, and five minutes without the object store.
 	@. .ci/env; \

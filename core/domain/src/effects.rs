@@ -8,6 +8,7 @@ use super::cluster::member::Member;
 use super::command::Range;
 use super::kv::footprint::Footprint;
 use super::kv::tally::Tally;
+use super::standby::Standby;
 use super::{Fault, KeyValue, Rejection, Revision, Version};
 
 /// What a command causes. The caller first writes the mutations, and only then delivers the
@@ -58,6 +59,7 @@ pub enum Response {
     Auth,
     /// A token was issued, and its user has too many.
     Evictions(Evictions),
+    Follow,
 }
 
 /// What a delete removed.
@@ -226,6 +228,9 @@ pub enum Mutation {
     },
     /// Boxed, so that it does not make every mutation larger.
     Auth(Box<Row>),
+    /// `None`: the cluster is a primary.
+    SetStandby(Option<Standby>),
+    SetLevel(u32),
 }
 
 impl Mutation {
@@ -252,6 +257,8 @@ impl Mutation {
             | Self::RemoveMember { .. }
             | Self::Mark { .. }
             | Self::Unmark { .. }
+            | Self::SetStandby(_)
+            | Self::SetLevel(_)
             | Self::Auth(_) => false,
         }
     }
@@ -294,6 +301,8 @@ impl Mutation {
             | Self::SetMember(_)
             | Self::RemoveMember { .. }
             | Self::Mark { .. }
+            | Self::SetStandby(_)
+            | Self::SetLevel(_)
             | Self::Unmark { .. } => 0,
         };
         bytes + size_of::<Self>()

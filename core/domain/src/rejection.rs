@@ -33,6 +33,11 @@ pub enum Rejection {
     TooManyVoters,
     #[error("the only voter cannot be removed")]
     LastVoter,
+    #[error("the cluster is a read-only standby")]
+    Standby,
+    /// The command of a standby's leader is repeated or late, or following has stopped.
+    #[error("the change of the source does not follow the state of this cluster")]
+    OutOfOrder,
     #[error(transparent)]
     Auth(#[from] AuthError),
 }

@@ -185,6 +185,8 @@ impl<'v, V: View> Overlay<'v, V> {
             | Mutation::RemoveMember { .. }
             | Mutation::Mark { .. }
             | Mutation::Unmark { .. }
+            | Mutation::SetStandby(_)
+            | Mutation::SetLevel(_)
             | Mutation::Auth(_) => {}
         }
     }

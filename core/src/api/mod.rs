@@ -14,6 +14,8 @@ pub mod leader;
 pub mod limits;
 pub mod peer;
 pub mod router;
+pub mod source;
+pub mod standby;
 pub mod status;
 pub mod telemetry;
 pub mod transport;

@@ -158,6 +158,19 @@ pub const BAD_TRANSFEREE: StaticStatus =
 pub const TRANSFER_TOO_LONG: StaticStatus =
     fixed(Code::Unknown, "etcdserver: request timed out, leader transfer took too long");
 
+pub const STANDBY_WRITE: StaticStatus = fixed(
+    Code::FailedPrecondition,
+    "metastore: this cluster is a read-only standby; send writes to its source",
+);
+pub const STANDBY_READ: StaticStatus = fixed(
+    Code::FailedPrecondition,
+    "metastore: this cluster is a read-only standby, and cannot serve linearizable reads; make the \
+     read serializable (etcdctl --consistency=s), or send it to the source",
+);
+/// Only the leader of a standby gets this, never a client.
+pub const OUT_OF_ORDER: StaticStatus =
+    fixed(Code::Aborted, "metastore: the change of the source does not follow the standby's state");
+
 impl From<StaticStatus> for Status {
     fn from(known: StaticStatus) -> Self {
         Self::new(known.code, known.text)
@@ -181,6 +194,8 @@ pub fn rejected(rejection: Rejection) -> Status {
         Rejection::TooManyLearners => TOO_MANY_LEARNERS,
         Rejection::TooManyVoters => TOO_MANY_VOTERS,
         Rejection::LastVoter => TOO_FEW_STARTED,
+        Rejection::Standby => STANDBY_WRITE,
+        Rejection::OutOfOrder => OUT_OF_ORDER,
         Rejection::Auth(error) => auth(error),
     };
     known.into()

@@ -11,6 +11,7 @@ pub(crate) mod serve;
 pub(crate) mod settings;
 pub(crate) mod validate;
 
+mod access;
 mod admin_call;
 #[cfg(target_env = "gnu")]
 mod allocator;

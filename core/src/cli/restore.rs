@@ -2,21 +2,23 @@
 //! and need no running core. The doc comments of their arguments are the text of `--help`.
 
 use std::io::{Write, stderr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use indicatif::HumanBytes;
 use metastore_backups::{Until, parse_time, shown_time, without_private_keys};
+use metastore_core::api::source::Access;
 use metastore_core::restore::backup::{self, BackupSource, Command, Verified};
 use metastore_core::restore::{self, Progress, Request, Restored, Source, Stage};
 use metastore_core::store::etcd::read::REVISION_MAX;
 use metastore_core::store::etcd::write::Exported;
 use metastore_domain::Fault;
 use metastore_messages::file_modes;
-use metastore_settings::{BackupSettings, Review};
+use metastore_settings::{Review, Settings};
 
+use crate::cli::access::AccessArguments;
 use crate::cli::copying;
 use crate::cli::output::print_line;
 use crate::cli::progress::shown;
@@ -33,6 +35,11 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(i64).range(0..=REVISION_MAX))]
     bump_revision: Option<i64>,
+    /// Create a read-only standby of a running source, which follows it with METASTORE_FOLLOW
+    #[arg(long, conflicts_with = "bump_revision")]
+    follow: bool,
+    #[command(flatten)]
+    access: AccessArguments,
 }
 
 #[derive(Debug, PartialEq, Eq, Args)]
@@ -58,7 +65,7 @@ pub(crate) struct Verify {
 
 #[derive(Debug, PartialEq, Eq, Args)]
 pub(super) struct SourceArguments {
-    /// The path or URL of a snapshot, of backups, or of a stopped etcd or metastore
+    /// A snapshot, backups, a stopped etcd or metastore, or the client URLs of a running one
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     source: String,
     /// Use the backups as of this time, such as 2026-03-01T12:00:00Z
@@ -88,7 +95,10 @@ impl SourceArguments {
     ) -> Result<Source, Fault> {
         rest.extend(self.identity.iter().flat_map(|it| option("--identity", it.display())));
         let until = self.to_time.map(Until::Time).or(self.to_revision.map(Until::Revision));
+        let is_running = Source::is_running(&self.source);
+        let settings = if is_running { settings("METASTORE_FOLLOW_")? } else { review().settings };
         Ok(Source {
+            access: Access::of(&settings),
             location: self.source,
             until: until.unwrap_or_default(),
             identity_file: identity_file(self.identity)?,
@@ -105,51 +115,73 @@ fn option(name: &str, value: impl ToString) -> [String; 2] {
 fn identity_file(given: Option<PathBuf>) -> Result<Option<PathBuf>, Fault> {
     match given {
         Some(file) => Ok(Some(file)),
-        None => Ok(settings("METASTORE_BACKUP_IDENTITY_FILE")?.identity_file),
+        None => Ok(settings("METASTORE_BACKUP_IDENTITY_FILE")?.backup.identity_file),
     }
 }
 
-/// The settings of backups. Only errors in `variable` count: the other settings may be for a core
+fn review() -> Review {
+    metastore_settings::review(std::env::vars_os(), metastore_settings::read_file)
+}
+
+/// Only errors in variables that begin with `variable` count: the other settings may be for a core
 /// that does not run here.
-fn settings(variable: &str) -> Result<BackupSettings, Fault> {
-    let Review { settings, errors, .. } =
-        metastore_settings::review(std::env::vars_os(), metastore_settings::read_file);
+fn settings(variable: &str) -> Result<Settings, Fault> {
+    let Review { settings, errors, .. } = review();
     match errors.iter().map(ToString::to_string).find(|error| error.starts_with(variable)) {
         Some(error) => Err(Fault::setting(error)),
-        None => Ok(settings.backup),
+        None => Ok(settings),
     }
 }
 
 impl Restore {
     pub(crate) fn execute(self) -> ExitCode {
         finish("restore", || {
-            let Self { source, data_dir, bump_revision } = self;
+            let Self { source, data_dir, bump_revision, follow, access } = self;
             let mut rest = Vec::from(option("--data-dir", data_dir.display()));
             rest.extend(bump_revision.iter().flat_map(|it| option("--bump-revision", it)));
-            let request = Request { source: source.into_source("restore", rest)?, bump_revision };
+            let mut source = source.into_source("restore", rest)?;
+            access.apply(&mut source)?;
+            let request = Request { source, bump_revision, follows: follow };
             let restored = shown(|progress| restore::run(&request, &data_dir, progress));
             let restored = restored.map_err(naming_the_option)?;
-            let Restored { cluster_id, source_revision, revision, keys, leases, users, .. } =
-                restored;
-            let moment = restored.unix_ms.map(|it| format!(" of {}", shown_time(it)));
-            let (keys, leases, users) =
-                (counted(keys, "key"), counted(leases, "lease"), counted(users, "user"));
-            let history = if bump_revision == Some(0) {
-                ""
-            } else {
-                "The history was dropped, so that clients list again; --bump-revision 0 keeps it.\n"
-            };
-            let summary = format!(
-                "restored revision {source_revision}{} into {}: {keys}, {leases}, {users}\n\
-                 {history}\
-                 The new cluster {cluster_id:x} is at revision {revision}. Start one member on this \
-                 directory, and all others on empty ones.",
-                moment.unwrap_or_default(),
-                data_dir.display()
-            );
+            let summary = summary(&request, &restored, &data_dir);
             Ok((summary, restored.warnings))
         })
     }
+}
+
+fn summary(request: &Request, restored: &Restored, data_dir: &Path) -> String {
+    let &Restored { cluster_id, source_revision, revision, keys, leases, users, .. } = restored;
+    let moment = restored.unix_ms.map(|it| format!(" of {}", shown_time(it))).unwrap_or_default();
+    let (keys, leases, users) =
+        (counted(keys, "key"), counted(leases, "lease"), counted(users, "user"));
+    let mut lines = vec![format!(
+        "restored revision {source_revision}{moment} into {}: {keys}, {leases}, {users}",
+        data_dir.display()
+    )];
+    lines.extend(restored.promoted.map(|it| {
+        format!(
+            "The standby of the cluster {:x} is promoted, and accepts writes. Its last revision was \
+             {source_revision}; later writes at that cluster are lost. Remove METASTORE_FOLLOW.",
+            it.source_cluster_id
+        )
+    }));
+    if request.follows {
+        lines.push(format!(
+            "The copy is a read-only standby. Set METASTORE_FOLLOW={} at every member, and start \
+             them before the source compacts this revision.",
+            request.source.location
+        ));
+    } else if request.bump_revision != Some(0) {
+        let dropped =
+            "The history was dropped, so that clients list again; --bump-revision 0 keeps it.";
+        lines.push(dropped.to_owned());
+    }
+    lines.push(format!(
+        "The new cluster {cluster_id:x} is at revision {revision}. Start one member on this \
+         directory, and all others on empty ones."
+    ));
+    lines.join("\n")
 }
 
 /// The faults of a data directory are worded for a core that serves. This command ignores the
@@ -181,7 +213,7 @@ impl Verify {
         finish("verify", || {
             let location = match self.source {
                 Some(location) => Some(location),
-                None => settings("METASTORE_BACKUP_URL")?.url.map(|url| url.to_string()),
+                None => settings("METASTORE_BACKUP_URL")?.backup.url.map(|url| url.to_string()),
             };
             let missing = || Fault::setting("name the backups, or set METASTORE_BACKUP_URL");
             let location = location.ok_or_else(missing)?;

@@ -5,5 +5,6 @@ pub mod ballast;
 pub mod directories;
 pub mod faults;
 pub mod private;
+pub mod unnamed;
 pub mod volume;
 pub mod write_probe;

@@ -10,7 +10,7 @@ use metastore_domain::command::{
 };
 use metastore_messages::replicated as wire;
 
-use super::auth_commands as auth;
+use super::{auth_commands as auth, follow_commands as follow};
 
 pub(super) fn to_wire(command: &Command) -> wire::envelope::Command {
     use wire::envelope::Command as Wire;
@@ -45,6 +45,7 @@ pub(super) fn to_wire(command: &Command) -> wire::envelope::Command {
         Command::ChangeMember(change) => Wire::ChangeMember(member_change_to_wire(change)),
         Command::Auth(change) => Wire::ChangeAuth(auth::change_to_wire(change)),
         Command::Tokens(change) => auth::tokens_to_wire(change),
+        Command::Follow(it) => Wire::Follow(follow::to_wire(it)),
         Command::PublishMember { id, name, client_urls } => {
             Wire::PublishMember(wire::PublishMember {
                 id: *id,
@@ -70,6 +71,7 @@ pub(super) fn from_wire(command: wire::envelope::Command) -> Option<Command> {
         }
         Wire::Alarm(alarm) => alarm_from_wire(&alarm)?,
         Wire::ChangeAuth(it) => Command::Auth(auth::change_from_wire(it)?),
+        Wire::Follow(it) => Command::Follow(follow::from_wire(it)?),
         Wire::IssueToken(it) => Command::Tokens(auth::issue_from_wire(it)?),
         Wire::RenewTokens(it) => Command::Tokens(auth::renewal_from_wire(&it)?),
         Wire::AgeTokens(wire::AgeTokens { elapsed_ms, keep_ms }) => {

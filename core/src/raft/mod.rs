@@ -48,6 +48,7 @@ mod auth_commands;
 mod commands;
 mod driver;
 mod election;
+mod follow_commands;
 mod histories;
 pub mod log;
 pub mod members;

@@ -1,9 +1,11 @@
 use metastore_domain::KeyRange;
 use metastore_domain::alarm::{AlarmCause, AlarmKind};
 use metastore_domain::command::{
-    Compare, DeleteRange, Operand, Operation, Put, Range, Relation, Sort, SortTarget,
+    Access, Compare, DeleteRange, Follow, KeyChange, Operand, Operation, PasswordHash, Permission,
+    Put, Range, Relation, Sort, SortTarget, SourcePut, SourceRevision, SourceUser, SourceUsers,
     TXN_DEPTH_MAX, TokenChange, Txn,
 };
+use metastore_domain::standby::{Comparison, Stop};
 use proptest::prelude::*;
 
 use super::*;
@@ -124,8 +126,54 @@ fn auth_command() -> impl Strategy<Value = Command> {
     ]
 }
 
+fn key_change() -> impl Strategy<Value = KeyChange> {
+    let put = (bytes(), proptest::option::of(bytes()), any::<[i64; 3]>());
+    prop_oneof![
+        put.prop_map(|(key, value, [lease, create, version])| {
+            KeyChange::Put(SourcePut { key, value, lease, create, version })
+        }),
+        bytes().prop_map(|key| KeyChange::Delete { key }),
+        (bytes(), bytes()).prop_map(|(first, last)| KeyChange::DeleteRange { first, last }),
+        any::<(i64, i64)>().prop_map(|(lease, count)| KeyChange::DeleteLeased { lease, count }),
+    ]
+}
+
+fn source_users() -> impl Strategy<Value = SourceUsers> {
+    use proptest::{collection::vec, option};
+    let user = (option::of(bytes().prop_map(PasswordHash)), vec(".+", 0..3))
+        .prop_map(|(password, roles)| SourceUser { password, roles });
+    let permission = (0..3, ".+", bytes()).prop_map(|(access, key, end)| Permission {
+        access: Access::from_wire(access).unwrap(),
+        range: KeyRange::from_wire(Bytes::from(key), end),
+    });
+    let users = vec((".+", option::of(user)), 0..3);
+    let roles = vec((".+", option::of(vec(permission, 0..3))), 0..3);
+    (any::<(u64, bool, u64)>(), users, roles).prop_map(|(numbers, users, roles)| {
+        let (after_changes, is_enabled, revision) = numbers;
+        SourceUsers { after_changes, is_enabled, revision, users, roles }
+    })
+}
+
+fn follow() -> impl Strategy<Value = Follow> {
+    let changes = proptest::collection::vec(key_change(), 0..4);
+    let reason = prop_oneof![Just(Stop::Compacted), Just(Stop::Diverged)];
+    prop_oneof![
+        (any::<i64>(), changes, any::<Vec<(i64, i64)>>()).prop_map(|(number, changes, leases)| {
+            Follow::Revision(SourceRevision { number, changes, leases })
+        }),
+        any::<i64>().prop_map(|revision| Follow::Compact { revision }),
+        any::<(Vec<(i64, i64)>, Vec<i64>)>()
+            .prop_map(|(granted, ended)| Follow::Leases { granted, ended }),
+        source_users().prop_map(|users| Follow::Users(Box::new(users))),
+        (1..i64::MAX, any::<bool>())
+            .prop_map(|(revision, is_equal)| Follow::Compared(Comparison { revision, is_equal })),
+        (any::<i64>(), reason).prop_map(|(revision, reason)| Follow::Stop { revision, reason }),
+    ]
+}
+
 fn command() -> impl Strategy<Value = Command> {
     prop_oneof![
+        follow().prop_map(Command::Follow),
         put().prop_map(Command::Put),
         delete().prop_map(Command::DeleteRange),
         txn_of(operation().boxed()).prop_map(Command::Txn),

@@ -55,7 +55,7 @@ pub use write::store_writer::PartSizes;
 pub use crate::raft::log::files::written_bytes as log_written_bytes;
 pub use crate::raft::{Follower, Proposal, Role, TraceContext};
 pub use crate::store::Kept;
-pub use crate::store::columns::{FORMAT, LEVEL, LEVEL_AUTH, LEVEL_FIRST};
+pub use crate::store::columns::FORMAT;
 pub use crate::store::etcd::layout::HASH_LEN;
 pub use crate::store::etcd::write::{Exported, SnapshotFile, Supervisor, WriteError};
 pub use crate::store::read::hash::KvHash;

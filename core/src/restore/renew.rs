@@ -2,6 +2,7 @@
 
 use metastore_domain::alarm::Alarms;
 use metastore_domain::cluster::member::Member;
+use metastore_domain::standby::Standby;
 use metastore_domain::{Fault, Machine, Mutation};
 
 use super::request::BUMP_REVISION;
@@ -28,11 +29,26 @@ pub(super) fn first_unused_revision(highest_known: i64, now_ms: i64) -> i64 {
     if is_plausible { by_time } else { highest_known.saturating_add(BUMP_REVISION) }
 }
 
-/// Drops members, alarms and tokens, and adds `bump` to the revision. Durable on return. Returns
-/// the new state.
-pub(super) fn renew(store: &Store, member: u64, bump: i64, now_ms: i64) -> Result<Machine, Fault> {
+/// Drops members, alarms and tokens, sets the role, and adds `bump` to the revision. Durable on
+/// return. Returns the new state.
+pub(super) fn renew(
+    store: &Store,
+    member: u64,
+    standby: Option<Standby>,
+    bump: i64,
+    now_ms: i64,
+) -> Result<Machine, Fault> {
     let mut machine = store.recover()?.machine;
-    let mut mutations = vec![Mutation::SetAlarms(Alarms::default())];
+    machine.standby = standby;
+    let mut mutations = vec![
+        Mutation::SetAlarms(Alarms::default()),
+        Mutation::SetStandby(standby),
+        Mutation::SetLevel(machine.level()),
+    ];
+    if standby.is_some() {
+        // A standby does not learn of renewals, so a checkpoint could end a lease too early.
+        mutations.extend(machine.leases.iter().map(|(id, ttl)| Mutation::SetLease { id, ttl }));
+    }
     // The old cluster may have ended a token since. Clients log in again by themselves.
     let ended = machine.auth.tokens.end(|_token| true);
     mutations.extend(ended.into_iter().map(|row| Mutation::Auth(Box::new(row))));

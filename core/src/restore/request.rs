@@ -2,7 +2,10 @@
 
 use std::path::PathBuf;
 
+use metastore_domain::standby::Standby;
+
 use super::backup::{Command, Until};
+use crate::api::source::Access;
 
 /// What a restore adds to the revision by default, if the clock is of no use: more than a week of
 /// 1,500 writes a second.
@@ -12,7 +15,7 @@ pub const BUMP_REVISION: i64 = 1_000_000_000;
 #[derive(Debug, Clone)]
 pub struct Source {
     /// A path or a URL: a snapshot file, also a `.gz` or `.zip`; the data directory of a stopped
-    /// etcd or metastore; or backups.
+    /// etcd or metastore; backups; or the client URLs of a running etcd or metastore.
     pub location: String,
     /// The moment to restore. Only backups have more than one.
     pub until: Until,
@@ -22,6 +25,15 @@ pub struct Source {
     pub skip_hash_check: bool,
     /// How the operator restores a revision of a source, if `until` may mean several.
     pub command: Command,
+    /// The credentials for a running source.
+    pub access: Access,
+}
+
+impl Source {
+    pub fn is_running(location: &str) -> bool {
+        let scheme = location.split_once("://").map_or("", |(scheme, _)| scheme);
+        ["http", "https"].iter().any(|it| scheme.eq_ignore_ascii_case(it))
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -30,6 +42,8 @@ pub struct Request {
     /// Added to the revision; all history then counts as compacted. 0 keeps both as they are.
     /// `None`: as much as is needed to be above the revisions of earlier restores.
     pub bump_revision: Option<i64>,
+    /// The new cluster is a standby of the running source. It keeps the revision and the history.
+    pub follows: bool,
 }
 
 /// What the new data directory has.
@@ -45,6 +59,8 @@ pub struct Restored {
     pub keys: i64,
     pub leases: usize,
     pub users: usize,
+    /// The role of the source, if that was a standby. The new cluster accepts writes.
+    pub promoted: Option<Standby>,
     /// Sentences for the operator, about data that may be missing.
     pub warnings: Vec<String>,
 }

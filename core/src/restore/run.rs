@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
-use metastore_domain::Fault;
+use metastore_domain::standby::Standby;
+use metastore_domain::{Fault, Machine};
 
 use super::backup;
 use super::progress::Progress;
 use super::renew::{EPOCH_MS, first_unused_revision, random_id, renew};
-use super::request::{Request, Restored};
+use super::request::{Request, Restored, Source};
 use super::scratch::Scratch;
 use super::sources::{self, Loaded, Origin, Purpose};
 use super::target::Target;
@@ -21,6 +22,11 @@ pub fn run(
     data_dir: &Path,
     progress: &dyn Fn(Progress),
 ) -> Result<Restored, Fault> {
+    if request.follows && !Source::is_running(&request.source.location) {
+        return Err(Fault::setting(
+            "--follow requires a running source; give its client URL, such as https://host:2379",
+        ));
+    }
     sources::refuse_inside(&request.source, data_dir)?;
     if data_dir.metadata().is_ok_and(|it| !it.is_dir()) {
         return Err(Fault::taken(format!(
@@ -67,12 +73,17 @@ fn write_rows(
     identity: &Identity,
     scratch: Scratch<'_>,
 ) -> Result<Restored, Fault> {
-    let purpose =
-        if request.bump_revision == Some(0) { Purpose::History } else { Purpose::LiveKeys };
-    let Loaded { store, origin: Origin { unix_ms, .. }, mut warnings } =
+    let purpose = match request.bump_revision {
+        _ if request.follows => Purpose::Standby,
+        Some(0) => Purpose::History,
+        _ => Purpose::LiveKeys,
+    };
+    let Loaded { store, origin: Origin { unix_ms, cluster_id, .. }, mut warnings } =
         sources::load(&request.source, purpose, scratch)?;
-    let (source_revision, now_ms) = (store.recover()?.machine.revision, crate::clock::unix_ms());
+    let Machine { revision: source_revision, standby: promoted, .. } = store.recover()?.machine;
+    let now_ms = crate::clock::unix_ms();
     let bump = match request.bump_revision {
+        _ if request.follows => 0,
         Some(bump) => bump,
         None => {
             // Only backups have a time, and other clusters beside them.
@@ -96,7 +107,15 @@ fn write_rows(
                 - source_revision
         }
     };
-    let machine = renew(&store, identity.member_id, bump, now_ms)?;
+    if promoted.is_some() && bump == 0 {
+        warnings.push(
+            "without a bump, the new cluster reuses any revision that the standby's source made \
+             and the standby missed; clients that saw one must restart"
+                .to_owned(),
+        );
+    }
+    let standby = cluster_id.filter(|_| request.follows).map(Standby::of);
+    let machine = renew(&store, identity.member_id, standby, bump, now_ms)?;
     Ok(Restored {
         cluster_id: identity.cluster_id,
         source_revision,
@@ -105,6 +124,7 @@ fn write_rows(
         keys: machine.totals.live_rows,
         leases: machine.leases.iter().count(),
         users: machine.auth.tables.users().count(),
+        promoted,
         warnings,
     })
 }

@@ -13,6 +13,7 @@ use super::maintenance::upkeep::{self, Upkeep};
 use super::maintenance::{stall, traces, usage};
 use super::net::serving;
 use super::open::Opened;
+use super::standby;
 use crate::api::auth::Secrets;
 use crate::api::telemetry::metrics::Metrics;
 use crate::api::telemetry::traces::{Exporter, Traces};
@@ -87,6 +88,7 @@ impl Running {
             recovered,
             faults,
         })?;
+        standby::start(&workers.admin)?;
         let root_password = secrets.root_password.clone();
         Ok(Self { workers, is_recovered, root_password, inbox, upkeep, consensus, usage, store })
     }

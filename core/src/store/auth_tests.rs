@@ -2,9 +2,11 @@ use std::sync::Arc;
 
 use metastore_domain::auth::Auth;
 use metastore_domain::command::{Access, AuthChange, PasswordHash, Permission, TokenChange};
+use metastore_domain::machine::level::{LEVEL_AUTH, LEVEL_STANDBY};
+use metastore_domain::standby::{Comparison, Standby, Stop};
 use metastore_domain::{KeyRange, Machine, Mutation};
 
-use super::columns::META_LEVEL;
+use super::columns::{META_HAS_USERS, META_LEVEL, META_STANDBY};
 use super::engine::memory::MemoryEngine;
 use super::read::users::digest;
 use super::{Applied, Batch, Column, Store};
@@ -42,6 +44,7 @@ fn with_users() -> (Store, Auth) {
     }
     let mut batch = Batch::default();
     rows.into_iter().for_each(|row| batch.add(&Mutation::Auth(Box::new(row))));
+    batch.add(&Mutation::SetLevel(LEVEL_AUTH));
     store.engine().write(&batch).unwrap();
     (store, auth)
 }
@@ -62,10 +65,38 @@ fn users_roles_and_tokens_are_read_back() {
 }
 
 #[test]
-fn only_a_store_with_users_has_the_new_level() {
-    let level = |store: Store| store.engine().newest().get(Column::Meta, META_LEVEL).unwrap();
-    assert_eq!(level(empty()).unwrap(), [0, 0, 0, 1][..]);
-    assert_eq!(level(with_users().0).unwrap(), [0, 0, 0, 2][..]);
+fn users_of_a_release_without_the_row_has_users_are_read_back() {
+    let (store, auth) = with_users();
+    change(&store, META_HAS_USERS, None);
+    assert_eq!(store.recover().unwrap().machine.auth, auth);
+}
+
+fn as_standby(store: Store, standby: Standby) -> Store {
+    let mut batch = Batch::default();
+    batch.add(&Mutation::SetStandby(Some(standby)));
+    batch.add(&Mutation::SetLevel(LEVEL_STANDBY));
+    store.engine().write(&batch).unwrap();
+    store
+}
+
+#[test]
+fn a_standby_is_read_back_with_and_without_users() {
+    let comparison = Some(Comparison { revision: 9, is_equal: true });
+    let stopped = Standby { stopped: Some(Stop::Diverged), comparison, ..Standby::of(u64::MAX) };
+    for (store, standby) in [(empty(), Standby::of(7)), (with_users().0, stopped)] {
+        assert_eq!(as_standby(store, standby).recover().unwrap().machine.standby, Some(standby));
+    }
+}
+
+#[test]
+fn a_standby_that_has_lost_its_role_or_its_users_does_not_start() {
+    let users: &[&[u8]] =
+        &[SWITCH, b"auth/user/root", b"auth/user/u/\n", b"auth/role/root", b"auth/role/r"];
+    for lost in [&[META_STANDBY], users] {
+        let store = as_standby(with_users().0, Standby::of(7));
+        lost.iter().for_each(|key| change(&store, key, None));
+        assert!(store.recover().unwrap_err().is_damaged_store());
+    }
 }
 
 #[test]

@@ -8,9 +8,9 @@ use metastore_domain::auth::Row;
 use metastore_domain::effects::LoggedEvent;
 use metastore_domain::kv::key::successor;
 
-use super::auth;
 use super::codec::{self, encode_number, encode_position};
-use super::columns::{Column, LEVEL_AUTH, META_ALARMS, META_LEVEL};
+use super::columns::{Column, META_ALARMS, META_HAS_USERS, META_LEVEL, META_STANDBY};
+use super::{auth, standby};
 
 /// Bytes that RocksDB adds to each write: kind, column and two lengths.
 const WRITE_HEAD_BYTES: usize = 8;
@@ -193,13 +193,19 @@ impl Batch {
                 self.delete(Column::Marks, &[&encode_number(*unix_ms)]);
             }
             Mutation::Auth(row) => self.add_auth(row),
+            Mutation::SetStandby(Some(role)) => {
+                self.put(Column::Meta, &[META_STANDBY], &[&standby::encode(role)]);
+            }
+            Mutation::SetStandby(None) => self.delete(Column::Meta, &[META_STANDBY]),
+            Mutation::SetLevel(level) => {
+                self.put(Column::Meta, &[META_LEVEL], &[&level.to_be_bytes()]);
+            }
         }
     }
 
-    /// The first change of users or roles raises the feature level.
     fn add_auth(&mut self, row: &Row) {
         if matches!(row, Row::Switch(_)) {
-            self.put(Column::Meta, &[META_LEVEL], &[&LEVEL_AUTH.to_be_bytes()]);
+            self.put(Column::Meta, &[META_HAS_USERS], &[]);
         }
         match auth::encode(row) {
             (key, Some(value)) => self.put(Column::Meta, &key, &[&value]),

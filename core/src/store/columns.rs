@@ -113,15 +113,9 @@ pub const META_ALARMS: &[u8] = b"alarms";
 pub const META_FORMAT: &[u8] = b"format";
 /// `meta`: empty. The release that has created the cluster can read a compressed raft log.
 pub const META_COMPRESS_LOG: &[u8] = b"compress-log";
-/// `meta`: the feature level of the cluster, 4 bytes. A missing row means level 1.
+/// `meta`: the feature level (`domain/src/machine/level.rs`), 4 bytes. Without the row it is 1.
 pub const META_LEVEL: &[u8] = b"level";
-
-/// The feature level of a new cluster.
-pub const LEVEL_FIRST: u32 = 1;
-/// The level of a cluster that has had users or roles.
-pub const LEVEL_AUTH: u32 = 2;
-/// The highest level that this program knows. A level is the version of the rules by which a
-/// cluster applies commands. All members must get the same result, even during a rolling upgrade.
-/// So a new command or a changed rule needs a new level, which the cluster may adopt only when
-/// every member supports it. Core refuses data of an unknown level.
-pub const LEVEL: u32 = LEVEL_AUTH;
+/// `meta`: empty. The cluster has had users or roles. At level 2 that holds without the row.
+pub const META_HAS_USERS: &[u8] = b"has-users";
+/// `meta`: the role of a standby (`standby.rs`). A primary lacks the row.
+pub const META_STANDBY: &[u8] = b"standby";

@@ -77,6 +77,7 @@ pub mod read;
 mod reclaim;
 mod recovery;
 pub mod snapshot;
+mod standby;
 pub mod state;
 #[expect(clippy::module_inception, reason = "it has the type `Store`")]
 mod store;

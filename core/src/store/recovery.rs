@@ -4,17 +4,20 @@ use bytes::Bytes;
 use metastore_domain::alarm::Alarms;
 use metastore_domain::cluster::membership::Membership;
 use metastore_domain::lease::Leases;
+use metastore_domain::machine::level::{LEVEL, LEVEL_FIRST};
 use metastore_domain::machine::marks::Marks;
+use metastore_domain::standby::Standby;
 use metastore_domain::{Fault, Machine};
 
 use super::batch::Batch;
 use super::codec::{self, decode_number};
 use super::columns::{
-    Column, FORMAT, LEVEL, LEVEL_FIRST, META_ALARMS, META_COMPRESS_LOG, META_CONFIGURATION,
-    META_FORMAT, META_LEVEL, META_LINEAGE, META_STATE,
+    Column, FORMAT, META_ALARMS, META_COMPRESS_LOG, META_CONFIGURATION, META_FORMAT, META_LEVEL,
+    META_LINEAGE, META_STANDBY, META_STATE,
 };
 use super::engine::{Cursor, Reads};
 use super::read::users;
+use super::standby;
 use super::state::{Applied, StateRow};
 use super::store::Store;
 use crate::disk::faults::{damaged, newer};
@@ -71,7 +74,14 @@ impl Store {
             membership: membership(reads)?,
             marks: Marks::restore(read_all(reads, Column::Marks, two_numbers)?),
             auth: users::recover(reads, level)?,
+            standby: role(reads)?,
         };
+        // A standby without its role would accept writes.
+        if machine.level() != level {
+            return Err(
+                damaged("the data in column meta does not match its feature level").of_rows()
+            );
+        }
         self.counts().load(reads)?;
         let applied = Applied { index: state.applied_index, term: state.applied_term };
         let configuration = reads.get(Column::Meta, META_CONFIGURATION)?.unwrap_or_default();
@@ -119,6 +129,12 @@ fn check_version(reads: &dyn Reads) -> Result<u32, Fault> {
         )));
     }
     Ok(level)
+}
+
+fn role(reads: &dyn Reads) -> Result<Option<Standby>, Fault> {
+    let damaged = || codec::damaged_row(Column::Meta, META_STANDBY);
+    let row = reads.get(Column::Meta, META_STANDBY)?;
+    row.map(|row| standby::decode(&row).ok_or_else(damaged)).transpose()
 }
 
 /// A member that was removed has an empty row.

@@ -10,14 +10,14 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
-use rustls::pki_types::{ServerName, UnixTime};
+use rustls::pki_types::UnixTime;
 use tokio::runtime::Handle;
-use tokio::time::timeout;
-use tokio_rustls::{StartHandshake, TlsConnector, TlsStream};
+use tokio_rustls::{StartHandshake, TlsStream};
 
 use super::address::AddressCheck;
 use super::connection::{Connection, Socket, Verified};
 use super::credentials::{Credentials, Expiry};
+use super::outgoing;
 use super::reasons::reason;
 use super::verifier::with_refusal;
 use super::x509::{Certificate, Role};
@@ -60,7 +60,7 @@ pub struct Port {
 impl Port {
     /// The beginning of the error of [`Self::connect`] for a member that answers.
     pub const HANDSHAKE_FAILED: &str = "the TLS handshake has failed";
-    pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+    pub const HANDSHAKE_TIMEOUT: Duration = outgoing::HANDSHAKE_TIMEOUT;
 
     pub fn expiries(&self) -> Vec<Expiry> {
         self.credentials.load().expiries.clone()
@@ -107,18 +107,13 @@ impl Port {
         host: &str,
         mut socket: Socket,
     ) -> Result<Connection, String> {
-        let host = self.server_name.as_deref().unwrap_or(host);
-        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
-            .map_err(|_| "no certificate can be valid for the host of the URL".to_owned())?;
+        let name = outgoing::server_name(self.server_name.as_deref().unwrap_or(host))?;
         socket.detach().map_err(|error| error.to_string())?;
         let port = Arc::clone(self);
         let handshake = async move {
             let credentials = port.credentials.load_full();
-            let connector = TlsConnector::from(Arc::clone(&credentials.client));
-            let connecting = with_refusal(connector.connect(name, socket));
-            let (stream, refusal) = timeout(Self::HANDSHAKE_TIMEOUT, connecting).await?;
-            let stream = stream.map_err(|error| refusal.unwrap_or(error))?;
-            let mut connection = port.watch(stream.into(), Role::Server, &credentials);
+            let stream = outgoing::handshake(&credentials.client, name, socket).await?;
+            let mut connection = port.watch(stream, Role::Server, &credentials);
             connection.detach().map(|()| connection)
         };
         let ended = self.runtime.spawn(handshake).await.map_err(|error| error.to_string())?;

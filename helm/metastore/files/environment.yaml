@@ -41,6 +41,14 @@ variables:
   METASTORE_RESTORE_TO: {value: restore.to, into: start}
   METASTORE_RESTORE_TOKEN: {value: restore.token, into: start}
   METASTORE_RESTORE_BUMP_REVISION: {value: restore.bumpRevision, into: start}
+  METASTORE_FOLLOW: {chart: it keeps its default until the chart supports a standby}
+  METASTORE_FOLLOW_TRUSTED_CA_FILE: {chart: it keeps its default until the chart supports a standby}
+  METASTORE_FOLLOW_CERT_FILE: {chart: it keeps its default until the chart supports a standby}
+  METASTORE_FOLLOW_KEY_FILE: {chart: it keeps its default until the chart supports a standby}
+  METASTORE_FOLLOW_USER: {chart: it keeps its default until the chart supports a standby}
+  METASTORE_FOLLOW_PASSWORD: {chart: it keeps its default until the chart supports a standby}
+  METASTORE_FOLLOW_PASSWORD_FILE: {chart: it keeps its default until the chart supports a standby}
+  METASTORE_FOLLOW_CHECK_INTERVAL: {chart: it keeps its default until the chart supports a standby}
   METASTORE_BACKUP_URL: {value: backup.url, into: start}
   METASTORE_BACKUP_INTERVAL: {value: backup.interval, into: start}
   METASTORE_BACKUP_LOG_INTERVAL: {value: backup.logInterval, into: start}

@@ -44,10 +44,11 @@ pub use finding::{ConfigError, Finding, Warning};
 pub use help::{HELP_WIDTH, MORE_HELP, help, version};
 pub use read::{Input, Review, read, read_with, review};
 pub use settings::auth::{
-    AuthSettings, JwtSettings, PASSWORD_BYTES_MAX, RootPassword, Secret, SignMethod,
+    AuthSettings, JwtSettings, PASSWORD_BYTES_MAX, Password, Secret, SignMethod,
 };
 pub use settings::backup::BackupSettings;
 pub use settings::discovery::DiscoverySettings;
+pub use settings::follow::{FollowSettings, Login, source_urls};
 pub use settings::http::{Allowed, HttpSettings};
 pub use settings::log::{LogOutput, LogRotation, LogSettings};
 pub use settings::pod::PodSettings;

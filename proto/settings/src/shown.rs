@@ -8,8 +8,6 @@ use super::variable::{Kind, Variable};
 
 /// What is printed in place of a secret.
 pub(crate) const HIDDEN: &str = "<hidden>";
-/// The end of the names of the variables whose value is a password.
-pub(super) const PASSWORD_NAME: &str = "ROOT_PASSWORD";
 
 /// The text with control characters and other invisible ones escaped as in Rust: `\u{1b}`. A line
 /// stays one line.
@@ -82,8 +80,8 @@ pub(super) fn without_users(variable: &Variable, text: &str) -> String {
     let has_only_names =
         |members: Vec<(String, String)>| members.iter().all(|(name, _)| !name.contains(':'));
     // Two assignments in one line of `docker run --env-file` become one value.
-    if let Some((before, _)) = text.split_once(&format!("{PASSWORD_NAME}=")) {
-        return format!("{}{PASSWORD_NAME}={HIDDEN}", without_users(variable, before));
+    if let Some((before, _)) = text.split_once("_PASSWORD=") {
+        return format!("{}_PASSWORD={HIDDEN}", without_users(variable, before));
     }
     // A private key of age, in place of a public key or of a path.
     if text.to_ascii_uppercase().contains("AGE-SECRET-KEY-") {
@@ -94,6 +92,8 @@ pub(super) fn without_users(variable: &Variable, text: &str) -> String {
         && !matches!(text.split(',').next(), Some("simple" | "jwt"));
     match variable.kind {
         _ if variable.is_secret() || may_be_token => HIDDEN.to_owned(),
+        // etcdctl takes `NAME:PASSWORD`.
+        _ if variable.name == "METASTORE_FOLLOW_USER" && text.contains(':') => HIDDEN.to_owned(),
         Kind::Text | Kind::Path => without_url_users(text),
         Kind::Members if urls::members(text).is_ok_and(has_only_names) => text.to_owned(),
         Kind::Clients if text.split(',').all(has_no_url) => text.to_owned(),

@@ -52,19 +52,22 @@ pub enum Skip {
     NotLeader,
     #[error("core has {0} committed entries to apply")]
     Behind(u64),
+    #[error("a standby follows the compactions of its source")]
+    Standby,
 }
 
 impl Skip {
     /// All values of [`Skip::reason`].
-    pub const REASONS: [&str; 3] = ["not_ready", "not_leader", "behind"];
+    pub const REASONS: [&str; 4] = ["not_ready", "not_leader", "behind", "standby"];
 
     /// The label of metrics.
     pub fn reason(&self) -> &'static str {
-        let [not_ready, not_leader, behind] = Self::REASONS;
+        let [not_ready, not_leader, behind, standby] = Self::REASONS;
         match self {
             Self::NotReady(_) => not_ready,
             Self::NotLeader => not_leader,
             Self::Behind(_) => behind,
+            Self::Standby => standby,
         }
     }
 }

@@ -141,10 +141,13 @@ impl<C: CoreClient> Scheduler<C> {
         if let Some(reason) = verdict.reason(Probe::Ready) {
             return Err(Skip::NotReady(reason.to_owned()));
         }
+        let response = observation.response();
+        if response.is_some_and(|it| it.standby.is_some()) {
+            return Err(Skip::Standby);
+        }
         if verdict.role != Role::Leader {
             return Err(Skip::NotLeader);
         }
-        let response = observation.response();
         if let Some(skip) = response.and_then(busy) {
             return Err(skip);
         }
@@ -155,7 +158,7 @@ impl<C: CoreClient> Scheduler<C> {
     }
 
     fn target(&self, response: &ObserveResponse, settings: &CompactionSettings) -> Option<i64> {
-        let history = response.history.as_ref()?;
+        let history = response.history.as_ref().filter(|_| response.standby.is_none())?;
         let now_ms = policy::now_ms(history, unix_ms((self.clock)()));
         let needs_space = response.disk.is_some_and(|disk| disk.wants_room);
         let urgent = needs_space.then(|| policy::urgent(settings));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use metastore_messages::admin::{ClusterMember, ObserveResponse, TlsExpiry, TlsPort};
+use metastore_messages::admin::{ClusterMember, ObserveResponse, Standby, TlsExpiry, TlsPort};
 use metastore_messages::words;
 
 use super::response::{lag, memory};
@@ -28,6 +28,7 @@ pub fn warnings(response: &ObserveResponse) -> Vec<String> {
     }
     found.extend(response.consensus.iter().flat_map(|consensus| of_members(&consensus.members)));
     found.extend(of_limits(response));
+    found.extend(response.standby.iter().flat_map(of_standby));
     found.extend(response.tls_ports.iter().flat_map(of_tls));
     let sync = response.disk.map(|disk| Duration::from_micros(disk.last_sync_us));
     if let Some(sync) = sync.filter(|sync| *sync > SYNC_SLOW) {
@@ -52,6 +53,14 @@ pub fn warnings(response: &ObserveResponse) -> Vec<String> {
             found.push(format!("the operation {name} of core has lasted for {seconds}s"));
         }
     }
+    found
+}
+
+/// A lost connection fails several tasks for one reason.
+fn of_standby(standby: &Standby) -> Vec<String> {
+    let mut found: Vec<_> = standby.failures.iter().map(|it| it.reason.clone()).collect();
+    found.dedup();
+    found.extend(Some(standby.stopped.clone()).filter(|it| !it.is_empty()));
     found
 }
 

@@ -11,8 +11,8 @@ use super::checks::meaning;
 use super::history::{CoreSample, INTERVAL, LastHour, SAMPLES, Sample};
 use super::model::{
     Alarm, Backup, Check, Compaction, Core, Database, Disk, Expiry, Heard, History, Hour,
-    LongOperation, Member, Memory, Probe, Quorum, Reading, Report, Run, Sidecar, Space, Status,
-    TlsPort, Work,
+    LongOperation, Member, Memory, Probe, Quorum, Reading, Report, Run, Sidecar, Space, Standby,
+    Status, TlsPort, Work,
 };
 use super::traffic::{client, cluster, limit, requests, slow_call};
 use crate::backup::state::BackupState;
@@ -71,6 +71,7 @@ pub fn compose(facts: &Facts<'_>) -> Report {
         slow_calls: all(response, |response| response.slow_calls.iter().map(slow_call).collect()),
         tls: all(response, |response| response.tls_ports.iter().map(tls_port).collect()),
         backup: backup(facts.backup, unix_ms(facts.time)),
+        standby: response.and_then(|response| response.standby.as_ref()).map(standby),
         alarms: all(response, |response| alarms(facts, response)),
         warnings: advice_last(facts.warnings),
         sidecar: Sidecar {
@@ -118,6 +119,19 @@ fn backup(state: &BackupState, now_ms: i64) -> Option<Backup> {
         log_age_ms: age_ms(state.log_ms),
         verified_age_ms: age_ms(state.verified_ms),
     })
+}
+
+fn standby(standby: &pb::Standby) -> Standby {
+    Standby {
+        source_cluster_id: words::id(standby.source_cluster_id),
+        source_revision: standby.source_revision,
+        lag_revisions: unsigned(standby.lag_revisions),
+        lag_ms: unsigned(standby.lag_ms),
+        stopped: Some(standby.stopped.clone()).filter(|it| !it.is_empty()),
+        failing: standby.failures.iter().map(|it| it.task.clone()).collect(),
+        hashes_agree: standby.hashes_agree,
+        compared_revision: standby.hashes_agree.map(|_| standby.compared_revision),
+    }
 }
 
 fn tls_port(port: &pb::TlsPort) -> TlsPort {

@@ -1,10 +1,10 @@
 //! The most important fact of a report, with advice. Pure, without markup.
 
-use metastore_messages::words::counted;
+use metastore_messages::words::{counted, milliseconds};
 
 use super::checks::advice;
 use super::model::{Quorum, Report, Status};
-use super::rows::{Level, age};
+use super::rows::{Level, STANDBY_LAG_LONG_MS, age};
 
 const REMOVED: &str = "This member was removed from its cluster, and does not start on this data. \
     See docs/operations/members.md, \"A member exits with code 65\".";
@@ -12,6 +12,8 @@ const MEMBER_DOWN: &str =
     "Start the missing members, or repair the network. Restart no other member meanwhile.";
 const POD_DOWN: &str = "During a rollout or a drain this ends by itself. Otherwise see what the \
     missing pods wait for: kubectl describe pod POD. Delete no other pod meanwhile.";
+const NOT_FOLLOWING: &str = "Reads return old data. The warnings at the leader give the reason; see \
+    docs/operations/standby.md, \"When following fails\".";
 const NO_QUORUM: &str = "Writes and linearizable reads fail. Start the missing members, or repair \
     the network. If their data is lost, see docs/operations/recovery.md, \"When a majority is \
     lost\".";
@@ -62,7 +64,7 @@ pub fn headline(report: &Report) -> Headline {
     } else if let Some(reason) = fails("health") {
         failed(Level::Bad, "Not healthy", reason)
     } else {
-        degraded(report).unwrap_or_else(|| healthy(report))
+        not_following(report).or_else(|| degraded(report)).unwrap_or_else(|| healthy(report))
     };
     if is_removed(report) && !in_pod { Headline { advice: Some(REMOVED), ..found } } else { found }
 }
@@ -112,6 +114,25 @@ fn no_quorum(report: &Report) -> Option<Headline> {
     })
 }
 
+/// All probes pass, and the standby's data is old or wrong.
+fn not_following(report: &Report) -> Option<Headline> {
+    let standby = report.standby.as_ref()?;
+    let (level, word, sentence) = if standby.stopped.is_some() {
+        (Level::Bad, "Standby has stopped", "it keeps its data, and needs a new copy".to_owned())
+    } else if standby.hashes_agree == Some(false) {
+        (Level::Bad, "Standby differs", "its hash is not the source's".to_owned())
+    } else if standby.lag_ms > STANDBY_LAG_LONG_MS {
+        (
+            Level::Warn,
+            "Standby lags",
+            format!("it is {} behind its source", milliseconds(standby.lag_ms)),
+        )
+    } else {
+        return None;
+    };
+    Some(Headline { level, word: word.to_owned(), sentence, advice: Some(NOT_FOLLOWING) })
+}
+
 /// All probes pass, and a voter is unreachable.
 fn degraded(report: &Report) -> Option<Headline> {
     let quorum = report.quorum.as_ref().filter(|quorum| !quorum.unreachable.is_empty())?;
@@ -131,6 +152,7 @@ fn degraded(report: &Report) -> Option<Headline> {
 fn healthy(report: &Report) -> Headline {
     let role = report.member.as_ref().map_or("none yet", |member| member.role.as_str());
     let served = match role {
+        _ if report.standby.is_some() => "core serves reads as a standby",
         "leader" => "core serves clients and leads",
         "follower" => "core serves clients and follows a leader",
         _ => "core serves clients",

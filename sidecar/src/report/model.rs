@@ -57,11 +57,29 @@ pub struct Report {
     /// `null` if backups are off.
     #[serde(default)]
     pub backup: Option<Backup>,
+    /// `null` unless the cluster is a standby.
+    #[serde(default)]
+    pub standby: Option<Standby>,
     pub alarms: Vec<Alarm>,
     /// Findings for which no probe fails, one sentence each. Advice on settings comes last.
     pub warnings: Vec<String>,
     pub sidecar: Sidecar,
     pub last_hour: Hour,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Standby {
+    pub source_cluster_id: String,
+    /// At the source's last response.
+    pub source_revision: Option<i64>,
+    pub lag_revisions: u64,
+    pub lag_ms: u64,
+    /// Why only a new copy can follow the source.
+    pub stopped: Option<String>,
+    /// The tasks that fail at this member. The warnings contain the reasons.
+    pub failing: Vec<String>,
+    pub hashes_agree: Option<bool>,
+    pub compared_revision: Option<i64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,10 +8,13 @@ use metastore_messages::words::{
 
 use super::model::{
     Backup, Compaction, Database, Disk, Expiry, Heard, Member, Memory, Reading, Report,
-    RequestRate, Requests, Space, Status, TlsPort, Work,
+    RequestRate, Requests, Space, Standby, Status, TlsPort, Work,
 };
 use crate::health::response::is_short;
 use crate::health::warnings::EXPIRY_NEAR_SECONDS;
+
+/// A standby usually lags by milliseconds.
+pub(super) const STANDBY_LAG_LONG_MS: u64 = 30_000;
 
 /// The severity of a text, shown as a colour. The text must be clear without the colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +97,7 @@ pub fn sections(report: &Report) -> Vec<Section> {
     let section = |id, title, rows: Vec<Row>| Section { id, title, rows };
     let all = [
         section("member", "Member", report.member.as_ref().map(member).unwrap_or_default()),
+        section("standby", "Standby", report.standby.as_ref().map(standby).unwrap_or_default()),
         section("revisions", "Revisions and compaction", revisions(report)),
         section("storage", "Storage", storage(report)),
         section("requests", "Requests", report.requests.as_ref().map(requests).unwrap_or_default()),
@@ -103,6 +107,36 @@ pub fn sections(report: &Report) -> Vec<Section> {
         section("processes", "Processes", processes(report)),
     ];
     all.into_iter().filter(|section| !section.rows.is_empty()).collect()
+}
+
+fn standby(standby: &Standby) -> Vec<Row> {
+    let revision =
+        |it: Option<i64>| it.map(|it| format!("at revision {}", count(it.unsigned_abs())));
+    let state = match standby {
+        Standby { stopped: Some(_), .. } => {
+            row("state", "stopped", "it needs a new copy").at(Level::Bad)
+        }
+        Standby { failing, .. } if failing.is_empty() => row("state", "following", "read-only"),
+        Standby { failing, .. } => row("state", "failing", failing.join(", ")).at(Level::Warn),
+    };
+    let lag = if standby.lag_ms == 0 { "none".to_owned() } else { milliseconds(standby.lag_ms) };
+    let missing = format!("{} missing", counted(standby.lag_revisions, "revision", "revisions"));
+    let (hashes, level) = match standby.hashes_agree {
+        Some(true) => ("agree", Level::Plain),
+        Some(false) => ("differ", Level::Bad),
+        None => ("not compared yet", Level::Unknown),
+    };
+    let heard = revision(standby.source_revision).unwrap_or_else(|| "no response yet".to_owned());
+    vec![
+        state,
+        row("source", &standby.source_cluster_id, heard),
+        row("lag", lag, missing).at(if standby.lag_ms > STANDBY_LAG_LONG_MS {
+            Level::Warn
+        } else {
+            Level::Plain
+        }),
+        row("hashes", hashes, revision(standby.compared_revision).unwrap_or_default()).at(level),
+    ]
 }
 
 fn backups(backup: &Backup) -> Vec<Row> {
@@ -176,6 +210,10 @@ fn revisions(report: &Report) -> Vec<Row> {
             },
             row("kept history", kept, time.unwrap_or_default()),
         ]);
+    }
+    if report.standby.is_some() {
+        rows.push(row("policy", "that of the source", ""));
+        return rows;
     }
     let has_other_leader =
         |it: &Member| it.leader_id.as_ref().is_some_and(|id| *id != it.member_id);

@@ -31,7 +31,8 @@ use metastore_domain::auth::Caller;
 use metastore_domain::command::Command;
 use metastore_domain::{Machine, Overlay, Revision, Version};
 use metastore_fuzz::{put_bytes, put_row, put_short_bytes};
-use metastore_messages::peer;
+use metastore_messages::etcdserverpb::WatchResponse;
+use metastore_messages::{mvccpb, peer};
 use metastore_settings::TABLE;
 use prost::Message;
 
@@ -59,8 +60,17 @@ fn write_all() {
     write(&directory, "raft_open", logs(&commands));
     write(&directory, "requests", messages::tagged());
     write(&directory, "rows", rows(&store));
+    write(&directory, "source_watch", watch_responses());
     write(&directory, "store_open", vec![whole(&store), whole(&with_users)]);
     write(&directory, "transactions", transactions());
+}
+
+fn watch_responses() -> Vec<Vec<u8>> {
+    let kv = mvccpb::KeyValue { key: "k".into(), mod_revision: 2, ..Default::default() };
+    let event = mvccpb::Event { kv: Some(kv), ..Default::default() };
+    let response = WatchResponse { watch_id: 1, events: vec![event; 3], ..Default::default() };
+    let message = response.encode_to_vec();
+    vec![[&[7, 0][..], &(message.len() as u32).to_be_bytes(), &message].concat()]
 }
 
 fn write(directory: &Path, target: &str, seeds: Vec<Vec<u8>>) {

@@ -143,6 +143,8 @@ impl Model {
             Command::Tokens(change) => {
                 Ok(self.auth.change_tokens(change).map(|()| ClientResponse::Auth)?)
             }
+            // The model is a primary.
+            Command::Follow(_) => Err(Rejection::OutOfOrder),
             // The model has no members, and does not check the response to a membership change. An
             // id is removed once.
             Command::ChangeMember(change) => {

@@ -9,6 +9,7 @@ mod caller;
 mod change;
 mod check;
 mod eviction;
+mod follow;
 mod intervals;
 mod needs;
 mod row;

@@ -47,6 +47,7 @@ impl Needs for Command {
             | Self::PublishMember { .. }
             | Self::ChangeMember(_)
             | Self::Auth(_)
+            | Self::Follow(_)
             | Self::Tokens(_) => all.push(Need::Root),
         }
     }

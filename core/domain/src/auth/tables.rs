@@ -73,7 +73,7 @@ impl Tables {
         self.switch.is_enabled
     }
 
-    /// Whether the cluster has ever had a user or a role. From then on it has feature level 2.
+    /// Whether the cluster has ever had a user or a role.
     pub fn is_used(&self) -> bool {
         self.switch.changes > 0
     }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::auth::{AuthChange, Permission, TokenChange};
+use super::follow::{Follow, KeyChange};
 use crate::KeyRange;
 use crate::alarm::{AlarmCause, AlarmKind};
 use crate::cluster::membership::MemberChange;
@@ -48,6 +49,7 @@ pub enum Command {
     ChangeMember(MemberChange),
     Auth(AuthChange),
     Tokens(TokenChange),
+    Follow(Follow),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -219,6 +221,7 @@ impl Command {
         match self {
             Self::Put(_) | Self::LeaseGrant { .. } => true,
             Self::Txn(txn) => txn.has_put(),
+            Self::Follow(follow) => follow.puts().next().is_some(),
             Self::DeleteRange(_)
             | Self::Compact { .. }
             | Self::LeaseRevoke { .. }
@@ -238,6 +241,8 @@ impl Command {
     pub fn needs_own_write(&self) -> bool {
         match self {
             Self::Compact { .. } | Self::LeaseRevoke { .. } | Self::ChangeMember(_) => true,
+            Self::Follow(Follow::Compact { .. }) => true,
+            Self::Follow(follow) => follow.changes().iter().any(KeyChange::may_delete_many),
             Self::DeleteRange(delete) => delete.range.as_single().is_none(),
             Self::Txn(txn) => txn.any(&|operation| match operation {
                 Operation::DeleteRange(delete) => delete.range.as_single().is_none(),
@@ -258,6 +263,7 @@ impl Command {
     pub fn removes(&self) -> bool {
         match self {
             Self::DeleteRange(_) | Self::LeaseRevoke { .. } => true,
+            Self::Follow(follow) => follow.puts().count() < follow.changes().len(),
             Self::Txn(txn) => txn.any(&|operation| matches!(operation, Operation::DeleteRange(_))),
             Self::Put(_)
             | Self::Compact { .. }
@@ -272,17 +278,38 @@ impl Command {
         }
     }
 
+    /// Whether a standby refuses the command, because it changes what is copied from the source.
+    pub fn needs_primary(&self) -> bool {
+        match self {
+            Self::Put(_)
+            | Self::DeleteRange(_)
+            | Self::Txn(_)
+            | Self::Compact { .. }
+            | Self::LeaseGrant { .. }
+            | Self::LeaseRevoke { .. }
+            | Self::Auth(_) => true,
+            Self::LeaseCheckpoint(_) => !self.is_no_op(),
+            Self::RaiseAlarm { .. }
+            | Self::ClearAlarm { .. }
+            | Self::PublishMember { .. }
+            | Self::ChangeMember(_)
+            | Self::Tokens(_)
+            | Self::Follow(_) => false,
+        }
+    }
+
     /// Bytes that count for the quota, by etcd's estimate: 256 and the key and the value for each
     /// put, 64 for a lease. Of a transaction the larger branch counts.
     pub fn charged_bytes(&self) -> u64 {
-        self.sum(Put::charged_bytes)
+        self.sum(charged_bytes)
     }
 
     /// About the bytes that the command takes in memory and in the raft log: all its keys and
     /// values, also those of compares and of both branches.
     pub fn entry_bytes(&self) -> u64 {
         match self {
-            Self::Put(put) => put.charged_bytes(),
+            Self::Put(put) => charged_bytes(&put.key, &put.value),
+            Self::Follow(follow) => OPERATION_BYTES + follow.bytes() as u64,
             Self::DeleteRange(delete) => range_bytes(&delete.range),
             Self::Txn(txn) => txn.entry_bytes(),
             Self::Auth(change) => OPERATION_BYTES + change.text_len(),
@@ -295,12 +322,15 @@ impl Command {
 
     /// Bytes that the entry and its puts may take on the disk until history is compacted.
     pub fn disk_bytes(&self) -> u64 {
-        self.entry_bytes() + self.sum(Put::row_bytes)
+        self.entry_bytes() + self.sum(row_bytes)
     }
 
-    fn sum(&self, of: fn(&Put) -> u64) -> u64 {
+    fn sum(&self, of: PutBytes) -> u64 {
         match self {
-            Self::Put(put) => of(put),
+            Self::Put(put) => of(&put.key, &put.value),
+            Self::Follow(follow) => {
+                follow.puts().map(|it| of(&it.key, it.value.as_deref().unwrap_or_default())).sum()
+            }
             Self::Txn(txn) => txn.sum(of),
             Self::LeaseGrant { .. } => 64,
             _ => 0,
@@ -341,18 +371,18 @@ impl Compare {
     }
 }
 
-impl Put {
-    fn charged_bytes(&self) -> u64 {
-        OPERATION_BYTES + self.key.len() as u64 + self.value.len() as u64
-    }
+/// What a put of a key and a value counts.
+type PutBytes = fn(&[u8], &[u8]) -> u64;
 
-    /// An upper bound of the space that the put takes in the store. The key is written up to 6
-    /// times. The replaced row is copied to the event log, with its value if the value is shorter
-    /// than [`APART_BYTES`].
-    fn row_bytes(&self) -> u64 {
-        let (key, value) = (self.key.len() as u64, self.value.len() as u64);
-        OPERATION_BYTES + 6 * key + value + APART_BYTES as u64
-    }
+fn charged_bytes(key: &[u8], value: &[u8]) -> u64 {
+    OPERATION_BYTES + (key.len() + value.len()) as u64
+}
+
+/// An upper bound of the space that a put takes in the store. The key is written up to 6 times. The
+/// replaced row is copied to the event log, with its value if the value is shorter than
+/// [`APART_BYTES`].
+fn row_bytes(key: &[u8], value: &[u8]) -> u64 {
+    OPERATION_BYTES + (6 * key.len() + value.len() + APART_BYTES) as u64
 }
 
 impl Txn {
@@ -394,7 +424,7 @@ impl Txn {
         });
         let operations =
             self.success.iter().chain(&self.failure).map(|operation| match operation {
-                Operation::Put(put) => put.charged_bytes(),
+                Operation::Put(put) => charged_bytes(&put.key, &put.value),
                 Operation::Range(read) => range_bytes(&read.range),
                 Operation::DeleteRange(delete) => range_bytes(&delete.range),
                 Operation::Txn(nested) => OPERATION_BYTES + nested.entry_bytes(),
@@ -403,12 +433,12 @@ impl Txn {
     }
 
     /// The sum over the puts of the larger branch.
-    fn sum(&self, of: fn(&Put) -> u64) -> u64 {
+    fn sum(&self, of: PutBytes) -> u64 {
         let branch = |operations: &[Operation]| {
             operations
                 .iter()
                 .map(|operation| match operation {
-                    Operation::Put(put) => of(put),
+                    Operation::Put(put) => of(&put.key, &put.value),
                     Operation::Txn(nested) => nested.sum(of),
                     Operation::Range(_) | Operation::DeleteRange(_) => 0,
                 })

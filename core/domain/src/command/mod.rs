@@ -4,10 +4,12 @@
 //! `raft/commands.rs`. The compiler names most of the other places.
 
 mod auth;
+mod follow;
 mod kinds;
 mod work;
 
 pub use auth::{Access, AuthChange, ENDED_USER, PasswordHash, Permission, TokenChange, TokenHash};
+pub use follow::{Follow, KeyChange, SourcePut, SourceRevision, SourceUser, SourceUsers};
 pub use kinds::{
     Command, Compare, DeleteRange, Operand, Operation, Put, Range, Relation, Sort, SortTarget,
     TXN_DEPTH_MAX, Txn,

@@ -2,6 +2,7 @@
 //! put.
 
 use super::auth::TokenChange;
+use super::follow::Follow;
 use super::kinds::{Command, Operation, Txn};
 
 /// About a millisecond of work.
@@ -20,6 +21,8 @@ impl Command {
             Self::Auth(change) if change.may_end_tokens() => UNKNOWN_WORK,
             Self::Tokens(TokenChange::Renew(hashes)) => hashes.len(),
             Self::Tokens(TokenChange::Tick { .. }) => UNKNOWN_WORK,
+            Self::Follow(Follow::Users(_)) => UNKNOWN_WORK,
+            Self::Follow(follow) => follow.items().max(1),
             _ => 1,
         };
         operations + (self.entry_bytes() / BYTES_PER_UNIT) as usize

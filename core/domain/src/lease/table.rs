@@ -16,6 +16,9 @@ pub struct Leases {
 }
 
 impl Leases {
+    /// The longest time to live, in seconds, as in etcd.
+    pub const TTL_MAX: i64 = 9_000_000_000;
+
     /// Builds the table from (id, TTL, remaining seconds); 0 remaining seconds mean the full TTL.
     pub fn restore(stored: impl IntoIterator<Item = (i64, i64, i64)>) -> Self {
         let mut leases = Self::default();
@@ -45,6 +48,12 @@ impl Leases {
         }
         self.granted.insert(id, ttl);
         Ok(())
+    }
+
+    /// Adds a lease, or replaces its TTL and its checkpoint. Returns whether that is a change.
+    pub fn set(&mut self, id: i64, ttl: i64) -> bool {
+        let had_checkpoint = self.left.remove(&id).is_some();
+        self.granted.insert(id, ttl) != Some(ttl) || had_checkpoint
     }
 
     pub fn remove(&mut self, id: i64) {

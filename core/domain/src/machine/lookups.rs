@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 
-use crate::command::{Command, Operation, Txn};
+use crate::command::{Command, KeyChange, Operation, SourcePut, Txn};
 
 /// Calls `take` with each of the keys. A key may come more than once.
 pub fn keys(command: &Command, take: &mut dyn FnMut(&Bytes)) {
@@ -14,6 +14,10 @@ pub fn keys(command: &Command, take: &mut dyn FnMut(&Bytes)) {
         Command::Put(put) => take(&put.key),
         Command::DeleteRange(delete) => single(delete.range.as_single(), take),
         Command::Txn(txn) => keys_of_txn(txn, take),
+        Command::Follow(follow) => follow.changes().iter().for_each(|change| match change {
+            KeyChange::Put(SourcePut { key, .. }) | KeyChange::Delete { key } => take(key),
+            KeyChange::DeleteRange { .. } | KeyChange::DeleteLeased { .. } => {}
+        }),
         Command::Compact { .. }
         | Command::LeaseGrant { .. }
         | Command::LeaseRevoke { .. }

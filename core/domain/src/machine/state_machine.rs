@@ -1,15 +1,16 @@
 //! The state machine: it takes one command and returns its effects.
 
+use super::level::{LEVEL_AUTH, LEVEL_FIRST, LEVEL_STANDBY};
 use super::marks::Marks;
 use crate::alarm::{Alarm, Alarms};
 use crate::auth::{Auth, Caller, Row};
 use crate::cluster::membership::{MemberChange, Membership};
-use crate::command::{Command, TokenChange};
+use crate::command::{Command, Follow, TokenChange};
 use crate::effects::{Effects, Mutation, Response};
 use crate::lease::Leases;
 use crate::mvcc::{self, Change, Totals, Writer};
-use crate::rejection::AuthError;
-use crate::{Fault, Overlay, Rejection, Revision, View, txn};
+use crate::standby::{Standby, Stop};
+use crate::{Fault, Overlay, Rejection, Revision, View, follow, txn};
 
 /// The replicated state that is small enough to keep in memory. The rest is behind [`View`].
 #[derive(Debug, Clone, PartialEq)]
@@ -25,6 +26,8 @@ pub struct Machine {
     pub membership: Membership,
     pub marks: Marks,
     pub auth: Auth,
+    /// `None`: the cluster is a primary.
+    pub standby: Option<Standby>,
 }
 
 impl Default for Machine {
@@ -38,6 +41,7 @@ impl Default for Machine {
             membership: Membership::default(),
             marks: Marks::default(),
             auth: Auth::default(),
+            standby: None,
         }
     }
 }
@@ -54,11 +58,12 @@ impl Machine {
         caller: &Caller,
         command: Command,
     ) -> Result<Effects, Fault> {
-        let mut change = Change::default();
+        let (mut change, level) = (Change::default(), self.level());
         // The rights may have changed since the command was proposed.
         let first_key = |lease, from: &[u8]| overlay.first_lease_key(lease, from);
         let allowed = self.auth.tables.check(caller, &command, &first_key)?;
-        let outcome = match allowed.map_err(Rejection::Auth).and(self.check_alarms(&command)) {
+        let allowed = allowed.map_err(Rejection::Auth).and(self.check_role(&command));
+        let outcome = match allowed.and(self.check_alarms(&command)) {
             Ok(()) => self.decide(overlay, command, &mut change)?,
             Err(rejection) => Err(rejection),
         };
@@ -66,22 +71,41 @@ impl Machine {
             self.revision += 1;
             self.marks.note(proposed_at, self.revision, &mut change.mutations);
         }
+        if self.level() != level {
+            change.mutations.push(Mutation::SetLevel(self.level()));
+        }
         let Change { mutations, events, is_spilled, footprint, tally } = change;
         let revision = self.revision;
         Ok(Effects { outcome, revision, mutations, events, is_spilled, footprint, tally })
     }
 
+    /// The lowest feature level that this state requires. No command lowers it.
+    pub fn level(&self) -> u32 {
+        match (self.standby, self.auth.tables.is_used()) {
+            (Some(_), _) => LEVEL_STANDBY,
+            (None, true) => LEVEL_AUTH,
+            (None, false) => LEVEL_FIRST,
+        }
+    }
+
+    fn check_role(&self, command: &Command) -> Result<(), Rejection> {
+        if self.standby.is_some() && command.needs_primary() {
+            Err(Rejection::Standby)
+        } else {
+            Ok(())
+        }
+    }
+
     /// Refuses what a raised alarm forbids.
     fn check_alarms(&self, command: &Command) -> Result<(), Rejection> {
         match command {
-            Command::Put(_) | Command::Txn(_) | Command::LeaseGrant { .. } if command.grows() => {
-                self.alarms.refuse_growth()
-            }
+            _ if command.grows() => self.alarms.refuse_growth(),
             Command::Put(_)
             | Command::DeleteRange(_)
             | Command::Txn(_)
             | Command::Compact { .. }
             | Command::LeaseGrant { .. }
+            | Command::Follow(_)
             | Command::LeaseRevoke { .. } => self.alarms.refuse_everything(),
             Command::LeaseCheckpoint(_)
             | Command::RaiseAlarm { .. }
@@ -141,9 +165,54 @@ impl Machine {
                 Ok(self.publish(id, name, client_urls, change))
             }
             Command::ChangeMember(it) => self.change_member(it, change),
-            Command::Auth(it) => store(self.auth.change(it), change),
+            Command::Auth(it) => store(self.auth.change(it).map_err(Rejection::Auth), change),
             Command::Tokens(it) => self.change_tokens(it, change),
+            Command::Follow(it) => self.follow(overlay, it, change)?.map(|_| Response::Follow),
         })
+    }
+
+    /// Copies a change of the source.
+    fn follow<V: View>(
+        &mut self,
+        overlay: &mut Overlay<'_, V>,
+        command: Follow,
+        change: &mut Change,
+    ) -> Result<Result<Response, Rejection>, Fault> {
+        let Some(before) = self.standby.filter(|it| it.stopped.is_none()) else {
+            return Ok(Err(Rejection::OutOfOrder));
+        };
+        let (mut standby, mut outcome) = (before, Ok(Response::Follow));
+        match command {
+            Follow::Revision(it) if it.number != self.revision + 1 => {
+                outcome = Err(Rejection::OutOfOrder);
+            }
+            Follow::Revision(it) if follow::revision::follows(overlay, &it)? => {
+                let leases = follow::leases::add_named(&mut self.leases, &it);
+                self.write(overlay, change, |writer, _| {
+                    follow::revision::write(writer, it.changes)
+                })?;
+                change.mutations.extend(leases);
+            }
+            Follow::Revision(_) => {
+                (standby.stopped, outcome) = (Some(Stop::Diverged), Err(Rejection::OutOfOrder));
+            }
+            Follow::Compact { revision } => outcome = self.compact(overlay, revision, change)?,
+            Follow::Leases { granted, ended } => {
+                change.mutations =
+                    follow::leases::update(&mut self.leases, overlay, granted, ended)?;
+            }
+            Follow::Users(users) => outcome = store(self.auth.follow(*users), change),
+            Follow::Compared(comparison) => standby.comparison = Some(comparison),
+            Follow::Stop { revision, reason } if revision == self.revision => {
+                standby.stopped = Some(reason);
+            }
+            Follow::Stop { .. } => outcome = Err(Rejection::OutOfOrder),
+        }
+        if standby != before {
+            self.standby = Some(standby);
+            change.mutations.push(Mutation::SetStandby(self.standby));
+        }
+        Ok(outcome)
     }
 
     fn change_tokens(
@@ -256,7 +325,7 @@ impl Machine {
     }
 }
 
-fn store(rows: Result<Vec<Row>, AuthError>, change: &mut Change) -> Result<Response, Rejection> {
+fn store(rows: Result<Vec<Row>, Rejection>, change: &mut Change) -> Result<Response, Rejection> {
     change.mutations.extend(rows?.into_iter().map(|row| Mutation::Auth(Box::new(row))));
     Ok(Response::Auth)
 }

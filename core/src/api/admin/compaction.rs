@@ -63,6 +63,8 @@ pub(super) async fn run(worker: Arc<Worker>, sidecar: &Sidecar) {
         }
         let is_asked = settings.auto_compact && settings.has_retention && !sidecar.is_present();
         let leads = status.phase() == Phase::Serving && status.role() == Role::Leader;
+        // A standby follows the compactions of its source.
+        let is_asked = is_asked && !status.is_standby();
         let is_urgent = status.space.has_refused_lately(clock::monotonic_ms());
         if !(is_asked && leads && (is_urgent || since.elapsed() >= pause)) {
             continue;

@@ -62,6 +62,7 @@ pub fn observe(
         slow_calls: Vec::new(),
         requests: None,
         usage: None,
+        standby: None,
         data_dir: String::new(),
     }
 }

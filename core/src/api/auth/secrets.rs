@@ -3,12 +3,12 @@
 
 use std::fs::File;
 use std::io::Read;
-use std::path::Path;
 use std::sync::Arc;
 
-use metastore_settings::{ConfigError, PASSWORD_BYTES_MAX, RootPassword, Secret, Settings};
+use metastore_settings::{ConfigError, PASSWORD_BYTES_MAX, Password, Secret, Settings};
 
 use super::authenticator::Authenticator;
+use crate::tls::Outgoing;
 
 #[derive(Debug)]
 pub struct Secrets {
@@ -18,28 +18,37 @@ pub struct Secrets {
 
 impl Secrets {
     pub fn load(settings: &Settings) -> Result<Self, Vec<ConfigError>> {
-        let root_password = settings.auth.root_password.as_ref().map(|setting| match setting {
-            RootPassword::Text(password) => Ok(password.clone()),
-            RootPassword::File(path) => password_file(path),
-        });
-        match (Authenticator::new(&settings.auth), root_password.transpose()) {
-            (Ok(authenticator), Ok(root_password)) => {
+        let read = |password: Option<&Password>, variable| {
+            let unreadable =
+                |why| settings.finding(variable, why, "name a file that has only the password");
+            password.map(|it| password_text(it).map_err(unreadable)).transpose()
+        };
+        let root = read(settings.auth.root_password.as_ref(), "METASTORE_ROOT_PASSWORD_FILE");
+        let (follow, mut errors) = (&settings.follow, Vec::new());
+        // Each connection to the source reads these files again.
+        if !follow.urls.is_empty() {
+            let password = follow.login.as_ref().map(|login| &login.password);
+            errors.extend(read(password, "METASTORE_FOLLOW_PASSWORD_FILE").err());
+            errors.extend(Outgoing::load(&follow.tls, &settings.tls).err().map(|it| *it));
+        }
+        match (Authenticator::new(&settings.auth), root) {
+            (Ok(authenticator), Ok(root_password)) if errors.is_empty() => {
                 Ok(Self { authenticator: Arc::new(authenticator), root_password })
             }
-            (first, second) => Err(first.err().into_iter().chain(second.err()).collect()),
+            (first, second) => {
+                errors.extend(first.err().into_iter().chain(second.err()));
+                Err(errors)
+            }
         }
     }
 }
 
-fn password_file(path: &Path) -> Result<Secret, ConfigError> {
-    let read = File::open(path).map_err(|error| error.to_string()).and_then(read_password);
-    read.map_err(|reason| ConfigError {
-        written_as: None,
-        variable: "METASTORE_ROOT_PASSWORD_FILE".to_owned(),
-        value: Some(path.display().to_string()),
-        reason,
-        remedy: "name a file that has only the password".to_owned(),
-    })
+/// The error says why the file cannot be used.
+pub fn password_text(password: &Password) -> Result<Secret, String> {
+    match password {
+        Password::Text(text) => Ok(text.clone()),
+        Password::File(path) => read_password(File::open(path).map_err(|it| it.to_string())?),
+    }
 }
 
 /// Reads a password to the end of `source`. Line breaks at its end are not part of it.

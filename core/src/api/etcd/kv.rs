@@ -42,7 +42,7 @@ pub async fn range(call: Call, request: pb::RangeRequest) -> Result<EncodedRespo
         if context.serves_as_learner() {
             return Err(status::NOT_FOR_LEARNER.into());
         }
-        call.linearize().await?;
+        call.linearize_keys().await?;
     }
     let query = convert::range(request);
     let range = query.range.clone();
@@ -219,7 +219,7 @@ async fn read_txn(
     is_serializable: bool,
 ) -> Result<(TxnResponse, i64), Status> {
     if !is_serializable {
-        call.linearize().await?;
+        call.linearize_keys().await?;
     }
     call.authorize(&txn).await?;
     let context = &call.worker.context;

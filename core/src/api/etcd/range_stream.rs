@@ -40,7 +40,7 @@ const RANGE_RESPONSE_TAG: u8 = (1 << 3) | 2;
 pub async fn range_stream(call: Call, request: pb::RangeRequest) -> Result<ResponseStream, Status> {
     check::range(&request)?;
     if !request.serializable {
-        call.linearize().await?;
+        call.linearize_keys().await?;
     }
     let has_order = request.sort_order() != SortOrder::None;
     let query = convert::range(request);

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use http::uri::Authority;
 use metastore_domain::cluster::rollout::Availability;
+use metastore_domain::machine::level::LEVEL;
 use metastore_messages::peer as pb;
 use parking_lot::Mutex;
 use pb::members_request::Kind;
@@ -37,7 +38,7 @@ use crate::api::worker::context::Context;
 use crate::api::worker::state::Worker;
 use crate::clock;
 use crate::replica::inbox::packet_bytes;
-use crate::replica::{Input, LEVEL, Role};
+use crate::replica::{Input, Role};
 
 /// How often a call checks whether the consensus thread has taken the queued packets, or whether
 /// the caller's `Peer` exists.

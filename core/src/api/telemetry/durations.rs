@@ -27,6 +27,7 @@ pub enum Request {
     Alarm,
     ClusterMemberAttrSet,
     Auth,
+    Follow,
 }
 
 impl From<&Command> for Request {
@@ -42,6 +43,7 @@ impl From<&Command> for Request {
             Command::RaiseAlarm { .. } | Command::ClearAlarm { .. } => Self::Alarm,
             Command::PublishMember { .. } | Command::ChangeMember(_) => Self::ClusterMemberAttrSet,
             Command::Auth(_) | Command::Tokens(_) => Self::Auth,
+            Command::Follow(_) => Self::Follow,
         }
     }
 }
@@ -52,7 +54,7 @@ pub struct Durations {
     all: HistogramVec,
     /// For each [`Request`], a histogram of failures and one of successes, each made at its first
     /// use.
-    of_request: [[OnceLock<Histogram>; 2]; 12],
+    of_request: [[OnceLock<Histogram>; 2]; 13],
     slow: IntCounter,
     /// A read, or the application of a group of writes, is slow if it takes longer, in
     /// microseconds.

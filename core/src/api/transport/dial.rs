@@ -71,7 +71,7 @@ pub(crate) async fn dial_at(url: &str, address: Option<IpAddr>) -> Result<Dialle
     Ok(Dialled { client, address: reached.get().copied() })
 }
 
-pub(super) fn authority(url: &str) -> &str {
+pub(crate) fn authority(url: &str) -> &str {
     url.split_once("://").map_or(url, |(_scheme, authority)| authority)
 }
 
@@ -159,7 +159,7 @@ async fn connect_unix(uri: &Uri) -> Result<Connection, String> {
     }
 }
 
-async fn open(uri: &Uri, address: Option<IpAddr>) -> Result<Socket, String> {
+pub(crate) async fn open(uri: &Uri, address: Option<IpAddr>) -> Result<Socket, String> {
     let (host, port) = (uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(80));
     let by_address = address.map(|it| SocketAddr::new(it, port).to_string());
     let name = names::resolve(&by_address.unwrap_or_else(|| format!("{host}:{port}"))).await?;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use metastore_domain::cluster::member::{Member, is_same_place};
 use metastore_domain::cluster::rollout::Availability;
+use metastore_domain::machine::level::LEVEL_FIRST;
 use metastore_messages::peer::peers_client::PeersClient;
 use metastore_messages::peer::{Introduction, Packet};
 use metastore_settings::ListedMember;
@@ -20,7 +21,6 @@ use super::former_urls::FormerUrls;
 use super::names;
 use super::outbox::Outbox;
 use crate::clock;
-use crate::replica::LEVEL_FIRST;
 
 /// Members that may connect before this one knows them.
 const EARLY_MAX: usize = 8;

@@ -24,6 +24,7 @@ use super::readiness::Readiness;
 use crate::api::auth::Authenticator;
 use crate::api::auth::audit::{self, Actor, Refusals};
 use crate::api::limits::{Budget, Busiest, Held, Permits, Rates, UnauthenticatedBudget};
+use crate::api::standby::{self, Following};
 use crate::api::status;
 use crate::api::telemetry::abuse::Abuse;
 use crate::api::telemetry::metrics::Metrics;
@@ -54,6 +55,7 @@ pub struct Context {
     pub admission: AdmissionControl,
     pub telemetry: Telemetry,
     pub usage: Usage,
+    pub following: Following,
     pub peers: Peers,
     /// The calls that wait for a lock, or observe an election.
     pub queues: Arc<Queues>,
@@ -168,6 +170,7 @@ impl Context {
             admission,
             telemetry,
             usage: Usage::default(),
+            following: Following::default(),
             peers: Peers::default(),
             queues: Arc::default(),
             changing_members: tokio::sync::Mutex::default(),
@@ -332,6 +335,7 @@ impl Context {
             self.telemetry.metrics.render(status, leases, rates, quota.physical_bytes(), dropped);
         // Only a wrong constant could cause an error.
         text.extend(self.public_usage().and_then(|it| usage::metrics_text(&it).ok()));
+        text.extend(self.following.report(status).and_then(|it| standby::metrics_text(&it).ok()));
         text
     }
 

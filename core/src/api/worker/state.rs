@@ -131,6 +131,9 @@ impl Worker {
         command: Command,
     ) -> Result<(Result<Response, Rejection>, i64), Status> {
         let ReplicaHandles { status, quota, .. } = &self.context.replica;
+        if status.is_standby() && command.needs_primary() {
+            return Ok((Err(Rejection::Standby), status.visible_revision()));
+        }
         if status.has_alarms() && command.grows() {
             Alarms::new(status.alarms()).refuse_growth().map_err(status::rejected)?;
         }

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use metastore_domain::Command;
 use metastore_domain::command::TokenChange;
+use metastore_domain::machine::level::LEVEL_AUTH;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use super::state::Worker;
 use crate::api::auth::simple::Timing;
-use crate::replica::{LEVEL_AUTH, Role};
+use crate::replica::Role;
 
 /// How long a change waits for the first contact with a member, and how often it looks.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -46,7 +47,7 @@ impl Worker {
     pub async fn check_level(&self) -> Result<(), Unready> {
         let until = Instant::now() + CONTACT_TIMEOUT;
         loop {
-            match self.unready() {
+            match self.unready(LEVEL_AUTH) {
                 None => return Ok(()),
                 Some(Unready::Unknown(_)) if Instant::now() < until => sleep(POLL_INTERVAL).await,
                 Some(unready) => return Err(unready),
@@ -54,16 +55,17 @@ impl Worker {
         }
     }
 
-    fn unready(&self) -> Option<Unready> {
+    /// A member that may not know the level `wanted`. Once the cluster has it, all members do.
+    fn unready(&self, wanted: u32) -> Option<Unready> {
         let (context, status) = (&self.context, &self.context.replica.status);
-        if status.auth().is_used() {
+        if status.level() >= wanted {
             return None;
         }
         let (members, mut unknown) = (status.members(), None);
         for member in members.iter().filter(|member| member.id != context.identity.member_id) {
             match context.peers.get(member.id).filter(|it| it.is_linked()).and_then(|it| it.level())
             {
-                Some(level) if level < LEVEL_AUTH => {
+                Some(level) if level < wanted => {
                     return Some(Unready::Older(member.name.clone()));
                 }
                 // A member that is only announced has no data. If it is old, it refuses the data.

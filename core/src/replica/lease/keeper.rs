@@ -117,6 +117,11 @@ impl LeaseKeeper {
         self.deadlines.lock().time_to_live(id, now_ms)
     }
 
+    /// In seconds.
+    pub fn granted_ttl(&self, id: i64) -> Option<i64> {
+        self.deadlines.lock().time_to_live(id, 0).map(|(granted, _left)| granted)
+    }
+
     /// All leases, in the order in which they end.
     pub fn by_deadline(&self) -> Vec<i64> {
         self.deadlines.lock().by_deadline()

@@ -9,6 +9,7 @@ mod queues;
 mod reader;
 mod rights;
 pub(super) mod slices;
+mod standby;
 mod watch_holds;
 pub mod watch_hub;
 mod watch_rights;

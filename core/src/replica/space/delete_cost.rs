@@ -3,7 +3,7 @@
 
 use std::ops::ControlFlow;
 
-use metastore_domain::command::{Command, Operation, Txn};
+use metastore_domain::command::{Command, KeyChange, Operation, Txn};
 use metastore_domain::kv::key::successor;
 use metastore_domain::mvcc::end_bytes;
 use metastore_domain::view::Detail;
@@ -28,6 +28,7 @@ pub(super) fn of_command(
             let fitting = of_lease(store, *id, most, &|| {})?;
             Ok(Some(fitting.bytes).filter(|_| fitting.is_all))
         }
+        Command::Follow(follow) => of_changes(store, follow.changes(), most),
         Command::Put(_)
         | Command::Compact { .. }
         | Command::LeaseGrant { .. }
@@ -39,6 +40,26 @@ pub(super) fn of_command(
         | Command::Auth(_)
         | Command::Tokens(_) => Ok(Some(0)),
     }
+}
+
+fn of_changes(store: &Store, changes: &[KeyChange], most: u64) -> Result<Option<u64>, Fault> {
+    let mut bytes = 0;
+    for change in changes {
+        let more = match change.clone() {
+            KeyChange::Put(_) => Some(0),
+            KeyChange::Delete { key } => of_range(store, &KeyRange::single(key), most - bytes)?,
+            KeyChange::DeleteRange { first, last } => {
+                of_range(store, &KeyRange::spanning(first, &last), most - bytes)?
+            }
+            KeyChange::DeleteLeased { lease, count } => {
+                let fitting = of_lease(store, lease, most - bytes, &|| {})?;
+                (fitting.is_all || fitting.keys >= count).then_some(fitting.bytes)
+            }
+        };
+        let Some(more) = more else { return Ok(None) };
+        bytes += more;
+    }
+    Ok(Some(bytes))
 }
 
 fn of_txn(store: &Store, txn: &Txn, most: u64) -> Result<Option<u64>, Fault> {

@@ -9,6 +9,7 @@ use metastore_domain::Machine;
 use metastore_domain::alarm::{Alarm, AlarmKind};
 use metastore_domain::auth::{Auth, Tables};
 use metastore_domain::cluster::member::Member;
+use metastore_domain::standby::Standby;
 
 use super::MemberStatus;
 use super::numbers::Contents;
@@ -56,6 +57,20 @@ impl MemberStatus {
         self.contents.lists.lock().alarms.iter().any(|alarm| alarm.kind == kind)
     }
 
+    /// Takes no lock, because each request calls it.
+    pub fn is_standby(&self) -> bool {
+        self.contents.is_standby.load(Ordering::Acquire)
+    }
+
+    pub fn standby(&self) -> Option<Standby> {
+        self.contents.lists.lock().standby
+    }
+
+    /// The feature level of the cluster.
+    pub fn level(&self) -> u32 {
+        self.contents.level.load(Ordering::Relaxed)
+    }
+
     pub fn members(&self) -> Arc<Vec<Member>> {
         Arc::clone(&self.contents.lists.lock().members)
     }
@@ -92,7 +107,7 @@ impl MemberStatus {
         self.contents.tokens.store(auth.tokens.count(), Ordering::Relaxed);
     }
 
-    /// Publishes the totals, alarms, members and time marks of the state machine.
+    /// Publishes the totals, role, alarms, members and time marks of the state machine.
     pub(in crate::replica) fn set_machine(&self, machine: &Machine) {
         let (totals, contents) = (&machine.totals, &self.contents);
         contents.keys.store(totals.live_rows, Ordering::Relaxed);
@@ -100,7 +115,10 @@ impl MemberStatus {
         contents.end_bytes.store(totals.end_bytes, Ordering::Relaxed);
         contents.kept_bytes.store(totals.dead.bytes - totals.forgotten.bytes, Ordering::Relaxed);
         contents.compacted_bytes.store(totals.forgotten.bytes, Ordering::Relaxed);
+        contents.level.store(machine.level(), Ordering::Relaxed);
+        contents.is_standby.store(machine.standby.is_some(), Ordering::Release);
         let mut lists = contents.lists.lock();
+        lists.standby = machine.standby;
         if lists.alarms != machine.alarms.all() {
             lists.alarms = machine.alarms.all().to_vec();
             contents.has_alarms.store(!lists.alarms.is_empty(), Ordering::Release);

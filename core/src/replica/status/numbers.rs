@@ -3,13 +3,16 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{
+    AtomicBool, AtomicI64, AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering,
+};
 
 use arc_swap::ArcSwap;
 use metastore_domain::alarm::Alarm;
 use metastore_domain::auth::Tables;
 use metastore_domain::cluster::member::Member;
 use metastore_domain::kv::tally::{OperationCounts, Tally};
+use metastore_domain::standby::Standby;
 use metastore_domain::vacancy::Vacancy;
 use metastore_messages::peer::Progress;
 use parking_lot::Mutex;
@@ -112,6 +115,8 @@ pub(super) struct Contents {
     pub(super) kept_bytes: AtomicI64,
     pub(super) compacted_bytes: AtomicI64,
     pub(super) has_alarms: AtomicBool,
+    pub(super) is_standby: AtomicBool,
+    pub(super) level: AtomicU32,
     pub(super) lists: Mutex<Lists>,
     pub(super) auth: ArcSwap<Tables>,
     pub(super) tokens: AtomicUsize,
@@ -121,6 +126,7 @@ pub(super) struct Contents {
 #[derive(Debug, Default)]
 pub(super) struct Lists {
     pub(super) alarms: Vec<Alarm>,
+    pub(super) standby: Option<Standby>,
     pub(super) members: Arc<Vec<Member>>,
     pub(super) removed: Arc<BTreeSet<u64>>,
     pub(super) vacancy: Option<Vacancy>,

@@ -205,6 +205,8 @@ impl Replica {
             | Mutation::SetAlarms(_)
             | Mutation::SetMember(_)
             | Mutation::RemoveMember { .. }
+            | Mutation::SetStandby(_)
+            | Mutation::SetLevel(_)
             | Mutation::Unmark { .. } => {}
         }
     }

@@ -143,8 +143,8 @@ impl Replica {
         if let Some(change) = self.due_for_joining() {
             self.propose_internal(Command::ChangeMember(change));
         }
-        // Under the alarm CORRUPT each revocation would be refused, and proposed again.
-        if self.alarms.refuse_everything().is_err() {
+        // Each revocation would be refused, and proposed again.
+        if self.alarms.refuse_everything().is_err() || self.status.is_standby() {
             return;
         }
         let interval_ms = self.config.lease_checkpoint_ms;

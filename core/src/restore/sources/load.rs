@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 use metastore_backups::{Location, Until};
 use metastore_domain::Fault;
 use metastore_messages::data_dir::{of_etcd_beside, renamed_member};
+use metastore_settings::source_urls;
 
 use super::loaded::{Loaded, Origin, OriginKind, Purpose};
 use super::snapshot::{self, Reading};
-use super::{etcd_member, stopped};
+use super::{etcd_member, running, stopped};
 use crate::disk::faults::io_fault;
 use crate::restore::backup::{self, BackupSource};
 use crate::restore::progress::Progress;
@@ -25,10 +26,15 @@ enum Kind {
     Etcd(PathBuf),
     Stopped(PathBuf),
     Backups,
+    /// The client URLs of its members.
+    Running(Vec<String>),
 }
 
 /// The path of a source on this machine.
 pub(in crate::restore) fn local(source: &Source) -> Result<Option<PathBuf>, Fault> {
+    if Source::is_running(&source.location) {
+        return Ok(None);
+    }
     if source.location.contains("://") {
         return Ok(Location::parse(&source.location).map_err(backup::fault)?.directory());
     }
@@ -36,6 +42,9 @@ pub(in crate::restore) fn local(source: &Source) -> Result<Option<PathBuf>, Faul
 }
 
 fn kind(source: &Source, progress: &dyn Fn(Progress)) -> Result<Kind, Fault> {
+    if Source::is_running(&source.location) {
+        return source_urls(&source.location).map(Kind::Running).map_err(Fault::setting);
+    }
     let Some(path) = local(source)? else {
         let is_object = backup::is_object(&source.location, progress)?;
         return Ok(if is_object { Kind::Object } else { Kind::Backups });
@@ -124,7 +133,8 @@ pub(in crate::restore) fn load(
 }
 
 fn load_kind(source: &Source, purpose: Purpose, scratch: Scratch<'_>) -> Result<Loaded, Fault> {
-    let Source { location, until, identity_file, skip_hash_check, command } = source.clone();
+    let Source { location, until, identity_file, skip_hash_check, command, access } =
+        source.clone();
     let reading = Reading { name: &location, skip_hash_check, purpose };
     match kind(source, scratch.progress)? {
         Kind::Backups => {
@@ -143,13 +153,29 @@ fn load_kind(source: &Source, purpose: Purpose, scratch: Scratch<'_>) -> Result<
         Kind::Object => {
             let path = scratch.path.join(Name::Downloaded);
             backup::download(&location, &path, scratch.progress)?;
-            let loaded = snapshot::load(&path, reading, scratch)?;
-            std::fs::remove_file(&path).map_err(|error| io_fault(&path, "remove", &error))?;
+            load_downloaded(&path, reading, scratch)
+        }
+        Kind::Running(urls) => {
+            let (path, to_follow) =
+                (scratch.path.join(Name::Downloaded), purpose == Purpose::Standby);
+            let cluster_id = running::download(&urls, &access, to_follow, &path, scratch)?;
+            let mut loaded = load_downloaded(&path, reading, scratch)?;
+            loaded.origin.cluster_id = Some(cluster_id);
             Ok(loaded)
         }
         Kind::Etcd(member) => etcd_member::load(&member, purpose, scratch),
         Kind::Stopped(path) => stopped::load(&path, scratch),
     }
+}
+
+fn load_downloaded(
+    path: &Path,
+    reading: Reading<'_>,
+    scratch: Scratch<'_>,
+) -> Result<Loaded, Fault> {
+    let loaded = snapshot::load(path, reading, scratch)?;
+    std::fs::remove_file(path).map_err(|error| io_fault(path, "remove", &error))?;
+    Ok(loaded)
 }
 
 /// Refuses a target in the data directory that is read: that must stay untouched.

@@ -8,6 +8,8 @@ pub(in crate::restore) enum Purpose {
     /// The store may lack the history.
     LiveKeys,
     History,
+    /// With the history, from a source that a standby can follow.
+    Standby,
     /// With the history and the description. Missing writes are a warning, and no lock is stored.
     Inspection,
 }

@@ -5,6 +5,7 @@ mod etcd_member;
 mod etcd_requests;
 mod load;
 mod loaded;
+mod running;
 mod snapshot;
 mod stopped;
 mod unpack;

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use metastore_domain::Fault;
 
-use super::poll::until;
 use crate::api::Context;
+use crate::server::poll::until;
 use crate::store::directory::{Directory, Name};
 
 /// Returns when another member has refused this process as a duplicate.

@@ -9,11 +9,12 @@ use metastore_domain::Fault;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
-use super::{poll, repair, resync};
+use super::{repair, resync};
 use crate::api::Context;
 use crate::api::leader::members;
 use crate::clock;
 use crate::replica::Role;
+use crate::server::poll;
 
 /// What Linux adds to the path of a program whose file was replaced while it ran, as in an upgrade.
 const REPLACED: &str = " (deleted)";

@@ -11,7 +11,6 @@ pub(super) mod force;
 pub(super) mod hash_check;
 pub(super) mod join;
 pub(super) mod leaving;
-mod poll;
 pub(super) mod publishing;
 pub(super) mod relocation;
 pub(super) mod repair;

@@ -11,10 +11,11 @@ use metastore_domain::{Command, Fault};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
-use super::{catch_up, poll, relocation};
+use super::{catch_up, relocation};
 use crate::api::Worker;
 use crate::api::status;
 use crate::replica::Unfit;
+use crate::server::poll;
 use crate::server::running::Running;
 use crate::store::directory::{Directory, Incarnation, Name};
 

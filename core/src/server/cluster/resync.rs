@@ -21,7 +21,6 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::block_check;
-use super::poll::{POLL_INTERVAL, until};
 use super::relocation::{is_called, snapshot_sources, urls_of_others};
 use super::transfer::{fetch, report_damage};
 use crate::api::Context;
@@ -33,6 +32,7 @@ use crate::raft::LogStore;
 use crate::raft::log::files::FileLog;
 use crate::replica::MemberStatus;
 use crate::server::open::{self, Opening};
+use crate::server::poll::{POLL_INTERVAL, until};
 use crate::store::Applied;
 use crate::store::directory::{Identity, Name};
 use crate::store::snapshot::{Incoming, origin};

@@ -21,6 +21,11 @@ const RETRY: Duration = Duration::from_millis(500);
 /// every client anyway, and the rollout would wait for this one.
 pub(crate) async fn ensure(worker: &Arc<Worker>, password: Secret) {
     let status = &worker.context.replica.status;
+    if status.is_standby() {
+        return tracing::warn!(
+            "METASTORE_ROOT_PASSWORD has no effect: a standby has its source's users"
+        );
+    }
     while !has_root(worker) {
         let why = match worker.check_level().await {
             Err(older @ Unready::Older(_)) => {

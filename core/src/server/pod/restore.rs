@@ -13,6 +13,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::token::Token;
+use crate::api::source::Access;
 use crate::replica::{MemberStatus, Phase};
 use crate::restore::backup::Command;
 use crate::restore::{self, Progress, Request, Restored, Source, Stage};
@@ -77,6 +78,7 @@ fn attempt(Opening { settings, directory, status, .. }: &Opening) -> Result<Rest
         identity_file,
         skip_hash_check: false,
         command: Command::Chart,
+        access: Access::of(settings),
     };
     let bump_revision = Some(bump_revision).filter(|it| *it != restore::BUMP_REVISION);
     status.set_waiting("opening the source");
@@ -86,7 +88,7 @@ fn attempt(Opening { settings, directory, status, .. }: &Opening) -> Result<Rest
         status.set_replay(progress.done, progress.total);
         status.set_waiting(&in_words(progress));
     };
-    restore::run_in(&Request { source, bump_revision }, directory, &show)
+    restore::run_in(&Request { source, bump_revision, follows: false }, directory, &show)
         .map_err(|fault| format!("the restore has failed: {fault}"))
 }
 

@@ -91,6 +91,10 @@ pub(super) fn fault(settings: &Settings, refusal: Refusal) -> Fault {
             "it has no member's data, but a complete snapshot in incoming; to begin with an empty \
              store, move incoming away"
         }
+        Refusal::OnlyJoins if !settings.follow.urls.is_empty() => {
+            "it is empty, and METASTORE_FOLLOW allows no new cluster; copy the source first with \
+             `metastore-core restore --follow URL --data-dir DIR`"
+        }
         Refusal::OnlyJoins => {
             "it is empty, and METASTORE_INITIAL_CLUSTER_STATE=existing allows no new cluster; is the \
              volume mounted? To begin with an empty store, set it to new"
@@ -119,6 +123,11 @@ pub(super) fn wait(
     match (why, &settings.pod) {
         (Wait::Bootstrap(reason), pod) => responses.explain(reason, pod.is_some()),
         (Wait::BesideEtcd, _) => beside_etcd(settings),
+        (Wait::OnlyJoins, _) if !settings.follow.urls.is_empty() => {
+            "no listed member has a cluster, and METASTORE_FOLLOW allows no new one; copy the source \
+             to one member with `metastore-core restore --follow URL --data-dir DIR`"
+                .to_owned()
+        }
         (Wait::OnlyJoins, _) => {
             "no listed member has a cluster, and METASTORE_INITIAL_CLUSTER_STATE=existing allows no new one"
                 .to_owned()

@@ -58,7 +58,8 @@ pub(super) fn wishes(settings: &Settings, lists_others: bool) -> Wishes {
     Wishes {
         force: settings.member.force_new_cluster,
         force_needs_data: forces_without_data(settings),
-        only_joins: settings.member.initial_cluster_state == ClusterState::Existing,
+        only_joins: settings.member.initial_cluster_state == ClusterState::Existing
+            || !settings.follow.urls.is_empty(),
         lists_others,
         pod: pod.map(|pod| Pod { ordinal: pod.ordinal, restores: pod.restore.is_some() }),
     }

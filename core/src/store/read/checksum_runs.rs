@@ -8,7 +8,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -18,6 +18,7 @@ use bytes::{Buf, BufMut, BytesMut};
 use metastore_domain::{Fault, Revision};
 use prost::encoding::{decode_varint, encode_varint};
 
+use crate::disk::unnamed;
 use crate::disk::volume::free_bytes;
 
 /// One write of the file, and the buffer of each run in the merge.
@@ -83,7 +84,7 @@ impl<'d> Runs<'d> {
         let (directory, _) = disk.ok_or(ErrorKind::StorageFull)?;
         let file = match &mut self.file {
             Some(file) => file,
-            None => self.file.insert(create(directory)?),
+            None => self.file.insert(unnamed::create(directory)?),
         };
         self.memory.sort_unstable_by_key(|it| it.at);
         let start = self.written.last().map_or(0, |run| run.end);
@@ -132,12 +133,6 @@ impl<'d> Runs<'d> {
         }
         Ok(())
     }
-}
-
-fn create(directory: &Path) -> io::Result<File> {
-    let path = directory.join(format!(".sort-{:x}", rand::random::<u64>()));
-    let file = File::options().read(true).write(true).create_new(true).open(&path)?;
-    fs::remove_file(path).map(|()| file)
 }
 
 /// The unread part of a run.
@@ -201,7 +196,7 @@ mod tests {
                 }
                 prop_assert!(runs.memory.len() < checksums);
             }
-            prop_assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
+            prop_assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
             all.retain(|it| it.at < runs.before());
             all.sort();
             let mut merged = Vec::new();

@@ -5,18 +5,20 @@ use std::sync::Arc;
 use metastore_domain::Fault;
 use metastore_domain::auth::{Auth, Row, Tables, Token, Tokens};
 use metastore_domain::command::TokenHash;
+use metastore_domain::machine::level::LEVEL_AUTH;
 
 use crate::disk::faults::damaged;
 use crate::store::auth::{TABLES, TOKEN, TOKENS, decode, decode_token};
 use crate::store::codec::damaged_row;
-use crate::store::columns::{Column, LEVEL_AUTH};
+use crate::store::columns::{Column, META_HAS_USERS};
 use crate::store::engine::Reads;
 
 /// Reads all rows. Rows that are missing or contradict each other are damage: a member that took
 /// them for "auth is off" would serve every key to every client.
 pub(crate) fn recover(reads: &dyn Reads, level: u32) -> Result<Auth, Fault> {
     let tables = Tables::restore(&read_all(reads, TABLES)?);
-    if !tables.is_possible() || tables.is_used() != (level >= LEVEL_AUTH) {
+    let has_users = level == LEVEL_AUTH || reads.get(Column::Meta, META_HAS_USERS)?.is_some();
+    if !tables.is_possible() || tables.is_used() != has_users {
         return Err(damaged("the data in column meta: users and roles are incomplete").of_rows());
     }
     Ok(Auth { tables: Arc::new(tables), tokens: Tokens::restore(&read_all(reads, TOKENS)?) })

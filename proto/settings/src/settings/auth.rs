@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::finding::{ConfigError, Warning};
 use crate::shown::HIDDEN;
-use crate::table::Fields;
+use crate::table::{Field, Fields};
 use crate::value::parse::{self, Parsed, refusal};
 
 /// What 0 means for METASTORE_AUTH_TOKEN_TTL, and the lifetime of a JWT without `ttl=`.
@@ -30,7 +30,7 @@ pub struct AuthSettings {
     /// From 4 to 31.
     pub bcrypt_cost: u32,
     /// For a cluster that has never had users.
-    pub root_password: Option<RootPassword>,
+    pub root_password: Option<Password>,
 }
 
 /// The options of METASTORE_AUTH_TOKEN. At least one key is given, and for HMAC it is `priv_key`.
@@ -62,7 +62,7 @@ pub enum SignMethod {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RootPassword {
+pub enum Password {
     Text(Secret),
     File(PathBuf),
 }
@@ -137,7 +137,7 @@ impl AuthSettings {
             jwt: fields.auth_token.take(errors, token_kind),
             token_ttl: fields.auth_token_ttl.take(errors, token_ttl),
             bcrypt_cost: fields.bcrypt_cost.take(errors, bcrypt_cost).unwrap_or(BCRYPT_COST),
-            root_password: root_password(fields, errors),
+            root_password: password_of(&fields.root_password, &fields.root_password_file, errors),
         }
     }
 }
@@ -167,14 +167,20 @@ fn token_ttl(text: &str) -> Parsed<Duration> {
     }
 }
 
-fn root_password(fields: &Fields, errors: &mut Vec<ConfigError>) -> Option<RootPassword> {
-    let (text, file) = (&fields.root_password, &fields.root_password_file);
+/// A password that is given as a text or as a file.
+pub(super) fn password_of(
+    text: &Field,
+    file: &Field,
+    errors: &mut Vec<ConfigError>,
+) -> Option<Password> {
     if text.is_given() && file.is_given() {
-        errors.push(text.finding("METASTORE_ROOT_PASSWORD_FILE is set, too", "remove one of them"));
+        errors.push(
+            text.finding(format!("{} is set, too", file.variable.name), "remove one of them"),
+        );
         return None;
     }
     let file = file.take_optional(errors, parse::text).map(PathBuf::from);
-    text.take_optional(errors, password).map(RootPassword::Text).or(file.map(RootPassword::File))
+    text.take_optional(errors, password).map(Password::Text).or(file.map(Password::File))
 }
 
 fn password(text: &str) -> Parsed<Secret> {

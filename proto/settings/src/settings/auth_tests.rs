@@ -106,9 +106,9 @@ fn wrong_options_of_jwt_are_refused() {
 
 #[test]
 fn the_password_of_root_keeps_its_spaces_but_not_the_end_of_its_line() {
-    let expected = RootPassword::Text(Secret::from(" a b ".to_owned()));
+    let expected = Password::Text(Secret::from(" a b ".to_owned()));
     assert_eq!(auth(&[(PASSWORD, " a b \r\n")]).root_password, Some(expected));
-    assert_eq!(auth(&[(PASSWORD_FILE, "/a")]).root_password, Some(RootPassword::File("/a".into())));
+    assert_eq!(auth(&[(PASSWORD_FILE, "/a")]).root_password, Some(Password::File("/a".into())));
 }
 
 #[test]

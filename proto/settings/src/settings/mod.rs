@@ -3,6 +3,7 @@
 pub(super) mod auth;
 pub(super) mod backup;
 pub(super) mod discovery;
+pub(super) mod follow;
 pub(super) mod http;
 pub(super) mod log;
 mod meaning;

@@ -8,6 +8,7 @@ use metastore_messages::data_dir::Name;
 use super::auth::AuthSettings;
 use super::backup::BackupSettings;
 use super::discovery::DiscoverySettings;
+use super::follow::FollowSettings;
 use super::http::HttpSettings;
 use super::log::LogSettings;
 use super::members;
@@ -60,6 +61,7 @@ pub struct Settings {
     pub traces: TraceSettings,
     pub usage: UsageSettings,
     pub auth: AuthSettings,
+    pub follow: FollowSettings,
     pub watch: WatchSettings,
     pub metrics: MetricsDetail,
     pub log: LogSettings,
@@ -298,6 +300,7 @@ impl Settings {
             traces: TraceSettings::parse(fields, errors),
             usage: UsageSettings::parse(fields, errors),
             auth: AuthSettings::parse(fields, errors),
+            follow: FollowSettings::parse(fields, errors),
             watch: WatchSettings::parse(fields, errors),
             metrics: fields.metrics.take(errors, MetricsDetail::parse),
             log: LogSettings::parse(fields, errors),

@@ -133,7 +133,7 @@ impl TlsSettings {
     }
 }
 
-fn file(field: &Field) -> Option<TlsFile> {
+pub(super) fn file(field: &Field) -> Option<TlsFile> {
     field.is_given().then(|| TlsFile { variable: field.variable.name, path: field.text().into() })
 }
 

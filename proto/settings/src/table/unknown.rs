@@ -5,7 +5,6 @@ use super::flags::{ETCD_PREFIX, Flag};
 use super::retired;
 use super::variables::{PREFIX, TABLE};
 use crate::finding::{ConfigError, Finding, Warning};
-use crate::shown::PASSWORD_NAME;
 use crate::value::parse;
 use crate::value::urls;
 use crate::variable::Variable;
@@ -110,14 +109,19 @@ pub(crate) fn other_store(
 /// A variable that was to set the password of root, and is not read. Core would serve every client
 /// without a password, so this is an error until `is_set` holds for one of metastore's variables.
 pub(crate) fn unread_password(name: &str, is_set: impl Fn(&str) -> bool) -> Option<ConfigError> {
+    const ROOT: &str = "ROOT_PASSWORD";
     let setting = name.strip_prefix(ETCD_PREFIX).or_else(|| name.strip_prefix(PREFIX))?;
-    let rest = setting.strip_prefix(PASSWORD_NAME)?;
-    let ours = |end: &str| format!("{PREFIX}{PASSWORD_NAME}{end}");
+    let password = [ROOT, "FOLLOW_PASSWORD"].into_iter().find(|it| setting.starts_with(it))?;
+    let rest = setting.strip_prefix(password)?;
+    let ours = |end: &str| format!("{PREFIX}{password}{end}");
     if !matches!(rest, "" | "_FILE") {
         // In a line that lacks its first `=`, the rest of the name is a part of the password.
         let beginning = format!("{}…", name.strip_suffix(rest)?);
         let remedy = format!("write {}=VALUE or {}=PATH", ours(""), ours("_FILE"));
         return Some(Finding::of_name(beginning, "there is no such variable", remedy));
+    }
+    if password != ROOT {
+        return None;
     }
     let reason = format!("{UNREAD}, so every client could read and write all keys");
     (!is_set(&ours("")) && !is_set(&ours("_FILE")))

@@ -293,6 +293,31 @@ variables! {
     "The amount that the restore adds to the revision; all history is then marked as compacted. With the default, \
     the restore chooses an amount that also exceeds the revisions of earlier restores. 0 keeps the revision and the history, for a migration."
 
+    follow "METASTORE_FOLLOW" Core Urls = ""
+    "The client URLs of the etcd or metastore that a standby follows. While it is set, core creates no empty \
+    cluster. See docs/operations/standby.md."
+
+    follow_trusted_ca_file "METASTORE_FOLLOW_TRUSTED_CA_FILE" Core Path = ""
+    "The PEM file of the CAs that verify the source. Default: the system's CAs."
+
+    follow_cert_file "METASTORE_FOLLOW_CERT_FILE" Core Path = ""
+    "The client certificate that core presents to the source."
+
+    follow_key_file "METASTORE_FOLLOW_KEY_FILE" Core Path = ""
+    "The private key of METASTORE_FOLLOW_CERT_FILE."
+
+    follow_user "METASTORE_FOLLOW_USER" Core Text = ""
+    "A user of the source with the role root."
+
+    follow_password "METASTORE_FOLLOW_PASSWORD" Core Secret = ""
+    "The password of METASTORE_FOLLOW_USER."
+
+    follow_password_file "METASTORE_FOLLOW_PASSWORD_FILE" Core Path = ""
+    "A file that contains that password. Core reads it at each login."
+
+    follow_check_interval "METASTORE_FOLLOW_CHECK_INTERVAL" Core Duration = "10m"
+    "How often a standby compares its hash with the source's, which reads all data on both sides. 0 means never."
+
     heartbeat_interval "METASTORE_HEARTBEAT_INTERVAL" Core Milliseconds = "100ms"
     "How often a leader sends heartbeats to the other members."
 

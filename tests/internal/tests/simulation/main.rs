@@ -28,6 +28,7 @@ mod responses;
 mod rng;
 mod run;
 mod scripts;
+mod standby;
 mod streams;
 mod trace;
 mod workload;
@@ -40,7 +41,7 @@ use cluster::changes::Changes;
 use disk::Point;
 use metastore_tests::checkers::finding;
 use metastore_tests::seed::given_seed;
-use run::{Plan, Report, run, run_all, run_cluster};
+use run::{Plan, Report, run, run_all, run_cluster, run_standby};
 
 const SEEDS: u64 = 500;
 /// Seeds that run once with traces and once without.
@@ -151,6 +152,13 @@ fn a_cluster_keeps_the_history_of_the_majority_after_a_restore_of_old_copies() {
 #[test]
 fn a_cluster_keeps_its_leader_and_its_leases_under_load() {
     clusters(Plan::Load, 10);
+}
+
+#[test]
+fn a_standby_equals_its_source_whatever_the_seed() {
+    let all = 0..variable("METASTORE_SIM_SEEDS").unwrap_or(SEEDS) / 2;
+    let seeds: Vec<_> = given_seed().map_or(all, |seed| seed..seed + 1).collect();
+    run_all(&seeds, Plan::Honest, run_standby).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 #[test]

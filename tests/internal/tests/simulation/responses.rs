@@ -21,7 +21,7 @@ pub(crate) fn client_response(
         Response::LeaseRevoke => ClientResponse::LeaseRevoke,
         Response::LeaseCheckpoint => ClientResponse::LeaseCheckpoint,
         Response::Alarms(alarms) => ClientResponse::Alarms(alarms.clone()),
-        Response::PublishMember => ClientResponse::PublishMember,
+        Response::PublishMember | Response::Follow => ClientResponse::PublishMember,
         Response::ChangeMember => ClientResponse::ChangeMember,
         Response::Auth | Response::Evictions(_) => ClientResponse::Auth,
     })

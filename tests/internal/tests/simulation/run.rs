@@ -11,6 +11,7 @@ use crate::checkers::history::Tally;
 use crate::cluster::changes::Changes;
 use crate::cluster::world::Cluster;
 use crate::finding::{Finding, Verdict};
+use crate::standby::Pair;
 use crate::world::{Crashes, World};
 
 /// Random steps in one run, before [`World::finish`].
@@ -207,6 +208,16 @@ pub(crate) fn run_cluster(seed: u64, plan: Plan) -> Result<Report, Failure> {
             Ok(Report { digest, changes, applied, tally: history.tally, ..Report::default() })
         }
         Err(Finding(finding)) => Err(Failure { seed, finding, tail: trace.tail() }),
+    }
+}
+
+/// A standby and its source.
+pub(crate) fn run_standby(seed: u64, _plan: Plan) -> Result<Report, Failure> {
+    let mut pair = Pair::new(seed);
+    let verdict = catch_unwind(AssertUnwindSafe(|| pair.play()));
+    match verdict.unwrap_or_else(|_| Err(Finding("it panicked".into()))) {
+        Ok(()) => Ok(Report::default()),
+        Err(Finding(finding)) => Err(Failure { seed, finding, tail: pair.trace.tail() }),
     }
 }
 

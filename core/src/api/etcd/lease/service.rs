@@ -7,6 +7,7 @@ use std::sync::Arc;
 use metastore_domain::auth::{Need, Needs};
 use metastore_domain::command::Access;
 use metastore_domain::effects::Response;
+use metastore_domain::lease::Leases;
 use metastore_domain::{Command, Rejection};
 use metastore_messages::etcdserverpb as pb;
 use rand::Rng;
@@ -23,13 +24,10 @@ use crate::api::worker::call::Call;
 use crate::api::worker::header;
 use crate::replica::Unreadable;
 
-/// The longest time to live, in seconds.
-const TTL_MAX: i64 = 9_000_000_000;
-
 /// As in etcd, a time to live that is too short is raised to the shortest one. The id 0 asks for a
 /// random id.
 pub async fn grant(call: Call, request: pb::LeaseGrantRequest) -> Result<EncodedResponse, Status> {
-    if request.ttl > TTL_MAX {
+    if request.ttl > Leases::TTL_MAX {
         return Err(status::LEASE_TTL_TOO_LARGE.into());
     }
     let id = if request.id == 0 { random_id() } else { request.id };
@@ -65,6 +63,9 @@ pub async fn keep_alive(
     call: Call,
     requests: Messages<pb::LeaseKeepAliveRequest>,
 ) -> Result<ResponseStream, Status> {
+    if call.worker.context.replica.status.is_standby() {
+        return Err(status::STANDBY_WRITE.into());
+    }
     let (needs_leader, context) = (call.needs_leader(), Arc::clone(&call.worker.context));
     let call = Arc::new(call);
     let responses = requests.then(move |request| {
@@ -107,7 +108,11 @@ pub async fn time_to_live(
     let id = request.id;
     let need = if request.keys { Need::Lease(Access::Read, id) } else { Need::User };
     let caller = call.authorize(&need).await?;
-    let found = leases::ask(&call.worker, &caller, id, false).await?;
+    let found = match context.replica.status.is_standby() {
+        // No time passes for the leases of a standby.
+        true => context.replica.leases.granted_ttl(id).map(|ttl| (ttl, ttl)),
+        false => leases::ask(&call.worker, &caller, id, false).await?,
+    };
     let header = Some(header::now(context));
     let Some((granted_ttl, ttl)) = found else {
         let gone = pb::LeaseTimeToLiveResponse {

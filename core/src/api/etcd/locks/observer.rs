@@ -29,7 +29,7 @@ const RECENT_BYTES: usize = 8 << 10;
 /// The leader now, if there is one.
 pub(super) async fn leader(call: &Call, name: &[u8]) -> Result<Option<EncodedResponse>, Status> {
     let (context, range) = (&call.worker.context, commands::range(name));
-    call.linearize().await?;
+    call.linearize_keys().await?;
     // The mirror may be behind, so it is asked only once.
     let mut mirrored = context.queues.first(&range);
     loop {
@@ -72,7 +72,7 @@ pub(super) struct Observer {
 impl Observer {
     pub(super) async fn start(call: Call, name: &[u8]) -> Result<Self, Status> {
         let range = commands::range(name);
-        call.linearize().await?;
+        call.linearize_keys().await?;
         call.authorize(&Need::Range(Access::Read, &range)).await?;
         let registration = calls::join(&call, &range, None, RECENT_BYTES)?;
         let floor = call.worker.context.replica.status.visible_revision();

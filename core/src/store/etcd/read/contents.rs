@@ -15,8 +15,6 @@ use crate::store::etcd::layout::{
 
 /// The newest minor version of etcd 3 whose files are known.
 const MINOR_MAX: u64 = 7;
-/// etcd's longest time to live, in seconds.
-const TTL_MAX: i64 = 9_000_000_000;
 /// Progress is reported after about this many bytes.
 const REPORT_BYTES: u64 = 1 << 20;
 
@@ -99,7 +97,7 @@ impl Contents {
 
     fn add_lease(&mut self, row: &Row) -> Option<()> {
         let Lease { id, ttl, remaining_ttl } = Lease::decode(row.value.as_ref()).ok()?;
-        let is_possible = id != 0 && ttl <= TTL_MAX && remaining_ttl <= TTL_MAX;
+        let is_possible = id != 0 && ttl.max(remaining_ttl) <= Leases::TTL_MAX;
         (is_possible && decode_number(&row.key) == Some(id)).then_some(())?;
         // Here a time to live of 0 would mean that the lease is being revoked.
         self.leases.grant(id, ttl.max(1)).ok()?;

@@ -9,6 +9,7 @@ use std::panic::resume_unwind;
 use std::thread::{Builder, Scope, ScopedJoinHandle};
 
 use metastore_domain::effects::LoggedEvent;
+use metastore_domain::machine::level::LEVEL_AUTH;
 use metastore_domain::mvcc::{DeadTotals, Totals, Writer};
 use metastore_domain::{Fault, Machine, Mutation, Overlay, Version, View};
 
@@ -191,6 +192,9 @@ impl Import<'_, '_> {
         }
         for row in auth {
             self.batch.add(&Mutation::Auth(Box::new(row.clone())));
+        }
+        if !auth.is_empty() {
+            self.batch.add(&Mutation::SetLevel(LEVEL_AUTH));
         }
         let machine =
             Machine { revision: *revision, compacted, totals: self.totals, ..Machine::default() };

@@ -22,3 +22,4 @@ pub use checksum::check_hash;
 pub use contents::Contents;
 pub use description::Description;
 pub use import::import;
+pub use users::tables as users;

@@ -18,6 +18,13 @@ use crate::store::etcd::layout::{
 /// Users and roles are kept in memory, where they take several times the bytes of their rows.
 const BYTES_MAX: usize = 16 << 20;
 
+/// The users and roles, with the auth revision even if there are none.
+pub fn tables(bolt: &Bolt<'_>) -> Result<Tables, Fault> {
+    let mut rows = read(bolt)?;
+    rows.push(Row::Switch(switch(bolt)?));
+    Ok(Tables::restore(&rows))
+}
+
 /// No rows if there are neither users nor roles: such a store stays at the first feature level.
 pub(super) fn read(bolt: &Bolt<'_>) -> Result<Vec<Row>, Fault> {
     let switch = switch(bolt)?;

@@ -1,0 +1,79 @@
+//! Makes a standby's users and roles those of its source. Only differences are written, so that the
+//! other users keep their tokens.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::row::{Role, Row, Switch, User};
+use super::state::Auth;
+use super::tables::Tables;
+use crate::Rejection;
+use crate::command::{SourceUser, SourceUsers};
+
+impl Tables {
+    /// The command that makes these tables equal to the `source`'s.
+    pub fn difference(&self, source: &Self) -> SourceUsers {
+        let copied = |it: &User| SourceUser {
+            password: it.password.clone(),
+            roles: it.roles.iter().cloned().collect(),
+        };
+        let user = |tables: &Self, name: &str| tables.user(name).map(copied);
+        let role = |tables: &Self, name: &str| tables.role(name).map(|it| it.permissions.clone());
+        let users = self.users().chain(source.users()).map(|(name, _)| name);
+        let roles = self.roles().chain(source.roles()).map(|(name, _)| name);
+        SourceUsers {
+            after_changes: self.switch().changes,
+            is_enabled: source.is_enabled(),
+            revision: source.switch().revision,
+            users: changed(users, |name| [user(self, name), user(source, name)]),
+            roles: changed(roles, |name| [role(self, name), role(source, name)]),
+        }
+    }
+}
+
+/// The names whose old and new value differ, each once, with the new value.
+fn changed<'n, T: PartialEq>(
+    names: impl Iterator<Item = &'n Arc<str>>,
+    values: impl Fn(&str) -> [Option<T>; 2],
+) -> Vec<(String, Option<T>)> {
+    let names: BTreeSet<_> = names.collect();
+    let change = |name: &Arc<str>| {
+        let [old, new] = values(name);
+        (old != new).then(|| (name.to_string(), new))
+    };
+    names.into_iter().filter_map(change).collect()
+}
+
+impl Auth {
+    /// Applies a difference, and ends the tokens that it makes invalid. Returns the rows to store.
+    pub fn follow(&mut self, source: SourceUsers) -> Result<Vec<Row>, Rejection> {
+        let SourceUsers { after_changes, is_enabled, revision, users, roles } = source;
+        let before = self.tables.switch();
+        if after_changes != before.changes || revision < before.revision {
+            return Err(Rejection::OutOfOrder);
+        }
+        let roles = roles.into_iter().map(|(name, permissions)| {
+            Row::Role(name.into(), permissions.map(|permissions| Role { permissions }))
+        });
+        let users = users.into_iter().map(|(name, user)| {
+            let user = user.map(|SourceUser { password, roles }| {
+                let old = self.tables.user(&name).filter(|old| old.password == password);
+                let since = old.map_or(revision, |old| old.since);
+                User { password, roles: roles.into_iter().collect(), since }
+            });
+            Row::User(name.into(), user)
+        });
+        let disabled_at =
+            if before.is_enabled && !is_enabled { revision } else { before.disabled_at };
+        let switch = Switch { is_enabled, revision, disabled_at, changes: before.changes + 1 };
+        let mut rows: Vec<_> = roles.chain(users).chain([Row::Switch(switch)]).collect();
+        let tables = self.tables.with(&rows)?;
+        if !tables.is_possible() {
+            return Err(Rejection::OutOfOrder);
+        }
+        rows.extend(self.tokens.end(|token| tables.is_outdated(&token.caller())));
+        self.tables = Arc::new(tables);
+        self.tokens.put(&rows);
+        Ok(rows)
+    }
+}

@@ -1,0 +1,142 @@
+//! The commands with which a standby copies its source. They contain results, not requests: the
+//! source has checked the rights and the leases.
+
+use bytes::Bytes;
+
+use super::auth::{PasswordHash, Permission};
+use crate::standby::{Comparison, Stop};
+
+/// Only the leader of a standby proposes these. Each is harmless if it is repeated or late.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Follow {
+    Revision(SourceRevision),
+    Compact {
+        revision: i64,
+    },
+    Leases {
+        /// Ids, each with its time to live in seconds.
+        granted: Vec<(i64, i64)>,
+        /// A lease that still has keys stays: the revision that deletes them has not arrived.
+        ended: Vec<i64>,
+    },
+    Users(Box<SourceUsers>),
+    Compared(Comparison),
+    /// Rejected unless the standby is at `revision`, for which the proposer has found the reason.
+    Stop {
+        revision: i64,
+        reason: Stop,
+    },
+}
+
+/// One whole revision of the source. It is rejected unless it is the next one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SourceRevision {
+    pub number: i64,
+    pub changes: Vec<KeyChange>,
+    /// The times to live of the leases that the puts name, as far as the standby may lack them.
+    pub leases: Vec<(i64, i64)>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum KeyChange {
+    Put(SourcePut),
+    Delete {
+        key: Bytes,
+    },
+    /// All keys from `first` to `last`.
+    DeleteRange {
+        first: Bytes,
+        last: Bytes,
+    },
+    /// The first `count` keys of a lease. It is the only change of its revision.
+    DeleteLeased {
+        lease: i64,
+        count: i64,
+    },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SourcePut {
+    pub key: Bytes,
+    /// `None`: the key keeps its value.
+    pub value: Option<Bytes>,
+    pub lease: i64,
+    /// These two only verify that the standby has the previous version.
+    pub create: i64,
+    pub version: i64,
+}
+
+/// How the source's users and roles differ from the standby's. `None` removes one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SourceUsers {
+    /// The standby's number of changes when they were compared.
+    pub after_changes: u64,
+    pub is_enabled: bool,
+    pub revision: u64,
+    pub users: Vec<(String, Option<SourceUser>)>,
+    pub roles: Vec<(String, Option<Vec<Permission>>)>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SourceUser {
+    pub password: Option<PasswordHash>,
+    pub roles: Vec<String>,
+}
+
+impl KeyChange {
+    /// About the bytes that it takes in memory.
+    pub fn bytes(&self) -> usize {
+        size_of::<Self>()
+            + match self {
+                Self::Put(put) => put.key.len() + put.value.as_ref().map_or(0, Bytes::len),
+                Self::Delete { key } => key.len(),
+                Self::DeleteRange { first, last } => first.len() + last.len(),
+                Self::DeleteLeased { .. } => 0,
+            }
+    }
+
+    pub const fn as_put(&self) -> Option<&SourcePut> {
+        if let Self::Put(put) = self { Some(put) } else { None }
+    }
+
+    pub const fn may_delete_many(&self) -> bool {
+        matches!(self, Self::DeleteRange { .. } | Self::DeleteLeased { .. })
+    }
+}
+
+impl Follow {
+    /// The changes of keys; none unless this is a revision.
+    pub fn changes(&self) -> &[KeyChange] {
+        if let Self::Revision(revision) = self { &revision.changes } else { &[] }
+    }
+
+    pub(super) fn puts(&self) -> impl Iterator<Item = &SourcePut> {
+        self.changes().iter().filter_map(KeyChange::as_put)
+    }
+
+    /// The number of keys, leases, users and roles that it names.
+    pub(super) fn items(&self) -> usize {
+        match self {
+            Self::Revision(it) => it.changes.len(),
+            Self::Leases { granted, ended } => granted.len() + ended.len(),
+            Self::Users(it) => it.users.len() + it.roles.len(),
+            Self::Compact { .. } | Self::Compared(_) | Self::Stop { .. } => 0,
+        }
+    }
+
+    /// About the bytes of those items in memory.
+    pub fn bytes(&self) -> usize {
+        const ITEM_BYTES: usize = 128;
+        match self {
+            Self::Revision(it) => it.changes.iter().map(KeyChange::bytes).sum(),
+            Self::Leases { .. } => self.items() * size_of::<(i64, i64)>(),
+            Self::Users(it) => {
+                let permissions = it.roles.iter().filter_map(|(_, role)| role.as_ref()).flatten();
+                let keys = |it: &Permission| it.range.start().len() + it.range.wire_end().len();
+                permissions.map(|it| ITEM_BYTES + keys(it)).sum::<usize>()
+                    + self.items() * ITEM_BYTES
+            }
+            Self::Compact { .. } | Self::Compared(_) | Self::Stop { .. } => 0,
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! The leases of a standby. None expires there: its keys go with a revision of the source.
+//!
+//! Every lease that has a key is in the table. Otherwise the key would never expire after a
+//! promotion.
+
+use std::collections::BTreeMap;
+
+use crate::command::{KeyChange, SourceRevision};
+use crate::lease::Leases;
+use crate::{Fault, Mutation, Overlay, View};
+
+/// The time to live, in seconds, of a lease until the source has been asked for it. It is that of
+/// a lock in etcd's client.
+pub const UNKNOWN_TTL: i64 = 60;
+
+/// Adds the leases that the puts of `revision` name.
+pub(crate) fn add_named(leases: &mut Leases, revision: &SourceRevision) -> Vec<Mutation> {
+    let known: BTreeMap<_, _> = revision.leases.iter().copied().collect();
+    let mut mutations = Vec::new();
+    for id in revision.changes.iter().filter_map(KeyChange::as_put).map(|put| put.lease) {
+        if !leases.contains(id) {
+            mutations.extend(set(leases, id, known.get(&id).copied().unwrap_or(UNKNOWN_TTL)));
+        }
+    }
+    mutations
+}
+
+pub(crate) fn update<V: View>(
+    leases: &mut Leases,
+    overlay: &Overlay<'_, V>,
+    granted: Vec<(i64, i64)>,
+    ended: Vec<i64>,
+) -> Result<Vec<Mutation>, Fault> {
+    let mut mutations: Vec<_> =
+        granted.into_iter().filter_map(|(id, ttl)| set(leases, id, ttl)).collect();
+    for id in ended {
+        if leases.contains(id) && overlay.first_lease_key(id, &[])?.is_none() {
+            leases.remove(id);
+            mutations.push(Mutation::RemoveLease { id });
+        }
+    }
+    Ok(mutations)
+}
+
+/// The id 0 means "no lease", and a time to live of 0 would mean "being revoked".
+fn set(leases: &mut Leases, id: i64, ttl: i64) -> Option<Mutation> {
+    let ttl = ttl.clamp(1, Leases::TTL_MAX);
+    (id != 0 && leases.set(id, ttl)).then_some(Mutation::SetLease { id, ttl })
+}

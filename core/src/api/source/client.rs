@@ -1,0 +1,195 @@
+//! The calls to one member of the source. Each has a timeout.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use metastore_domain::rejection::AuthError;
+use metastore_messages::{etcdserverpb as pb, mvccpb};
+use metastore_settings::Login;
+use pb::auth_client::AuthClient;
+use pb::kv_client::KvClient;
+use pb::lease_client::LeaseClient;
+use pb::maintenance_client::MaintenanceClient;
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+use tonic::metadata::AsciiMetadataValue;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
+
+use super::connect::{Access, connect};
+use super::error::SourceError;
+use crate::api::auth::password_text;
+use crate::api::status;
+
+/// For a call that reads little. etcd's own timeout is 7 seconds.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
+/// For a call that reads the whole store before it responds.
+pub(super) const LONG_TIMEOUT: Duration = Duration::from_secs(1800);
+/// One large value, or the ids of five million leases.
+pub(super) const RESPONSE_BYTES_MAX: usize = 64 << 20;
+/// The key for calls that need one, and only want the header.
+pub const ANY_KEY: Bytes = Bytes::from_static(b"\0");
+
+#[derive(Debug)]
+pub struct SourceClient {
+    pub url: String,
+    pub cluster_id: u64,
+    channel: Channel,
+    login: Option<Login>,
+    /// Locked during a login, so that calls whose token has expired share the next one.
+    token: Mutex<Option<AsciiMetadataValue>>,
+}
+
+/// The result of a read at a revision.
+#[derive(Debug, PartialEq)]
+pub enum Past {
+    Read(Option<mvccpb::KeyValue>),
+    Compacted,
+    Future,
+}
+
+/// The result of HashKV.
+#[derive(Debug, Clone, Copy)]
+pub struct Hashed {
+    pub hash: u32,
+    pub revision: i64,
+    /// −1 before the first compaction.
+    pub compacted: i64,
+}
+
+impl SourceClient {
+    /// Connects, logs in, and asks for the id of the cluster.
+    pub async fn connect(url: &str, access: &Access) -> Result<Self, SourceError> {
+        Self::open(url, access).await.map_err(SourceError::at_first_call)
+    }
+
+    async fn open(url: &str, access: &Access) -> Result<Self, SourceError> {
+        let (channel, login) = (connect(url, access).await?, access.login.clone());
+        let mut client =
+            Self { url: url.to_owned(), cluster_id: 0, channel, login, token: Mutex::default() };
+        client.log_in(None).await?;
+        let send = async |channel, it| MaintenanceClient::new(channel).status(it).await;
+        let status = client.call(TIMEOUT, pb::StatusRequest {}, send).await?;
+        client.cluster_id = status.header.unwrap_or_default().cluster_id;
+        if client.cluster_id == 0 {
+            return Err(SourceError::not_etcd(url, "it has no cluster id"));
+        }
+        Ok(client)
+    }
+
+    /// The newest revision, by a linearizable read.
+    pub async fn revision(&self) -> Result<i64, SourceError> {
+        let request = pb::RangeRequest { key: ANY_KEY, count_only: true, ..Default::default() };
+        let send = async |channel, it| KvClient::new(channel).range(it).await;
+        Ok(self.call(TIMEOUT, request, send).await?.header.unwrap_or_default().revision)
+    }
+
+    /// Reads a key at a revision, linearizably.
+    pub async fn get(&self, key: Bytes, revision: i64) -> Result<Past, SourceError> {
+        let send = async |channel, it| {
+            let mut client = KvClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
+            match client.range(it).await {
+                Ok(found) => Ok(found.map(|mut it| Past::Read(it.kvs.pop()))),
+                Err(it) if it.message() == status::COMPACTED.text => Ok(Past::Compacted.into()),
+                Err(it) if it.message() == status::FUTURE_REVISION.text => Ok(Past::Future.into()),
+                Err(other) => Err(other),
+            }
+        };
+        self.call(TIMEOUT, pb::RangeRequest { key, revision, ..Default::default() }, send).await
+    }
+
+    /// The ids of all leases, including those granted just before this call.
+    pub async fn leases(&self) -> Result<Vec<i64>, SourceError> {
+        // The member lists its leases without asking its leader.
+        self.revision().await?;
+        let send = async |channel, it| {
+            let client = LeaseClient::new(channel);
+            client.max_decoding_message_size(RESPONSE_BYTES_MAX).lease_leases(it).await
+        };
+        let listed = self.call(TIMEOUT, pb::LeaseLeasesRequest {}, send).await?;
+        Ok(listed.leases.into_iter().map(|it| it.id).collect())
+    }
+
+    /// The granted time to live in seconds; `None` if the lease does not exist.
+    pub async fn granted_ttl(&self, id: i64) -> Result<Option<i64>, SourceError> {
+        let send = async |channel, it| LeaseClient::new(channel).lease_time_to_live(it).await;
+        let lease =
+            self.call(TIMEOUT, pb::LeaseTimeToLiveRequest { id, keys: false }, send).await?;
+        Ok(Some(lease.granted_ttl).filter(|ttl| *ttl > 0))
+    }
+
+    /// Whether auth is on, and the auth revision.
+    pub async fn auth_status(&self) -> Result<(bool, u64), SourceError> {
+        let send = async |channel, it| AuthClient::new(channel).auth_status(it).await;
+        let status = self.call(TIMEOUT, pb::AuthStatusRequest {}, send).await?;
+        Ok((status.enabled, status.auth_revision.max(1)))
+    }
+
+    /// The hash at the member's newest revision.
+    pub async fn hash(&self) -> Result<Hashed, SourceError> {
+        let send = async |channel, it| MaintenanceClient::new(channel).hash_kv(it).await;
+        let it = self.call(LONG_TIMEOUT, pb::HashKvRequest { revision: 0 }, send).await?;
+        let revision = it.header.unwrap_or_default().revision;
+        Ok(Hashed { hash: it.hash, revision, compacted: it.compact_revision })
+    }
+
+    /// Makes a call, and repeats it once after a new login if the source refuses the token.
+    pub(super) async fn call<M: Clone, T>(
+        &self,
+        limit: Duration,
+        message: M,
+        send: impl AsyncFn(Channel, Request<M>) -> Result<Response<T>, Status>,
+    ) -> Result<T, SourceError> {
+        let attempt = async |token: Option<AsciiMetadataValue>| {
+            let mut request = Request::new(message.clone());
+            token.map(|token| request.metadata_mut().insert("token", token));
+            within(limit, send(self.channel.clone(), request)).await
+        };
+        let token = self.token.lock().await.clone();
+        let outcome = match attempt(token.clone()).await {
+            Err(status) if self.login.is_some() && needs_login(&status) => {
+                attempt(self.log_in(token).await?).await
+            }
+            outcome => outcome,
+        };
+        outcome.map(Response::into_inner).map_err(|status| SourceError::of(&self.url, &status))
+    }
+
+    /// Replaces the token `refused`, unless another call has. There is none while auth is off.
+    async fn log_in(
+        &self,
+        refused: Option<AsciiMetadataValue>,
+    ) -> Result<Option<AsciiMetadataValue>, SourceError> {
+        let mut token = self.token.lock().await;
+        let Some(Login { user, password }) = self.login.as_ref().filter(|_| *token == refused)
+        else {
+            return Ok(token.clone());
+        };
+        let password = password_text(password).map_err(|why| {
+            SourceError::Refused(format!("cannot read the password for the source: {why}"))
+        })?;
+        let request =
+            pb::AuthenticateRequest { name: user.clone(), password: password.expose().to_owned() };
+        let mut client = AuthClient::new(self.channel.clone());
+        *token = match within(TIMEOUT, client.authenticate(request)).await {
+            Ok(response) => response.into_inner().token.parse().ok(),
+            Err(status) if status.message() == status::auth(AuthError::NotEnabled).text => None,
+            Err(status) => return Err(SourceError::of(&self.url, &status)),
+        };
+        token.iter_mut().for_each(|token| token.set_sensitive(true));
+        Ok(token.clone())
+    }
+}
+
+fn needs_login(status: &Status) -> bool {
+    let errors = [AuthError::InvalidToken, AuthError::OldRevision, AuthError::UserEmpty];
+    errors.into_iter().any(|error| status.message() == status::auth(error).text)
+}
+
+pub(super) async fn within<T>(
+    limit: Duration,
+    call: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    let late = |_elapsed| Status::deadline_exceeded(format!("timeout after {limit:?}"));
+    timeout(limit, call).await.map_err(late)?
+}

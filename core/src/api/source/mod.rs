@@ -1,0 +1,18 @@
+//! A client of another cluster, etcd or metastore: the source of a restore or of a standby.
+//!
+//! `connect.rs` opens a connection, `client.rs` makes the calls, and `error.rs` explains why one
+//! has failed. The client only reads.
+
+mod client;
+mod connect;
+mod error;
+mod snapshot;
+mod watch;
+mod watch_decoder;
+
+pub use client::{ANY_KEY, Hashed, Past, SourceClient};
+pub use connect::Access;
+pub use error::SourceError;
+pub use snapshot::Download;
+pub use watch::{Watch, Watched};
+pub use watch_decoder::{Decoded, WatchDecoder};

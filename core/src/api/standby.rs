@@ -1,0 +1,158 @@
+//! What a member of a standby reports: its lag, and why following fails. `server/standby/` updates
+//! it.
+
+use std::collections::BTreeMap;
+
+use metastore_domain::follow::Lag;
+use metastore_domain::standby::Stop;
+use metastore_messages::admin as pb;
+use parking_lot::Mutex;
+use prometheus::core::Collector;
+use prometheus::{Gauge, GaugeVec, Opts, TextEncoder};
+
+use crate::clock;
+use crate::replica::MemberStatus;
+
+pub const NEW_COPY: &str = "to make a new copy, stop all members, move their data away, and run \
+                            `metastore-core restore --follow URL --data-dir DIR`";
+
+/// The parts of following. Every member runs the first, and only the leader the others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Task {
+    Lag,
+    Revisions,
+    Leases,
+    Users,
+    Hashes,
+}
+
+impl Task {
+    const ALL: [Self; 5] = [Self::Lag, Self::Revisions, Self::Leases, Self::Users, Self::Hashes];
+
+    /// As in metrics and logs.
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Lag => "lag",
+            Self::Revisions => "revisions",
+            Self::Leases => "leases",
+            Self::Users => "users",
+            Self::Hashes => "hashes",
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Following {
+    lag: Mutex<Lag>,
+    failures: Mutex<BTreeMap<Task, String>>,
+    successes: Mutex<BTreeMap<Task, u64>>,
+}
+
+impl Following {
+    pub fn note_source_revision(&self, revision: i64, status: &MemberStatus) {
+        self.lag.lock().note(clock::monotonic_ms(), revision, status.visible_revision());
+    }
+
+    /// Records and logs why a task fails, unless the reason is the same as before.
+    pub fn fail(&self, task: Task, reason: &str) {
+        if self.failures.lock().insert(task, reason.to_owned()).as_deref() != Some(reason) {
+            tracing::warn!(
+                task = task.name(),
+                reason,
+                "a task of the standby fails, and is retried"
+            );
+        }
+    }
+
+    /// A number that changes whenever the task is found to work.
+    pub fn successes(&self, task: Task) -> u64 {
+        self.successes.lock().get(&task).copied().unwrap_or_default()
+    }
+
+    pub fn succeed(&self, task: Task) {
+        *self.successes.lock().entry(task).or_default() += 1;
+        if self.failures.lock().remove(&task).is_some() {
+            tracing::info!(task = task.name(), "a task of the standby works again");
+        }
+    }
+
+    /// This member no longer runs the leader's tasks.
+    pub fn resign(&self) {
+        self.failures.lock().retain(|task, _| *task == Task::Lag);
+    }
+
+    /// `None` for a primary.
+    pub(crate) fn report(&self, status: &MemberStatus) -> Option<pb::Standby> {
+        let (standby, applied) = (status.standby()?, status.visible_revision());
+        let failure = |(task, reason): (&Task, &String)| pb::StandbyFailure {
+            task: task.name().to_owned(),
+            reason: reason.clone(),
+        };
+        let failures = self.failures.lock().iter().map(failure).collect();
+        let lag = self.lag.lock();
+        Some(pb::Standby {
+            source_cluster_id: standby.source_cluster_id,
+            source_revision: lag.source_revision(),
+            lag_revisions: lag.source_revision().map_or(0, |it| it.saturating_sub(applied).max(0)),
+            lag_ms: lag.ms(clock::monotonic_ms(), applied),
+            stopped: standby.stopped.map(|it| stopped(it, applied)).unwrap_or_default(),
+            failures,
+            compared_revision: standby.comparison.map_or(0, |it| it.revision),
+            hashes_agree: standby.comparison.map(|it| it.is_equal),
+        })
+    }
+}
+
+/// Why a standby at `revision` has stopped following, and what to do.
+pub fn stopped(reason: Stop, revision: i64) -> String {
+    let why = match reason {
+        Stop::Compacted => "the source has compacted later revisions before they were copied",
+        Stop::Diverged => "the source has another history, so it was probably restored",
+    };
+    format!("following has stopped at revision {revision}: {why}; {NEW_COPY}")
+}
+
+/// The metrics in the Prometheus text format. Only a standby has them.
+pub(crate) fn metrics_text(report: &pb::Standby) -> prometheus::Result<String> {
+    let mut families = Vec::new();
+    for (name, help, value) in [
+        (
+            "metastore_standby_lag_seconds",
+            "For how long the source has had a revision that this member lacks, or has not responded.",
+            Some(report.lag_ms as f64 / 1000.0),
+        ),
+        (
+            "metastore_standby_lag_revisions",
+            "Revisions of the source that this member lacks, as of the source's last response.",
+            Some(report.lag_revisions as f64),
+        ),
+        (
+            "metastore_standby_stopped",
+            "1 if only a new copy can follow the source.",
+            Some((!report.stopped.is_empty()).into()),
+        ),
+        (
+            "metastore_standby_hashes_agree",
+            "1 if HashKV was equal to the source's at the last comparison.",
+            report.hashes_agree.map(f64::from),
+        ),
+        (
+            "metastore_standby_compared_revision",
+            "The revision of the last comparison of HashKV.",
+            report.hashes_agree.map(|_| report.compared_revision as f64),
+        ),
+    ] {
+        let Some(value) = value else { continue };
+        let gauge = Gauge::new(name, help)?;
+        gauge.set(value);
+        families.extend(gauge.collect());
+    }
+    let help = "1 while a task of the standby fails at this member.";
+    let failing = GaugeVec::new(Opts::new("metastore_standby_task_failing", help), &["task"])?;
+    for task in Task::ALL.map(Task::name) {
+        let fails = report.failures.iter().any(|it| it.task == task);
+        failing.with_label_values(&[task]).set(fails.into());
+    }
+    families.extend(failing.collect());
+    TextEncoder::new().encode_to_string(&families)
+}

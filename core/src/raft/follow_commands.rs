@@ -1,0 +1,130 @@
+//! Converts the commands of a standby to the messages of the raft log, and back.
+
+use bytes::Bytes;
+use metastore_domain::KeyRange;
+use metastore_domain::command::{
+    Access, Follow, KeyChange, PasswordHash, Permission, SourcePut, SourceRevision, SourceUser,
+    SourceUsers,
+};
+use metastore_domain::standby::{Comparison, Stop};
+use metastore_messages::replicated as wire;
+use wire::follow::Change as Wire;
+
+pub(super) fn to_wire(follow: &Follow) -> wire::Follow {
+    let grants =
+        |all: &[(i64, i64)]| all.iter().map(|&(id, ttl)| wire::LeaseGrant { id, ttl }).collect();
+    let change = match follow {
+        Follow::Revision(it) => Wire::Revision(wire::SourceRevision {
+            number: it.number,
+            changes: it.changes.iter().map(change_to_wire).collect(),
+            leases: grants(&it.leases),
+        }),
+        &Follow::Compact { revision } => Wire::Compact(wire::Compact { revision }),
+        Follow::Leases { granted, ended } => {
+            Wire::Leases(wire::SourceLeases { granted: grants(granted), ended: ended.clone() })
+        }
+        Follow::Users(users) => Wire::Users(users_to_wire(users)),
+        &Follow::Compared(Comparison { revision, is_equal }) => {
+            Wire::Compared(wire::SourceCompared { revision, is_equal })
+        }
+        &Follow::Stop { revision, reason } => {
+            Wire::Stop(wire::StopFollowing { revision, reason: reason as u32 })
+        }
+    };
+    wire::Follow { change: Some(change) }
+}
+
+pub(super) fn from_wire(follow: wire::Follow) -> Option<Follow> {
+    let grants = |all: &[wire::LeaseGrant]| all.iter().map(|it| (it.id, it.ttl)).collect();
+    Some(match follow.change? {
+        Wire::Revision(it) => Follow::Revision(SourceRevision {
+            number: it.number,
+            changes: it.changes.into_iter().map(change_from_wire).collect::<Option<_>>()?,
+            leases: grants(&it.leases),
+        }),
+        Wire::Compact(wire::Compact { revision }) => Follow::Compact { revision },
+        Wire::Leases(it) => Follow::Leases { granted: grants(&it.granted), ended: it.ended },
+        Wire::Users(users) => Follow::Users(Box::new(users_from_wire(users)?)),
+        Wire::Compared(wire::SourceCompared { revision, is_equal }) => {
+            Follow::Compared((revision > 0).then_some(Comparison { revision, is_equal })?)
+        }
+        Wire::Stop(wire::StopFollowing { revision, reason }) => {
+            Follow::Stop { revision, reason: Stop::from_number(reason)? }
+        }
+    })
+}
+
+fn change_to_wire(change: &KeyChange) -> wire::KeyChange {
+    let of = |kind| wire::KeyChange { kind, ..wire::KeyChange::default() };
+    match change.clone() {
+        KeyChange::Put(SourcePut { key, value, lease, create, version }) => {
+            wire::KeyChange { key, value, lease, create_revision: create, version, ..of(0) }
+        }
+        KeyChange::Delete { key } => wire::KeyChange { key, ..of(1) },
+        KeyChange::DeleteRange { first, last } => wire::KeyChange { key: first, last, ..of(2) },
+        KeyChange::DeleteLeased { lease, count } => wire::KeyChange { lease, count, ..of(3) },
+    }
+}
+
+fn change_from_wire(change: wire::KeyChange) -> Option<KeyChange> {
+    let wire::KeyChange { kind, key, value, lease, create_revision: create, version, last, count } =
+        change;
+    Some(match kind {
+        0 => KeyChange::Put(SourcePut { key, value, lease, create, version }),
+        1 => KeyChange::Delete { key },
+        2 => KeyChange::DeleteRange { first: key, last },
+        3 => KeyChange::DeleteLeased { lease, count },
+        _ => return None,
+    })
+}
+
+fn users_to_wire(users: &SourceUsers) -> wire::SourceUsers {
+    let user = |(name, user): &(String, Option<SourceUser>)| wire::SourceUser {
+        name: name.clone(),
+        is_removed: user.is_none(),
+        password: user.as_ref().and_then(|it| Some(it.password.clone()?.0)),
+        roles: user.as_ref().map(|it| it.roles.clone()).unwrap_or_default(),
+    };
+    let permission = |Permission { access, range }: &Permission| wire::SourcePermission {
+        access: *access as i32,
+        key: range.start().clone(),
+        range_end: range.wire_end(),
+    };
+    let role = |(name, role): &(String, Option<Vec<Permission>>)| wire::SourceRole {
+        name: name.clone(),
+        is_removed: role.is_none(),
+        permissions: role.iter().flatten().map(permission).collect(),
+    };
+    wire::SourceUsers {
+        after_changes: users.after_changes,
+        is_enabled: users.is_enabled,
+        auth_revision: users.revision,
+        users: users.users.iter().map(user).collect(),
+        roles: users.roles.iter().map(role).collect(),
+    }
+}
+
+/// Refuses what the stored rows could not contain: an empty name or key.
+fn users_from_wire(users: wire::SourceUsers) -> Option<SourceUsers> {
+    // Copies: the tables keep these bytes, and would keep the entry's whole buffer with them.
+    let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);
+    let user = |wire::SourceUser { name, is_removed, password, roles }| {
+        let user = SourceUser { password: password.map(copy).map(PasswordHash), roles };
+        (!name.is_empty()).then(|| (name, (!is_removed).then_some(user)))
+    };
+    let permission = |wire::SourcePermission { access, key, range_end }| {
+        let access = Access::from_wire(access).filter(|_| !key.is_empty())?;
+        Some(Permission { access, range: KeyRange::from_wire(copy(key), copy(range_end)) })
+    };
+    let role = |wire::SourceRole { name, is_removed, permissions }| {
+        let permissions = permissions.into_iter().map(permission).collect::<Option<_>>()?;
+        (!name.is_empty()).then(|| (name, (!is_removed).then_some(permissions)))
+    };
+    Some(SourceUsers {
+        after_changes: users.after_changes,
+        is_enabled: users.is_enabled,
+        revision: users.auth_revision,
+        users: users.users.into_iter().map(user).collect::<Option<_>>()?,
+        roles: users.roles.into_iter().map(role).collect::<Option<_>>()?,
+    })
+}

@@ -1,0 +1,59 @@
+//! A running etcd or metastore as the source: downloads a snapshot from one of its members.
+
+use std::fs::File;
+use std::path::Path;
+
+use metastore_domain::Fault;
+
+use crate::api::source::{Access, SourceClient, SourceError};
+use crate::disk::faults::io_fault;
+use crate::disk::volume::check_space;
+use crate::restore::progress::Stage;
+use crate::restore::scratch::Scratch;
+
+/// Writes the snapshot of the first member that responds to `path`. Returns the id of its cluster.
+/// With `to_follow`, the member must serve the reads that a standby depends on.
+pub(super) fn download(
+    urls: &[String],
+    access: &Access,
+    to_follow: bool,
+    path: &Path,
+    scratch: Scratch<'_>,
+) -> Result<u64, Fault> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| {
+        Fault::system(format!("cannot wait for the network: {error}; allow more open files"))
+    })?;
+    scratch.report(Stage::Downloading, 0, 0);
+    runtime.block_on(async {
+        let client = first_responding(urls, access, to_follow).await?;
+        let download = client.snapshot().await?;
+        let total = download.bytes;
+        check_space(scratch.path, total)?;
+        let file = File::create_new(path).map_err(|error| io_fault(path, "create", &error))?;
+        download.save(&file, path, &|done| scratch.report(Stage::Downloading, done, total)).await?;
+        Ok(client.cluster_id)
+    })
+}
+
+async fn first_responding(
+    urls: &[String],
+    access: &Access,
+    to_follow: bool,
+) -> Result<SourceClient, SourceError> {
+    let mut failures = Vec::new();
+    for url in urls {
+        let connect = async {
+            let client = SourceClient::connect(url, access).await?;
+            if to_follow {
+                client.revision().await?;
+            }
+            Ok(client)
+        };
+        match connect.await {
+            Err(SourceError::Unavailable(why) | SourceError::Lost(why)) => failures.push(why),
+            outcome => return outcome,
+        }
+    }
+    Err(SourceError::Unavailable(failures.join("; ")))
+}

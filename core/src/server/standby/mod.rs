@@ -1,0 +1,16 @@
+//! The thread `standby`, which copies the source into a standby. `domain/src/follow/` has the
+//! rules, and docs/design/standby.md the reasons.
+//!
+//! Every member measures its lag (`thread.rs`). The leader also opens a session with one member of
+//! the source (`session.rs`), in which it copies revisions (`revisions.rs`, `watches.rs`), leases
+//! and users, follows compactions, and compares hashes (`history.rs`).
+
+mod history;
+mod leases;
+mod revisions;
+mod session;
+mod thread;
+mod users;
+mod watches;
+
+pub(super) use thread::start;

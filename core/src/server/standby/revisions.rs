@@ -1,0 +1,151 @@
+//! Proposes each revision of the source as one entry, many at a time and in order.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use metastore_domain::alarm::AlarmKind;
+use metastore_domain::command::{Follow, KeyChange, SourceRevision};
+use metastore_domain::follow::{Condenser, Part};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{sleep, timeout};
+
+use super::session::{Failure, Session};
+use super::watches::Watches;
+use crate::api::standby::Task;
+use crate::server::poll;
+
+/// Proposals that are not applied. Both bounds are below those of the replica's inbox.
+const ENTRIES_MAX: usize = 2000;
+const WINDOW_BYTES: usize = 8 << 20;
+/// Revisions that may wait for the time to live of their leases.
+const LOOKUPS_MAX: usize = 128;
+/// After this time a revision goes on without it, and `leases.rs` asks again.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time to live of a lease that has ended at the source. Its keys go with a later revision.
+const ENDED_TTL: i64 = 1;
+/// The largest entry, unless this member accepts larger requests.
+const ENTRY_BYTES_MAX: usize = 16 << 20;
+/// A session counts as working after this time.
+const SETTLED: Duration = Duration::from_secs(2);
+
+/// A revision that has its share of the window.
+struct Admitted<'w> {
+    revision: SourceRevision,
+    /// The leases that it names, and that the standby lacks.
+    new_leases: Vec<i64>,
+    _permit: Option<SemaphorePermit<'w>>,
+}
+
+struct Intake<'s> {
+    session: &'s Session<'s>,
+    watches: Watches<'s>,
+    window: &'s Semaphore,
+    /// The leases that revisions in the window may be adding.
+    asked: BTreeSet<i64>,
+}
+
+pub(super) async fn copy(session: &Session<'_>) -> Result<Infallible, Failure> {
+    wait_for_alarms(session).await;
+    let window = Semaphore::new(WINDOW_BYTES);
+    let intake =
+        Intake { session, watches: Watches::new(session), window: &window, asked: BTreeSet::new() };
+    // An error passes the same queues, so all revisions that have arrived before it are applied.
+    let admitted = stream::unfold(Some(intake), async |intake| {
+        let mut intake = intake?;
+        let next = intake.next().await;
+        let intake = next.is_ok().then_some(intake);
+        Some((next, intake))
+    });
+    let proposing = admitted
+        .map(async |it: Result<_, Failure>| Ok(with_leases(session, it?).await))
+        .buffered(LOOKUPS_MAX)
+        .map(async |it: Result<_, Failure>| {
+            let Admitted { revision, _permit, .. } = it?;
+            session.propose(Follow::Revision(revision)).await
+        })
+        .buffered(ENTRIES_MAX)
+        .try_collect::<()>();
+    let settling = async {
+        sleep(SETTLED).await;
+        session.context.following.succeed(Task::Revisions);
+        Ok(())
+    };
+    tokio::try_join!(proposing, settling).and(Err(Failure::Outdated))
+}
+
+/// An alarm pauses following. No watch is open meanwhile: a lagging one would slow the source.
+async fn wait_for_alarms(session: &Session<'_>) {
+    let status = &session.context.replica.status;
+    if status.has_alarms() {
+        let reason = if status.has_alarm(AlarmKind::NoSpace) {
+            "following is paused by the standby's alarm NOSPACE; raise its quota, or expand its volume"
+        } else {
+            "following is paused by the standby's alarm CORRUPT"
+        };
+        session.context.following.fail(Task::Revisions, reason);
+        poll::until(|| !status.has_alarms()).await;
+    }
+}
+
+impl<'s> Intake<'s> {
+    async fn next(&mut self) -> Result<Admitted<'s>, Failure> {
+        let first = self.watches.next().await?;
+        let number = first.revision;
+        let changes = if first.is_last { first.changes } else { self.condense(first).await? };
+        // A large delete may wait before it is queued, and no revision may overtake it.
+        let bytes = match changes.iter().any(KeyChange::may_delete_many) {
+            true => WINDOW_BYTES,
+            false => changes.iter().map(KeyChange::bytes).sum::<usize>().min(WINDOW_BYTES),
+        };
+        let permit = self.window.acquire_many(bytes as u32).await.ok();
+        if self.asked.len() > ENTRIES_MAX {
+            self.asked.clear();
+        }
+        let known = &self.session.context.replica.leases;
+        let named = changes.iter().filter_map(KeyChange::as_put).map(|put| put.lease);
+        let new = named.filter(|id| *id != 0 && known.granted_ttl(*id).is_none());
+        let new_leases = new.filter(|id| self.asked.insert(*id)).collect();
+        let revision = SourceRevision { number, changes, leases: Vec::new() };
+        Ok(Admitted { revision, new_leases, _permit: permit })
+    }
+
+    async fn condense(&mut self, mut part: Part) -> Result<Vec<KeyChange>, Failure> {
+        let (session, before) = (self.session, part.revision - 1);
+        session.reach(before).await;
+        let bytes_max = ENTRY_BYTES_MAX.max(2 * session.context.max_message_bytes());
+        let mut condenser = Condenser::new(bytes_max);
+        loop {
+            session.context.replica.reader.condense(&mut condenser, &part.changes)?;
+            if part.is_last {
+                break;
+            }
+            part = self.watches.next().await?;
+        }
+        match condenser.finish() {
+            _ if session.revision() != before => Err(Failure::Outdated),
+            Some(changes) => Ok(changes),
+            None => Err(Failure::Local(format!(
+                "revision {} of the source exceeds {bytes_max} bytes; set \
+                 METASTORE_MAX_REQUEST_BYTES to the source's limit",
+                part.revision
+            ))),
+        }
+    }
+}
+
+/// A key arrives with the time to live of its lease, which a promotion may need a moment later.
+async fn with_leases<'w>(session: &Session<'_>, mut admitted: Admitted<'w>) -> Admitted<'w> {
+    let lookups = admitted.new_leases.iter().map(async |id| {
+        let ttl = timeout(LOOKUP_TIMEOUT, session.source.granted_ttl(*id)).await.ok()?.ok()?;
+        Some((*id, ttl.unwrap_or(ENDED_TTL)))
+    });
+    // Boxed, so that it does not make the future of every revision larger.
+    if lookups.len() > 0 {
+        admitted.revision.leases =
+            Box::pin(join_all(lookups)).await.into_iter().flatten().collect();
+    }
+    admitted
+}

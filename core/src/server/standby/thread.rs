@@ -1,0 +1,213 @@
+//! When a member follows, and what it does after a failure.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join3;
+use metastore_domain::command::Follow;
+use metastore_domain::{Command, Fault};
+use tokio::time::{Instant, sleep};
+
+use super::history::History;
+use super::leases::Leases;
+use super::session::{Failure, Session, connect};
+use super::{revisions, users};
+use crate::api::source::SourceError;
+use crate::api::standby::{self, Task};
+use crate::api::{Context, Worker};
+use crate::replica::{Phase, Role};
+use crate::server::{limits, poll, threads};
+
+/// How often each member asks for the source's revision.
+const LAG_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after a failure doubles from the first value to the second.
+const RETRY: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(3)];
+/// The pause after a failure that an operator must fix. Each login costs the source a bcrypt hash.
+const RETRY_REFUSED: Duration = Duration::from_secs(10);
+/// How long revisions are still copied after another call has failed.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// For hashes, the reading of a snapshot, and counts of the space for deletes.
+const POOL_THREADS: usize = 3;
+
+/// Starts the thread if the data is that of a standby. It ends with the process.
+pub(crate) fn start(worker: &Arc<Worker>) -> Result<(), Fault> {
+    let (worker, context) = (Arc::clone(worker), &worker.context);
+    let (settings, status) = (context.settings(), &context.replica.status);
+    let urls = settings.follow.urls.clone();
+    let Some(role) = status.standby() else {
+        if !urls.is_empty() {
+            let reason = "this cluster is not a standby, so it follows nothing and accepts writes";
+            let remedy =
+                "remove the variable; only `metastore-core restore --follow` makes a standby";
+            limits::warn(status, &settings.finding("METASTORE_FOLLOW", reason, remedy));
+        }
+        return Ok(());
+    };
+    let source = format!("{:x}", role.source_cluster_id);
+    tracing::info!(source, "this cluster is a read-only standby");
+    if urls.is_empty() {
+        let reason = "METASTORE_FOLLOW is not set; list the source's client URLs in it";
+        context.following.fail(Task::Lag, reason);
+    }
+    threads::spawn_serving("standby".to_owned(), POOL_THREADS, move |runtime| {
+        runtime.block_on(async {
+            let context = &worker.context;
+            poll::until(|| context.replica.status.phase() == Phase::Serving).await;
+            let tasks = join3(measure_lag(context, &urls), lead(&worker, &urls), log_stop(context));
+            tokio::select! {
+                _ = tasks => {}
+                () = poll::until(|| context.replica.inbox.is_closed()) => {}
+            }
+        });
+        runtime.shutdown_background();
+    })
+}
+
+/// This also shows a wrong credential before the member leads.
+async fn measure_lag(context: &Context, urls: &[String]) {
+    let mut retry = Retry::default();
+    for url in urls.iter().cycle() {
+        let Err(failure) = poll_revision(context, url).await;
+        retry.after(context, Task::Lag, &failure, urls.len()).await;
+    }
+}
+
+async fn poll_revision(context: &Context, url: &str) -> Result<Infallible, Failure> {
+    let source = connect(context, url).await?;
+    loop {
+        context.following.note_source_revision(source.revision().await?, &context.replica.status);
+        context.following.succeed(Task::Lag);
+        sleep(LAG_INTERVAL).await;
+    }
+}
+
+async fn lead(worker: &Worker, urls: &[String]) {
+    let (context, status) = (&worker.context, &worker.context.replica.status);
+    let may_follow =
+        || status.role() == Role::Leader && status.standby().is_some_and(|it| it.stopped.is_none());
+    loop {
+        poll::until(may_follow).await;
+        tokio::select! {
+            biased;
+            () = poll::until(|| !may_follow()) => context.following.resign(),
+            () = follow(worker, urls) => return,
+        }
+    }
+}
+
+/// Opens one session after the other. Returns only if there are no URLs.
+async fn follow(worker: &Worker, urls: &[String]) {
+    let context = &worker.context;
+    let (mut retry, history, mut leases) =
+        (Retry::default(), History::default(), Leases::default());
+    for url in urls.iter().cycle() {
+        let Err(failure) = run_session(worker, url, &history, &mut leases).await;
+        if let Failure::Stop { revision, reason } = failure {
+            // If this fails, the next session finds the same reason.
+            let _tried = worker.propose(Command::Follow(Follow::Stop { revision, reason })).await;
+        }
+        retry.after(context, Task::Revisions, &failure, urls.len()).await;
+    }
+}
+
+async fn run_session(
+    worker: &Worker,
+    url: &str,
+    history: &History,
+    leases: &mut Leases,
+) -> Result<Infallible, Failure> {
+    let (context, session) = (&worker.context, &Session::open(worker, url).await?);
+    tracing::debug!(
+        url,
+        revision = session.revision(),
+        "the standby follows a member of the source"
+    );
+    let others = join3(
+        repeat(context, Task::Hashes, async || history.compare(session).await),
+        repeat(context, Task::Leases, async || leases.copy(session).await),
+        repeat(context, Task::Users, async || users::copy(session).await),
+    );
+    // A lost connection fails both, and the revisions that have arrived are to be applied first.
+    let compactions = async {
+        let failed = history.follow_compactions(session).await;
+        sleep(DRAIN_TIMEOUT).await;
+        failed
+    };
+    tokio::select! {
+        failed = revisions::copy(session) => failed,
+        failed = compactions => failed,
+        (never, ..) = others => Ok(never),
+    }
+}
+
+/// Runs a task whose failure does not end the session. A round returns the pause before the next.
+async fn repeat(
+    context: &Context,
+    task: Task,
+    mut round: impl AsyncFnMut() -> Result<Duration, Failure>,
+) -> Infallible {
+    /// A round may read the whole source before it fails.
+    const PAUSE_FACTOR: u32 = 9;
+    loop {
+        let began = Instant::now();
+        match round().await {
+            Ok(pause) => {
+                context.following.succeed(task);
+                sleep(pause).await;
+            }
+            Err(failure) => {
+                // If the connection is lost, the session ends first, and reports that once.
+                let [_, pause] = RETRY;
+                let took = began.elapsed();
+                sleep(pause).await;
+                if !matches!(failure, Failure::Outdated) {
+                    context.following.fail(task, &failure.to_string());
+                }
+                sleep(PAUSE_FACTOR * took).await;
+            }
+        }
+    }
+}
+
+async fn log_stop(context: &Context) {
+    let status = &context.replica.status;
+    let reason = || status.standby().and_then(|it| it.stopped);
+    poll::until(|| reason().is_some()).await;
+    reason().inspect(|it| tracing::error!("{}", standby::stopped(*it, status.visible_revision())));
+}
+
+/// The failures since the task last worked.
+#[derive(Debug, Default)]
+struct Retry {
+    reasons: Vec<String>,
+    rounds: u32,
+    successes: u64,
+}
+
+impl Retry {
+    /// Goes on with the next of `urls` members at once. After all have failed, reports their
+    /// reasons and pauses.
+    async fn after(&mut self, context: &Context, task: Task, failure: &Failure, urls: usize) {
+        let [first, last] = RETRY;
+        let successes = context.following.successes(task);
+        if successes != self.successes {
+            *self = Self { successes, ..Self::default() };
+        }
+        let mut pause = first;
+        if !matches!(failure, Failure::Outdated | Failure::Stop { .. }) {
+            self.reasons.push(failure.to_string());
+        }
+        if self.reasons.len() >= urls {
+            self.reasons.sort();
+            self.reasons.dedup();
+            context.following.fail(task, &std::mem::take(&mut self.reasons).join("; "));
+            pause = match failure {
+                Failure::Source(SourceError::Refused(_)) => RETRY_REFUSED,
+                _ => last.min(first * 2_u32.pow(self.rounds.min(8))),
+            };
+            self.rounds += 1;
+        }
+        sleep(pause).await;
+    }
+}

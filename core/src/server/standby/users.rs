@@ -1,0 +1,72 @@
+//! Copies users and roles. They make no event, and only a snapshot contains the hashes of the
+//! passwords. So the leader polls the auth revision, and reads a snapshot when that has changed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use metastore_domain::Fault;
+use metastore_domain::auth::Tables;
+use metastore_domain::command::Follow;
+use tokio::time::Instant;
+
+use super::session::{Failure, Session};
+use crate::disk::faults::io_fault;
+use crate::disk::unnamed;
+use crate::replica::Scratch;
+use crate::store::directory::Name;
+use crate::store::etcd::read::{self, Bolt};
+
+/// etcd appends an entry to its log for each poll.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// The pause after a snapshot is at least this many times as long as it took.
+const PAUSE_FACTOR: u32 = 4;
+
+/// One round. Returns the pause before the next.
+pub(super) async fn copy(session: &Session<'_>) -> Result<Duration, Failure> {
+    let status = &session.context.replica.status;
+    let brief = |tables: &Tables| (tables.is_enabled(), tables.switch().revision);
+    let (own, of_source) = (Arc::clone(&status.auth()), session.source.auth_status().await?);
+    if of_source == brief(&own) {
+        return Ok(INTERVAL);
+    }
+    if of_source.1 < own.switch().revision {
+        let url = &session.source.url;
+        return Err(Failure::Local(format!(
+            "the source {url} has older users than the standby, so it was probably restored; {}",
+            crate::api::standby::NEW_COPY
+        )));
+    }
+    let began = Instant::now();
+    let tables = download(session).await?;
+    let pause = INTERVAL.max(PAUSE_FACTOR * began.elapsed());
+    session.propose(Follow::Users(Box::new(own.difference(&tables)))).await?;
+    let (is_enabled, auth_revision) = brief(&tables);
+    tracing::info!(
+        auth_revision,
+        is_enabled,
+        "the standby has copied the source's users and roles"
+    );
+    Ok(pause)
+}
+
+async fn download(session: &Session<'_>) -> Result<Tables, Failure> {
+    let (replica, name) = (&session.context.replica, session.source.url.clone());
+    let download = session.source.snapshot().await?;
+    let mut space = Scratch::new(Arc::clone(&replica.quota), Arc::clone(&replica.status));
+    space.reserve(download.bytes).map_err(|_left| {
+        Failure::Local(
+            "the disk has no space for a snapshot of the source, which contains its changed users; \
+             expand the volume"
+                .to_owned(),
+        )
+    })?;
+    let directory = session.context.settings().member.data_dir.join(Name::State);
+    let file = unnamed::create(&directory).map_err(|it| io_fault(&directory, "write", &it))?;
+    let len = download.save(&file, &directory, &|_done| {}).await?;
+    let reading = tokio::task::spawn_blocking(move || {
+        let _space = space;
+        read::check_hash(&file, len, &name)?;
+        read::users(&Bolt::open(&file, len, &name)?)
+    });
+    Ok(reading.await.map_err(|error| Fault::system(error.to_string()))??)
+}

@@ -1,0 +1,48 @@
+//! TLS for a connection to another cluster, with files that belong to no port.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use metastore_settings::{Finding, PortTlsSettings, TlsSettings};
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use tokio::time::timeout;
+use tokio_rustls::{TlsConnector, TlsStream};
+
+use super::connection::{Connection, Socket};
+use super::credentials::{Credentials, Files};
+use super::reasons::reason;
+use super::verifier::with_refusal;
+
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub struct Outgoing(Arc<ClientConfig>);
+
+impl Outgoing {
+    /// Without trusted CAs in `files`, those of the system verify the server.
+    pub fn load(files: &PortTlsSettings, settings: &TlsSettings) -> Result<Self, Box<Finding>> {
+        Ok(Self(Credentials::new(&Files::read(files)?, files, settings, true)?.client))
+    }
+
+    /// The error says why the handshake has failed.
+    pub async fn connect(&self, host: &str, socket: Socket) -> Result<Connection, String> {
+        let stream = handshake(&self.0, server_name(host)?, socket).await;
+        stream.map(Connection::tls).map_err(|error| reason(&error))
+    }
+}
+
+pub(super) fn server_name(host: &str) -> Result<ServerName<'static>, String> {
+    ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
+        .map_err(|_| "no certificate can be valid for the host of the URL".to_owned())
+}
+
+pub(super) async fn handshake(
+    config: &Arc<ClientConfig>,
+    name: ServerName<'static>,
+    socket: Socket,
+) -> std::io::Result<TlsStream<Socket>> {
+    let connecting = with_refusal(TlsConnector::from(Arc::clone(config)).connect(name, socket));
+    let (stream, refusal) = timeout(HANDSHAKE_TIMEOUT, connecting).await?;
+    Ok(stream.map_err(|error| refusal.unwrap_or(error))?.into())
+}

@@ -1,0 +1,86 @@
+//! The source of a standby, and how core identifies itself there.
+
+use std::time::Duration;
+
+use super::auth::{Password, password_of};
+use super::tls::{PortTlsSettings, file};
+use crate::finding::ConfigError;
+use crate::table::Fields;
+use crate::value::parse::{self, Parsed, refusal};
+use crate::value::urls;
+
+#[derive(Clone, Debug)]
+pub struct FollowSettings {
+    /// Client URLs of the source's members. Empty: core follows nothing.
+    pub urls: Vec<String>,
+    /// Only the client certificate and the trusted CAs are set.
+    pub tls: PortTlsSettings,
+    pub login: Option<Login>,
+    /// Zero: the hashes are never compared.
+    pub check_interval: Duration,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Login {
+    pub user: String,
+    pub password: Password,
+}
+
+impl FollowSettings {
+    pub(crate) fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
+        let (cert, key) = (&fields.follow_cert_file, &fields.follow_key_file);
+        for (given, missing) in [(cert, key), (key, cert)] {
+            if given.is_given() && !missing.is_given() {
+                let reason = format!("{} is not set", missing.variable.name);
+                errors.push(given.finding(reason, "set both, or neither"));
+            }
+        }
+        let tls = PortTlsSettings {
+            client_cert_file: file(cert),
+            client_key_file: file(key),
+            trusted_ca_file: file(&fields.follow_trusted_ca_file),
+            ..PortTlsSettings::default()
+        };
+        Self {
+            urls: fields.follow.take_optional(errors, parse_urls).unwrap_or_default(),
+            tls,
+            login: login(fields, errors),
+            check_interval: fields.follow_check_interval.take(errors, parse::duration),
+        }
+    }
+}
+
+fn login(fields: &Fields, errors: &mut Vec<ConfigError>) -> Option<Login> {
+    let (user, text, file) =
+        (&fields.follow_user, &fields.follow_password, &fields.follow_password_file);
+    let password = password_of(text, file, errors);
+    if user.text().contains(':') {
+        let remedy = "write only the name, and set METASTORE_FOLLOW_PASSWORD_FILE";
+        errors.push(user.finding("it contains a colon", remedy));
+        return None;
+    }
+    match [text, file].into_iter().find(|it| it.is_given()) {
+        None if user.is_given() => errors.push(user.finding(
+            "the user has no password",
+            "set METASTORE_FOLLOW_PASSWORD_FILE or METASTORE_FOLLOW_PASSWORD",
+        )),
+        Some(given) if !user.is_given() => {
+            errors.push(given.finding("the password has no user", "set METASTORE_FOLLOW_USER"));
+        }
+        _ => {}
+    }
+    Some(Login { user: user.take_optional(errors, parse::text)?, password: password? })
+}
+
+fn parse_urls(text: &str) -> Parsed<Vec<String>> {
+    let urls: Vec<_> = urls::urls(text)?.into_iter().map(|url| url.text).collect();
+    if urls.iter().all(|url| url.starts_with("http")) {
+        return Ok(urls);
+    }
+    Err(refusal("a source cannot be a Unix socket", "write for example https://host:2379"))
+}
+
+/// Parses the URLs of a source. The error never contains the text, which may contain a password.
+pub fn source_urls(text: &str) -> Result<Vec<String>, String> {
+    parse_urls(text).map_err(|it| format!("the source is {}; {}", it.reason, it.remedy))
+}

@@ -1,0 +1,304 @@
+//! A standby follows the model, over disks that lose power. Its leader repeats and skips revisions,
+//! condenses some, and copies leases, users and compactions at any moment.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use metastore_core::replica::write::proposer::counter;
+use metastore_core::replica::{CallTimes, Input, Outputs, PartSizes, Proposer};
+use metastore_core::store::{Batch, Store, Thoroughness};
+use metastore_domain::auth::Auth;
+use metastore_domain::cluster::member::Member as ClusterMember;
+use metastore_domain::command::{Follow, KeyChange, Range, SourcePut, SourceRevision};
+use metastore_domain::follow::Condenser;
+use metastore_domain::machine::level::LEVEL_STANDBY;
+use metastore_domain::standby::{Standby, Stop};
+use metastore_domain::{Command, Fault, KeyRange, Mutation};
+use metastore_tests::checkers::watches::everything;
+use metastore_tests::model::Change;
+
+use crate::checkers::history::History;
+use crate::checkers::{reads, state};
+use crate::finding::{Finding, Verdict, require, same};
+use crate::member::{MEMBER, Machine, Member};
+use crate::rng::Rng;
+use crate::run::Plan;
+use crate::trace::Trace;
+use crate::workload::{self, Known};
+
+const STEPS: usize = 400;
+
+pub(crate) struct Pair {
+    rng: Rng,
+    pub(crate) trace: Trace,
+    /// Only its model is used.
+    source: History,
+    source_auth: Auth,
+    crowd: usize,
+    machine: Machine,
+    member: Option<Member>,
+    apart_bytes: usize,
+    /// The revision that the leader proposes next.
+    next: i64,
+    /// Commands of an earlier leader, which may arrive at any time.
+    late: Vec<Follow>,
+    number: u64,
+    now_ms: i64,
+}
+
+impl Pair {
+    pub(crate) fn new(seed: u64) -> Self {
+        let machine =
+            Machine::new(&[ClusterMember { id: MEMBER, ..Default::default() }], Plan::Honest);
+        let (store, mut batch) = (Store::new(Arc::clone(&machine.engine) as _), Batch::default());
+        batch.add(&Mutation::SetStandby(Some(Standby::of(7))));
+        batch.add(&Mutation::SetLevel(LEVEL_STANDBY));
+        store.engine().write(&batch).and_then(|()| store.engine().flush()).unwrap();
+        let mut rng = Rng::new(seed);
+        Self {
+            apart_bytes: 1 + rng.below(20),
+            rng,
+            trace: Trace::new(),
+            source: History::new(Arc::default()),
+            source_auth: Auth::default(),
+            crowd: if seed.is_multiple_of(10) { 200 } else { 0 },
+            machine,
+            member: None,
+            next: 2,
+            late: Vec::new(),
+            number: 0,
+            now_ms: 1000,
+        }
+    }
+
+    pub(crate) fn play(&mut self) -> Verdict {
+        for _ in 0..STEPS {
+            self.step()?;
+        }
+        self.machine.power.restore();
+        self.converge()?;
+        self.diverge()
+    }
+
+    fn step(&mut self) -> Verdict {
+        if self.member.is_none() {
+            return self.start();
+        }
+        match self.rng.below(100) {
+            0..35 => self.write_to_source(),
+            35..55 => (0..=self.rng.below(4)).for_each(|_| self.copy_revision()),
+            55..58 => self.next = (self.next + self.rng.between(-3, 1)).max(2),
+            58..64 => self.copy_the_rest(),
+            64..68 if !self.late.is_empty() => {
+                let late = self.rng.pick(&self.late).clone();
+                self.propose(Command::Follow(late));
+            }
+            68..72 => {
+                let request = self.request();
+                self.propose(request);
+            }
+            72..75 => self.machine.power.fail_in(self.rng.below(12)),
+            75..80 => return self.guarded(settle),
+            _ => return self.run(),
+        }
+        Ok(())
+    }
+
+    /// Anything that a client may ask, but no alarm, which would pause following.
+    fn request(&mut self) -> Command {
+        let (model, number, crowd) = (&self.source.model, self.number, self.crowd);
+        let (revision, compacted) = (model.revision(), model.compacted);
+        let known = Known { revision, compacted, is_alarmed: false, number, crowd };
+        self.number += 1;
+        match workload::users::request(&mut self.rng, &known, model).1 {
+            Command::RaiseAlarm { .. } => Command::NO_OP,
+            command => command,
+        }
+    }
+
+    fn write_to_source(&mut self) {
+        let command = self.request();
+        if let Command::Auth(change) = &command {
+            drop(self.source_auth.change(change.clone()));
+        }
+        drop(self.source.model.apply(&command));
+    }
+
+    /// The leader's cursor goes on without waiting for outcomes.
+    fn copy_revision(&mut self) {
+        let (model, number) = (&self.source.model, self.next);
+        let of_revision = model.changes().iter().filter(|it| it.main == number);
+        let mut changes: Vec<_> = of_revision.map(key_change).collect();
+        let Some(member) = self.member.as_ref().filter(|_| !changes.is_empty()) else { return };
+        let is_next = member.machine().revision == number - 1;
+        if is_next && !member.reader.has_unfinished_change().unwrap() && self.rng.percent(70) {
+            let mut condenser = Condenser::new(usize::MAX / 2);
+            for part in changes.chunks(1 + self.rng.below(5)) {
+                member.reader.condense(&mut condenser, part).unwrap();
+            }
+            changes = condenser.finish().unwrap();
+        }
+        let leases = model.leases.iter().map(|(id, ttl)| (*id, *ttl));
+        let leases = leases.filter(|_| self.rng.percent(50)).collect();
+        self.next += 1;
+        self.follow(Follow::Revision(SourceRevision { number, changes, leases }));
+    }
+
+    fn copy_the_rest(&mut self) {
+        let Some(own) = self.member.as_ref().map(Member::machine) else { return };
+        let model = &self.source.model;
+        let granted = model.leases.iter().map(|(id, ttl)| (*id, *ttl)).collect();
+        let ended = own.leases.iter().map(|it| it.0).filter(|id| !model.leases.contains_key(id));
+        let users = Box::new(own.auth.tables.difference(&self.source_auth.tables));
+        let (ended, revision) = (ended.collect(), model.compacted);
+        for follow in
+            [Follow::Leases { granted, ended }, Follow::Users(users), Follow::Compact { revision }]
+        {
+            self.follow(follow);
+        }
+    }
+
+    fn follow(&mut self, follow: Follow) {
+        self.late.push(follow.clone());
+        self.propose(Command::Follow(follow));
+    }
+
+    fn propose(&mut self, command: Command) {
+        let Some(member) = &self.member else { return };
+        self.trace.line(format!("propose {command:?}"));
+        self.number += 1;
+        let proposal = Proposer { member: MEMBER, boot: member.boot }
+            .proposal(counter(0, self.number), command);
+        member
+            .inbox
+            .put(Input::Propose(proposal, CallTimes::without_deadline(self.now_ms)))
+            .unwrap();
+    }
+
+    fn start(&mut self) -> Verdict {
+        let (keys, bytes) = (1 + self.rng.below(4), self.rng.below(100));
+        let sizes = PartSizes { keys, bytes, apart_bytes: self.apart_bytes };
+        let config = Member::config(MEMBER, self.rng.roll(), 5, sizes, 1_700_000_000_000);
+        let opened = Member::open(&self.machine, config);
+        self.member = Some(opened.map_err(|fault| Finding(format!("it does not start: {fault}")))?);
+        self.run()
+    }
+
+    /// Applies all proposals, and then waits until every lease of a primary would have expired.
+    fn run(&mut self) -> Verdict {
+        let (before_ms, wait_ms) = (self.now_ms, 1000 * (workload::TTL_MAX + 2));
+        self.now_ms += wait_ms;
+        self.guarded(|member| {
+            run(member, before_ms)?;
+            member.leases.keep_running(before_ms, wait_ms);
+            run(member, before_ms + wait_ms)
+        })?;
+        let Some(member) = &self.member else { return Ok(()) };
+        let own = member.machine();
+        self.trace.line(format!("at revision {}", own.revision));
+        same("the role", &own.standby, &Some(Standby::of(7)))?;
+        // A gap in the leader's proposals ends its session.
+        self.next = own.revision + 1;
+        let mut model = self.source.model.as_of(own.revision);
+        model.compacted = own.compacted;
+        reads::check_range(&member.reader, &Range::of(KeyRange::all()), &model)?;
+        let orphan =
+            model.now().values().find(|kv| kv.lease != 0 && !own.leases.is_alive(kv.lease));
+        require(orphan.is_none(), || format!("a key would never expire: {orphan:?}"))
+    }
+
+    /// A fault is a crash if the power has failed, and a finding if not.
+    fn guarded(&mut self, work: impl FnOnce(&mut Member) -> Result<(), Fault>) -> Verdict {
+        let Some(Err(fault)) = self.member.as_mut().map(work) else { return Ok(()) };
+        require(self.machine.power.has_failed(), || format!("the member stops: {fault}"))?;
+        self.trace.line(format!("crash at {:?}", self.machine.power.restore()));
+        self.member = None;
+        self.machine.log.crash(self.rng.below(self.machine.log.unsynced() + 1));
+        self.machine.engine.crash(self.rng.below(self.machine.engine.unflushed() + 1));
+        Ok(())
+    }
+
+    fn converge(&mut self) -> Verdict {
+        if self.member.is_none() {
+            self.start()?;
+        }
+        self.run()?;
+        (self.next..=self.source.model.revision()).for_each(|_| self.copy_revision());
+        self.run()?;
+        self.copy_the_rest();
+        self.run()?;
+        let (Some(member), model) = (&self.member, &self.source.model) else { return Ok(()) };
+        let own = member.machine();
+        same(
+            "the revisions",
+            &(own.revision, own.compacted),
+            &(model.revision(), model.compacted),
+        )?;
+        // A lease that the source is revoking in parts has the TTL 0 there.
+        let leases: BTreeMap<_, _> =
+            model.leases.iter().map(|(id, ttl)| (*id, *ttl.max(&1))).collect();
+        same("the leases", &own.leases.iter().collect(), &leases)?;
+        let (tables, wanted) = (&own.auth.tables, &self.source_auth.tables);
+        same("the users", &tables.difference(wanted), &tables.difference(tables))?;
+        state::check_rows(&member.reader, &self.source, model.compacted.max(1)..=model.revision())?;
+        reads::check_events(&member.reader, &everything(), (model.compacted.max(1), 3), model)
+    }
+
+    /// A revision that does not fit these keys writes nothing, and stops following.
+    fn diverge(&mut self) -> Verdict {
+        let (number, now_ms) = (self.next, self.now_ms);
+        let put = |key: &'static str, version| {
+            let (key, value) = (key.into(), Some("v".into()));
+            KeyChange::Put(SourcePut { key, value, lease: 0, create: number, version })
+        };
+        let wrong = [put("new", 2), KeyChange::Delete { key: "missing".into() }];
+        for changes in [vec![put("first", 1), self.rng.pick(&wrong).clone()], vec![put("later", 1)]]
+        {
+            self.follow(Follow::Revision(SourceRevision { number, changes, leases: Vec::new() }));
+        }
+        self.guarded(|member| run(member, now_ms))?;
+        let Some(member) = &self.member else { return Ok(()) };
+        same(
+            "the stop",
+            &member.machine().standby.and_then(|it| it.stopped),
+            &Some(Stop::Diverged),
+        )?;
+        reads::check_range(&member.reader, &Range::of(KeyRange::all()), &self.source.model)
+    }
+}
+
+fn key_change(change: &Change) -> KeyChange {
+    let key = change.key.clone();
+    let Some(kv) = &change.written else { return KeyChange::Delete { key } };
+    let (value, create) = (Some(kv.value.clone()), kv.create_revision);
+    KeyChange::Put(SourcePut { key, value, lease: kv.lease, create, version: kv.version })
+}
+
+/// Steps the replica until it has nothing left to do.
+fn run(member: &mut Member, now_ms: i64) -> Result<(), Fault> {
+    let (mut inputs, mut outputs) = (Vec::new(), Outputs::default());
+    member.inbox.take(&mut inputs, Duration::ZERO, true);
+    member.replica.set_now(now_ms);
+    member.replica.tick(&mut outputs);
+    inputs.into_iter().try_for_each(|input| member.replica.step(input, &mut outputs))?;
+    // A slow log takes a few iterations for a sync.
+    let mut idle = 0;
+    while idle < 20 {
+        let began = member.replica.begin(&mut outputs)?;
+        let applied = member.apply(&mut outputs)?;
+        let is_busy =
+            member.replica.finish(&mut outputs)? || began || applied || member.is_applying();
+        idle = if is_busy { 0 } else { idle + 1 };
+    }
+    member.probe.take();
+    Ok(())
+}
+
+fn settle(member: &mut Member) -> Result<(), Fault> {
+    member.flush()?;
+    let durable = member.durable()?;
+    member.reclaim(durable.compacted, Thoroughness::Thorough)?;
+    member.inbox.put(Input::Durable { index: durable.applied }).unwrap();
+    Ok(())
+}

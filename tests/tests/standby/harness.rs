@@ -1,0 +1,77 @@
+//! Makes a standby, and compares it with its source.
+
+use std::path::PathBuf;
+
+use metastore_messages::etcdserverpb as pb;
+use metastore_tests::client::Client;
+use metastore_tests::client::requests::key;
+use metastore_tests::cluster::LIMIT;
+use metastore_tests::etcd::observed::Data;
+use metastore_tests::etcd::site::{Site, text};
+use metastore_tests::eventually::eventually;
+use metastore_tests::member::Core;
+
+pub(crate) const OFTEN: (&str, &str) = ("METASTORE_FOLLOW_CHECK_INTERVAL", "1s");
+
+/// Runs `restore --follow`, and returns the new directory.
+pub(crate) async fn copy(site: &Site, url: &str, more: &[&str]) -> PathBuf {
+    let data = site.path(&format!("standby-{}", rand::random::<u32>()));
+    let arguments = [&["restore", "--follow", url, "--data-dir", text(&data)], more].concat();
+    site.core(&arguments).await.assert(0, "read-only standby");
+    data
+}
+
+/// One member that follows a source without users.
+pub(crate) async fn standby_of(site: &Site, url: &str, more: &[(&str, &str)]) -> Core {
+    let variables = [&[("METASTORE_FOLLOW", url)], more].concat();
+    let mut core = Core::launch_on(&copy(site, url, &[]).await, &variables);
+    core.ready().await;
+    core
+}
+
+pub(crate) async fn revision_of(core: &Core) -> Option<i64> {
+    core.metric("etcd_debugging_mvcc_current_revision").await
+}
+
+/// Waits until a metric has a value.
+pub(crate) async fn shows(core: &Core, metric: &str, value: i64) {
+    let has_value = async || (core.metric::<f64>(metric).await? == value as f64).then_some(());
+    eventually(&format!("{metric} is {value}"), LIMIT, has_value).await;
+}
+
+pub(crate) async fn reaches(core: &Core, revision: i64) {
+    shows(core, "etcd_debugging_mvcc_current_revision", revision).await;
+}
+
+pub(crate) fn serializable(name: &str) -> pb::RangeRequest {
+    pb::RangeRequest { serializable: true, ..key(name) }
+}
+
+/// The hash, the compacted revision, and the newest one.
+pub(crate) async fn hash(client: &Client) -> Option<(u32, i64, i64)> {
+    let hashed = client.hash_kv(pb::HashKvRequest { revision: 0 }).await.ok()?;
+    Some((hashed.hash, hashed.compact_revision, hashed.header?.revision))
+}
+
+async fn lease_ids(client: &Client) -> Option<Vec<i64>> {
+    let listed = client.leases(pb::LeaseLeasesRequest {}).await.ok()?.leases;
+    let mut ids: Vec<_> = listed.into_iter().map(|it| it.id).collect();
+    ids.sort_unstable();
+    Some(ids)
+}
+
+/// Waits until the standby has the hash and the leases of a source that is no longer written.
+pub(crate) async fn converges(standby: &Core, source: &Client) {
+    let brief = async |client: &Client| Some((hash(client).await?, lease_ids(client).await?));
+    let client = standby.client();
+    eventually("the standby has the source's hash and leases", 3 * LIMIT, async || {
+        (brief(source).await? == brief(&client).await?).then_some(())
+    })
+    .await;
+}
+
+/// Panics unless clients see the same keys, history, events and leases at both sides.
+pub(crate) async fn assert_equal(standby: &Core, source: &Client) {
+    converges(standby, source).await;
+    Data::of(&standby.client()).await.assert_is(&Data::of(source).await);
+}

@@ -1,0 +1,17 @@
+//! A restore from a running source, and a standby that follows etcd or metastore.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    clippy::print_stderr,
+    reason = "a test fails by panicking"
+)]
+
+mod copying;
+mod failures;
+mod following;
+mod harness;
+mod large;
+mod promotion;
+mod secured;

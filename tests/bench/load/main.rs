@@ -17,6 +17,7 @@ mod large;
 mod locking;
 mod measure;
 mod options;
+mod paced;
 mod probe;
 mod steps;
 mod tls;
@@ -66,6 +67,8 @@ fn run(options: Options) -> Result<Value, Failure> {
             Operation::LargeFill => large::fill::nodes(&options).await,
             Operation::LargeList => large::lists::alone(&options).await,
             Operation::PutObjects => large::fill::puts(&options).await,
+            Operation::Paced => paced::run(&options).await,
+            Operation::CatchUp => paced::catch_up(&options).await,
             Operation::Watch => watching::fan_out(&options).await,
             Operation::Resume => watching::resume(&options).await,
             Operation::Crowd => crowd::run(&options).await,

@@ -1,6 +1,7 @@
 //! What the command line says: the operation, then `--name value` pairs.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::num::NonZeroU32;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +23,8 @@ usage: metastore-load OPERATION [--name value]...
   large                                     the load of that cluster, open loop; --endpoints may be several
   large-list                                one list of its pods
   put-objects                               put, or fill with --total, of values that compress as its objects do
+  paced                                     --rate puts a second, and their lag on a watch at --standby
+  catch-up                                  the same, until --standby, started after --warmup, has caught up
   json-get json-put                         through the JSON gateway; a connection for each in flight
   lock                                      --in-flight clients lock and unlock one name
   watch                                     --streams watches of all keys; counts events
@@ -47,6 +50,7 @@ usage: metastore-load OPERATION [--name value]...
   --nodes 1000   --first-node 0   --interval 60 (seconds between compactions, and between lists)
   --window 5 (seconds for each p99)   --give-up SECONDS (ends once the p99 must exceed it, or a call fails)
   --endpoints A,B,C   --other-pids PID,PID (further members to measure)
+  --rate 1   --standby ADDRESS   (paced and catch-up)
   --cacert FILE (turns TLS on)   --token TOKEN   --user NAME   --password TEXT   --permissions 0";
 
 #[derive(Clone, Copy, Debug)]
@@ -59,6 +63,8 @@ pub(crate) enum Operation {
     LargeFill,
     LargeList,
     PutObjects,
+    Paced,
+    CatchUp,
     Watch,
     Resume,
     Crowd,
@@ -152,6 +158,9 @@ pub(crate) struct Options {
     /// If there are any, they take the place of `endpoint` in the operation `large`.
     pub(crate) endpoints: Vec<SocketAddr>,
     pub(crate) other_pids: Vec<u32>,
+    /// Puts a second.
+    pub(crate) rate: NonZeroU32,
+    pub(crate) standby: Option<SocketAddr>,
 }
 
 pub(crate) fn read(mut arguments: impl Iterator<Item = String>) -> Result<Options, Failure> {
@@ -162,7 +171,8 @@ pub(crate) fn read(mut arguments: impl Iterator<Item = String>) -> Result<Option
         options.set(&name, &value).map_err(|problem| format!("{name} {value}: {problem}"))?;
     }
     let is_remote = |endpoint: &&SocketAddr| !endpoint.ip().is_loopback();
-    if let Some(endpoint) = options.endpoints.iter().chain([&options.endpoint]).find(is_remote) {
+    let others = options.endpoints.iter().chain(&options.standby);
+    if let Some(endpoint) = others.chain([&options.endpoint]).find(is_remote) {
         return Err(format!("{endpoint}: loopback only").into());
     }
     if options.nodes == 0 || options.interval.is_zero() || options.window.is_zero() {
@@ -208,6 +218,8 @@ fn operation_named(name: &str) -> Result<Operation, Failure> {
         "large-fill" => Operation::LargeFill,
         "large-list" => Operation::LargeList,
         "put-objects" => Operation::PutObjects,
+        "paced" => Operation::Paced,
+        "catch-up" => Operation::CatchUp,
         "watch" => Operation::Watch,
         "resume" => Operation::Resume,
         "crowd" => Operation::Crowd,
@@ -266,6 +278,8 @@ impl Options {
             give_up: None,
             endpoints: Vec::new(),
             other_pids: Vec::new(),
+            rate: NonZeroU32::MIN,
+            standby: None,
         }
     }
 
@@ -306,6 +320,8 @@ impl Options {
             "--give-up" => self.give_up = Some(seconds(value)?),
             "--endpoints" => self.endpoints = several(value)?,
             "--other-pids" => self.other_pids = several(value)?,
+            "--rate" => self.rate = value.parse()?,
+            "--standby" => self.standby = Some(value.parse()?),
             _ => return Err(USAGE.into()),
         }
         Ok(())

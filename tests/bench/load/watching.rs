@@ -56,7 +56,7 @@ fn glance(mut message: &[u8]) -> Result<Glance, Failure> {
     Ok(found)
 }
 
-fn create(key: Bytes, range_end: Bytes, start_revision: i64) -> Bytes {
+pub(crate) fn create(key: Bytes, range_end: Bytes, start_revision: i64) -> Bytes {
     let request =
         WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
     encode(&WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) })

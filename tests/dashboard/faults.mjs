@@ -5,6 +5,8 @@
 // These panels may have no values, each with the reason.
 export const MAY_BE_EMPTY = {
   'Disk is full in': 'there is no series while free space does not fall',
+  'Lag behind the source': 'only a standby has the series',
+  'Hashes agree': 'only a standby has the series',
 };
 
 // A reader cannot tell more lines apart.

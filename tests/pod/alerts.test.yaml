@@ -629,3 +629,59 @@ tests:
         alertname: MetastoreBackupNotVerified
         exp_alerts:
           - exp_labels: {namespace: shop, severity: warning}
+  - name: a healthy standby skips every compaction, and loses its source for three minutes
+    interval: 1m
+    input_series:
+      - {series: 'metastore_standby_lag_seconds{namespace="shop",pod="store-metastore-0"}', values: '0x10 60 120 180 0x20'}
+      - {series: 'metastore_standby_stopped{namespace="shop",pod="store-metastore-0"}', values: '0x33'}
+      - {series: 'metastore_standby_hashes_agree{namespace="shop",pod="store-metastore-0"}', values: '_ 1x32'}
+      - {series: 'metastore_standby_task_failing{namespace="shop",pod="store-metastore-0",task="lag"}', values: '0x10 1 1 1 0x20'}
+      - {series: 'metastore_sidecar_compaction_runs_total{namespace="shop",pod="store-metastore-0",result="skipped"}', values: '0+1x400'}
+      - {series: 'metastore_sidecar_compaction_runs_total{namespace="shop",pod="store-metastore-0",result="failed"}', values: '0x400'}
+      - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-0"}', values: '0x400'}
+    alert_rule_test:
+      - {eval_time: 13m, alertname: MetastoreStandbyLagging, exp_alerts: []}
+      - {eval_time: 13m, alertname: MetastoreStandbyStopped, exp_alerts: []}
+      - {eval_time: 13m, alertname: MetastoreStandbyDiffers, exp_alerts: []}
+      - {eval_time: 13m, alertname: MetastoreStandbyTaskFailing, exp_alerts: []}
+      - {eval_time: 6h30m, alertname: MetastoreCompactionFailing, exp_alerts: []}
+      - {eval_time: 6h30m, alertname: MetastoreCompactionStale, exp_alerts: []}
+  - name: the source is lost, and returns without the standby's next revision
+    interval: 1m
+    input_series:
+      - {series: 'metastore_standby_lag_seconds{namespace="shop",pod="store-metastore-0"}', values: '0+60x40'}
+      - {series: 'metastore_standby_task_failing{namespace="shop",pod="store-metastore-0",task="lag"}', values: '0 1x20 0x18'}
+      - {series: 'metastore_standby_stopped{namespace="shop",pod="store-metastore-0"}', values: '0x20 1x19'}
+      - {series: 'metastore_standby_stopped{namespace="shop",pod="store-metastore-1"}', values: '0x20 1x19'}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: MetastoreStandbyLagging, exp_alerts: []}
+      - eval_time: 7m
+        alertname: MetastoreStandbyLagging
+        exp_alerts:
+          - exp_labels: {namespace: shop, pod: store-metastore-0, severity: warning}
+      - {eval_time: 20m, alertname: MetastoreStandbyTaskFailing, exp_alerts: []}
+      - {eval_time: 20m, alertname: MetastoreStandbyStopped, exp_alerts: []}
+      - eval_time: 21m
+        alertname: MetastoreStandbyStopped
+        exp_alerts:
+          - exp_labels: {namespace: shop, severity: critical}
+      - {eval_time: 21m, alertname: MetastoreStandbyLagging, exp_alerts: []}
+  - name: a standby keeps up, but cannot copy users, and its hash differs
+    interval: 1m
+    input_series:
+      - {series: 'metastore_standby_lag_seconds{namespace="shop",pod="store-metastore-0"}', values: '0x20'}
+      - {series: 'metastore_standby_task_failing{namespace="shop",pod="store-metastore-0",task="users"}', values: '1x20'}
+      - {series: 'metastore_standby_task_failing{namespace="shop",pod="store-metastore-0",task="leases"}', values: '0x20'}
+      - {series: 'metastore_standby_hashes_agree{namespace="shop",pod="store-metastore-0"}', values: '1x4 0x15'}
+      - {series: 'metastore_standby_hashes_agree{namespace="shop",pod="store-metastore-1"}', values: '1x4 0x15'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: MetastoreStandbyDiffers, exp_alerts: []}
+      - eval_time: 5m
+        alertname: MetastoreStandbyDiffers
+        exp_alerts:
+          - exp_labels: {namespace: shop, severity: critical}
+      - {eval_time: 9m, alertname: MetastoreStandbyTaskFailing, exp_alerts: []}
+      - eval_time: 10m
+        alertname: MetastoreStandbyTaskFailing
+        exp_alerts:
+          - exp_labels: {namespace: shop, pod: store-metastore-0, task: users, severity: warning}

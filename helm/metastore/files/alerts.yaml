@@ -301,3 +301,37 @@ alerts:
     severity: warning
     summary: No recent run has proved that the backups restore.
     description: The job that verifies the newest backup fails, or does not run.
+
+  # Only a standby has these series. The lag also grows while the source does not respond. A stopped standby is not reported
+  # as lagging, nor a lagging one as failing, so that one cause raises one alert.
+  - alert: MetastoreStandbyLagging
+    expr: |
+      metastore_standby_lag_seconds{WHERE} > 60
+      unless on (namespace, pod) metastore_standby_stopped{WHERE} == 1
+    for: 5m
+    severity: warning
+    summary: The standby is behind its source, or cannot reach it.
+    description: "{{ $labels.pod }}: the lag is {{ $value | humanizeDuration }}; reads return old data, and a promotion would lose the newer writes."
+
+  - alert: MetastoreStandbyStopped
+    expr: max by (namespace) (metastore_standby_stopped{WHERE}) == 1
+    for: 0m
+    severity: critical
+    summary: The standby has stopped following its source.
+    description: The source was restored, or has compacted revisions that the standby lacks; the standby requires a new copy.
+
+  - alert: MetastoreStandbyDiffers
+    expr: min by (namespace) (metastore_standby_hashes_agree{WHERE}) == 0
+    for: 0m
+    severity: critical
+    summary: The standby's data differs from its source's.
+    description: The hashes differed in two consecutive comparisons; the standby requires a new copy.
+
+  - alert: MetastoreStandbyTaskFailing
+    expr: |
+      metastore_standby_task_failing{WHERE} == 1
+      unless on (namespace, pod) metastore_standby_lag_seconds{WHERE} > 60
+    for: 10m
+    severity: warning
+    summary: A task of the standby fails.
+    description: "{{ $labels.pod }}: the task {{ $labels.task }} has failed for 10 minutes; the status page gives the reason."

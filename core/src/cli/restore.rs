@@ -15,6 +15,7 @@ use metastore_core::restore::{self, Progress, Request, Restored, Source, Stage};
 use metastore_core::store::etcd::read::REVISION_MAX;
 use metastore_core::store::etcd::write::Exported;
 use metastore_domain::Fault;
+use metastore_domain::standby::Standby;
 use metastore_messages::file_modes;
 use metastore_settings::{Review, Settings};
 
@@ -159,11 +160,16 @@ fn summary(request: &Request, restored: &Restored, data_dir: &Path) -> String {
         "restored revision {source_revision}{moment} into {}: {keys}, {leases}, {users}",
         data_dir.display()
     )];
-    lines.extend(restored.promoted.map(|it| {
+    lines.extend(restored.promoted.map(|Standby { source_cluster_id: id, .. }| {
+        if restored.unix_ms.is_some() {
+            return format!(
+                "The backups are of a standby of the cluster {id:x}. The new cluster is not a \
+                 standby, and accepts writes."
+            );
+        }
         format!(
-            "The standby of the cluster {:x} is promoted, and accepts writes. Its last revision was \
-             {source_revision}; later writes at that cluster are lost. Remove METASTORE_FOLLOW.",
-            it.source_cluster_id
+            "The standby of the cluster {id:x} is promoted, and accepts writes. Its last revision \
+             was {source_revision}; later writes at that cluster are lost. Remove METASTORE_FOLLOW."
         )
     }));
     if request.follows {
@@ -173,9 +179,8 @@ fn summary(request: &Request, restored: &Restored, data_dir: &Path) -> String {
             request.source.location
         ));
     } else if request.bump_revision != Some(0) {
-        let dropped =
-            "The history was dropped, so that clients list again; --bump-revision 0 keeps it.";
-        lines.push(dropped.to_owned());
+        let hint = if restored.promoted.is_some() { "" } else { "; --bump-revision 0 keeps it" };
+        lines.push(format!("The history was dropped, so that clients list again{hint}."));
     }
     lines.push(format!(
         "The new cluster {cluster_id:x} is at revision {revision}. Start one member on this \

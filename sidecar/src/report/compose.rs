@@ -393,7 +393,11 @@ fn commands(facts: &Facts<'_>, response: &ObserveResponse, alarm: &pb::RaisedAla
         None => "# a larger quota needs a larger volume".to_owned(),
     };
     let disarm = "etcdctl alarm disarm".to_owned();
+    // A standby refuses deletes and compactions.
+    let is_standby = response.standby.is_some();
     match (alarm.kind(), alarm.cause()) {
+        (AlarmKind::Nospace, AlarmCause::Disk) if is_standby => vec!["# expand the volume".into()],
+        (AlarmKind::Nospace, AlarmCause::Quota) if is_standby => vec![raise, disarm],
         (AlarmKind::Nospace, AlarmCause::Disk) => vec![compact],
         (AlarmKind::Nospace, AlarmCause::Quota) => {
             let either = "# either delete keys that you do not need (etcdctl del), and compact:";

@@ -12,8 +12,10 @@ const MEMBER_DOWN: &str =
     "Start the missing members, or repair the network. Restart no other member meanwhile.";
 const POD_DOWN: &str = "During a rollout or a drain this ends by itself. Otherwise see what the \
     missing pods wait for: kubectl describe pod POD. Delete no other pod meanwhile.";
-const NOT_FOLLOWING: &str = "Reads return old data. The warnings at the leader give the reason; see \
-    docs/operations/standby.md, \"When following fails\".";
+const NOT_FOLLOWING: &str = "Reads return old data. The warnings here or at the leader give the \
+    reason; see docs/operations/standby.md, \"When following fails\".";
+const STANDBY_FULL: &str = "The standby has paused following, and serves old data. Give it more \
+    space before the source compacts; the alarm below has the commands.";
 const NO_QUORUM: &str = "Writes and linearizable reads fail. Start the missing members, or repair \
     the network. If their data is lost, see docs/operations/recovery.md, \"When a majority is \
     lost\".";
@@ -43,7 +45,10 @@ pub fn headline(report: &Report) -> Headline {
     let failed = |level, word: &str, reason: String| {
         let is_reason = |of: &Option<String>| of.as_ref() == Some(&reason);
         let check = report.checks.iter().find(|check| is_reason(&check.reason));
-        let advice = check.and_then(|check| advice(&check.name, in_pod));
+        let advice = check.and_then(|check| match check.name.as_str() {
+            "space" if report.standby.is_some() => Some(STANDBY_FULL),
+            name => advice(name, in_pod),
+        });
         Headline { level, word: word.to_owned(), sentence: reason, advice }
     };
     let found = if let Some(reason) = fails("liveness") {
@@ -167,9 +172,11 @@ fn healthy(report: &Report) -> Headline {
             level: Level::Warn,
             word: "The disk fills up".to_owned(),
             sentence,
-            advice: Some(
-                "Expand the volume, delete keys or keep less history, before core refuses writes.",
-            ),
+            advice: Some(if report.standby.is_some() {
+                "Expand the volume, before the standby pauses following."
+            } else {
+                "Expand the volume, delete keys or keep less history, before core refuses writes."
+            }),
         },
         _ => Headline { level: Level::Good, word: "Healthy".to_owned(), sentence, advice: None },
     }

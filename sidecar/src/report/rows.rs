@@ -127,14 +127,16 @@ fn standby(standby: &Standby) -> Vec<Row> {
         None => ("not compared yet", Level::Unknown),
     };
     let heard = revision(standby.source_revision).unwrap_or_else(|| "no response yet".to_owned());
+    let lag = match standby {
+        // A restored source may be behind the standby.
+        Standby { stopped: Some(_), .. } => row("lag", "unknown", "").at(Level::Unknown),
+        Standby { lag_ms: ..=STANDBY_LAG_LONG_MS, .. } => row("lag", lag, missing),
+        _ => row("lag", lag, missing).at(Level::Warn),
+    };
     vec![
         state,
         row("source", &standby.source_cluster_id, heard),
-        row("lag", lag, missing).at(if standby.lag_ms > STANDBY_LAG_LONG_MS {
-            Level::Warn
-        } else {
-            Level::Plain
-        }),
+        lag,
         row("hashes", hashes, revision(standby.compared_revision).unwrap_or_default()).at(level),
     ]
 }

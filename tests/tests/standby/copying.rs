@@ -91,7 +91,7 @@ async fn a_standby_can_be_copied_but_not_followed() {
     let Some(site) = Site::new() else { return };
     let source = Core::start().await;
     let standby = standby_of(&site, &source.url(), &[]).await;
-    refused(&site, &standby.url(), &["--follow"]).await.assert(69, "read-only standby");
+    refused(&site, &standby.url(), &["--follow"]).await.assert(64, "is a standby itself");
     site.core(&["restore", &standby.url(), "--data-dir", text(&site.path("data"))])
         .await
         .assert(0, "restored");

@@ -1,9 +1,13 @@
-//! Sources that a standby must not follow. It keeps its data, and stays ready.
+//! A standby that cannot or must not follow keeps its data, and serves it.
 
+use metastore_messages::etcdserverpb::AlarmType;
+use metastore_messages::etcdserverpb::alarm_request::AlarmAction;
 use metastore_tests::client::Client;
+use metastore_tests::cluster::LIMIT;
 use metastore_tests::etcd::programs::Etcd;
 use metastore_tests::etcd::site::Site;
-use metastore_tests::member::Core;
+use metastore_tests::eventually::eventually;
+use metastore_tests::member::{Core, Sidecar};
 use metastore_tests::operator::{enable_auth, logged};
 
 use crate::harness::{OFTEN, assert_equal, hash, reaches, shows, standby_of};
@@ -141,4 +145,29 @@ async fn an_empty_member_that_is_to_follow_creates_no_cluster() {
     let mut core = Core::launch(&[("METASTORE_FOLLOW", "http://127.0.0.1:1")]);
     assert_eq!(core.settled().await.and_then(|it| it.code()), Some(65));
     assert!(core.output().contains(NEW_COPY), "{}", core.output());
+}
+
+#[tokio::test]
+async fn a_full_standby_pauses_and_goes_on_with_a_larger_quota() {
+    const QUOTA: &str = "METASTORE_QUOTA_BACKEND_BYTES";
+    let Some(site) = Site::new() else { return };
+    let source = Core::start().await;
+    let mut full = standby_of(&site, &source.url(), &[(QUOTA, "1MiB")]).await;
+    reaches(&full, source.client().set("fits", vec![b'v'; 600_000]).await).await;
+    source.client().set("does not fit", vec![b'v'; 600_000]).await;
+    source.client().set("later", "").await;
+    logged(&full, "following is paused by the standby's alarm NOSPACE").await;
+    let sidecar = Sidecar::start(&full, &[]).await;
+    let page = eventually("the page shows the alarm", LIMIT, async || {
+        Some(sidecar.probe("/").await.body).filter(|it| it.contains("alarm disarm"))
+    })
+    .await;
+    assert!(page.contains("has paused following") && !page.contains("etcdctl compact"), "{page}");
+    full.stop().await;
+
+    let variables = [("METASTORE_FOLLOW", &*source.url()), (QUOTA, "16MiB")];
+    let mut standby = Core::launch_on(full.data(), &variables);
+    standby.ready().await;
+    standby.client().alarms(AlarmAction::Deactivate, AlarmType::Nospace).await;
+    assert_equal(&standby, &source.client()).await;
 }

@@ -52,6 +52,7 @@ async fn follow_and_promote(site: &Site, url: &str, lose_source: impl FnOnce()) 
     standby.ready().await;
     standby.kill();
 
+    site.core(&["inspect", text(standby.data())]).await.assert(0, ", hashes agree");
     let data = site.path("promoted");
     let ended = site.restore(standby.data(), &data, &[]).await;
     ended
@@ -107,7 +108,9 @@ async fn the_backups_of_a_standby_restore_as_a_primary() {
         tokio::time::sleep(Duration::from_millis(500)).await;
         Some(site.restore(&backups, &data, &until).await).filter(|it| it.code == Some(0))
     });
-    restored.await.assert(0, "without a bump");
+    let restored = restored.await;
+    restored.assert(0, "The backups are of a standby");
+    restored.assert(0, "without a bump");
     let mut core = Core::launch_on(&data, &[]);
     core.ready().await;
     assert_eq!(hash(&core.client()).await, expected);

@@ -24,6 +24,7 @@ pub(super) struct Document {
     pub time: Option<String>,
     pub etcd: Option<EtcdFile>,
     pub members: Vec<Member>,
+    pub standby: Option<Standby>,
     pub revision: i64,
     /// 0 before the first compaction.
     pub compacted_revision: i64,
@@ -52,6 +53,14 @@ pub(super) struct Member {
     pub peer_urls: Vec<String>,
     pub client_urls: Vec<String>,
     pub is_learner: bool,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Standby {
+    pub source_cluster_id: String,
+    pub has_stopped: bool,
+    /// At the last comparison, if there was one.
+    pub hashes_agree: Option<bool>,
 }
 
 #[derive(Debug, Serialize)]
@@ -119,6 +128,11 @@ impl Document {
                 version: it.storage_version.clone(),
             }),
             members,
+            standby: machine.standby.map(|it| Standby {
+                source_cluster_id: id(it.source_cluster_id),
+                has_stopped: it.stopped.is_some(),
+                hashes_agree: it.comparison.map(|it| it.is_equal),
+            }),
             revision: machine.revision,
             compacted_revision: machine.compacted.max(0),
             keys: machine.totals.live_rows.unsigned_abs(),

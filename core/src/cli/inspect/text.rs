@@ -4,7 +4,7 @@ use metastore_domain::usage::names::escaped;
 use metastore_messages::words::{bytes, count, counted};
 use metastore_settings::harmless;
 
-use super::document::{Change, Document, History, Member};
+use super::document::{Change, Document, History, Member, Standby};
 
 pub(super) fn text(document: &Document) -> String {
     let mut parts = vec![summary(document)];
@@ -28,6 +28,7 @@ fn summary(document: &Document) -> String {
         ("file", etcd.map(|it| format!("{}, hash {:x}", bytes(it.total_size), it.hash))),
         ("cluster", document.cluster_id.clone()),
         ("member", document.member_id.clone()),
+        ("standby", document.standby.as_ref().map(standby)),
         ("revision", Some(format!("{revision}, {compacted}"))),
         ("keys", Some(count(document.keys))),
         ("leases", Some(count(document.leases as u64))),
@@ -38,6 +39,16 @@ fn summary(document: &Document) -> String {
     let members = members.map(|(at, it)| (if at == 0 { "members" } else { "" }, Some(member(it))));
     let known = facts.into_iter().chain(members).filter_map(|(label, fact)| Some((label, fact?)));
     known.map(|(label, fact)| format!("{label:<10}{}\n", harmless(&fact))).collect()
+}
+
+fn standby(Standby { source_cluster_id, has_stopped, hashes_agree }: &Standby) -> String {
+    let stopped = if *has_stopped { ", following has stopped" } else { "" };
+    let hashes = match hashes_agree {
+        Some(true) => "agree",
+        Some(false) => "differ",
+        None => "not compared",
+    };
+    format!("of the cluster {source_cluster_id}{stopped}, hashes {hashes}")
 }
 
 fn member(Member { id, name, peer_urls, is_learner, .. }: &Member) -> String {

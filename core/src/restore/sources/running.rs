@@ -24,9 +24,9 @@ pub(super) fn download(
     let runtime = runtime.map_err(|error| {
         Fault::system(format!("cannot wait for the network: {error}; allow more open files"))
     })?;
-    scratch.report(Stage::Downloading, 0, 0);
     runtime.block_on(async {
         let client = first_responding(urls, access, to_follow).await?;
+        scratch.report(Stage::Downloading, 0, 0);
         let download = client.snapshot().await?;
         let total = download.bytes;
         check_space(scratch.path, total)?;

@@ -35,6 +35,8 @@ impl From<Status> for Failure {
     fn from(status: Status) -> Self {
         match status.message() {
             text if text == status::OUT_OF_ORDER.text => Self::Outdated,
+            // The thread ends in a moment.
+            text if text == status::STOPPED.text => Self::Outdated,
             text => Self::Local(format!("the standby cannot apply a change: {text}")),
         }
     }

@@ -5,6 +5,8 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Standby {
     pub source_cluster_id: u64,
+    /// The revision to which a restore by `etcdutl` has raised the source. It is part of HashKV.
+    pub source_bump: Option<i64>,
     /// Once set, only a new copy can follow the source.
     pub stopped: Option<Stop>,
     pub comparison: Option<Comparison>,
@@ -28,7 +30,7 @@ pub struct Comparison {
 
 impl Standby {
     pub const fn of(source_cluster_id: u64) -> Self {
-        Self { source_cluster_id, stopped: None, comparison: None }
+        Self { source_cluster_id, source_bump: None, stopped: None, comparison: None }
     }
 }
 

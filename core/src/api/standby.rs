@@ -64,6 +64,10 @@ impl Following {
         }
     }
 
+    pub fn is_failing(&self, task: Task) -> bool {
+        self.failures.lock().contains_key(&task)
+    }
+
     /// A number that changes whenever the task is found to work.
     pub fn successes(&self, task: Task) -> u64 {
         self.successes.lock().get(&task).copied().unwrap_or_default()
@@ -106,7 +110,9 @@ impl Following {
 /// Why a standby at `revision` has stopped following, and what to do.
 pub fn stopped(reason: Stop, revision: i64) -> String {
     let why = match reason {
-        Stop::Compacted => "the source has compacted later revisions before they were copied",
+        Stop::Compacted => {
+            "the source has compacted later revisions before they were copied, or was restored"
+        }
         Stop::Diverged => "the source has another history, so it was probably restored",
     };
     format!("following has stopped at revision {revision}: {why}; {NEW_COPY}")

@@ -36,6 +36,11 @@ impl AccessArguments {
                  http://",
             ));
         }
+        if self.cacert.as_ref().or(self.cert.as_ref()).is_some()
+            && source.location.contains("http://")
+        {
+            return Err(Fault::setting("certificates require https:// in every URL of the source"));
+        }
         let files = &mut source.access.files;
         for (variable, path, file) in [
             ("--cacert", self.cacert, &mut files.trusted_ca_file),

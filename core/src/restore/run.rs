@@ -78,8 +78,11 @@ fn write_rows(
         Some(0) => Purpose::History,
         _ => Purpose::LiveKeys,
     };
-    let Loaded { store, origin: Origin { unix_ms, cluster_id, .. }, mut warnings } =
-        sources::load(&request.source, purpose, scratch)?;
+    let Loaded {
+        store,
+        origin: Origin { unix_ms, cluster_id, bump: source_bump, .. },
+        mut warnings,
+    } = sources::load(&request.source, purpose, scratch)?;
     let Machine { revision: source_revision, standby: promoted, .. } = store.recover()?.machine;
     let now_ms = crate::clock::unix_ms();
     let bump = match request.bump_revision {
@@ -114,7 +117,8 @@ fn write_rows(
                 .to_owned(),
         );
     }
-    let standby = cluster_id.filter(|_| request.follows).map(Standby::of);
+    let standby =
+        cluster_id.filter(|_| request.follows).map(|id| Standby { source_bump, ..Standby::of(id) });
     let machine = renew(&store, identity.member_id, standby, bump, now_ms)?;
     Ok(Restored {
         cluster_id: identity.cluster_id,

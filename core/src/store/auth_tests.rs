@@ -82,7 +82,12 @@ fn as_standby(store: Store, standby: Standby) -> Store {
 #[test]
 fn a_standby_is_read_back_with_and_without_users() {
     let comparison = Some(Comparison { revision: 9, is_equal: true });
-    let stopped = Standby { stopped: Some(Stop::Diverged), comparison, ..Standby::of(u64::MAX) };
+    let stopped = Standby {
+        stopped: Some(Stop::Diverged),
+        comparison,
+        source_bump: Some(5),
+        ..Standby::of(u64::MAX)
+    };
     for (store, standby) in [(empty(), Standby::of(7)), (with_users().0, stopped)] {
         assert_eq!(as_standby(store, standby).recover().unwrap().machine.standby, Some(standby));
     }

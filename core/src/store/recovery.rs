@@ -6,18 +6,17 @@ use metastore_domain::cluster::membership::Membership;
 use metastore_domain::lease::Leases;
 use metastore_domain::machine::level::{LEVEL, LEVEL_FIRST};
 use metastore_domain::machine::marks::Marks;
-use metastore_domain::standby::Standby;
 use metastore_domain::{Fault, Machine};
 
 use super::batch::Batch;
 use super::codec::{self, decode_number};
 use super::columns::{
     Column, FORMAT, META_ALARMS, META_COMPRESS_LOG, META_CONFIGURATION, META_FORMAT, META_LEVEL,
-    META_LINEAGE, META_STANDBY, META_STATE,
+    META_LINEAGE, META_STATE,
 };
 use super::engine::{Cursor, Reads};
+use super::read::role::role;
 use super::read::users;
-use super::standby;
 use super::state::{Applied, StateRow};
 use super::store::Store;
 use crate::disk::faults::{damaged, newer};
@@ -129,12 +128,6 @@ fn check_version(reads: &dyn Reads) -> Result<u32, Fault> {
         )));
     }
     Ok(level)
-}
-
-fn role(reads: &dyn Reads) -> Result<Option<Standby>, Fault> {
-    let damaged = || codec::damaged_row(Column::Meta, META_STANDBY);
-    let row = reads.get(Column::Meta, META_STANDBY)?;
-    row.map(|row| standby::decode(&row).ok_or_else(damaged)).transpose()
 }
 
 /// A member that was removed has an empty row.

@@ -87,6 +87,13 @@ impl Programs {
         run(&etcdutl, &[&"snapshot", &"restore", &file, &"--data-dir", &data]).await;
     }
 
+    /// The same, as etcd recommends it for Kubernetes.
+    pub async fn restore_with_bump(&self, file: &Path, data: &Path) {
+        let (etcdutl, bump, mark) =
+            (self.version.join("etcdutl"), "--bump-revision=1000", "--mark-compacted");
+        run(&etcdutl, &[&"snapshot", &"restore", &file, &"--data-dir", &data, &bump, &mark]).await;
+    }
+
     /// Starts etcd, and does not wait until it serves at `address`.
     pub fn launch(&self, data: &Path, address: &str) -> Process {
         let flags = [

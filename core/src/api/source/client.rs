@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use metastore_domain::rejection::AuthError;
 use metastore_messages::{etcdserverpb as pb, mvccpb};
-use metastore_settings::Login;
+use metastore_settings::{Login, Password};
 use pb::auth_client::AuthClient;
 use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;
@@ -34,6 +34,8 @@ pub const ANY_KEY: Bytes = Bytes::from_static(b"\0");
 pub struct SourceClient {
     pub url: String,
     pub cluster_id: u64,
+    /// Whether a watch from the compacted revision gets its deletes. etcd does since 3.5.16.
+    pub keeps_compacted_deletes: bool,
     channel: Channel,
     login: Option<Login>,
     /// Locked during a login, so that calls whose token has expired share the next one.
@@ -65,12 +67,19 @@ impl SourceClient {
 
     async fn open(url: &str, access: &Access) -> Result<Self, SourceError> {
         let (channel, login) = (connect(url, access).await?, access.login.clone());
-        let mut client =
-            Self { url: url.to_owned(), cluster_id: 0, channel, login, token: Mutex::default() };
+        let mut client = Self {
+            url: url.to_owned(),
+            cluster_id: 0,
+            keeps_compacted_deletes: false,
+            channel,
+            login,
+            token: Mutex::default(),
+        };
         client.log_in(None).await?;
         let send = async |channel, it| MaintenanceClient::new(channel).status(it).await;
         let status = client.call(TIMEOUT, pb::StatusRequest {}, send).await?;
         client.cluster_id = status.header.unwrap_or_default().cluster_id;
+        client.keeps_compacted_deletes = is_at_least(&status.version, [3, 5, 16]);
         if client.cluster_id == 0 {
             return Err(SourceError::not_etcd(url, "it has no cluster id"));
         }
@@ -166,7 +175,12 @@ impl SourceClient {
             return Ok(token.clone());
         };
         let password = password_text(password).map_err(|why| {
-            SourceError::Refused(format!("cannot read the password for the source: {why}"))
+            let file = if let Password::File(it) = password {
+                it.display().to_string()
+            } else {
+                String::new()
+            };
+            SourceError::Refused(format!("cannot read the source's password file {file}: {why}"))
         })?;
         let request =
             pb::AuthenticateRequest { name: user.clone(), password: password.expose().to_owned() };
@@ -181,6 +195,10 @@ impl SourceClient {
     }
 }
 
+fn is_at_least(version: &str, least: [u32; 3]) -> bool {
+    version.split(['.', '-']).map_while(|it| it.parse::<u32>().ok()).ge(least)
+}
+
 fn needs_login(status: &Status) -> bool {
     let errors = [AuthError::InvalidToken, AuthError::OldRevision, AuthError::UserEmpty];
     errors.into_iter().any(|error| status.message() == status::auth(error).text)
@@ -192,4 +210,23 @@ pub(super) async fn within<T>(
 ) -> Result<T, Status> {
     let late = |_elapsed| Status::deadline_exceeded(format!("timeout after {limit:?}"));
     timeout(limit, call).await.map_err(late)?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_at_least;
+
+    #[test]
+    fn versions_are_compared_by_their_numbers() {
+        for (version, expected) in [
+            ("3.5.16", true),
+            ("3.10.0", true),
+            ("3.6.0-rc.1", true),
+            ("3.5.9", false),
+            ("3.4.37", false),
+            ("", false),
+        ] {
+            assert_eq!(is_at_least(version, [3, 5, 16]), expected, "{version}");
+        }
+    }
 }

@@ -61,7 +61,8 @@ pub(super) async fn connect(url: &str, access: &Access) -> Result<Channel, Sourc
     };
     let connection = connection.map_err(|why| {
         SourceError::Unavailable(format!(
-            "the TLS handshake with the source {url} has failed: {why}"
+            "the TLS handshake with the source {url} has failed: {why}; check the certificates, and \
+             whether the port requires http://"
         ))
     })?;
     let channel = endpoint.connect_with_connector(Once(Some(connection))).await;

@@ -6,7 +6,7 @@ use metastore_domain::command::KeyChange;
 use metastore_domain::follow::Condenser;
 
 use super::reader::Reader;
-use crate::store::read::key_history::last_written_key;
+use crate::store::read::key_history::last_written_keys;
 
 impl Reader {
     /// Adds a part of the revision after the newest one.
@@ -16,8 +16,8 @@ impl Reader {
         self.report(self.store.at_one_moment(|rows| condenser.add(rows, part)))
     }
 
-    /// The key that was written last, preferably by a put; `None` without history.
-    pub fn last_written_key(&self) -> Result<Option<Bytes>, Fault> {
-        self.report(self.store.at_one_moment(last_written_key))
+    /// The keys of the last change and of the last put; none without history.
+    pub fn last_written_keys(&self) -> Result<Vec<Bytes>, Fault> {
+        self.report(self.store.at_one_moment(last_written_keys))
     }
 }

@@ -30,6 +30,8 @@ pub struct Origin {
     pub member_id: Option<u64>,
     /// The time of the moment, if the source is a backup.
     pub unix_ms: Option<i64>,
+    /// The revision of the last bump by `etcdutl`, if the source is a snapshot.
+    pub bump: Option<i64>,
     /// Of etcd's database, if it is inspected.
     pub etcd: Option<Description>,
 }
@@ -44,6 +46,6 @@ pub enum OriginKind {
 
 impl From<OriginKind> for Origin {
     fn from(kind: OriginKind) -> Self {
-        Self { kind, cluster_id: None, member_id: None, unix_ms: None, etcd: None }
+        Self { kind, cluster_id: None, member_id: None, unix_ms: None, bump: None, etcd: None }
     }
 }

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::path::Path;
 
-use metastore_domain::Fault;
+use metastore_domain::{Fault, FaultKind};
 
 use crate::api::source::{Access, SourceClient, SourceError};
 use crate::disk::faults::io_fault;
@@ -31,7 +31,13 @@ pub(super) fn download(
         let total = download.bytes;
         check_space(scratch.path, total)?;
         let file = File::create_new(path).map_err(|error| io_fault(path, "create", &error))?;
-        download.save(&file, path, &|done| scratch.report(Stage::Downloading, done, total)).await?;
+        let progress = |done| scratch.report(Stage::Downloading, done, total);
+        download.save(&file, path, &progress).await.map_err(|mut fault| {
+            if fault.kind == FaultKind::Taken {
+                fault.detail += "; the snapshot is incomplete, so run the command again";
+            }
+            fault
+        })?;
         Ok(client.cluster_id)
     })
 }

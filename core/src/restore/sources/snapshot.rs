@@ -41,7 +41,8 @@ pub(super) fn load(
     hashed?;
     // Only an inspection is worth another pass over the file.
     let etcd = (reading.purpose == Purpose::Inspection).then(|| Description::read(&bolt));
-    let origin = Origin { etcd: etcd.transpose()?, ..OriginKind::EtcdSnapshot.into() };
+    let origin =
+        Origin { etcd: etcd.transpose()?, bump: contents.bump, ..OriginKind::EtcdSnapshot.into() };
     let store = write(&bolt, &contents, reading.purpose, scratch)?;
     Ok(Loaded { store, origin, warnings: Vec::new() })
 }

@@ -20,16 +20,20 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const REPEAT: Duration = Duration::from_secs(5);
 /// The pause after a comparison is at least this many times as long as it took.
 const PAUSE_FACTOR: u32 = 19;
+/// After a new connection, the interval is this many times shorter.
+const HASTEN_FACTOR: u32 = 10;
 /// No comparison begins while the standby lacks more revisions, or waits longer for them.
 const LAG_MAX: i64 = 10_000;
 const LAG_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// It lasts as long as the leadership, so that a new connection causes no comparison.
+/// It lasts as long as the leadership, so that new connections cause few comparisons.
 #[derive(Debug, Default)]
 pub(super) struct History {
     /// Held by a comparison, during which the standby must not compact.
     compacting: Mutex<()>,
     next_comparison: Cell<Option<Instant>>,
+    /// That time after a new connection.
+    earliest_comparison: Cell<Option<Instant>>,
     has_differed: Cell<bool>,
 }
 
@@ -50,6 +54,11 @@ impl History {
         }
     }
 
+    /// Brings the next comparison forward. A new connection may have reached a restored source.
+    pub(super) fn hasten(&self) {
+        self.next_comparison.set(self.earliest_comparison.get());
+    }
+
     /// Compares if that is due. Returns the pause before the next call.
     pub(super) async fn compare(&self, session: &Session<'_>) -> Result<Duration, Failure> {
         let interval = session.context.settings().follow.check_interval;
@@ -61,13 +70,14 @@ impl History {
         }
         let began = Instant::now();
         let comparison = self.hashes(session).await?;
-        // The hash of an empty store depends on how far etcd's compaction has come, so one
-        // difference is no proof.
+        // A compaction that runs at the source may disturb one comparison.
         let confirmed =
             comparison.filter(|it| self.has_differed.replace(!it.is_equal) || it.is_equal);
         let pause = if confirmed.is_some() { interval } else { REPEAT.min(interval) };
-        self.next_comparison
-            .set(Instant::now().checked_add(pause.max(PAUSE_FACTOR * began.elapsed())));
+        let after =
+            |pause: Duration| Instant::now().checked_add(pause.max(PAUSE_FACTOR * began.elapsed()));
+        self.next_comparison.set(after(pause));
+        self.earliest_comparison.set(after(pause / HASTEN_FACTOR));
         let last = session.context.replica.status.standby().and_then(|it| it.comparison);
         if let Some(comparison) = confirmed.filter(|it| Some(*it) != last) {
             if !comparison.is_equal {
@@ -102,7 +112,9 @@ impl History {
         let hashing =
             context.admission.read_pools.hashes.read(None, move || reader.hash_kv(revision));
         let (own, _newest) = hashing.await?;
-        Ok(Some(Comparison { revision, is_equal: own.hash == theirs.hash }))
+        let is_equal = own.hash == theirs.hash;
+        // Without a live key, the hash depends on which compacted rows each side still has.
+        Ok((is_equal || own.has_live_keys).then_some(Comparison { revision, is_equal }))
     }
 }
 

@@ -7,6 +7,7 @@
 
 mod history;
 mod leases;
+mod retry;
 mod revisions;
 mod session;
 mod thread;

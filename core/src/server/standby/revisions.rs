@@ -15,7 +15,6 @@ use tokio::time::{sleep, timeout};
 use super::session::{Failure, Session};
 use super::watches::Watches;
 use crate::api::standby::Task;
-use crate::server::poll;
 
 /// Proposals that are not applied. Both bounds are below those of the replica's inbox.
 const ENTRIES_MAX: usize = 2000;
@@ -28,8 +27,10 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 const ENDED_TTL: i64 = 1;
 /// The largest entry, unless this member accepts larger requests.
 const ENTRY_BYTES_MAX: usize = 16 << 20;
-/// A session counts as working after this time.
+/// A session counts as working after this time, once it has copied a revision or lacks none.
 const SETTLED: Duration = Duration::from_secs(2);
+/// How often a paused standby checks that it can still follow.
+const PAUSED_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A revision that has its share of the window.
 struct Admitted<'w> {
@@ -48,7 +49,8 @@ struct Intake<'s> {
 }
 
 pub(super) async fn copy(session: &Session<'_>) -> Result<Infallible, Failure> {
-    wait_for_alarms(session).await;
+    wait_for_alarms(session).await?;
+    let first = session.revision() + 1;
     let window = Semaphore::new(WINDOW_BYTES);
     let intake =
         Intake { session, watches: Watches::new(session), window: &window, asked: BTreeSet::new() };
@@ -70,6 +72,8 @@ pub(super) async fn copy(session: &Session<'_>) -> Result<Infallible, Failure> {
         .try_collect::<()>();
     let settling = async {
         sleep(SETTLED).await;
+        // A failure of this call says nothing about the revisions that have arrived.
+        session.reach(session.source.revision().await.map_or(first, |it| it.min(first))).await;
         session.context.following.succeed(Task::Revisions);
         Ok(())
     };
@@ -77,17 +81,19 @@ pub(super) async fn copy(session: &Session<'_>) -> Result<Infallible, Failure> {
 }
 
 /// An alarm pauses following. No watch is open meanwhile: a lagging one would slow the source.
-async fn wait_for_alarms(session: &Session<'_>) {
+async fn wait_for_alarms(session: &Session<'_>) -> Result<(), Failure> {
     let status = &session.context.replica.status;
-    if status.has_alarms() {
+    while status.has_alarms() {
         let reason = if status.has_alarm(AlarmKind::NoSpace) {
             "following is paused by the standby's alarm NOSPACE; raise its quota, or expand its volume"
         } else {
             "following is paused by the standby's alarm CORRUPT"
         };
         session.context.following.fail(Task::Revisions, reason);
-        poll::until(|| !status.has_alarms()).await;
+        sleep(PAUSED_INTERVAL).await;
+        session.verify_history().await?;
     }
+    Ok(())
 }
 
 impl<'s> Intake<'s> {

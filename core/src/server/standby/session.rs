@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use metastore_domain::command::Follow;
 use metastore_domain::standby::Stop;
-use metastore_domain::{Command, Fault, Version};
+use metastore_domain::{Command, Fault, Revision, Version};
 use metastore_messages::mvccpb::KeyValue;
 use tonic::Status;
 
@@ -74,15 +74,39 @@ impl<'w> Session<'w> {
     }
 
     /// A restored etcd may keep its cluster id, and may have passed the standby's revision since.
-    /// Then the key that was written last differs at that revision.
-    async fn verify_history(&self) -> Result<(), Failure> {
-        let reader = &self.context.replica.reader;
-        let key = reader.last_written_key()?.unwrap_or(ANY_KEY);
-        let (version, revision) = reader.get(&key)?;
+    /// Then the keys that were written last differ at that revision.
+    pub(super) async fn verify_history(&self) -> Result<(), Failure> {
+        let keys = self.context.replica.reader.last_written_keys()?;
+        for key in if keys.is_empty() { vec![ANY_KEY] } else { keys } {
+            self.verify_key(key).await?;
+        }
+        Ok(())
+    }
+
+    async fn verify_key(&self, key: Bytes) -> Result<(), Failure> {
+        let (source, (version, revision)) = (&self.source, self.context.replica.reader.get(&key)?);
         let expected = version.map(|it| key_value(key.clone(), &it));
-        let reason = match self.source.get(key, revision).await? {
+        let reason = match source.get(key.clone(), revision).await? {
             Past::Read(found) if found == expected => return Ok(()),
+            // Its volume may be missing, and return.
+            Past::Future if source.revision().await? == Revision::FIRST => {
+                let why =
+                    format!("the source {} is empty; check its data, or, {NEW_COPY}", source.url);
+                return Err(SourceError::Unavailable(why).into());
+            }
             Past::Read(_) | Past::Future => Stop::Diverged,
+            // A watch can still begin at the compacted revision.
+            Past::Compacted if source.keeps_compacted_deletes => {
+                match source.get(key, revision + 1).await? {
+                    Past::Read(Some(it))
+                        if it.mod_revision <= revision && Some(&it) != expected.as_ref() =>
+                    {
+                        Stop::Diverged
+                    }
+                    Past::Read(_) => return Ok(()),
+                    Past::Compacted | Past::Future => Stop::Compacted,
+                }
+            }
             Past::Compacted => Stop::Compacted,
         };
         Err(Failure::Stop { revision, reason })

@@ -4,16 +4,16 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join3;
-use metastore_domain::command::Follow;
+use futures_util::future::{join, join3};
 use metastore_domain::{Command, Fault};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::history::History;
 use super::leases::Leases;
+use super::retry::{self, Next, Retry};
 use super::session::{Failure, Session, connect};
 use super::{revisions, users};
-use crate::api::source::SourceError;
+use crate::api::leader::members;
 use crate::api::standby::{self, Task};
 use crate::api::{Context, Worker};
 use crate::replica::{Phase, Role};
@@ -21,10 +21,10 @@ use crate::server::{limits, poll, threads};
 
 /// How often each member asks for the source's revision.
 const LAG_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after a failure doubles from the first value to the second.
-const RETRY: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(3)];
-/// The pause after a failure that an operator must fix. Each login costs the source a bcrypt hash.
-const RETRY_REFUSED: Duration = Duration::from_secs(10);
+/// How long a leader keeps its role while it cannot reach the source.
+const HAND_OVER_AFTER: Duration = Duration::from_secs(10);
+/// The least time between two transfers by one member, so that a lost source causes only one round.
+const HAND_OVER_INTERVAL: Duration = Duration::from_secs(3600);
 /// How long revisions are still copied after another call has failed.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// For hashes, the reading of a snapshot, and counts of the space for deletes.
@@ -69,7 +69,7 @@ async fn measure_lag(context: &Context, urls: &[String]) {
     let mut retry = Retry::default();
     for url in urls.iter().cycle() {
         let Err(failure) = poll_revision(context, url).await;
-        retry.after(context, Task::Lag, &failure, urls.len()).await;
+        sleep(retry.after(context, Task::Lag, &failure, urls.len()).pause).await;
     }
 }
 
@@ -86,12 +86,35 @@ async fn lead(worker: &Worker, urls: &[String]) {
     let (context, status) = (&worker.context, &worker.context.replica.status);
     let may_follow =
         || status.role() == Role::Leader && status.standby().is_some_and(|it| it.stopped.is_none());
+    let mut handed_over = None;
     loop {
         poll::until(may_follow).await;
         tokio::select! {
             biased;
             () = poll::until(|| !may_follow()) => context.following.resign(),
-            () = follow(worker, urls) => return,
+            _ = join(follow(worker, urls), hand_over(context, &mut handed_over)) => {}
+        }
+    }
+}
+
+/// Transfers the leadership if this member cannot reach the source, because another one may. The
+/// voters take turns by their ids. `last` is the time of the last transfer.
+async fn hand_over(context: &Context, last: &mut Option<Instant>) -> Infallible {
+    let is_cut_off = || context.following.is_failing(Task::Lag);
+    loop {
+        poll::until(is_cut_off).await;
+        let recovers = timeout(HAND_OVER_AFTER, poll::until(|| !is_cut_off())).await.is_ok();
+        let voters = context.replica.status.followers();
+        let voters = voters.iter().filter(|it| it.votes && it.is_active).map(|it| it.id);
+        let next = voters.min_by_key(|id| id.wrapping_sub(context.identity.member_id));
+        let is_due = !recovers && last.is_none_or(|it| it.elapsed() > HAND_OVER_INTERVAL);
+        if let Some(next) = next.filter(|_| is_due) {
+            tracing::warn!("this member cannot reach the source, and transfers the leadership");
+            // This future is dropped when the transfer succeeds.
+            *last = Some(Instant::now());
+            if members::transfer(context, next).await.is_err() {
+                *last = None;
+            }
         }
     }
 }
@@ -103,11 +126,12 @@ async fn follow(worker: &Worker, urls: &[String]) {
         (Retry::default(), History::default(), Leases::default());
     for url in urls.iter().cycle() {
         let Err(failure) = run_session(worker, url, &history, &mut leases).await;
-        if let Failure::Stop { revision, reason } = failure {
+        let Next { stop, pause } = retry.after(context, Task::Revisions, &failure, urls.len());
+        if let Some(stop) = stop {
             // If this fails, the next session finds the same reason.
-            let _tried = worker.propose(Command::Follow(Follow::Stop { revision, reason })).await;
+            let _tried = worker.propose(Command::Follow(stop)).await;
         }
-        retry.after(context, Task::Revisions, &failure, urls.len()).await;
+        sleep(pause).await;
     }
 }
 
@@ -123,6 +147,7 @@ async fn run_session(
         revision = session.revision(),
         "the standby follows a member of the source"
     );
+    history.hasten();
     let others = join3(
         repeat(context, Task::Hashes, async || history.compare(session).await),
         repeat(context, Task::Leases, async || leases.copy(session).await),
@@ -158,9 +183,8 @@ async fn repeat(
             }
             Err(failure) => {
                 // If the connection is lost, the session ends first, and reports that once.
-                let [_, pause] = RETRY;
                 let took = began.elapsed();
-                sleep(pause).await;
+                sleep(retry::PAUSE_MAX).await;
                 if !matches!(failure, Failure::Outdated) {
                     context.following.fail(task, &failure.to_string());
                 }
@@ -175,39 +199,4 @@ async fn log_stop(context: &Context) {
     let reason = || status.standby().and_then(|it| it.stopped);
     poll::until(|| reason().is_some()).await;
     reason().inspect(|it| tracing::error!("{}", standby::stopped(*it, status.visible_revision())));
-}
-
-/// The failures since the task last worked.
-#[derive(Debug, Default)]
-struct Retry {
-    reasons: Vec<String>,
-    rounds: u32,
-    successes: u64,
-}
-
-impl Retry {
-    /// Goes on with the next of `urls` members at once. After all have failed, reports their
-    /// reasons and pauses.
-    async fn after(&mut self, context: &Context, task: Task, failure: &Failure, urls: usize) {
-        let [first, last] = RETRY;
-        let successes = context.following.successes(task);
-        if successes != self.successes {
-            *self = Self { successes, ..Self::default() };
-        }
-        let mut pause = first;
-        if !matches!(failure, Failure::Outdated | Failure::Stop { .. }) {
-            self.reasons.push(failure.to_string());
-        }
-        if self.reasons.len() >= urls {
-            self.reasons.sort();
-            self.reasons.dedup();
-            context.following.fail(task, &std::mem::take(&mut self.reasons).join("; "));
-            pause = match failure {
-                Failure::Source(SourceError::Refused(_)) => RETRY_REFUSED,
-                _ => last.min(first * 2_u32.pow(self.rounds.min(8))),
-            };
-            self.rounds += 1;
-        }
-        sleep(pause).await;
-    }
 }

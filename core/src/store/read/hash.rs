@@ -14,6 +14,7 @@ use metastore_messages::free_space::keep_free_bytes;
 
 use super::checksum_runs::{Room, RowChecksum, Runs};
 use super::crc::combined;
+use super::role::role;
 use super::rows::Rows;
 use crate::disk::volume::volume_bytes;
 use crate::store::codec;
@@ -30,6 +31,7 @@ pub struct KvHash {
     /// The compacted revision; −1 before the first compaction.
     pub compacted: i64,
     pub revision: i64,
+    pub has_live_keys: bool,
 }
 
 /// A row as etcd has it: a version, or a tombstone for a deleted key.
@@ -81,9 +83,11 @@ impl<'r> Entries<'r> {
         let mut from = Revision::default();
         // When no key is live, etcd also hashes old versions that it has not removed yet.
         let mut keeps_old = false;
+        let bump = role(self.reads)?.and_then(|it| it.source_bump).map(bump_checksum);
         while from < end {
             let (mut runs, mut bytes) = (Runs::new(room, end), BytesMut::new());
-            let mut is_any_live = false;
+            let mut is_any_live = bump.is_some();
+            bump.into_iter().filter(|it| from <= it.at).for_each(|it| runs.add(it));
             self.visit(&mut |entry| {
                 let at = entry.row.modified;
                 is_any_live |= entry.is_live && at < end;
@@ -104,7 +108,7 @@ impl<'r> Entries<'r> {
             from = runs.before();
             runs.merge(|checksum| hash = combined(hash, checksum.crc, checksum.len))?;
         }
-        Ok(KvHash { hash, compacted, revision })
+        Ok(KvHash { hash, compacted, revision, has_live_keys: !keeps_old })
     }
 
     pub(in crate::store) fn visit<E: From<Fault>>(
@@ -138,6 +142,17 @@ impl<'r> Entries<'r> {
 
 fn first_event(compacted: i64) -> [u8; codec::POSITION_LEN] {
     codec::encode_position(Revision::start_of(compacted.max(0)))
+}
+
+/// The row that `etcdutl snapshot restore --bump-revision` has left in a standby's source. It has
+/// no value, and etcd hashes it as a live key for ever.
+fn bump_checksum(revision: i64) -> RowChecksum {
+    let row = [&codec::encode_number(revision)[..], b"_", &codec::encode_number(0)].concat();
+    RowChecksum {
+        at: Revision::start_of(revision),
+        crc: crc32c::crc32c(&row),
+        len: row.len() as u32,
+    }
 }
 
 /// The checksum of a row as etcd stores it: position, then `KeyValue`. A large value is not read,

@@ -37,20 +37,22 @@ pub fn key_history(rows: &Rows<'_>, key: &[u8], most: usize) -> Result<Vec<KeyCh
     Ok(changes)
 }
 
-/// The key of the last put among the newest 1,000 events, or else that of one of their deletes.
-pub fn last_written_key(rows: &Rows<'_>) -> Result<Option<Bytes>, Fault> {
+/// The key of the newest event, and that of the last put among the newest 1,000.
+pub fn last_written_keys(rows: &Rows<'_>) -> Result<Vec<Bytes>, Fault> {
     let to = encode_position(Revision::start_of(rows.state()?.revision + 1));
     let mut events = rows.reads().cursor_in(Order::Descending, Column::Events, &[], Some(&to))?;
-    let mut key = None;
+    let mut keys = Vec::new();
     for _ in 0..1000 {
         let Some((at, row)) = events.row() else { break };
         let event = codec::decode_event(at, row);
         let event = event.ok_or_else(|| codec::damaged_row(Column::Events, at))?;
-        key = Some(Bytes::copy_from_slice(event.key));
+        if keys.is_empty() || !event.is_delete {
+            keys.push(Bytes::copy_from_slice(event.key));
+        }
         if !event.is_delete {
             break;
         }
         events.advance()?;
     }
-    Ok(key)
+    Ok(keys)
 }

@@ -11,6 +11,7 @@ pub mod hash;
 pub mod key_history;
 mod past;
 pub mod prefetch;
+pub(super) mod role;
 pub mod rows;
 pub mod usage;
 pub mod users;

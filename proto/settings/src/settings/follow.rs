@@ -41,8 +41,14 @@ impl FollowSettings {
             trusted_ca_file: file(&fields.follow_trusted_ca_file),
             ..PortTlsSettings::default()
         };
+        let urls = fields.follow.take_optional(errors, parse_urls).unwrap_or_default();
+        let given = [cert, &fields.follow_trusted_ca_file].into_iter().find(|it| it.is_given());
+        if let Some(given) = given.filter(|_| urls.iter().any(|it| it.starts_with("http://"))) {
+            let reason = "METASTORE_FOLLOW has a URL without TLS";
+            errors.push(given.finding(reason, "begin every URL with https://"));
+        }
         Self {
-            urls: fields.follow.take_optional(errors, parse_urls).unwrap_or_default(),
+            urls,
             tls,
             login: login(fields, errors),
             check_interval: fields.follow_check_interval.take(errors, parse::duration),
@@ -83,4 +89,29 @@ fn parse_urls(text: &str) -> Parsed<Vec<String>> {
 /// Parses the URLs of a source. The error never contains the text, which may contain a password.
 pub fn source_urls(text: &str) -> Result<Vec<String>, String> {
     parse_urls(text).map_err(|it| format!("the source is {}; {}", it.reason, it.remedy))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::review;
+
+    #[test]
+    fn an_incomplete_or_unused_credential_is_an_error_that_shows_no_password() {
+        let (url, user) = (("", "http://old:2379"), ("_USER", "root"));
+        for (variables, reason) in [
+            (&[("_CERT_FILE", "a.crt")][..], "METASTORE_FOLLOW_KEY_FILE is not set"),
+            (&[url, ("_TRUSTED_CA_FILE", "ca.crt")], "has a URL without TLS"),
+            (&[user], "the user has no password"),
+            (&[("_PASSWORD", "hunter2")], "the password has no user"),
+            (&[("_USER", "root:hunter2")], "it contains a colon"),
+            (&[("", "https://root:hunter2@old:2379")], "a user or a password"),
+            (&[("", "unix://old:2379")], "Unix socket"),
+        ] {
+            let named =
+                |(end, text): &(&str, &str)| (format!("METASTORE_FOLLOW{end}").into(), text.into());
+            let errors = review(variables.iter().map(named), |_| Ok(String::new())).errors;
+            let text = errors.iter().map(ToString::to_string).collect::<String>();
+            assert!(text.contains(reason) && !text.contains("hunter2"), "{variables:?}: {text}");
+        }
+    }
 }

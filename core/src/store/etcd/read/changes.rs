@@ -36,14 +36,21 @@ impl Change {
     }
 }
 
-/// Visits all changes, and returns the revision of the last row; 0 without rows. After the
-/// revision `compacted` no change may be missing.
+#[derive(Debug)]
+pub(super) struct Visited {
+    /// The revision of the last row; 0 without rows.
+    pub last: i64,
+    /// The revision of the last bump.
+    pub bump: Option<i64>,
+}
+
+/// Visits all changes. After the revision `compacted` no change may be missing.
 pub(super) fn visit_changes(
     bolt: &Bolt<'_>,
     compacted: i64,
     visit: &mut dyn FnMut(Change) -> Result<(), Fault>,
-) -> Result<i64, Fault> {
-    let mut last = Revision::default();
+) -> Result<Visited, Fault> {
+    let (mut last, mut bump) = (Revision::default(), None);
     bolt.rows(BUCKET_KEY, &mut |Row { page, page_bytes, key, value, .. }| {
         let position = decode_position(&key).filter(|(at, _)| *at > last);
         let (at, is_delete) =
@@ -51,6 +58,7 @@ pub(super) fn visit_changes(
         let before = std::mem::replace(&mut last, at);
         if value.is_empty() && !is_delete {
             // `etcdutl snapshot restore --bump-revision` has written it, to hold the revision.
+            bump = Some(at.main);
             return Ok(());
         }
         let expected = before.main.max(compacted).max(Revision::FIRST) + 1;
@@ -66,7 +74,7 @@ pub(super) fn visit_changes(
         };
         visit(Change { page, page_bytes, at, is_delete, kv })
     })?;
-    Ok(last.main)
+    Ok(Visited { last: last.main, bump })
 }
 
 /// The position in the key of a row, and whether the row is a delete.

@@ -5,7 +5,7 @@ use metastore_domain::{Fault, Revision, auth};
 use prost::Message;
 
 use super::bolt::{Bolt, Row};
-use super::changes::{decode_position, visit_changes};
+use super::changes::{Visited, decode_position, visit_changes};
 use super::users;
 use crate::store::codec::decode_number;
 use crate::store::etcd::layout::{
@@ -23,6 +23,8 @@ pub struct Contents {
     pub revision: i64,
     /// −1 before the first compaction. A compaction that was cut short counts.
     pub compacted: i64,
+    /// The revision to which `etcdutl snapshot restore --bump-revision` has last raised it.
+    pub bump: Option<i64>,
     /// The newest entry of etcd's log that the database includes.
     pub applied_index: u64,
     /// The number of members of its cluster.
@@ -52,7 +54,7 @@ impl Contents {
         }));
         contents.auth = users::read(bolt)?;
         let (compacted, mut reported) = (contents.compacted, 0);
-        let last = visit_changes(bolt, compacted, &mut |change| {
+        let Visited { last, bump } = visit_changes(bolt, compacted, &mut |change| {
             contents.change_bytes += change.bytes();
             if change.at.main >= compacted {
                 // The key is in `events`, and in `births` or `history`.
@@ -64,6 +66,7 @@ impl Contents {
             }
             Ok(())
         })?;
+        contents.bump = bump;
         contents.revision = last.max(compacted).max(Revision::FIRST);
         Ok(contents)
     }

@@ -77,5 +77,5 @@ async fn a_standby_follows_deletes_of_a_million_keys_in_the_memory_of_a_pod() {
         eprintln!("after delete {removal}: {} MiB", standby.peak_bytes() >> 20);
     }
     converges(&standby, &source).await;
-    assert!(standby.peak_bytes() < 450 << 20, "{} MiB", standby.peak_bytes() >> 20);
+    assert!(standby.peak_bytes() < 400 << 20, "{} MiB", standby.peak_bytes() >> 20);
 }

@@ -124,6 +124,10 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
     /// Deletes `key`, whose live version is `old`.
     pub fn remove(&mut self, key: Bytes, old: Version) {
         self.record_end(key.clone(), old);
+        if self.ending_lease != 0 && self.overlay.spill().is_some() {
+            // Nothing reads the key again, and the overlay would keep all keys of the lease.
+            return self.change.mutations.push(Mutation::RemoveLive { key });
+        }
         self.record(Mutation::RemoveLive { key });
     }
 

@@ -244,6 +244,10 @@ async fn the_page_shows_lag_and_hashes_and_the_sidecar_does_not_compact() {
     let lost = report("the lag grows", |it| it["standby"]["lag_ms"].as_u64() > Some(3000)).await;
     assert!(lost["warnings"].to_string().contains("the source"), "{lost}");
     assert_eq!(sidecar.probe("/readiness").await.status, 200);
-    let metrics = sidecar.probe("/metrics").await.body;
-    assert!(metrics.contains("metastore_standby_task_failing{task=\"lag\"} 1"), "{metrics}");
+    // The sidecar refreshes core's metrics less often than its report.
+    eventually("the sidecar's metrics show the failure", LIMIT, async || {
+        let metrics = sidecar.probe("/metrics").await.body;
+        metrics.contains("metastore_standby_task_failing{task=\"lag\"} 1").then_some(())
+    })
+    .await;
 }

@@ -77,6 +77,7 @@ async fn a_standby_of_metastore_is_promoted() {
 }
 
 #[tokio::test]
+#[ignore = "builds another etcd: make test-standby"]
 async fn a_standby_of_etcd_3_5_is_promoted() {
     let (Some(site), Some(programs)) = (Site::new(), Programs::of("etcd-3.5")) else { return };
     let mut etcd = programs.start(&site.path("etcd")).await;

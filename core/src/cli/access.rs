@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use metastore_core::restore::Source;
 use metastore_domain::Fault;
-use metastore_settings::{Login, Password, Secret, TlsFile};
+use metastore_settings::{Login, Password, Secret, TlsFile, source_urls};
 
 #[derive(Debug, Default, PartialEq, Eq, Args)]
 pub(super) struct AccessArguments {
@@ -36,8 +36,11 @@ impl AccessArguments {
                  http://",
             ));
         }
-        if self.cacert.as_ref().or(self.cert.as_ref()).is_some()
-            && source.location.contains("http://")
+        if (self.cacert.is_some() || self.cert.is_some())
+            && source_urls(&source.location)
+                .map_err(Fault::setting)?
+                .iter()
+                .any(|it| it.starts_with("http://"))
         {
             return Err(Fault::setting("certificates require https:// in every URL of the source"));
         }

@@ -73,6 +73,7 @@ async fn wrong_credentials_are_refused_and_never_shown() {
         (&etcd.url, &["--user", "ann:hunter2"], "denies the permission"),
         (&etcd.url, &["--user", "root"], "give the password"),
         (&etcd.url, &["--cacert", "ca.crt"], "certificates require https://"),
+        (&etcd.url.to_uppercase(), &["--cacert", "ca.crt"], "certificates require https://"),
         (&etcd.url, &["--user", "root", "--password-file", "/no/file"], "password file /no/file"),
         (&in_url, &[], "a URL with a user or a password"),
         ("/no/snapshot", &["--user", "root:hunter2"], "are for a running source"),

@@ -288,9 +288,8 @@ async fn a_full_standby_pauses_and_goes_on_with_a_larger_quota() {
     assert!(page.contains("has paused following") && !page.contains("etcdctl compact"), "{page}");
     full.stop().await;
 
-    let variables = [("METASTORE_FOLLOW", &*source.url()), (QUOTA, "16MiB")];
-    let mut standby = Core::launch_on(full.data(), &variables);
-    standby.ready().await;
-    standby.client().alarms(AlarmAction::Deactivate, AlarmType::Nospace).await;
-    assert_equal(&standby, &source.client()).await;
+    full.set(QUOTA, "16MiB");
+    full.restart().await;
+    full.client().alarms(AlarmAction::Deactivate, AlarmType::Nospace).await;
+    assert_equal(&full, &source.client()).await;
 }

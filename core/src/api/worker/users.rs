@@ -47,7 +47,7 @@ impl Worker {
     pub async fn check_level(&self) -> Result<(), Unready> {
         let until = Instant::now() + CONTACT_TIMEOUT;
         loop {
-            match self.unready(LEVEL_AUTH) {
+            match self.unready() {
                 None => return Ok(()),
                 Some(Unready::Unknown(_)) if Instant::now() < until => sleep(POLL_INTERVAL).await,
                 Some(unready) => return Err(unready),
@@ -55,17 +55,17 @@ impl Worker {
         }
     }
 
-    /// A member that may not know the level `wanted`. Once the cluster has it, all members do.
-    fn unready(&self, wanted: u32) -> Option<Unready> {
+    /// A member that may not know the level of users. Once the cluster has it, all members do.
+    fn unready(&self) -> Option<Unready> {
         let (context, status) = (&self.context, &self.context.replica.status);
-        if status.level() >= wanted {
+        if status.level() >= LEVEL_AUTH {
             return None;
         }
         let (members, mut unknown) = (status.members(), None);
         for member in members.iter().filter(|member| member.id != context.identity.member_id) {
             match context.peers.get(member.id).filter(|it| it.is_linked()).and_then(|it| it.level())
             {
-                Some(level) if level < wanted => {
+                Some(level) if level < LEVEL_AUTH => {
                     return Some(Unready::Older(member.name.clone()));
                 }
                 // A member that is only announced has no data. If it is old, it refuses the data.

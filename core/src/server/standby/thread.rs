@@ -1,4 +1,4 @@
-//! When a member follows, and what it does after a failure.
+//! When a member follows, and which tasks it runs.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -22,9 +22,9 @@ use crate::server::{limits, poll, threads};
 /// How often each member asks for the source's revision.
 const LAG_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a leader keeps its role while it cannot reach the source.
-const HAND_OVER_AFTER: Duration = Duration::from_secs(10);
+const TRANSFER_AFTER: Duration = Duration::from_secs(10);
 /// The least time between two transfers by one member, so that a lost source causes only one round.
-const HAND_OVER_INTERVAL: Duration = Duration::from_secs(3600);
+const TRANSFER_INTERVAL: Duration = Duration::from_secs(3600);
 /// How long revisions are still copied after another call has failed.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// For hashes, the reading of a snapshot, and counts of the space for deletes.
@@ -86,28 +86,28 @@ async fn lead(worker: &Worker, urls: &[String]) {
     let (context, status) = (&worker.context, &worker.context.replica.status);
     let may_follow =
         || status.role() == Role::Leader && status.standby().is_some_and(|it| it.stopped.is_none());
-    let mut handed_over = None;
+    let mut last_transfer = None;
     loop {
         poll::until(may_follow).await;
         tokio::select! {
             biased;
             () = poll::until(|| !may_follow()) => context.following.resign(),
-            _ = join(follow(worker, urls), hand_over(context, &mut handed_over)) => {}
+            _ = join(follow(worker, urls), transfer_if_cut_off(context, &mut last_transfer)) => {}
         }
     }
 }
 
 /// Transfers the leadership if this member cannot reach the source, because another one may. The
 /// voters take turns by their ids. `last` is the time of the last transfer.
-async fn hand_over(context: &Context, last: &mut Option<Instant>) -> Infallible {
+async fn transfer_if_cut_off(context: &Context, last: &mut Option<Instant>) -> Infallible {
     let is_cut_off = || context.following.is_failing(Task::Lag);
     loop {
         poll::until(is_cut_off).await;
-        let recovers = timeout(HAND_OVER_AFTER, poll::until(|| !is_cut_off())).await.is_ok();
+        let recovers = timeout(TRANSFER_AFTER, poll::until(|| !is_cut_off())).await.is_ok();
         let voters = context.replica.status.followers();
         let voters = voters.iter().filter(|it| it.votes && it.is_active).map(|it| it.id);
         let next = voters.min_by_key(|id| id.wrapping_sub(context.identity.member_id));
-        let is_due = !recovers && last.is_none_or(|it| it.elapsed() > HAND_OVER_INTERVAL);
+        let is_due = !recovers && last.is_none_or(|it| it.elapsed() > TRANSFER_INTERVAL);
         if let Some(next) = next.filter(|_| is_due) {
             tracing::warn!("this member cannot reach the source, and transfers the leadership");
             // This future is dropped when the transfer succeeds.

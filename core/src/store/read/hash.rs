@@ -147,12 +147,16 @@ fn first_event(compacted: i64) -> [u8; codec::POSITION_LEN] {
 /// The row that `etcdutl snapshot restore --bump-revision` has left in a standby's source. It has
 /// no value, and etcd hashes it as a live key for ever.
 fn bump_checksum(revision: i64) -> RowChecksum {
-    let row = [&codec::encode_number(revision)[..], b"_", &codec::encode_number(0)].concat();
-    RowChecksum {
-        at: Revision::start_of(revision),
-        crc: crc32c::crc32c(&row),
-        len: row.len() as u32,
-    }
+    let (at, mut bytes) = (Revision::start_of(revision), BytesMut::new());
+    put_position(&mut bytes, at);
+    RowChecksum { at, crc: crc32c::crc32c(&bytes), len: bytes.len() as u32 }
+}
+
+/// The key of a row in etcd's database.
+fn put_position(bytes: &mut BytesMut, at: Revision) {
+    bytes.extend_from_slice(&codec::encode_number(at.main));
+    bytes.extend_from_slice(b"_");
+    bytes.extend_from_slice(&codec::encode_number(at.sub));
 }
 
 /// The checksum of a row as etcd stores it: position, then `KeyValue`. A large value is not read,
@@ -160,9 +164,7 @@ fn bump_checksum(revision: i64) -> RowChecksum {
 fn row_checksum(entry: &Entry<'_>, bytes: &mut BytesMut) -> RowChecksum {
     let (row, at) = (&entry.row, entry.row.modified);
     bytes.clear();
-    bytes.extend_from_slice(&codec::encode_number(at.main));
-    bytes.extend_from_slice(b"_");
-    bytes.extend_from_slice(&codec::encode_number(at.sub));
+    put_position(bytes, at);
     if entry.is_tombstone {
         bytes.extend_from_slice(b"t");
     }

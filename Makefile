@@ -74,6 +74,7 @@ test-kubernetes: ## Run a Kubernetes API server on the pod, and on three members
 	@tests/pod/run --cluster
 	@tests/pod/run --members
 	@tests/pod/run --moved
+	@tests/pod/run --accidents
 
 verify: lint test ## Run `make lint` and `make test`; write nothing in the tree.
 

@@ -1,0 +1,49 @@
+"""Three members of metastore with TLS, whose sidecars store backups and the log in one directory."""
+
+import json
+import os
+import subprocess
+from pathlib import Path
+
+from cluster.members import Member
+from cluster.stores import Store, store_keys
+from lib.commands import command
+from lib.core import free_port
+from lib.waiting import until
+
+
+class BackedUp(Store):
+    def __init__(self, directory: Path, settings: dict[str, str]) -> None:
+        core = Path(os.environ["METASTORE_CORE_BIN"])
+        self.sidecar = core.with_name("metastore-sidecar")
+        backups = {"BACKUP_URL": (directory / "backups").as_uri(), "BACKUP_LOG_INTERVAL": "1s"}
+        super().__init__(Member, core, directory / "member", store_keys(directory / "keys"), settings | backups)
+        self.sidecars = [self.start_sidecar(it) for it in self.all]
+
+    def start_sidecar(self, member: Member) -> subprocess.Popen[bytes]:
+        member.environment["METASTORE_SIDECAR_LISTEN"] = f"127.0.0.1:{free_port()}"
+        with member.log.open("ab") as log:
+            return subprocess.Popen(
+                [self.sidecar], env=member.environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+            )
+
+    def undo(self, *words: object) -> dict:
+        """Runs the command beside a follower."""
+        member = next(it for it in self.all if not it.leads())
+        return json.loads(command(member.binary, "undo", *words, "--json", variables=member.environment))
+
+    def wait_for_backup(self, revision: int) -> None:
+        """Waits until the sidecars have stored a backup and a log that reach the revision."""
+
+        def reaches() -> bool:
+            listed = command(self.sidecar, "backups", "--json", variables=self.all[0].environment)
+            spans = [it for cluster in json.loads(listed)["clusters"] for it in cluster["restorable"]]
+            return any(it["to_revision"] >= revision for it in spans)
+
+        until(reaches, f"revision {revision} can be restored")
+
+    def close(self) -> None:
+        for process in self.sidecars:
+            process.kill()
+            process.wait()
+        super().close()

@@ -32,10 +32,11 @@ const WITH_SECRETS: [&str; 4] = [
     ".etcdserverpb.AuthUserChangePasswordRequest",
 ];
 /// The messages that commands and the status page print as JSON.
-const AS_JSON: [&str; 3] = [
+const AS_JSON: [&str; 4] = [
     ".metastore.admin.v1.UsageReport",
     ".metastore.admin.v1.KeyGroup",
     ".metastore.admin.v1.HotKey",
+    ".metastore.admin.v1.PrefixQuota",
 ];
 const SERDE: &str = "#[derive(serde::Serialize, serde::Deserialize)] #[serde(default)]";
 

@@ -17,6 +17,7 @@ pub mod kv;
 pub mod lease;
 pub mod machine;
 pub mod mvcc;
+pub mod quota;
 pub mod rejection;
 pub mod standby;
 pub mod take_over;

@@ -52,6 +52,7 @@ pub use settings::follow::{FollowSettings, Login, source_urls};
 pub use settings::http::{Allowed, HttpSettings};
 pub use settings::log::{LogOutput, LogRotation, LogSettings};
 pub use settings::pod::PodSettings;
+pub use settings::quotas::{PrefixQuota, QuotaSettings};
 pub use settings::rates::{Exempt, Limited, RateRule, Unit};
 pub use settings::restore::RestoreSettings;
 pub use settings::sidecar::{CompactionSettings, DiskSettings, HealthSettings, SidecarSettings};
@@ -65,6 +66,7 @@ pub use settings::{
 pub use shown::{harmless, harmless_json};
 pub use table::TABLE;
 pub use value::ciphers::{CipherSuite, TlsVersion};
+pub use value::key::unescaped_key;
 pub use value::{
     ClusterState, CompactionMode, ListedMember, ListenHost, ListenUrl, LogFormat, LogLevel,
     MetricsDetail, RaftLogCompression, ReadinessMode, Share, covers,

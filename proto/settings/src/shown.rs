@@ -94,7 +94,7 @@ pub(super) fn without_users(variable: &Variable, text: &str) -> String {
         _ if variable.is_secret() || may_be_token => HIDDEN.to_owned(),
         // etcdctl takes `NAME:PASSWORD`.
         _ if variable.name == "METASTORE_FOLLOW_USER" && text.contains(':') => HIDDEN.to_owned(),
-        Kind::Text | Kind::Path => without_url_users(text),
+        Kind::Text | Kind::Path | Kind::Quotas => without_url_users(text),
         Kind::Members if urls::members(text).is_ok_and(has_only_names) => text.to_owned(),
         Kind::Clients if text.split(',').all(has_no_url) => text.to_owned(),
         _ => without_secrets(text),

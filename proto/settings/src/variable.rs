@@ -52,6 +52,8 @@ pub enum Kind {
     Endpoint,
     /// A comma-separated list of `[client:]WHAT=RATE[/BURST]`.
     Rates,
+    /// A comma-separated list of `PREFIX=LIMIT[/LIMIT]`.
+    Quotas,
     /// A comma-separated list of `user:NAME`, `cn:NAME`, IP addresses and networks.
     Clients,
     /// A number in a million, a percentage, or a fraction.
@@ -84,6 +86,7 @@ impl Kind {
             Self::Address => "IP address:port".to_owned(),
             Self::Endpoint => "host:port, or URL".to_owned(),
             Self::Rates => "limits, separated by commas".to_owned(),
+            Self::Quotas => "quotas, separated by commas".to_owned(),
             Self::Clients => {
                 "users, certificates, IP addresses and networks, separated by commas".to_owned()
             }

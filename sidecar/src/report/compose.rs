@@ -66,6 +66,7 @@ pub fn compose(facts: &Facts<'_>) -> Report {
         cluster: all(response, cluster),
         quorum: response.and_then(|response| response.consensus.as_ref()).and_then(quorum),
         requests: response.and_then(|response| response.requests.as_ref()).map(requests),
+        quotas: all(response, |response| response.quotas.clone()),
         limits: all(response, |response| response.rate_rules.iter().map(limit).collect()),
         clients: all(response, |response| response.clients.iter().map(client).collect()),
         slow_calls: all(response, |response| response.slow_calls.iter().map(slow_call).collect()),

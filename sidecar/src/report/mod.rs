@@ -16,6 +16,7 @@ pub mod drawing;
 pub mod headline;
 pub mod history;
 pub mod model;
+pub mod quotas;
 pub mod rows;
 pub mod text;
 pub mod traffic;

@@ -5,7 +5,7 @@
 //! with 53 bits. An unknown value is `null`. Values of core stay after core has become silent:
 //! `heard` has their age.
 
-use metastore_messages::admin::UsageReport;
+use metastore_messages::admin::{PrefixQuota, UsageReport};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -42,6 +42,9 @@ pub struct Report {
     /// `null` where core does not tell it.
     #[serde(default)]
     pub requests: Option<Requests>,
+    /// Quotas by prefix; trial quotas come last.
+    #[serde(default)]
+    pub quotas: Vec<PrefixQuota>,
     /// Rate limits; trial limits come last.
     #[serde(default)]
     pub limits: Vec<Limit>,

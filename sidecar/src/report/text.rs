@@ -7,6 +7,7 @@ use metastore_settings::harmless;
 use super::drawing::{Drawing, HEIGHT, drawings};
 use super::headline::headline;
 use super::model::{Alarm, Report};
+use super::quotas;
 use super::rows::{Level, Row, reading, sections, stale, status};
 use super::traffic::{Table, members, tables};
 use super::usage;
@@ -61,7 +62,8 @@ pub fn render(report: &Report, colour: Colour) -> String {
             page.row(row);
         }
     }
-    for table in report.usage.iter().map(usage::table).chain(tables(report)) {
+    let by_prefix = report.usage.iter().map(usage::table).chain(quotas::table(report));
+    for table in by_prefix.chain(tables(report)) {
         page.table(&table);
     }
     page.title("LAST HOUR");

@@ -1,4 +1,4 @@
-//! Runs the two commands, and computes what they must report from etcd's API alone.
+//! Runs the commands, and computes what they must report from etcd's API alone.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -116,6 +116,14 @@ pub(crate) async fn write_randomly(client: &Client, random: &mut StdRng, transac
     }
 }
 
+/// Puts `count` small keys that begin with `prefix`.
+pub(crate) async fn fill(client: &Client, prefix: &str, count: usize) {
+    for first in (0..count).step_by(100) {
+        let one = |number: usize| put(format!("{prefix}{number:08}"), number.to_string()).op();
+        client.txn(txn((first..count.min(first + 100)).map(one))).await.unwrap();
+    }
+}
+
 /// The bytes of each live version and of each version in the history.
 pub(crate) struct Listed {
     live: BTreeMap<Bytes, u64>,
@@ -123,7 +131,7 @@ pub(crate) struct Listed {
 }
 
 /// The fields of a version, its key, and 48 bytes.
-fn sized(kv: KeyValue) -> (Bytes, u64) {
+pub(crate) fn sized(kv: KeyValue) -> (Bytes, u64) {
     let key = kv.key.clone();
     let bytes = KeyValue { key: Bytes::new(), ..kv }.encoded_len() + key.len() + 48;
     (key, bytes as u64)

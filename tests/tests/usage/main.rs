@@ -1,4 +1,4 @@
-//! The usage by prefix of a running store, and `inspect`.
+//! The usage by prefix of a running store, its quotas, and `inspect`.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -10,4 +10,5 @@
 mod harness;
 mod inspect;
 mod names;
+mod quotas;
 mod running;

@@ -235,6 +235,15 @@ impl Command {
         }
     }
 
+    /// Visits the puts of a client: in all branches, but not those that a standby copies.
+    pub fn visit_puts(&self, visit: &mut impl FnMut(&Put)) {
+        if let Self::Put(put) = self {
+            visit(put);
+        } else if let Self::Txn(txn) = self {
+            txn.visit_puts(visit);
+        }
+    }
+
     /// Whether the command needs a write batch of its own. It does if it reads rows that must be
     /// written first (the event log, the keys of a lease), if it may delete more keys than memory
     /// should hold, or if it changes the members that commit the next entries.
@@ -406,6 +415,16 @@ impl Txn {
         for operation in self.success.iter().chain(&self.failure) {
             if let Operation::Txn(nested) = operation {
                 nested.visit_compares(visit);
+            }
+        }
+    }
+
+    fn visit_puts(&self, visit: &mut impl FnMut(&Put)) {
+        for operation in self.success.iter().chain(&self.failure) {
+            match operation {
+                Operation::Put(put) => visit(put),
+                Operation::Txn(nested) => nested.visit_puts(visit),
+                Operation::Range(_) | Operation::DeleteRange(_) => {}
             }
         }
     }

@@ -43,6 +43,16 @@ impl KeyRange {
         Self { start: first, end: End::Before(successor(last)) }
     }
 
+    /// The keys that begin with `prefix`.
+    pub fn with_prefix(prefix: Bytes) -> Self {
+        let mut end = prefix.to_vec();
+        while end.pop_if(|last| *last == u8::MAX).is_some() {}
+        if let Some(last) = end.last_mut() {
+            *last += 1;
+        }
+        Self::between(prefix, (!end.is_empty()).then(|| end.into()))
+    }
+
     /// Every key there is.
     pub fn all() -> Self {
         Self { start: Bytes::new(), end: End::Unbounded }

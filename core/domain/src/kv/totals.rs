@@ -65,7 +65,14 @@ impl RowRef<'_> {
 }
 
 fn row_bytes(key: &[u8], version: &Version) -> i64 {
-    RowRef { key, modified: version.modified, fields: &version.fields }.logical_bytes()
+    version.as_row_of(key).logical_bytes()
+}
+
+/// The most bytes that the first version of a key counts.
+pub(crate) fn new_row_bytes(key: &[u8], value: &[u8]) -> i64 {
+    // Two revisions, the version, the value's length and the lease, each with its tag.
+    const NUMBERS_MAX: i64 = 10 + 10 + 2 + 6 + 11;
+    (key.len() + value.len()) as i64 + NUMBERS_MAX + ROW_OVERHEAD
 }
 
 /// The most bytes of the disk that deleting a key takes, when its row has these fields. The row is

@@ -133,13 +133,17 @@ impl Version {
     }
 
     pub fn is_whole(&self) -> bool {
-        RowRef { key: &[], modified: self.modified, fields: &self.fields }.is_whole()
+        self.as_row_of(&[]).is_whole()
+    }
+
+    pub fn as_row_of<'r>(&'r self, key: &'r [u8]) -> RowRef<'r> {
+        RowRef { key, modified: self.modified, fields: &self.fields }
     }
 }
 
 impl KeyValue {
     pub fn as_row(&self) -> RowRef<'_> {
-        RowRef { key: &self.key, modified: self.version.modified, fields: &self.version.fields }
+        self.version.as_row_of(&self.key)
     }
 }
 

@@ -53,28 +53,8 @@ pub fn escaped(bytes: &[u8]) -> String {
     text
 }
 
-/// The inverse of [`escaped`]. A backslash that begins no escape stands for itself.
-pub fn unescaped(mut text: &[u8]) -> Vec<u8> {
-    let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|it| u8::try_from(it).ok());
-    let mut bytes = Vec::with_capacity(text.len());
-    loop {
-        let (byte, rest) = match text {
-            [] => return bytes,
-            [b'\\', b'\\', rest @ ..] => (b'\\', rest),
-            [b'\\', b'x', a, b, rest @ ..] if let (Some(a), Some(b)) = (digit(*a), digit(*b)) => {
-                (a << 4 | b, rest)
-            }
-            [byte, rest @ ..] => (*byte, rest),
-        };
-        bytes.push(byte);
-        text = rest;
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
 
     #[test]
@@ -100,15 +80,5 @@ mod tests {
         assert_eq!(shown(&[0, 0xff]), r"\x00\xff");
         assert_eq!(shown(&[b'a'; 256]), "a".repeat(256));
         assert_eq!(shown(shortened(&vec![b'a'; 1 << 20])), "a".repeat(256) + "…");
-        assert_eq!(unescaped(br"a\b\x+1\x4"), br"a\b\x+1\x4");
-    }
-
-    proptest! {
-        #[test]
-        fn escaping_can_be_undone(bytes: Vec<u8>, text in r"[\\x0-9a-f\n]{0,12}") {
-            for key in [&bytes[..], text.as_bytes()] {
-                prop_assert_eq!(unescaped(escaped(key).as_bytes()), key);
-            }
-        }
     }
 }

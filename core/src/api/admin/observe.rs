@@ -58,6 +58,7 @@ pub fn observe(
         tls_ports: Side::ALL.into_iter().filter_map(tls_port).collect(),
         // `service.rs` adds the rest when the store is open.
         rate_rules: Vec::new(),
+        quotas: Vec::new(),
         clients: Vec::new(),
         slow_calls: Vec::new(),
         requests: None,

@@ -21,6 +21,7 @@ use super::scale;
 use crate::api::auth::audit::{self, Actor};
 use crate::api::auth::passwords;
 use crate::api::status;
+use crate::api::usage::quotas;
 use crate::api::worker::state::Worker;
 use crate::clock;
 use crate::replica::MemberStatus;
@@ -106,6 +107,7 @@ impl Admin for AdminService {
         if let Some(context) = context {
             clients::add(context, &mut report);
             report.usage = context.public_usage().map(|it| it.heaviest(PREFIXES_OBSERVED));
+            report.quotas = quotas::report(&self.status);
             report.standby = context.standby_report();
             report.warnings.extend(wrong_peer_url(context));
             report.warnings.extend(context.open_peer_port().map(str::to_owned));

@@ -2,6 +2,7 @@
 //! serving threads, and its result as a message and as metrics.
 
 mod metrics;
+pub(crate) mod quotas;
 mod report;
 mod shared;
 

@@ -84,3 +84,19 @@ pub fn report(scanned: &Scanned, activity: Option<&Activity<'_>>) -> pb::UsageRe
         ..pb::UsageReport::default()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use metastore_domain::usage::names::escaped;
+    use metastore_settings::unescaped_key;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn a_name_can_be_typed_as_it_is_shown(bytes: Vec<u8>, text in r"[\\x0-9a-f\n]{0,12}") {
+            for key in [&bytes[..], text.as_bytes()] {
+                prop_assert_eq!(unescaped_key(escaped(key).as_bytes()), key);
+            }
+        }
+    }
+}

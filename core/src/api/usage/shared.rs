@@ -32,6 +32,8 @@ pub struct Usage {
 pub struct Pending {
     /// The number of the last request for a scan.
     pub request: u64,
+    /// The number of changes of the quotas.
+    pub quotas: u64,
     pub is_stopped: bool,
 }
 
@@ -63,6 +65,11 @@ impl Usage {
         let request = self.change(|it| it.request += 1).request;
         let mut served = self.served.subscribe();
         served.wait_for(|(number, _)| *number >= request).await.ok()?.1.clone()
+    }
+
+    /// Wakes the thread, so that it measures new prefixes.
+    pub(crate) fn quotas_changed(&self) {
+        self.change(|it| it.quotas += 1);
     }
 
     pub fn stop(&self) {

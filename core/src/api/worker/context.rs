@@ -148,6 +148,7 @@ impl Context {
     pub fn new(parts: Parts) -> Self {
         let Parts { identity, settings, hooks, replica, auth, metrics, traces } = parts;
         metrics.durations.set_slow(settings.warnings.apply_duration);
+        usage::quotas::apply(&settings.quotas, &replica.status);
         let status = Arc::clone(&replica.status);
         let memory_limit = usize::try_from(status.memory_limit()).unwrap_or(0);
         let stream_bytes = STREAM_BYTES_MIN.max(memory_limit / 4);
@@ -338,6 +339,7 @@ impl Context {
             self.telemetry.metrics.render(status, leases, rates, quota.physical_bytes(), dropped);
         // Only a wrong constant could cause an error.
         text.extend(self.public_usage().and_then(|it| usage::metrics_text(&it).ok()));
+        text.extend(usage::quotas::metrics_text(&usage::quotas::report(status)).ok());
         text.extend(self.standby_report().and_then(|it| standby::metrics_text(&it).ok()));
         text
     }

@@ -7,6 +7,7 @@ mod dismissal;
 pub mod header;
 pub(super) mod mailbox;
 pub(super) mod queues;
+mod quotas;
 pub mod read_pools;
 mod read_probe;
 pub(super) mod read_rounds;

@@ -22,7 +22,7 @@ pub struct ReadPools {
     pub lists: ReadPool,
     /// Transactions that only read, and the responses of transactions that write.
     pub txns: ReadPool,
-    /// Counts of the keys that the compares of a transaction look at.
+    /// Counts of the keys that the compares of a transaction look at, and its growth near a quota.
     pub compares: ReadPool,
     /// Pool threads of each worker: one for each read that the pools may run at once, and
     /// at least 4 more for other blocking work.

@@ -5,6 +5,7 @@ use metastore_settings::{Change, ConfigError, Process, Settings, Variable, Warni
 
 use super::context::{Context, Variables};
 use super::state::Worker;
+use crate::api::usage;
 
 /// Variables on which the quota depends.
 const QUOTA: [&str; 2] = ["METASTORE_QUOTA_BACKEND_BYTES", "METASTORE_DISK_CAPACITY_BYTES"];
@@ -31,8 +32,10 @@ impl Context {
         change.now.retain(|name| is_of_core(name));
         change.later.retain(|name| is_of_core(name));
         change.lost.retain(|warning| is_of_core(&warning.variable));
-        let Settings { store, rates, traces, log, .. } = &change.settings;
+        let Settings { store, rates, quotas, traces, log, .. } = &change.settings;
         self.replica.quota.change(store.quota_backend_bytes, store.disk_capacity_bytes);
+        usage::quotas::apply(quotas, &self.replica.status);
+        self.usage.quotas_changed();
         self.admission.rates.change(rates);
         self.telemetry.traces.change(traces);
         (self.hooks.log_level)(log.level);

@@ -26,6 +26,7 @@ use crate::api::status;
 use crate::api::telemetry::durations::Request;
 use crate::api::telemetry::record::{CallRecord, Stage};
 use crate::clock;
+use crate::replica::prefix_quota::Reservation;
 use crate::replica::{Input, Outcome, Proposal, ProposalOutcome, Unavailable, Unfit};
 
 /// The timeout for a permit, unless METASTORE_RATE_LIMIT_WAIT is longer. A client that
@@ -41,7 +42,7 @@ pub struct Worker {
     mailbox: Arc<Mailbox>,
     thread: usize,
     is_waking: Arc<AtomicBool>,
-    proposals: Arc<Waiting<Outcome, Option<Permit>>>,
+    proposals: Arc<Waiting<Outcome, (Option<Permit>, Reservation)>>,
     reads: WaitingReads,
     dispatched: Notify,
     /// Finite calls in flight, so no watch or keep-alive streams. A shutdown waits for these calls.
@@ -153,6 +154,12 @@ impl Worker {
         if status.has_alarms() && command.grows() {
             Alarms::new(status.alarms()).refuse_growth().map_err(status::rejected)?;
         }
+        // Before the space of the store is reserved: a full prefix must not raise the alarm.
+        let in_prefixes = Reservation::if_ample(&status.quotas.lists(), &command);
+        let in_prefixes = match in_prefixes {
+            Some(reservation) => reservation,
+            None => Box::pin(self.reserve_near_quota(call, &command)).await?,
+        };
         if let Err(cause) = quota.reserve_growth(&command) {
             if cause == AlarmCause::Disk && status.is_spare() {
                 return Err(status::unfit_to_write(Unfit::DiskFull));
@@ -162,7 +169,7 @@ impl Worker {
             return Err(status::rejected(Rejection::NoSpace));
         }
         let needed = self.bytes_for_deletes(&command).await?;
-        self.replicate(deadline, call, caller, command, needed).await
+        self.replicate(deadline, call, caller, command, (needed, in_prefixes)).await
     }
 
     /// The first refused request proposes the alarm NOSPACE, and returns its error after that. The
@@ -174,7 +181,8 @@ impl Worker {
         while !replica.status.has_alarm(AlarmKind::NoSpace) && Instant::now() < until {
             if let Some((command, _proposing)) = replica.quota.alarm_to_raise(cause) {
                 // If this fails, the next refused request tries again.
-                let _tried = self.replicate(None, None, Caller::Member, command, 0).await;
+                let _tried =
+                    self.replicate(None, None, Caller::Member, command, <_>::default()).await;
                 return;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -210,15 +218,15 @@ impl Worker {
         status::rejected(Rejection::NoSpace)
     }
 
-    /// Proposes a command and waits for its outcome. `needed` bytes of the disk are reserved until
-    /// then.
+    /// Proposes a command and waits for its outcome. `needed` bytes of the disk, and the space in
+    /// its prefixes, are reserved until then.
     async fn replicate(
         &self,
         deadline: Option<Instant>,
         call: Option<&CallRecord>,
         caller: Caller,
         command: Command,
-        needed: u64,
+        (needed, in_prefixes): (u64, Reservation),
     ) -> Result<(Result<Response, Rejection>, i64), Status> {
         let context = &self.context;
         let (replica, metrics) = (&context.replica, &context.telemetry.metrics);
@@ -226,7 +234,7 @@ impl Worker {
             Some(call) => Some(self.permit(call, &command).await?),
             None => None,
         };
-        let mut ticket = self.proposals.issue(permit);
+        let mut ticket = self.proposals.issue((permit, in_prefixes));
         if call.is_some_and(|call| !call.proposes(ticket.counter)) {
             self.proposals.withdraw(ticket.counter);
             return Err(status::unavailable(Unavailable::TimedOut));

@@ -10,8 +10,7 @@ use std::process::ExitCode;
 use clap::Args;
 use metastore_core::restore::{self, Question};
 use metastore_domain::Fault;
-use metastore_domain::usage::names::unescaped;
-use metastore_settings::{USAGE_DEPTH_MAX, harmless_json};
+use metastore_settings::{USAGE_DEPTH_MAX, harmless_json, unescaped_key};
 
 use super::document::Document;
 use super::interrupt::remove_on_signal;
@@ -50,7 +49,7 @@ impl Inspect {
         run_command("inspect", || {
             let Self { source, depth, key, limit, values, json, scratch } = self;
             let question = key.map_or(Question::Usage, |key| Question::History {
-                key: unescaped(key.as_bytes()),
+                key: unescaped_key(key.as_bytes()),
                 limit: limit as usize,
                 with_values: values,
             });

@@ -3,6 +3,7 @@
 //! A read never waits for writes. A linearizable read must first check
 //! [`MemberStatus::reads_are_linear`], or wait for its read index.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
@@ -14,8 +15,9 @@ use metastore_domain::kv::key::successor;
 use metastore_domain::lease::Leases;
 use metastore_domain::mvcc::range;
 use metastore_domain::mvcc::{Writer, compact};
+use metastore_domain::quota::{Growth, Prefixes, growth_in};
 use metastore_domain::txn::{Context, compare, evaluate};
-use metastore_domain::{Fault, Overlay, Rejection, Version, View};
+use metastore_domain::{Command, Fault, Overlay, Rejection, Version, View};
 
 use super::page_counts::PageCounts;
 use crate::replica::hold::Hold;
@@ -158,6 +160,20 @@ impl Reader {
     /// The number of rows that the conditions may read. Counting stops when it is more than `most`.
     pub fn rows_compared(&self, compares: &[Compare], most: i64) -> Result<i64, Fault> {
         self.report(self.store.at_one_moment(|rows| compare::rows(rows, compares, most)))
+    }
+
+    /// What a command would add to each prefix, by the prefix's position.
+    pub(crate) fn growth<T>(
+        &self,
+        command: &Command,
+        prefixes: &Prefixes<T>,
+    ) -> Result<BTreeMap<usize, Growth>, Fault> {
+        // Only a snapshot skips the keys of large deletes quickly.
+        self.report(if command.needs_own_write() {
+            self.store.at_one_moment(|rows| growth_in(rows, command, prefixes))
+        } else {
+            growth_in(&self.store.newest(), command, prefixes)
+        })
     }
 
     /// HashKV at `revision`; 0 is the newest.

@@ -3,6 +3,7 @@
 pub(super) mod alarms;
 pub(super) mod delete_cost;
 pub(super) mod disk_share;
+pub mod prefix_quota;
 pub(super) mod quota;
 pub(super) mod scratch;
 pub(super) mod transfer_cost;

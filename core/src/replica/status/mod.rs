@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `consensus` | time, revisions, role, totals, alarms; and its progress, and which disk call it is in |
 //! | `upkeep` | each second: whether it can read the store and write to the directory; the free space |
+//! | `usage` | what the prefixes with a quota contained at its scan; each write adds its changes |
 //! | `reclaim` | since when it reclaims space |
 //! | `serve-N` | numbers of connections, watchers, and proposals under way |
 //! | main | the phase of the process, warnings, and the fault that stops it |
@@ -23,6 +24,7 @@ mod integrity;
 mod liveness;
 mod numbers;
 mod process;
+pub(super) mod quotas;
 pub(super) mod reservations;
 mod revisions;
 pub(super) mod scale;

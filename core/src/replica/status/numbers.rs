@@ -22,6 +22,7 @@ use crate::raft::Follower;
 use crate::replica::deadline::LeaderClock;
 use crate::replica::status::delays::Late;
 use crate::replica::status::integrity::Integrity;
+use crate::replica::status::quotas::PrefixQuotas;
 use crate::replica::status::reservations::SpaceReservations;
 use crate::replica::status::scale::Scale;
 use crate::replica::status::sent_snapshots::SentSnapshots;
@@ -43,6 +44,7 @@ pub struct MemberStatus {
 
     /// Space on the disk that proposals have reserved.
     pub space: SpaceReservations,
+    pub quotas: PrefixQuotas,
     pub sent_snapshots: SentSnapshots,
     pub stored_log: StoredLog,
     pub integrity: Integrity,

@@ -105,6 +105,9 @@ impl Job {
     /// Decides the entries, and writes their changes. To be called once.
     pub fn run(&mut self) -> Result<(), Fault> {
         if self.entries() > 0 {
+            let status = Arc::clone(&self.applier.status);
+            let (_writing, changes) = status.quotas.begin_write();
+            self.applier.writer.quota_changes = changes;
             self.apply()?;
         }
         self.counts.count(&self.applier.store, &self.applier.status)

@@ -14,6 +14,7 @@ use metastore_domain::{Fault, Machine, Mutation};
 
 use crate::raft::members::{self, Members};
 use crate::replica::cluster::checksums::Checksums;
+use crate::replica::status::quotas::Changes;
 use crate::replica::status::{MemberStatus, Operation};
 use crate::store::read::counts::ChunkChanges;
 use crate::store::snapshot::entry_revisions::EntryRevisions;
@@ -46,6 +47,8 @@ pub(crate) struct StoreWriter {
     /// Rows of a large change that wait to be spilled.
     to_spill: Batch,
     pub(crate) checksums: Checksums,
+    /// What the next write changes in the prefixes with a quota; `None` without quotas.
+    pub(crate) quota_changes: Option<Changes>,
     revisions: EntryRevisions,
     /// Whether the revision after each entry is recorded, for the stored log of backups.
     pub(crate) records_revisions: bool,
@@ -69,6 +72,7 @@ impl StoreWriter {
             births,
             to_spill,
             checksums,
+            quota_changes: None,
             revisions,
             records_revisions,
         }
@@ -121,6 +125,9 @@ impl StoreWriter {
         store.engine().write(batch)?;
         status.leave_apply();
         batch.clear();
+        if let Some(changes) = self.quota_changes.take() {
+            changes.publish();
+        }
         store.counts().apply_changes(&std::mem::take(births), machine.revision);
         status.enter_apply(Operation::StoreRead);
         store.counts().gaps().settle(store.engine().newest(), machine.revision)?;
@@ -131,6 +138,9 @@ impl StoreWriter {
     fn count(&mut self, mutation: &Mutation) -> Result<(), Fault> {
         let Self { store, batch, births, checksums, .. } = self;
         checksums.add(mutation);
+        if let Some(changes) = &mut self.quota_changes {
+            changes.add(mutation);
+        }
         store.counts().track(births, mutation, store.engine().newest(), batch)
     }
 

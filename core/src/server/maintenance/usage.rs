@@ -1,5 +1,6 @@
 //! The thread `usage`: scans the store for the heaviest prefixes, and publishes them with their
 //! writes and watchers. It pauses after each slice, in proportion to the time that the slice took.
+//! The prefixes of new quotas are scanned first.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,6 +10,7 @@ use std::time::{Duration, Instant};
 use metastore_domain::Fault;
 use metastore_domain::alarm::AlarmKind;
 
+use super::prefix_quotas::QuotaScans;
 use crate::api::usage::{Activity, Pending, report};
 use crate::api::{Context, Worker};
 use crate::clock;
@@ -39,6 +41,7 @@ struct Scanner {
     ended: Option<Instant>,
     has_failed: bool,
     next_activity: Instant,
+    quotas: QuotaScans,
 }
 
 struct Running {
@@ -68,6 +71,7 @@ pub(crate) fn start(
         ended: None,
         has_failed: false,
         next_activity: Instant::now(),
+        quotas: QuotaScans::default(),
     };
     spawn("usage".to_owned(), move || scanner.run())
 }
@@ -76,6 +80,7 @@ impl Scanner {
     fn run(mut self) {
         let mut pending = Pending::default();
         while !pending.is_stopped {
+            self.quotas.measure(&self.context, &self.store);
             let pause = self.step(pending.request).unwrap_or_else(|fault| {
                 self.fail(&fault);
                 POLL_INTERVAL

@@ -1,14 +1,17 @@
 //! Reads all rows for a [`Census`], in slices. Nothing is held between two slices, so a slow scan
-//! delays no compaction and keeps no file on the disk.
+//! delays no compaction and keeps no file on the disk. The scan of one prefix, for its quota, must
+//! be exact, and holds a snapshot.
 
 use bytes::Bytes;
 use metastore_domain::kv::key::successor;
+use metastore_domain::quota::Amount;
 use metastore_domain::usage::{Census, Sizes};
-use metastore_domain::{Fault, Revision, RowRef};
+use metastore_domain::{Fault, KeyRange, Revision, RowRef};
 
 use super::rows::Rows;
 use crate::store::codec::{self, encode_position};
 use crate::store::columns::Column;
+use crate::store::engine::Reads;
 use crate::store::state::StateRow;
 
 /// A slice reads about 8 MiB, where each row counts 256 bytes more.
@@ -136,6 +139,30 @@ impl UsageScan {
             changed_bytes: written.1.max(ended.1).max(compacted).unsigned_abs(),
         }
     }
+}
+
+/// Adds up the live keys with `prefix`. Calls `goes_on` after each slice, and returns `None` if it
+/// says no.
+pub fn scan_prefix(
+    reads: &dyn Reads,
+    prefix: &Bytes,
+    goes_on: &mut dyn FnMut() -> bool,
+) -> Result<Option<Amount>, Fault> {
+    let range = KeyRange::with_prefix(prefix.clone());
+    let mut cursor = reads.scan(Column::Latest, prefix, range.end().map(Bytes::as_ref))?;
+    let (mut sum, mut read) = (Amount::ZERO, 0);
+    while let Some((key, row)) = cursor.row() {
+        sum += Amount::of_row(codec::row_of_latest(key, row)?);
+        read += key.len() + row.len() + ROW_BYTES;
+        if read >= SLICE_BYTES {
+            if !goes_on() {
+                return Ok(None);
+            }
+            read = 0;
+        }
+        cursor.advance()?;
+    }
+    Ok(Some(sum))
 }
 
 fn bytes(row: RowRef<'_>) -> u64 {

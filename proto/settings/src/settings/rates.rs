@@ -7,8 +7,8 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use metastore_messages::rpcs::{Class, RPCS, Rpc};
 
+use super::list::each;
 use crate::finding::ConfigError;
-use crate::shown::without_users;
 use crate::table::Field;
 use crate::value::parse::{self, Parsed, refusal};
 
@@ -20,10 +20,6 @@ const BYTES_MAX: u64 = 10 << 30;
 const BYTES_MIN: u64 = 1 << 10;
 /// A list has at most 64 rules, because each call is checked against every rule that matches it.
 const RULES_MAX: usize = 64;
-/// A list is checked up to 19 wrong items. With the count of the rest they are all reported.
-const ERRORS_MAX: usize = 19;
-/// No rule and no network has more bytes, and the name of an exempt client must not.
-const ITEM_MAX: usize = 200;
 /// The prefix of a per-client rule.
 const PER_CLIENT: &str = "client";
 
@@ -137,29 +133,6 @@ pub(crate) fn rules(field: &Field, errors: &mut Vec<ConfigError>) -> Vec<RateRul
         }
     });
     rules
-}
-
-/// Calls `take` for each item of a list, and reports those that it refuses.
-fn each(field: &Field, errors: &mut Vec<ConfigError>, mut take: impl FnMut(&str) -> Parsed<()>) {
-    // An error quotes its item, and a password with a comma is in several items.
-    if without_users(&field.variable, field.text()) != field.text() {
-        let reason = "it has a URL, or a user with a password";
-        return errors.push(field.finding(reason, "remove that item"));
-    }
-    let mut items = field.text().split(',').map(str::trim).filter(|text| !text.is_empty());
-    let refused = items.by_ref().filter_map(|item| {
-        if item.len() > ITEM_MAX {
-            let remedy = format!("separate the items by commas; each may have {ITEM_MAX} bytes");
-            return Some(field.finding("an item is too long", remedy));
-        }
-        let refused = take(item).err()?;
-        Some(field.finding(format!("{item:?}: {}", refused.reason), refused.remedy))
-    });
-    errors.extend(refused.take(ERRORS_MAX));
-    if let more @ 1.. = items.count() {
-        let reason = format!("{more} more items are not checked");
-        errors.push(field.finding(reason, format!("correct the first {ERRORS_MAX} errors")));
-    }
 }
 
 fn rule(text: &str) -> Parsed<RateRule> {

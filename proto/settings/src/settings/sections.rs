@@ -13,6 +13,7 @@ use super::http::HttpSettings;
 use super::log::LogSettings;
 use super::members;
 use super::pod::PodSettings;
+use super::quotas::QuotaSettings;
 use super::rates::{self, Exempt, RateRule};
 use super::sidecar::SidecarSettings;
 use super::tls::TlsSettings;
@@ -60,6 +61,7 @@ pub struct Settings {
     pub warnings: WarningSettings,
     pub traces: TraceSettings,
     pub usage: UsageSettings,
+    pub quotas: QuotaSettings,
     pub auth: AuthSettings,
     pub follow: FollowSettings,
     pub watch: WatchSettings,
@@ -299,6 +301,7 @@ impl Settings {
             warnings: WarningSettings::parse(fields, errors),
             traces: TraceSettings::parse(fields, errors),
             usage: UsageSettings::parse(fields, errors),
+            quotas: QuotaSettings::parse(fields, errors),
             auth: AuthSettings::parse(fields, errors),
             follow: FollowSettings::parse(fields, errors),
             watch: WatchSettings::parse(fields, errors),

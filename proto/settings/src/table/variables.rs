@@ -26,6 +26,8 @@ pub(super) const AT_RUN_TIME: &[&str] = &[
     "METASTORE_QUOTA_BACKEND_BYTES",
     "METASTORE_MAX_REQUEST_BYTES",
     "METASTORE_MAX_TXN_OPS",
+    "METASTORE_PREFIX_QUOTAS",
+    "METASTORE_PREFIX_QUOTAS_TRIAL",
     "METASTORE_RATE_LIMITS",
     "METASTORE_RATE_LIMITS_TRIAL",
     "METASTORE_RATE_LIMIT_WAIT",
@@ -385,6 +387,13 @@ variables! {
 
     shutdown_grace "METASTORE_SHUTDOWN_GRACE" Core Duration = "10s"
     "How long requests may take to finish after SIGTERM."
+
+    prefix_quotas "METASTORE_PREFIX_QUOTAS" Core Quotas = ""
+    "The most live bytes or keys under each prefix: `/registry/events/=512MiB/200000keys,/jobs/=1000keys`. Core \
+    refuses writes that would exceed a limit. See docs/operations/quotas.md."
+
+    prefix_quotas_trial "METASTORE_PREFIX_QUOTAS_TRIAL" Core Quotas = ""
+    "Quotas that are not enforced. Core only counts the writes that they would refuse."
 
     rate_limits "METASTORE_RATE_LIMITS" Core Rates = ""
     "The number of calls, or bytes of requests and responses, that core accepts per second: \

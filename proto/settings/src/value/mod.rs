@@ -1,6 +1,7 @@
 //! From text to values: numbers, sizes, durations and URLs.
 
 pub(super) mod ciphers;
+pub(super) mod key;
 pub(super) mod parse;
 mod types;
 pub(super) mod urls;

@@ -8,6 +8,7 @@ use crate::report::Report;
 use crate::report::drawing::drawings;
 use crate::report::headline::{Headline, headline};
 use crate::report::model::{Alarm, Check, Probe};
+use crate::report::quotas;
 use crate::report::rows::{Level, Row, Section, reading, sections, stale, status};
 use crate::report::traffic::{Bar, Table, members, tables};
 use crate::report::usage;
@@ -251,11 +252,11 @@ fn checks(page: &mut Markup, checks: &[Check]) {
     page.raw("</tbody></table></section>");
 }
 
-/// The tables of limits, clients and slow calls. They are in an element of their own, so
+/// The tables of quotas, limits, clients and slow calls. They are in an element of their own, so
 /// that the script changes nothing else when a table appears or disappears.
 fn traffic(page: &mut Markup, report: &Report) {
     page.raw("<div id=\"traffic\">");
-    for table in tables(report) {
+    for table in quotas::table(report).into_iter().chain(tables(report)) {
         lines(page, &table);
     }
     page.raw("</div>");

@@ -1,0 +1,82 @@
+//! What a prefix contains, and whether a write fits.
+
+use super::amount::Amount;
+use super::growth::Growth;
+
+/// `None`: no limit in that unit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Limit {
+    pub keys: Option<i64>,
+    pub bytes: Option<i64>,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Balance {
+    pub used: Amount,
+    /// For this member's proposals that have no outcome yet.
+    pub reserved: Amount,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Verdict {
+    Fits,
+    /// It depends on the outcome of proposals in flight.
+    Wait,
+    Full,
+}
+
+impl Limit {
+    /// Whether `growth` can be added to `used`. What does not grow is allowed above the limit, too.
+    pub fn allows(&self, used: Amount, growth: Amount) -> bool {
+        let allows = |limit: Option<i64>, used: i64, growth: i64| {
+            growth <= 0 || limit.is_none_or(|limit| used + growth <= limit)
+        };
+        allows(self.keys, used.keys, growth.keys) && allows(self.bytes, used.bytes, growth.bytes)
+    }
+}
+
+impl Balance {
+    /// Whether a write may reserve the upper bound of its growth, which requires no read. Such
+    /// reservations take at most half of the free space, so they cannot starve other writes.
+    pub fn is_ample(&self, limit: Limit, at_most: Amount) -> bool {
+        let reserved = self.reserved + at_most;
+        limit.allows(self.used, reserved + reserved)
+    }
+
+    pub fn verdict(&self, limit: Limit, growth: Growth) -> Verdict {
+        if !limit.allows(self.used, growth.total) {
+            Verdict::Full
+        } else if self.reserved == Amount::ZERO
+            // A proposal in flight may delete the same keys, so deletes count only without one.
+            || limit.allows(self.used + self.reserved, growth.of_puts)
+        {
+            Verdict::Fits
+        } else {
+            Verdict::Wait
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_waits_only_if_proposals_in_flight_decide() {
+        let keys = |keys| Amount { keys, bytes: keys * 100 };
+        let limit = Limit { keys: Some(10), bytes: None };
+        for (used, reserved, of_puts, total, expected) in [
+            (8, 1, 1, 1, Verdict::Fits),
+            (9, 1, 1, 1, Verdict::Wait),
+            (10, 1, 1, 1, Verdict::Full),
+            (12, 1, 0, 0, Verdict::Fits),
+            // A rename, which may delete the same key as one in flight.
+            (12, 0, 1, 0, Verdict::Fits),
+            (10, 1, 1, 0, Verdict::Wait),
+        ] {
+            let balance = Balance { used: keys(used), reserved: keys(reserved) };
+            let growth = Growth { of_puts: keys(of_puts), total: keys(total) };
+            assert_eq!(balance.verdict(limit, growth), expected, "{balance:?}, {growth:?}");
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! How much a command adds to each prefix.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use super::amount::Amount;
+use super::prefixes::Prefixes;
+use crate::command::{Command, Operation, Put};
+use crate::kv::totals::new_row_bytes;
+use crate::view::Detail;
+use crate::{Fault, View};
+
+/// The deleted keys that are read for one branch of a transaction.
+const DELETED_KEYS_MAX: usize = 1000;
+
+/// Of a transaction, the branch that adds more counts.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Growth {
+    /// What the puts add to the versions that they replace.
+    pub of_puts: Amount,
+    /// The same, less the deleted keys.
+    pub total: Amount,
+}
+
+/// By the position of the prefix.
+type ByPrefix<T> = BTreeMap<usize, T>;
+
+/// Visits an upper bound for each put that has a prefix: as if its key were new, and all branches
+/// ran. The revisions that a standby copies have no puts: they are never refused.
+pub fn growth_at_most<T>(
+    command: &Command,
+    prefixes: &Prefixes<T>,
+    visit: &mut impl FnMut(usize, Amount),
+) {
+    command.visit_puts(&mut |put| {
+        if let Some(position) = prefixes.position(&put.key) {
+            visit(position, of_new_key(put));
+        }
+    });
+}
+
+/// The growth of each prefix that has a put, if the command were applied to `view`.
+pub fn growth_in<T>(
+    view: &impl View,
+    command: &Command,
+    prefixes: &Prefixes<T>,
+) -> Result<ByPrefix<Growth>, Fault> {
+    let put;
+    let branches: [&[Operation]; 2] = if let Command::Txn(txn) = command {
+        [&txn.success, &txn.failure]
+    } else if let Command::Put(it) = command {
+        put = [Operation::Put(it.clone())];
+        [&put, &[]]
+    } else {
+        return Ok(ByPrefix::new());
+    };
+    let mut larger = ByPrefix::<Growth>::new();
+    for branch in branches {
+        let added = of_puts(view, branch, prefixes)?;
+        let deleted =
+            if added.is_empty() { ByPrefix::new() } else { deleted(view, branch, prefixes)? };
+        for (position, of_puts) in added {
+            let total = of_puts - deleted.get(&position).copied().unwrap_or_default();
+            let it = larger.entry(position).or_default();
+            *it = Growth { of_puts: it.of_puts.max(of_puts), total: it.total.max(total) };
+        }
+    }
+    Ok(larger)
+}
+
+fn of_new_key(put: &Put) -> Amount {
+    Amount { keys: 1, bytes: new_row_bytes(&put.key, &put.value) }
+}
+
+fn of_puts<T>(
+    view: &impl View,
+    branch: &[Operation],
+    prefixes: &Prefixes<T>,
+) -> Result<ByPrefix<Amount>, Fault> {
+    let mut sums = ByPrefix::<Amount>::new();
+    for operation in branch {
+        match operation {
+            Operation::Put(put) => {
+                if let Some(position) = prefixes.position(&put.key) {
+                    *sums.entry(position).or_default() += of_put(view, put)?;
+                }
+            }
+            Operation::Txn(nested) => {
+                let mut larger = of_puts(view, &nested.success, prefixes)?;
+                for (position, amount) in of_puts(view, &nested.failure, prefixes)? {
+                    let it = larger.entry(position).or_default();
+                    *it = it.max(amount);
+                }
+                for (position, amount) in larger {
+                    // The other branch may leave this prefix as it is.
+                    *sums.entry(position).or_default() += amount.max(Amount::ZERO);
+                }
+            }
+            Operation::Range(_) | Operation::DeleteRange(_) => {}
+        }
+    }
+    Ok(sums)
+}
+
+/// An overwrite compares only the values. The revisions in a row may take a byte more, which must
+/// not refuse a value of the same length.
+fn of_put(view: &impl View, put: &Put) -> Result<Amount, Fault> {
+    if put.ignore_value {
+        return Ok(Amount::ZERO);
+    }
+    let Some(old) = view.live(&put.key)? else { return Ok(of_new_key(put)) };
+    let old = old.fields();
+    let old_len = old.apart.map_or(old.value.len(), |apart| apart.len);
+    Ok(Amount { keys: 0, bytes: put.value.len() as i64 - old_len as i64 })
+}
+
+/// The keys that the branch deletes for certain, so not those of nested transactions.
+fn deleted<T>(
+    view: &impl View,
+    branch: &[Operation],
+    prefixes: &Prefixes<T>,
+) -> Result<ByPrefix<Amount>, Fault> {
+    // Ranges may overlap. No two versions were written at the same position.
+    let (mut sums, mut seen) = (ByPrefix::<Amount>::new(), BTreeSet::new());
+    let mut left = DELETED_KEYS_MAX;
+    for operation in branch {
+        if let (Operation::DeleteRange(delete), 1..) = (operation, left) {
+            view.scan(&delete.range, Detail::Heads, &mut |row| {
+                if let Some(at) = prefixes.position(row.key).filter(|_| seen.insert(row.modified)) {
+                    *sums.entry(at).or_default() += Amount::of_row(row);
+                }
+                left -= 1;
+                if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            })?;
+        }
+    }
+    Ok(sums)
+}

@@ -1,0 +1,14 @@
+//! The rules of quotas by key prefix (`docs/design/usage.md`). They decide whether a member
+//! proposes a command, and never what an entry does.
+//!
+//! `growth.rs` says how much a command adds to each prefix, and `balance.rs` whether that fits.
+
+mod amount;
+mod balance;
+mod growth;
+mod prefixes;
+
+pub use amount::Amount;
+pub use balance::{Balance, Limit, Verdict};
+pub use growth::{Growth, growth_at_most, growth_in};
+pub use prefixes::Prefixes;

@@ -1,0 +1,72 @@
+//! The quotas by prefix as settings, as messages and as metrics.
+
+use metastore_domain::quota::Limit;
+use metastore_messages::admin as pb;
+use metastore_settings::{PrefixQuota, QuotaSettings};
+use prometheus::core::Collector;
+use prometheus::{IntCounterVec, IntGaugeVec, Opts, TextEncoder};
+
+use crate::replica::MemberStatus;
+
+type Value = fn(&pb::PrefixQuota) -> Option<i64>;
+
+const LABELS: [&str; 2] = ["prefix", "trial"];
+const GAUGES: [(&str, &str, Value); 5] = [
+    ("metastore_prefix_quota_used_bytes", "Bytes of the live keys with the prefix.", |it| {
+        it.used_bytes
+    }),
+    ("metastore_prefix_quota_used_keys", "Live keys with the prefix.", |it| it.used_keys),
+    ("metastore_prefix_quota_limit_bytes", "The prefix's quota in bytes.", |it| it.limit_bytes),
+    ("metastore_prefix_quota_limit_keys", "The prefix's quota in keys.", |it| it.limit_keys),
+    (
+        "metastore_prefix_quota_measured",
+        "1 after the scan of the prefix. Until then, its quota is not enforced.",
+        |it| Some(it.used_keys.is_some().into()),
+    ),
+];
+
+/// New prefixes are not enforced until the thread `usage` has measured them.
+pub(crate) fn apply(settings: &QuotaSettings, status: &MemberStatus) {
+    let quota =
+        |PrefixQuota { name, prefix, bytes, keys }| (prefix.into(), name, Limit { keys, bytes });
+    let lists = [&settings.enforced, &settings.trial];
+    status.quotas.change(lists.map(|list| list.iter().cloned().map(quota).collect()));
+}
+
+pub(crate) fn report(status: &MemberStatus) -> Vec<pb::PrefixQuota> {
+    let lists = status.quotas.lists();
+    let quotas = lists.all().map(|(is_trial, quota)| {
+        let used = quota.sum.used();
+        pb::PrefixQuota {
+            prefix: quota.name.clone(),
+            is_trial,
+            limit_bytes: quota.limit.bytes,
+            limit_keys: quota.limit.keys,
+            used_bytes: used.map(|it| it.bytes),
+            used_keys: used.map(|it| it.keys),
+            refused: quota.refusals.count(),
+        }
+    });
+    quotas.collect()
+}
+
+/// The metrics are new for each scrape, so that the series of a quota end when it is removed.
+pub(crate) fn metrics_text(quotas: &[pb::PrefixQuota]) -> prometheus::Result<String> {
+    let labels = |it: &pb::PrefixQuota| [it.prefix.clone(), it.is_trial.to_string()];
+    let help = "Writes that the quota has refused, or would have refused in a trial.";
+    let refused =
+        IntCounterVec::new(Opts::new("metastore_prefix_quota_refused_total", help), &LABELS)?;
+    quotas.iter().for_each(|it| refused.with_label_values(&labels(it)).inc_by(it.refused));
+    let mut families = refused.collect();
+    for (name, help, value) in GAUGES {
+        let gauges = IntGaugeVec::new(Opts::new(name, help), &LABELS)?;
+        for quota in quotas {
+            if let Some(value) = value(quota) {
+                gauges.with_label_values(&labels(quota)).set(value);
+            }
+        }
+        families.extend(gauges.collect());
+    }
+    families.retain(|it| !it.get_metric().is_empty());
+    TextEncoder::new().encode_to_string(&families)
+}

@@ -1,0 +1,115 @@
+//! Whether the quotas by prefix have space for a command. As for the disk, the check runs before
+//! the command is proposed. A refusal raises no alarm.
+
+use std::sync::Arc;
+
+use metastore_domain::quota::{self, Amount, Balance, Verdict};
+use metastore_domain::{Command, Fault};
+
+use crate::clock;
+use crate::replica::read::Reader;
+use crate::replica::status::quotas::{Lists, Sum};
+
+/// Space for a proposal in each of its prefixes. Drop it after the outcome.
+#[derive(Debug, Default)]
+pub struct Reservation(Vec<(Arc<Sum>, Amount)>);
+
+/// The first quota that has no space for a command.
+#[derive(Debug, Clone, Copy)]
+pub struct Refusal {
+    /// Otherwise only proposals in flight have reserved the space.
+    pub is_full: bool,
+    position: usize,
+}
+
+impl Reservation {
+    /// Reserves an upper bound, and reads nothing. `None` if a prefix is near its limit.
+    pub fn if_ample(lists: &Lists, command: &Command) -> Option<Self> {
+        let (mut reservation, mut is_ample) = (Self::default(), true);
+        quota::growth_at_most(command, &lists.enforced, &mut |position, at_most| {
+            if let Some(quota) = lists.enforced.get(position).filter(|_| is_ample) {
+                is_ample =
+                    reservation.add(&quota.sum, at_most, |it| it.is_ample(quota.limit, at_most));
+            }
+        });
+        let mut at_most = Amount::ZERO;
+        quota::growth_at_most(command, &lists.trial, &mut |position, more| {
+            at_most += more;
+            let Some(quota) = lists.trial.get(position) else { return };
+            is_ample &= quota.sum.used().is_none_or(|used| quota.limit.allows(used, at_most));
+        });
+        is_ample.then_some(reservation)
+    }
+
+    /// Reads the rows that the command replaces or deletes, and reserves the difference.
+    pub fn exact(
+        reader: &Reader,
+        lists: &Lists,
+        command: &Command,
+    ) -> Result<Result<Self, Refusal>, Fault> {
+        let (mut reservation, mut waits) = (Self::default(), None);
+        for (position, growth) in reader.growth(command, &lists.enforced)? {
+            let Some(quota) = lists.enforced.get(position) else { continue };
+            let mut verdict = Verdict::Fits;
+            reservation.add(&quota.sum, growth.of_puts, |balance| {
+                verdict = balance.verdict(quota.limit, growth);
+                verdict == Verdict::Fits
+            });
+            match verdict {
+                Verdict::Fits => {}
+                Verdict::Wait => waits = Some(Refusal { is_full: false, position }),
+                Verdict::Full => return Ok(Err(Refusal { is_full: true, position })),
+            }
+        }
+        Ok(waits.map_or(Ok(reservation), Err))
+    }
+
+    /// Returns `false` if `fits` does. A prefix that is not measured yet has space for everything.
+    fn add(&mut self, sum: &Arc<Sum>, amount: Amount, fits: impl FnOnce(&Balance) -> bool) -> bool {
+        let reserve = |balance: &mut Balance| {
+            let fits = fits(balance);
+            if fits {
+                balance.reserved += amount;
+                self.0.push((Arc::clone(sum), amount));
+            }
+            fits
+        };
+        sum.with_balance(reserve).unwrap_or(true)
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        for (sum, amount) in &self.0 {
+            sum.with_balance(|balance| balance.reserved += -*amount);
+        }
+    }
+}
+
+impl Refusal {
+    /// Counts and logs that the client gets this refusal.
+    pub fn record(self, lists: &Lists) {
+        if let Some(quota) = lists.enforced.get(self.position)
+            && quota.refusals.note(clock::monotonic_ms())
+        {
+            tracing::warn!(
+                prefix = quota.name,
+                refused = quota.refusals.count(),
+                "a prefix quota has refused a write; delete keys with this prefix, or raise its \
+                 limit in METASTORE_PREFIX_QUOTAS"
+            );
+        }
+    }
+}
+
+/// Counts the command at each trial quota that would refuse it.
+pub fn count_for_trial(reader: &Reader, lists: &Lists, command: &Command) -> Result<(), Fault> {
+    for (position, growth) in reader.growth(command, &lists.trial)? {
+        if let Some(quota) = lists.trial.get(position)
+            && quota.sum.used().is_some_and(|used| !quota.limit.allows(used, growth.total))
+        {
+            quota.refusals.note(clock::monotonic_ms());
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,179 @@
+//! The quotas by prefix, and what their prefixes contain.
+//!
+//! A [`Sum`] is a scan of its prefix at one snapshot, plus the changes of all later writes. It
+//! exists only in memory.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+
+use arc_swap::{ArcSwap, Guard};
+use bytes::Bytes;
+use metastore_domain::Mutation;
+use metastore_domain::quota::{Amount, Balance, Limit, Prefixes};
+use parking_lot::{Mutex, MutexGuard};
+
+#[derive(Debug, Default)]
+pub struct PrefixQuotas {
+    lists: ArcSwap<Lists>,
+    /// Held from the first decision of a group of entries until its changes are in the sums.
+    writing: Mutex<()>,
+}
+
+#[derive(Debug, Default)]
+pub struct Lists {
+    pub enforced: Prefixes<PrefixQuota>,
+    pub trial: Prefixes<PrefixQuota>,
+}
+
+#[derive(Debug)]
+pub struct PrefixQuota {
+    /// The prefix as it is written in the settings.
+    pub name: String,
+    pub limit: Limit,
+    /// Shared by the quotas with this prefix: in both lists, and across reloads.
+    pub sum: Arc<Sum>,
+    /// Kept across reloads while the prefix stays in its list.
+    pub refusals: Arc<Refusals>,
+}
+
+#[derive(Debug, Default)]
+pub struct Refusals {
+    count: AtomicU64,
+    next_line_ms: AtomicI64,
+}
+
+#[derive(Debug)]
+pub struct Sum {
+    pub prefix: Bytes,
+    state: Mutex<SumState>,
+}
+
+#[derive(Debug, Default)]
+struct SumState {
+    /// Until the scan ends, `used` has only the changes since its snapshot.
+    balance: Balance,
+    is_measured: bool,
+}
+
+impl PrefixQuotas {
+    pub fn lists(&self) -> Guard<Arc<Lists>> {
+        self.lists.load()
+    }
+
+    /// Replaces the quotas. Each is a prefix, its name and its limit. Calls must not overlap.
+    pub fn change(&self, [enforced, trial]: [Vec<(Bytes, String, Limit)>; 2]) {
+        let old = self.lists();
+        let mut sums: Vec<_> = old.all().map(|(_, quota)| Arc::clone(&quota.sum)).collect();
+        let mut list = |quotas: Vec<(Bytes, String, Limit)>, before: &Prefixes<PrefixQuota>| {
+            let quota = |(prefix, name, limit): (Bytes, String, Limit)| {
+                let known = sums.iter().find(|sum| sum.prefix == prefix).cloned();
+                let sum = known.unwrap_or_else(|| {
+                    let sum = Arc::new(Sum { prefix: prefix.clone(), state: Mutex::default() });
+                    sums.push(Arc::clone(&sum));
+                    sum
+                });
+                let same = before.values().find(|it| it.sum.prefix == prefix);
+                let refusals = same.map(|it| Arc::clone(&it.refusals)).unwrap_or_default();
+                (prefix, PrefixQuota { name, limit, sum, refusals })
+            };
+            quotas.into_iter().map(quota).collect()
+        };
+        let lists =
+            Lists { enforced: list(enforced, &old.enforced), trial: list(trial, &old.trial) };
+        self.lists.store(Arc::new(lists));
+    }
+
+    /// Keeps scans from beginning. The holder must count its changes with the [`Changes`].
+    pub(crate) fn begin_write(&self) -> (MutexGuard<'_, ()>, Option<Changes>) {
+        let writing = self.writing.lock();
+        let lists = self.lists();
+        let count = |list: &Prefixes<PrefixQuota>| vec![Amount::ZERO; list.values().count()];
+        let changes = lists.all().next().is_some().then(|| Changes {
+            amounts: [count(&lists.enforced), count(&lists.trial)],
+            lists: Arc::clone(&lists),
+        });
+        (writing, changes)
+    }
+
+    /// Runs `snapshot` between two writes. From then on, `sum` has exactly the later changes.
+    pub fn begin_scan<T>(&self, sum: &Sum, snapshot: impl FnOnce() -> T) -> T {
+        let _writing = self.writing.lock();
+        sum.state.lock().balance.used = Amount::ZERO;
+        snapshot()
+    }
+}
+
+impl Lists {
+    /// The enforced quotas first. The flag tells a trial.
+    pub fn all(&self) -> impl Iterator<Item = (bool, &PrefixQuota)> {
+        let enforced = self.enforced.values().map(|quota| (false, quota));
+        enforced.chain(self.trial.values().map(|quota| (true, quota)))
+    }
+}
+
+impl Refusals {
+    pub fn count(&self) -> u64 {
+        self.count.load(Ordering::Relaxed)
+    }
+
+    /// Counts one. Returns whether to log it: at most one in a minute.
+    pub fn note(&self, now_ms: i64) -> bool {
+        const LINE_INTERVAL_MS: i64 = 60_000;
+        self.count.fetch_add(1, Ordering::Relaxed);
+        let postpone = |next: i64| (now_ms >= next).then_some(now_ms + LINE_INTERVAL_MS);
+        self.next_line_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, postpone).is_ok()
+    }
+}
+
+impl Sum {
+    /// `None` until the scan has ended.
+    pub fn used(&self) -> Option<Amount> {
+        self.with_balance(|balance| balance.used)
+    }
+
+    /// Runs `change` under the lock, unless the scan has not ended.
+    pub fn with_balance<T>(&self, change: impl FnOnce(&mut Balance) -> T) -> Option<T> {
+        let mut state = self.state.lock();
+        state.is_measured.then(|| change(&mut state.balance))
+    }
+
+    /// Adds what the snapshot of [`PrefixQuotas::begin_scan`] contains.
+    pub fn end_scan(&self, scanned: Amount) {
+        let mut state = self.state.lock();
+        state.balance.used += scanned;
+        state.is_measured = true;
+    }
+}
+
+/// What the next write changes, by list and position.
+#[derive(Debug)]
+pub(crate) struct Changes {
+    lists: Arc<Lists>,
+    amounts: [Vec<Amount>; 2],
+}
+
+impl Changes {
+    pub(crate) fn add(&mut self, mutation: &Mutation) {
+        let Some((key, change)) = Amount::of_mutation(mutation) else { return };
+        let Lists { enforced, trial } = &*self.lists;
+        for (list, amounts) in [enforced, trial].into_iter().zip(&mut self.amounts) {
+            if let Some(amount) = list.position(key).and_then(|at| amounts.get_mut(at)) {
+                *amount += change;
+            }
+        }
+    }
+
+    /// Adds the changes to the sums, once they are written.
+    pub(crate) fn publish(self) {
+        let enforced = &self.lists.enforced;
+        let is_enforced = |sum: &Arc<Sum>| {
+            let quota = enforced.position(&sum.prefix).and_then(|at| enforced.get(at));
+            quota.is_some_and(|it| Arc::ptr_eq(&it.sum, sum))
+        };
+        for ((is_trial, quota), change) in self.lists.all().zip(self.amounts.iter().flatten()) {
+            if *change != Amount::ZERO && !(is_trial && is_enforced(&quota.sum)) {
+                quota.sum.state.lock().balance.used += *change;
+            }
+        }
+    }
+}

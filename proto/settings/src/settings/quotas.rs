@@ -1,0 +1,128 @@
+//! Parses the quotas of `METASTORE_PREFIX_QUOTAS`: `/registry/events/=512MiB/200000keys`.
+
+use super::list::each;
+use crate::finding::ConfigError;
+use crate::shown::harmless;
+use crate::table::{Field, Fields};
+use crate::value::key::unescaped_key;
+use crate::value::parse::{self, Parsed, refusal};
+
+/// Each quota has series of metrics, and a line on the status page.
+const QUOTAS_MAX: usize = 256;
+const EXAMPLE: &str = "write for example /jobs/=64MiB, /jobs/=1000keys or /jobs/=64MiB/1000keys";
+
+/// The prefixes of one list do not overlap.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct QuotaSettings {
+    pub enforced: Vec<PrefixQuota>,
+    /// These only count the writes that they would refuse.
+    pub trial: Vec<PrefixQuota>,
+}
+
+/// Limits on the live keys with a prefix. At least one limit is set.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PrefixQuota {
+    /// The prefix as it is written. It contains only visible characters.
+    pub name: String,
+    pub prefix: Vec<u8>,
+    pub bytes: Option<i64>,
+    pub keys: Option<i64>,
+}
+
+impl QuotaSettings {
+    pub(crate) fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
+        Self {
+            enforced: list(&fields.prefix_quotas, errors),
+            trial: list(&fields.prefix_quotas_trial, errors),
+        }
+    }
+}
+
+/// The quotas of a list, without those that are invalid. Each error is reported.
+fn list(field: &Field, errors: &mut Vec<ConfigError>) -> Vec<PrefixQuota> {
+    let mut quotas: Vec<PrefixQuota> = Vec::new();
+    each(field, errors, |text| {
+        let quota = quota(text)?;
+        let overlaps = |it: &&PrefixQuota| it.prefix.iter().zip(&quota.prefix).all(|(a, b)| a == b);
+        match quotas.iter().find(overlaps) {
+            Some(other) if other.prefix == quota.prefix => Err(refusal(
+                format!("the prefix {} has a quota already", other.name),
+                "write both limits in one item, as in /jobs/=64MiB/1000keys",
+            )),
+            Some(other) => Err(refusal(
+                format!("its prefix overlaps {}", other.name),
+                "remove one of the two quotas; a key can belong to only one",
+            )),
+            None if quotas.len() == QUOTAS_MAX => {
+                Err(refusal("one quota too many", format!("write at most {QUOTAS_MAX} quotas")))
+            }
+            None => {
+                quotas.push(quota);
+                Ok(())
+            }
+        }
+    });
+    quotas
+}
+
+fn quota(text: &str) -> Parsed<PrefixQuota> {
+    let (name, limits) =
+        text.rsplit_once('=').ok_or_else(|| refusal("it has no limit", EXAMPLE))?;
+    let name = name.trim_end();
+    check_prefix(name)?;
+    let prefix = unescaped_key(name.as_bytes());
+    let mut quota = PrefixQuota { name: name.to_owned(), prefix, bytes: None, keys: None };
+    for text in limits.split('/').map(str::trim) {
+        let (limit, amount) = match text.to_ascii_lowercase().split_once("key") {
+            Some((number, "" | "s")) => (&mut quota.keys, keys(number.trim_end())?),
+            _ => (&mut quota.bytes, bytes(text)?),
+        };
+        if limit.replace(i64::try_from(amount).unwrap_or(i64::MAX)).is_some() {
+            return Err(refusal("it has two limits in the same unit", EXAMPLE));
+        }
+    }
+    Ok(quota)
+}
+
+/// Refuses texts that were probably not meant as a prefix: their quota would never apply.
+fn check_prefix(name: &str) -> Parsed<()> {
+    if name.is_empty() {
+        let remedy = "name a prefix; METASTORE_QUOTA_BACKEND_BYTES limits the whole store";
+        return Err(refusal("its prefix is empty", remedy));
+    }
+    let is_special = |letter: char| letter.is_whitespace() || "=*\"'".contains(letter);
+    let Some(letter) = name.chars().find(|it| is_special(*it)) else {
+        let invisible = || refusal("its prefix has an invisible character", r"write it as \xNN");
+        return (harmless(name) == name).then_some(()).ok_or_else(invisible);
+    };
+    let bytes = letter.to_string().into_bytes();
+    let escape = bytes.iter().map(|byte| format!(r"\x{byte:02x}")).collect::<Vec<_>>().concat();
+    Err(refusal(
+        format!("its prefix contains {letter:?}"),
+        format!(
+            "separate quotas by commas, and use no quotes or wildcards; write {escape} if the \
+             keys contain this character"
+        ),
+    ))
+}
+
+fn keys(number: &str) -> Parsed<u64> {
+    let wrong = || refusal(format!("{number:?} is not a number of keys"), "write it in digits");
+    parse::is_whole_number(number).then(|| parse::bytes(number)).ok_or_else(wrong)?
+}
+
+fn bytes(text: &str) -> Parsed<u64> {
+    let unit = text.trim_start_matches(|it: char| it.is_ascii_digit() || it == '.').trim_start();
+    let amount =
+        parse::bytes(text).map_err(|_| refusal(format!("{text:?} is no limit"), EXAMPLE))?;
+    // Kubernetes counts both objects and bytes in `k` and `M`, but only bytes in `Mi`.
+    if unit.ends_with(['b', 'B', 'i']) {
+        return Ok(amount);
+    }
+    let remedy = format!("write {amount}keys or {}", parse::shown_bytes(amount));
+    Err(refusal(format!("{text:?} may mean keys or bytes"), remedy))
+}
+
+#[cfg(test)]
+#[path = "quotas_tests.rs"]
+mod tests;

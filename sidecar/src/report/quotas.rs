@@ -1,0 +1,51 @@
+//! The quotas by prefix as a table. Pure.
+
+use metastore_messages::admin::PrefixQuota;
+use metastore_messages::words::{bytes, count};
+
+use super::model::Report;
+use super::rows::Level;
+use super::traffic::{Bar, Line, Table};
+use crate::health::warnings::{QUOTA_WARN_PERMILLE, used_permille};
+
+/// `None` without quotas.
+pub fn table(report: &Report) -> Option<Table> {
+    (!report.quotas.is_empty()).then(|| Table {
+        id: "quotas",
+        title: "Quotas",
+        caption: "The live keys with each prefix, and the writes that this member has refused. A \
+                  trial only counts: nothing was refused.",
+        heads: &["prefix", "used", "live", "keys", "refused"],
+        lines: report.quotas.iter().map(line).collect(),
+        note: String::new(),
+    })
+}
+
+fn line(quota: &PrefixQuota) -> Line {
+    let of = |used: Option<i64>, limit: Option<i64>, shown: fn(u64) -> String| {
+        let used = used.map_or_else(|| "-".to_owned(), |it| shown(it.unsigned_abs()));
+        limit.map_or_else(|| used.clone(), |it| format!("{used} of {}", shown(it.unsigned_abs())))
+    };
+    let (live, keys) = (
+        of(quota.used_bytes, quota.limit_bytes, bytes),
+        of(quota.used_keys, quota.limit_keys, count),
+    );
+    let (permille, refused) = (used_permille(quota), count(quota.refused));
+    let used = permille.map_or_else(|| "measuring".to_owned(), |it| format!("{} %", it / 10));
+    let is_high = !quota.is_trial && permille.is_some_and(|it| it >= QUOTA_WARN_PERMILLE);
+    let verb = if quota.is_trial { "would be refused" } else { "refused" };
+    Line {
+        name: if quota.is_trial {
+            format!("{} (trial)", quota.prefix)
+        } else {
+            quota.prefix.clone()
+        },
+        level: if is_high { Level::Warn } else { Level::Plain },
+        phrase: match permille {
+            Some(_) => format!("{used} used, {live}, keys: {keys}, {refused} {verb}"),
+            None => "not enforced until the prefix is measured".to_owned(),
+        },
+        bar: permille.map(|it| Bar { solid: it.min(1000) as u16, light: 0 }),
+        cells: vec![used, live, keys, refused],
+    }
+}

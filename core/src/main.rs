@@ -25,6 +25,7 @@ fn main() -> ExitCode {
         }
         Some(Command::RootPassword { file }) => root_password::execute(file.as_deref()),
         Some(Command::Inspect(command)) => command.execute(),
+        Some(Command::Undo(command)) => command.execute(),
         Some(Command::Restore(command)) => command.execute(),
         Some(Command::TakeOver(command)) => command.execute(),
         Some(Command::Export(command)) => command.execute(),

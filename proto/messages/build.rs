@@ -24,6 +24,7 @@ const SOURCE: &str = "metastore/source/v1/source.proto";
 const PEER: &str = "metastore/peer/v1/peer.proto";
 const ADMIN: &str = "metastore/admin/v1/admin.proto";
 const TAKE_OVER: &str = "metastore/admin/v1/take_over.proto";
+const UNDO: &str = "metastore/admin/v1/undo.proto";
 /// The messages with a password or a token. `src/secrets.rs` has their `Debug`.
 const WITH_SECRETS: [&str; 4] = [
     ".etcdserverpb.AuthenticateRequest",
@@ -49,7 +50,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     etcd.file.iter_mut().for_each(|file| file.source_code_info = None);
     std::fs::write(descriptors, etcd.encode_to_vec())?;
     generate(ETCD.into_iter().chain([RAFT, STORE, SOURCE]), Serve::No)?;
-    generate([ADMIN, TAKE_OVER, PEER], Serve::Yes)
+    generate([ADMIN, TAKE_OVER, UNDO, PEER], Serve::Yes)
 }
 
 #[derive(PartialEq)]

@@ -22,6 +22,7 @@ pub mod rejection;
 pub mod standby;
 pub mod take_over;
 pub mod txn;
+pub mod undo;
 pub mod usage;
 pub mod vacancy;
 pub mod view;

@@ -14,6 +14,7 @@ use crate::cli::output::{EX_USAGE, print_line};
 use crate::cli::probe::Probe;
 use crate::cli::restore::{Export, Restore, Verify};
 use crate::cli::take_over::TakeOver;
+use crate::cli::undo::Undo;
 
 const PROGRAM: &str = "metastore-core";
 const USAGE: &str = "metastore-core [ETCD FLAGS]\n       metastore-core <COMMAND>";
@@ -76,6 +77,8 @@ pub(crate) enum Command {
     },
     /// Show what a stopped store, a backup or a snapshot contains
     Inspect(Inspect),
+    /// Put the keys with a prefix back, in a running store
+    Undo(Undo),
     /// Create the data directory of a new cluster's first member
     Restore(Restore),
     /// Make a running standby replace the etcd that it follows
@@ -90,6 +93,8 @@ pub(crate) enum Command {
         shell: Shell,
     },
     /// Print the version, the commit and the version of the etcd API
+    // The help lists `--version`, and must fit on a screen.
+    #[command(hide = true)]
     Version,
 }
 
@@ -121,7 +126,7 @@ pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Invocat
     let (mut flags, mut words) =
         metastore_settings::divide(words.collect(), |command, name| match command {
             "validate" => !["explain", "help", "h"].contains(&name),
-            "probe" | "prestop" | "root-password" | "take-over" => {
+            "probe" | "prestop" | "root-password" | "take-over" | "undo" => {
                 metastore_settings::is_flag(name)
             }
             _ => false,

@@ -10,6 +10,7 @@ pub(crate) mod root_password;
 pub(crate) mod serve;
 pub(crate) mod settings;
 pub(crate) mod take_over;
+pub(crate) mod undo;
 pub(crate) mod validate;
 
 mod access;
@@ -21,3 +22,4 @@ mod log;
 mod old_glibc;
 mod output;
 mod progress;
+mod scratch;

@@ -1,11 +1,36 @@
 //! What the commands share to report their result.
 
-use std::io::Write;
+use std::io::{self, Write};
+
+use metastore_domain::Fault;
+use metastore_settings::harmless_json;
+use serde::Serialize;
 
 /// sysexits.h: the command line or the configuration is wrong.
 pub(crate) const EX_USAGE: u8 = 64;
 
 /// Prints a line on standard output. A closed output is no error: the exit code has the result.
 pub(crate) fn print_line(text: &str) {
-    drop(writeln!(std::io::stdout(), "{text}"));
+    drop(writeln!(io::stdout(), "{text}"));
+}
+
+/// Prints a result as JSON or as text. A failure to write it is an error, unless the reader has
+/// left.
+pub(crate) fn print_result<T: Serialize>(
+    result: &T,
+    as_json: bool,
+    text: fn(&T) -> String,
+) -> Result<(), Fault> {
+    let output = if as_json {
+        let json = serde_json::to_string(result);
+        harmless_json(&json.map_err(|error| Fault::system(error.to_string()))?)
+    } else {
+        text(result)
+    };
+    match writeln!(io::stdout(), "{output}") {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            Err(Fault::unusable(format!("cannot write the output: {error}")))
+        }
+        _ => Ok(()),
+    }
 }

@@ -68,30 +68,30 @@ pub(crate) struct Verify {
 pub(super) struct SourceArguments {
     /// A snapshot, backups, a stopped etcd or metastore, or the client URLs of a running one
     #[arg(value_parser = NonEmptyStringValueParser::new())]
-    source: String,
+    pub source: String,
     /// Use the backups as of this time, such as 2026-03-01T12:00:00Z
     #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "to_revision")]
-    to_time: Option<i64>,
+    pub to_time: Option<i64>,
     /// Use the backups as of this revision
     #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(1..))]
-    to_revision: Option<i64>,
+    pub to_revision: Option<i64>,
     /// The private keys of encrypted backups [default: METASTORE_BACKUP_IDENTITY_FILE]
     #[arg(long, value_name = "FILE")]
-    identity: Option<PathBuf>,
+    pub identity: Option<PathBuf>,
     /// Accept a file with a missing or wrong hash, such as member/snap/db
     #[arg(long)]
-    skip_hash_check: bool,
+    pub skip_hash_check: bool,
 }
 
-fn time(text: &str) -> Result<i64, &'static str> {
+pub(super) fn time(text: &str) -> Result<i64, &'static str> {
     parse_time(text).ok_or("write the time with its zone, as in 2026-03-01T12:00:00Z")
 }
 
 impl SourceArguments {
-    /// `rest` are the other arguments of the command `name`.
+    /// `before` and `rest` are the words of the command line around these arguments.
     pub(super) fn into_source(
         self,
-        name: &'static str,
+        before: Vec<String>,
         mut rest: Vec<String>,
     ) -> Result<Source, Fault> {
         rest.extend(self.identity.iter().flat_map(|it| option("--identity", it.display())));
@@ -104,7 +104,7 @@ impl SourceArguments {
             until: until.unwrap_or_default(),
             identity_file: identity_file(self.identity)?,
             skip_hash_check: self.skip_hash_check,
-            command: Command::Line { name, rest },
+            command: Command::Line { before, rest },
         })
     }
 }
@@ -140,7 +140,7 @@ impl Restore {
             let Self { source, data_dir, bump_revision, follow, access } = self;
             let mut rest = Vec::from(option("--data-dir", data_dir.display()));
             rest.extend(bump_revision.iter().flat_map(|it| option("--bump-revision", it)));
-            let mut source = source.into_source("restore", rest)?;
+            let mut source = source.into_source(vec!["restore".to_owned()], rest)?;
             access.apply(&mut source)?;
             let request = Request { source, bump_revision, follows: follow };
             let restored = shown(|progress| restore::run(&request, &data_dir, progress));
@@ -202,8 +202,9 @@ fn counted<N: std::fmt::Display + PartialEq + From<u8>>(number: N, noun: &str) -
 impl Export {
     pub(crate) fn execute(self) -> ExitCode {
         finish("export", || {
-            let source =
-                self.source.into_source("export", vec![self.file.display().to_string()])?;
+            let source = self
+                .source
+                .into_source(vec!["export".to_owned()], vec![self.file.display().to_string()])?;
             let (exported, warnings) = shown(|it| restore::export(&source, &self.file, it))?;
             let (Exported { revision, keys, bytes, .. }, file) = (exported, self.file.display());
             let (keys, size) = (counted(keys, "key"), HumanBytes(bytes));

@@ -1,14 +1,12 @@
 //! Reads a source for `inspect`, through a copy in a temporary directory.
 
-use std::path::Path;
-
 use metastore_domain::usage::names;
-use metastore_domain::{Fault, FaultKind, Machine, View};
+use metastore_domain::{Fault, Machine, View};
 
+use super::copy::copy;
 use super::progress::{Progress, Stage};
 use super::request::Source;
-use super::scratch::Scratch;
-use super::sources::{self, Loaded, Origin, Purpose};
+use super::sources::Origin;
 use super::temporary::Temporary;
 use crate::store::Rows;
 use crate::store::read::key_history::{KeyChange, key_history};
@@ -48,19 +46,6 @@ pub struct Inspected {
     pub warnings: Vec<String>,
 }
 
-/// Creates the directory for the copy of `source` in `parent`.
-pub fn temporary_for(source: &Source, parent: &Path) -> Result<Temporary, Fault> {
-    let refusal = |why: &str| {
-        Fault::setting(format!("{} {why}; name another directory with --scratch", parent.display()))
-    };
-    let absolute = parent.canonicalize().map_err(|_missing| refusal("does not exist"))?;
-    let source = sources::local(source)?.and_then(|it| it.canonicalize().ok());
-    if source.is_some_and(|it| absolute.starts_with(it)) {
-        return Err(refusal("is inside the source"));
-    }
-    Temporary::new(parent, "metastore-inspect-")
-}
-
 /// Writes only to `temporary`, and removes it. Blocks.
 pub fn inspect(
     source: &Source,
@@ -68,41 +53,21 @@ pub fn inspect(
     temporary: Temporary,
     progress: &dyn Fn(Progress),
 ) -> Result<Inspected, Fault> {
-    let inspected = read(source, question, Scratch { path: &temporary.path, progress });
-    inspected.map_err(|mut fault| {
-        match fault.kind {
-            FaultKind::Corrupt if fault.detail.ends_with("has no backup") => {
-                fault.detail += ", and is not a data directory of etcd or metastore";
-            }
-            // The damaged file is the source's.
-            FaultKind::Corrupt | FaultKind::DamagedRows => {
-                fault.detail =
-                    fault.detail.replace(&*temporary.path.to_string_lossy(), &source.location);
-            }
-            FaultKind::Taken if fault.detail.contains("core is running") => {
-                fault.detail += "; `metastore-sidecar usage` shows the prefixes of a running core";
-            }
-            _ => {}
-        }
-        fault
-    })
-}
-
-fn read(source: &Source, question: &Question, scratch: Scratch<'_>) -> Result<Inspected, Fault> {
-    let Loaded { store, origin, warnings } = sources::load(source, Purpose::Inspection, scratch)?;
-    let rows = store.newest();
+    let copy = copy(source, temporary, progress)?;
+    let rows = copy.store.newest();
     let answer = match question {
-        Question::Usage => Answer::Usage(usage(&rows, scratch)?),
-        Question::History { key, limit, with_values } => history(&rows, key, *limit, *with_values)?,
+        Question::Usage => usage(&rows, progress).map(Answer::Usage),
+        Question::History { key, limit, with_values } => history(&rows, key, *limit, *with_values),
     };
-    Ok(Inspected { origin, machine: store.recover()?.machine, answer, warnings })
+    let answer = answer.map_err(|fault| copy.blame_source(fault))?;
+    Ok(Inspected { origin: copy.origin, machine: copy.machine, answer, warnings: copy.warnings })
 }
 
-fn usage(rows: &Rows<'_>, scratch: Scratch<'_>) -> Result<Scanned, Fault> {
+fn usage(rows: &Rows<'_>, progress: &dyn Fn(Progress)) -> Result<Scanned, Fault> {
     let mut scan = UsageScan::new(rows)?;
     loop {
         let (done, total) = scan.progress();
-        scratch.report(Stage::Scanning, done, total);
+        progress(Progress { stage: Stage::Scanning, done, total });
         if scan.advance(rows)? {
             return Ok(scan.finish());
         }

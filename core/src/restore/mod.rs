@@ -4,9 +4,10 @@
 //! `sources/` turns any source into a store in a scratch directory. For a restore, `renew.rs`
 //! makes it that of a new cluster, and `target.rs` installs it. The first start then names the
 //! members (`server/cluster/restored.rs`). For an export, `store/etcd/write/` writes it out.
-//! `inspect.rs` only reads it.
+//! `inspect.rs` and the command `undo` only read it (`copy.rs`).
 
 pub mod backup;
+mod copy;
 mod export;
 mod inspect;
 mod progress;
@@ -18,8 +19,9 @@ mod sources;
 mod target;
 mod temporary;
 
+pub use copy::{SourceCopy, copy, temporary_for};
 pub use export::export;
-pub use inspect::{Answer, Inspected, Question, inspect, temporary_for};
+pub use inspect::{Answer, Inspected, Question, inspect};
 pub use progress::{Progress, Stage};
 pub(crate) use renew::{random_id, replace_members};
 pub use request::{BUMP_REVISION, Request, Restored, Source};

@@ -15,6 +15,8 @@ pub enum Stage {
     Copying,
     Exporting,
     Scanning,
+    Comparing,
+    Writing,
 }
 
 impl Stage {
@@ -30,6 +32,8 @@ impl Stage {
             Self::Copying => "copying",
             Self::Exporting => "exporting",
             Self::Scanning => "scanning",
+            Self::Comparing => "comparing",
+            Self::Writing => "writing",
         }
     }
 }

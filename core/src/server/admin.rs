@@ -10,6 +10,7 @@ use metastore_domain::Fault;
 use metastore_messages::admin::admin_server::AdminServer;
 use metastore_messages::admin::backups_server::BackupsServer;
 use metastore_messages::admin::take_over_server::TakeOverServer;
+use metastore_messages::admin::undo_server::UndoServer;
 use metastore_messages::admin::usage_server::UsageServer;
 use metastore_messages::socket_path::ShortPath;
 use metastore_settings::Settings;
@@ -111,6 +112,8 @@ async fn serve(
         .add_service(BackupsServer::new(BackupsService::new(service.clone())))
         .add_service(UsageServer::new(service.clone()))
         .add_service(TakeOverServer::new(service.clone()))
+        // A write is as large as its value, which the service checks.
+        .add_service(UndoServer::new(service.clone()).max_decoding_message_size(usize::MAX))
         .add_service(AdminServer::new(service))
         .serve_with_incoming(ReceiverStream::new(accepted));
     if let Err(error) = server.await {

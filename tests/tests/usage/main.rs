@@ -1,4 +1,4 @@
-//! The usage by prefix of a running store, its quotas, and `inspect`.
+//! The usage by prefix of a running store, its quotas, `inspect` and `undo`.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -12,3 +12,4 @@ mod inspect;
 mod names;
 mod quotas;
 mod running;
+mod undo;

@@ -15,6 +15,7 @@ mod requests;
 mod scale;
 mod service;
 mod take_over;
+mod undo;
 mod usage;
 
 pub use backups::BackupsService;

@@ -2,7 +2,6 @@
 
 mod command;
 mod document;
-mod interrupt;
 mod text;
 
 pub(crate) use command::Inspect;

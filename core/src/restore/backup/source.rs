@@ -19,22 +19,22 @@ pub struct BackupSource {
 /// The words of a command line, or of values, that restore a revision of a source.
 #[derive(Debug, Clone)]
 pub enum Command {
-    /// `metastore-core NAME SOURCE --to-revision R REST`
+    /// `metastore-core BEFORE SOURCE --to-revision R REST`
     Line {
-        name: &'static str,
+        before: Vec<String>,
         rest: Vec<String>,
     },
     Chart,
 }
 
 impl Command {
-    pub(super) fn of(&self, source: &str, revision: i64) -> String {
-        let Self::Line { name, rest } = self else {
+    pub fn of(&self, source: &str, revision: i64) -> String {
+        let Self::Line { before, rest } = self else {
             return format!("restore.from={source},restore.to={revision}");
         };
-        let own = ["metastore-core", name, source, "--to-revision", &revision.to_string()];
-        let words = own.into_iter().chain(rest.iter().map(String::as_str));
-        words.map(quoted).collect::<Vec<_>>().join(" ")
+        let own = [source, "--to-revision", &revision.to_string()].map(str::to_owned);
+        let words: Vec<_> = before.iter().chain(&own).chain(rest).map(|it| quoted(it)).collect();
+        format!("metastore-core {}", words.join(" "))
     }
 }
 

@@ -1,0 +1,154 @@
+//! The rules of `undo`: how a key differs from its earlier state, and the guarded write that puts
+//! it back.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use crate::command::{Command, Compare, DeleteRange, Operand, Operation, Put, Relation, Txn};
+use crate::kv::key::successor;
+use crate::{KeyRange, RowRef};
+
+/// The most writes that are sent to core together.
+pub const BATCH_KEYS: usize = 1000;
+/// A page reads about 2 MiB, where each key counts 256 bytes more.
+const PAGE_BYTES: usize = 2 << 20;
+const KEY_BYTES: usize = 256;
+
+/// A key at one revision.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Key {
+    pub key: Bytes,
+    pub value: Bytes,
+    pub create: i64,
+    pub modified: i64,
+    pub has_lease: bool,
+}
+
+/// Keys in ascending order.
+#[derive(Debug, Default)]
+pub struct Page {
+    pub keys: Vec<Key>,
+    /// Where the next page begins; `None` in the last one.
+    pub next: Option<Bytes>,
+    read_bytes: usize,
+}
+
+impl Page {
+    pub fn new(keys: Vec<Key>, next: Option<Bytes>) -> Self {
+        Self { keys, next, read_bytes: 0 }
+    }
+
+    /// Adds a whole row if `segment` is empty, or is a part of its key between slashes.
+    pub fn add(&mut self, row: RowRef<'_>, segment: &[u8]) -> ControlFlow<()> {
+        if segment.is_empty() || row.key.split(|byte| *byte == b'/').any(|it| it == segment) {
+            let fields = row.fields();
+            self.keys.push(Key {
+                key: Bytes::copy_from_slice(row.key),
+                value: Bytes::copy_from_slice(fields.value),
+                create: fields.create,
+                modified: fields.modified,
+                has_lease: fields.lease != 0,
+            });
+        }
+        self.read_bytes += row.key.len() + row.fields.len() + KEY_BYTES;
+        if self.read_bytes < PAGE_BYTES {
+            return ControlFlow::Continue(());
+        }
+        self.next = Some(successor(row.key));
+        ControlFlow::Break(())
+    }
+}
+
+/// What has happened to a key since the earlier state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Difference {
+    Deleted,
+    Changed,
+    Created,
+    /// One of the others, of a key that had or has a lease, unless such keys are included.
+    Leased,
+}
+
+/// Which differences are undone beside deletes.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Selection {
+    pub overwrite: bool,
+    pub delete: bool,
+    pub include_leased: bool,
+}
+
+impl Selection {
+    pub fn undoes(self, difference: Difference) -> bool {
+        match difference {
+            Difference::Deleted => true,
+            Difference::Changed => self.overwrite,
+            Difference::Created => self.delete,
+            Difference::Leased => false,
+        }
+    }
+}
+
+/// A put or a delete that requires its key to be as it was compared.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Write {
+    pub key: Bytes,
+    /// `None`: a delete.
+    pub value: Option<Bytes>,
+    /// 0: the key does not exist.
+    pub modified: i64,
+}
+
+/// A key that differs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Finding {
+    pub difference: Difference,
+    pub write: Write,
+    /// Writes are made in ascending order: deletes first, which free space, and then the keys as
+    /// they were created. Kubernetes deletes an object that is restored before its owner.
+    pub order: i64,
+}
+
+/// Compares the two states of one key. `None` if their values are the same.
+pub fn compare(then: Option<Key>, now: Option<Key>, selection: Selection) -> Option<Finding> {
+    let has_lease = then.iter().chain(&now).any(|it| it.has_lease);
+    let (difference, write, order) = match (then, now) {
+        (None, None) => return None,
+        (Some(then), Some(now)) if then.value == now.value => return None,
+        (Some(Key { key, value, create, .. }), now) => {
+            let difference = if now.is_some() { Difference::Changed } else { Difference::Deleted };
+            let modified = now.map_or(0, |it| it.modified);
+            (difference, Write { key, value: Some(value), modified }, create)
+        }
+        (None, Some(Key { key, create, modified, .. })) => {
+            (Difference::Created, Write { key, value: None, modified }, -create)
+        }
+    };
+    let is_skipped = has_lease && !selection.include_leased;
+    Some(Finding {
+        difference: if is_skipped { Difference::Leased } else { difference },
+        write,
+        order,
+    })
+}
+
+impl From<Write> for Command {
+    /// One revision for each key: a Kubernetes client that resumes a watch, or lists, in the middle
+    /// of a revision never receives the rest of it.
+    fn from(Write { key, value, modified }: Write) -> Self {
+        let (range, operand) = (KeyRange::single(key.clone()), Operand::Modified(modified));
+        let guard = Compare { range: range.clone(), relation: Relation::Equal, operand };
+        let operation = match value {
+            Some(value) => Operation::Put(Put {
+                key,
+                value,
+                lease: 0,
+                prev_kv: false,
+                ignore_value: false,
+                ignore_lease: modified != 0,
+            }),
+            None => Operation::DeleteRange(DeleteRange { range, prev_kv: false }),
+        };
+        Self::Txn(Txn { compare: vec![guard], success: vec![operation], failure: Vec::new() })
+    }
+}

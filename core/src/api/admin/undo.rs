@@ -1,0 +1,106 @@
+//! The admin service of `metastore-core undo`.
+
+use futures_util::{StreamExt, stream};
+use metastore_domain::undo::{BATCH_KEYS, Key, Write};
+use metastore_domain::usage::names::shown;
+use metastore_domain::{KeyRange, Response as Applied};
+use metastore_messages::admin as pb;
+use tonic::{Request, Response, Status};
+
+use super::service::AdminService;
+use crate::api::auth::audit::Actor;
+use crate::api::status;
+use crate::api::worker::state::Worker;
+use crate::replica::Unreadable;
+
+/// These proposals take no permits, so they must leave most of the queue to clients.
+const IN_FLIGHT: usize = 250;
+
+#[tonic::async_trait]
+impl pb::undo_server::Undo for AdminService {
+    async fn read(
+        &self,
+        request: Request<pb::UndoReadRequest>,
+    ) -> Result<Response<pb::UndoReadResponse>, Status> {
+        let pb::UndoReadRequest { prefix, from, revision, segment } = request.into_inner();
+        let worker = self.worker()?;
+        worker.linearize().await?;
+        let range = KeyRange::with_prefix(prefix.clone()).starting_at(from.max(prefix));
+        let reader = worker.context.replica.reader.clone();
+        let reading = tokio::task::spawn_blocking(move || reader.page(&range, revision, &segment));
+        let page = match reading.await.map_err(|_stopping| Status::from(status::STOPPED))? {
+            Ok(page) => Some(page),
+            Err(Unreadable::Rejected(_)) => None,
+            Err(unreadable) => return Err(status::unreadable(&unreadable)),
+        };
+        let (is_unreadable, page) = (page.is_none(), page.unwrap_or_default());
+        let key = |Key { key, value, create, modified, has_lease }| pb::UndoKey {
+            key,
+            value,
+            create_revision: create,
+            mod_revision: modified,
+            has_lease,
+        };
+        Ok(Response::new(pb::UndoReadResponse {
+            keys: page.keys.into_iter().map(key).collect(),
+            next: page.next,
+            is_unreadable,
+            revision: self.status.visible_revision(),
+            compacted_revision: self.status.compacted(),
+            cluster_id: worker.context.identity.cluster_id,
+        }))
+    }
+
+    async fn write(
+        &self,
+        request: Request<pb::UndoWriteRequest>,
+    ) -> Result<Response<pb::UndoWriteResponse>, Status> {
+        let (worker, request) = (self.worker()?, request.into_inner());
+        check(&request, worker.context.settings().limits.max_request_bytes)?;
+        let pb::UndoWriteRequest { writes, prefix, to_revision, is_from_copy } = request;
+        let source = if is_from_copy { "a copy" } else { "the history" };
+        let (prefix, keys) = (shown(&prefix), writes.len());
+        let subject =
+            format!("prefix '{prefix}', revision {to_revision} of {source}, keys: {keys}");
+        let line = Actor::local("Undo").changes(subject);
+        line.ended(write(worker, writes).await).map(Response::new)
+    }
+}
+
+fn check(request: &pb::UndoWriteRequest, bytes_max: usize) -> Result<(), Status> {
+    let is_outside = |it: &pb::UndoWrite| !it.key.starts_with(&request.prefix);
+    let writes = &request.writes;
+    if request.prefix.is_empty() || writes.len() > BATCH_KEYS || writes.iter().any(is_outside) {
+        let text = format!("send a prefix, and at most {BATCH_KEYS} writes of keys that have it");
+        return Err(Status::invalid_argument(text));
+    }
+    let bytes = |it: &pb::UndoWrite| it.key.len() + it.value.as_ref().map_or(0, |it| it.len());
+    match writes.iter().find(|it| bytes(it) > bytes_max) {
+        Some(large) => Err(Status::failed_precondition(format!(
+            "{} has {} bytes; raise METASTORE_MAX_REQUEST_BYTES",
+            shown(&large.key),
+            bytes(large)
+        ))),
+        None => Ok(()),
+    }
+}
+
+async fn write(
+    worker: &Worker,
+    writes: Vec<pb::UndoWrite>,
+) -> Result<pb::UndoWriteResponse, Status> {
+    let propose = |pb::UndoWrite { key, value, mod_revision }| async move {
+        let write = Write { key: key.clone(), value, modified: mod_revision };
+        worker.propose(write.into()).await.map(|outcome| (key, outcome))
+    };
+    let mut outcomes = stream::iter(writes).map(propose).buffered(IN_FLIGHT);
+    let mut response = pb::UndoWriteResponse::default();
+    while let Some(outcome) = outcomes.next().await {
+        let (key, (applied, revision)) = outcome?;
+        if !matches!(applied, Applied::Txn(txn) if txn.succeeded) {
+            response.conflicts.push(key);
+        }
+        response.revision = response.revision.max(revision);
+    }
+    Ok(response)
+}

@@ -1,0 +1,67 @@
+//! The calls to the running core.
+
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Bytes;
+use metastore_domain::Fault;
+use metastore_domain::undo::{Key, Page};
+use metastore_messages::admin as pb;
+use metastore_messages::admin::undo_client::UndoClient;
+use tonic::transport::Channel;
+use tonic::{Response, Status};
+
+use crate::cli::admin_call;
+
+/// Core's own timeouts are shorter, unless a large delete is being applied.
+const CALL_TIMEOUT: Duration = Duration::from_secs(600);
+
+pub(super) struct Running<'r> {
+    pub socket: &'r Path,
+    pub prefix: Bytes,
+    pub segment: Bytes,
+}
+
+/// The revisions and the identity of the store.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct State {
+    pub revision: i64,
+    pub compacted: i64,
+    pub cluster_id: u64,
+}
+
+impl Running<'_> {
+    /// The page that begins at `from`; `None` if `revision` cannot be read. 0 is the newest.
+    pub(super) fn page(&self, from: Bytes, revision: i64) -> Result<(Option<Page>, State), Fault> {
+        let (prefix, segment) = (self.prefix.clone(), self.segment.clone());
+        let request = pb::UndoReadRequest { prefix, from, revision, segment };
+        let read = self.call(async |mut client| client.read(request).await)?;
+        let pb::UndoReadResponse { revision, compacted_revision: compacted, cluster_id, .. } = read;
+        let key = |pb::UndoKey { key, value, create_revision, mod_revision, has_lease }| Key {
+            key,
+            value,
+            create: create_revision,
+            modified: mod_revision,
+            has_lease,
+        };
+        let page = Page::new(read.keys.into_iter().map(key).collect(), read.next);
+        Ok(((!read.is_unreadable).then_some(page), State { revision, compacted, cluster_id }))
+    }
+
+    pub(super) fn write(
+        &self,
+        request: pb::UndoWriteRequest,
+    ) -> Result<pb::UndoWriteResponse, Fault> {
+        self.call(async |mut client| client.write(request).await)
+    }
+
+    fn call<T>(
+        &self,
+        call: impl AsyncFnOnce(UndoClient<Channel>) -> Result<Response<T>, Status>,
+    ) -> Result<T, Fault> {
+        // A page ends with a whole value, however large.
+        let client = |channel| UndoClient::new(channel).max_decoding_message_size(usize::MAX);
+        admin_call::call_service(self.socket, CALL_TIMEOUT, |channel| call(client(channel)))
+            .map_err(|none| Fault::taken(none.sentence(self.socket)))
+    }
+}

@@ -393,6 +393,13 @@ rateLimitWait: ""
 # @schema names
 rateLimitExempt: []
 
+# -- Quotas for the live data under prefixes that do not overlap. Each has a `prefix`, in which `\xNN` is a byte and `\\` a backslash, and `bytes`, `keys` or both. For Kubernetes' events: `[{prefix: /registry/events/, bytes: 512MiB, keys: 200000}]`. Takes effect without a restart. (METASTORE_PREFIX_QUOTAS)
+# @schema quotas
+prefixQuotas: []
+# -- Quotas that only count the writes that they would refuse, written as `prefixQuotas`. Takes effect without a restart. (METASTORE_PREFIX_QUOTAS_TRIAL)
+# @schema quotas
+prefixQuotasTrial: []
+
 tracing:
   # -- Whether core sends traces to an OpenTelemetry collector. The NetworkPolicy then lets out the port of `endpoint`. Takes effect without a restart. (METASTORE_ENABLE_DISTRIBUTED_TRACING; `false`)
   # @schema switch

@@ -22,7 +22,8 @@ AMOUNTS = {"type": "object", "additionalProperties": {"type": ["string", "number
 WHOLE = r"\+?([0-9_]+|0[xXoObB][0-9a-fA-F_]+)"
 UNIT = "w|weeks?|d|days?|h|hr|hours?|m|min|minutes?|s|sec|seconds?|ms|msec|us|µs|μs|ns"
 DURATION = rf"[+-]?(0|([0-9.]+ *({UNIT}) *)+)"
-SIZE = rf"{WHOLE}|[0-9.]+ *([bB]|[kKmMgGtT][iI]?[bB]?)"
+SIZE_WITH_UNIT = "[0-9.]+ *([bB]|[kKmMgGtT][iI]?[bB]?)"
+SIZE = rf"{WHOLE}|{SIZE_WITH_UNIT}"
 
 
 def setting(pattern: str, title: str) -> dict:
@@ -83,6 +84,23 @@ KINDS = {
                 "bytesPerSecond": AMOUNT,
                 "burst": AMOUNT,
                 "perClient": {"type": "boolean"},
+            },
+            "additionalProperties": False,
+        },
+    },
+    "quotas": {
+        "type": "array",
+        "items": {
+            "type": "object",
+            "required": ["prefix"],
+            "properties": {
+                "prefix": {
+                    "type": "string",
+                    "pattern": r"^([^*\\\x00-\x1f\x7f]|\\\\|\\x[0-9a-fA-F]{2})+$",
+                    "title": r"a text without wildcards; \\ is a backslash, \x2a an asterisk, and \xNN any other byte",
+                },
+                "bytes": setting(f"[0-9]+|{SIZE_WITH_UNIT}", AMOUNT["title"]),
+                "keys": {"type": "integer", "minimum": 0},
             },
             "additionalProperties": False,
         },

@@ -35,6 +35,7 @@ OF_KIND = {
     "anything-list": [{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "seven"}}],
     "variables": [{"name": "SEVEN", "value": "7"}],
     "limits": [{"method": "Put", "qps": 7}],
+    "quotas": [{"prefix": "/seven/", "keys": 7}],
     "resources": {"requests": {"cpu": "7", "memory": "1Gi"}, "limits": {"memory": "7Gi"}},
 }
 

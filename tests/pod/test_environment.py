@@ -6,7 +6,7 @@ import pytest
 import yaml
 
 from helm import HELMS, Release, release
-from samples import another
+from samples import OF_KIND, another
 from values_yaml import CHART, read
 
 ROOT = CHART.parents[1]
@@ -96,6 +96,8 @@ def test_a_value_reaches_its_variable_and_only_where_it_belongs(name):
 
 def text_of(sample) -> str:
     """A sample as the programs take it."""
+    if sample == OF_KIND["quotas"]:
+        return "/seven/=7keys"
     if isinstance(sample, list):
         return ",".join(f"{it['method']}={it['qps']}" if isinstance(it, dict) else it for it in sample)
     return str(sample).lower() if isinstance(sample, bool) else str(sample)
@@ -115,6 +117,27 @@ def test_a_limit_is_written_as_the_programs_take_it(helm):
     values = {"rateLimits": [limit for limit, _ in LIMITS], "rateLimitExempt": ["10.0.0.0/8", "::1"]}
     assert places(values, "METASTORE_RATE_LIMITS", helm=helm) == {"run": ",".join(text for _, text in LIMITS)}
     assert places(values, "METASTORE_RATE_LIMIT_EXEMPT", helm=helm) == {"run": "10.0.0.0/8,::1"}
+
+
+QUOTAS = [
+    (
+        [{"prefix": "/registry/events/", "bytes": "512MiB", "keys": 2000000}, {"prefix": "/jobs/", "keys": 1000}],
+        "/registry/events/=512MiB/2000000keys,/jobs/=1000keys",
+    ),
+    # The programs refuse a number without a unit, and 0 is a limit.
+    ([{"prefix": "a", "bytes": 67108864}, {"prefix": "b", "bytes": 0, "keys": 0}], "a=67108864B,b=0B/0keys"),
+    ([{"prefix": "a", "bytes": "", "keys": 1}, {"prefix": "b", "bytes": " 7 ", "keys": None}], "a=1keys,b=7B"),
+    ([{"prefix": " a,b=c\"'", "keys": 1}], r"'\x20a\x2cb\x3dc\x22\x27=1keys'"),
+    ([{"prefix": r"#$a`é\\,\xff", "keys": 1}], r"'#$a`é\\\x2c\xff=1keys'"),
+]
+
+
+@pytest.mark.parametrize("helm", HELMS)
+@pytest.mark.parametrize(("quotas", "written"), QUOTAS, ids=range(len(QUOTAS)))
+def test_a_quota_is_written_as_the_programs_take_it(helm, quotas, written):
+    values = {"prefixQuotas": quotas, "prefixQuotasTrial": quotas}
+    for name in ("METASTORE_PREFIX_QUOTAS", "METASTORE_PREFIX_QUOTAS_TRIAL"):
+        assert places(values, name, helm=helm) == {"run": written}
 
 
 @pytest.mark.parametrize("number", [1572865, 10000000, 4294967295, 0])

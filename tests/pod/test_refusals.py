@@ -74,6 +74,11 @@ REFUSED = [
             ({"class": "all", "qps": 1, "bytesPerSecond": 1}, "qps and bytesPerSecond: set one of them for its rate"),
         )
     ),
+    ({"prefixQuotas": [{"prefix": "a", "keys": 0}, {"prefix": "b=", "bytes": ""}]}, "prefixQuotas: quota 2 has neither bytes nor keys"),
+    *(
+        ({"prefixQuotasTrial": [{"prefix": it, "keys": 1} for it in (one, "/b/", two)]}, f"prefixQuotasTrial: the prefixes {one} and {two} overlap")
+        for one, two in (("/a/", "/a/b/"), ("/a/b/", "/a/"), ("/a/", "/a/"))
+    ),
     (
         {"sidecar": {"extraEnvVars": [{"name": "METASTORE_KEEP_REVISIONS", "value": "7"}]}},
         "sidecar.extraEnvVars: METASTORE_KEEP_REVISIONS is set by the chart: set sidecar.compaction.keepRevisions instead",
@@ -110,6 +115,12 @@ TYPOS = [
     ({"rateLimits": [{"method": "Put,Range", "qps": 1}]}, "method"),
     ({"rateLimitsTrial": [{"class": "reads", "qps": 1}]}, "class"),
     ({"rateLimitsTrial": [{"class": "read", "qps": 0}]}, "qps"),
+    ({"prefixQuotas": ["/a/=1keys"]}, "prefixQuotas[0]"),
+    ({"prefixQuotas": [{"prefix": "", "keys": 1}]}, "prefixQuotas[0]"),
+    *(({"prefixQuotas": [{"prefix": prefix, "keys": 1}]}, "[0].prefix") for prefix in ("/a/*", "a\\", "a\\x2", "a\nMETASTORE_NAME=b", 7)),
+    ({"prefixQuotas": [{"prefix": "a", "size": "1MiB"}]}, "[0].size"),
+    ({"prefixQuotasTrial": [{"prefix": "a", "bytes": "1MiB,b=1MiB"}]}, "[0].bytes"),
+    ({"prefixQuotasTrial": [{"prefix": "a", "keys": -1}]}, "[0].keys"),
     *(({"persistence": {"size": size}}, "size") for size in ("", "8GiB", "8gi", "-1Gi", "1e", "1Ee3", "1.5.5", ".", "0x10", "8 Gi", 0)),
     ({"containerPorts": {"client": 70000}}, "client"),
     # To Kubernetes 0 means its default, which is 3.

@@ -4,6 +4,9 @@ rateLimits:
   - {class: read, bytesPerSecond: 64MiB, perClient: true}
 rateLimitsTrial: [{class: lease, qps: 100}]
 rateLimitExempt: [10.0.0.0/8]
+prefixQuotas:
+  - {prefix: /registry/events/, bytes: 8GiB, keys: 2000000}
+prefixQuotasTrial: [{prefix: /registry/, bytes: 40GiB}]
 tracing: {enabled: true, endpoint: "collector.observability:4317", samplingRate: 1%}
 core:
   quotaBackendBytes: 80GiB

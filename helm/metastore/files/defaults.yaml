@@ -128,6 +128,8 @@ rateLimits: []
 rateLimitsTrial: []
 rateLimitWait: ""
 rateLimitExempt: []
+prefixQuotas: []
+prefixQuotasTrial: []
 tracing.enabled: ""
 tracing.endpoint: ""
 tracing.samplingRate: ""

@@ -120,6 +120,8 @@ variables:
   METASTORE_RATE_LIMITS_TRIAL: {value: rateLimitsTrial, into: run}
   METASTORE_RATE_LIMIT_WAIT: {value: rateLimitWait, into: run}
   METASTORE_RATE_LIMIT_EXEMPT: {value: rateLimitExempt, into: run}
+  METASTORE_PREFIX_QUOTAS: {value: prefixQuotas, into: run}
+  METASTORE_PREFIX_QUOTAS_TRIAL: {value: prefixQuotasTrial, into: run}
   METASTORE_WARNING_UNARY_REQUEST_DURATION: {value: core.warningUnaryRequestDuration, into: run}
   METASTORE_WARNING_APPLY_DURATION: {value: core.warningApplyDuration, into: run}
   METASTORE_USAGE_INTERVAL: {value: core.usageInterval, into: run}

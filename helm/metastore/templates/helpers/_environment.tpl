@@ -11,7 +11,8 @@
 {{- if kindIs "slice" $value -}}
 {{- $items := list -}}
 {{- range $value -}}
-{{- if kindIs "map" . }}{{ $items = append $items (include "metastore.limit" .) }}{{ else }}{{ $items = append $items . }}{{ end -}}
+{{- if kindIs "map" . }}{{ $items = append $items (include (ternary "metastore.quota" "metastore.limit" (hasKey . "prefix")) .) }}
+{{- else }}{{ $items = append $items . }}{{ end -}}
 {{- end -}}
 {{- join "," $items -}}
 {{- else -}}
@@ -24,6 +25,16 @@
 {{- $unit := ternary "B" "" (empty .qps) -}}
 {{- if .perClient }}client:{{ end }}{{ .method | default .class }}={{ include "metastore.amount" (list (.qps | default .bytesPerSecond) $unit) }}
 {{- with .burst }}/{{ include "metastore.amount" (list . $unit) }}{{ end -}}
+{{- end }}
+
+{{/* A quota of prefixQuotas as the programs take it: /jobs/=64MiB/1000keys. They accept separators and quotes only as escapes. */}}
+{{- define "metastore.quota" -}}
+{{- $limits := list -}}
+{{- with include "metastore.text" .bytes | trim }}{{ $limits = append $limits (include "metastore.amount" (list . "B")) }}{{ end -}}
+{{- with include "metastore.text" .keys }}{{ $limits = append $limits (print . "keys") }}{{ end -}}
+{{- $prefix := .prefix -}}
+{{- range list "," " " "=" `"` "'" }}{{ $prefix = replace . (printf `\x%x` .) $prefix }}{{ end -}}
+{{- $prefix }}={{ join "/" $limits -}}
 {{- end }}
 
 {{/* Takes (list number unit): the number with that unit, unless it has one. */}}

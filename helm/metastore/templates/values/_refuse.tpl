@@ -1,7 +1,7 @@
 {{/* Values that are valid alone, but cannot work together or in this cluster. The programs check their settings again when they start. */}}
 
 {{- define "metastore.refuse" -}}
-{{- range list "Members" "Pod" "Times" "Sizes" "Limits" "Variables" "Ports" "Users" "NewKeys" "PeerJump" "Backup" "Restore"
+{{- range list "Members" "Pod" "Times" "Sizes" "Limits" "Quotas" "Variables" "Ports" "Users" "NewKeys" "PeerJump" "Backup" "Restore"
   "Source" "SourceAccess" "Promotion" -}}
 {{- range include (print "metastore.refuse" .) $ | fromYamlArray }}{{ include "metastore.note" (list $ "reasons" .) }}{{ end -}}
 {{- end -}}
@@ -106,6 +106,24 @@
 {{- $one := not (empty (get $limit (index $pair 0))) -}}
 {{- if eq $one (not (empty (get $limit (index $pair 1)))) -}}
 {{- $no = append $no (printf "%s: limit %d has %s: set one of them for %s" $name (add $at 1) (printf (ternary "%s and %s" "neither %s nor %s" $one) (index $pair 0) (index $pair 1)) (index $pair 2)) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- toYaml $no -}}
+{{- end }}
+
+{{/* Quotas without a limit, and prefixes that overlap. Only the programs notice an overlap that an escape hides. */}}
+{{- define "metastore.refuseQuotas" -}}
+{{- $no := list -}}
+{{- range $name, $quotas := dict "prefixQuotas" .Values.prefixQuotas "prefixQuotasTrial" .Values.prefixQuotasTrial -}}
+{{- range $at, $quota := $quotas -}}
+{{- if hasSuffix "=" (include "metastore.quota" $quota) -}}
+{{- $no = append $no (printf "%s: quota %d has neither bytes nor keys: set at least one of them" $name (add $at 1)) -}}
+{{- end -}}
+{{- range slice $quotas 0 $at -}}
+{{- if or (hasPrefix .prefix $quota.prefix) (hasPrefix $quota.prefix .prefix) -}}
+{{- $no = append $no (printf "%s: the prefixes %s and %s overlap: remove one of them" $name .prefix $quota.prefix) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

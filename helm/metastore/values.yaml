@@ -224,7 +224,7 @@ backup:
   # @schema names
   recipients: []
   decryption:
-    # -- The name of a Secret with a private key of `recipients`. Only the job of `verify` mounts it, and core while `restore.from` is set.
+    # -- The name of a Secret with a private key of `recipients`. Only the job of `verify` mounts it, and core while `restore.from` or `allowUndo` is set.
     existingSecret: ""
     # -- The private key's key in that Secret.
     # @schema key
@@ -259,6 +259,8 @@ backup:
   # -- More variables of the containers that use the object store, such as `AWS_ROLE_ARN` or `HTTPS_PROXY`.
   # @schema variables
   extraEnvVars: []
+  # -- Whether `metastore-core undo --scratch /scratch` can read the backups in a member's pod. Core then gets the credentials, the private key, and scratch space as in `verify.scratch`. A change restarts the pods.
+  allowUndo: false
   verify:
     # -- Whether a CronJob restores the newest backup and log into scratch space, and compares the hash.
     enabled: true

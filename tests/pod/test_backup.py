@@ -50,6 +50,21 @@ def test_core_has_credentials_and_the_private_key_only_for_a_restore() -> None:
     assert access(running, "core")["secrets"] == []
 
 
+@pytest.mark.parametrize("values", [merged(ALL, {"restore": {"from": "", "existingClaim": "old"}}), ON_VOLUME])
+def test_allow_undo_gives_core_what_the_job_has_and_the_sidecar_nothing(values: dict) -> None:
+    chart = release(merged(values, {"backup": {"allowUndo": True}}))
+    core, job = access(chart, "core"), access(chart, "verify")
+    assert core["secrets"] == job["secrets"] and job["env"].items() <= core["env"].items()
+    for path, volume in job["mounts"].items():
+        assert core["mounts"][path] | {"name": ""} == volume | {"name": ""}, path
+    assert "/restore" not in core["mounts"], "the claim of an earlier restore may be gone"
+    assert chart.container("sidecar") == release(values).container("sidecar")
+
+
+def test_allow_undo_has_no_effect_without_backups() -> None:
+    assert release({"backup": {"allowUndo": True}}).pod() == release().pod()
+
+
 @pytest.mark.parametrize("name", ["core", "sidecar", "verify"])
 def test_each_user_of_the_store_knows_its_endpoint_and_its_ca(name: str) -> None:
     found = access(release(ALL), name)

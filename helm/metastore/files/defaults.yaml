@@ -86,6 +86,7 @@ backup.ca.existingConfigMap: ""
 backup.ca.filename: "ca.crt"
 backup.existingClaim: ""
 backup.extraEnvVars: []
+backup.allowUndo: false
 backup.verify.enabled: true
 backup.verify.schedule: "17 3 * * *"
 backup.verify.maxAge: "50h"

@@ -1,13 +1,15 @@
 {{/* What a container needs to use the object store. */}}
 
 {{/* Takes (list root container), which is `sidecar`, `core` or `verify`: the lists `env`, `envFrom`, `mounts` and `volumes`. The sidecar writes
-backups, and never has the private key. Core has none of this unless it may have to restore. */}}
+backups, and never has the private key. Core has none of this unless it may have to restore, or backup.allowUndo is set. */}}
 {{- define "metastore.storeAccess" -}}
 {{- $root := index . 0 }}{{ $container := index . 1 -}}
 {{- $backup := $root.Values.backup -}}
 {{- $variables := dict }}{{ $sources := dict }}{{ $claims := dict -}}
 {{- $env := list }}{{ $envFrom := list }}{{ $mounts := list }}{{ $volumes := list -}}
-{{- if ternary $root.Values.restore.from $backup.url (eq $container "core") -}}
+{{- $restores := and (eq $container "core") (not (empty $root.Values.restore.from)) -}}
+{{- $undoes := and (eq $container "core") $backup.allowUndo $backup.url -}}
+{{- if ternary (or $restores $undoes) $backup.url (eq $container "core") -}}
 
 {{- with $backup.existingSecret }}{{ $envFrom = list (dict "secretRef" (dict "name" .)) }}{{ end -}}
 {{- $variables = dict "AWS_ENDPOINT" $backup.s3.endpoint "AWS_REGION" $backup.s3.region "AZURE_STORAGE_ACCOUNT_NAME" $backup.azure.account
@@ -40,17 +42,41 @@ backups, and never has the private key. Core has none of this unless it may have
 {{- $mounts = append $mounts (dict "name" $name "mountPath" (print "/etc/metastore-" $name) "readOnly" true) -}}
 {{- end -}}
 {{/* Core writes the used token to one of them. */}}
-{{- range $name, $claim := dict "backup" $backup.existingClaim "restore" (ternary $root.Values.restore.existingClaim "" (eq $container "core")) -}}
+{{- range $name, $claim := dict "backup" $backup.existingClaim "restore" (ternary $root.Values.restore.existingClaim "" $restores) -}}
 {{- if $claim -}}
 {{- $volumes = append $volumes (dict "name" (print $name "-files") "persistentVolumeClaim" (dict "claimName" $claim)) -}}
 {{- $mounts = append $mounts (dict "name" (print $name "-files") "mountPath" (print "/" $name)) -}}
 {{- end -}}
+{{- end -}}
+{{/* On the data volume, a copy of the store could raise NOSPACE. */}}
+{{- if $undoes -}}
+{{- $volumes = append $volumes (set (include "metastore.scratchVolume" $root | fromYaml) "name" "undo-scratch") -}}
+{{- $mounts = append $mounts (dict "name" "undo-scratch" "mountPath" "/scratch") -}}
 {{- end -}}
 {{- range $name, $text := $variables }}{{ if $text }}{{ $env = append $env (dict "name" $name "value" $text) }}{{ end }}{{ end -}}
 {{- $env = include "metastore.extraVariables" (list $env $backup.extraEnvVars) | fromYamlArray -}}
 
 {{- end -}}
 {{- toYaml (dict "env" $env "envFrom" $envFrom "mounts" $mounts "volumes" $volumes) -}}
+{{- end }}
+
+{{/* The source of a volume with space for a copy of the store. */}}
+{{- define "metastore.scratchVolume" -}}
+{{- $size := .Values.backup.verify.scratch.size | default .Values.persistence.size | include "metastore.text" -}}
+{{- with .Values.backup.verify.scratch.storageClass -}}
+ephemeral:
+  volumeClaimTemplate:
+    spec:
+      volumeMode: Filesystem
+      accessModes: [ReadWriteOnce]
+      storageClassName: {{ . | quote }}
+      resources:
+        requests:
+          storage: {{ $size | quote }}
+{{- else -}}
+emptyDir:
+  sizeLimit: {{ $size | quote }}
+{{- end -}}
 {{- end }}
 
 {{/* Azure's webhook changes only pods with this label. With an audience there is no webhook. */}}

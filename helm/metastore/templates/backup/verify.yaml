@@ -5,7 +5,6 @@
 {{- $access := include "metastore.storeAccess" (list . "verify") | fromYaml }}
 {{- $members := include "metastore.selector" . | fromYaml }}
 {{- $selector := merge (dict "app.kubernetes.io/component" "verify") $members }}
-{{- $size := $verify.scratch.size | default .Values.persistence.size | include "metastore.text" }}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -80,20 +79,7 @@ spec:
                 {{- end }}
           volumes:
             - name: scratch
-              {{- with $verify.scratch.storageClass }}
-              ephemeral:
-                volumeClaimTemplate:
-                  spec:
-                    volumeMode: Filesystem
-                    accessModes: [ReadWriteOnce]
-                    storageClassName: {{ . | quote }}
-                    resources:
-                      requests:
-                        storage: {{ $size | quote }}
-              {{- else }}
-              emptyDir:
-                sizeLimit: {{ $size | quote }}
-              {{- end }}
+              {{- include "metastore.scratchVolume" . | nindent 14 }}
             {{- with $access.volumes }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

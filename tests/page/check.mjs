@@ -7,6 +7,7 @@ import { join } from 'node:path';
 
 import { Browser, until } from './browser.mjs';
 import { Pod } from './pod.mjs';
+import { checkQuotas } from './quotas.mjs';
 import { checkUsage } from './usage.mjs';
 
 const [chromium, core, sidecar, pictures] = process.argv.slice(2);
@@ -270,6 +271,7 @@ try {
   });
 
   await checkUsage(browser, core, sidecar, { check, picture, readable, tooWide: TOO_WIDE });
+  await checkQuotas(browser, core, sidecar, { check, picture, readable, tooWide: TOO_WIDE });
 
   console.log(`page: ${passed} checks passed in ${browser.version}`);
 } finally {

@@ -28,7 +28,7 @@ const LINES = `[...document.querySelectorAll('${SECTION} tbody tr')].map((line) 
 })`;
 
 // The cells whose text does not fit, or lies on the bar.
-const CRAMPED = `[...document.querySelectorAll('${SECTION} tbody :is(th, td)')].filter((cell) => {
+export const cramped = (section) => `[...document.querySelectorAll('${section} tbody :is(th, td)')].filter((cell) => {
   const range = document.createRange();
   range.selectNodeContents(cell.lastChild);
   const [text, box] = [range, cell].map((it) => it.getBoundingClientRect());
@@ -45,7 +45,7 @@ function counted(tab, keys) {
 }
 
 // Runs `body` in both colour schemes at each width.
-async function inEveryView(tab, body) {
+export async function inEveryView(tab, body) {
   for (const scheme of ['light', 'dark']) {
     await tab.scheme(scheme);
     for (const width of WIDTHS) {
@@ -67,7 +67,7 @@ async function assertLongestBar(tab, name, view) {
 
 async function assertLayout(tab, { tooWide, readable }, view) {
   assert.deepEqual(await tab.evaluate(tooWide), [], view);
-  assert.deepEqual(await tab.evaluate(CRAMPED), [], view);
+  assert.deepEqual(await tab.evaluate(cramped(SECTION)), [], view);
   const tracks = new Set((await lines(tab)).map(({ bar }) => Math.round(bar.track)));
   assert.ok(tracks.size === 1 && [...tracks][0] >= 60, `${view}: tracks of ${[...tracks]} px`);
   await readable(tab);

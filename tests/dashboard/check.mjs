@@ -26,6 +26,9 @@ const SETTINGS = {
   // The load goes beyond the first limit, which delays it by milliseconds, and beyond the trial.
   METASTORE_RATE_LIMITS: 'Put=40/40,client:read=2000',
   METASTORE_RATE_LIMITS_TRIAL: 'write=20/20',
+  // The load stays below the quotas, and exceeds the trial.
+  METASTORE_PREFIX_QUOTAS: 'order/=4MiB/1000keys,stock/=100keys,closed/=0B',
+  METASTORE_PREFIX_QUOTAS_TRIAL: 'order/=256KiB',
   // So that history is compacted several times.
   METASTORE_KEEP_REVISIONS: '1500',
   METASTORE_KEEP_DURATION: '0s',

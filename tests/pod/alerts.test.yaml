@@ -436,6 +436,44 @@ tests:
       - eval_time: 15m
         alertname: MetastoreExcessiveDatabaseGrowth
         exp_alerts: []
+  - name: prefixes reach 80 % of either limit, and two members raise one alert
+    interval: 1m
+    input_series:
+      - {series: 'metastore_prefix_quota_used_bytes{namespace="shop",pod="store-metastore-0",prefix="/a/",trial="false"}', values: '799x4 800x15'}
+      - {series: 'metastore_prefix_quota_limit_bytes{namespace="shop",pod="store-metastore-0",prefix="/a/",trial="false"}', values: '1000x20'}
+      - {series: 'metastore_prefix_quota_used_keys{namespace="shop",pod="store-metastore-0",prefix="/a/",trial="false"}', values: '1x20'}
+      - {series: 'metastore_prefix_quota_limit_keys{namespace="shop",pod="store-metastore-0",prefix="/a/",trial="false"}', values: '10x20'}
+      - {series: 'metastore_prefix_quota_used_bytes{namespace="shop",pod="store-metastore-1",prefix="/a/",trial="false"}', values: '799x4 800x15'}
+      - {series: 'metastore_prefix_quota_limit_bytes{namespace="shop",pod="store-metastore-1",prefix="/a/",trial="false"}', values: '1000x20'}
+      - {series: 'metastore_prefix_quota_used_bytes{namespace="shop",pod="store-metastore-0",prefix="/b/",trial="false"}', values: '799x20'}
+      - {series: 'metastore_prefix_quota_used_keys{namespace="shop",pod="store-metastore-0",prefix="/b/",trial="false"}', values: '7x4 8x15'}
+      - {series: 'metastore_prefix_quota_limit_keys{namespace="shop",pod="store-metastore-0",prefix="/b/",trial="false"}', values: '10x20'}
+      - {series: 'metastore_prefix_quota_used_keys{namespace="shop",pod="store-metastore-0",prefix="/closed/",trial="false"}', values: '0x4 1x15'}
+      - {series: 'metastore_prefix_quota_limit_keys{namespace="shop",pod="store-metastore-0",prefix="/closed/",trial="false"}', values: '0x20'}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: MetastorePrefixQuotaAlmostFull, exp_alerts: []}
+      - eval_time: 10m
+        alertname: MetastorePrefixQuotaAlmostFull
+        exp_alerts:
+          - exp_labels: {namespace: shop, prefix: /a/, limit: bytes, severity: warning}
+          - exp_labels: {namespace: shop, prefix: /b/, limit: keys, severity: warning}
+          - exp_labels: {namespace: shop, prefix: /closed/, limit: keys, severity: warning}
+  - name: a full trial quota, an unused quota of 0 and a quota that is not measured raise no alert
+    interval: 1m
+    input_series:
+      - {series: 'metastore_prefix_quota_used_bytes{namespace="shop",pod="store-metastore-0",prefix="/a/",trial="true"}', values: '10x20'}
+      - {series: 'metastore_prefix_quota_limit_bytes{namespace="shop",pod="store-metastore-0",prefix="/a/",trial="true"}', values: '10x20'}
+      - {series: 'metastore_prefix_quota_used_keys{namespace="shop",pod="store-metastore-0",prefix="/a/",trial="true"}', values: '10x20'}
+      - {series: 'metastore_prefix_quota_limit_keys{namespace="shop",pod="store-metastore-0",prefix="/a/",trial="true"}', values: '10x20'}
+      - {series: 'metastore_prefix_quota_used_keys{namespace="shop",pod="store-metastore-0",prefix="/a/",trial="false"}', values: '10x20'}
+      - {series: 'metastore_prefix_quota_limit_keys{namespace="shop",pod="store-metastore-0",prefix="/a/",trial="false"}', values: '100x20'}
+      - {series: 'metastore_prefix_quota_used_bytes{namespace="shop",pod="store-metastore-0",prefix="/closed/",trial="false"}', values: '0x20'}
+      - {series: 'metastore_prefix_quota_limit_bytes{namespace="shop",pod="store-metastore-0",prefix="/closed/",trial="false"}', values: '0x20'}
+      - {series: 'metastore_prefix_quota_used_keys{namespace="shop",pod="store-metastore-0",prefix="/closed/",trial="false"}', values: '0x20'}
+      - {series: 'metastore_prefix_quota_limit_keys{namespace="shop",pod="store-metastore-0",prefix="/closed/",trial="false"}', values: '0x20'}
+      - {series: 'metastore_prefix_quota_limit_keys{namespace="shop",pod="store-metastore-0",prefix="/new/",trial="false"}', values: '0x20'}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: MetastorePrefixQuotaAlmostFull, exp_alerts: []}
   - name: the store grows
     interval: 1m
     input_series:

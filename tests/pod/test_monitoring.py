@@ -214,3 +214,32 @@ def test_usage_panels_show_the_heaviest_prefixes_once_for_three_members(promtool
     (tmp_path / "cases.yaml").write_text(yaml.safe_dump({"tests": [{"interval": "1m", "input_series": inputs, "promql_expr_test": cases}]}))
     done = subprocess.run([promtool, "test", "rules", "cases.yaml"], cwd=tmp_path, capture_output=True, text=True, timeout=60)
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+# For each quota: its used bytes, its limit of bytes, its used keys, its limit of keys, and the share that the panel must show.
+QUOTAS = {
+    ("/bytes/", "false"): (50, 100, 1, 10, 0.5),
+    ("/bytes/", "true"): (50, 40, 1, None, 1.25),
+    ("/keys/", "false"): (10, 100, 3, 4, 0.75),
+    ("/only-keys/", "false"): (900, None, 1, 4, 0.25),
+    ("/closed/", "false"): (0, 0, 0, 0, 0),
+    ("/closed-late/", "false"): (900, 0, 1, None, 2),
+}
+
+
+def test_the_quota_panel_shows_the_fuller_limit_once_for_three_members(promtool, tmp_path):
+    inputs = [
+        {"series": f'metastore_prefix_quota_{name}{{namespace="n",pod="p{pod}",prefix="{prefix}",trial="{trial}"}}', "values": f"{value}+0x5"}
+        for (prefix, trial), values in QUOTAS.items()
+        for name, value in zip(("used_bytes", "limit_bytes", "used_keys", "limit_keys"), values[:-1], strict=True)
+        for pod in range(3)
+        if value is not None
+    ]
+    notes = {"false": "", "true": ',note=" (trial)"'}
+    shown = [{"labels": f'{{prefix="{prefix}",trial="{trial}"{notes[trial]}}}', "value": values[-1]} for (prefix, trial), values in QUOTAS.items()]
+    (target,) = next(panel["targets"] for panel in panels() if panel["title"] == "Use of prefix quotas")
+    query = target["expr"].replace("$namespace", "n").replace("$pod", "p.").replace("$__range", "1h").replace("$__interval", "1m")
+    cases = [{"expr": query, "eval_time": "5m", "exp_samples": shown}]
+    (tmp_path / "cases.yaml").write_text(yaml.safe_dump({"tests": [{"interval": "1m", "input_series": inputs, "promql_expr_test": cases}]}))
+    done = subprocess.run([promtool, "test", "rules", "cases.yaml"], cwd=tmp_path, capture_output=True, text=True, timeout=60)
+    assert done.returncode == 0, done.stdout + done.stderr

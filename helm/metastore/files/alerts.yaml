@@ -193,6 +193,25 @@ alerts:
     summary: The store will reach its quota within four hours.
     description: "{{ $labels.pod }}: at the pace of the last four hours the store has {{ $value }} bytes four hours from now. Run `metastore-sidecar usage` to see which prefixes are large and often written."
 
+  # Every member reports the same sums. A limit of 0 counts as 1, so that an empty prefix uses none of it.
+  - alert: MetastorePrefixQuotaAlmostFull
+    expr: |
+      max by (namespace, prefix, limit) (
+        label_replace(
+          100 * metastore_prefix_quota_used_bytes{WHERE,trial="false"} / clamp_min(metastore_prefix_quota_limit_bytes{WHERE}, 1),
+          "limit", "bytes", "", ""
+        )
+        or label_replace(
+          100 * metastore_prefix_quota_used_keys{WHERE,trial="false"} / clamp_min(metastore_prefix_quota_limit_keys{WHERE}, 1),
+          "limit", "keys", "", ""
+        )
+      )
+      >= 80
+    for: 5m
+    severity: warning
+    summary: A prefix has nearly used up its quota.
+    description: "The prefix {{ $labels.prefix }} uses {{ $value | humanize }} % of its quota of {{ $labels.limit }}; at 100 % core refuses writes that would grow it."
+
   - alert: MetastoreDiskLow
     expr: metastore_sidecar_disk_level{WHERE,level="low"} == 1
     for: 0m

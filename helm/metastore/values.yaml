@@ -259,7 +259,7 @@ backup:
   # -- More variables of the containers that use the object store, such as `AWS_ROLE_ARN` or `HTTPS_PROXY`.
   # @schema variables
   extraEnvVars: []
-  # -- Whether `metastore-core undo --scratch /scratch` can read the backups in a member's pod. Core then gets the credentials, the private key, and scratch space as in `verify.scratch`. A change restarts the pods.
+  # -- Whether `metastore-core undo --scratch /scratch` can read the backups in a member's pod. Core then gets the credentials, the private key, and scratch space as in `verify.scratch`. The command counts toward the memory limit of core. A change restarts the pods.
   allowUndo: false
   verify:
     # -- Whether a CronJob restores the newest backup and log into scratch space, and compares the hash.

@@ -70,9 +70,12 @@ async fn a_full_prefix_refuses_growth_and_nothing_else() {
     assert_full(client.txn(txn(twice.into_iter().chain(two))).await);
     let either = branches([missing("/x")], [put("/keys/c", "").op()], [delete("/keys/a").op()]);
     assert_full(client.txn(either).await);
+    // A range without an end may contain the puts, and frees each key only once.
+    let three = ["/keys/a", "/keys/b", "/keys/c"].map(|key| put(key, "").op());
+    assert_full(client.txn(txn([delete_span("/keys/", "\0").op()].into_iter().chain(three))).await);
     assert_eq!(client.revision().await, revision);
     assert_eq!(client.alarms(AlarmAction::Get, pb::AlarmType::None).await, []);
-    assert_eq!(metric(&core, "refused_total", "/keys/", false).await, Some(6));
+    assert_eq!(metric(&core, "refused_total", "/keys/", false).await, Some(7));
 
     for key in ["/keys", "/keys0", "/key/c", "/keys/a"] {
         client.set(key, [1; 20_000]).await;
@@ -108,6 +111,21 @@ async fn concurrent_writes_fill_a_prefix_exactly() {
     assert_eq!(write(0..600, 200).await, 0, "the overwrites in flight take no space");
     assert_eq!(write(200..600, 600).await, 300);
     assert_eq!(listed(&clients[0], "/q/").await[0], 300);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn concurrent_transactions_cannot_spend_the_same_space_twice() {
+    let core = Core::start_with(&[(QUOTAS, "/q/=11KB")]).await;
+    used(&core, "/q/", false).await;
+    let client = core.client();
+    for frees in [delete("/q/old").op(), put("/q/old", "").op()] {
+        client.delete(delete_span("/q/", "/q0")).await.unwrap();
+        client.set("/q/old", [1; 10_000]).await;
+        let new = |number| put(format!("/q/{number}"), [1; 9000]).op();
+        let moves = (0..20).map(|number| client.txn(txn([frees.clone(), new(number)])));
+        let refused = join_all(moves).await.into_iter().filter(Result::is_err);
+        assert_eq!(refused.map(assert_full).count(), 19);
+    }
 }
 
 #[tokio::test]

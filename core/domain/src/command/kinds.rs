@@ -394,6 +394,16 @@ fn row_bytes(key: &[u8], value: &[u8]) -> u64 {
     OPERATION_BYTES + (6 * key.len() + value.len() + APART_BYTES) as u64
 }
 
+impl Operation {
+    pub(crate) fn visit_puts(&self, visit: &mut impl FnMut(&Put)) {
+        match self {
+            Self::Put(put) => visit(put),
+            Self::Txn(nested) => nested.visit_puts(visit),
+            Self::Range(_) | Self::DeleteRange(_) => {}
+        }
+    }
+}
+
 impl Txn {
     pub fn has_put(&self) -> bool {
         self.any(&|operation| matches!(operation, Operation::Put(_)))
@@ -420,13 +430,7 @@ impl Txn {
     }
 
     fn visit_puts(&self, visit: &mut impl FnMut(&Put)) {
-        for operation in self.success.iter().chain(&self.failure) {
-            match operation {
-                Operation::Put(put) => visit(put),
-                Operation::Txn(nested) => nested.visit_puts(visit),
-                Operation::Range(_) | Operation::DeleteRange(_) => {}
-            }
-        }
+        self.success.iter().chain(&self.failure).for_each(|it| it.visit_puts(visit));
     }
 
     /// Whether `is` holds for an operation of either branch, nested ones included.

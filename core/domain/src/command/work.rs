@@ -14,7 +14,12 @@ const BYTES_PER_UNIT: u64 = 4096;
 
 impl Command {
     pub fn work(&self) -> usize {
-        let operations = match self {
+        self.operations() + (self.entry_bytes() / BYTES_PER_UNIT) as usize
+    }
+
+    /// The part of the work that does not depend on the size of keys and values.
+    pub fn operations(&self) -> usize {
+        match self {
             _ if self.needs_own_write() => UNKNOWN_WORK,
             Self::Txn(txn) => txn.work(),
             Self::LeaseCheckpoint(leases) => leases.len().max(1),
@@ -24,8 +29,7 @@ impl Command {
             Self::Follow(Follow::Users(_)) => UNKNOWN_WORK,
             Self::Follow(follow) => follow.items().max(1),
             _ => 1,
-        };
-        operations + (self.entry_bytes() / BYTES_PER_UNIT) as usize
+        }
     }
 }
 

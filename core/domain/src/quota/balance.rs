@@ -17,7 +17,7 @@ pub struct Balance {
     pub reserved: Amount,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     Fits,
     /// It depends on the outcome of proposals in flight.
@@ -45,11 +45,14 @@ impl Balance {
 
     pub fn verdict(&self, limit: Limit, growth: Growth) -> Verdict {
         if !limit.allows(self.used, growth.total) {
-            Verdict::Full
-        } else if self.reserved == Amount::ZERO
-            // A proposal in flight may delete the same keys, so deletes count only without one.
-            || limit.allows(self.used + self.reserved, growth.of_puts)
-        {
+            return Verdict::Full;
+        }
+        // A proposal in flight may free the same space, so that counts only without reservations.
+        let contested = Limit {
+            keys: limit.keys.filter(|_| self.reserved.keys > 0),
+            bytes: limit.bytes.filter(|_| self.reserved.bytes > 0),
+        };
+        if contested.allows(self.used + self.reserved, growth.added) {
             Verdict::Fits
         } else {
             Verdict::Wait
@@ -65,7 +68,7 @@ mod tests {
     fn a_write_waits_only_if_proposals_in_flight_decide() {
         let keys = |keys| Amount { keys, bytes: keys * 100 };
         let limit = Limit { keys: Some(10), bytes: None };
-        for (used, reserved, of_puts, total, expected) in [
+        for (used, reserved, added, total, expected) in [
             (8, 1, 1, 1, Verdict::Fits),
             (9, 1, 1, 1, Verdict::Wait),
             (10, 1, 1, 1, Verdict::Full),
@@ -75,7 +78,7 @@ mod tests {
             (10, 1, 1, 0, Verdict::Wait),
         ] {
             let balance = Balance { used: keys(used), reserved: keys(reserved) };
-            let growth = Growth { of_puts: keys(of_puts), total: keys(total) };
+            let growth = Growth { added: keys(added), total: keys(total) };
             assert_eq!(balance.verdict(limit, growth), expected, "{balance:?}, {growth:?}");
         }
     }

@@ -16,10 +16,16 @@ const DELETED_KEYS_MAX: usize = 1000;
 /// Of a transaction, the branch that adds more counts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Growth {
-    /// What the puts add to the versions that they replace.
-    pub of_puts: Amount,
-    /// The same, less the deleted keys.
+    /// By new keys and by longer values.
+    pub added: Amount,
+    /// The same, less the shorter values and the deleted keys.
     pub total: Amount,
+}
+
+impl Growth {
+    fn max(self, other: Self) -> Self {
+        Self { added: self.added.max(other.added), total: self.total.max(other.total) }
+    }
 }
 
 /// By the position of the prefix.
@@ -59,10 +65,10 @@ pub fn growth_in<T>(
         let added = of_puts(view, branch, prefixes)?;
         let deleted =
             if added.is_empty() { ByPrefix::new() } else { deleted(view, branch, prefixes)? };
-        for (position, of_puts) in added {
-            let total = of_puts - deleted.get(&position).copied().unwrap_or_default();
+        for (position, mut growth) in added {
+            growth.total += -deleted.get(&position).copied().unwrap_or_default();
             let it = larger.entry(position).or_default();
-            *it = Growth { of_puts: it.of_puts.max(of_puts), total: it.total.max(total) };
+            *it = it.max(growth);
         }
     }
     Ok(larger)
@@ -76,25 +82,31 @@ fn of_puts<T>(
     view: &impl View,
     branch: &[Operation],
     prefixes: &Prefixes<T>,
-) -> Result<ByPrefix<Amount>, Fault> {
-    let mut sums = ByPrefix::<Amount>::new();
+) -> Result<ByPrefix<Growth>, Fault> {
+    let mut sums = ByPrefix::<Growth>::new();
+    let mut add = |position, more: Growth| {
+        let sum = sums.entry(position).or_default();
+        sum.added += more.added;
+        sum.total += more.total;
+    };
     for operation in branch {
         match operation {
             Operation::Put(put) => {
                 if let Some(position) = prefixes.position(&put.key) {
-                    *sums.entry(position).or_default() += of_put(view, put)?;
+                    let total = of_put(view, put)?;
+                    add(position, Growth { added: total.max(Amount::ZERO), total });
                 }
             }
             Operation::Txn(nested) => {
-                let mut larger = of_puts(view, &nested.success, prefixes)?;
-                for (position, amount) in of_puts(view, &nested.failure, prefixes)? {
-                    let it = larger.entry(position).or_default();
-                    *it = it.max(amount);
+                // It begins at zero, because a branch may leave the prefix as it is.
+                let mut larger = ByPrefix::<Growth>::new();
+                for branch in [&nested.success, &nested.failure] {
+                    for (position, growth) in of_puts(view, branch, prefixes)? {
+                        let it = larger.entry(position).or_default();
+                        *it = it.max(growth);
+                    }
                 }
-                for (position, amount) in larger {
-                    // The other branch may leave this prefix as it is.
-                    *sums.entry(position).or_default() += amount.max(Amount::ZERO);
-                }
+                larger.into_iter().for_each(|(position, growth)| add(position, growth));
             }
             Operation::Range(_) | Operation::DeleteRange(_) => {}
         }
@@ -123,10 +135,16 @@ fn deleted<T>(
     // Ranges may overlap. No two versions were written at the same position.
     let (mut sums, mut seen) = (ByPrefix::<Amount>::new(), BTreeSet::new());
     let mut left = DELETED_KEYS_MAX;
+    // As in etcd, a range without an end may contain a put. That is counted as an overwrite.
+    let mut written = BTreeSet::new();
+    branch.iter().for_each(|it| it.visit_puts(&mut |put| _ = written.insert(put.key.clone())));
     for operation in branch {
         if let (Operation::DeleteRange(delete), 1..) = (operation, left) {
             view.scan(&delete.range, Detail::Heads, &mut |row| {
-                if let Some(at) = prefixes.position(row.key).filter(|_| seen.insert(row.modified)) {
+                if let Some(at) = prefixes.position(row.key)
+                    && !written.contains(row.key)
+                    && seen.insert(row.modified)
+                {
                     *sums.entry(at).or_default() += Amount::of_row(row);
                 }
                 left -= 1;

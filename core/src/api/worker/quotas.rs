@@ -8,52 +8,59 @@ use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use super::state::Worker;
-use crate::api::limits::TooMany;
+use crate::api::limits::{Share, TooMany};
 use crate::api::status;
 use crate::api::telemetry::record::CallRecord;
 use crate::replica::Reader;
-use crate::replica::prefix_quota::{Reservation, count_for_trial};
+use crate::replica::prefix_quota::{Reservation, count_for_trial, is_near_trial};
 
 /// How long a write waits for proposals in flight that have reserved the last space.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_millis(64);
-/// A serving thread reads the rows of a command with up to this much work itself.
-const WORK_MAX: usize = 8;
+/// A serving thread reads the rows for up to 8 operations itself.
+const OPERATIONS_MAX: usize = 8;
 
 impl Worker {
+    /// Reserves the space of a command in its prefixes, unless that requires a read.
+    pub(super) fn reserve_in_ample_prefixes(&self, command: &Command) -> Option<Reservation> {
+        let lists = self.context.replica.status.quotas.lists();
+        if is_near_trial(&lists, command) { None } else { Reservation::if_ample(&lists, command) }
+    }
+
     /// Refuses only a write that does not fit beside the acknowledged writes: deletes through
     /// another member count, and reservations that turn out to be too large do not.
-    pub(super) async fn reserve_near_quota(
+    pub(crate) async fn reserve_in_prefixes(
         &self,
         call: Option<&CallRecord>,
         command: &Command,
     ) -> Result<Reservation, Status> {
-        let (member, rates) = (&self.context.replica.status, &self.context.admission.rates);
+        let member = &self.context.replica.status;
         let lists = Arc::clone(&member.quotas.lists());
-        if lists.trial.values().next().is_some() {
+        if is_near_trial(&lists, command) {
             let lists = Arc::clone(&lists);
-            self.read_for(command, move |it, command| count_for_trial(it, &lists, command)).await?;
+            let count = move |it: &_, command: &_| count_for_trial(it, &lists, command);
+            // A trial never fails a write.
+            drop(self.read_for(call, command, count).await);
         }
         let (until, mut pause) = (Instant::now() + WAIT_MAX, Duration::from_millis(1));
         let mut is_current = member.reads_are_linear();
         loop {
+            if let Some(reservation) = Reservation::if_ample(&lists, command) {
+                return Ok(reservation);
+            }
             let for_read = Arc::clone(&lists);
             let exact = move |it: &_, command: &_| Reservation::exact(it, &for_read, command);
-            let refusal = match self.read_for(command, exact).await? {
+            let refusal = match self.read_for(call, command, exact).await? {
                 Ok(reservation) => return Ok(reservation),
                 Err(refusal) => refusal,
             };
-            let bytes = usize::try_from(command.entry_bytes()).unwrap_or(usize::MAX);
-            let reserve =
-                |it: &CallRecord| rates.reserve_waiting(&it.connection.client, bytes, false);
-            let memory = || call.map(reserve).transpose();
             if !refusal.is_full && Instant::now() < until {
-                let _memory = memory().map_err(status::too_many)?;
+                let _memory = self.memory_to_wait(call, command)?;
                 sleep(pause).await;
                 pause = PAUSE_MAX.min(pause * 2);
             } else if !refusal.is_full {
                 return Err(status::too_many(TooMany { again_after: Duration::from_secs(1) }));
-            } else if !is_current && let Ok(_memory) = memory() {
+            } else if !is_current && let Ok(_memory) = self.memory_to_wait(call, command) {
                 self.catch_up().await?;
                 is_current = true;
             } else {
@@ -63,15 +70,33 @@ impl Worker {
         }
     }
 
+    /// A call has no permit yet, so this bounds the memory of those that wait here.
+    fn memory_to_wait(
+        &self,
+        call: Option<&CallRecord>,
+        command: &Command,
+    ) -> Result<Option<Share>, Status> {
+        let bytes = usize::try_from(command.entry_bytes()).unwrap_or(usize::MAX);
+        let rates = &self.context.admission.rates;
+        let reserve = |it: &CallRecord| rates.reserve_waiting(&it.connection.client, bytes, false);
+        call.map(reserve).transpose().map_err(status::too_many)
+    }
+
     /// Runs `read`, which reads the rows that `command` names.
     async fn read_for<T: Send + 'static>(
         &self,
+        call: Option<&CallRecord>,
         command: &Command,
         read: impl FnOnce(&Reader, &Command) -> Result<T, Fault> + Send + 'static,
     ) -> Result<T, Status> {
-        let is_short = matches!(command, Command::Put(_)) || command.work() <= WORK_MAX;
-        let (reader, command) = (self.context.replica.reader.clone(), command.clone());
-        let pool = &self.context.admission.read_pools.compares;
-        pool.read_here_if(is_short, None, move || Ok(read(&reader, &command)?)).await
+        let reader = &self.context.replica.reader;
+        if command.operations() <= OPERATIONS_MAX {
+            return read(reader, command).map_err(|fault| status::fault(&fault));
+        }
+        let _memory = self.memory_to_wait(call, command)?;
+        let (reader, command) = (reader.clone(), command.clone());
+        let (pool, deadline) =
+            (&self.context.admission.read_pools.compares, call.and_then(|it| it.deadline));
+        pool.read(deadline, move || Ok(read(&reader, &command)?)).await
     }
 }

@@ -140,12 +140,24 @@ impl Worker {
     /// Like [`Self::propose_for`]; the command does not enter the log after `deadline`. A command
     /// for which there is no space is refused here, so that it takes no space in the raft log.
     /// Dropping the future withdraws the proposal.
-    pub async fn propose_until(
+    pub fn propose_until(
         &self,
         deadline: Option<Instant>,
         call: Option<&CallRecord>,
         caller: Caller,
         command: Command,
+    ) -> impl Future<Output = Result<(Result<Response, Rejection>, i64), Status>> {
+        self.propose_reserved(deadline, call, caller, command, None)
+    }
+
+    /// Like [`Self::propose_until`]. `in_prefixes` is set if the caller has checked the quotas.
+    pub(crate) async fn propose_reserved(
+        &self,
+        deadline: Option<Instant>,
+        call: Option<&CallRecord>,
+        caller: Caller,
+        command: Command,
+        in_prefixes: Option<Reservation>,
     ) -> Result<(Result<Response, Rejection>, i64), Status> {
         let ReplicaHandles { status, quota, .. } = &self.context.replica;
         if status.is_standby() && command.needs_primary() {
@@ -155,10 +167,9 @@ impl Worker {
             Alarms::new(status.alarms()).refuse_growth().map_err(status::rejected)?;
         }
         // Before the space of the store is reserved: a full prefix must not raise the alarm.
-        let in_prefixes = Reservation::if_ample(&status.quotas.lists(), &command);
-        let in_prefixes = match in_prefixes {
+        let in_prefixes = match in_prefixes.or_else(|| self.reserve_in_ample_prefixes(&command)) {
             Some(reservation) => reservation,
-            None => Box::pin(self.reserve_near_quota(call, &command)).await?,
+            None => Box::pin(self.reserve_in_prefixes(call, &command)).await?,
         };
         if let Err(cause) = quota.reserve_growth(&command) {
             if cause == AlarmCause::Disk && status.is_spare() {

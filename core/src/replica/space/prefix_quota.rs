@@ -32,12 +32,6 @@ impl Reservation {
                     reservation.add(&quota.sum, at_most, |it| it.is_ample(quota.limit, at_most));
             }
         });
-        let mut at_most = Amount::ZERO;
-        quota::growth_at_most(command, &lists.trial, &mut |position, more| {
-            at_most += more;
-            let Some(quota) = lists.trial.get(position) else { return };
-            is_ample &= quota.sum.used().is_none_or(|used| quota.limit.allows(used, at_most));
-        });
         is_ample.then_some(reservation)
     }
 
@@ -51,7 +45,7 @@ impl Reservation {
         for (position, growth) in reader.growth(command, &lists.enforced)? {
             let Some(quota) = lists.enforced.get(position) else { continue };
             let mut verdict = Verdict::Fits;
-            reservation.add(&quota.sum, growth.of_puts, |balance| {
+            reservation.add(&quota.sum, growth.added, |balance| {
                 verdict = balance.verdict(quota.limit, growth);
                 verdict == Verdict::Fits
             });
@@ -100,6 +94,17 @@ impl Refusal {
             );
         }
     }
+}
+
+/// Whether a trial quota may have no space for the command. Reads nothing.
+pub fn is_near_trial(lists: &Lists, command: &Command) -> bool {
+    let (mut at_most, mut is_near) = (Amount::ZERO, false);
+    quota::growth_at_most(command, &lists.trial, &mut |position, more| {
+        at_most += more;
+        let Some(quota) = lists.trial.get(position) else { return };
+        is_near |= quota.sum.used().is_some_and(|used| !quota.limit.allows(used, at_most));
+    });
+    is_near
 }
 
 /// Counts the command at each trial quota that would refuse it.

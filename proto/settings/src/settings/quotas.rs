@@ -90,7 +90,11 @@ fn check_prefix(name: &str) -> Parsed<()> {
         let remedy = "name a prefix; METASTORE_QUOTA_BACKEND_BYTES limits the whole store";
         return Err(refusal("its prefix is empty", remedy));
     }
-    let is_special = |letter: char| letter.is_whitespace() || "=*\"'".contains(letter);
+    let is_byte = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    if !name.split(r"\\").all(|part| part.split(r"\x").skip(1).all(is_byte)) {
+        return Err(refusal(r"its prefix has an incomplete \x", "write two hexadecimal digits"));
+    }
+    let is_special = |letter: char| letter.is_whitespace() || "=*\"'“”‘’".contains(letter);
     let Some(letter) = name.chars().find(|it| is_special(*it)) else {
         let invisible = || refusal("its prefix has an invisible character", r"write it as \xNN");
         return (harmless(name) == name).then_some(()).ok_or_else(invisible);

@@ -34,6 +34,7 @@ fn a_wrong_quota_is_named_with_its_remedy() {
         ("/a/=-1keys", "not a number of keys"),
         ("/a/=10%", "is no limit"),
         ("/a/=1MiB/2MiB", "two limits"),
+        (r"/a\x2=1MiB", "incomplete"),
         ("/a/*=1MiB", r"write \x2a"),
         ("/a/=1MiB;/b/=1MiB", "separate quotas by commas"),
         ("/a\u{202e}/=1MiB", "invisible"),

@@ -104,7 +104,7 @@ pub struct Write {
 pub struct Finding {
     pub difference: Difference,
     pub write: Write,
-    /// Writes are made in ascending order: deletes first, which free space, and then the keys as
+    /// Writes are made in ascending order: deletes, which are negative, and then the keys as
     /// they were created. Kubernetes deletes an object that is restored before its owner.
     pub order: i64,
 }

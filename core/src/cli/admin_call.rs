@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
+use metastore_domain::Fault;
 use metastore_messages::admin::admin_client::AdminClient;
 use metastore_messages::cause::{nothing_listens, root};
 use metastore_messages::socket_path::ShortPath;
@@ -20,6 +21,13 @@ use crate::cli::settings;
 pub(crate) fn settings() -> Option<Settings> {
     let read = settings::review(None).into_result();
     read.ok().map(|(settings, _warnings)| settings)
+}
+
+/// [`settings`] for a command that cannot do without them.
+pub(crate) fn required_settings() -> Result<Settings, Fault> {
+    let wrong = "the settings are wrong; run this with the environment of core, and fix what \
+                 `metastore-core validate` reports";
+    settings().ok_or_else(|| Fault::setting(wrong))
 }
 
 /// Why there is no response.

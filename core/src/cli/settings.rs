@@ -12,9 +12,12 @@ pub(crate) fn keep_flags(flags: Vec<OsString>) {
     FLAGS.get_or_init(|| flags);
 }
 
+pub(crate) fn flags() -> Vec<OsString> {
+    FLAGS.get().cloned().unwrap_or_default()
+}
+
 /// `lines` replace the settings file.
 pub(crate) fn review(lines: Option<Vec<(String, String)>>) -> Review {
-    let flags = FLAGS.get().cloned().unwrap_or_default();
-    Input { flags, vars: std::env::vars_os().collect(), lines }
+    Input { flags: flags(), vars: std::env::vars_os().collect(), lines }
         .review(metastore_settings::read_file)
 }

@@ -293,3 +293,20 @@ async fn a_full_standby_pauses_and_goes_on_with_a_larger_quota() {
     full.client().alarms(AlarmAction::Deactivate, AlarmType::Nospace).await;
     assert_equal(&full, &source.client()).await;
 }
+
+#[tokio::test]
+async fn a_standby_copies_beyond_a_prefix_quota_and_refuses_an_undo() {
+    let Some(site) = Site::new() else { return };
+    let source = Core::start().await;
+    let quota = [("METASTORE_PREFIX_QUOTAS", "/q/=1keys")];
+    let standby = standby_of(&site, &source.url(), &quota).await;
+    logged(&standby, "the prefix of a quota is measured").await;
+    for key in ["/q/a", "/q/b", "/q/c"] {
+        reaches(&standby, source.client().set(key, "v").await).await;
+    }
+    let used = r#"metastore_prefix_quota_used_keys{prefix="/q/",trial="false"}"#;
+    assert_eq!(standby.metric(used).await, Some(3));
+    let mut undo = standby.command(&["undo", "/q/", "--to-revision", "2", "--delete", "--apply"]);
+    assert_eq!(undo.ended().await.code(), Some(69));
+    assert!(undo.output().contains("run the command at its source"), "{}", undo.output());
+}

@@ -16,6 +16,7 @@ use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Sidecar, core_binary};
 use metastore_tests::operator::logged;
 use metastore_tests::seed::seeded;
+use pb::alarm_request::AlarmAction;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -199,7 +200,9 @@ async fn a_compacted_revision_names_the_command_that_uses_the_backups() {
         undo_with(&core, &settings, &format!("/a/ --to-revision {revision} --apply")).await;
     refused.assert_refused(64, &format!("revision {revision} is compacted"));
     let advice = refused.stderr.split('`').nth(1).unwrap();
-    let ran = undo(&core, advice.strip_prefix("metastore-core undo ").unwrap()).await;
+    let mut command = Command::new(core_binary());
+    command.env_clear().args(advice.split(' ').skip(1));
+    let ran = run(command).await;
     assert!(!ran.stderr.contains("warning") && ran.text().contains("Wrote 301 keys."));
     assert!(values(&client, "/a/").await == expected);
 
@@ -230,6 +233,31 @@ async fn a_snapshot_is_a_source_and_keys_stay_text() {
     let report = undo(&core, &format!("{line} --apply --json")).await.json();
     assert_eq!(report["deleted"]["keys"], json!([shown]));
     assert_eq!(client.value(key).await, "secret");
+
+    client.set("/other", "kept").await;
+    let wrong = undo(&core, &format!("/ --from {} --delete --apply", file.path().display())).await;
+    wrong.assert_refused(64, "the source contains none of these keys");
+    assert!(wrong.stderr.contains("does not name its cluster"), "{wrong:?}");
+    assert_eq!(client.value("/other").await, "kept");
+}
+
+#[tokio::test]
+async fn near_a_quota_deletes_make_room_and_keys_return_in_the_order_of_their_creation() {
+    const KEYS: usize = 400;
+    let core = Core::start_with(&[(QUOTAS, "/q/=400keys")]).await;
+    used(&core, "/q/", false).await;
+    let client = core.client();
+    let old: Vec<_> = (0..KEYS).rev().map(|number| format!("/q/old/{number:03}")).collect();
+    for (number, key) in old.iter().enumerate() {
+        client.set(key, vec![1; if number % 20 == 0 { 40_000 } else { 1 }]).await;
+    }
+    let revision = client.revision().await;
+    delete_prefix(&client, "/q/").await;
+    fill(&client, "/q/new/", KEYS).await;
+    undo(&core, &format!("/q/ --to-revision {revision} --delete --apply")).await.text();
+    let mut kvs = client.range(prefix("/q/")).await.unwrap().kvs;
+    kvs.sort_by_key(|kv| kv.mod_revision);
+    assert!(kvs.iter().map(|kv| &kv.key[..]).eq(old.iter().map(String::as_bytes)));
 }
 
 #[tokio::test]
@@ -255,11 +283,22 @@ async fn bad_input_and_refused_writes_get_a_sentence() {
         ("/a/ --from /absent".to_owned(), 65, "check the source's path"),
         (format!("/a/ {line} --scratch /absent"), 74, "name another directory with --scratch"),
         (format!("/b/ {line}"), 69, "/b/large has 100008 bytes; raise METASTORE_MAX_REQUEST_BYTES"),
-        (format!("/a/ {line}"), 69, "space exceeded; check METASTORE_PREFIX_QUOTAS"),
+        (
+            format!("/a/ {line}"),
+            69,
+            "after 4 of 10 writes: etcdserver: mvcc: database space exceeded",
+        ),
     ] {
         undo(&core, &line).await.assert_refused(code, text);
     }
     assert_eq!(undo(&core, "/a/ --apply").await.code, Some(64), "no state is named");
     assert_eq!(values(&core.client(), "/").await.len(), 4);
-    logged(&core, "audit: not confirmed").await;
+    logged(&core, "keys: 10, written: 4").await;
+    assert!(undo(&core, &format!("/a/* {line}")).await.text().contains("No key matches"));
+
+    let client = core.client();
+    client.set("/c", "new").await;
+    client.alarms(AlarmAction::Activate, pb::AlarmType::Nospace).await;
+    undo(&core, &format!("/ {line} --delete")).await.assert_refused(69, "an alarm refuses puts");
+    assert_eq!(client.value("/c").await, "new");
 }

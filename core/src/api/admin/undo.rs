@@ -1,9 +1,12 @@
 //! The admin service of `metastore-core undo`.
 
-use futures_util::{StreamExt, stream};
+use std::sync::OnceLock;
+
+use futures_util::{StreamExt, future, stream};
+use metastore_domain::auth::Caller;
 use metastore_domain::undo::{BATCH_KEYS, Key, Write};
 use metastore_domain::usage::names::shown;
-use metastore_domain::{KeyRange, Response as Applied};
+use metastore_domain::{Command, KeyRange, Response as Applied};
 use metastore_messages::admin as pb;
 use tonic::{Request, Response, Status};
 
@@ -48,6 +51,8 @@ impl pb::undo_server::Undo for AdminService {
             revision: self.status.visible_revision(),
             compacted_revision: self.status.compacted(),
             cluster_id: worker.context.identity.cluster_id,
+            is_standby: self.status.is_standby(),
+            has_alarm: self.status.has_alarms(),
         }))
     }
 
@@ -62,8 +67,11 @@ impl pb::undo_server::Undo for AdminService {
         let (prefix, keys) = (shown(&prefix), writes.len());
         let subject =
             format!("prefix '{prefix}', revision {to_revision} of {source}, keys: {keys}");
-        let line = Actor::local("Undo").changes(subject);
-        line.ended(write(worker, writes).await).map(Response::new)
+        let mut line = Actor::local("Undo").changes(subject);
+        let (mut response, result) = write(worker, writes).await;
+        line.add_to_subject(&format!(", written: {}", response.written));
+        response.failure = line.ended(result).err().map(|it| it.message().to_owned());
+        Ok(Response::new(response))
     }
 }
 
@@ -85,22 +93,36 @@ fn check(request: &pb::UndoWriteRequest, bytes_max: usize) -> Result<(), Status>
     }
 }
 
+/// Begins no write after one has failed, and waits for those in flight.
 async fn write(
     worker: &Worker,
     writes: Vec<pb::UndoWrite>,
-) -> Result<pb::UndoWriteResponse, Status> {
-    let propose = |pb::UndoWrite { key, value, mod_revision }| async move {
-        let write = Write { key: key.clone(), value, modified: mod_revision };
-        worker.propose(write.into()).await.map(|outcome| (key, outcome))
+) -> (pb::UndoWriteResponse, Result<(), Status>) {
+    let failure = &OnceLock::new();
+    let fail = |status: Status| drop(failure.set(status));
+    // One at a time, because a write may wait here, and must not be overtaken.
+    let admit = |pb::UndoWrite { key, value, mod_revision }| async move {
+        let command = Command::from(Write { key: key.clone(), value, modified: mod_revision });
+        let reservation = worker.reserve_in_prefixes(None, &command).await.map_err(fail).ok()?;
+        Some((key, command, reservation))
     };
-    let mut outcomes = stream::iter(writes).map(propose).buffered(IN_FLIGHT);
+    let propose = |(key, command, reservation)| async move {
+        let proposed =
+            worker.propose_reserved(None, None, Caller::Member, command, Some(reservation));
+        let (result, revision) = proposed.await.map_err(fail).ok()?;
+        Some((key, result.map_err(status::rejected).map_err(fail).ok()?, revision))
+    };
+    let writes = stream::iter(writes).take_while(|_| future::ready(failure.get().is_none()));
+    let mut outcomes = writes.filter_map(admit).map(propose).buffered(IN_FLIGHT).boxed();
     let mut response = pb::UndoWriteResponse::default();
     while let Some(outcome) = outcomes.next().await {
-        let (key, (applied, revision)) = outcome?;
-        if !matches!(applied, Applied::Txn(txn) if txn.succeeded) {
+        let Some((key, applied, revision)) = outcome else { continue };
+        if matches!(applied, Applied::Txn(txn) if txn.succeeded) {
+            response.written += 1;
+        } else {
             response.conflicts.push(key);
         }
         response.revision = response.revision.max(revision);
     }
-    Ok(response)
+    (response, failure.get().cloned().map_or(Ok(()), Err))
 }

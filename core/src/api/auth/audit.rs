@@ -72,6 +72,11 @@ pub struct Change {
 }
 
 impl Change {
+    /// Adds what is known only at the end.
+    pub fn add_to_subject(&mut self, text: &str) {
+        self.subject += text;
+    }
+
     pub fn ended<T>(mut self, result: Result<T, Status>) -> Result<T, Status> {
         self.outcome = result.as_ref().err().map(|status| status.message().to_owned());
         result

@@ -43,8 +43,7 @@ pub(crate) struct TakeOver {
 impl TakeOver {
     pub(crate) fn execute(self) -> ExitCode {
         run_command(NAME, || {
-            let wrong = "the settings are wrong; run this with the environment of core";
-            let settings = admin_call::settings().ok_or_else(|| Fault::setting(wrong))?;
+            let settings = admin_call::required_settings()?;
             match self.cluster_id {
                 Some(id) => take_over(&settings, &id, self.save_to.as_deref()),
                 None => check(&settings),

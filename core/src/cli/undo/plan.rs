@@ -104,6 +104,10 @@ impl Plan {
         UndoWrite::decode(record).map(Some).map_err(|it| failed(&self.directory, &it.into()))
     }
 
+    pub(super) fn is_delete_next(&self) -> bool {
+        self.heads.peek().is_some_and(|Reverse(head)| head.order < 0)
+    }
+
     /// The bytes that are taken, and all bytes.
     pub(super) fn progress(&self) -> (u64, u64) {
         (self.taken_bytes, self.bytes)

@@ -74,6 +74,15 @@ impl Report {
         self.to_write += u64::from(keys.selected);
     }
 
+    pub(super) fn has_puts(&self) -> bool {
+        [&self.deleted, &self.changed].iter().any(|it| it.selected && it.count > 0)
+    }
+
+    /// Whether there are keys to write, and none of them is in the earlier state.
+    pub(super) fn only_deletes_everything(&self) -> bool {
+        self.to_write > 0 && self.unchanged + self.deleted.count + self.changed.count == 0
+    }
+
     pub(super) fn text(&self) -> String {
         let Self { prefix, to_revision, revision, .. } = self;
         let mut lines = vec![format!("{prefix} since revision {to_revision}:")];
@@ -94,7 +103,10 @@ impl Report {
                 );
             }
         }
-        lines.push(format!("{} unchanged.", counted(self.unchanged, "key", "keys")));
+        lines.push(match (lines.len(), self.unchanged) {
+            (1, 0) => "No key matches, then or now; check the prefix and --segment.".to_owned(),
+            (_, keys) => format!("{} unchanged.", counted(keys, "key", "keys")),
+        });
         lines.push(match (self.to_write, self.applied) {
             (0, _) => "There is nothing to write.".to_owned(),
             (keys, false) => {

@@ -22,12 +22,14 @@ pub(super) struct Running<'r> {
     pub segment: Bytes,
 }
 
-/// The revisions and the identity of the store.
+/// The store at the time of a read.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct State {
     pub revision: i64,
     pub compacted: i64,
     pub cluster_id: u64,
+    pub is_standby: bool,
+    pub has_alarm: bool,
 }
 
 impl Running<'_> {
@@ -36,7 +38,15 @@ impl Running<'_> {
         let (prefix, segment) = (self.prefix.clone(), self.segment.clone());
         let request = pb::UndoReadRequest { prefix, from, revision, segment };
         let read = self.call(async |mut client| client.read(request).await)?;
-        let pb::UndoReadResponse { revision, compacted_revision: compacted, cluster_id, .. } = read;
+        let pb::UndoReadResponse {
+            revision,
+            compacted_revision: compacted,
+            cluster_id,
+            is_standby,
+            has_alarm,
+            ..
+        } = read;
+        let state = State { revision, compacted, cluster_id, is_standby, has_alarm };
         let key = |pb::UndoKey { key, value, create_revision, mod_revision, has_lease }| Key {
             key,
             value,
@@ -45,7 +55,7 @@ impl Running<'_> {
             has_lease,
         };
         let page = Page::new(read.keys.into_iter().map(key).collect(), read.next);
-        Ok(((!read.is_unreadable).then_some(page), State { revision, compacted, cluster_id }))
+        Ok(((!read.is_unreadable).then_some(page), state))
     }
 
     pub(super) fn write(

@@ -1,0 +1,122 @@
+//! The arguments of `undo`. Their doc comments are the text of `--help`.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use clap::builder::NonEmptyStringValueParser;
+use clap::{ArgGroup, Args};
+use metastore_domain::Fault;
+use metastore_domain::undo::Selection;
+use metastore_domain::usage::names::escaped;
+use metastore_settings::unescaped_key;
+
+use crate::cli::restore::time;
+use crate::cli::settings;
+
+#[derive(Debug, PartialEq, Eq, Args)]
+#[command(
+    after_help = "Exit code: 0 if it has worked, 64 for a wrong argument or revision, 65 for \
+                        a damaged source, 69 if core does not respond or refuses a write, 74 if the \
+                        scratch directory fails."
+)]
+#[command(group = ArgGroup::new("state").required(true).multiple(true))]
+#[expect(clippy::struct_excessive_bools, reason = "they are options of the command line")]
+pub(crate) struct Undo {
+    /// The beginning of the keys; \xNN is a byte, and \\ a backslash
+    pub(super) prefix: OsString,
+    /// Go back to this revision of the store's history, or of the backups in --from
+    #[arg(long, value_name = "REVISION", group = "state")]
+    #[arg(value_parser = clap::value_parser!(i64).range(1..))]
+    pub(super) to_revision: Option<i64>,
+    /// Go back to this time of the backups, such as 2026-03-01T12:00:00Z
+    #[arg(long, value_name = "TIME", value_parser = time, group = "state")]
+    #[arg(conflicts_with = "to_revision")]
+    pub(super) to_time: Option<i64>,
+    /// Backups, or another source of `inspect` [default with --to-time: METASTORE_BACKUP_URL]
+    #[arg(long, value_name = "SOURCE", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(group = "state")]
+    pub(super) from: Option<String>,
+    /// Write the keys; without this, only show the difference
+    #[arg(long)]
+    pub(super) apply: bool,
+    /// Only keys of which NAME is a whole part between slashes, such as a Kubernetes namespace
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    pub(super) segment: Option<String>,
+    /// Also give changed keys their earlier values
+    #[arg(long)]
+    pub(super) overwrite: bool,
+    /// Also delete the keys that were created since
+    #[arg(long)]
+    pub(super) delete: bool,
+    /// Also write keys that had or have a lease; a restored key gets no lease
+    #[arg(long)]
+    pub(super) include_leased: bool,
+    /// The number of keys of each kind to list
+    #[arg(long, value_name = "N", default_value_t = 20)]
+    #[arg(value_parser = clap::value_parser!(u32).range(0..=1_000_000))]
+    pub(super) limit: u32,
+    /// Print JSON
+    #[arg(long)]
+    pub(super) json: bool,
+    /// A directory with space for the difference, and for the store in --from [default: the data
+    /// directory; with --from or --to-time TMPDIR, or /tmp]
+    #[arg(long, value_name = "DIR")]
+    pub(super) scratch: Option<PathBuf>,
+    /// The private keys of encrypted backups [default: METASTORE_BACKUP_IDENTITY_FILE]
+    #[arg(long, value_name = "FILE")]
+    pub(super) identity: Option<PathBuf>,
+    /// Accept a snapshot with a missing or wrong hash
+    #[arg(long, requires = "from")]
+    pub(super) skip_hash_check: bool,
+}
+
+impl Undo {
+    /// The bytes of the prefix and of the segment, which is empty if there is none.
+    pub(super) fn keys(&self) -> Result<[Bytes; 2], Fault> {
+        let segment = self.segment.as_deref().unwrap_or_default();
+        let [prefix, segment] = [self.prefix.as_bytes(), segment.as_bytes()].map(unescaped_key);
+        if prefix.is_empty() {
+            return Err(Fault::setting(
+                "the prefix is empty; to go back with all keys, use `restore`",
+            ));
+        }
+        if segment.contains(&b'/') {
+            return Err(Fault::setting("--segment is one part of a key; write it without slashes"));
+        }
+        Ok([prefix.into(), segment.into()])
+    }
+
+    pub(super) fn selection(&self) -> Selection {
+        let Self { overwrite, delete, include_leased, .. } = *self;
+        Selection { overwrite, delete, include_leased }
+    }
+
+    /// The words of this command before and after a source and its revision.
+    pub(super) fn words(&self) -> (Vec<String>, Vec<String>) {
+        let word = |typed: &[u8]| {
+            let text = escaped(&unescaped_key(typed));
+            text.strip_prefix('-').map_or_else(|| text.clone(), |rest| format!(r"\x2d{rest}"))
+        };
+        let values = [
+            ("--segment", self.segment.as_ref().map(|it| word(it.as_bytes()))),
+            ("--scratch", self.scratch.as_ref().map(|it| it.display().to_string())),
+        ];
+        let values = values.into_iter().filter_map(|(name, it)| Some([name.to_owned(), it?]));
+        let switches = [
+            ("--overwrite", self.overwrite),
+            ("--delete", self.delete),
+            ("--include-leased", self.include_leased),
+            ("--json", self.json),
+            ("--apply", self.apply),
+        ];
+        let switches = switches.into_iter().filter(|(_, is_on)| *is_on).map(|(it, _)| it.into());
+        let flags = settings::flags().into_iter().map(|it| it.to_string_lossy().into_owned());
+        let before = ["undo".to_owned(), word(self.prefix.as_bytes()), "--from".to_owned()];
+        (
+            before.into(),
+            values.flatten().chain(flags.filter(|it| it != "--")).chain(switches).collect(),
+        )
+    }
+}

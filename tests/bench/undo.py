@@ -31,7 +31,7 @@ class Size(Protocol):
 def measure_undo(size: Size, directory: Path) -> None:
     few, many = size.large_keys // 10, size.large_keys
     with servers.place(directory / "undo-history") as place:
-        small, large = from_history(size, Server("metastore", place, variables=FIXED_CACHE), few, many)
+        small, large, client_mib = from_history(size, Server("metastore", place, variables=FIXED_CACHE), few, many)
     with servers.place(directory / "undo-backup") as place:
         backup = from_backup(size, Server("metastore", place, variables=FIXED_CACHE), few)
     print("\n`undo --apply` of deleted keys with 256 B; median (lowest–highest):")
@@ -51,9 +51,10 @@ def measure_undo(size: Size, directory: Path) -> None:
     ]:
         cells = (spread(runs, figure) if len(runs) > 1 else report.number(runs[0][figure]) for figure in FIGURES)
         report.row(source, f"{keys:,}", len(runs), *cells, report.verdict(wanted))
+    print(f"\nWhile a client wrote the {many:,} keys instead, core's peak RSS was {report.number(client_mib)} MiB.")
 
 
-def from_history(size: Size, server: Server, few: int, many: int) -> tuple[list[Figures], list[Figures]]:
+def from_history(size: Size, server: Server, few: int, many: int) -> tuple[list[Figures], list[Figures], float]:
     """Both sizes use one core whose caches are full. Otherwise only the larger undo would fill them."""
     say(f"undo: writing {few + many:,} keys")
     server.load(bulk_fill(few, more="--prefix few/"))
@@ -61,8 +62,13 @@ def from_history(size: Size, server: Server, few: int, many: int) -> tuple[list[
     server.load(f"range --prefix many/ --keys {many} --in-flight 4 {size.timed()}")
     small = [undo(server, "few/", few, server.revision()) for _ in range(size.rounds)]
     large = [undo(server, "many/", many, server.revision())]
+    server.load(f"delete --prefix many/ --keys {many}")
+    servers.settle(3.0)
+    servers.reset_peak(pid(server))
+    server.load(bulk_fill(many, more="--prefix many/"))
+    client_mib = server.memory_mib()[2]
     server.stop()
-    return small, large
+    return small, large, client_mib
 
 
 def from_backup(size: Size, server: Server, keys: int) -> list[Figures]:

@@ -109,7 +109,7 @@ impl SourceArguments {
     }
 }
 
-fn option(name: &str, value: impl ToString) -> [String; 2] {
+pub(super) fn option(name: &str, value: impl ToString) -> [String; 2] {
     [name.to_owned(), value.to_string()]
 }
 

@@ -21,7 +21,7 @@ const OPERATION_LONG: Duration = Duration::from_secs(30);
 /// Time to renew a certificate, also across holidays.
 pub const EXPIRY_NEAR_SECONDS: i64 = 14 * 86_400;
 /// As the alert `MetastorePrefixQuotaAlmostFull`.
-pub const QUOTA_WARN_PERMILLE: u64 = 800;
+const QUOTA_WARN_PERMILLE: u64 = 800;
 
 /// One sentence for each finding in a response of core, and core's own warnings.
 pub fn warnings(response: &ObserveResponse) -> Vec<String> {
@@ -119,12 +119,16 @@ pub fn used_permille(quota: &PrefixQuota) -> Option<u64> {
     Some(of_bytes.max(share(quota.used_keys?, quota.limit_keys)))
 }
 
+/// A trial never is.
+pub fn is_almost_full(quota: &PrefixQuota) -> bool {
+    !quota.is_trial && used_permille(quota) >= Some(QUOTA_WARN_PERMILLE)
+}
+
 /// The sentence is also logged, so it contains no number that changes with each write.
 fn of_quotas(quotas: &[PrefixQuota]) -> Option<String> {
     const NAMES_MAX: usize = 5;
-    let is_high =
-        |it: &&PrefixQuota| !it.is_trial && used_permille(it) >= Some(QUOTA_WARN_PERMILLE);
-    let mut names: Vec<_> = quotas.iter().filter(is_high).map(|it| it.prefix.clone()).collect();
+    let mut names: Vec<_> =
+        quotas.iter().filter(|it| is_almost_full(it)).map(|it| it.prefix.clone()).collect();
     if names.len() > NAMES_MAX {
         let more = names.drain(NAMES_MAX..).count();
         names.push(format!("{more} more"));

@@ -6,7 +6,7 @@ use metastore_messages::words::{bytes, count};
 use super::model::Report;
 use super::rows::Level;
 use super::traffic::{Bar, Line, Table};
-use crate::health::warnings::{QUOTA_WARN_PERMILLE, used_permille};
+use crate::health::warnings::{is_almost_full, used_permille};
 
 /// `None` without quotas.
 pub fn table(report: &Report) -> Option<Table> {
@@ -32,7 +32,6 @@ fn line(quota: &PrefixQuota) -> Line {
     );
     let (permille, refused) = (used_permille(quota), count(quota.refused));
     let used = permille.map_or_else(|| "measuring".to_owned(), |it| format!("{} %", it / 10));
-    let is_high = !quota.is_trial && permille.is_some_and(|it| it >= QUOTA_WARN_PERMILLE);
     let verb = if quota.is_trial { "would be refused" } else { "refused" };
     Line {
         name: if quota.is_trial {
@@ -40,7 +39,7 @@ fn line(quota: &PrefixQuota) -> Line {
         } else {
             quota.prefix.clone()
         },
-        level: if is_high { Level::Warn } else { Level::Plain },
+        level: if is_almost_full(quota) { Level::Warn } else { Level::Plain },
         phrase: match permille {
             Some(_) => format!("{used} used, {live}, keys: {keys}, {refused} {verb}"),
             None => "not enforced until the prefix is measured".to_owned(),

@@ -95,7 +95,7 @@ impl Version {
 
     /// Bytes of the fields with the value, also if it lies apart.
     pub fn whole_len(&self) -> usize {
-        RowRef { key: &[], modified: self.modified, fields: &self.fields }.whole_len()
+        self.as_row_of(&[]).whole_len()
     }
 
     /// The version as it is stored in its row. If the value has `apart_bytes` or more, it is not in

@@ -1,6 +1,6 @@
 //! The unit of quotas.
 
-use std::ops::{Add, AddAssign, Neg, Sub};
+use std::ops::{Add, AddAssign, Neg, SubAssign};
 
 use crate::{Mutation, RowRef};
 
@@ -57,10 +57,8 @@ impl Neg for Amount {
     }
 }
 
-impl Sub for Amount {
-    type Output = Self;
-
-    fn sub(self, other: Self) -> Self {
-        self + -other
+impl SubAssign for Amount {
+    fn sub_assign(&mut self, other: Self) {
+        *self += -other;
     }
 }

@@ -66,7 +66,7 @@ pub fn growth_in<T>(
         let deleted =
             if added.is_empty() { ByPrefix::new() } else { deleted(view, branch, prefixes)? };
         for (position, mut growth) in added {
-            growth.total += -deleted.get(&position).copied().unwrap_or_default();
+            growth.total -= deleted.get(&position).copied().unwrap_or_default();
             let it = larger.entry(position).or_default();
             *it = it.max(growth);
         }

@@ -13,6 +13,7 @@ use tonic::{Request, Response, Status};
 use super::service::AdminService;
 use crate::api::auth::audit::Actor;
 use crate::api::status;
+use crate::api::worker::read_pools::on_pool;
 use crate::api::worker::state::Worker;
 use crate::replica::Unreadable;
 
@@ -30,12 +31,11 @@ impl pb::undo_server::Undo for AdminService {
         worker.linearize().await?;
         let range = KeyRange::with_prefix(prefix.clone()).starting_at(from.max(prefix));
         let reader = worker.context.replica.reader.clone();
-        let reading = tokio::task::spawn_blocking(move || reader.page(&range, revision, &segment));
-        let page = match reading.await.map_err(|_stopping| Status::from(status::STOPPED))? {
-            Ok(page) => Some(page),
-            Err(Unreadable::Rejected(_)) => None,
-            Err(unreadable) => return Err(status::unreadable(&unreadable)),
-        };
+        let page = on_pool(move || match reader.page(&range, revision, &segment) {
+            Err(Unreadable::Rejected(_)) => Ok(None),
+            read => read.map(Some),
+        });
+        let page = page.await?;
         let (is_unreadable, page) = (page.is_none(), page.unwrap_or_default());
         let key = |Key { key, value, create, modified, has_lease }| pb::UndoKey {
             key,

@@ -2,12 +2,12 @@
 //! the number of series.
 
 use metastore_messages::admin::{KeyGroup, UsageReport};
+use prometheus::Gauge;
 use prometheus::core::Collector;
-use prometheus::{Gauge, GaugeVec, Opts, TextEncoder};
 
-type Value = fn(&KeyGroup) -> Option<f64>;
+use super::gauges;
 
-const BY_PREFIX: [(&str, &str, Value); 7] = [
+const BY_PREFIX: [gauges::Gauge<KeyGroup>; 7] = [
     ("metastore_usage_keys", "Live keys with the prefix.", |it| Some(it.keys as f64)),
     ("metastore_usage_live_bytes", "Bytes of the live keys with the prefix.", |it| {
         Some(it.live_bytes as f64)
@@ -39,21 +39,11 @@ const BY_PREFIX: [(&str, &str, Value); 7] = [
     ),
 ];
 
-/// The metrics in the Prometheus text format. They are new for each scrape, so that the series of a
-/// prefix end when it leaves the report.
+/// The metrics in the Prometheus text format.
 pub(crate) fn metrics_text(report: &UsageReport) -> prometheus::Result<String> {
     let age = Gauge::new("metastore_usage_age_seconds", "The age of the sizes by prefix.")?;
     age.set(report.age_ms as f64 / 1000.0);
-    let mut families = age.collect();
-    for (name, help, value) in BY_PREFIX {
-        let gauges = GaugeVec::new(Opts::new(name, help), &["level", "prefix"])?;
-        for group in report.total.iter().chain(&report.prefixes) {
-            if let Some(value) = value(group) {
-                gauges.with_label_values(&[&group.level.to_string(), &group.name]).set(value);
-            }
-        }
-        families.extend(gauges.collect());
-    }
-    families.retain(|it| !it.get_metric().is_empty());
-    TextEncoder::new().encode_to_string(&families)
+    let groups = report.total.iter().chain(&report.prefixes);
+    let groups = groups.map(|it| ([it.level.to_string(), it.name.clone()], it));
+    gauges::text(age.collect(), &BY_PREFIX, ["level", "prefix"], groups)
 }

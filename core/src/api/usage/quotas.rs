@@ -4,20 +4,25 @@ use metastore_domain::quota::Limit;
 use metastore_messages::admin as pb;
 use metastore_settings::{PrefixQuota, QuotaSettings};
 use prometheus::core::Collector;
-use prometheus::{IntCounterVec, IntGaugeVec, Opts, TextEncoder};
+use prometheus::{IntCounterVec, Opts};
 
+use super::gauges::{self, Gauge};
 use crate::replica::MemberStatus;
 
-type Value = fn(&pb::PrefixQuota) -> Option<i64>;
-
 const LABELS: [&str; 2] = ["prefix", "trial"];
-const GAUGES: [(&str, &str, Value); 5] = [
+const GAUGES: [Gauge<pb::PrefixQuota>; 5] = [
     ("metastore_prefix_quota_used_bytes", "Bytes of the live keys with the prefix.", |it| {
-        it.used_bytes
+        Some(it.used_bytes? as f64)
     }),
-    ("metastore_prefix_quota_used_keys", "Live keys with the prefix.", |it| it.used_keys),
-    ("metastore_prefix_quota_limit_bytes", "The prefix's quota in bytes.", |it| it.limit_bytes),
-    ("metastore_prefix_quota_limit_keys", "The prefix's quota in keys.", |it| it.limit_keys),
+    ("metastore_prefix_quota_used_keys", "Live keys with the prefix.", |it| {
+        Some(it.used_keys? as f64)
+    }),
+    ("metastore_prefix_quota_limit_bytes", "The prefix's quota in bytes.", |it| {
+        Some(it.limit_bytes? as f64)
+    }),
+    ("metastore_prefix_quota_limit_keys", "The prefix's quota in keys.", |it| {
+        Some(it.limit_keys? as f64)
+    }),
     (
         "metastore_prefix_quota_measured",
         "1 after the scan of the prefix. Until then, its quota is not enforced.",
@@ -50,23 +55,12 @@ pub(crate) fn report(status: &MemberStatus) -> Vec<pb::PrefixQuota> {
     quotas.collect()
 }
 
-/// The metrics are new for each scrape, so that the series of a quota end when it is removed.
+/// The metrics in the Prometheus text format.
 pub(crate) fn metrics_text(quotas: &[pb::PrefixQuota]) -> prometheus::Result<String> {
     let labels = |it: &pb::PrefixQuota| [it.prefix.clone(), it.is_trial.to_string()];
     let help = "Writes that the quota has refused, or would have refused in a trial.";
     let refused =
         IntCounterVec::new(Opts::new("metastore_prefix_quota_refused_total", help), &LABELS)?;
     quotas.iter().for_each(|it| refused.with_label_values(&labels(it)).inc_by(it.refused));
-    let mut families = refused.collect();
-    for (name, help, value) in GAUGES {
-        let gauges = IntGaugeVec::new(Opts::new(name, help), &LABELS)?;
-        for quota in quotas {
-            if let Some(value) = value(quota) {
-                gauges.with_label_values(&labels(quota)).set(value);
-            }
-        }
-        families.extend(gauges.collect());
-    }
-    families.retain(|it| !it.get_metric().is_empty());
-    TextEncoder::new().encode_to_string(&families)
+    gauges::text(refused.collect(), &GAUGES, LABELS, quotas.iter().map(|it| (labels(it), it)))
 }

@@ -12,7 +12,7 @@ use metastore_domain::undo::Selection;
 use metastore_domain::usage::names::escaped;
 use metastore_settings::unescaped_key;
 
-use crate::cli::restore::time;
+use crate::cli::restore::{option, time};
 use crate::cli::settings;
 
 #[derive(Debug, PartialEq, Eq, Args)]
@@ -103,7 +103,7 @@ impl Undo {
             ("--segment", self.segment.as_ref().map(|it| word(it.as_bytes()))),
             ("--scratch", self.scratch.as_ref().map(|it| it.display().to_string())),
         ];
-        let values = values.into_iter().filter_map(|(name, it)| Some([name.to_owned(), it?]));
+        let values = values.into_iter().filter_map(|(name, it)| Some(option(name, it?)));
         let switches = [
             ("--overwrite", self.overwrite),
             ("--delete", self.delete),

@@ -19,7 +19,7 @@ use super::running::{Running, State};
 use super::write::write;
 use crate::cli::output::print_result;
 use crate::cli::progress::shown;
-use crate::cli::restore::{SourceArguments, run_command, warn};
+use crate::cli::restore::{SourceArguments, option, run_command, warn};
 use crate::cli::{admin_call, scratch};
 
 const NAME: &str = "undo";
@@ -170,8 +170,7 @@ impl Undo {
             ));
         }
         let (before, mut rest) = self.words();
-        let identity = self.identity.iter().map(|it| it.display().to_string());
-        rest.extend(identity.flat_map(|file| ["--identity".to_owned(), file]));
+        rest.extend(self.identity.iter().flat_map(|it| option("--identity", it.display())));
         let backups = own_backups(settings, state).unwrap_or_else(|| "BACKUP_URL".to_owned());
         naming_the_chart(Fault::setting(format!(
             "revision {revision} is compacted, and the history begins at {}; use the backups: `{}`",

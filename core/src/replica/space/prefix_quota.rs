@@ -14,7 +14,7 @@ use crate::replica::status::quotas::{Lists, Sum};
 #[derive(Debug, Default)]
 pub struct Reservation(Vec<(Arc<Sum>, Amount)>);
 
-/// The first quota that has no space for a command.
+/// A quota that has no space for a command.
 #[derive(Debug, Clone, Copy)]
 pub struct Refusal {
     /// Otherwise only proposals in flight have reserved the space.
@@ -75,7 +75,7 @@ impl Reservation {
 impl Drop for Reservation {
     fn drop(&mut self) {
         for (sum, amount) in &self.0 {
-            sum.with_balance(|balance| balance.reserved += -*amount);
+            sum.with_balance(|balance| balance.reserved -= *amount);
         }
     }
 }

@@ -116,14 +116,6 @@ pub(crate) async fn write_randomly(client: &Client, random: &mut StdRng, transac
     }
 }
 
-/// Puts `count` small keys that begin with `prefix`.
-pub(crate) async fn fill(client: &Client, prefix: &str, count: usize) {
-    for first in (0..count).step_by(100) {
-        let one = |number: usize| put(format!("{prefix}{number:08}"), number.to_string()).op();
-        client.txn(txn((first..count.min(first + 100)).map(one))).await.unwrap();
-    }
-}
-
 /// The bytes of each live version and of each version in the history.
 pub(crate) struct Listed {
     live: BTreeMap<Bytes, u64>,

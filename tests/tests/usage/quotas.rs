@@ -9,6 +9,7 @@ use metastore_tests::client::requests::{
 };
 use metastore_tests::client::{Client, assert_refused, http};
 use metastore_tests::cluster::Members;
+use metastore_tests::data::Values;
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Sidecar};
 use metastore_tests::operator::{logged, mark_for_snapshot};
@@ -17,7 +18,7 @@ use pb::alarm_request::AlarmAction;
 use rustix::process::Signal;
 use tonic::{Code, Status};
 
-use crate::harness::{LIMIT, fill, sized, write_randomly};
+use crate::harness::{LIMIT, sized, write_randomly};
 
 pub(crate) const QUOTAS: &str = "METASTORE_PREFIX_QUOTAS";
 const TRIAL: &str = "METASTORE_PREFIX_QUOTAS_TRIAL";
@@ -140,7 +141,7 @@ async fn quotas_are_tried_enforced_and_removed_by_reloads() {
         let is_logged = async || (core.output().matches(logs).count() > before).then_some(());
         eventually(logs, LIMIT, is_logged).await;
     };
-    fill(&client, "/a/", 3).await;
+    Values::of(8).fill(&client, "/a", 0..3, |_| 0).await;
     reload(&mut core, format!("{TRIAL}=/a/=3keys"), "were reloaded").await;
     assert_eq!(used(&core, "/a/", true).await, listed(&client, "/a/").await);
     client.set("/a/new", "v").await;
@@ -182,12 +183,8 @@ async fn the_sums_equal_a_list_at_each_member_after_large_deletes_restarts_and_a
         eventually("the others have a leader", LIMIT, is_back).await;
         // These deletes are written in parts, and have no events.
         let lease = client.granted(600).await;
-        fill(&client, "/large/", 2500).await;
-        for part in 0..12 {
-            let leased =
-                |number| pb::PutRequest { lease, ..put(format!("/large/{part}-{number}"), "v") };
-            client.txn(txn((0..100).map(|number| leased(number).op()))).await.unwrap();
-        }
+        Values::of(8).fill(&client, "/large", 0..2500, |_| 0).await;
+        Values::of(8).fill(&client, "/large/leased", 0..1200, |_| lease).await;
         let restarted = &mut members.cores[round];
         if round == 1 {
             mark_for_snapshot(restarted.data(), "DIFFERS");

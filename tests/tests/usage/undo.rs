@@ -12,6 +12,7 @@ use metastore_tests::client::requests::{
 };
 use metastore_tests::client::watching::{Watching, briefs};
 use metastore_tests::cluster::Members;
+use metastore_tests::data::Values;
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Sidecar, core_binary};
 use metastore_tests::operator::logged;
@@ -20,7 +21,7 @@ use pb::alarm_request::AlarmAction;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::harness::{LIMIT, Ran, fill, inspect, run, write_randomly};
+use crate::harness::{LIMIT, Ran, inspect, run, write_randomly};
 use crate::quotas::{QUOTAS, used};
 
 /// Panics if the command leaves anything in its temporary directory.
@@ -134,7 +135,7 @@ async fn an_undo_keeps_concurrent_writes_outlasts_a_compaction_and_goes_on_after
     const KEYS: usize = 12_000;
     let core = Core::start().await;
     let client = core.client();
-    fill(&client, "/a/", KEYS).await;
+    Values::of(8).fill(&client, "/a", 0..KEYS, |_| 0).await;
     let (revision, mut expected) =
         (client.revision().await.to_string(), values(&client, "/a/").await);
     let begin = async || {
@@ -181,7 +182,7 @@ async fn a_compacted_revision_names_the_command_that_uses_the_backups() {
         eventually("the revision is in the backups", LIMIT, is_stored).await;
     };
     stored().await;
-    fill(&client, "/a/", 300).await;
+    Values::of(8).fill(&client, "/a", 0..300, |_| 0).await;
     let revision = client.set("/a/large", vec![7; 100_000]).await;
     let expected = values(&client, "/a/").await;
     stored().await;
@@ -253,7 +254,7 @@ async fn near_a_quota_deletes_make_room_and_keys_return_in_the_order_of_their_cr
     }
     let revision = client.revision().await;
     delete_prefix(&client, "/q/").await;
-    fill(&client, "/q/new/", KEYS).await;
+    Values::of(8).fill(&client, "/q/new", 0..KEYS, |_| 0).await;
     undo(&core, &format!("/q/ --to-revision {revision} --delete --apply")).await.text();
     let mut kvs = client.range(prefix("/q/")).await.unwrap().kvs;
     kvs.sort_by_key(|kv| kv.mod_revision);
@@ -264,7 +265,7 @@ async fn near_a_quota_deletes_make_room_and_keys_return_in_the_order_of_their_cr
 async fn bad_input_and_refused_writes_get_a_sentence() {
     let mut core = Core::start().await;
     let client = core.client();
-    fill(&client, "/a/", 10).await;
+    Values::of(8).fill(&client, "/a", 0..10, |_| 0).await;
     let revision = client.set("/b/large", vec![1; 100_000]).await;
     delete_prefix(&client, "/").await;
     core.stop().await;

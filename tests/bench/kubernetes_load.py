@@ -1,7 +1,7 @@
 """A workload like Kubernetes': guarded updates, watches by prefix, paged lists and lease renewals, all at once."""
 
 from pathlib import Path
-from typing import Protocol
+from typing import Any, Protocol
 
 import report
 import servers
@@ -39,10 +39,20 @@ def measure_kubernetes(size: Size, programs: dict[str, Path], directory: Path) -
         both = fresh(place / "data", programs)
         for server in both:
             server.load(bulk_fill(size.objects, VALUE_BYTES_MEAN))
-        runs = in_turns(size.rounds, both, f"{work} {size.timed(size.writing_s)}")
+        work += f" {size.timed(size.writing_s)}"
+        runs = in_turns(size.rounds, both, work)
+        # More updates leave less CPU time for the lists.
+        rate = int(min(report.median(own, "ops_per_s") for own in runs.values()))
+        paced = in_turns(size.rounds, both, f"{work} --rate {rate}")
         for server in both:
             server.stop()
     print(f"\nA workload like Kubernetes', on {size.objects:,} objects:")
+    table(runs)
+    print(f"\nThe same with at most {rate:,} updates a second:")
+    table(paced)
+
+
+def table(runs: dict[str, list[dict[str, Any]]]) -> None:
     report.head("figure", *runs, "ratio")
     for label, part, figure, divisor in FIGURES:
         values = [report.median([run[part] if part else run for run in own], figure) / divisor for own in runs.values()]

@@ -3,6 +3,7 @@
 NODES          the cluster of the table and of the soak (20,000; 5,000 with three members, which share the machine)
 STEPS          the clusters that are tried until one fails, by commas; empty for none
 MEMBERS        1,3
+CLIENT         h2 (five API servers that decode nothing), or grpc-go (one that uses the library of Kubernetes)
 SERVERS        of etcd, before, metastore and mem_etcd, by commas (all that are present)
 MEM_ETCD       the path of a mem_etcd program, which is measured as one member with a synced log
 NODES_SECONDS  the duration of the run at NODES (130); STEP_SECONDS (100) and SOAK_SECONDS (1,800) are the others
@@ -13,6 +14,7 @@ RESULTS        a directory for the plots of p99 over time, and for the report of
 
 import contextlib
 import dataclasses
+import functools
 import json
 import math
 import os
@@ -47,11 +49,11 @@ ISOLATED = ["unshare", "--net", "sh", "-c", 'PATH=$PATH:/usr/sbin:/sbin ip link 
 class Plan:
     """What the variables ask for."""
 
-    def __init__(self, members: int, quick: bool) -> None:
+    def __init__(self, members: int, directory: Path, quick: bool) -> None:
         def setting(name: str, default: str) -> str:
             return os.environ.get(name, QUICK.get(name, default) if quick else default)
 
-        self.members = members
+        self.members, self.directory = members, directory
         self.nodes = int(setting("NODES", NODES[members]))
         self.steps = [int(step) for step in setting("STEPS", STEPS[members]).split(",") if step]
         self.seconds = float(setting("NODES_SECONDS", "130"))
@@ -59,10 +61,24 @@ class Plan:
         self.soak_seconds = float(setting("SOAK_SECONDS", "1800"))
         self.interval = float(setting("INTERVAL", "60"))
         self.memory_mib = int(setting("MEMORY_MIB", "512"))
+        self.client = setting("CLIENT", "h2")
+        if self.client not in ("h2", "grpc-go"):
+            raise Failed("CLIENT must be h2 or grpc-go")
 
     def __str__(self) -> str:
         members = "one member" if self.members == 1 else f"{self.members} members"
         return f"{self.nodes:,} nodes on {members}"
+
+    @functools.cached_property
+    def program(self) -> Path:
+        """The client that makes the load and the lists."""
+        if self.client == "h2":
+            return servers.LOAD
+        program = self.directory / "grpc-go"
+        source = Path(__file__).with_name("grpc-go")
+        if subprocess.run(["go", "build", "-o", program], cwd=source, check=False).returncode != 0:
+            raise Failed("the client grpc-go does not compile")
+        return program
 
 
 @dataclasses.dataclass
@@ -76,10 +92,10 @@ class Store:
     client_wrapper: Sequence[str] = ()
     nodes: int = 0
 
-    def load(self, work: str, limit_s: float) -> Report:
+    def load(self, work: str, limit_s: float, client: Path = servers.LOAD) -> Report:
         work += f" --deadline {limit_s}"
         try:
-            return servers.load(self.ports[0], work, self.processes[0].pid, limit_s + 10, self.client_wrapper)
+            return servers.load(self.ports[0], work, self.processes[0].pid, limit_s + 10, self.client_wrapper, client)
         finally:
             for process in self.processes:
                 if process.poll() is not None:
@@ -100,7 +116,7 @@ class Store:
         endpoints = ",".join(f"127.0.0.1:{port}" for port in self.ports)
         work = f"large --nodes {self.nodes} --seconds {seconds} --interval {plan.interval} --endpoints {endpoints}"
         others = ",".join(str(process.pid) for process in self.processes[1:])
-        run = self.load(f"{work} --other-pids '{others}' {more}", seconds + LIST_LIMIT_S)
+        run = self.load(f"{work} --other-pids '{others}' {more}", seconds + LIST_LIMIT_S, plan.program)
         say(f"{self.name}: p99 {report.number(ms(run))} ms, {run['server_cores']:.2f} cores, {failures(run)}")
         keep(f"{self.name}-{plan.members}-{self.nodes}-{seconds:g}s.json", json.dumps(run))
         return run
@@ -152,7 +168,7 @@ def failures(run: Report) -> str:
 
 def draw(name: str, title: str, runs: dict[str, Report]) -> None:
     curves = {
-        server: [(window["end_s"], ms(window)) for window in run["windows"] if window["p99_us"]]
+        server: [(window["end_s"], ms(window)) for window in run.get("windows", ()) if window["p99_us"]]
         for server, run in runs.items()
     }
     if curves := {server: points for server, points in curves.items() if points}:
@@ -172,7 +188,7 @@ def measure_nodes(programs: dict[str, Path], directory: Path, quick: bool) -> No
     counts = os.environ.get("MEMBERS", "1,3").split(",")
     if not set(names) <= set(programs) or not set(counts) <= {"1", "3"}:
         raise Failed(f"SERVERS must be of {','.join(programs)}, and MEMBERS of 1,3")
-    for plan in (Plan(int(count), quick) for count in counts):
+    for plan in (Plan(int(count), directory, quick) for count in counts):
         ladders = {}
         for name in (name for name in names if name != "mem_etcd" or plan.members == 1):
             with started(name, programs[name], plan, directory) as store:
@@ -184,7 +200,7 @@ def measure_nodes(programs: dict[str, Path], directory: Path, quick: bool) -> No
 
 
 def is_sustained(run: Report) -> bool:
-    return not run["failures"] and not run["gave_up"] and ms(run) < 1000 * P99_MAX_S
+    return not run["failures"] and not run.get("gave_up") and ms(run) < 1000 * P99_MAX_S
 
 
 def climb(store: Store, plan: Plan) -> dict[int, Report]:
@@ -198,7 +214,8 @@ def climb(store: Store, plan: Plan) -> dict[int, Report]:
             if nodes == plan.nodes:
                 steps[nodes] = costs(store, plan)
             else:
-                steps[nodes] = store.run(plan, plan.step_seconds, f"--give-up {P99_MAX_S}")
+                give_up = f"--give-up {P99_MAX_S}" if plan.client == "h2" else ""
+                steps[nodes] = store.run(plan, plan.step_seconds, give_up)
         except Failed as failure:
             say(str(failure))
             steps[nodes] = {"failures": {" ".join(str(failure).split()): 1}}
@@ -208,7 +225,7 @@ def climb(store: Store, plan: Plan) -> dict[int, Report]:
 def costs(store: Store, plan: Plan) -> Report:
     for process in store.processes:
         servers.reset_peak(process.pid)
-    idle = store.load("large-list", LIST_LIMIT_S)
+    idle = store.load("large-list", LIST_LIMIT_S, plan.program)
     before = servers.disk_written_bytes(store.directory)
     run = store.run(plan, plan.seconds)
     store.rest()
@@ -232,6 +249,7 @@ def cost_rows(plan: Plan, runs: dict[str, Report]) -> None:
             "longest write, ms": ms(run, "max_us"),
             "p99 from a write to its event, ms": ms(run["watch_lag"]),
             "failures": run["errors"],
+            "p99 of failed writes, ms": ms(run.get("refusals", {})),
             "cores of all members": run["server_cores"],
             "cores of the client": run["load_cpu_s"] / run["seconds"],
             "list of all pods, idle store, s": idle["seconds"],
@@ -241,7 +259,8 @@ def cost_rows(plan: Plan, runs: dict[str, Report]) -> None:
             "files of a member, MiB": run["disk_mib"],
         }
 
-    print(f"\n{plan} for {plan.seconds:g} s; core has {memory_limit.described(plan.memory_mib)}:")
+    limit = memory_limit.described(plan.memory_mib)
+    print(f"\n{plan} for {plan.seconds:g} s, with the client {plan.client}; core has {limit}:")
     report.head("figure", *runs)
     columns = [figures(run) for run in runs.values()]
     for label in columns[0] if columns else ():
@@ -261,7 +280,9 @@ def ladder_rows(plan: Plan, ladders: dict[str, dict[int, Report]]) -> None:
 
 
 def measure_soak(directory: Path, quick: bool) -> None:
-    plan = Plan(1, quick)
+    plan = Plan(1, directory, quick)
+    if plan.client != "h2":
+        raise Failed("the soak requires the client h2")
     sizes: list[tuple[float, int]] = []
     is_over = threading.Event()
 

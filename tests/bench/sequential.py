@@ -33,7 +33,7 @@ def measure_sequential(programs: dict[str, Path], directory: Path, quick: bool) 
     print(f"\nMedians of runs of {PUTS} sequential puts, beside the writes and watches of a Kubernetes cluster:")
     report.head("members", "nodes", "server", "runs", "puts/s", "slowest run", "p50 µs", "errors", "target")
     for members, count in NODES.items():
-        plan = Plan(members, quick)
+        plan = Plan(members, directory, quick)
         # No compaction and no list begins during the runs.
         plan.interval = 3600
         rates = {}

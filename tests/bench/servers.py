@@ -110,13 +110,13 @@ def end_all():
         end(process)
 
 
-def load_words(port, work):
-    return [str(LOAD), *shlex.split(work), "--endpoint", f"127.0.0.1:{port}"]
+def load_words(port, work, client=LOAD):
+    return [str(client), *shlex.split(work), "--endpoint", f"127.0.0.1:{port}"]
 
 
-def load(port, work, pid=None, limit=LOAD_LIMIT_S, wrapper=()):
+def load(port, work, pid=None, limit=LOAD_LIMIT_S, wrapper=(), client=LOAD):
     """One run of the load generator; what it reports."""
-    words = load_words(port, work) + (["--pid", str(pid)] if pid else [])
+    words = load_words(port, work, client) + (["--pid", str(pid)] if pid else [])
     done = subprocess.run([*wrapper, *words], capture_output=True, text=True, timeout=limit)
     if done.returncode != 0:
         raise Failed(f"{' '.join(words[1:])}: {done.stderr.strip()}")

@@ -64,7 +64,15 @@ def measure_slow_disk(size, programs, directory, chosen, mb_per_s):
         with slow_disk.mounted(directory / "slow") as disk:
             servers = filled(fresh(disk.path / "write", programs), puts)
             disk.take(mb_per_s * 1_000_000)
-            report.work_rows(puts.label, overwritten(servers, puts, 1, size.slow_s), puts.targets)
+            runs = overwritten(servers, puts, 1, size.slow_s)
+            report.work_rows(puts.label, runs, puts.targets)
+            if puts is PUTS_ON_SLOW_DISK[0]:
+                # A server that fills the disk's rate waits for the disk, and one that is limited by its CPU time does not.
+                rate = int(min(report.median(own, "ops_per_s") for own in runs.values()))
+                for server in servers:
+                    server.start()
+                paced = overwritten(servers, puts, 1, size.slow_s, f"--rate {rate}")
+                report.work_rows(f"{puts.label}, at most {rate:,} a second", paced, puts.targets)
         shutil.rmtree(directory / "slow")
 
 
@@ -83,9 +91,9 @@ def begin_anew(server):
     server.rest()
 
 
-def overwritten(servers, puts, rounds, seconds):
+def overwritten(servers, puts, rounds, seconds, more=""):
     """The reports of each server's rounds, with CPU and bytes written of all rounds and of what was left to do after them."""
-    work = f"{puts.operation} --connections 10 --in-flight 100 --warmup 0 --seconds {seconds} --keys {puts.keys} --value-bytes {puts.value_bytes}"
+    work = f"{puts.operation} --connections 10 --in-flight 100 --warmup 0 --seconds {seconds} --keys {puts.keys} --value-bytes {puts.value_bytes} {more}"
     begun = {server.name: (server.revision(), server.cpu_s()) for server in servers}
     runs = {server.name: [] for server in servers}
     written = {server.name: 0 for server in servers}

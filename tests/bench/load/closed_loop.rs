@@ -1,7 +1,8 @@
 //! Calls in a closed loop: each of `in-flight` workers sends its next request when it has its
-//! response.
+//! response. With `--rate`, it also waits until that request is due.
 
 use std::cell::{Cell, RefCell};
+use std::num::NonZeroU32;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::Failure;
 use crate::measure::{Latencies, Stretch};
@@ -41,6 +42,8 @@ enum Phase {
 struct Shared {
     /// The number of requests after which the load ends; `None`: it ends by time.
     total: Option<u64>,
+    rate: Option<NonZeroU32>,
+    begin: Instant,
     phase: Cell<Phase>,
     issued: Cell<u64>,
     done: Cell<u64>,
@@ -58,6 +61,8 @@ pub(crate) async fn run(
 ) -> Result<Value, Failure> {
     let shared = Rc::new(Shared {
         total,
+        rate: options.rate,
+        begin: Instant::now(),
         phase: Cell::new(Phase::Warmup),
         issued: Cell::new(0),
         done: Cell::new(0),
@@ -102,6 +107,12 @@ async fn work(seed: u64, mut client: impl Client, shared: Rc<Shared>) {
             return;
         }
         shared.issued.set(number + 1);
+        if let Some(rate) = shared.rate {
+            let due = shared.begin + Duration::from_secs(number) / rate.get();
+            if due > Instant::now() {
+                sleep_until(due).await;
+            }
+        }
         match client.call(number, &mut rng).await {
             Ok(Done { latency, response_bytes }) if shared.phase.get() == Phase::Measured => {
                 shared.done.set(shared.done.get() + 1);

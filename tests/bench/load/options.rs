@@ -50,7 +50,8 @@ usage: metastore-load OPERATION [--name value]...
   --nodes 1000   --first-node 0   --interval 60 (seconds between compactions, and between lists)
   --window 5 (seconds for each p99)   --give-up SECONDS (ends once the p99 must exceed it, or a call fails)
   --endpoints A,B,C   --other-pids PID,PID (further members to measure)
-  --rate 1   --standby ADDRESS   (paced and catch-up)
+  --rate N (calls a second: of paced and catch-up, and the limit of a closed loop)
+  --standby ADDRESS (paced and catch-up)
   --cacert FILE (turns TLS on)   --token TOKEN   --user NAME   --password TEXT   --permissions 0";
 
 #[derive(Clone, Copy, Debug)]
@@ -158,8 +159,8 @@ pub(crate) struct Options {
     /// If there are any, they take the place of `endpoint` in the operation `large`.
     pub(crate) endpoints: Vec<SocketAddr>,
     pub(crate) other_pids: Vec<u32>,
-    /// Puts a second.
-    pub(crate) rate: NonZeroU32,
+    /// Calls a second.
+    pub(crate) rate: Option<NonZeroU32>,
     pub(crate) standby: Option<SocketAddr>,
 }
 
@@ -278,7 +279,7 @@ impl Options {
             give_up: None,
             endpoints: Vec::new(),
             other_pids: Vec::new(),
-            rate: NonZeroU32::MIN,
+            rate: None,
             standby: None,
         }
     }
@@ -320,7 +321,7 @@ impl Options {
             "--give-up" => self.give_up = Some(seconds(value)?),
             "--endpoints" => self.endpoints = several(value)?,
             "--other-pids" => self.other_pids = several(value)?,
-            "--rate" => self.rate = value.parse()?,
+            "--rate" => self.rate = Some(value.parse()?),
             "--standby" => self.standby = Some(value.parse()?),
             _ => return Err(USAGE.into()),
         }

@@ -5,6 +5,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::num::NonZeroU32;
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
@@ -120,7 +121,8 @@ impl Run {
         let mut rng = SmallRng::seed_from_u64(seed);
         loop {
             let number = self.issued.replace(self.issued.get() + 1);
-            let due = Duration::from_secs(number.into()) / self.options.rate.get();
+            let rate = self.options.rate.map_or(1, NonZeroU32::get);
+            let due = Duration::from_secs(number.into()) / rate;
             sleep_until(self.start + due).await;
             if self.is_over.get() {
                 return;

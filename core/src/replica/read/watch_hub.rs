@@ -34,12 +34,16 @@ use crate::replica::hold::Hold;
 use crate::replica::outputs::EventBatch;
 use crate::replica::status::MemberStatus;
 
-/// How much one pass reads for lagging watchers.
-pub const PASS: Pass = Pass { events: 1000, bytes: 4 << 20, revision_bytes: 16 << 20 };
+/// How much one pass reads for lagging watchers. It reads the bytes that a stream takes at once:
+/// events that do not fit would be dropped, and read again by the next pass.
+pub const PASS: Pass =
+    Pass { events: 1000, bytes: 1 << 20, bytes_max: 4 << 20, revision_bytes: 16 << 20 };
 
 /// A pass reads one event for each 4 streams that lag, if that is more than [`Pass::events`]. Its
 /// time for the streams then stays below its time for the events.
 const STREAMS_PER_EVENT: usize = 4;
+/// For the same reason it reads this many bytes for each stream, up to [`Pass::bytes_max`].
+const BYTES_PER_STREAM: usize = 4 << 10;
 
 /// To look up the versions of an event takes about as long as to skip 16 events.
 const LOOKUP_WEIGHT: usize = 16;
@@ -305,7 +309,7 @@ impl WatchHub {
         };
         let deliveries = shares.into_iter().filter_map(delivery);
         let (heavy, light): (Vec<_>, Vec<_>) =
-            deliveries.partition(|delivery| delivery.previous_len() > self.pass.bytes);
+            deliveries.partition(|delivery| delivery.previous_len() > self.pass.bytes_max);
         for Delivery { watchers, events, .. } in heavy {
             let next = events.first().map_or(batch.revision, |event| event.at.main);
             for id in watchers {
@@ -408,7 +412,8 @@ impl WatchHub {
         };
         let (mut sharing, mut skipped) = (Sharing::new(&self.behind, &next_of), 0);
         let events = self.pass.events.max(streams.len() / STREAMS_PER_EVENT);
-        let pass = Pass { events, ..self.pass };
+        let bytes = (streams.len() * BYTES_PER_STREAM).clamp(self.pass.bytes, self.pass.bytes_max);
+        let pass = Pass { events, bytes, ..self.pass };
         let (events, revision) =
             reader.events((from, self.revision), &pass, hold, &mut |event| {
                 let specs = sharing.groups(event.key, event.at.main).map(|(_, spec)| spec);

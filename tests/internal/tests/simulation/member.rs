@@ -25,7 +25,7 @@ use crate::run::Plan;
 
 pub(crate) const MEMBER: u64 = 1;
 /// So small that some revisions are read in slices.
-const PASS: Pass = Pass { events: 10, bytes: 2000, revision_bytes: 3000 };
+const PASS: Pass = Pass { events: 10, bytes: 2000, bytes_max: 2000, revision_bytes: 3000 };
 
 /// So small that a few entries fill a backlog.
 const SMALL_BACKLOG_BYTES: usize = 300;

@@ -13,10 +13,11 @@ use tokio::sync::Notify;
 use tonic::Status;
 
 use crate::api::wire::response::EncodedResponse;
+use crate::replica::read::watch_hub::PASS;
 
 /// An outbox with this many bytes takes no more events. An outbox with fewer takes one more message
 /// of any length.
-const BYTES_MAX: usize = 1 << 20;
+const BYTES_MAX: usize = PASS.bytes;
 
 /// The sending end of the queue, which watchers fill. [`Drain`] is the receiving end.
 #[derive(Debug)]

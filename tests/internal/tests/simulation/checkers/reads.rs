@@ -66,7 +66,8 @@ pub(crate) fn check_events(
     let mut next = from;
     while next <= until {
         // Sometimes the bytes end a page, sometimes the number does.
-        let pass = Pass { events: max, bytes: 150 * max, revision_bytes: usize::MAX };
+        let bytes = 150 * max;
+        let pass = Pass { events: max, bytes, bytes_max: bytes, revision_bytes: usize::MAX };
         let page = reader.events((next, until), &pass, None, &mut |_| Wanted::WithPrevious);
         let page = rejected(page)?;
         if next < model.compacted {

@@ -23,6 +23,8 @@ const PART_BYTES: usize = 64 << 10;
 /// Rows with large values are held only up to this length. Adding up the lengths of the others
 /// reads no values, and the client gets its first bytes sooner.
 const HELD_BYTES: usize = 1 << 20;
+/// The same while memory is ample. Most pages are then read once.
+const AMPLE_HELD_BYTES: usize = 4 << 20;
 /// The number of rows that are read at a time to add up their lengths.
 const SLICE_ROWS: usize = 10_000;
 
@@ -133,7 +135,8 @@ impl ResponseBuilder {
     /// Appends all remaining rows.
     pub fn rows(&mut self, tag: u8, rows: &mut impl Slices) -> Result<(), Unreadable> {
         if !self.is_full {
-            self.some_rows(tag, rows, |count, len| len >= HELD_BYTES.max(count * APART_BYTES))?;
+            let held = if self.memory.is_ample() { AMPLE_HELD_BYTES } else { HELD_BYTES };
+            self.some_rows(tag, rows, |count, len| len >= held.max(count * APART_BYTES))?;
         }
         if !rows.has_more() {
             return Ok(());

@@ -97,6 +97,15 @@ impl Share {
         self.bytes = bytes;
     }
 
+    /// Whether there is memory for buffers that only save time: half of the budget is free, and the
+    /// client holds less than a quarter. Slow clients that keep such buffers leave enough for
+    /// others.
+    pub fn is_ample(&self) -> bool {
+        let Budget { bytes, of, taken, .. } = &*self.budget;
+        taken.load(Ordering::Relaxed) < bytes / 2
+            && self.client.held(*of).load(Ordering::Relaxed) < bytes / 4
+    }
+
     pub fn is_empty(&self) -> bool {
         self.bytes == 0
     }

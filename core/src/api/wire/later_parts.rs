@@ -1,11 +1,10 @@
 //! Reads the end of a long message while the client takes it, on pool threads: other clients do not
 //! wait for the disk.
 //!
-//! A slow client gets one short part at a time. For a fast one the parts are longer, and the next
-//! is read while the last is sent, if the response budget has memory for that.
+//! While the response budget has ample memory, the parts are long, and the next is read while the
+//! last is sent. Otherwise a client gets one short part at a time.
 
 use std::pin::Pin;
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::Stream;
@@ -18,10 +17,8 @@ use super::response::{COUNTED_MAX, LATER_PART_BYTES, Later, Next};
 use crate::api::limits::Share;
 use crate::api::status;
 
-/// A client is fast if it took the last part within this time.
-const FAST_WITHIN: Duration = Duration::from_millis(20);
-/// The length of a part for a fast client. Each part costs a seek and two thread switches.
-const FAST_PART_BYTES: usize = 1 << 20;
+/// The length of a part that is read ahead. Each part costs a seek and two thread switches.
+const LONG_PART_BYTES: usize = 1 << 20;
 
 /// Parts that are read at the same time. A read takes several times the part's length in memory.
 pub(super) static READERS: Semaphore = Semaphore::const_new(READERS_MAX as usize);
@@ -35,7 +32,7 @@ pub(super) type LaterParts = Pin<Box<dyn Stream<Item = Result<Part, Status>> + S
 /// The parts of `later`. Each is charged to the client of `memory`.
 pub(super) fn read(later: Later, memory: Option<Share>) -> LaterParts {
     let Later { len, longest, next } = later;
-    let rest = Rest { len, longest, memory, given_at: None };
+    let rest = Rest { len, longest, memory };
     Box::pin(try_unfold((rest, Source::Idle(next)), |(rest, source)| rest.next_part(source)))
 }
 
@@ -44,8 +41,6 @@ struct Rest {
     len: usize,
     longest: usize,
     memory: Option<Share>,
-    /// When the connection took the last part.
-    given_at: Option<Instant>,
 }
 
 enum Source {
@@ -63,7 +58,6 @@ type Read = (Result<Option<Bytes>, Status>, Next);
 
 impl Rest {
     async fn next_part(mut self, source: Source) -> Result<Option<(Part, (Self, Source))>, Status> {
-        let is_fast = self.given_at.is_some_and(|at| at.elapsed() < FAST_WITHIN);
         let Reading { mut task, memory } = match source {
             Source::Reading(reading) => reading,
             Source::Idle(next) => Reading::start(next, LATER_PART_BYTES, self.wait().await?),
@@ -78,11 +72,11 @@ impl Rest {
                 return Err(Status::internal(text));
             }
         };
-        (self.len, self.given_at) = (self.len - part.len(), Some(Instant::now()));
-        let mut ahead = self.memory.as_ref().map(Share::another);
-        let has_memory = |share: &mut Share| share.grow(self.counted(FAST_PART_BYTES));
-        let source = match is_fast && self.len > 0 && ahead.as_mut().is_some_and(has_memory) {
-            true => Source::Reading(Reading::start(next, FAST_PART_BYTES, ahead)),
+        self.len -= part.len();
+        let mut ahead = self.memory.as_ref().filter(|it| it.is_ample()).map(Share::another);
+        let has_memory = |share: &mut Share| share.grow(self.counted(LONG_PART_BYTES));
+        let source = match self.len > 0 && ahead.as_mut().is_some_and(has_memory) {
+            true => Source::Reading(Reading::start(next, LONG_PART_BYTES, ahead)),
             false => Source::Idle(next),
         };
         Ok(Some(((part, memory), (self, source))))
@@ -134,25 +128,29 @@ mod tests {
     use super::*;
     use crate::api::limits::{Budget, Clients, Held};
 
-    /// The lengths that are asked for while a client takes ten parts, and pauses after each.
-    async fn asked(pause: Duration, budget_bytes: Option<usize>) -> Vec<usize> {
-        let connection = Clients::default().connect(([10, 0, 0, 1], 1).into(), drop);
-        let share = |bytes| Budget::new(bytes, 0, Held::Responses).share(&connection.client);
+    const BUDGET_BYTES: usize = 64 << 20;
+
+    /// The lengths that are asked for while a client takes ten parts. Its other responses hold
+    /// `own` bytes, and those of two other clients hold `others` each.
+    async fn asked(own: usize, others: usize) -> Vec<usize> {
+        let (clients, budget) = (Clients::default(), Budget::new(BUDGET_BYTES, 0, Held::Responses));
+        let held = [(1, own), (2, others), (3, others)].map(|(last, bytes)| {
+            let connection = clients.connect(([10, 0, 0, last], 1).into(), drop);
+            budget.take(&connection.client, bytes).unwrap()
+        });
         let (note, noted) = mpsc::sync_channel(16);
         let next = Box::new(move |bytes| Ok(note.send(bytes).ok().map(|()| Bytes::from("a"))));
-        let mut parts = read(Later { len: 1 << 30, longest: 0, next }, budget_bytes.map(share));
+        let mut parts = read(Later { len: 1 << 30, longest: 0, next }, Some(held[0].another()));
         for _ in 0..10 {
             parts.next().await.unwrap().unwrap();
-            std::thread::sleep(pause);
         }
-        noted.try_iter().collect()
+        noted.try_iter().take(10).collect()
     }
 
     #[tokio::test]
-    async fn only_a_fast_client_gets_long_parts_and_only_within_the_budget() {
-        assert!(asked(Duration::ZERO, Some(64 << 20)).await.contains(&FAST_PART_BYTES));
-        assert_eq!(asked(FAST_WITHIN, Some(64 << 20)).await, [LATER_PART_BYTES; 10]);
-        assert_eq!(asked(Duration::ZERO, Some(1 << 20)).await, [LATER_PART_BYTES; 10]);
-        assert_eq!(asked(Duration::ZERO, None).await, [LATER_PART_BYTES; 10]);
+    async fn parts_are_long_only_while_memory_is_ample() {
+        assert_eq!(asked(0, 0).await[1..], [LONG_PART_BYTES; 9]);
+        assert_eq!(asked(BUDGET_BYTES / 4, 0).await, [LATER_PART_BYTES; 10]);
+        assert_eq!(asked(0, BUDGET_BYTES / 4).await, [LATER_PART_BYTES; 10]);
     }
 }

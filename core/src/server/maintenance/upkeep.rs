@@ -100,7 +100,7 @@ struct Rounds {
 impl Rounds {
     fn round(&mut self) -> Result<(), Fault> {
         self.check_store()?;
-        self.store.engine().fit_memory();
+        self.store.engine().tune();
         self.warn_if_alone();
         let reclaimable = self.reclamation.history_disk_bytes() + self.flushes.replay_bytes();
         self.context.replica.status.space.note_reclaimable(reclaimable);

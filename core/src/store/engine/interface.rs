@@ -56,8 +56,8 @@ pub trait Engine: Send + Sync {
     /// they are merged. Returns `false` when that was not possible now, as on a full disk.
     fn drop_rows(&self, column: Column, file: &TableFile, keys: Vec<Bytes>) -> Result<bool, Fault>;
 
-    /// Rewrites the files that have deleted rows, in all columns, to free their space. An engine
-    /// without files has nothing to do.
+    /// Rewrites the files that have deleted rows, in all columns, and those whose compaction was
+    /// deferred, to free their space. An engine without files has nothing to do.
     fn reclaim_deleted(&self) -> Result<(), Fault> {
         Ok(())
     }
@@ -69,8 +69,9 @@ pub trait Engine: Send + Sync {
         Ok(())
     }
 
-    /// Sizes the engine's cache and its memory for new rows by the data that it has now.
-    fn fit_memory(&self) {}
+    /// Sizes the engine's cache and its memory for new rows by the data that it has now, and
+    /// adjusts its compactions to the mix of reads and writes.
+    fn tune(&self) {}
 
     /// Bytes in files and in memory.
     fn physical_bytes(&self) -> u64;

@@ -3,6 +3,7 @@
 pub mod budget;
 pub mod interface;
 pub mod leftovers;
+mod level_zero;
 pub mod memory;
 mod parallel_reads;
 pub mod rocks;

@@ -16,11 +16,12 @@ use rocksdb::properties::{
 };
 use rocksdb::{
     BottommostLevelCompaction, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB,
-    FlushOptions, Options, ReadOptions, ReadTier, WriteBatch, WriteOptions,
+    FlushOptions, LiveFile, Options, ReadOptions, ReadTier, WriteBatch, WriteOptions,
 };
 
 use super::budget::{Budget, DataBytes};
 use super::interface::{Engine, Reads, TableFile};
+use super::level_zero::{FILES_FOR_READS, LevelZero};
 use super::parallel_reads::ParallelReads;
 use super::rocks_options::{Memory, Removals, of_column, of_database};
 use super::rocks_rows::FileRows;
@@ -41,6 +42,7 @@ pub struct RocksEngine {
     removals: Removals,
     file_rows: FileRows,
     value_reads: ParallelReads,
+    level_zero: LevelZero,
     /// `None` if the database was opened for reading, with a cache of its own.
     memory: Option<Memory>,
 }
@@ -68,14 +70,14 @@ impl RocksEngine {
         let columns = columns.map_err(|error| fault(path, &error))?;
         let db = open_columns(path, is_new, &memory, columns)?;
         let engine = Self { removals, memory: Some(memory), ..Self::read_only(db) };
-        engine.fit_memory();
+        engine.tune();
         Ok(engine)
     }
 
     /// The rows of a database that was opened for reading. It may lack columns that are not read.
     pub(crate) fn read_only(db: DB) -> Self {
-        let (removals, file_rows, value_reads) = Default::default();
-        Self { db, removals, file_rows, value_reads, memory: None }
+        let (removals, file_rows, value_reads, level_zero) = Default::default();
+        Self { db, removals, file_rows, value_reads, level_zero, memory: None }
     }
 
     fn family(&self, column: Column) -> Result<&ColumnFamily, Fault> {
@@ -203,7 +205,9 @@ pub(crate) fn fault(path: &Path, error: &impl AsRef<str>) -> Fault {
 impl Engine for RocksEngine {
     fn write(&self, batch: &Batch) -> Result<(), Fault> {
         let families = self.families()?;
-        let mut writes = WriteBatch::with_capacity_bytes(batch.encoded_bytes());
+        let bytes = batch.encoded_bytes();
+        self.level_zero.wrote(bytes);
+        let mut writes = WriteBatch::with_capacity_bytes(bytes);
         for (column, write) in batch.iter() {
             let family = of(&families, column);
             match write {
@@ -298,9 +302,13 @@ impl Engine for RocksEngine {
         self.flush()?;
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
-        for file in self.db.live_files().map_err(|error| self.fault(&error))? {
+        let files = self.db.live_files().map_err(|error| self.fault(&error))?;
+        let waits = |it: &LiveFile| it.level == 0 && it.column_family_name == Column::Latest.name();
+        let are_deferred = files.iter().filter(|it| waits(it)).count() > FILES_FOR_READS.into();
+        for file in files {
             let family = self.db.cf_handle(&file.column_family_name);
-            if let Some(family) = family.filter(|_| file.num_deletions > 0) {
+            let has_obsolete_rows = file.num_deletions > 0 || are_deferred && waits(&file);
+            if let Some(family) = family.filter(|_| has_obsolete_rows) {
                 self.db.compact_range_cf_opt(family, file.start_key, file.end_key, &options);
             }
         }
@@ -316,13 +324,21 @@ impl Engine for RocksEngine {
         read_open(&self.db).map_err(|error| fault(self.db.path(), &error))
     }
 
-    fn fit_memory(&self) {
+    fn tune(&self) {
         let (Some(memory), Ok(family)) = (&self.memory, self.family(Column::Latest)) else {
             return;
         };
         let latest = self.db.property_int_value_cf(family, ESTIMATE_LIVE_DATA_SIZE);
         let latest = latest.ok().flatten().unwrap_or_default();
         memory.fit(DataBytes { latest, all: self.sum(TOTAL_SST_FILES_SIZE) });
+        if let Some(files) = self.level_zero.change() {
+            let trigger = [("level0_file_num_compaction_trigger", &*files.to_string())];
+            // RocksDB applies the option even if it cannot write its `OPTIONS` file, which core
+            // never reads.
+            if let Err(error) = self.db.set_options_cf(family, &trigger) {
+                tracing::debug!(%error, "RocksDB cannot record a changed option");
+            }
+        }
     }
 
     fn physical_bytes(&self) -> u64 {

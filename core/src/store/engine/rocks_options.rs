@@ -10,6 +10,7 @@ use rocksdb::compaction_filter::Decision;
 use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, LogLevel, Options, WriteBufferManager};
 
 use super::budget::{Budget, Compactions, DataBytes};
+use super::level_zero::FILES_FOR_READS;
 use crate::disk::volume::syncs_ranges;
 use crate::store::codec;
 use crate::store::columns::Column;
@@ -21,6 +22,9 @@ const MIB: usize = 1 << 20;
 const CACHE_GROWTH: u64 = 16;
 /// Four times the default of RocksDB: a scan looks up a quarter of the blocks.
 const BLOCK_BYTES: usize = 16 << 10;
+/// A block of `values` contains one or two values. A block is read and decompressed whole, but its
+/// values are seldom needed together. Smaller blocks would enlarge the index, which is in memory.
+const VALUE_BLOCK_BYTES: usize = 8 << 10;
 /// One key in 16 is stored whole in an index of `values`, and the others as differences.
 const INDEX_RESTART_INTERVAL: i32 = 16;
 /// The Bloom filter of a memtable, which tells that a key is not there without a search.
@@ -155,12 +159,13 @@ pub(super) fn of_column(
     // A read that does not fill the cache would not cache the index either, and would read it for
     // each value. So an open file of `values` keeps its index: about 10 bytes for each block.
     table.set_cache_index_and_filter_blocks(column != Column::Values);
+    table.set_block_size(BLOCK_BYTES);
     if column == Column::Values {
+        table.set_block_size(VALUE_BLOCK_BYTES);
         table.set_index_block_restart_interval(INDEX_RESTART_INTERVAL);
     }
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
     table.set_format_version(5);
-    table.set_block_size(BLOCK_BYTES);
     if matches!(column, Column::Latest) {
         table.set_bloom_filter(10.0, false);
         // Rewrites a file soon when many of its keys were deleted. Scans have to step over them
@@ -171,8 +176,7 @@ pub(super) fn of_column(
     options.set_max_write_buffer_number(3);
     options.set_write_buffer_size(memtable_bytes);
     let level_zero = match column {
-        // A range scan reads every file of level 0.
-        Column::Latest => 2,
+        Column::Latest => FILES_FOR_READS.into(),
         // The column is small and seldom read, and each compaction writes all of it.
         Column::History => 12,
         _ => 4,

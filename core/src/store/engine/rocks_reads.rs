@@ -5,7 +5,8 @@ use std::path::Path;
 use bytes::Bytes;
 use metastore_domain::{Fault, Order};
 use rocksdb::{
-    DB, DBAccess, DBPinnableSlice, DBRawIteratorWithThreadMode, ReadOptions, SnapshotWithThreadMode,
+    ColumnFamily, DB, DBAccess, DBPinnableSlice, DBRawIteratorWithThreadMode, ReadOptions,
+    SnapshotWithThreadMode,
 };
 
 use super::super::interface::{Cursor, Pinned, Reads};
@@ -13,6 +14,14 @@ use super::RocksEngine;
 use crate::store::columns::Column;
 
 impl RocksEngine {
+    /// The column family in which `keys` keys are about to be looked up.
+    fn family_for_lookups(&self, column: Column, keys: usize) -> Result<&ColumnFamily, Fault> {
+        if column == Column::Latest {
+            self.level_zero.looked_up(keys);
+        }
+        self.family(column)
+    }
+
     fn multi_get<'e, T>(
         &'e self,
         (column, keys): (Column, &[&[u8]]),
@@ -21,7 +30,7 @@ impl RocksEngine {
     ) -> Result<Vec<Option<T>>, Fault> {
         const ARE_SORTED: bool = true;
         options.fill_cache(column != Column::Values);
-        let family = self.family(column)?;
+        let family = self.family_for_lookups(column, keys.len())?;
         let read = |keys: &[&[u8]]| {
             self.db.batched_multi_get_cf_opt(family, keys.iter().copied(), ARE_SORTED, &options)
         };
@@ -49,16 +58,16 @@ impl Reads for RocksEngine {
         to: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor + 'r>, Fault> {
         let iterator = self.db.raw_iterator_cf_opt(self.family(column)?, uncached(from, to));
-        Ok(Box::new(RocksCursor::new(self, iterator, Order::Ascending, from)?))
+        Ok(Box::new(RocksCursor::new(self, iterator, column, Order::Ascending, from)?))
     }
 
     fn get_pinned(&self, column: Column, key: &[u8]) -> Result<Option<Pinned<'_>>, Fault> {
-        let found = self.db.get_pinned_cf(self.family(column)?, key);
+        let found = self.db.get_pinned_cf(self.family_for_lookups(column, 1)?, key);
         Ok(found.map_err(|error| self.fault(&error))?.map(|row| Box::new(row) as _))
     }
 
     fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        let found = self.db.get_pinned_cf(self.family(column)?, key);
+        let found = self.db.get_pinned_cf(self.family_for_lookups(column, 1)?, key);
         Ok(found.map_err(|error| self.fault(&error))?.map(|row| Bytes::copy_from_slice(&row)))
     }
 
@@ -82,7 +91,7 @@ impl Reads for RocksEngine {
         to: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor + 'r>, Fault> {
         let iterator = self.db.raw_iterator_cf_opt(self.family(column)?, bounded(order, from, to));
-        Ok(Box::new(RocksCursor::new(self, iterator, order, from)?))
+        Ok(Box::new(RocksCursor::new(self, iterator, column, order, from)?))
     }
 }
 
@@ -116,7 +125,7 @@ impl Reads for RocksSnapshot<'_> {
     ) -> Result<Box<dyn Cursor + 'r>, Fault> {
         let family = self.engine.family(column)?;
         let iterator = self.snapshot.raw_iterator_cf_opt(family, uncached(from, to));
-        Ok(Box::new(RocksCursor::new(self.engine, iterator, Order::Ascending, from)?))
+        Ok(Box::new(RocksCursor::new(self.engine, iterator, column, Order::Ascending, from)?))
     }
 
     fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
@@ -124,7 +133,7 @@ impl Reads for RocksSnapshot<'_> {
     }
 
     fn get_pinned(&self, column: Column, key: &[u8]) -> Result<Option<Pinned<'_>>, Fault> {
-        let found = self.snapshot.get_pinned_cf(self.engine.family(column)?, key);
+        let found = self.snapshot.get_pinned_cf(self.engine.family_for_lookups(column, 1)?, key);
         Ok(found.map_err(|error| self.engine.fault(&error))?.map(|row| Box::new(row) as _))
     }
 
@@ -149,7 +158,7 @@ impl Reads for RocksSnapshot<'_> {
     ) -> Result<Box<dyn Cursor + 'r>, Fault> {
         let family = self.engine.family(column)?;
         let iterator = self.snapshot.raw_iterator_cf_opt(family, bounded(order, from, to));
-        Ok(Box::new(RocksCursor::new(self.engine, iterator, order, from)?))
+        Ok(Box::new(RocksCursor::new(self.engine, iterator, column, order, from)?))
     }
 }
 
@@ -173,7 +182,19 @@ fn bounded(order: Order, from: &[u8], to: Option<&[u8]>) -> ReadOptions {
 struct RocksCursor<'r, D: DBAccess> {
     engine: &'r RocksEngine,
     iterator: DBRawIteratorWithThreadMode<'r, D>,
+    column: Column,
     order: Order,
+    steps: usize,
+}
+
+impl<D: DBAccess> Drop for RocksCursor<'_, D> {
+    fn drop(&mut self) {
+        if self.column == Column::Latest {
+            // The first seek costs as much as a lookup.
+            self.engine.level_zero.looked_up(1);
+            self.engine.level_zero.scanned(self.steps);
+        }
+    }
 }
 
 impl<'r, D: DBAccess> RocksCursor<'r, D> {
@@ -181,6 +202,7 @@ impl<'r, D: DBAccess> RocksCursor<'r, D> {
     fn new(
         engine: &'r RocksEngine,
         mut iterator: DBRawIteratorWithThreadMode<'r, D>,
+        column: Column,
         order: Order,
         from: &[u8],
     ) -> Result<Self, Fault> {
@@ -188,7 +210,7 @@ impl<'r, D: DBAccess> RocksCursor<'r, D> {
             Order::Ascending => iterator.seek(from),
             Order::Descending => iterator.seek_to_last(),
         }
-        let cursor = Self { engine, iterator, order };
+        let cursor = Self { engine, iterator, column, order, steps: 0 };
         cursor.check()?;
         Ok(cursor)
     }
@@ -209,6 +231,7 @@ impl<D: DBAccess> Cursor for RocksCursor<'_, D> {
     }
 
     fn advance(&mut self) -> Result<(), Fault> {
+        self.steps += 1;
         match self.order {
             Order::Ascending => self.iterator.next(),
             Order::Descending => self.iterator.prev(),

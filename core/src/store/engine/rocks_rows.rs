@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use parking_lot::Mutex;
 use rocksdb::{ColumnFamily, DB, Error, LiveFile, Range, ReadOptions};
 
-/// How much of a file is read for its estimate: 16 blocks.
+/// How much of a file is read for its estimate: up to 32 blocks.
 const SAMPLE_BYTES: usize = 256 << 10;
 
 /// Estimates by the name of the file. Only files from before the start have one.

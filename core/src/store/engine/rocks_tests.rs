@@ -203,7 +203,7 @@ fn write_and_read(engine: &RocksEngine, count: u32) {
     (0..count).for_each(|key| batch.put(Column::Latest, &[&key.to_be_bytes()], &[&row]));
     engine.write(&batch).unwrap();
     engine.flush().unwrap();
-    engine.fit_memory();
+    engine.tune();
     for key in 0..count {
         assert!(engine.get(Column::Latest, &key.to_be_bytes()).unwrap().is_some());
     }
@@ -243,6 +243,39 @@ fn values_stay_in_the_cache_after_single_reads_but_not_after_a_list() {
     assert_eq!(cached_mib(&engine), 0);
     assert!(engine.get_pinned(Column::Values, &[2]).unwrap().is_some());
     assert_eq!(cached_mib(&engine), 1);
+}
+
+#[test]
+fn flushed_files_wait_for_a_compaction_until_they_are_scanned_often_or_space_is_needed() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), true, 64 << 20).unwrap();
+    let waiting = || {
+        let files = engine.db.live_files().unwrap();
+        files.iter().filter(|it| it.column_family_name == "latest" && it.level == 0).count()
+    };
+    let mut batch = Batch::default();
+    batch.put(Column::Values, &[b"large"], &[&vec![7; 33 << 20]]);
+    engine.write(&batch).unwrap();
+    engine.tune();
+    batch.clear();
+    (0..1000_u32).for_each(|key| batch.put(Column::Latest, &[&key.to_be_bytes()], &[b"row"]));
+    let settle = || engine.db.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
+    let flush_four_files = || {
+        (0..4).for_each(|_| engine.write(&batch).and_then(|()| engine.flush()).unwrap());
+        settle();
+        assert_eq!(waiting(), 4);
+    };
+    flush_four_files();
+    engine.reclaim_deleted().unwrap();
+    assert_eq!(waiting(), 0);
+    flush_four_files();
+    for _ in 0..1100 {
+        let mut cursor = engine.cursor(Column::Latest, b"", None).unwrap();
+        (0..1000).for_each(|_| cursor.advance().unwrap());
+    }
+    engine.tune();
+    settle();
+    assert_eq!(waiting(), 0);
 }
 
 #[test]

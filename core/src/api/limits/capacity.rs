@@ -6,6 +6,9 @@ use std::time::Duration;
 const LATENCY_PER_SCALE: Duration = Duration::from_millis(3);
 /// The permits that each lane gets, whatever the other lane holds: about 100 kB.
 pub(super) const LANE_MIN: usize = 16;
+/// The permits of all large writes while small writes are queued too: about 2 MB. A small write
+/// waits for the large ones before it, and larger groups of those are hardly more efficient.
+pub(super) const LARGE_BESIDE_SMALL: usize = 300;
 
 /// The multiple of the usual permits that keeps the rate of writes although other members are up to
 /// `round_trip` away. The memory allows a multiple of `most`.

@@ -7,7 +7,8 @@
 //! the clients round-robin.
 //!
 //! Small and large writes wait in separate lanes. The small ones are served first. Each lane gets a
-//! few permits in any case, so neither starves.
+//! few permits in any case, so neither starves. While small writes are in the queue, large ones get
+//! only a small part of it.
 //!
 //! Revocations of leases, compactions and alarms are urgent. They obey their client's limit of
 //! permits too, but they go to the front of its wait list, and are not refused because that is
@@ -24,7 +25,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::admission::{TooMany, Waiting};
-use super::capacity::{LANE_MIN, scale};
+use super::capacity::{LANE_MIN, LARGE_BESIDE_SMALL, scale};
 use super::clients::Client;
 use super::lanes::{ByLane, Lane};
 use crate::replica::inbox::{BYTES_MAX, INPUTS_MAX};
@@ -45,6 +46,8 @@ const LISTS_CHECKED_MAX: usize = 8;
 pub struct Permits {
     /// Multiplies [`PERMITS`] and [`CLIENT_MAX`].
     scale: AtomicUsize,
+    /// [`LARGE_BESIDE_SMALL`], multiplied for distant members. It takes no further memory.
+    large_beside_small: AtomicUsize,
     lanes: ByLane<Counts>,
     /// Freed permits are reserved for the first waiting call. Otherwise small commands, which need
     /// a single permit each, would starve a large command.
@@ -123,6 +126,7 @@ impl Default for Permits {
     fn default() -> Self {
         Self {
             scale: AtomicUsize::new(1),
+            large_beside_small: AtomicUsize::new(LARGE_BESIDE_SMALL),
             lanes: ByLane::default(),
             is_kept: AtomicBool::new(false),
             lists: Mutex::default(),
@@ -189,6 +193,8 @@ impl Permits {
     /// queue has space for `scale_max` times the usual number.
     pub fn follow_distance(&self, round_trip: Duration, is_leader: bool, scale_max: usize) {
         self.scale.store(scale(round_trip, is_leader, scale_max), Relaxed);
+        let large = LARGE_BESIDE_SMALL * scale(round_trip, is_leader, PERMITS);
+        self.large_beside_small.store(large, Relaxed);
     }
 
     /// Measures how many calls the store serves per second. After a second with spare capacity, the
@@ -227,6 +233,14 @@ impl Permits {
         self.lanes.of(lane).taken.load(Relaxed)
     }
 
+    /// Whether the lane takes no further command, so that small writes are not behind many large
+    /// ones. The size of that command does not count, or shorter commands could starve it.
+    fn yields_to_small(&self, lane: Lane) -> bool {
+        lane == Lane::Large
+            && self.taken(Lane::Small) > 0
+            && self.taken(Lane::Large) >= self.large_beside_small.load(Relaxed)
+    }
+
     fn hold(self: &Arc<Self>, client: &Arc<Client>, lane: Lane, count: usize) -> Permit {
         self.lanes.of(lane).taken.fetch_add(count, Relaxed);
         client.permits.fetch_add(count, Relaxed);
@@ -239,6 +253,9 @@ impl Permits {
         lane: Lane,
         count: usize,
     ) -> Option<Permit> {
+        if self.yields_to_small(lane) {
+            return None;
+        }
         let is_owed = self.taken(lane) < LANE_MIN;
         let permit = self.hold(client, lane, count);
         let taken = self.taken(Lane::Small) + self.taken(Lane::Large);
@@ -300,6 +317,10 @@ impl Permits {
     ) -> bool {
         let waiting = &self.lanes.of(lane).waiting;
         for _ in 0..LISTS_CHECKED_MAX {
+            // No client could get a permit, so none loses its turn.
+            if self.yields_to_small(lane) {
+                break;
+            }
             let Some(mut list) = lists.pop_front() else { break };
             waiting.fetch_sub(list.skip_gone(lane), Relaxed);
             let Some(count) = list.first().front().map(|(count, _)| *count) else { continue };

@@ -254,6 +254,37 @@ async fn small_writes_do_not_starve_the_large_ones_of_their_client() {
 }
 
 #[test]
+fn large_writes_get_fewer_permits_beside_small_ones_unless_members_are_distant() {
+    let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
+    let [one, other] = [1, 2].map(|last| client(&clients, last));
+    let most = || {
+        let _held: Vec<_> = std::iter::from_fn(|| permits.take(&one, POD)).collect();
+        permits.taken(Lane::Large)
+    };
+    assert_eq!(most(), CLIENT_MAX);
+    let _small = permits.take(&other, 700).unwrap();
+    assert_eq!(most(), LARGE_BESIDE_SMALL);
+    assert!(permits.take(&one, 3 << 20).is_some(), "a single write may be larger");
+    permits.follow_distance(Duration::from_millis(48), true, 1);
+    assert_eq!(most(), CLIENT_MAX);
+}
+
+#[tokio::test(start_paused = true)]
+async fn clients_take_turns_for_the_permits_that_large_writes_get_beside_small_ones() {
+    let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
+    let [greedy, modest] = [1, 2].map(|last| client(&clients, last));
+    let _small = permits.take(&modest, 700).unwrap();
+    let mut held: Vec<_> = std::iter::from_fn(|| permits.take(&greedy, POD)).collect();
+    let first = queued(&permits, &greedy, POD).await;
+    let second = queued(&permits, &greedy, POD).await;
+    let later = queued(&permits, &modest, 50 * POD).await;
+    let _small_too = queued(&permits, &greedy, 700).await.await.unwrap();
+    held.truncate(held.len() - 2);
+    let _permits = (first.await.unwrap(), later.await.unwrap());
+    assert!(!second.is_finished());
+}
+
+#[test]
 fn a_large_member_with_distant_peers_has_more_permits() {
     let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
     let client = client(&clients, 1);

@@ -225,7 +225,9 @@ def climb(store: Store, plan: Plan) -> dict[int, Report]:
 def costs(store: Store, plan: Plan) -> Report:
     for process in store.processes:
         servers.reset_peak(process.pid)
-    idle = store.load("large-list", LIST_LIMIT_S, plan.program)
+    # The first list after a fill can take twice as long, which would flatter the lists under load.
+    lists = [store.load("large-list", LIST_LIMIT_S, plan.program) for _ in range(2)]
+    idle = min(lists, key=lambda one: one["seconds"])
     before = servers.disk_written_bytes(store.directory)
     run = store.run(plan, plan.seconds)
     store.rest()

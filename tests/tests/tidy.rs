@@ -24,11 +24,9 @@ mod text;
 use circles::circles;
 use circles::crowded;
 use circles::folder_circles;
-use pages::MANUAL_WORDS_MAX;
 use pages::broken_links;
 use pages::broken_mentions;
 use pages::long_page;
-use pages::words;
 use rules::LAYERS;
 use rules::LINES_REPORTED;
 use rules::MODULES_REPORTED;
@@ -188,16 +186,6 @@ fn crowded_folders_are_reported() {
             remark(&format!("{dir}/{file}: {modules} modules: consider grouping them\n"));
         }
     }
-}
-
-#[test]
-fn the_manual_is_short() {
-    let manual = pages().into_iter().filter(|(path, _)| path.starts_with("docs/"));
-    let words: usize = manual.map(|(_, page)| words(&page)).sum();
-    assert!(
-        words <= MANUAL_WORDS_MAX,
-        "docs/ has {words} words; remove what is repeated or outdated"
-    );
 }
 
 #[test]

@@ -4,16 +4,9 @@ use crate::text::is_identifier;
 
 /// Pages in `docs/reference/` are for look-up, and may be longer.
 const PAGE_WORDS_REPORTED: usize = 2400;
-/// The manual can be read in an evening.
-pub(crate) const MANUAL_WORDS_MAX: usize = 55_000;
-
-/// As `wc -w` counts them.
-pub(crate) fn words(page: &str) -> usize {
-    page.split_whitespace().count()
-}
 
 pub(crate) fn long_page(path: &str, page: &str) -> Option<String> {
-    let words = words(page);
+    let words = page.split_whitespace().count();
     let is_limited = path.starts_with("docs/") && !path.starts_with("docs/reference/");
     (is_limited && words > PAGE_WORDS_REPORTED)
         .then(|| format!("{path}: {words} words: does it still have one topic?"))

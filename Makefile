@@ -29,42 +29,38 @@ all_before = $(abspath $(or $(BEFORE),$(releases:%=$(cache)/released/%/metastore
 help: ## Print this list.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-run: ## Build, start core on :2379 and the sidecar on :2381 with data in ./data; MEMBERS=3 starts a cluster.
+run: ## Build, start core on :2379 and the sidecar on :2381 with data in ./data; MEMBERS=3 starts a cluster, OPTIMISED=1 a faster core.
 	@if [[ "$(or $(MEMBERS),1)" == 1 ]]; then exec .ci/dev; fi; MEMBERS="$(MEMBERS)" exec .ci/cluster
 
-# Always with the tests: their dependencies add features, and cargo would compile again without them.
-build: ## Compile the debug programs and the tests.
-	@echo "step: compile the programs and the tests"; . .ci/env; \
-	cargo build --workspace --bins --tests --locked
+build: ## Compile the programs and the tests, and an optimised core for the long tests.
+	@. .ci/env; . tests/build.sh; build_all
 
 test: ## Run the tests, etcd's clients and the page, and count the skipped; ONLY=suite or suite::test builds and runs only that.
 	@tests/run "$${ONLY-}"
 
 test-pod: build ## Test the chart and its dashboard, and run it on a real Kubernetes node with the debug programs (needs root).
 	@. .ci/env; \
-	export $(call binaries,debug); \
+	export $(call binaries,optimised/debug); \
 	echo "step: the tools of the chart and of the dashboard"; \
 	tests/pod/tools >/dev/null; \
 	tests/dashboard/tools >/dev/null || [[ $$? == 3 ]]; \
-	.ci/beside 'tests/pod/run "$$CARGO_TARGET_DIR/debug" --jobs 4' 'nice tests/pod/chart --sample' 'tests/dashboard/run $(programs)'
+	.ci/beside 'tests/pod/run "$$CARGO_TARGET_DIR/optimised/debug" --jobs 4' 'nice tests/pod/chart --sample' 'tests/dashboard/run $(programs)'
 
 test-replicas: build $(releases:%=$(cache)/released/%/metastore-sidecar) ## Run every scenario on the real node, JOBS (3) at a time; ONLY=a,b selects (needs root).
 	@. .ci/env; METASTORE_RELEASED_DIR="$(cache)/released" \
-	  tests/pod/run "$$CARGO_TARGET_DIR/debug" --all --jobs $(or $(JOBS),3) $(if $(ONLY),--only "$(ONLY)")
+	  tests/pod/run "$$CARGO_TARGET_DIR/optimised/debug" --all --jobs $(or $(JOBS),3) $(if $(ONLY),--only "$(ONLY)")
 
 test-chart: ## Run every case of the chart's tests: both versions of Helm, and each version of Kubernetes.
 	@tests/pod/chart
 
-test-run: build ## Follow README.md with the debug programs: `make run` with one member and three, a write, Ctrl-C.
-	@echo "step: make run"; . .ci/env; \
-	PROGRAMS="$$CARGO_TARGET_DIR/debug" tests/first_run.py
+test-run: ## Follow README.md: `make run` with one member and three, a write, Ctrl-C.
+	@echo "step: make run"; tests/first_run.py
 
 test-dist: build ## Pack the debug programs, and test the archive, the .deb and the units outside the checkout.
 	@echo "step: the packages"; . .ci/env; \
-	tests/dist/run --programs "$$CARGO_TARGET_DIR/debug"
+	tests/dist/run --programs "$$CARGO_TARGET_DIR/optimised/debug"
 
-test-builds: ## Test the builds that users run: `make run`, the Dockerfile's images, and `cargo install` (needs root).
-	@tests/first_run.py
+test-builds: ## Test the builds that users run: the Dockerfile's images, and `cargo install` (needs root).
 	@tests/pod/run --jobs 4
 	@tests/dist/run --image
 	@# A target directory of its own, because cargo builds in another checkout.
@@ -106,14 +102,13 @@ fix: ## Format the code and apply what clippy and ruff can repair.
 	cargo update --workspace --manifest-path tests/fuzz/Cargo.toml
 
 sim: ## Simulate SEEDS (10000) lives of a member, of a cluster, and of its backups; a failure says how to replay its seed.
-	@. .ci/env; METASTORE_SIM_SEEDS=$(or $(SEEDS),10000) cargo test --workspace --locked --test simulation -- \
+	@. .ci/env; METASTORE_SIM_SEEDS=$(or $(SEEDS),10000) .ci/optimised cargo test --workspace --locked --test simulation -- \
 	  nothing_acknowledged a_cluster_keeps; \
 	METASTORE_SIM_SEEDS=$(or $(SEEDS),10000) cargo test --workspace --locked --test backup_simulation
 
-test-cluster: ## Start clusters 100 times, kill all members 50 times, then random faults for SECONDS (1800) each.
+test-cluster: build ## Start clusters 100 times, kill all members 50 times, then random faults for SECONDS (1800) each.
 	@. .ci/env; \
-	export $(call binaries,debug); \
-	cargo build --workspace --bins --tests --locked; \
+	export $(call binaries,optimised/debug); \
 	echo "step: 100 first starts"; \
 	METASTORE_TESTS_ROUNDS=100 cargo test --workspace --locked --test cluster -- \
 	  --nocapture members_on_machines_of_their_own; \
@@ -133,39 +128,34 @@ test-cluster: ## Start clusters 100 times, kill all members 50 times, then rando
 	echo "step: etcdctl check perf, on three members"; \
 	python3 -B tests/clients/etcdctl/cluster.py --core "$$METASTORE_CORE_BIN" --perf
 
-test-upgrade: $(all_before) ## Upgrade three members under load from each release, or from the core that BEFORE names.
+test-upgrade: build $(all_before) ## Upgrade three members under load from each release, or from the core that BEFORE names.
 	@. .ci/env; \
-	export $(call binaries,debug); \
-	cargo build --workspace --bins --tests --locked; \
+	export $(call binaries,optimised/debug); \
 	for core in $(all_before); do \
 	  echo "step: upgrade from $$core"; \
 	  METASTORE_TESTS_BEFORE="$$core" cargo test --workspace --locked --test cluster -- --nocapture --ignored upgrade::; \
 	done
 
-test-migration: ## Kill core ROUNDS (30) times while it migrates old data, and cut its power as often (needs root).
+test-migration: build ## Kill core ROUNDS (30) times while it migrates old data, and cut its power as often (needs root).
 	@. .ci/env; \
-	export $(call binaries,debug); \
-	cargo build --workspace --bins --tests --locked; \
+	export $(call binaries,optimised/debug); \
 	METASTORE_TESTS_ROUNDS=$(or $(ROUNDS),30) cargo test --workspace --locked --test formats -- --nocapture during_a_migration
 
-test-standby: $(cache)/released/2624985/metastore-core ## Run the long tests of a standby: ROUNDS (20) kills at both sides, a kill at each step of a take-over, a million deletes, etcd 3.5, an older release.
+test-standby: build $(cache)/released/2624985/metastore-core ## Run the long tests of a standby: ROUNDS (20) kills at both sides, a kill at each step of a take-over, a million deletes, etcd 3.5, an older release.
 	@. .ci/env; \
-	export $(call binaries,debug) METASTORE_TESTS_ROUNDS=$(or $(ROUNDS),20) METASTORE_TESTS_BEFORE="$<"; \
-	cargo build --workspace --bins --tests --locked; \
+	export $(call binaries,optimised/debug) METASTORE_TESTS_ROUNDS=$(or $(ROUNDS),20) METASTORE_TESTS_BEFORE="$<"; \
 	cargo test --workspace --locked --test standby -- --nocapture --include-ignored --test-threads 1 secured:: million etcd_3_5 any_two_steps older_release
 
-test-backups: ## Run the long tests of backups: ROUNDS (30) random moments, and five minutes without the object store.
+test-backups: build ## Run the long tests of backups: ROUNDS (30) random moments, and five minutes without the object store.
 	@. .ci/env; \
-	export $(call binaries,debug) METASTORE_TESTS_ROUNDS=$(or $(ROUNDS),30); \
-	cargo build --workspace --bins --tests --locked; \
+	export $(call binaries,optimised/debug) METASTORE_TESTS_ROUNDS=$(or $(ROUNDS),30); \
 	cargo test --workspace --locked --test snapshots -- --nocapture --ignored; \
 	cargo test --workspace --locked --test storage -- --nocapture checkpoint; \
 	cargo test --workspace --locked --test backups -- --nocapture --include-ignored --skip the_programs_write_the_sample
 
-keep-backup: ## Let the programs write the sample of their newest backup format to tests/released. Only before it is released.
+keep-backup: build ## Let the programs write the sample of their newest backup format to tests/released. Only before it is released.
 	@. .ci/env; \
-	export $(call binaries,debug); \
-	cargo build --workspace --bins --tests --locked; \
+	export $(call binaries,optimised/debug); \
 	cargo test --workspace --locked --test backups -- --ignored the_programs_write_the_sample
 
 keep-data: $(before) ## Let the last release write its data directories, its responses and a backup to tests/released.
@@ -187,24 +177,22 @@ $(cache)/released/%/metastore-core $(cache)/released/%/metastore-sidecar:
 
 test-etcd: build ## Run etcd's own tests of clusters, users, TLS, the gateway and locks against core (needs Go).
 	@. .ci/env; \
-	export $(call binaries,debug); \
+	export $(call binaries,optimised/debug); \
 	echo "step: etcd's own tests"; \
 	tests/etcd/run "$$METASTORE_CORE_BIN"
 
 test-programs: build ## Run programs that use etcd against core, such as Patroni, jetcd and CoreDNS; ONLY=a,b selects.
 	@echo "step: programs that use etcd"; . .ci/env; \
-	tests/programs/run "$$CARGO_TARGET_DIR/debug/metastore-core" "$(ONLY)"
+	tests/programs/run "$$CARGO_TARGET_DIR/optimised/debug/metastore-core" "$(ONLY)"
 
-crashes: ## Kill core under load ROUNDS (200) times, and cut its power as often (needs root).
+crashes: build ## Kill core under load ROUNDS (200) times, and cut its power as often (needs root).
 	@. .ci/env; \
-	export $(call binaries,debug); \
-	cargo build --workspace --bins --tests --locked; \
+	export $(call binaries,optimised/debug); \
 	METASTORE_TESTS_ROUNDS=$(or $(ROUNDS),200) cargo test --workspace --locked --test recovery -- --nocapture a_killed_member a_power_cut
 
-abuse: ## Abuse a member of 512 MiB on a volume of 1 GB for SECONDS (1800), at random, then without a user (600; needs root).
+abuse: build ## Abuse a member of 512 MiB on a volume of 1 GB for SECONDS (1800), at random, then without a user (600; needs root).
 	@. .ci/env; \
-	export $(call binaries,debug); \
-	cargo build --workspace --bins --tests --locked; \
+	export $(call binaries,optimised/debug); \
 	cargo test --workspace --locked --test deletes -- --nocapture --ignored; \
 	METASTORE_TESTS_SECONDS=$(or $(SECONDS),1800) cargo test --workspace --locked --test abuse -- --nocapture random_abuse; \
 	METASTORE_TESTS_SECONDS=$(or $(SECONDS),600) cargo test --workspace --locked --test abuse -- --nocapture under_lasting_load

@@ -42,30 +42,29 @@ programs_of() {
 # compile COMMAND OPTION…
 compile() {
   local artifact='"manifest_path":"([^"]*)/Cargo.toml".*"profile":\{[^}]*"test":true\}.*"executable":"([^"]*/([^"/]*)-[0-9a-f]*)"'
-  cargo "$@" --locked --message-format json-render-diagnostics |
+  "${cargo[@]}" "$@" --locked --message-format json-render-diagnostics |
     sed -En "s|.*$artifact.*|\3\t\1\t\2|p" | sort >"$TEST_PROGRAMS"
 }
 
 build_all() {
   echo "step: compile the programs and the tests"
-  export METASTORE_CORE_BIN=$CARGO_TARGET_DIR/debug/metastore-core
-  export METASTORE_SIDECAR_BIN=$CARGO_TARGET_DIR/debug/metastore-sidecar
+  local cargo=(.ci/optimised cargo) TEST_PROGRAMS=${TEST_PROGRAMS:-/dev/null}
+  export METASTORE_CORE_BIN=$CARGO_TARGET_DIR/optimised/debug/metastore-core
+  export METASTORE_SIDECAR_BIN=$CARGO_TARGET_DIR/optimised/debug/metastore-sidecar
   compile build --workspace --bins --tests
 }
 
 # build_suite SUITE
 build_suite() {
-  local suite=$1 package=${1//_/-} optimised=${OPTIMISED-} output=$CARGO_TARGET_DIR options=() path program
+  local suite=$1 package=${1//_/-} optimised=${OPTIMISED-} output=$CARGO_TARGET_DIR cargo=(cargo) options=() path program
   path=$(path_of "$suite")
   if [[ -z $optimised ]] && is_one_of "$suite" "${need_speed[@]}"; then optimised=1; fi
   if [[ $optimised == 1 ]]; then
     echo "step: compile $suite, optimised"
+    output=$CARGO_TARGET_DIR/optimised
+    cargo=(.ci/optimised cargo)
   else
     echo "step: compile $suite, unoptimised"
-    # Both builds share their dependencies, but must not replace each other's programs.
-    output=$CARGO_TARGET_DIR/unoptimised
-    options=(--config .cargo/unoptimised.toml --target-dir "$output")
-    local -x CARGO_BUILD_BUILD_DIR=$CARGO_TARGET_DIR
   fi
 
   # A program that is not built now may be stale, so a test that starts it must fail.

@@ -34,7 +34,7 @@ ARG PROFILE=release
 # sources in it are stubs. RocksDB, which takes longest, is kept in a cache mount.
 COPY Cargo.toml Cargo.lock ./
 COPY .cargo .cargo
-COPY .ci/env .ci/need .ci/rocksdb .ci/target-dir .ci/
+COPY .ci/choose-rocksdb .ci/env .ci/need .ci/release-env .ci/rocksdb .ci/target-dir .ci/
 COPY core/Cargo.toml core/
 COPY core/domain/Cargo.toml core/domain/
 COPY proto/backups/Cargo.toml proto/backups/
@@ -51,7 +51,7 @@ RUN --mount=type=cache,id=metastore-rocksdb,target=/cache/rocksdb \
  && for main in proto/messages/build.rs core/src/main.rs sidecar/src/main.rs tests/bench/load/main.rs; do \
       echo 'fn main() {}' >"$main"; \
     done \
- && bash -euc '. .ci/env; cargo build --profile "$PROFILE" --locked --bin metastore-core --bin metastore-sidecar' \
+ && bash -euc '. .ci/release-env; cargo build --profile "$PROFILE" --locked --bin metastore-core --bin metastore-sidecar' \
  && cargo clean --profile "$PROFILE" --workspace
 
 COPY LICENSE ./
@@ -66,7 +66,7 @@ ARG REVISION=unknown
 # Keeps function names for backtraces, and removes the other debugging information.
 RUN --mount=type=cache,id=metastore-rocksdb,target=/cache/rocksdb \
     METASTORE_BUILD_COMMIT="$REVISION" \
-    bash -euc '. .ci/env; cargo build --profile "$PROFILE" --locked --bin metastore-core --bin metastore-sidecar' \
+    bash -euc '. .ci/release-env; cargo build --profile "$PROFILE" --locked --bin metastore-core --bin metastore-sidecar' \
  && mkdir /out /links \
  && ln -s metastore-core /links/etcd \
  && for program in metastore-core metastore-sidecar; do \

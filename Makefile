@@ -64,7 +64,7 @@ test-builds: ## Test the builds that users run: the Dockerfile's images, and `ca
 	@tests/pod/run --jobs 4
 	@tests/dist/run --image
 	@# A target directory of its own, because cargo builds in another checkout.
-	@. .ci/env; CARGO_TARGET_DIR="$$CARGO_TARGET_DIR/install" tests/dist/run --cargo-install quick
+	@. .ci/release-env; CARGO_TARGET_DIR="$$CARGO_TARGET_DIR/install" tests/dist/run --cargo-install quick
 
 test-kubernetes: ## Run a Kubernetes API server on the pod, and on three members that fail (needs root and Go).
 	@tests/pod/run --cluster
@@ -201,7 +201,7 @@ fuzz: ## Fuzz every decoder for SECONDS (60) each; the corpus grows in the cache
 	@SECONDS_EACH=$(or $(SECONDS),60) tests/fuzz/run
 
 bench: ## Measure the server, beside etcd (needs Go) or beside the core that BEFORE names.
-	@. .ci/env; \
+	@. .ci/release-env; \
 	export $(call binaries,release); \
 	cargo build --release --bins --locked; \
 	tests/bench/run $(if $(BEFORE),--before "$(BEFORE)") $(if $(ONLY),--only "$(ONLY)") \

@@ -8,7 +8,7 @@ from serving import NAMES, ROOT, Store, run
 
 
 def check(profile: str, work: Path) -> None:
-    assert "ROCKSDB_LIB_DIR" in os.environ, "run `. .ci/env` first, or cargo compiles RocksDB again"
+    assert "ROCKSDB_LIB_DIR" in os.environ, "run `. .ci/release-env` first, or cargo compiles RocksDB again"
     commit = run("git", "-C", ROOT, "rev-parse", "HEAD").strip()
     # As in .cargo/config.toml, which `cargo install --git` does not read.
     flags = {"CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUSTFLAGS": "-Ctarget-cpu=x86-64-v2"}

@@ -45,7 +45,7 @@ fn choose_rocksdb(root: &Path) -> Result<()> {
     if env::var("PROFILE")? == "release" {
         script.arg("--own");
     }
-    if !script.env_remove("ROCKSDB_LIB_DIR").status()?.success() {
+    if !script.status()?.success() {
         return Err(".ci/choose-rocksdb has failed; see its messages above".into());
     }
     Ok(())

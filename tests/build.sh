@@ -39,6 +39,11 @@ programs_of() {
   if [[ $1 == page ]] || grep -rqwE --include '*.rs' 'Sidecar|sidecar_binary' "$(path_of "$1")"; then echo sidecar; fi
 }
 
+# optimised_for SUITE: prints 1 if the suite gets an optimised core, and otherwise 0.
+optimised_for() {
+  if [[ -n ${OPTIMISED-} ]]; then echo "$OPTIMISED"; elif is_one_of "$1" "${need_speed[@]}"; then echo 1; else echo 0; fi
+}
+
 # compile COMMAND OPTION…
 compile() {
   local artifact='"manifest_path":"([^"]*)/Cargo.toml".*"profile":\{[^}]*"test":true\}.*"executable":"([^"]*/([^"/]*)-[0-9a-f]*)"'
@@ -56,10 +61,9 @@ build_all() {
 
 # build_suite SUITE
 build_suite() {
-  local suite=$1 package=${1//_/-} optimised=${OPTIMISED-} output=$CARGO_TARGET_DIR cargo=(cargo) options=() path program
+  local suite=$1 package=${1//_/-} output=$CARGO_TARGET_DIR cargo=(cargo) options=() path program
   path=$(path_of "$suite")
-  if [[ -z $optimised ]] && is_one_of "$suite" "${need_speed[@]}"; then optimised=1; fi
-  if [[ $optimised == 1 ]]; then
+  if [[ $(optimised_for "$suite") == 1 ]]; then
     echo "step: compile $suite, optimised"
     output=$CARGO_TARGET_DIR/optimised
     cargo=(.ci/optimised cargo)

@@ -26,4 +26,5 @@ pub mod rounds;
 pub mod seed;
 pub mod skip;
 pub mod store;
+mod suite;
 pub mod volume;

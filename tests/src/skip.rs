@@ -2,6 +2,8 @@
 
 use std::io::Write;
 
+use crate::suite;
+
 /// Reports that the current test is skipped, in the line that `tests/run` counts. Call it on the
 /// test's own thread, which has the test's name.
 ///
@@ -10,10 +12,7 @@ pub fn skip(reason: &str) {
     let reason = reason.split_whitespace().collect::<Vec<_>>().join(" ");
     let is_required = std::env::var_os("METASTORE_REQUIRE_ALL").is_some();
     assert!(!is_required, "METASTORE_REQUIRE_ALL forbids a skip: {reason}");
-    // Cargo names a test program `<suite>-<hash>`.
-    let program = std::env::current_exe().expect("a test knows its own path");
-    let program = program.file_name().unwrap_or_default().to_string_lossy();
-    let suite = program.split('-').next().unwrap_or_default();
+    let suite = suite::name();
     let thread = std::thread::current();
     let test = thread.name().unwrap_or("unnamed");
     let line = format!("\n!!!! SKIPPED {suite}::{test}: {reason} !!!!\n");

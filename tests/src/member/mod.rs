@@ -1,9 +1,10 @@
 //! The real programs as processes of a test: started, paused, killed, started again.
 //!
-//! `METASTORE_CORE_BIN` and `METASTORE_SIDECAR_BIN` name the binaries; without them, those of the
-//! test's own build are used. `METASTORE_` variables of the test's environment are not passed on.
+//! `METASTORE_CORE_BIN` and `METASTORE_SIDECAR_BIN` name the binaries; without them, the harness
+//! compiles both. `METASTORE_` variables of the test's environment are not passed on.
 
 mod admin;
+mod binaries;
 mod ports;
 mod process;
 mod programs;
@@ -11,8 +12,9 @@ mod shifted_clock;
 mod unread_log;
 
 pub use admin::admin;
+pub use binaries::{core_binary, released_binary, sidecar_binary};
 pub use ports::free_port;
 pub use process::{Process, START_LIMIT, raise_file_limit};
-pub use programs::{Core, Sidecar, copy_directory, core_binary, released_binary, sidecar_binary};
+pub use programs::{Core, Sidecar, copy_directory};
 pub use shifted_clock::ShiftedClock;
 pub use unread_log::UnreadLog;

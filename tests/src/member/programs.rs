@@ -7,6 +7,7 @@ use std::str::FromStr;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use super::binaries::{core_binary, sidecar_binary};
 use super::ports::free_port;
 use super::process::{Process, START_LIMIT};
 use crate::client::{Client, http};
@@ -295,31 +296,6 @@ impl Sidecar {
     pub async fn probe(&self, path: &str) -> http::Response {
         http::get(&self.address(), path).await.expect("the sidecar answers")
     }
-}
-
-pub fn core_binary() -> PathBuf {
-    binary("METASTORE_CORE_BIN", "metastore-core")
-}
-
-/// The core of a released commit, which the Makefile has built.
-pub fn released_binary() -> PathBuf {
-    let path = std::env::var_os("METASTORE_TESTS_BEFORE");
-    path.expect("METASTORE_TESTS_BEFORE names the core of a released commit").into()
-}
-
-pub fn sidecar_binary() -> PathBuf {
-    binary("METASTORE_SIDECAR_BIN", "metastore-sidecar")
-}
-
-fn binary(variable: &str, name: &str) -> PathBuf {
-    if let Some(path) = std::env::var_os(variable) {
-        return path.into();
-    }
-    let test = std::env::current_exe().expect("a test knows its own path");
-    let profile = test.parent().and_then(Path::parent).expect("target/<profile>/deps");
-    let path = profile.join(name);
-    assert!(path.exists(), "{} is missing: cargo build --bins, or set {variable}", path.display());
-    path
 }
 
 /// Copies a data directory to `to`, which must not exist.

@@ -91,6 +91,14 @@ fn a_second_checkout_compiles_only_its_own_crates() {
 }
 
 #[test]
+fn make_and_plain_cargo_share_one_build() {
+    let machine = Machine::new();
+    let root = machine.checkout("only");
+    assert!(!Build::run(&root, root.join("target")).compiled.is_empty());
+    assert_eq!(machine.build(&root, None).compiled, [""; 0]);
+}
+
+#[test]
 fn the_target_directory_of_another_checkout_is_not_used() {
     let machine = Machine::new();
     let [first, second] = ["first", "second"].map(|name| machine.checkout(name));
@@ -107,10 +115,11 @@ fn the_target_directory_of_another_checkout_is_not_used() {
 fn a_checkout_that_is_moved_to_the_path_of_another_compiles_its_own_crates() {
     let machine = Machine::new();
     let [first, second] = ["first", "second"].map(|name| machine.checkout(name));
-    machine.build(&first, None);
+    let outside = machine.0.path().join("outside");
+    machine.build(&first, Some(&outside));
     fs::remove_dir_all(&first).unwrap();
     fs::rename(second, &first).unwrap();
-    let built = machine.build(&first, None);
+    let built = machine.build(&first, Some(&outside));
     assert_eq!(built.compiled, ["metastore-core"]);
     assert_eq!(built.printed, "second");
 }

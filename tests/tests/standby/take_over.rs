@@ -278,6 +278,21 @@ async fn of_two_standbys_only_one_takes_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_command_that_another_one_overtakes_reports_the_result_of_that_attempt() {
+    let Some(site) = Site::new() else { return };
+    let source = Source::start(&site, 1, "").await;
+    let proxies = Proxies::start(&source.urls).await;
+    let id = source.id().await;
+    let standby = standby_of(&site, &proxies.urls, &[]).await;
+    let held = proxies.hold(When::Before, "Snapshot", 0);
+    let slow = take_over(&standby, &site, id);
+    let held = held.await;
+    Ended::of(take_over(&standby, &site, id)).await.assert(0, DONE);
+    held.release();
+    Ended::of(slow).await.assert(0, DONE);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn two_commands_at_once_share_one_attempt_although_a_member_of_etcd_freezes() {
     let Some(site) = Site::new() else { return };
     let source = Source::start(&site, 3, "").await;

@@ -77,27 +77,35 @@ fn take_over(settings: &Settings, id: &str, directory: Option<&Path>) -> Result<
     let mut printed = state.notes.len().saturating_sub(1);
     if matches!(state.phase(), Phase::Unspecified | Phase::Undone) {
         print_last_attempt(&state);
-        let plan = plan(settings, false)?;
-        confirm(id, plan.source_cluster_id)?;
-        refuse_obstacles(&plan)?;
-        if directory.is_none() && !plan.is_metastore {
-            return Err(Fault::setting(
-                "the source is etcd, which loses its members, so nothing was changed; add --save-to DIR",
-            ));
-        }
-        plan.warnings.iter().for_each(|it| print_line(&format!("warning about the source: {it}")));
-        // The attempt that has fenced the source has saved it.
-        if let Some(directory) = directory.filter(|_| !plan.is_fenced) {
-            let saved = save::save(settings, &plan, directory);
-            print_line(&saved.map_err(|it| naming_the_option(it, "--save-to"))?);
-        }
-        print_line("comparing the standby with its source");
-        let request = pb::BeginTakeOverRequest { source_cluster_id: plan.source_cluster_id };
-        state = call(settings, async |mut client| client.begin(request).await)?;
+        state = begin(settings, id, directory).or_else(|fault| {
+            // Each step can fail because another command has begun an attempt meanwhile.
+            self::state(settings).ok().filter(|now| now.attempt > state.attempt).ok_or(fault)
+        })?;
         printed = 0;
     }
     confirm(id, state.source_cluster_id)?;
     wait(settings, state, printed)
+}
+
+/// Checks and saves the source, and begins an attempt.
+fn begin(settings: &Settings, id: &str, directory: Option<&Path>) -> Result<TakeOverState, Fault> {
+    let plan = plan(settings, false)?;
+    confirm(id, plan.source_cluster_id)?;
+    refuse_obstacles(&plan)?;
+    if directory.is_none() && !plan.is_metastore {
+        return Err(Fault::setting(
+            "the source is etcd, which loses its members, so nothing was changed; add --save-to DIR",
+        ));
+    }
+    plan.warnings.iter().for_each(|it| print_line(&format!("warning about the source: {it}")));
+    // The attempt that has fenced the source has saved it.
+    if let Some(directory) = directory.filter(|_| !plan.is_fenced) {
+        let saved = save::save(settings, &plan, directory);
+        print_line(&saved.map_err(|it| naming_the_option(it, "--save-to"))?);
+    }
+    print_line("comparing the standby with its source");
+    let request = pb::BeginTakeOverRequest { source_cluster_id: plan.source_cluster_id };
+    call(settings, async |mut client| client.begin(request).await)
 }
 
 fn wait(settings: &Settings, mut state: TakeOverState, mut printed: usize) -> Result<(), Fault> {

@@ -1,8 +1,7 @@
 # shellcheck shell=bash
 # Sourced by tests/run: finds the suites, and compiles all of them or one (docs/design/build.md).
 #
-# Both `build_all` and `build_suite` name the programs in METASTORE_CORE_BIN and METASTORE_SIDECAR_BIN, and write a line
-# `SUITE <tab> PACKAGE DIRECTORY <tab> PROGRAM` for each test program to the file $TEST_PROGRAMS.
+# Each `build_` function names the programs in METASTORE_CORE_BIN and METASTORE_SIDECAR_BIN.
 
 # These suites keep core busy for minutes, so they get an optimised one.
 need_speed=(abuse cluster deletes simulation)
@@ -44,49 +43,55 @@ optimised_for() {
   if [[ -n ${OPTIMISED-} ]]; then echo "$OPTIMISED"; elif is_one_of "$1" "${need_speed[@]}"; then echo 1; else echo 0; fi
 }
 
-# compile COMMAND OPTION…
-compile() {
-  local artifact='"manifest_path":"([^"]*)/Cargo.toml".*"profile":\{[^}]*"test":true\}.*"executable":"([^"]*/([^"/]*)-[0-9a-f]*)"'
-  "${cargo[@]}" "$@" --locked --message-format json-render-diagnostics |
-    sed -En "s|.*$artifact.*|\3\t\1\t\2|p" | sort >"$TEST_PROGRAMS"
-}
+# use_programs DIRECTORY
+use_programs() { export METASTORE_CORE_BIN=$1/metastore-core METASTORE_SIDECAR_BIN=$1/metastore-sidecar; }
 
-build_all() {
+build_tests() {
   echo "step: compile the programs and the tests"
-  local cargo=(.ci/optimised cargo) TEST_PROGRAMS=${TEST_PROGRAMS:-/dev/null}
-  export METASTORE_CORE_BIN=$CARGO_TARGET_DIR/optimised/debug/metastore-core
-  export METASTORE_SIDECAR_BIN=$CARGO_TARGET_DIR/optimised/debug/metastore-sidecar
-  compile build --workspace --bins --tests
+  cargo build --workspace --locked --bins --tests
+  use_programs "$CARGO_TARGET_DIR/debug"
 }
 
-# build_suite SUITE
+# Also what the long tests need. The simulation links core, so it is optimised as well.
+build_all() {
+  build_tests
+  echo "step: compile an optimised core"
+  .ci/optimised cargo build --workspace --locked --bin metastore-core --bin metastore-sidecar --test simulation
+  use_programs "$CARGO_TARGET_DIR/optimised/debug"
+}
+
+# build_suite SUITE: it leaves cargo's options for the suite in `selection`, and the command that precedes cargo in `wrapper`.
 build_suite() {
-  local suite=$1 package=${1//_/-} output=$CARGO_TARGET_DIR cargo=(cargo) options=() path program
+  local suite=$1 package=${1//_/-} output=$CARGO_TARGET_DIR options=() path program
   path=$(path_of "$suite")
+  wrapper=()
   if [[ $(optimised_for "$suite") == 1 ]]; then
     echo "step: compile $suite, optimised"
     output=$CARGO_TARGET_DIR/optimised
-    cargo=(.ci/optimised cargo)
+    wrapper=(.ci/optimised)
   else
     echo "step: compile $suite, unoptimised"
   fi
 
   # A program that is not built now may be stale, so a test that starts it must fail.
-  export METASTORE_CORE_BIN=/not-built-for-this-suite METASTORE_SIDECAR_BIN=/not-built-for-this-suite
+  use_programs /not-built-for-this-suite
   for program in $(programs_of "$suite"); do
     options+=(--bin "metastore-$program")
     export "METASTORE_${program^^}_BIN=$output/debug/metastore-$program"
   done
 
-  # Each command selects the features of `build_all`: other features would compile the dependencies again.
+  # Each selection has the features of `build_tests`: other features would compile the dependencies again.
   case $suite in
     metastore_*)
-      [[ ! -e $path/src/lib.rs ]] || options+=(--lib)
-      [[ ! -e $path/src/main.rs && ! -e $path/main.rs ]] || options+=(--bin "$package")
-      compile test --no-run --package "$package" --package metastore-workspace "${options[@]}"
+      selection=(--package "$package" --package metastore-workspace)
+      [[ ! -e $path/src/lib.rs ]] || selection+=(--lib)
+      [[ ! -e $path/src/main.rs && ! -e $path/main.rs ]] || selection+=(--bin "$package")
+      "${wrapper[@]}" cargo test --no-run --locked "${selection[@]}"
+      return
       ;;
-    # Cargo considers dev-dependencies only if it builds a test, and `tidy` is the smallest one.
-    clients | page) compile build --workspace --test tidy "${options[@]}" ;;
-    *) compile build --workspace --test "$suite" "${options[@]}" ;;
+    # An example enables the features of dev-dependencies, as a test does.
+    clients | page) selection=(--workspace --example configuration) ;;
+    *) selection=(--workspace --test "$suite") ;;
   esac
+  "${wrapper[@]}" cargo build --locked "${selection[@]}" "${options[@]}"
 }

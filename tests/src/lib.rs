@@ -18,6 +18,7 @@ pub mod fake_core;
 pub mod filler;
 pub mod history;
 pub mod load;
+pub mod lock;
 pub mod member;
 pub mod model;
 pub mod operator;

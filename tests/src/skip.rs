@@ -1,5 +1,6 @@
 //! Reports a test that cannot run on this machine.
 
+use std::fs::File;
 use std::io::Write;
 
 use crate::suite;
@@ -18,4 +19,8 @@ pub fn skip(reason: &str) {
     let line = format!("\n!!!! SKIPPED {suite}::{test}: {reason} !!!!\n");
     // The test harness captures `eprintln!`, and discards it when the test passes.
     std::io::stderr().write_all(line.as_bytes()).expect("stderr is open");
+    if let Some(path) = std::env::var_os("SKIPPED_TESTS") {
+        let mut file = File::options().append(true).open(path).expect("tests/run has created it");
+        file.write_all(line.as_bytes()).expect("the list of skipped tests is writable");
+    }
 }

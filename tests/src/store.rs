@@ -3,15 +3,12 @@
 //! `METASTORE_TESTS_ENDPOINT=http://…` names such a server, and the same tests run against it. They
 //! use it one after the other. Each begins with an empty key space, at any revision.
 
-use tokio::sync::{Mutex, MutexGuard};
-
 use crate::client::Client;
+use crate::lock::Lock;
 use crate::member::Core;
 use crate::skip::skip;
 
 const ENDPOINT: &str = "METASTORE_TESTS_ENDPOINT";
-
-static EXCLUSIVE: Mutex<()> = Mutex::const_new(());
 
 #[derive(Debug)]
 pub struct Store {
@@ -20,7 +17,7 @@ pub struct Store {
     pub core: Option<Core>,
     /// `host:port`.
     pub address: String,
-    _guard: Option<MutexGuard<'static, ()>>,
+    _guard: Option<Lock>,
 }
 
 impl Store {
@@ -42,7 +39,7 @@ impl Store {
     }
 
     async fn external(url: &str) -> Self {
-        let guard = EXCLUSIVE.lock().await;
+        let guard = Lock::take("endpoint");
         let client = Client::new(url);
         client.wipe().await;
         let address = url.trim_start_matches("http://").to_owned();

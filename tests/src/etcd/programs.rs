@@ -4,8 +4,6 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use parking_lot::Mutex;
-
 use crate::client::Client;
 use crate::client::http;
 use crate::eventually::eventually;
@@ -24,8 +22,6 @@ pub struct Programs {
 /// The directory with the programs of a folder in `tests/tools`. Skips the test without Go.
 pub fn build(tools: &str) -> Option<PathBuf> {
     const WITHOUT_GO: i32 = 3;
-    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-    let _building = ONE_AT_A_TIME.lock();
     let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tools/build"));
     let built = command.arg(tools).stderr(Stdio::inherit()).output().unwrap();
     if built.status.code() == Some(WITHOUT_GO) {

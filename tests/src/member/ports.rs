@@ -2,11 +2,11 @@
 
 use std::net::TcpListener;
 use std::ops::Range;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use parking_lot::Mutex;
 use rand::seq::SliceRandom;
+
+use crate::lock::Lock;
 
 /// The next free loopback port. It is below the range from which the kernel takes ports for
 /// outgoing connections, so no other process takes it between two starts. No other test gets it,
@@ -23,15 +23,13 @@ pub fn free_port() -> u16 {
     }
 }
 
-/// Reserves 100 ports for this process. An abstract Unix socket is the lock: its name is unique in
-/// the network namespace, and the kernel frees it when the process exits.
+/// Reserves 100 ports until this process exits.
 fn reserve_ports() -> Range<u16> {
-    static LOCKS: Mutex<Vec<UnixDatagram>> = Mutex::new(Vec::new());
+    static LOCKS: Mutex<Vec<Lock>> = Mutex::new(Vec::new());
     let mut firsts: Vec<u16> = (12_000..31_000).step_by(100).collect();
     firsts.shuffle(&mut rand::rng());
     for first in firsts {
-        let name = SocketAddr::from_abstract_name(format!("metastore-tests-ports-{first}"));
-        if let Ok(lock) = UnixDatagram::bind_addr(&name.expect("a short name")) {
+        if let Some(lock) = Lock::try_take(&format!("ports-{first}")) {
             LOCKS.lock().push(lock);
             return first..first + 100;
         }

@@ -8,11 +8,10 @@
 //! | `single.txt`, `three.txt` | the release's responses before it was killed |
 //! | `users.*`, `three-users.*` | one member and three with auth enabled (`users.rs`); not for a release without users |
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use rustix::fs::{FlockOperation, flock};
+use metastore_tests::lock::Lock;
 use tempfile::TempDir;
 
 /// The stores of the three members name these URLs, so every run must use them. The ports are below
@@ -83,10 +82,8 @@ impl Release {
 }
 
 /// The list of the three members, and a lock that keeps other runs from their ports.
-pub(crate) fn reserve_peers() -> (Vec<String>, File) {
-    let lock = File::create(std::env::temp_dir().join("metastore-released-peers.lock")).unwrap();
-    flock(&lock, FlockOperation::LockExclusive).unwrap();
-    (PEERS.map(str::to_owned).into(), lock)
+pub(crate) fn reserve_peers() -> (Vec<String>, Lock) {
+    (PEERS.map(str::to_owned).into(), Lock::take("released-peers"))
 }
 
 /// The same members with host names, as in the sample `three` from 2624985 on.

@@ -24,7 +24,7 @@ all_before = $(abspath $(or $(BEFORE),$(releases:%=$(cache)/released/%/metastore
 
 .PHONY: help run build test test-pod test-replicas test-chart test-run test-builds test-kubernetes test-cluster test-upgrade
 .PHONY: test-migration keep-data test-etcd check verify lint fix sim crashes abuse fuzz bench image tidy
-.PHONY: test-backups test-standby test-programs keep-backup test-dist
+.PHONY: test-rest test-all style test-backups test-standby test-programs keep-backup test-dist
 
 help: ## Print this list.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -35,8 +35,14 @@ run: ## Build, start core on :2379 and the sidecar on :2381 with data in ./data;
 build: ## Compile the programs and the tests, and an optimised core for the long tests.
 	@. .ci/env; . tests/build.sh; build_all
 
-test: ## Run the tests, etcd's clients and the page, and count the skipped; ONLY=suite or suite::test builds and runs only that.
+test: ## Run the quick tests; ONLY=suite or suite::test instead builds and runs that suite or test, quick or not.
 	@tests/run "$${ONLY-}"
+
+test-rest: ## Run the tests and seeds that `make test` leaves out, etcd's clients and the page (some need root, Go or Node.js).
+	@tests/run "$${ONLY:---rest}"
+
+test-all: ## Run `make test` and `make test-rest`, and count the skipped tests.
+	@tests/run "$${ONLY:---all}"
 
 test-pod: build ## Test the chart and its dashboard, and run it on a real Kubernetes node with the debug programs (needs root).
 	@. .ci/env; \
@@ -72,19 +78,20 @@ test-kubernetes: ## Run a Kubernetes API server on the pod, and on three members
 	@tests/pod/run --moved
 	@tests/pod/run --accidents
 
-verify: lint test ## Run `make lint` and `make test`; write nothing in the tree.
+verify: lint test-all ## Run `make lint` and `make test-all`; change no source.
 
-check: ## Check format, layers and clippy's lints: the quick gate before a commit.
+check: tidy style ## Check layers, format and clippy's lints: the quick gate before a commit.
+
+style:
 	@.ci/need cargo rustfmt clippy
 	cargo fmt --all --check
 	@for crate in $(apart); do cargo fmt --manifest-path $$crate/Cargo.toml --check; done
-	@$(MAKE) tidy
 	@echo "step: RocksDB"; . .ci/env; \
 	echo "step: clippy"; \
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 
 # The docs are for contributors, so they have the private items and may link to them.
-lint: check ## Run `make check`, and check scripts, licences, the fuzz targets and the Rust docs.
+lint: style ## Check format, clippy's lints, scripts, licences, the fuzz targets and the Rust docs.
 	@.ci/lint
 	@echo "step: clippy of the fuzz targets"; . .ci/env; \
 	cargo clippy --manifest-path tests/fuzz/Cargo.toml --bins --lib --locked --no-deps -- -D warnings; \
@@ -103,7 +110,7 @@ fix: ## Format the code and apply what clippy and ruff can repair.
 
 sim: ## Simulate SEEDS (10000) lives of a member, of a cluster, and of its backups; a failure says how to replay its seed.
 	@. .ci/env; METASTORE_SIM_SEEDS=$(or $(SEEDS),10000) .ci/optimised cargo test --workspace --locked --test simulation -- \
-	  nothing_acknowledged a_cluster_keeps; \
+	  first_seeds nothing_acknowledged a_cluster_keeps; \
 	METASTORE_SIM_SEEDS=$(or $(SEEDS),10000) cargo test --workspace --locked --test backup_simulation
 
 test-cluster: build ## Start clusters 100 times, kill all members 50 times, then random faults for SECONDS (1800) each.

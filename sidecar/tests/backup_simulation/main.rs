@@ -23,8 +23,11 @@ mod run;
 mod world;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::panic::catch_unwind;
 
+/// The seeds of the quick tier. The other test begins after them.
+const FIRST_SEEDS: Range<u64> = 0..6;
 const SEEDS: u64 = 200;
 const FAILURES_MAX: usize = 12;
 
@@ -33,13 +36,23 @@ fn variable(name: &str) -> Option<u64> {
 }
 
 #[test]
+fn the_first_seeds_pass() {
+    check(FIRST_SEEDS, false);
+}
+
+#[test]
 fn each_listed_moment_restores_to_the_recorded_history() {
-    let replayed = variable("METASTORE_SIM_SEED");
-    let seeds =
-        replayed.map_or(0..variable("METASTORE_SIM_SEEDS").unwrap_or(SEEDS), |it| it..it + 1);
+    let count = variable("METASTORE_SIM_SEEDS").unwrap_or(SEEDS);
+    match variable("METASTORE_SIM_SEED") {
+        Some(seed) => check(seed..seed + 1, true),
+        None => check(FIRST_SEEDS.end..FIRST_SEEDS.end + count, false),
+    }
+}
+
+fn check(seeds: Range<u64>, is_traced: bool) {
     let (mut seen, mut failed) = (BTreeMap::<_, u64>::new(), Vec::new());
     for seed in seeds.clone() {
-        let Ok(counts) = catch_unwind(|| run::run(seed, replayed.is_some())) else {
+        let Ok(counts) = catch_unwind(|| run::run(seed, is_traced)) else {
             eprintln!("seed {seed} has failed; replay it with METASTORE_SIM_SEED={seed}");
             failed.push(seed);
             assert!(failed.len() < FAILURES_MAX, "these seeds fail: {failed:?}");

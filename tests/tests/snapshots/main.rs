@@ -11,4 +11,5 @@
 
 mod interop;
 mod restore;
+mod round_trip;
 mod save;

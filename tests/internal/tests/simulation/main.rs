@@ -35,14 +35,17 @@ mod workload;
 mod world;
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use checkers::history::Tally;
 use cluster::changes::Changes;
 use disk::Point;
 use metastore_tests::checkers::finding;
 use metastore_tests::seed::given_seed;
-use run::{Plan, Report, run, run_all, run_cluster, run_standby};
+use run::{Failure, Plan, Report, run, run_all, run_cluster, run_standby};
 
+/// The seeds of the quick tier. The other tests begin after them.
+const FIRST_SEEDS: Range<u64> = 0..6;
 const SEEDS: u64 = 500;
 /// Seeds that run once with traces and once without.
 const TRACED_SEEDS: u64 = 20;
@@ -52,16 +55,43 @@ fn variable(name: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
 }
 
+/// A part of the seeds that follow the first ones.
+fn later_seeds(divisor: u64) -> Range<u64> {
+    let count = variable("METASTORE_SIM_SEEDS").unwrap_or(SEEDS) / divisor;
+    FIRST_SEEDS.end..FIRST_SEEDS.end + count
+}
+
+/// Runs these seeds, or the one seed that is to be replayed.
+fn passing(
+    seeds: impl Iterator<Item = u64>,
+    plan: Plan,
+    run: fn(u64, Plan) -> Result<Report, Failure>,
+) -> Vec<Report> {
+    let seeds = given_seed().map_or_else(|| seeds.collect(), |seed| vec![seed]);
+    run_all(&seeds, plan, run).unwrap_or_else(|failure| panic!("{failure}"))
+}
+
+#[test]
+fn the_first_seeds_of_one_member_pass() {
+    passing(replay::SEEDS.iter().copied().chain(FIRST_SEEDS), Plan::Honest, run);
+}
+
+#[test]
+fn the_first_seeds_of_a_cluster_pass() {
+    for plan in [Plan::Honest, Plan::Grow, Plan::Operate, Plan::RestoreCopies, Plan::Load] {
+        passing(FIRST_SEEDS, plan, run_cluster);
+    }
+}
+
+#[test]
+fn the_first_seeds_of_a_standby_pass() {
+    passing(FIRST_SEEDS, Plan::Honest, run_standby);
+}
+
 #[test]
 fn nothing_acknowledged_is_lost_whatever_the_seed() {
-    if let Some(seed) = given_seed() {
-        run(seed, Plan::Honest).unwrap_or_else(|failure| panic!("{failure}"));
-        return;
-    }
-    let seeds = variable("METASTORE_SIM_SEEDS").unwrap_or(SEEDS);
-    let all: Vec<_> = replay::SEEDS.iter().copied().chain(0..seeds).collect();
-    let reports = run_all(&all, Plan::Honest, run).unwrap_or_else(|failure| panic!("{failure}"));
-    if seeds >= SEEDS {
+    let reports = passing(later_seeds(1), Plan::Honest, run);
+    if reports.len() as u64 >= SEEDS {
         check_coverage(&reports);
         check_tally(&reports);
     }
@@ -91,11 +121,8 @@ fn check_tally(reports: &[Report]) {
     );
 }
 
-/// Runs a part of all seeds with a cluster, or the one seed that is to be replayed.
 fn clusters(plan: Plan, divisor: u64) -> Vec<Report> {
-    let all = 0..variable("METASTORE_SIM_SEEDS").unwrap_or(SEEDS) / divisor;
-    let seeds: Vec<_> = given_seed().map_or(all, |seed| seed..seed + 1).collect();
-    run_all(&seeds, plan, run_cluster).unwrap_or_else(|failure| panic!("{failure}"))
+    passing(later_seeds(divisor), plan, run_cluster)
 }
 
 /// Each of these things has happened in at least one of 25 runs, on average. A few runs prove
@@ -156,9 +183,7 @@ fn a_cluster_keeps_its_leader_and_its_leases_under_load() {
 
 #[test]
 fn a_standby_equals_its_source_whatever_the_seed() {
-    let all = 0..variable("METASTORE_SIM_SEEDS").unwrap_or(SEEDS) / 2;
-    let seeds: Vec<_> = given_seed().map_or(all, |seed| seed..seed + 1).collect();
-    run_all(&seeds, Plan::Honest, run_standby).unwrap_or_else(|failure| panic!("{failure}"));
+    passing(later_seeds(2), Plan::Honest, run_standby);
 }
 
 #[test]

@@ -14,3 +14,9 @@ pub(crate) fn output_of(command: &mut Command) -> String {
     assert!(output.status.success(), "{command:?}: {}\n{text}{errors}", output.status);
     text
 }
+
+/// Calls a function of `tests/build.sh`.
+pub(crate) fn build_script(call: &str) -> String {
+    let script = format!(". tests/build.sh; {call}");
+    output_of(Command::new("bash").current_dir(repository()).args(["-euc", &script]))
+}

@@ -4,3 +4,4 @@
 mod checkouts;
 mod command;
 mod packages;
+mod tiers;

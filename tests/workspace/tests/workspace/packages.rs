@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::command::{output_of, repository};
+use crate::command::{build_script, output_of, repository};
 
 fn cargo(arguments: &[&str]) -> String {
     output_of(Command::new(env!("CARGO")).current_dir(repository()).args(arguments).arg("--frozen"))
@@ -18,17 +18,20 @@ fn tree(selection: &[&str]) -> BTreeSet<String> {
     packages.map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
 }
 
-/// Calls a function of `tests/build.sh`.
-fn build_script(call: &str) -> String {
-    let script = format!(". tests/build.sh; {call}");
-    output_of(Command::new("bash").current_dir(repository()).args(["-euc", &script]))
-}
-
 #[test]
 fn this_package_enables_every_feature_of_the_workspace() {
     let (all, own) = (tree(&["--workspace"]), tree(&["--package=metastore-workspace"]));
     let missing: Vec<_> = all.difference(&own).filter(|it| !it.starts_with("metastore-")).collect();
     assert!(missing.is_empty(), "add to tests/workspace/Cargo.toml: {missing:#?}");
+}
+
+#[test]
+fn cargo_run_starts_core() {
+    let metadata = cargo(&["metadata", "--no-deps", "--format-version=1"]);
+    let metadata: Value = serde_json::from_str(&metadata).unwrap();
+    let packages = metadata["packages"].as_array().unwrap();
+    let defaults: Vec<_> = packages.iter().filter_map(|it| it["default_run"].as_str()).collect();
+    assert_eq!(defaults, ["metastore-core"]);
 }
 
 #[test]

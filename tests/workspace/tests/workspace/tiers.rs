@@ -1,0 +1,33 @@
+//! The lists in `.config/nextest.toml` stay true when tests are renamed.
+
+use std::fs;
+use std::process::Command;
+
+use crate::command::{build_script, repository};
+
+/// Whether the sources of a suite declare the test or the module that a filter names.
+fn is_declared(suite: &str, filter: &str) -> bool {
+    let last = |path: &str| path.rsplit("::").next().unwrap().to_owned();
+    let pattern = match filter.strip_suffix("::*") {
+        Some(module) => format!("mod {};", last(module)),
+        None => format!("fn {}(", last(filter).replace('*', ".*")),
+    };
+    let path = build_script(&format!("path_of {suite}"));
+    let mut grep = Command::new("grep");
+    grep.current_dir(repository()).args(["-rq", &pattern, path.trim()]).status().unwrap().success()
+}
+
+#[test]
+fn each_listed_test_exists() {
+    let config = fs::read_to_string(repository().join(".config/nextest.toml")).unwrap();
+    let mut count = 0;
+    for line in config.lines() {
+        let Some((suite, filter)) = line.split_once(" test(") else { continue };
+        let suite = suite.split(['=', ')']).nth(1).unwrap();
+        let filter = filter.trim_matches(['=', '#', ')']);
+        assert!(is_declared(suite, filter), "this line selects no test: {line}");
+        count += 1;
+    }
+    assert!(count > 20, "only {count} lines were understood");
+    assert!(!is_declared("compat", "kv::absent") && !is_declared("compat", "absent::*"));
+}

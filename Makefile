@@ -24,7 +24,7 @@ all_before = $(abspath $(or $(BEFORE),$(releases:%=$(cache)/released/%/metastore
 
 .PHONY: help run build test test-pod test-replicas test-chart test-run test-builds test-kubernetes test-cluster test-upgrade
 .PHONY: test-migration keep-data test-etcd check verify lint fix sim crashes abuse fuzz bench image tidy
-.PHONY: test-rest test-all style test-backups test-standby test-programs keep-backup test-dist
+.PHONY: test-rest test-all test-newcomer style test-backups test-standby test-programs keep-backup test-dist
 
 help: ## Print this list.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -61,6 +61,9 @@ test-chart: ## Run every case of the chart's tests: both versions of Helm, and e
 
 test-run: ## Follow README.md: `make run` with one member and three, a write, Ctrl-C.
 	@echo "step: make run"; tests/first_run.py
+
+test-newcomer: ## Build and test new clones from an empty cache, with make and with plain cargo, and print the times.
+	@tests/newcomer
 
 test-dist: build ## Pack the debug programs, and test the archive, the .deb and the units outside the checkout.
 	@echo "step: the packages"; . .ci/env; \

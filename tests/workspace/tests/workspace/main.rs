@@ -4,4 +4,5 @@
 mod checkouts;
 mod command;
 mod packages;
+mod rocksdb;
 mod tiers;

@@ -1,6 +1,7 @@
 """Upgrades from released commits, each with its own chart, Dockerfile and programs."""
 
 import os
+import threading
 from pathlib import Path
 
 from harness import faults
@@ -14,10 +15,16 @@ from node.paths import ROOT
 
 from scenarios.rollouts import stands_still
 
-# The release whose chart has one pod and no peer port, the last one without the rollout controller, and the last one.
+# Its chart has one pod and no peer port.
 SINGLE_POD_RELEASE = "c39ef61"
+# The last release without the rollout controller.
 ROLLING_UPDATE_RELEASE = "d865b6d"
-LAST_RELEASE = "2624985"
+# Its update strategy is `OnDelete`, and it is the last release whose pods cannot wait for the quorum.
+ON_DELETE_RELEASE = "2624985"
+LAST_RELEASE = "5a593b7"
+
+# Scenarios run in threads, and the images of all releases are imported under one name before they are tagged.
+LOADING = threading.Lock()
 
 
 def released_chart(at: Release, commit: str) -> Path:
@@ -25,7 +32,8 @@ def released_chart(at: Release, commit: str) -> Path:
     programs = Path(os.environ.get("METASTORE_RELEASED_DIR", "/nonexistent")) / commit
     if not all((programs / f"metastore-{it}").exists() for it in images.PARTS):
         raise Skipped(f"METASTORE_RELEASED_DIR must contain a directory {commit} with both programs of that commit")
-    images.load(images.build(programs, command("git", "-C", ROOT, "show", f"{commit}:Dockerfile")), commit)
+    with LOADING:
+        images.load(images.build(programs, command("git", "-C", ROOT, "show", f"{commit}:Dockerfile")), commit)
     return chart_of(at, commit)
 
 
@@ -57,21 +65,30 @@ def upgrade_to_controller(at: Release) -> None:
     upgrade_three_pods(at, ROLLING_UPDATE_RELEASE)
 
 
-@scenario(rendered=True)
-def upgrade_released(at: Release) -> None:
-    upgrade_three_pods(at, LAST_RELEASE)
+def upgrade_and_roll_back(at: Release, commit: str) -> None:
+    upgrade_three_pods(at, commit)
     with same_members(at), quorum_is_spared(at), at.step("its rollback"):
         if at.is_rendered:
-            at.apply({"image": {"tag": LAST_RELEASE}}, chart_of(at, LAST_RELEASE))
+            at.apply({"image": {"tag": commit}}, chart_of(at, commit))
         else:
             at.roll_back()
 
 
 @scenario(rendered=True)
+def upgrade_from_on_delete(at: Release) -> None:
+    upgrade_and_roll_back(at, ON_DELETE_RELEASE)
+
+
+@scenario(rendered=True)
+def upgrade_released(at: Release) -> None:
+    upgrade_and_roll_back(at, LAST_RELEASE)
+
+
+@scenario(rendered=True)
 def upgrade_with_pod_down(at: Release) -> None:
     """The old pods cannot wait for the quorum. Without `lookup`, the operator has to choose the strict order."""
-    at.install(3, {"image": {"tag": LAST_RELEASE}}, released_chart(at, LAST_RELEASE))
-    title = f"an upgrade of {LAST_RELEASE} while pod 0 is down"
+    at.install(3, {"image": {"tag": ON_DELETE_RELEASE}}, released_chart(at, ON_DELETE_RELEASE))
+    title = f"an upgrade of {ON_DELETE_RELEASE} while pod 0 is down"
     with same_members(at), quorum_is_spared(at), at.step(title), faults.down(at, 0):
         at.apply({"image": {"tag": ""}, **(STRICT if at.is_rendered else {})})
         assert at.is_rendered or "uses rollout.order=strict" in at.helm("get", "notes", at.name)
@@ -84,12 +101,21 @@ def upgrade_with_pod_down(at: Release) -> None:
         at.rollout_status()
 
 
-@scenario()
-def released_images(at: Release) -> None:
-    at.install(3, {"image": {"tag": LAST_RELEASE}}, released_chart(at, LAST_RELEASE))
-    with same_members(at), quorum_is_spared(at), at.step(f"this chart with the images of {LAST_RELEASE}"):
+def upgrade_only_chart(at: Release, commit: str) -> None:
+    at.install(3, {"image": {"tag": commit}}, released_chart(at, commit))
+    with same_members(at), quorum_is_spared(at), at.step(f"this chart with the images of {commit}"):
         at.apply({})
         at.rollout_status()
+
+
+@scenario()
+def earlier_images(at: Release) -> None:
+    upgrade_only_chart(at, ON_DELETE_RELEASE)
+
+
+@scenario()
+def released_images(at: Release) -> None:
+    upgrade_only_chart(at, LAST_RELEASE)
 
 
 @scenario()

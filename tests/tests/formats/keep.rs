@@ -23,6 +23,7 @@ async fn a_release_writes_its_directories() {
     keep_single(&release).await;
     keep_three(&release).await;
     crate::users::keep(&release).await;
+    crate::standby::keep(&release).await;
 }
 
 fn launch(data: &Path, variables: &[(&str, &str)]) -> Core {

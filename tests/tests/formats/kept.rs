@@ -7,6 +7,7 @@
 //! | `three.tar.gz` | three members after `kill -9` of all; not for a release without clusters |
 //! | `single.txt`, `three.txt` | the release's responses before it was killed |
 //! | `users.*`, `three-users.*` | one member and three with auth enabled (`users.rs`); not for a release without users |
+//! | `standby*`, `changed-sites*`, `moved-from-etcd.*` | a standby, and clusters after a take-over (`standby.rs`); not for a release without a standby |
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

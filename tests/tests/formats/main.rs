@@ -14,5 +14,6 @@ mod kept;
 mod migration;
 mod opening;
 mod responses;
+mod standby;
 mod users;
 mod workload;

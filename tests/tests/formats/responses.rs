@@ -32,8 +32,11 @@ pub(crate) async fn assert_responses(core: &Core, kept: &str) {
 /// The responses are the same at each member of a cluster, and at any time while no client writes.
 pub(crate) async fn ask(core: &Core) -> String {
     let client = core.client();
-    // A linearizable read: the member has all acknowledged writes from here on.
-    let header = client.range(key("none")).await.unwrap().header.unwrap();
+    // A standby refuses linearizable reads.
+    let serializable = observe(core).await.standby.is_some();
+    // After a linearizable read, the member has all acknowledged writes.
+    let none = pb::RangeRequest { serializable, ..key("none") };
+    let header = client.range(none).await.unwrap().header.unwrap();
     let observed = observe(core).await;
     let history = observed.history.unwrap();
     let (compacted, newest) = (history.compacted_revision, header.revision);
@@ -47,7 +50,7 @@ pub(crate) async fn ask(core: &Core) -> String {
     members(&client, &mut out).await;
     leases(&client, &mut out).await;
     for revision in compacted - 1..=newest {
-        versions(&client, revision, &mut out).await;
+        versions(&client, revision, serializable, &mut out).await;
     }
     events(&client, compacted, newest, &mut out).await;
     out
@@ -90,13 +93,14 @@ async fn leases(client: &Client, out: &mut String) {
 }
 
 /// The hash of the history up to a revision, and the keys at it.
-async fn versions(client: &Client, revision: i64, out: &mut String) {
+async fn versions(client: &Client, revision: i64, serializable: bool, out: &mut String) {
     let hash = client.hash_kv(pb::HashKvRequest { revision }).await;
     let hash = hash.map(|it| format!("{:08x}, compacted {}", it.hash, it.compact_revision));
-    let range = client.range(pb::RangeRequest { revision, ..everything() }).await;
+    let range = client.range(pb::RangeRequest { revision, serializable, ..everything() }).await;
     let range = range.map(|it| digest(&it.kvs));
     // This range begins and ends inside chunks of the column `counts`.
-    let request = pb::RangeRequest { revision, count_only: true, ..span("many/00000070", "n") };
+    let request =
+        pb::RangeRequest { revision, serializable, count_only: true, ..span("many/00000070", "n") };
     let count = client.range(request).await.map(|it| it.count.to_string());
     for (query, response) in [("hash", hash), ("range", range), ("count", count)] {
         let response = response.unwrap_or_else(|status| status.message().to_owned());

@@ -35,6 +35,12 @@ const COMMANDS: &[&str] = &[
     "core root-password --help",
     "core restore --help",
     "core take-over --help",
+    "core take-over --check",
+    "core take-over",
+    "core undo --help",
+    "core undo key --to-revision 1 --json",
+    "core undo key --to-revision 2 --apply",
+    "core undo key",
     "core export --help",
     "core verify --help",
     "core inspect --help",
@@ -45,6 +51,7 @@ const COMMANDS: &[&str] = &[
     "sidecar status --help",
     "sidecar usage --help",
     "sidecar usage --json",
+    "sidecar usage --depth 2 --wait 0",
     "sidecar backup --help",
     "sidecar backups --help",
     "sidecar rollout --help",
@@ -65,6 +72,10 @@ const BACKUP_COMMANDS: &[&str] = &[
     "sidecar backups --json",
     "core export backups etcd.db",
     "core inspect etcd.db --json",
+    "core inspect etcd.db --key key --values --json",
+    "core inspect backups --json",
+    "core inspect absent.db",
+    "core undo key --from backups --json",
     "core restore etcd.db --data-dir restored",
     "core restore etcd.db --data-dir restored --bump-revision 0",
     "core restore absent.db --data-dir other",
@@ -73,24 +84,35 @@ const BACKUP_COMMANDS: &[&str] = &[
 /// It makes a warning, whose keys are names, too.
 const WARNED: (&str, &str) = ("METASTORE_WAL_DIR", "/wal");
 
+/// The first scan may precede the first key.
+const SCAN_OFTEN: (&str, &str) = ("METASTORE_USAGE_INTERVAL", "1s");
+
 const LAST_BACKUP: &str = "metastore_backup_last_success_timestamp_seconds ";
+
+/// A standby has these samples only after its first comparison and its first scans.
+const LATE_METRICS: [&str; 3] = [
+    "metastore_standby_hashes_agree 1",
+    "metastore_prefix_quota_used_keys{",
+    "metastore_usage_keys{",
+];
 
 type Names = BTreeSet<String>;
 
-/// The names of a member that serves, after the first run of compaction.
+/// The names of a member that serves, after the first run of compaction and the first usage scan.
 async fn names() -> Names {
-    let core = Core::start_with(&[("METASTORE_METRICS", "extensive")]).await;
+    let core = Core::start_with(&[("METASTORE_METRICS", "extensive"), SCAN_OFTEN]).await;
     core.client().set("key", "value").await;
     let sidecar = Sidecar::start(&core, &[("METASTORE_CHECK_INTERVAL", "1s")]).await;
     eventually("the sidecar knows all", START_LIMIT, async || {
         let report: Value = serde_json::from_str(&sidecar.probe("/report.json").await.body).ok()?;
         let is_complete = report["healthy"] == true
             && report["disk"]["space"].is_object()
-            && report["compaction"]["last_run"].is_object();
-        (is_complete && sidecar.probe("/metrics").await.body.contains("etcd_server_has_leader"))
-            .then_some(())
+            && report["compaction"]["last_run"].is_object()
+            && report["usage"].is_object();
+        is_complete.then_some(())
     })
     .await;
+    shows_metrics(&sidecar, &["metastore_usage_keys{"]).await;
     let mut names = Names::new();
     for (program, address, paths) in
         [("core", core.address(), OF_CORE), ("sidecar", sidecar.address(), OF_SIDECAR)]
@@ -103,6 +125,7 @@ async fn names() -> Names {
         of_command(&mut names, line, &core, &sidecar, |command| command.env(WARNED.0, WARNED.1));
     }
     names.extend(names_of_backups().await);
+    names.extend(names_of_standby().await);
     names
 }
 
@@ -128,6 +151,44 @@ async fn names_of_backups() -> Names {
         of_command(&mut names, line, &core, &sidecar, |it| it.envs(variables).current_dir(&dir));
     }
     names
+}
+
+/// The JSON keys and metrics that require a standby, a quota, or keys with a prefix.
+async fn names_of_standby() -> Names {
+    let (source, mut names) = (Core::start().await, Names::new());
+    source.client().set("/jobs/key", "value").await;
+    let url = source.url();
+    let core = Core::start_with(&[
+        ("METASTORE_FOLLOW", url.as_str()),
+        ("METASTORE_FOLLOW_CHECK_INTERVAL", "1s"),
+        ("METASTORE_PREFIX_QUOTAS", "/jobs/=1MiB/10keys"),
+        SCAN_OFTEN,
+    ])
+    .await;
+    let sidecar = Sidecar::start(&core, &[]).await;
+    eventually("the standby has compared and scanned its copy", START_LIMIT, async || {
+        let report: Value = serde_json::from_str(&sidecar.probe("/report.json").await.body).ok()?;
+        let is_complete = report["standby"].is_object()
+            && report["quotas"][0].is_object()
+            && report["usage"]["prefixes"][0].is_object();
+        is_complete.then_some(())
+    })
+    .await;
+    shows_metrics(&sidecar, &LATE_METRICS).await;
+    for path in ["/report.json", "/metrics"] {
+        of_route(&mut names, "sidecar", &sidecar.address(), path).await;
+    }
+    names.retain(|name| ["standby", "quota", "usage"].iter().any(|it| name.contains(it)));
+    names
+}
+
+/// Asks for no other route meanwhile, which would use up the rate that the sidecar allows a client.
+async fn shows_metrics(sidecar: &Sidecar, samples: &[&str]) {
+    eventually(&format!("the sidecar shows {samples:?}"), START_LIMIT, async || {
+        let metrics = sidecar.probe("/metrics").await.body;
+        samples.iter().all(|it| metrics.contains(it)).then_some(())
+    })
+    .await;
 }
 
 /// The exit code of a command, the keys of its JSON, and the options in its help.
@@ -203,9 +264,9 @@ fn keys(names: &mut Names, path: &str, value: &Value) {
                 keys(names, &format!("{path}.{key}"), field);
             }
         }
-        // A list of slow or failed calls, or of clients, has items only by chance.
+        // A list of slow or failed calls, of clients or of hot keys has items only by chance.
         Value::Array(_)
-            if ["slow_calls", "failures", "clients", "long_operations"]
+            if ["slow_calls", "failures", "clients", "long_operations", "hottest_keys"]
                 .iter()
                 .any(|it| path.ends_with(it)) => {}
         Value::Array(items) => items.iter().for_each(|it| keys(names, &format!("{path}[]"), it)),

@@ -1,4 +1,4 @@
-//! The admin and the peer protocol keep what they had.
+//! The admin, peer and source protocols keep what they had.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -33,12 +33,15 @@ fn statements(proto: &str) -> BTreeSet<String> {
 #[test]
 fn each_rpc_and_field_keeps_its_name_number_and_type() {
     for file in releases().iter().flat_map(|release| files(release, "proto")) {
-        let name = file.file_stem().unwrap().to_str().unwrap();
-        let today = statements(&read(
-            &repository().join(format!("proto/metastore/{name}/v1/{name}.proto")),
-        ));
-        let released = statements(&read(&file));
-        assert!(released.len() > 50, "{released:?}");
+        let mut released = statements(&read(&file));
+        assert!(released.len() > 20, "{released:?}");
+        // A definition may move to another file of its package.
+        released.retain(|it| !it.starts_with("import "));
+        let package = released.iter().find_map(|it| it.strip_prefix("package ")).unwrap();
+        let folder =
+            repository().join("proto").join(package.trim_end_matches(';').replace('.', "/"));
+        let today: BTreeSet<_> =
+            files(&folder, "proto").iter().flat_map(|it| statements(&read(it))).collect();
         let gone: Vec<_> = released.difference(&today).collect();
         assert!(gone.is_empty(), "{}: {gone:#?}", file.display());
     }

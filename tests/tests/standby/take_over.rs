@@ -289,7 +289,9 @@ async fn a_command_that_another_one_overtakes_reports_the_result_of_that_attempt
     let held = held.await;
     Ended::of(take_over(&standby, &site, id)).await.assert(0, DONE);
     held.release();
-    Ended::of(slow).await.assert(0, DONE);
+    let slow = Ended::of(slow).await;
+    slow.assert(0, "a take-over has begun meanwhile");
+    slow.assert(0, DONE);
 }
 
 #[tokio::test(flavor = "multi_thread")]

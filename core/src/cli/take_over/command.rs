@@ -79,7 +79,11 @@ fn take_over(settings: &Settings, id: &str, directory: Option<&Path>) -> Result<
         print_last_attempt(&state);
         state = begin(settings, id, directory).or_else(|fault| {
             // Each step can fail because another command has begun an attempt meanwhile.
-            self::state(settings).ok().filter(|now| now.attempt > state.attempt).ok_or(fault)
+            let newer = self::state(settings).ok().filter(|now| now.attempt > state.attempt);
+            let Some(newer) = newer else { return Err(fault) };
+            complain(NAME, &format!("warning: {fault}"));
+            print_line("a take-over has begun meanwhile, so this command reports its result");
+            Ok(newer)
         })?;
         printed = 0;
     }

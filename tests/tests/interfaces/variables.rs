@@ -57,3 +57,9 @@ async fn a_variable_without_effect_says_what_holds_instead() {
         assert!(core.contains(&format!("WARN {name}: it has no effect any more: core ")), "{core}");
     }
 }
+
+#[tokio::test]
+async fn the_variable_of_the_build_does_not_stop_cargo_run() {
+    let [core, _] = serve(&[("METASTORE_CACHE", "/cache")]).await;
+    assert!(core.contains("WARN METASTORE_CACHE: only the build reads it"), "{core}");
+}

@@ -50,6 +50,11 @@ pub(crate) fn classify(name: &str, text: &str) -> Verdict {
         let reason = format!("it has no effect any more: {instead}");
         return Verdict::Warning(Finding::of_name(name, reason, "remove it"));
     }
+    // `cargo run` passes the developer's environment on.
+    if name == "METASTORE_CACHE" {
+        let remedy = "to size core's cache, set METASTORE_BLOCK_CACHE_BYTES";
+        return Verdict::Warning(Finding::of_name(name, "only the build reads it", remedy));
+    }
     let of_etcd = name.strip_prefix(ETCD_PREFIX);
     let setting = match of_etcd {
         Some(setting) => setting.strip_prefix(EXPERIMENTAL).unwrap_or(setting),

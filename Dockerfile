@@ -48,7 +48,7 @@ COPY tests/workspace/Cargo.toml tests/workspace/
 RUN --mount=type=cache,id=metastore-rocksdb,target=/cache/rocksdb \
     find . -mindepth 2 -name Cargo.toml -printf '%h/src/lib.rs\n' >/tmp/stubs \
  && xargs -n 1 install -D -m 644 /dev/null </tmp/stubs \
- && for main in proto/messages/build.rs core/src/main.rs sidecar/src/main.rs tests/bench/load/main.rs; do \
+ && for main in proto/messages/build.rs core/build.rs core/src/main.rs sidecar/src/main.rs tests/bench/load/main.rs; do \
       echo 'fn main() {}' >"$main"; \
     done \
  && bash -euc '. .ci/release-env; cargo build --profile "$PROFILE" --locked --bin metastore-core --bin metastore-sidecar' \

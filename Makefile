@@ -24,7 +24,7 @@ all_before = $(abspath $(or $(BEFORE),$(releases:%=$(cache)/released/%/metastore
 
 .PHONY: help run build test test-pod test-replicas test-chart test-run test-builds test-kubernetes test-cluster test-upgrade
 .PHONY: test-migration keep-data test-etcd check verify lint fix sim crashes abuse fuzz bench image tidy
-.PHONY: test-rest test-all test-newcomer style test-backups test-standby test-programs keep-backup test-dist
+.PHONY: test-rest test-all test-newcomer style own-rocksdb test-backups test-standby test-programs keep-backup test-dist
 
 help: ## Print this list.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -35,6 +35,11 @@ run: ## Build, start core on :2379 and the sidecar on :2381 with data in ./data;
 build: ## Compile the programs and the tests, and an optimised core for the long tests.
 	@. .ci/env; . tests/build.sh; build_all
 
+# For the targets that put the programs into an image or a package, which lacks conda-forge's library.
+own-rocksdb:
+	@.ci/need cargo c++ libclang flock
+	@.ci/choose-rocksdb --own
+
 test: ## Run the quick tests; ONLY=suite or suite::test instead builds and runs that suite or test, quick or not.
 	@tests/run "$${ONLY-}"
 
@@ -44,7 +49,7 @@ test-rest: ## Run the tests and seeds that `make test` leaves out, etcd's client
 test-all: ## Run `make test` and `make test-rest`, and count the skipped tests.
 	@tests/run "$${ONLY:---all}"
 
-test-pod: build ## Test the chart and its dashboard, and run it on a real Kubernetes node with the debug programs (needs root).
+test-pod: own-rocksdb build ## Test the chart and its dashboard, and run it on a real Kubernetes node with the debug programs (needs root).
 	@. .ci/env; \
 	export $(call binaries,optimised/debug); \
 	echo "step: the tools of the chart and of the dashboard"; \
@@ -52,7 +57,7 @@ test-pod: build ## Test the chart and its dashboard, and run it on a real Kubern
 	tests/dashboard/tools >/dev/null || [[ $$? == 3 ]]; \
 	.ci/beside 'tests/pod/run "$$CARGO_TARGET_DIR/optimised/debug" --jobs 4' 'nice tests/pod/chart --sample' 'tests/dashboard/run $(programs)'
 
-test-replicas: build $(releases:%=$(cache)/released/%/metastore-sidecar) ## Run every scenario on the real node, JOBS (3) at a time; ONLY=a,b selects (needs root).
+test-replicas: own-rocksdb build $(releases:%=$(cache)/released/%/metastore-sidecar) ## Run every scenario on the real node, JOBS (3) at a time; ONLY=a,b selects (needs root).
 	@. .ci/env; METASTORE_RELEASED_DIR="$(cache)/released" \
 	  tests/pod/run "$$CARGO_TARGET_DIR/optimised/debug" --all --jobs $(or $(JOBS),3) $(if $(ONLY),--only "$(ONLY)")
 
@@ -65,7 +70,7 @@ test-run: ## Follow README.md: `make run` with one member and three, a write, Ct
 test-newcomer: ## Build and test new clones from an empty cache, with make and with plain cargo, and print the times.
 	@tests/newcomer
 
-test-dist: build ## Pack the debug programs, and test the archive, the .deb and the units outside the checkout.
+test-dist: own-rocksdb build ## Pack the debug programs, and test the archive, the .deb and the units outside the checkout.
 	@echo "step: the packages"; . .ci/env; \
 	tests/dist/run --programs "$$CARGO_TARGET_DIR/optimised/debug"
 
@@ -151,7 +156,7 @@ test-migration: build ## Kill core ROUNDS (30) times while it migrates old data,
 	export $(call binaries,optimised/debug); \
 	METASTORE_TESTS_ROUNDS=$(or $(ROUNDS),30) cargo test --workspace --locked --test formats -- --nocapture during_a_migration
 
-test-standby: build $(cache)/released/2624985/metastore-core ## Run the long tests of a standby: ROUNDS (20) kills at both sides, a kill at each step of a take-over, a million deletes, etcd 3.5, an older release.
+test-standby: $(cache)/released/2624985/metastore-core build ## Run the long tests of a standby: ROUNDS (20) kills at both sides, a kill at each step of a take-over, a million deletes, etcd 3.5, an older release.
 	@. .ci/env; \
 	export $(call binaries,optimised/debug) METASTORE_TESTS_ROUNDS=$(or $(ROUNDS),20) METASTORE_TESTS_BEFORE="$<"; \
 	cargo test --workspace --locked --test standby -- --nocapture --include-ignored --test-threads 1 secured:: million etcd_3_5 any_two_steps older_release
@@ -175,14 +180,20 @@ keep-data: $(before) ## Let the last release write its data directories, its res
 	METASTORE_CORE_BIN="$(before)" METASTORE_SIDECAR_BIN="$(dir $(before))metastore-sidecar" \
 	  cargo test --workspace --locked --test backups -- --ignored the_programs_write_the_sample
 
-# Only the programs stay: the target directory of a commit takes gigabytes.
+# Only the programs stay: the target directory of a commit takes gigabytes. Up to 5a593b7, .ci/env and the profile `dev`
+# gave our archive of RocksDB and an optimised core.
 $(cache)/released/%/metastore-core $(cache)/released/%/metastore-sidecar:
 	@echo "step: build the released commit $*"
 	@git cat-file -e '$*^{commit}' || { echo "make: this clone lacks $*; fetch it, or set BEFORE" >&2; exit 1; }
 	@mkdir -p "$(@D)/source"; git archive $* | tar -x -C "$(@D)/source"; \
-	cd "$(@D)/source"; export CARGO_TARGET_DIR="$(@D)/target"; . .ci/env; \
-	cargo build --workspace --bin metastore-core --bin metastore-sidecar --locked; \
-	mv "$$CARGO_TARGET_DIR"/debug/metastore-{core,sidecar} "$(@D)"
+	cd "$(@D)/source"; export CARGO_TARGET_DIR="$(@D)/target"; \
+	if [[ -e .ci/programs ]]; then \
+	  . .ci/release-env; built=$$(OPTIMISED=1 .ci/programs); \
+	else \
+	  . .ci/env; built=$$CARGO_TARGET_DIR/debug; \
+	  cargo build --workspace --bin metastore-core --bin metastore-sidecar --locked; \
+	fi; \
+	mv "$$built"/metastore-{core,sidecar} "$(@D)"
 	@rm -rf "$(@D)/source" "$(@D)/target"
 
 test-etcd: build ## Run etcd's own tests of clusters, users, TLS, the gateway and locks against core (needs Go).

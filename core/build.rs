@@ -24,6 +24,7 @@ fn main() -> Result<()> {
     let root = fs::canonicalize("..")?;
     if directory == root.join(CHOSEN) {
         choose_rocksdb(&root)?;
+        println!("cargo::rerun-if-changed={}", directory.display());
     }
     if env::var_os("ROCKSDB_STATIC").is_some() {
         return link_libstdcxx_statically();

@@ -1,6 +1,7 @@
 //! What each package and each suite makes cargo compile.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
@@ -9,6 +10,10 @@ use crate::command::{build_script, output_of, repository};
 
 fn cargo(arguments: &[&str]) -> String {
     output_of(Command::new(env!("CARGO")).current_dir(repository()).args(arguments).arg("--frozen"))
+}
+
+fn metadata() -> Value {
+    serde_json::from_str(&cargo(&["metadata", "--no-deps", "--format-version=1"])).unwrap()
 }
 
 /// The selected packages and all their dependencies, each with its features.
@@ -27,11 +32,23 @@ fn this_package_enables_every_feature_of_the_workspace() {
 
 #[test]
 fn cargo_run_starts_core() {
-    let metadata = cargo(&["metadata", "--no-deps", "--format-version=1"]);
-    let metadata: Value = serde_json::from_str(&metadata).unwrap();
+    let metadata = metadata();
     let packages = metadata["packages"].as_array().unwrap();
     let defaults: Vec<_> = packages.iter().filter_map(|it| it["default_run"].as_str()).collect();
     assert_eq!(defaults, ["metastore-core"]);
+}
+
+/// The layer of dependencies has stubs instead of sources, and `links` requires a build script.
+#[test]
+fn the_dockerfile_has_a_stub_for_each_build_script_that_cargo_requires() {
+    let dockerfile = std::fs::read_to_string(repository().join("Dockerfile")).unwrap();
+    let metadata = metadata();
+    for package in metadata["packages"].as_array().unwrap() {
+        let manifest = Path::new(package["manifest_path"].as_str().unwrap());
+        let script = manifest.strip_prefix(repository()).unwrap().with_file_name("build.rs");
+        let script = format!(" {} ", script.display());
+        assert!(package["links"].is_null() || dockerfile.contains(&script), "{script}");
+    }
 }
 
 #[test]
@@ -52,8 +69,7 @@ fn the_domain_depends_only_on_crates_without_io() {
 
 #[test]
 fn every_test_program_can_be_built_alone() {
-    let metadata = cargo(&["metadata", "--no-deps", "--format-version=1"]);
-    let metadata: Value = serde_json::from_str(&metadata).unwrap();
+    let metadata = metadata();
     let packages = metadata["packages"].as_array().unwrap();
     let targets = packages.iter().flat_map(|package| package["targets"].as_array().unwrap());
     let names = targets.filter(|it| it["test"] == true).map(|it| it["name"].as_str().unwrap());

@@ -222,12 +222,17 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("file"), "").unwrap();
         std::os::unix::fs::symlink("nowhere", dir.path().join("link")).unwrap();
+        let of_proc = if rustix::process::geteuid().is_root() {
+            "its file system has no space for files"
+        } else {
+            "this user cannot write to /proc"
+        };
         for (data, expected) in [
             ("file", "file is not a directory"),
             ("file/data", "file is not a directory"),
             ("link", "link is not a directory"),
             ("link/data", "link is not a directory"),
-            ("/proc/metastore", "its file system has no space for files"),
+            ("/proc/metastore", of_proc),
         ] {
             let errors = found(&dir, data, &[]).0;
             assert!(errors.iter().any(|it| it.ends_with(expected)), "{data}: {errors:?}");

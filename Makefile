@@ -32,7 +32,7 @@ help: ## Print this list.
 run: ## Build, start core on :2379 and the sidecar on :2381 with data in ./data; MEMBERS=3 starts a cluster, OPTIMISED=1 a faster core.
 	@if [[ "$(or $(MEMBERS),1)" == 1 ]]; then exec .ci/dev; fi; MEMBERS="$(MEMBERS)" exec .ci/cluster
 
-build: ## Compile the programs and the tests, and an optimised core for the long tests.
+build: ## Compile the programs, the tests, and an optimised core for the long tests.
 	@. .ci/env; . tests/build.sh; build_all
 
 # For the targets that put the programs into an image or a package, which lacks conda-forge's library.

@@ -155,7 +155,7 @@ async fn names_of_backups() -> Names {
 
 /// The JSON keys and metrics that require a standby, a quota, or keys with a prefix.
 async fn names_of_standby() -> Names {
-    let (source, mut names) = (Core::start().await, Names::new());
+    let source = Core::start().await;
     source.client().set("/jobs/key", "value").await;
     let url = source.url();
     let core = Core::start_with(&[
@@ -175,6 +175,7 @@ async fn names_of_standby() -> Names {
     })
     .await;
     shows_metrics(&sidecar, &LATE_METRICS).await;
+    let mut names = Names::new();
     for path in ["/report.json", "/metrics"] {
         of_route(&mut names, "sidecar", &sidecar.address(), path).await;
     }

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Sourced by tests/run: finds the suites, and compiles all of them or one (docs/design/build.md).
 #
-# Each `build_` function names the programs in METASTORE_CORE_BIN and METASTORE_SIDECAR_BIN.
+# `build_tests`, `build_all` and `build_suite` name the programs in METASTORE_CORE_BIN and METASTORE_SIDECAR_BIN.
 
 # These suites keep core busy for minutes, so they get an optimised one.
 need_speed=(abuse cluster deletes simulation)
@@ -58,6 +58,12 @@ build_all() {
   echo "step: compile an optimised core"
   .ci/optimised cargo build --workspace --locked --bin metastore-core --bin metastore-sidecar --test simulation
   use_programs "$CARGO_TARGET_DIR/optimised/debug"
+}
+
+# The programs of other projects that the Rust tests start. Exit code 3 means that there is no Go, so they are skipped.
+build_go_tools() {
+  local tool
+  for tool in etcd bbolt collector; do tests/tools/build "$tool" >/dev/null || (($? == 3)) || return; done
 }
 
 # build_suite SUITE: it leaves cargo's options for the suite in `selection`, and the command that precedes cargo in `wrapper`.

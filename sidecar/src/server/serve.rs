@@ -8,6 +8,8 @@
 //! * The server yields to other tasks after it has accepted 16 connections or answered 16 requests.
 //!   The observer must be polled several times for each call to core, and would otherwise starve.
 
+use std::convert::Infallible;
+use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -90,9 +92,27 @@ struct Connections {
 
 struct Connection {
     task: AbortHandle,
-    accepted: Instant,
-    /// When its request arrived.
-    requested: Arc<OnceLock<Instant>>,
+    progress: Arc<Progress>,
+}
+
+/// What a connection's task has seen of its client.
+#[derive(Default)]
+struct Progress {
+    /// Whether the task has read all that the client sent within [`REQUEST_TIME`].
+    is_request_due: AtomicBool,
+    has_request: AtomicBool,
+    /// When the request's handler began. Until then, the client waits for the sidecar.
+    handled: OnceLock<Instant>,
+}
+
+impl Progress {
+    fn is_silent(&self) -> bool {
+        self.is_request_due.load(Ordering::Relaxed) && !self.has_request.load(Ordering::Relaxed)
+    }
+
+    fn is_not_reading(&self) -> bool {
+        self.handled.get().is_some_and(|at| at.elapsed() >= RESPONSE_TIME)
+    }
 }
 
 impl Connections {
@@ -116,24 +136,37 @@ impl Connections {
 
     /// The oldest connection without a request, or else the oldest one whose response is not read.
     fn slowest(&self) -> Option<usize> {
-        let has_no_request =
-            |it: &Connection| it.requested.get().is_none() && it.accepted.elapsed() >= REQUEST_TIME;
-        let is_not_reading =
-            |it: &Connection| it.requested.get().is_some_and(|at| at.elapsed() >= RESPONSE_TIME);
-        let waiting = self.open.iter().position(has_no_request);
-        waiting.or_else(|| self.open.iter().position(is_not_reading))
+        let silent = self.open.iter().position(|it| it.progress.is_silent());
+        silent.or_else(|| self.open.iter().position(|it| it.progress.is_not_reading()))
     }
 
     fn add<T>(&mut self, stream: T, client: SocketAddr, router: &Router, permits: &Arc<Semaphore>)
     where
         T: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        let requested = Arc::<OnceLock<Instant>>::default();
+        let progress = Arc::<Progress>::default();
         let serving =
-            connection(stream, client, router.clone(), Arc::clone(permits), Arc::clone(&requested));
-        let task = tokio::spawn(serving).abort_handle();
-        self.open.push(Connection { task, accepted: Instant::now(), requested });
+            connection(stream, client, router.clone(), Arc::clone(permits), Arc::clone(&progress));
+        let timing = time_request(Arc::clone(&progress));
+        let task = tokio::spawn(async {
+            tokio::select! {
+                biased;
+                () = serving => {}
+                never = timing => match never {},
+            }
+        });
+        self.open.push(Connection { task: task.abort_handle(), progress });
     }
+}
+
+/// Runs in the connection's task, after each attempt to read. The clock alone would blame the
+/// client for a time in which the sidecar got no CPU.
+async fn time_request(progress: Arc<Progress>) -> Infallible {
+    sleep(REQUEST_TIME).await;
+    // The runtime polls the sockets before it resumes a task that has yielded.
+    yield_now().await;
+    progress.is_request_due.store(true, Ordering::Relaxed);
+    pending().await
 }
 
 async fn connection<T>(
@@ -141,21 +174,24 @@ async fn connection<T>(
     client: SocketAddr,
     router: Router,
     permits: Arc<Semaphore>,
-    requested: Arc<OnceLock<Instant>>,
+    progress: Arc<Progress>,
 ) where
     T: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let has_body = &AtomicBool::new(false);
     let service = service_fn(move |request: Request<Incoming>| {
         has_body.store(!request.body().is_end_stream(), Ordering::Relaxed);
-        requested.get_or_init(Instant::now);
+        progress.has_request.store(true, Ordering::Relaxed);
         let request = with_client(request, client);
-        let (router, permits) = (router.clone(), Arc::clone(&permits));
+        let router = router.clone();
+        let permits = Arc::clone(&permits);
+        let progress = Arc::clone(&progress);
         async move {
             // The tasks that are ready run before this request.
             let permit = permits.acquire().await;
             yield_now().await;
             drop(permit);
+            progress.handled.get_or_init(Instant::now);
             router.oneshot(request).await
         }
     });

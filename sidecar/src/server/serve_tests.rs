@@ -151,6 +151,32 @@ async fn clients_that_read_nothing_keep_no_request_waiting() {
     assert!(begun.elapsed() < 3 * RESPONSE_TIME, "{:?}", begun.elapsed());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_request_that_has_arrived_is_answered_although_the_sidecar_stalls() {
+    for steps_before in 0..4 {
+        let mut server = Server::new(1, hello());
+        let mut probe = server.connect(1 << 10).await;
+        probe.write_all(request("/").as_bytes()).await.unwrap();
+        for _ in 0..steps_before {
+            yield_now().await;
+        }
+        stall(2 * RESPONSE_TIME).await;
+        let _next = server.connect(1 << 10).await;
+        let mut response = String::new();
+        probe.read_to_string(&mut response).await.unwrap();
+        assert!(response.ends_with("hello"), "after {steps_before} steps: {response}");
+    }
+}
+
+/// Lets time pass in which no task runs.
+async fn stall(span: Duration) {
+    tokio::select! {
+        biased;
+        () = tokio::time::advance(span) => {}
+        () = std::future::ready(()) => {}
+    }
+}
+
 #[tokio::test]
 async fn other_tasks_run_after_16_responses() {
     const CROWD: usize = 200;

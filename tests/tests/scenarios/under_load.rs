@@ -12,6 +12,9 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 const RATE: u32 = 1_000;
 const SECONDS: u64 = 8;
 const WRITERS: usize = 100;
+/// Fewer than the sidecar's 512 connections. Beyond those, it closes the connection of a client
+/// that is slow, as this one is on a busy machine.
+const PROBES_MAX: usize = 400;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_probe_is_wrong_under_full_load() {
@@ -40,6 +43,9 @@ async fn no_probe_is_wrong_under_full_load() {
     let begun = Instant::now();
     for number in 0..u64::from(RATE) * seconds {
         ticks.tick().await;
+        if probes.len() == PROBES_MAX {
+            took.push(probes.join_next().await.unwrap().unwrap());
+        }
         let sidecar = Arc::clone(&sidecar);
         let path = ["/readiness", "/liveness", "/startup", "/health"][number as usize % 4];
         probes.spawn(async move {

@@ -24,7 +24,7 @@ all_before = $(abspath $(or $(BEFORE),$(releases:%=$(cache)/released/%/metastore
 
 .PHONY: help run build test test-pod test-replicas test-chart test-run test-builds test-kubernetes test-cluster test-upgrade
 .PHONY: test-migration keep-data test-etcd check verify lint fix sim crashes abuse fuzz bench image tidy
-.PHONY: test-rest test-all test-newcomer style own-rocksdb test-backups test-standby test-programs keep-backup test-dist
+.PHONY: test-rest test-all test-newcomer style build-static test-backups test-standby test-programs keep-backup test-dist
 
 help: ## Print this list.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -35,10 +35,10 @@ run: ## Build, start core on :2379 and the sidecar on :2381 with data in ./data;
 build: ## Compile the programs, the tests, and an optimised core for the long tests.
 	@. .ci/env; . tests/build.sh; build_all
 
-# For the targets that put the programs into an image or a package, which lacks conda-forge's library.
-own-rocksdb:
+# `build` with our archive of RocksDB, for an image or a package, which has no shared library of it.
+build-static:
 	@.ci/need cargo c++ libclang flock
-	@.ci/choose-rocksdb --own
+	@unset ROCKSDB_LIB_DIR ROCKSDB_STATIC; .ci/choose-rocksdb --own; . .ci/env; . tests/build.sh; build_all
 
 test: ## Run the quick tests; ONLY=suite or suite::test instead builds and runs that suite or test, quick or not.
 	@tests/run "$${ONLY-}"
@@ -49,7 +49,7 @@ test-rest: ## Run the tests and seeds that `make test` leaves out, etcd's client
 test-all: ## Run `make test` and `make test-rest`, and count the skipped tests.
 	@tests/run "$${ONLY:---all}"
 
-test-pod: own-rocksdb build ## Test the chart and its dashboard, and run it on a real Kubernetes node with the debug programs (needs root).
+test-pod: build-static ## Test the chart and its dashboard, and run it on a real Kubernetes node with the debug programs (needs root).
 	@. .ci/env; \
 	export $(call binaries,optimised/debug); \
 	echo "step: the tools of the chart and of the dashboard"; \
@@ -57,7 +57,7 @@ test-pod: own-rocksdb build ## Test the chart and its dashboard, and run it on a
 	tests/dashboard/tools >/dev/null || [[ $$? == 3 ]]; \
 	.ci/beside 'tests/pod/run "$$CARGO_TARGET_DIR/optimised/debug" --jobs 4' 'nice tests/pod/chart --sample' 'tests/dashboard/run $(programs)'
 
-test-replicas: own-rocksdb build $(releases:%=$(cache)/released/%/metastore-sidecar) ## Run every scenario on the real node, JOBS (3) at a time; ONLY=a,b selects (needs root).
+test-replicas: build-static $(releases:%=$(cache)/released/%/metastore-sidecar) ## Run every scenario on the real node, JOBS (3) at a time; ONLY=a,b selects (needs root).
 	@. .ci/env; METASTORE_RELEASED_DIR="$(cache)/released" \
 	  tests/pod/run "$$CARGO_TARGET_DIR/optimised/debug" --all --jobs $(or $(JOBS),3) $(if $(ONLY),--only "$(ONLY)")
 
@@ -70,7 +70,7 @@ test-run: ## Follow README.md: `make run` with one member and three, a write, Ct
 test-newcomer: ## Build and test new clones from an empty cache, with make and with plain cargo, and print the times.
 	@tests/newcomer
 
-test-dist: own-rocksdb build ## Pack the debug programs, and test the archive, the .deb and the units outside the checkout.
+test-dist: build-static ## Pack the debug programs, and test the archive, the .deb and the units outside the checkout.
 	@echo "step: the packages"; . .ci/env; \
 	tests/dist/run --programs "$$CARGO_TARGET_DIR/optimised/debug"
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const PAUSE: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// The first `Some` of `check`; panics with `what` when there is none within `limit`.
 ///
@@ -17,12 +18,13 @@ pub async fn eventually<T>(
 ) -> T {
     let deadline = Instant::now() + limit;
     loop {
-        let is_last = Instant::now() >= deadline;
+        let begun = Instant::now();
         if let Some(found) = check().await {
             return found;
         }
-        assert!(!is_last, "not within {limit:?}: {what}");
-        pause().await;
+        assert!(begun < deadline, "not within {limit:?}: {what}");
+        // An expensive check, such as one of `/metrics`, would otherwise take half of a core.
+        tokio::time::sleep((4 * begun.elapsed()).clamp(PAUSE, PAUSE_MAX)).await;
     }
 }
 

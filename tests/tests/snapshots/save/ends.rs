@@ -4,12 +4,13 @@ use std::fs;
 use std::path::PathBuf;
 
 use metastore_messages::etcdserverpb as pb;
+use metastore_messages::free_space::keep_free_bytes;
 use metastore_tests::client::{Client, TIMEOUT};
 use metastore_tests::data::Values;
 use metastore_tests::eventually::eventually;
 use metastore_tests::filler::fill_at_once;
 use metastore_tests::member::Core;
-use metastore_tests::volume::Volume;
+use metastore_tests::volume::{Volume, volume_bytes};
 use pb::alarm_request::AlarmAction;
 use pb::auth_client::AuthClient;
 use tonic::{Code, Request, Status};
@@ -126,13 +127,15 @@ async fn a_disk_without_space_for_the_sort_is_refused_with_both_numbers_and_take
 
 #[tokio::test]
 async fn a_stream_gives_its_space_back_when_the_disk_fills() {
-    let Some(volume) = Volume::new(256, "a disk that fills during a snapshot") else { return };
+    // RocksDB may rewrite the 20 MB of data at any moment. On this volume, that decides nothing.
+    let Some(volume) = Volume::new(4096, "a disk that fills during a snapshot") else { return };
     let mut core = Core::launch_on(&volume.path().join("data"), &[]);
     core.ready().await;
     fill(&core).await;
     let saving = Saving::begin(&core).await.unwrap();
-    // Core keeps 40 % of this volume free, about 90 MiB. So writes still have space.
-    fill_at_once(&volume.path(), 105 << 20);
+    // Writes need `reserve`, and the stream a quarter more. This is 50 MiB from both limits.
+    let reserve = keep_free_bytes(volume_bytes(&volume.path()));
+    fill_at_once(&volume.path(), reserve + reserve / 8);
     all_files_go(&mut core).await;
     core.client().set("still", "writable").await;
     assert_error(saving.finish().await, Code::Aborted, "writes need the snapshot's space");

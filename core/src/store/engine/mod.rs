@@ -7,6 +7,7 @@ mod level_zero;
 pub mod memory;
 mod parallel_reads;
 pub mod rocks;
+mod rocks_flush;
 mod rocks_options;
 mod rocks_rows;
 mod rocks_verify;

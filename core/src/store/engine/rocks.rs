@@ -15,14 +15,15 @@ use rocksdb::properties::{
     PropName, TOTAL_SST_FILES_SIZE,
 };
 use rocksdb::{
-    BottommostLevelCompaction, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB,
-    FlushOptions, LiveFile, Options, ReadOptions, ReadTier, WriteBatch, WriteOptions,
+    BottommostLevelCompaction, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB, LiveFile,
+    Options, ReadOptions, ReadTier, WriteBatch, WriteOptions,
 };
 
 use super::budget::{Budget, DataBytes};
 use super::interface::{Engine, Reads, TableFile};
 use super::level_zero::{FILES_FOR_READS, LevelZero};
 use super::parallel_reads::ParallelReads;
+use super::rocks_flush;
 use super::rocks_options::{Memory, Removals, of_column, of_database};
 use super::rocks_rows::FileRows;
 use super::rocks_verify::{read_files, read_open};
@@ -222,8 +223,7 @@ impl Engine for RocksEngine {
     }
 
     fn flush(&self) -> Result<(), Fault> {
-        let flushed = self.db.flush_cfs_opt(&self.families()?, &FlushOptions::default());
-        flushed.map_err(|error| self.fault(&error))
+        rocks_flush::flush(&self.db, &self.families()?).map_err(|error| self.fault(&error))
     }
 
     fn durable(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
@@ -316,6 +316,8 @@ impl Engine for RocksEngine {
     }
 
     fn checkpoint(&self, path: &Path) -> Result<(), Fault> {
+        // The checkpoint's own flush can return early, and would then leave out the newest rows.
+        self.flush()?;
         let checkpoint = Checkpoint::new(&self.db).map_err(|error| self.fault(&error))?;
         checkpoint.create_checkpoint(path).map_err(|error| self.fault(&error))
     }

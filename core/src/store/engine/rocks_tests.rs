@@ -57,6 +57,53 @@ fn what_is_flushed_is_of_one_moment_and_comes_back() {
     assert_eq!(engine.get(Column::Meta, b"state").unwrap().as_deref(), Some(&b"2"[..]));
 }
 
+/// Starts a flush of two columns, as RocksDB does by itself, and then writes `row` to one of them.
+fn write_during_a_flush(engine: &RocksEngine, row: &[u8]) {
+    let write = |columns: &[Column], row: &[u8]| {
+        let mut batch = Batch::default();
+        for column in columns {
+            batch.put(*column, &[b"key"], &[row]);
+        }
+        engine.write(&batch).unwrap();
+    };
+    // As in a real store, `meta` has had more memtables than the other column.
+    for _ in 0..2 {
+        write(&[Column::Meta], b"earlier");
+        engine.flush().unwrap();
+    }
+    write(&[Column::Values, Column::Meta], &vec![0; 1 << 20]);
+    let mut options = rocksdb::FlushOptions::default();
+    options.set_wait(false);
+    engine.db.flush_cfs_opt(&engine.families().unwrap(), &options).unwrap();
+    write(&[Column::Meta], row);
+}
+
+#[test]
+fn a_flush_during_another_one_makes_the_newest_rows_durable() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), true, 1 << 20).unwrap();
+    for round in 0..10 {
+        write_during_a_flush(&engine, &[round]);
+        engine.flush().unwrap();
+        let durable = engine.durable(Column::Meta, b"key").unwrap().unwrap();
+        assert!(durable == [round][..], "round {round}: an older row is durable");
+    }
+}
+
+#[test]
+fn a_checkpoint_during_a_flush_has_the_newest_rows() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(&dir.path().join("state"), true, 1 << 20).unwrap();
+    for round in 0..10 {
+        let path = dir.path().join(round.to_string());
+        write_during_a_flush(&engine, &[round]);
+        engine.checkpoint(&path).unwrap();
+        let copy = RocksEngine::open(&path, false, 1 << 20).unwrap();
+        let copied = copy.get(Column::Meta, b"key").unwrap().unwrap();
+        assert!(copied == [round][..], "round {round}: the checkpoint has an older row");
+    }
+}
+
 #[test]
 fn rows_are_dropped_from_a_file_and_a_file_without_others_goes() {
     let dir = tempfile::tempdir().unwrap();

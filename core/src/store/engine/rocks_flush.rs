@@ -34,7 +34,8 @@ fn immutable_memtables(db: &DB, family: &ColumnFamily) -> Result<u64, Error> {
 }
 
 /// Returns the error that has stopped RocksDB's flushes, if any. The default column family is
-/// empty, so flushing it does nothing else.
+/// empty, so this writes no file. Like any flush, it waits behind a stalled write; if that write
+/// can never end, `server/maintenance/stall.rs` stops the member.
 fn check_background_work(db: &DB) -> Result<(), Error> {
     db.flush()
 }

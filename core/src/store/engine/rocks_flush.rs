@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flush_that_fails_in_the_background_ends_the_wait() {
+    fn the_check_writes_no_file_and_reports_a_flush_that_has_failed() {
         let dir = tempfile::tempdir().unwrap();
         let mut options = rocksdb::Options::default();
         options.create_if_missing(true);

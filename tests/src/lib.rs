@@ -23,6 +23,7 @@ pub mod member;
 pub mod model;
 pub mod operator;
 pub mod pki;
+pub mod relay;
 pub mod rounds;
 pub mod seed;
 pub mod skip;

@@ -13,12 +13,12 @@ use metastore_tests::cluster::{FIRST_SEGMENT, LIMIT, Members, Writer};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
 use metastore_tests::operator::{lose_volume, make_leader};
+use metastore_tests::relay::Network;
 use metastore_tests::rounds::rounds;
 use metastore_tests::seed::seeded;
 use tokio::time::timeout;
 use tokio_stream::StreamExt;
 
-use crate::harness::relay::Network;
 use crate::harness::world::World;
 use crate::network::strangers::connect;
 use metastore_tests::load::Load;

@@ -7,6 +7,7 @@ use metastore_tests::cluster::LIMIT;
 use metastore_tests::eventually::eventually;
 use metastore_tests::filler;
 use metastore_tests::member::Core;
+use metastore_tests::relay::Network;
 use metastore_tests::seed::seeded;
 use metastore_tests::volume::Volume;
 use rand::Rng;
@@ -14,7 +15,6 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use tokio::time::sleep;
 
-use crate::harness::relay::Network;
 use crate::harness::world::World;
 use metastore_tests::load::{Load, Totals};
 

@@ -12,6 +12,7 @@ use metastore_tests::cluster::{LIMIT, Members, launch_by};
 use metastore_tests::eventually::{eventually, pause};
 use metastore_tests::member::{Core, Sidecar, UnreadLog, raise_file_limit};
 use metastore_tests::operator::{logged, make_leader};
+use metastore_tests::relay::Network;
 use metastore_tests::rounds::rounds;
 use pb::watch_client::WatchClient;
 use tokio::net::TcpStream;
@@ -19,7 +20,6 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Request, Streaming};
 
-use crate::harness::relay::Network;
 use crate::harness::world::World;
 
 /// The manual's bound for a member to become unready.

@@ -8,6 +8,7 @@
     reason = "a test fails by panicking"
 )]
 
+mod at_most_once;
 mod copying;
 mod crashes;
 mod failures;

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::{RwLock, RwLockWriteGuard, oneshot};
 use tokio::task::JoinSet;
+use tonic::Status;
 use tonic::body::Body;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
@@ -38,11 +39,16 @@ struct Trap {
 }
 
 /// A call that is held. Dropping this resets its stream.
-pub(crate) struct Held(oneshot::Sender<()>);
+pub(crate) struct Held(oneshot::Sender<Option<Status>>);
 
 impl Held {
     pub(crate) fn release(self) {
-        self.0.send(()).unwrap();
+        self.0.send(None).unwrap();
+    }
+
+    /// Responds with an error of the proxy's own.
+    pub(crate) fn fail(self, error: Status) {
+        self.0.send(Some(error)).unwrap();
     }
 }
 
@@ -63,9 +69,12 @@ impl Proxies {
                     if path.ends_with("/Range") {
                         drop(ranges.read().await);
                     }
-                    pass(&trap, &path, When::Before).await?;
+                    if let Some(error) = pass(&trap, &path, When::Before).await? {
+                        return Ok(error.into_http());
+                    }
                     let response = channel.oneshot(request).await.map_err(|_failed| Reset)?;
-                    pass(&trap, &path, When::After).await.map(|()| response)
+                    let error = pass(&trap, &path, When::After).await?;
+                    Ok::<_, Reset>(error.map_or(response, Status::into_http))
                 }
             });
             let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
@@ -105,14 +114,14 @@ impl std::fmt::Display for Reset {
 
 impl std::error::Error for Reset {}
 
-async fn pass(trap: &Mutex<Option<Trap>>, path: &str, when: When) -> Result<(), Reset> {
+async fn pass(trap: &Mutex<Option<Trap>>, path: &str, when: When) -> Result<Option<Status>, Reset> {
     let sprung = trap.lock().take_if(|it| {
         let matches = it.when == when && path.rsplit('/').next() == Some(it.method);
         let is_due = matches && it.passing == 0;
         it.passing -= usize::from(matches && !is_due);
         is_due
     });
-    let Some(Trap { sprung, .. }) = sprung else { return Ok(()) };
+    let Some(Trap { sprung, .. }) = sprung else { return Ok(None) };
     let (release, released) = oneshot::channel();
     drop(sprung.send(Held(release)));
     released.await.map_err(|_dropped| Reset)

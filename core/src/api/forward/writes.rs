@@ -21,8 +21,6 @@ use crate::api::worker::call::Call;
 use crate::api::worker::state::Worker;
 
 const HELD: &str = "the take-over from the source has not finished";
-/// The errors of a source that a take-over has fenced: etcd's, and that of a metastore.
-const FENCED: [&str; 2] = [status::CORRUPT.text, status::STANDBY_WRITE.text];
 
 /// A write that this member has applied, with the newest revision at that moment.
 #[derive(Debug)]
@@ -137,7 +135,7 @@ async fn send(
             Ok(incoming) => return Ok(Some(incoming)),
             // The source has applied nothing. The fence may be that of a take-over which this
             // member has not seen yet, or which has just been undone.
-            Err(Unanswered::Failed(error)) if FENCED.contains(&error.message()) => {
+            Err(Unanswered::Fenced(error)) => {
                 worker.linearize().await?;
                 let is_held = status.take_over_is(Phase::Fencing) || !status.is_standby();
                 if !is_held && std::mem::replace(&mut was_refused, true) {

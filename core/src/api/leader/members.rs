@@ -22,7 +22,10 @@ use tonic::{Code, Status};
 use super::client;
 use crate::api::auth::audit::Actor;
 use crate::api::status;
-use crate::api::transport::{RESPONSE_TIMEOUT, call_with_timeout, handshake, have_same_address};
+use crate::api::transport::{
+    RESPONSE_TIMEOUT, call_with_timeout, handshake, have_same_address, is_of_transport,
+    was_never_sent,
+};
 use crate::api::worker::context::Context;
 use crate::api::worker::state::Worker;
 use crate::clock;
@@ -73,10 +76,13 @@ pub async fn change(
             let clock = context.replica.status.leader_clock();
             request.expiry = clock.map(|it| Expiry { term: it.term, at: it.at(expires_ms) });
             let result = timeout_at(until, leader.members(request.clone())).await;
-            result.map_or_else(
-                |_late| Err(status::TIMED_OUT.into()),
-                |it| it.map(tonic::Response::into_inner),
-            )
+            match result {
+                Ok(Ok(response)) => Ok(response.into_inner()),
+                Ok(Err(error)) if was_never_sent(&error) => Err(status::NO_LEADER.into()),
+                Ok(Err(error)) if is_of_transport(&error) => Err(status::CONNECTION_LOST.into()),
+                Ok(Err(error)) => Err(error),
+                Err(_late) => Err(status::TIMED_OUT.into()),
+            }
         } else {
             Err(status::NO_LEADER.into())
         };
@@ -86,9 +92,12 @@ pub async fn change(
                 return Ok(members_response(context, request.id));
             }
             Err(refused) if Instant::now() < until && is_retryable(&refused) => {
-                let is_lost =
+                may_be_done |=
                     ![status::NOT_LEADER.text, status::NO_LEADER.text].contains(&refused.message());
-                may_be_done |= is_lost;
+                // The other kinds take effect once. A second update could undo a later one.
+                if may_be_done && request.kind() == Kind::Update {
+                    return Err(refused);
+                }
                 sleep(RETRY).await;
             }
             result => return result,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use metastore_domain::rejection::AuthError;
+use metastore_domain::take_over::Outcome;
 use metastore_messages::{etcdserverpb as pb, mvccpb};
 use metastore_settings::{Login, Password};
 use pb::auth_client::AuthClient;
@@ -18,9 +18,9 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::connect::{Access, connect};
-use super::error::SourceError;
+use super::error::{SourceError, Unchanged};
+use super::failure::{CallFailure, Refusal};
 use crate::api::auth::password_text;
-use crate::api::status;
 
 /// For a call that reads little. etcd's own timeout is 7 seconds.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -80,14 +80,6 @@ impl SourceClient {
         access: &Access,
         token: Option<Token>,
     ) -> Result<Self, SourceError> {
-        Self::open(url, access, token).await.map_err(SourceError::at_first_call)
-    }
-
-    pub fn token(&self) -> Token {
-        Token(self.token.lock().clone())
-    }
-
-    async fn open(url: &str, access: &Access, token: Option<Token>) -> Result<Self, SourceError> {
         let (channel, login) = (connect(url, access).await?, access.login.clone());
         let mut client = Self {
             url: url.to_owned(),
@@ -112,6 +104,10 @@ impl SourceClient {
         Ok(client)
     }
 
+    pub fn token(&self) -> Token {
+        Token(self.token.lock().clone())
+    }
+
     /// The newest revision, by a linearizable read.
     pub async fn revision(&self) -> Result<i64, SourceError> {
         let request = pb::RangeRequest { count_only: true, ..self.read_of(ANY_KEY) };
@@ -125,9 +121,11 @@ impl SourceClient {
             let mut client = KvClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
             match client.range(it).await {
                 Ok(found) => Ok(found.map(|mut it| Past::Read(it.kvs.pop()))),
-                Err(it) if it.message() == status::COMPACTED.text => Ok(Past::Compacted.into()),
-                Err(it) if it.message() == status::FUTURE_REVISION.text => Ok(Past::Future.into()),
-                Err(other) => Err(other),
+                Err(status) => match CallFailure::of(&status) {
+                    CallFailure::Refused(Refusal::Compacted) => Ok(Past::Compacted.into()),
+                    CallFailure::Refused(Refusal::FutureRevision) => Ok(Past::Future.into()),
+                    _ => Err(status),
+                },
             }
         };
         self.call(TIMEOUT, pb::RangeRequest { revision, ..self.read_of(key) }, send).await
@@ -202,7 +200,32 @@ impl SourceClient {
         send: impl Fn(Channel, Request<M>) -> F,
     ) -> Result<T, SourceError> {
         let outcome = self.try_call(limit, message, send).await?;
-        outcome.map_err(|status| SourceError::of(&self.url, &status))
+        outcome.map_err(|status| self.explain(&status))
+    }
+
+    /// Makes a call that changes the source.
+    pub(super) async fn change<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        limit: Duration,
+        message: M,
+        send: impl Fn(Channel, Request<M>) -> F,
+    ) -> Result<T, Unchanged> {
+        let called = self.try_call(limit, message, send).await;
+        let called = called.map_err(|error| Unchanged { outcome: Outcome::Refused, error })?;
+        called.map_err(|status| {
+            let is_refused = matches!(CallFailure::of(&status), CallFailure::Refused(_));
+            Unchanged {
+                outcome: if is_refused { Outcome::Refused } else { Outcome::Unknown },
+                error: SourceError::of(&self.url, &status),
+            }
+        })
+    }
+
+    fn explain(&self, status: &Status) -> SourceError {
+        match self.cluster_id {
+            0 => SourceError::of_first_call(&self.url, status),
+            _ => SourceError::of(&self.url, status),
+        }
     }
 
     /// Makes a call, and repeats it once after a new login if the source refuses the token, which
@@ -253,8 +276,12 @@ impl SourceClient {
         let mut token: Option<AsciiMetadataValue> =
             match within(TIMEOUT, client.authenticate(request)).await {
                 Ok(response) => response.into_inner().token.parse().ok(),
-                Err(status) if status.message() == status::auth(AuthError::NotEnabled).text => None,
-                Err(status) => return Err(SourceError::of(&self.url, &status)),
+                Err(status)
+                    if CallFailure::of(&status) == CallFailure::Refused(Refusal::AuthIsOff) =>
+                {
+                    None
+                }
+                Err(status) => return Err(self.explain(&status)),
             };
         token.iter_mut().for_each(|token| token.set_sensitive(true));
         self.token.lock().clone_from(&token);
@@ -267,8 +294,7 @@ fn is_at_least(version: &str, least: [u32; 3]) -> bool {
 }
 
 fn needs_login(status: &Status) -> bool {
-    let errors = [AuthError::InvalidToken, AuthError::OldRevision, AuthError::UserEmpty];
-    errors.into_iter().any(|error| status.message() == status::auth(error).text)
+    matches!(CallFailure::of(status), CallFailure::Refused(Refusal::Token | Refusal::NoUser))
 }
 
 pub(super) async fn within<T>(

@@ -48,6 +48,7 @@ pub(super) async fn connect(url: &str, access: &Access) -> Result<Channel, Sourc
     // tonic would make a handshake of its own for `https`, and refuses chains that etcd accepts.
     let endpoint = Endpoint::from_shared(format!("http://{}", dial::authority(url)))
         .map_err(|error| SourceError::of_connection(url, &error))?
+        .http2_max_local_error_reset_streams(dial::LATE_FRAMES_MAX)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(STREAMS_MAX * STREAM_WINDOW)
         .http2_keep_alive_interval(PING)
@@ -72,7 +73,7 @@ pub(super) async fn connect(url: &str, access: &Access) -> Result<Channel, Sourc
 /// The connection had ended before the call, so nothing was sent.
 #[derive(Debug, thiserror::Error)]
 #[error("it has closed the connection")]
-pub(super) struct Closed;
+struct Closed;
 
 /// A connector with one connection.
 struct Once(Option<Connection>);

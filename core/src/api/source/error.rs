@@ -1,18 +1,18 @@
 //! Why a call to the source has failed, in a sentence.
 
 use metastore_domain::Fault;
-use metastore_domain::rejection::AuthError::{LoginFailed, NoPassword, UserEmpty, UserNotFound};
+use metastore_domain::take_over::Outcome;
 use metastore_messages::cause;
 use tonic::{Code, Status};
 
-use crate::api::status;
+use super::failure::{CallFailure, Refusal};
 use crate::tls;
 
 /// The source chooses the text of its errors.
 const TEXT_CHARS_MAX: usize = 300;
 const CREDENTIALS: &str = "give a user with the role root, or a certificate of such a user";
 
-/// Never contains a password or a token.
+/// Never contains a password or a token. It does not tell whether the call has had an effect.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SourceError {
     /// Another attempt may succeed.
@@ -24,6 +24,13 @@ pub enum SourceError {
     /// The operator must correct a URL or a credential.
     #[error("{0}")]
     Refused(String),
+}
+
+/// A change at the source that has failed.
+#[derive(Debug)]
+pub struct Unchanged {
+    pub outcome: Outcome,
+    pub error: SourceError,
 }
 
 impl From<SourceError> for Fault {
@@ -44,22 +51,21 @@ impl SourceError {
         }
         let text: String = status.message().chars().take(TEXT_CHARS_MAX).collect();
         let text = metastore_settings::harmless(&text);
-        let is = |error| text == status::auth(error).text;
-        match status.code() {
-            _ if is(LoginFailed) || is(NoPassword) => {
+        match (CallFailure::of(status), status.code()) {
+            (CallFailure::Refused(Refusal::Password), _) => {
                 Self::Refused(format!("the source {url} refuses the user or the password"))
             }
-            _ if is(UserEmpty) || is(UserNotFound) => {
+            (CallFailure::Refused(Refusal::NoUser | Refusal::UnknownUser), _) => {
                 Self::Refused(format!("the source {url} requires a user; {CREDENTIALS}"))
             }
-            _ if status.code() == Code::PermissionDenied || text.ends_with("permission denied") => {
+            (CallFailure::Refused(Refusal::Permission), _) | (_, Code::PermissionDenied) => {
                 Self::Refused(format!("the source {url} denies the permission; {CREDENTIALS}"))
             }
-            _ if text == status::STANDBY_READ.text => Self::Refused(format!(
+            (CallFailure::Refused(Refusal::StandbyRead), _) => Self::Refused(format!(
                 "{url} is a standby itself; make it forward writes, or make a new copy of its source"
             )),
-            Code::Unimplemented => Self::not_etcd(url, &text),
-            Code::DeadlineExceeded => {
+            (_, Code::Unimplemented) => Self::not_etcd(url, &text),
+            (_, Code::DeadlineExceeded) => {
                 Self::Unavailable(format!("the source {url} does not respond: {text}"))
             }
             _ => Self::Unavailable(format!("the source {url} responds with an error: {text}")),
@@ -68,18 +74,18 @@ impl SourceError {
 
     pub(super) fn of_connection(url: &str, error: &(dyn std::error::Error + 'static)) -> Self {
         let root = cause::root(error);
-        let of_http2 = root.downcast_ref::<h2::Error>();
-        if of_http2.is_some_and(|it| it.is_library() && it.is_go_away()) {
-            return Self::not_etcd(url, "it does not speak HTTP/2");
-        }
-        let of_io = root.downcast_ref().or_else(|| of_http2?.get_io());
+        let of_io = root.downcast_ref().or_else(|| root.downcast_ref::<h2::Error>()?.get_io());
         let why = of_io.map_or_else(|| root.to_string(), tls::reason);
         Self::Lost(format!("the connection to the source {url} has failed: {why}"))
     }
 
     /// A connection that ends at its first call may have reached something else.
-    pub(super) fn at_first_call(self) -> Self {
-        match self {
+    pub(super) fn of_first_call(url: &str, status: &Status) -> Self {
+        let of_http2 = cause::root(status).downcast_ref::<h2::Error>();
+        if of_http2.is_some_and(|it| it.is_library() && it.is_go_away()) {
+            return Self::not_etcd(url, "it does not speak HTTP/2");
+        }
+        match Self::of(url, status) {
             Self::Lost(sentence) => Self::Unavailable(format!(
                 "{sentence}; check that this is the client port of etcd or metastore, and whether \
                  it requires https:// or a client certificate"

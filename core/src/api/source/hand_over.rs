@@ -12,7 +12,7 @@ use tonic::{Code, Request, Response};
 
 use super::client::{RESPONSE_BYTES_MAX, SourceClient, TIMEOUT};
 use super::connect::Access;
-use super::error::SourceError;
+use super::error::{SourceError, Unchanged};
 
 /// What serves at a URL.
 #[derive(Debug)]
@@ -72,7 +72,7 @@ impl SourceClient {
         &self,
         Claim { successor, source_hand_overs, revision, users }: Claim,
         limit: Duration,
-    ) -> Result<pb::HandOverResponse, SourceError> {
+    ) -> Result<pb::HandOverResponse, Unchanged> {
         let Successor { cluster_id, hand_overs } = successor;
         let request = pb::HandOverRequest {
             successor: Some(pb::Successor { cluster_id, hand_overs }),
@@ -88,6 +88,6 @@ impl SourceClient {
                 .hand_over(request)
                 .await
         };
-        self.call(limit, request, send).await
+        self.change(limit, request, send).await
     }
 }

@@ -1,17 +1,14 @@
 //! The calls with which a take-over examines and fences etcd.
 
-use metastore_domain::take_over::{Outcome, Source, SourceMember};
+use metastore_domain::take_over::{Source, SourceMember};
 use metastore_messages::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
 use pb::cluster_client::ClusterClient;
 use pb::maintenance_client::MaintenanceClient;
-use tonic::transport::Channel;
-use tonic::{Request, Response, Status};
 
 use super::client::{SourceClient, TIMEOUT};
-use super::error::SourceError;
+use super::error::{SourceError, Unchanged};
 use super::hand_over::Described;
-use crate::api::status;
 
 /// The peer URL of a standby's voter has the standby's cluster id between these. etcd dials only
 /// its own loopback address, at a privileged port that no service uses.
@@ -23,13 +20,6 @@ pub struct Report {
     pub source: Source,
     pub term: u64,
     pub members: Vec<pb::Member>,
-}
-
-/// A change at the source that has failed.
-#[derive(Debug)]
-pub struct Unchanged {
-    pub outcome: Outcome,
-    pub error: SourceError,
 }
 
 /// The peer URL of the voter that the standby `cluster_id` adds.
@@ -98,38 +88,20 @@ impl SourceClient {
     pub async fn set_alarm(&self, cluster_id: u64, action: AlarmAction) -> Result<(), Unchanged> {
         let (action, alarm) = (action.into(), pb::AlarmType::Corrupt.into());
         let send = async |channel, it| MaintenanceClient::new(channel).alarm(it).await;
-        self.change(pb::AlarmRequest { action, member_id: cluster_id, alarm }, send).await
+        let request = pb::AlarmRequest { action, member_id: cluster_id, alarm };
+        self.change(TIMEOUT, request, send).await.map(drop)
     }
 
     pub async fn remove_member(&self, id: u64) -> Result<(), Unchanged> {
         let send = async |channel, it| ClusterClient::new(channel).member_remove(it).await;
-        self.change(pb::MemberRemoveRequest { id }, send).await
+        self.change(TIMEOUT, pb::MemberRemoveRequest { id }, send).await.map(drop)
     }
 
     pub async fn add_voter(&self, cluster_id: u64) -> Result<(), Unchanged> {
         let request =
             pb::MemberAddRequest { peer_ur_ls: vec![voter_url(cluster_id)], is_learner: false };
         let send = async |channel, it| ClusterClient::new(channel).member_add(it).await;
-        self.change(request, send).await
-    }
-
-    async fn change<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
-        &self,
-        message: M,
-        send: impl Fn(Channel, Request<M>) -> F,
-    ) -> Result<(), Unchanged> {
-        let called = self.try_call(TIMEOUT, message, send).await;
-        let called = called.map_err(|error| Unchanged { outcome: Outcome::Refused, error })?;
-        called.map(drop).map_err(|status| {
-            let error = SourceError::of(&self.url, &status);
-            let is_refused = matches!(error, SourceError::Refused(_))
-                || [status::UNHEALTHY.text, status::TOO_FEW_STARTED.text]
-                    .contains(&status.message());
-            Unchanged {
-                outcome: if is_refused { Outcome::Refused } else { Outcome::Unknown },
-                error,
-            }
-        })
+        self.change(TIMEOUT, request, send).await.map(drop)
     }
 }
 

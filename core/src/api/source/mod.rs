@@ -1,13 +1,14 @@
 //! A client of another cluster, etcd or metastore: the source of a restore or of a standby.
 //!
-//! `connect.rs` opens a connection, `client.rs` makes the calls, and `error.rs` explains why one
-//! has failed. `relay.rs` sends the writes that a standby forwards, over the connection in
-//! `link.rs`. `members.rs` has the calls of a take-over from etcd, and `hand_over.rs` those to a
-//! metastore.
+//! `connect.rs` opens a connection, and `client.rs` makes the calls. `failure.rs` decides what a
+//! failed call proves, and `error.rs` explains it to the operator. `relay.rs` sends the writes that
+//! a standby forwards, over the connection in `link.rs`. `members.rs` has the calls of a take-over
+//! from etcd, and `hand_over.rs` those to a metastore.
 
 mod client;
 mod connect;
 mod error;
+mod failure;
 mod hand_over;
 mod link;
 mod members;
@@ -19,10 +20,10 @@ mod watch_decoder;
 
 pub use client::{ANY_KEY, Hashed, Past, SourceClient, Token};
 pub use connect::Access;
-pub use error::SourceError;
+pub use error::{SourceError, Unchanged};
 pub use hand_over::{Described, find_standby, standing};
 pub use link::{Connected, Link};
-pub use members::{Report, Unchanged, voter_url};
+pub use members::{Report, voter_url};
 pub use raw::framed;
 pub use relay::{Incoming, Unanswered, take_header};
 pub use snapshot::Download;

@@ -1,15 +1,13 @@
 //! Sends a client's write to the source, and receives the response part by part.
 
 use bytes::{Buf, Bytes, BytesMut};
-use metastore_messages::cause;
 use metastore_messages::etcdserverpb::ResponseHeader;
 use prost::Message;
 use tonic::body::Body;
 use tonic::{Request, Response, Status};
 
 use super::client::{SourceClient, TIMEOUT, within};
-use super::connect::Closed;
-use super::error::SourceError;
+use super::failure::{CallFailure, Refusal};
 use super::raw;
 use crate::api::status;
 use crate::api::wire::framing::PREFIX_LEN;
@@ -24,8 +22,10 @@ const WRITE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(300);
 /// Why the source has sent no response to a write.
 #[derive(Debug)]
 pub enum Unanswered {
-    /// The source has not executed it, so it may be sent again.
+    /// It was not sent, or the source has refused the standby's credentials. It may be sent again.
     NotExecuted,
+    /// The source has refused it, as it does during and after a take-over. It may be sent again.
+    Fenced(Status),
     /// The error is for the client. The source may have executed the write.
     Failed(Status),
 }
@@ -51,13 +51,17 @@ impl SourceClient {
         let Ok(outcome) = self.try_call(WRITE_TIMEOUT, framed, send).await else {
             return Err(Unanswered::NotExecuted);
         };
-        outcome.map_err(|status| match SourceError::of(&self.url, &status) {
-            SourceError::Lost(_) if cause::root(&status).is::<Closed>() => Unanswered::NotExecuted,
-            SourceError::Lost(_) => Unanswered::Failed(status::CONNECTION_LOST.into()),
-            // The standby's own credentials were refused, not the client's.
-            SourceError::Refused(_) => Unanswered::NotExecuted,
-            SourceError::Unavailable(_) => {
-                Unanswered::Failed(Status::new(status.code(), status.message()))
+        outcome.map_err(|status| {
+            use Refusal::{Fenced, NoUser, Permission, Token, UnknownUser};
+            let for_client = Status::new(status.code(), status.message());
+            match CallFailure::of(&status) {
+                CallFailure::NotSent
+                | CallFailure::Refused(Token | NoUser | UnknownUser | Permission) => {
+                    Unanswered::NotExecuted
+                }
+                CallFailure::Refused(Fenced) => Unanswered::Fenced(for_client),
+                CallFailure::Lost => Unanswered::Failed(status::CONNECTION_LOST.into()),
+                CallFailure::Refused(_) | CallFailure::Other => Unanswered::Failed(for_client),
             }
         })
     }
@@ -66,10 +70,13 @@ impl SourceClient {
 impl Incoming {
     async fn open(mut body: Body) -> Result<Self, Status> {
         let mut arrived = BytesMut::new();
-        while arrived.len() < PREFIX_LEN + HEADER_BYTES_MAX
-            && let Some(part) = raw::next(&mut body).await?
-        {
-            arrived.extend_from_slice(&part);
+        while arrived.len() < PREFIX_LEN + HEADER_BYTES_MAX {
+            match raw::next(&mut body).await {
+                Ok(Some(part)) => arrived.extend_from_slice(&part),
+                Err(status) if arrived.is_empty() => return Err(status),
+                // An error that follows the beginning of a response is no refusal.
+                Ok(None) | Err(_) => break,
+            }
         }
         let mut arrived = arrived.freeze();
         let (revision, left) = take_header(&mut arrived).ok_or(status::CONNECTION_LOST)?;

@@ -12,8 +12,8 @@ use tonic::{Request, Response, Status};
 
 use super::client::{ANY_KEY, SourceClient, TIMEOUT};
 use super::error::SourceError;
-use super::raw;
 use super::watch_decoder::{Decoded, WatchDecoder};
+use super::{failure, raw};
 
 #[derive(Debug)]
 pub struct Watch {
@@ -92,14 +92,10 @@ async fn open(
     }
 }
 
-/// The reason for a missing right has the form `rpc error: code = … desc = …`.
 fn cancellation(response: &pb::WatchResponse) -> Status {
-    match response.cancel_reason.split_once(" desc = ") {
-        Some((_code, text)) => Status::unknown(text),
-        None => {
-            Status::unknown(format!("it has cancelled the watcher: {}", response.cancel_reason))
-        }
-    }
+    let reason = &response.cancel_reason;
+    failure::of_cancel_reason(reason)
+        .unwrap_or_else(|| Status::unknown(format!("it has cancelled the watcher: {reason}")))
 }
 
 impl Responses {

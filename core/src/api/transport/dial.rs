@@ -1,7 +1,9 @@
 //! Connects to another member. Each step has a timeout, and an error names the step that has
 //! failed.
 
+use std::error::Error;
 use std::io::ErrorKind;
+use std::iter::successors;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -17,7 +19,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 use tonic::codegen::Service;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Response, Status};
+use tonic::{ConnectError, Response, Status};
 
 use super::names;
 use super::protocol::WINDOW;
@@ -34,6 +36,9 @@ pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const PING: Duration = Duration::from_secs(5);
 /// The longest response to a single call, for example a part of a file.
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
+/// h2 counts the frames that arrive for cancelled calls over the whole life of a connection, and by
+/// default closes it at 1,024. Any client could then end the calls of all others.
+pub const LATE_FRAMES_MAX: Option<usize> = None;
 
 /// Connects to the member at `url`. The error says why that has failed, without the URL.
 pub async fn dial(url: &str) -> Result<PeersClient<Channel>, String> {
@@ -60,6 +65,7 @@ pub(crate) async fn dial_at(url: &str, address: Option<IpAddr>) -> Result<Dialle
     // A host that crashes does not close its connections: pings notice that.
     let endpoint = Endpoint::from_shared(format!("http://{authority}"))
         .map_err(|error| cause::root(&error).to_string())?
+        .http2_max_local_error_reset_streams(LATE_FRAMES_MAX)
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(WINDOW)
         .http2_keep_alive_interval(PING)
@@ -96,9 +102,20 @@ pub async fn call_with_timeout<T>(
     response.map(Response::into_inner).map_err(with_cause)
 }
 
+/// Whether the connection or the stream has failed. An error from the server has no source.
+pub fn is_of_transport(status: &Status) -> bool {
+    status.source().is_some()
+}
+
+/// Whether the call has failed for lack of a connection, before tonic passed it to hyper. That is
+/// the only error of the transport which proves that no byte was sent.
+pub fn was_never_sent(status: &Status) -> bool {
+    successors(status.source(), |error| (*error).source()).any(<dyn Error>::is::<ConnectError>)
+}
+
 /// Replaces the text "transport error" by what has happened to the connection.
 pub(crate) fn with_cause(status: Status) -> Status {
-    match std::error::Error::source(&status) {
+    match status.source() {
         Some(source) => Status::new(status.code(), cause::root(source).to_string()),
         None => status,
     }

@@ -11,7 +11,10 @@ pub(super) mod protocol;
 pub(super) mod reach;
 
 pub(crate) use dial::with_cause;
-pub use dial::{RESPONSE_TIMEOUT, call_with_timeout, dial, handshake};
+pub use dial::{
+    LATE_FRAMES_MAX, RESPONSE_TIMEOUT, call_with_timeout, dial, handshake, is_of_transport,
+    was_never_sent,
+};
 pub use former_urls::{FormerUrls, MOVED, UNCONFIRMED};
 pub use names::{UNRESOLVED, had_same_address, have_same_address, is_unknown_name};
 pub use peers::{Peer, Peers};

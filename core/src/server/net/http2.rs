@@ -26,7 +26,7 @@ use crate::api::router::CountedBody;
 
 /// Streams that a client may reset before they are accepted. A client that cancels all its watches
 /// at once stays below this limit.
-const PENDING_RESETS_MAX: usize = 20_000;
+pub(crate) const PENDING_RESETS_MAX: usize = 20_000;
 /// Bytes of a connection that may have arrived without being read.
 const CONNECTION_WINDOW: u32 = 8 << 20;
 /// Bytes of a stream that may have arrived without being read. A request of the default maximum

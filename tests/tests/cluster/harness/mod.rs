@@ -2,6 +2,5 @@
 
 pub(crate) mod fake_member;
 pub(crate) mod preload;
-pub(crate) mod relay;
 pub(crate) mod tripwire;
 pub(crate) mod world;

@@ -2,9 +2,8 @@
 
 use metastore_tests::cluster::{Members, launch, launch_on};
 use metastore_tests::member::{Core, free_port};
+use metastore_tests::relay::Relays;
 use metastore_tests::volume::Volume;
-
-use crate::harness::relay::Relays;
 
 pub(crate) struct World {
     pub(crate) members: Members,

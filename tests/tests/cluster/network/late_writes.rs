@@ -13,14 +13,15 @@ use metastore_tests::client::requests::{Operation, delete, prefix, put, txn};
 use metastore_tests::client::{CallResult, Client};
 use metastore_tests::cluster::LIMIT;
 use metastore_tests::eventually::{eventually, pause};
+use metastore_tests::load::Load;
 use metastore_tests::member::Core;
+use metastore_tests::operator::listed;
+use metastore_tests::relay::Network;
 use metastore_tests::seed::seeded;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::harness::relay::Network;
 use crate::harness::world::World;
-use metastore_tests::load::Load;
 
 /// Longer than any test.
 const TTL: i64 = 3600;
@@ -173,4 +174,29 @@ async fn no_write_of_many_clients_takes_effect_after_its_bound() {
     goes_on(&load).await;
     load.check().await;
     load.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_update_of_a_member_whose_response_is_lost_does_not_undo_a_later_one() {
+    let (world, follower, cut_off, at_leader) = cluster().await;
+    let add =
+        pb::MemberAddRequest { peer_ur_ls: vec!["http://127.0.0.1:3".into()], is_learner: true };
+    let adds = async || at_leader.member_add(add.clone()).await.ok()?.member;
+    let id = eventually("a learner may be added", LIMIT, adds).await.id;
+    let update = |url: &str| pb::MemberUpdateRequest { id, peer_ur_ls: vec![url.to_owned()] };
+    let (first, second) = ("http://127.0.0.1:1", "http://127.0.0.1:2");
+    let other = &world.members.cores[(follower + 1) % 3];
+    let has_url = async |url: &str| {
+        listed(other).await.iter().any(|it| it.id == id && it.peer_ur_ls == [url]).then_some(())
+    };
+    world.relays.set(follower, Network::DEAF);
+    let (lost, ()) = tokio::join!(cut_off.member_update(update(first)), async {
+        eventually("the first update is applied", LIMIT, async || has_url(first).await).await;
+        at_leader.member_update(update(second)).await.unwrap();
+        world.relays.set(follower, Network::CUT);
+        pause().await;
+        heal(&world, follower).await;
+    });
+    assert_eq!(lost.unwrap_err().code(), tonic::Code::Unavailable);
+    assert_eq!(has_url(second).await, Some(()));
 }

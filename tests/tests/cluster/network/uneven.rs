@@ -5,9 +5,9 @@ use std::time::Duration;
 use metastore_tests::client::numbered;
 use metastore_tests::cluster::LIMIT;
 use metastore_tests::eventually::eventually;
+use metastore_tests::relay::Network;
 use tokio::task::JoinSet;
 
-use crate::harness::relay::Network;
 use crate::harness::world::World;
 
 const LARGE: usize = 60;

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::members::{Members, Survey};
 use super::notes::Notes;
 use super::{checks, fence, settle};
-use crate::api::source::{Described, SourceError, standing};
+use crate::api::source::{Described, Unchanged, standing};
 use crate::server::standby::leases::Leases;
 use crate::server::standby::session::{Failure, Session, within};
 
@@ -89,10 +89,9 @@ async fn ask<'w>(
             let outcome = if is_done { Outcome::Done } else { Outcome::Refused };
             (outcome, Some(Heard { session, description, response: Some(response) }))
         }
-        Err(error) => {
+        Err(Unchanged { outcome, error }) => {
             notes.fail(&error.to_string());
-            let is_refused = matches!(error, SourceError::Refused(_));
-            (if is_refused { Outcome::Refused } else { Outcome::Unknown }, None)
+            (outcome, None)
         }
     }
 }
@@ -114,7 +113,10 @@ async fn serve(heard: Heard<'_>, own: Successor, notes: Notes<'_>) -> Result<(),
     let Heard { mut session, description, response } = heard;
     let HandOverResponse { revision, compacted, lease_ids, lease_ttls, .. } = match response {
         Some(response) => response,
-        None => session.source.hand_over(claim(&session, &description, own), FETCH_TIMEOUT).await?,
+        None => {
+            let claim = claim(&session, &description, own);
+            session.source.hand_over(claim, FETCH_TIMEOUT).await.map_err(|it| it.error)?
+        }
     };
     if revision < session.revision() {
         return Err(Failure::Local("the source has not reported its last revision".to_owned()));

@@ -1,11 +1,11 @@
-//! The network between members. They reach each other through relays, which delay what passes, hold
-//! it back, or end the connections.
+//! The network between members, or between a standby and its source. They reach each other through
+//! relays, which delay what passes, hold it back, garble it, or end the connections.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use metastore_tests::member::free_port;
+use crate::member::free_port;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -21,44 +21,52 @@ const HANDSHAKE_BYTES: usize = 4096;
 
 /// The network of one member.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Network {
+pub struct Network {
     /// The delay of what others send to the member. `None`: nothing arrives, and no connection
     /// ends.
-    pub(crate) incoming: Option<Duration>,
+    pub incoming: Option<Duration>,
     /// The same for what the member sends.
-    pub(crate) outgoing: Option<Duration>,
+    pub outgoing: Option<Duration>,
     /// Nothing passes on the connections that the member opens, as with a wrong egress rule.
-    pub(crate) is_egress_blocked: bool,
+    pub is_egress_blocked: bool,
     /// Every connection of the member ends.
-    pub(crate) is_cut: bool,
+    pub is_cut: bool,
+    /// What the member sends arrives as other bytes.
+    pub is_garbled: bool,
     /// A connection on which the member sends files ends after this number of bytes.
-    pub(crate) file_bytes_max: usize,
+    pub file_bytes_max: usize,
     /// The same for all such connections together, since the beginning ([`Relays::file_bytes`]).
-    pub(crate) file_bytes_in_all: usize,
+    pub file_bytes_in_all: usize,
 }
 
 impl Network {
-    pub(crate) const WHOLE: Self = Self {
+    pub const WHOLE: Self = Self {
         incoming: Some(Duration::ZERO),
         outgoing: Some(Duration::ZERO),
         is_egress_blocked: false,
         is_cut: false,
+        is_garbled: false,
         file_bytes_max: usize::MAX,
         file_bytes_in_all: usize::MAX,
     };
+    /// A round trip of 30 ms.
+    pub const DISTANT: Self = Self {
+        incoming: Some(Duration::from_millis(15)),
+        outgoing: Some(Duration::from_millis(15)),
+        ..Self::WHOLE
+    };
     /// The member hears nothing, and the others hear it.
-    pub(crate) const DEAF: Self = Self { incoming: None, ..Self::WHOLE };
+    pub const DEAF: Self = Self { incoming: None, ..Self::WHOLE };
     /// The member hears the others, and they hear nothing of it.
-    pub(crate) const MUTE: Self = Self { outgoing: None, ..Self::WHOLE };
-    pub(crate) const NO_EGRESS: Self = Self { is_egress_blocked: true, ..Self::WHOLE };
-    pub(crate) const CUT: Self =
-        Self { incoming: None, outgoing: None, is_cut: true, ..Self::WHOLE };
+    pub const MUTE: Self = Self { outgoing: None, ..Self::WHOLE };
+    pub const NO_EGRESS: Self = Self { is_egress_blocked: true, ..Self::WHOLE };
+    pub const CUT: Self = Self { incoming: None, outgoing: None, is_cut: true, ..Self::WHOLE };
 }
 
 /// One relay for each member.
-pub(crate) struct Relays {
+pub struct Relays {
     /// Where the members reach each other.
-    pub(crate) urls: Arc<[String]>,
+    pub urls: Arc<[String]>,
     networks: Arc<watch::Sender<Vec<Network>>>,
     file_bytes: Arc<[AtomicUsize]>,
     tasks: Vec<JoinHandle<()>>,
@@ -66,7 +74,7 @@ pub(crate) struct Relays {
 
 impl Relays {
     /// `ports`: where each member listens.
-    pub(crate) fn start(ports: &[u16]) -> Self {
+    pub fn start(ports: &[u16]) -> Self {
         let known: Vec<_> = ports.iter().map(|_| free_port()).collect();
         let urls: Arc<[_]> = known.iter().map(|port| format!("http://127.0.0.1:{port}")).collect();
         let networks = Arc::new(watch::Sender::new(vec![Network::WHOLE; ports.len()]));
@@ -79,13 +87,21 @@ impl Relays {
         Self { urls, networks, file_bytes, tasks }
     }
 
+    /// Relays that are 30 ms from the servers at `urls`.
+    pub fn distant(urls: &[String]) -> Self {
+        let port = |url: &String| url.rsplit(':').next().unwrap().parse().unwrap();
+        let relays = Self::start(&urls.iter().map(port).collect::<Vec<_>>());
+        relays.networks.send_modify(|all| all.fill(Network::DISTANT));
+        relays
+    }
+
     /// Bytes that the member has sent on connections on which members fetch files. The first bytes
     /// of other connections count, too.
-    pub(crate) fn file_bytes(&self, member: usize) -> usize {
+    pub fn file_bytes(&self, member: usize) -> usize {
         self.file_bytes[member].load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set(&self, member: usize, network: Network) {
+    pub fn set(&self, member: usize, network: Network) {
         self.networks.send_modify(|all| all[member] = network);
     }
 }
@@ -165,7 +181,7 @@ impl Connection {
         };
         let write = async move {
             let (mut handshake, mut sent) = (Vec::new(), 0);
-            while let Some((since, piece)) = pieces.recv().await {
+            while let Some((since, mut piece)) = pieces.recv().await {
                 sent += piece.len();
                 if !to_member && self.is_too_long(sent, piece.len()) {
                     return;
@@ -176,6 +192,9 @@ impl Connection {
                 let delay = self.until_open(to_member).await;
                 if !delay.is_zero() {
                     sleep_until(since + delay).await;
+                }
+                if !to_member && self.networks.borrow()[self.member].is_garbled {
+                    piece.fill(0xff);
                 }
                 if to.write_all(&piece).await.is_err() {
                     return;

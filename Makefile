@@ -156,10 +156,10 @@ test-migration: build ## Kill core ROUNDS (30) times while it migrates old data,
 	export $(call binaries,optimised/debug); \
 	METASTORE_TESTS_ROUNDS=$(or $(ROUNDS),30) cargo test --workspace --locked --test formats -- --nocapture during_a_migration
 
-test-standby: $(cache)/released/2624985/metastore-core build ## Run the long tests of a standby: ROUNDS (20) kills at both sides, a kill at each step of a take-over, a million deletes, etcd 3.5, an older release.
+test-standby: $(cache)/released/2624985/metastore-core build ## Run the long tests of a standby: ROUNDS (20) kills at both sides, a kill at each step of a take-over, a million deletes, 10,000 leases, etcd 3.5, an older release.
 	@. .ci/env; \
 	export $(call binaries,optimised/debug) METASTORE_TESTS_ROUNDS=$(or $(ROUNDS),20) METASTORE_TESTS_BEFORE="$<"; \
-	cargo test --workspace --locked --test standby -- --nocapture --include-ignored --test-threads 1 secured:: million etcd_3_5 any_two_steps older_release
+	cargo test --workspace --locked --test standby -- --nocapture --include-ignored --test-threads 1 secured:: ten_thousand million etcd_3_5 any_two_steps older_release
 
 test-backups: build ## Run the long tests of backups: ROUNDS (30) random moments, and five minutes without the object store.
 	@. .ci/env; \

@@ -19,6 +19,7 @@ mod harness;
 mod large;
 mod promotion;
 mod proxy;
+mod renewals;
 mod secured;
 mod sites;
 mod source;

@@ -15,6 +15,7 @@ use tokio_stream::StreamExt;
 use tonic::Status;
 
 use super::keys as lease_keys;
+use super::renewals::Renewals;
 use crate::api::forward::{self, Source, Written};
 use crate::api::grpc::request_body::Messages;
 use crate::api::leader::leases;
@@ -69,11 +70,11 @@ pub async fn keep_alive(
         return Err(status::STANDBY_WRITE.into());
     }
     let (needs_leader, context) = (call.needs_leader(), Arc::clone(&call.worker.context));
-    let call = Arc::new(call);
-    let responses = requests.then(move |request| {
-        let call = Arc::clone(&call);
-        async move { renew(&call, request?.id).await }
-    });
+    let responses =
+        Renewals::new(call, requests, |call: Arc<Call>, request: Result<_, _>| async move {
+            let pb::LeaseKeepAliveRequest { id } = request?;
+            renew(&call, id).await
+        });
     let dismissal = tokio_stream::once(()).then(move |()| {
         let context = Arc::clone(&context);
         async move { Some(Err(context.dismissal(needs_leader).await)) }

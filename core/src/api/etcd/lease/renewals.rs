@@ -1,0 +1,101 @@
+//! Overlaps the renewals of one keep-alive stream, and returns their responses in order.
+//!
+//! A renewal may need a round trip to the leader, or to the source of a standby. One after the
+//! other, a stream could renew only 30 leases per second across 30 ms.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use futures_util::{FutureExt, Stream, StreamExt};
+use metastore_messages::etcdserverpb as pb;
+use tokio::task::JoinHandle;
+use tonic::Status;
+
+use crate::api::grpc::request_body::Messages;
+use crate::api::limits::Share;
+use crate::api::status;
+use crate::api::wire::response::EncodedResponse;
+use crate::api::worker::call::Call;
+
+/// The renewals of a stream whose responses are not sent yet. With that many, or without memory
+/// for another one, the stream is not read.
+const PENDING_MAX: usize = 1024;
+/// The memory of a renewal with its call to another process, and that of its response alone.
+const RENEWAL_BYTES: usize = 8 << 10;
+const RESPONSE_BYTES: usize = 1 << 10;
+
+type Renewed = Result<EncodedResponse, Status>;
+
+pub(super) struct Renewals<R> {
+    call: Arc<Call>,
+    renew: R,
+    /// `None` after the last request.
+    requests: Option<Messages<pb::LeaseKeepAliveRequest>>,
+    /// They are tasks, so that a client which does not read cannot stop them while they hold a
+    /// lock.
+    pending: VecDeque<JoinHandle<(Renewed, Share)>>,
+}
+
+impl<R> Renewals<R> {
+    pub(super) fn new(call: Call, requests: Messages<pb::LeaseKeepAliveRequest>, renew: R) -> Self {
+        Self { call: Arc::new(call), renew, requests: Some(requests), pending: VecDeque::new() }
+    }
+
+    /// The memory for one more renewal. The first is part of the stream's own.
+    fn admit(&self) -> Option<Share> {
+        let call = &self.call;
+        let budget = &call.worker.context.admission.stream_memory;
+        let mut memory = budget.share(&call.record.connection.client);
+        let has_user = !call.is_unauthenticated || !call.remote().memory.is_limited();
+        let may_overlap = has_user && self.pending.len() < PENDING_MAX;
+        (self.pending.is_empty() || may_overlap && memory.grow(RENEWAL_BYTES)).then_some(memory)
+    }
+}
+
+impl<R, F> Stream for Renewals<R>
+where
+    R: Fn(Arc<Call>, Result<pb::LeaseKeepAliveRequest, Status>) -> F + Unpin,
+    F: Future<Output = Renewed> + Send + 'static,
+{
+    type Item = Renewed;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Renewed>> {
+        loop {
+            if let Some(Poll::Ready(done)) =
+                self.pending.front_mut().map(|it| it.poll_unpin(context))
+            {
+                self.pending.pop_front();
+                return Poll::Ready(Some(done.map_or(Err(status::STOPPED.into()), |it| it.0)));
+            }
+            let Some(mut memory) = self.admit() else { return Poll::Pending };
+            let Some(requests) = &mut self.requests else {
+                return if self.pending.is_empty() { Poll::Ready(None) } else { Poll::Pending };
+            };
+            let request = ready!(requests.poll_next_unpin(context));
+            if !matches!(request, Some(Ok(_))) {
+                self.requests = None;
+            }
+            let Some(request) = request else { continue };
+            let mut renewal = Box::pin((self.renew)(Arc::clone(&self.call), request));
+            // The leader usually responds at once, and needs no task.
+            if self.pending.is_empty()
+                && let Poll::Ready(renewed) = renewal.poll_unpin(context)
+            {
+                return Poll::Ready(Some(renewed));
+            }
+            self.pending.push_back(tokio::spawn(async move {
+                let renewed = renewal.await;
+                memory.resize(RESPONSE_BYTES);
+                (renewed, memory)
+            }));
+        }
+    }
+}
+
+impl<R> Drop for Renewals<R> {
+    fn drop(&mut self) {
+        self.pending.iter().for_each(JoinHandle::abort);
+    }
+}

@@ -1,0 +1,88 @@
+//! The renewals of one keep-alive stream overlap on their way to the source.
+
+use std::time::Duration;
+
+use futures_util::stream::{self, StreamExt};
+use metastore_messages::etcdserverpb as pb;
+use metastore_tests::client::Client;
+use metastore_tests::etcd::site::Site;
+use metastore_tests::relay::Relays;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
+use tokio_stream::wrappers::UnboundedReceiverStream;
+
+use crate::harness::{FORWARD, standby_of};
+use crate::proxy::{Proxies, When};
+
+const TTL: i64 = 10;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_renewal_does_not_wait_for_the_one_before_and_the_responses_keep_their_order() {
+    let Some(site) = Site::new() else { return };
+    let etcd = site.etcd().await;
+    let proxies = Proxies::start(std::slice::from_ref(&etcd.url)).await;
+    let standby = standby_of(&site, &proxies.urls, &[FORWARD]).await;
+    let client = standby.client();
+    let ids = [client.granted(600).await, 404, client.granted(700).await];
+    let (requests, queue) = mpsc::unbounded_channel();
+    let renew = |id| requests.send(pb::LeaseKeepAliveRequest { id }).unwrap();
+    let mut leases = pb::lease_client::LeaseClient::new(client.channel());
+    let responses = leases.lease_keep_alive(UnboundedReceiverStream::new(queue)).await;
+    let mut responses = responses.unwrap().into_inner();
+
+    let mut held = Vec::new();
+    for id in ids {
+        let holding = proxies.hold(When::After, "LeaseKeepAlive", 0);
+        renew(id);
+        held.push(holding.await);
+    }
+    held.into_iter().rev().for_each(|it| it.release());
+    drop(requests);
+    for (id, ttl) in ids.into_iter().zip([600, 0, 700]) {
+        let response = responses.message().await.unwrap().unwrap();
+        assert_eq!((response.id, response.ttl), (id, ttl));
+    }
+    assert_eq!(responses.message().await.unwrap(), None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_leases_of_one_stream_survive_at_a_distant_standby() {
+    survive(1000, Duration::from_secs(15)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute, and requires an optimised core: make test-standby"]
+async fn ten_thousand_leases_of_one_stream_survive_a_minute_at_a_distant_standby() {
+    survive(10_000, Duration::from_secs(60)).await;
+}
+
+async fn survive(count: usize, length: Duration) {
+    let Some(site) = Site::new() else { return };
+    let etcd = site.etcd().await;
+    let relays = Relays::distant(std::slice::from_ref(&etcd.url));
+    let standby = standby_of(&site, &relays.urls[0], &[FORWARD]).await;
+    let source = etcd.client();
+    let grants = stream::iter(0..count).map(|_| source.granted(TTL));
+    let ids: Vec<_> = grants.buffered(200).collect().await;
+    keep_alive(&standby.client(), &ids, length).await;
+    let left = source.leases(pb::LeaseLeasesRequest {}).await.unwrap().leases;
+    assert_eq!(left.len(), count);
+}
+
+/// Renews all leases on one stream after each third of their time to live, as etcd's client does.
+async fn keep_alive(client: &Client, ids: &[i64], length: Duration) {
+    let (requests, queue) = mpsc::unbounded_channel();
+    let mut leases = pb::lease_client::LeaseClient::new(client.channel());
+    let responses = leases.lease_keep_alive(UnboundedReceiverStream::new(queue)).await;
+    let mut responses = responses.unwrap().into_inner();
+    let end = Instant::now() + length;
+    while Instant::now() < end {
+        let next_round = Instant::now() + Duration::from_secs(TTL as u64) / 3;
+        ids.iter().for_each(|&id| requests.send(pb::LeaseKeepAliveRequest { id }).unwrap());
+        for id in ids {
+            let response = responses.message().await.unwrap().unwrap();
+            assert_eq!((response.id, response.ttl), (*id, TTL));
+        }
+        sleep_until(next_round).await;
+    }
+}

@@ -27,6 +27,7 @@ use super::http::gateway::Exchange;
 use super::telemetry::rpc_metrics::RpcMetrics;
 use super::wire::gzip;
 use super::worker::call::Call;
+use super::worker::context::Context;
 use super::worker::state::Worker;
 use super::{hand_over, status};
 use crate::replica::Unfit;
@@ -106,7 +107,7 @@ fn start(
         refuse(unknown)
     } else if context.serves_as_learner() && !is_for_learners(rpc.rpc) {
         refuse(status::NOT_FOR_LEARNER.into())
-    } else if call.needs_leader() && (member.leader() == 0 || context.readiness.is_stalled()) {
+    } else if call.needs_leader() && lacks_leader(context, rpc.rpc) {
         refuse(status::NO_LEADER.into())
     } else if let Some(refused) = member.unfit().and_then(|why| refusal_when_unfit(rpc.rpc, why)) {
         refuse(refused)
@@ -118,6 +119,14 @@ fn start(
         dispatch(call, body)
     };
     Started { response, call: Some(counted), memory }
+}
+
+/// Whether a call that requires a leader is refused.
+fn lacks_leader(context: &Context, rpc: &Rpc) -> bool {
+    let is_watch = matches!((rpc.service, rpc.method), (WATCH, _) | (ELECTION, "Observe"));
+    context.replica.status.leader() == 0
+        || context.readiness.is_stalled()
+        || is_watch && context.is_stale()
 }
 
 /// Whether a learner serves this RPC, as in etcd. The handler of `Range` refuses linearizable reads

@@ -7,6 +7,7 @@ use metastore_domain::follow::Lag;
 use metastore_domain::standby::Stop;
 use metastore_domain::take_over::Phase;
 use metastore_messages::admin as pb;
+use metastore_settings::FollowSettings;
 use parking_lot::Mutex;
 use prometheus::core::Collector;
 use prometheus::{Gauge, GaugeVec, Opts, TextEncoder};
@@ -15,10 +16,14 @@ use super::source::{Link, Token};
 use crate::clock;
 use crate::replica::MemberStatus;
 
-pub const NEW_COPY: &str =
-    "to make a new copy, stop all members, move their data away, and start them";
+pub const NEW_COPY: &str = "to make a new copy, stop all members, move their data away, and start \
+                            them with the same member list and with \
+                            METASTORE_INITIAL_CLUSTER_STATE=new";
 
 pub const NO_URLS: &str = "METASTORE_FOLLOW is not set; list the source's client URLs in it";
+
+/// A standby that forwards, and lags by more, must apply a revision every second.
+const LAG_MAX_MS: i64 = 3000;
 
 /// The parts of following. Every member runs the first two, and only the leader the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -106,6 +111,22 @@ impl Following {
         if self.failures.lock().remove(&task).is_some() {
             tracing::info!(task = task.name(), "a task of the standby works again");
         }
+    }
+
+    /// Whether this member of a standby does not learn of the source's new revisions. Without
+    /// forwarding it promises no recent data, so that is so only if it can never catch up.
+    /// `has_advanced`: it has applied a revision in the last second.
+    pub fn misses_revisions(
+        &self,
+        status: &MemberStatus,
+        settings: &FollowSettings,
+        has_advanced: bool,
+    ) -> bool {
+        let Some(standby) = status.standby() else { return false };
+        let lag_ms = self.lag.lock().ms(clock::monotonic_ms(), status.visible_revision());
+        let is_stuck = lag_ms > LAG_MAX_MS && !has_advanced;
+        let refuses_reads = is_stuck || status.has_alarms() || self.link.has_failed();
+        standby.stopped.is_some() || settings.urls.is_empty() || settings.forward && refuses_reads
     }
 
     /// Forgets an earlier time as a standby.

@@ -23,4 +23,5 @@ mod renewals;
 mod secured;
 mod sites;
 mod source;
+mod stale_watches;
 mod take_over;

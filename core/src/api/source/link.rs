@@ -35,6 +35,10 @@ impl Link {
         self.connected.send_replace(connected);
     }
 
+    pub fn has_failed(&self) -> bool {
+        matches!(*self.connected.borrow(), Connected::Failed)
+    }
+
     pub fn subscribe(&self) -> watch::Receiver<Connected> {
         self.connected.subscribe()
     }

@@ -67,6 +67,7 @@ pub struct Context {
     /// These wake the streams and the connections in `dismissal.rs`.
     pub(super) is_leaderless: Notify,
     pub(super) is_shedding: Notify,
+    pub(super) is_stale: watch::Sender<bool>,
     pub hooks: Hooks,
     /// The variables that the sidecar sent last. Locked while settings change.
     pub(super) sidecar_variables: Mutex<Option<Variables>>,
@@ -180,6 +181,7 @@ impl Context {
             changing_members: tokio::sync::Mutex::default(),
             is_leaderless: Notify::new(),
             is_shedding: Notify::new(),
+            is_stale: watch::Sender::default(),
             readiness: Readiness::new(settings.raft.election_timeout),
             hooks,
             sidecar_variables: Mutex::default(),

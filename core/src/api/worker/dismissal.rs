@@ -60,6 +60,22 @@ impl Context {
         }
     }
 
+    /// Whether this member of a standby has missed its source's revisions for three election
+    /// timeouts. To a watcher, that is the same as a lost leader.
+    pub fn is_stale(&self) -> bool {
+        *self.is_stale.borrow()
+    }
+
+    /// [`Self::dismissal`] for a call that waits for events. Keep-alives need none, and etcd's
+    /// client gives up a lease whose stream ends with this error.
+    pub async fn dismissal_of_watcher(&self, needs_leader: bool) -> Status {
+        let mut is_stale = self.is_stale.subscribe();
+        tokio::select! {
+            error = self.dismissal(needs_leader) => error,
+            _ = is_stale.wait_for(|it| *it), if needs_leader => status::NO_LEADER.into(),
+        }
+    }
+
     /// Returns when a connection that begins now is to get a GOAWAY, because this pod cannot serve.
     /// A client whose only endpoint is the Service would otherwise retry here for ever.
     pub async fn sheds_connection(&self) {
@@ -73,7 +89,9 @@ impl Context {
     /// Wakes the callers of [`Self::dismissal`]. One task runs this for all streams.
     pub async fn watch_readiness(self: Arc<Self>) {
         let (mut leaderless_since, mut logged) = (None, Logged::default());
+        let mut missing_since = None;
         loop {
+            let revision = self.replica.status.visible_revision();
             for _ in 0..TICKS_PER_DISMISSAL {
                 sleep(TICK).await;
                 self.readiness.tick();
@@ -90,6 +108,13 @@ impl Context {
             if sheds || is_leaderless || self.readiness.is_stalled() {
                 self.is_leaderless.notify_waiters();
             }
+            let status = &self.replica.status;
+            let has_advanced = status.visible_revision() > revision;
+            let misses =
+                self.following.misses_revisions(status, &self.settings().follow, has_advanced);
+            missing_since = misses.then(|| missing_since.unwrap_or_else(Instant::now));
+            let is_stale = missing_since.is_some_and(|since| since.elapsed() >= limit);
+            self.is_stale.send_if_modified(|was| replace(was, is_stale) != is_stale);
             logged.update(&self);
         }
     }
@@ -101,6 +126,7 @@ struct Logged {
     disk: bool,
     reads: bool,
     accepts: bool,
+    is_stale: bool,
 }
 
 impl Logged {
@@ -114,6 +140,14 @@ impl Logged {
                 "the disk of this member hangs, so it refuses clients; check the disk"
             ),
             (true, false) => tracing::info!("the disk answers again"),
+            _ => {}
+        }
+        match (replace(&mut self.is_stale, context.is_stale()), self.is_stale) {
+            (false, true) => tracing::warn!(
+                "this member does not receive the source's revisions, so it ends the watches that \
+                 require a leader"
+            ),
+            (true, false) => tracing::info!("this member serves all watches again"),
             _ => {}
         }
         let failures = [

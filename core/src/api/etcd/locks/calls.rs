@@ -100,6 +100,6 @@ pub(super) async fn interruption(call: Arc<Call>) -> Status {
     };
     tokio::select! {
         Some(()) = passed => status::DEADLINE_EXCEEDED.into(),
-        error = call.worker.context.dismissal(call.needs_leader()) => error,
+        error = call.worker.context.dismissal_of_watcher(call.needs_leader()) => error,
     }
 }

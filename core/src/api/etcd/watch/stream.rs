@@ -119,7 +119,7 @@ impl StreamReader {
     async fn run(mut self, mut requests: Messages<pb::WatchRequest>) {
         let mut is_open = true;
         let context = Arc::clone(&self.worker.context);
-        let dismissal = context.dismissal(self.needs_leader);
+        let dismissal = context.dismissal_of_watcher(self.needs_leader);
         tokio::pin!(dismissal);
         loop {
             self.outbox.wait_for_space().await;

@@ -19,13 +19,15 @@ pub struct Programs {
     bbolt: PathBuf,
 }
 
-/// The directory with the programs of a folder in `tests/tools`. Skips the test without Go.
+/// The directory with the programs of a folder in `tests/tools`. Skips the test without Go, or
+/// without conda for etcd 3.4.
 pub fn build(tools: &str) -> Option<PathBuf> {
-    const WITHOUT_GO: i32 = 3;
+    const WITHOUT_TOOL: i32 = 3;
     let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tools/build"));
     let built = command.arg(tools).stderr(Stdio::inherit()).output().unwrap();
-    if built.status.code() == Some(WITHOUT_GO) {
-        skip(&format!("{tools} needs Go"));
+    if built.status.code() == Some(WITHOUT_TOOL) {
+        let tool = if tools == "etcd-3.4" { "micromamba or conda" } else { "Go" };
+        skip(&format!("{tools} needs {tool}"));
         return None;
     }
     assert!(built.status.success(), "{tools} cannot be built");

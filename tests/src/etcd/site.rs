@@ -41,7 +41,12 @@ impl Ended {
 
 impl Site {
     pub fn new() -> Option<Self> {
-        Some(Self { programs: Programs::newest()?, dir: tempfile::tempdir().unwrap() })
+        Self::of("etcd")
+    }
+
+    /// With another version of etcd, as [`Programs::of`] names it.
+    pub fn of(tools: &str) -> Option<Self> {
+        Some(Self { programs: Programs::of(tools)?, dir: tempfile::tempdir().unwrap() })
     }
 
     pub fn path(&self, name: &str) -> PathBuf {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use metastore_messages::etcdserverpb as pb;
 use metastore_tests::client::Client;
-use metastore_tests::client::requests::{key, put};
+use metastore_tests::client::requests::{delete, key};
 use metastore_tests::cluster::{self, LIMIT, Members};
 use metastore_tests::etcd::observed::Data;
 use metastore_tests::etcd::site::{Ended, Site, text};
@@ -120,8 +120,9 @@ pub(crate) async fn assert_equal(standby: &Core, source: &Client) {
     Data::of(&standby.client()).await.assert_is(&Data::of(source).await);
 }
 
-/// Clients that send bursts of puts, and give up before a distant source can respond. In turn, they
-/// cancel their calls, and lose their connection. They stop when this is dropped.
+/// Clients that send bursts of writes, and give up before a distant source can respond. In turn,
+/// they cancel their calls, and lose their connection. They delete a missing key, so that a checker
+/// can account for every revision. They stop when this is dropped.
 pub(crate) struct Impatient {
     _clients: JoinSet<()>,
 }
@@ -145,7 +146,7 @@ impl Impatient {
     }
 
     async fn burst(client: &Client) {
-        join_all((0..Self::BURST).map(|_| client.put(put("impatient", "")))).await;
+        join_all((0..Self::BURST).map(|_| client.delete(delete("impatient")))).await;
     }
 
     /// The member sees the connection end without a frame of HTTP/2, as after a kill.

@@ -6,7 +6,7 @@ use metastore_tests::client::Client;
 use metastore_tests::cluster::LIMIT;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
-use tokio::sync::{RwLock, RwLockWriteGuard, oneshot};
+use tokio::sync::{RwLock, RwLockWriteGuard, oneshot, watch};
 use tokio::task::JoinSet;
 use tonic::Status;
 use tonic::body::Body;
@@ -24,7 +24,7 @@ pub(crate) enum When {
 /// One proxy for each member of the source.
 pub(crate) struct Proxies {
     pub(crate) urls: String,
-    trap: Arc<Mutex<Option<Trap>>>,
+    trap: Arc<Traps>,
     /// While this is locked for writing, all calls of Range wait.
     ranges: Arc<RwLock<()>>,
     _servers: JoinSet<()>,
@@ -36,19 +36,32 @@ struct Trap {
     /// Matching calls that pass first.
     passing: usize,
     sprung: oneshot::Sender<Held>,
+    /// Until the held call is resolved, the standby's repetitions of it wait too.
+    holds_repeats: bool,
+}
+
+#[derive(Default)]
+struct Traps {
+    set: Mutex<Option<Trap>>,
+    /// The method whose repetitions wait, until the sender is dropped.
+    repeats: Mutex<Option<(&'static str, watch::Receiver<()>)>>,
 }
 
 /// A call that is held. Dropping this resets its stream.
-pub(crate) struct Held(oneshot::Sender<Option<Status>>);
+pub(crate) struct Held {
+    resolved: oneshot::Sender<Option<Status>>,
+    _repeats: watch::Sender<()>,
+}
 
 impl Held {
+    /// The standby may have given up a change of members meanwhile.
     pub(crate) fn release(self) {
-        self.0.send(None).unwrap();
+        drop(self.resolved.send(None));
     }
 
     /// Responds with an error of the proxy's own.
     pub(crate) fn fail(self, error: Status) {
-        self.0.send(Some(error)).unwrap();
+        self.resolved.send(Some(error)).unwrap();
     }
 }
 
@@ -97,8 +110,23 @@ impl Proxies {
         method: &'static str,
         passing: usize,
     ) -> impl Future<Output = Held> + use<> {
+        self.set_trap(when, method, passing, method.starts_with("Member"))
+    }
+
+    /// Holds the next change of members before the source gets it, and lets a repetition pass.
+    pub(crate) fn hold_once(&self, method: &'static str) -> impl Future<Output = Held> + use<> {
+        self.set_trap(When::Before, method, 0, false)
+    }
+
+    fn set_trap(
+        &self,
+        when: When,
+        method: &'static str,
+        passing: usize,
+        holds_repeats: bool,
+    ) -> impl Future<Output = Held> + use<> {
         let (sprung, held) = oneshot::channel();
-        *self.trap.lock() = Some(Trap { method, when, passing, sprung });
+        *self.trap.set.lock() = Some(Trap { method, when, passing, sprung, holds_repeats });
         async move { tokio::time::timeout(LIMIT, held).await.expect(method).unwrap() }
     }
 }
@@ -114,15 +142,22 @@ impl std::fmt::Display for Reset {
 
 impl std::error::Error for Reset {}
 
-async fn pass(trap: &Mutex<Option<Trap>>, path: &str, when: When) -> Result<Option<Status>, Reset> {
-    let sprung = trap.lock().take_if(|it| {
-        let matches = it.when == when && path.rsplit('/').next() == Some(it.method);
+async fn pass(traps: &Traps, path: &str, when: When) -> Result<Option<Status>, Reset> {
+    let called = path.rsplit('/').next();
+    let repeats = traps.repeats.lock().clone();
+    if let Some((_, mut repeats)) = repeats.filter(|it| Some(it.0) == called) {
+        let _is_resolved = repeats.changed().await;
+    }
+    let sprung = traps.set.lock().take_if(|it| {
+        let matches = it.when == when && called == Some(it.method);
         let is_due = matches && it.passing == 0;
         it.passing -= usize::from(matches && !is_due);
         is_due
     });
-    let Some(Trap { sprung, .. }) = sprung else { return Ok(None) };
-    let (release, released) = oneshot::channel();
-    drop(sprung.send(Held(release)));
-    released.await.map_err(|_dropped| Reset)
+    let Some(Trap { sprung, method, holds_repeats, .. }) = sprung else { return Ok(None) };
+    let (resolved, resolution) = oneshot::channel();
+    let (repeats, waiting) = watch::channel(());
+    *traps.repeats.lock() = holds_repeats.then_some((method, waiting));
+    drop(sprung.send(Held { resolved, _repeats: repeats }));
+    resolution.await.map_err(|_dropped| Reset)
 }

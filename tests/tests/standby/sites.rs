@@ -11,12 +11,13 @@ use metastore_tests::eventually::eventually;
 use metastore_tests::load::Load;
 use metastore_tests::member::{Core, Process, released_binary};
 use metastore_tests::operator::{ROOT, enable_auth, logged};
+use metastore_tests::relay::Relays;
 use metastore_tests::seed::seeded;
 use tokio::time::timeout;
 use tonic::Code;
 
 use crate::crashes::{Stayed, lock_at};
-use crate::harness::{FORWARD, assert_equal, check, cluster_id, shows};
+use crate::harness::{FORWARD, Impatient, assert_equal, check, cluster_id, shows};
 use crate::proxy::{Proxies, When};
 
 const DONE: &str = "This cluster has taken over from metastore";
@@ -43,17 +44,20 @@ async fn follow(core: &mut Core, urls: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_at_both_sites_are_linearizable_through_changes_of_the_roles() {
     let mut first = Members::start(3, &[FORWARD]).await;
-    let (list, source) = (cluster::list(3), urls(&first).join(","));
+    let to_first = Relays::distant(&urls(&first));
+    let (list, source) = (cluster::list(3), to_first.urls.join(","));
     let cores =
         (0..3).map(|at| cluster::launch(&list, at, &[(FOLLOW, &source), FORWARD])).collect();
     let mut second = Members { list, cores };
     second.ready().await;
     second.all_vote().await;
+    let to_second = Relays::distant(&urls(&second));
     for core in &mut first.cores {
-        follow(core, &urls(&second).join(",")).await;
+        follow(core, &to_second.urls.join(",")).await;
     }
     let sites = [&first, &second];
     let mut load = Load::start([urls(&first), urls(&second)].concat(), &mut seeded());
+    let impatient = Impatient::start(&sites.map(|it| it.cores[0].url()));
     for round in 0..4 {
         let enough = load.written() + 300;
         eventually("clients write", LIMIT, async || (load.written() > enough).then_some(())).await;
@@ -63,6 +67,7 @@ async fn clients_at_both_sites_are_linearizable_through_changes_of_the_roles() {
             Ended::of(take_over(&sites[1 - round % 2].cores[round], id)).await.assert(0, DONE);
         }
     }
+    drop(impatient);
     load.stop().await;
     for core in &first.cores {
         assert_equal(core, &second.client(0)).await;

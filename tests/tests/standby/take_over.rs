@@ -1,23 +1,26 @@
 //! `metastore-core take-over` from etcd, and what an operator may do wrong meanwhile.
 
+use std::time::Duration;
+
 use metastore_messages::etcdserverpb as pb;
 use metastore_tests::client::requests::put;
 use metastore_tests::client::{Client, assert_refused};
 use metastore_tests::cluster::LIMIT;
 use metastore_tests::etcd::observed::{Data, Users, as_root, login};
-use metastore_tests::etcd::programs::Programs;
 use metastore_tests::etcd::site::{Ended, Site, text};
 use metastore_tests::eventually::eventually;
 use metastore_tests::load::Load;
 use metastore_tests::member::{Core, free_port};
 use metastore_tests::operator::{ROOT, enable_auth, logged};
+use metastore_tests::relay::Relays;
 use metastore_tests::seed::seeded;
 use pb::auth_client::AuthClient;
 use rustix::process::Signal;
+use tokio::time::{Instant, sleep_until};
 use tonic::Code;
 
 use crate::harness::{
-    FORWARD, assert_equal, check, copy, hash, leader, standby_of, take_over, three_on,
+    FORWARD, Impatient, assert_equal, check, copy, hash, leader, standby_of, take_over, three_on,
 };
 use crate::proxy::{Proxies, When};
 use crate::source::{Source, disarm};
@@ -45,18 +48,26 @@ async fn clients_at_both_sides_are_linearizable_through_a_move_from_three_member
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "builds another etcd: make test-standby"]
 async fn clients_are_linearizable_through_a_move_from_etcd_3_5() {
-    let (Some(mut site), Some(programs)) = (Site::new(), Programs::of("etcd-3.5")) else { return };
-    site.programs = programs;
+    let Some(site) = Site::of("etcd-3.5") else { return };
     move_under_load(&site).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_are_linearizable_through_a_move_from_etcd_3_4() {
+    let Some(site) = Site::of("etcd-3.4") else { return };
+    move_under_load(&site).await;
+}
+
+/// The sites are 30 ms apart, and some clients cancel their calls and die.
 async fn move_under_load(site: &Site) {
     let source = Source::start(site, 3, "").await;
-    let (urls, id) = (source.urls.join(","), source.id().await);
+    let relays = Relays::distant(&source.urls);
+    let (urls, id) = (relays.urls.join(","), source.id().await);
     let variables = [("METASTORE_FOLLOW", &*urls), FORWARD];
     let standby = three_on(&copy(site, &urls, &[]).await, &variables).await;
     let members: Vec<_> = standby.cores.iter().map(Core::url).collect();
     let mut load = Load::start_with_source(&members, &source.urls, &mut seeded());
+    let impatient = Impatient::start(&members[..1]);
     let advances = async |load: &Load| {
         let enough = load.written() + 500;
         eventually("clients write", LIMIT, async || (load.written() > enough).then_some(())).await;
@@ -69,6 +80,7 @@ async fn move_under_load(site: &Site) {
     assert_eq!(taken.output.matches("removed the source's member").count(), 2, "{taken:?}");
     load.leave_source();
     advances(&load).await;
+    drop(impatient);
     load.stop().await;
     standby.assert_same_history().await;
 }
@@ -310,4 +322,47 @@ async fn two_commands_at_once_share_one_attempt_although_a_member_of_etcd_freeze
         Ended::of(command).await.assert(0, DONE);
     }
     assert_eq!(standby.output().matches("the take-over has begun").count(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_of_members_that_etcd_drops_is_repeated() {
+    let Some(site) = Site::new() else { return };
+    let source = Source::start(&site, 3, "").await;
+    let proxies = Proxies::start(&source.urls).await;
+    let standby = standby_of(&site, &proxies.urls, &[]).await;
+    let removal = proxies.hold_once("MemberRemove");
+    let command = take_over(&standby, &site, source.id().await);
+    let _dropped = removal.await;
+    let _dropped = proxies.hold_once("MemberAdd").await;
+    Ended::of(command).await.assert(0, DONE);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_standby_logs_in_again_before_the_alarm() {
+    const TTL: Duration = Duration::from_secs(12);
+    let Some(site) = Site::new() else { return };
+    std::fs::write(site.path("jwt"), "a key of sufficient length for HS256").unwrap();
+    let key = site.path("jwt");
+    let jwt = format!("--auth-token=jwt,sign-method=HS256,priv-key={},ttl={TTL:?}", text(&key));
+    let source = Source::start(&site, 1, &jwt).await;
+    let proxies = Proxies::start(&source.urls).await;
+    let id = source.id().await;
+    let credentials = [("METASTORE_FOLLOW_USER", ROOT[0]), ("METASTORE_FOLLOW_PASSWORD", ROOT[1])];
+    let mut standby = standby_of(&site, &proxies.urls, &credentials).await;
+    enable_auth(&source.clients[0]).await;
+    logged(&standby, "has copied the source's users").await;
+    standby.stop().await;
+    standby.restart().await;
+    // The tokens of the start are valid at the alarm, and have expired at the last snapshot.
+    let expired = Instant::now() + TTL + Duration::from_secs(1);
+    sleep_until(expired - TTL / 2).await;
+    let fence = proxies.hold(When::After, "MemberAdd", 0);
+    let command = take_over(&standby, &site, id);
+    let fence = fence.await;
+    let snapshot = proxies.hold(When::Before, "Snapshot", 0);
+    fence.release();
+    let snapshot = snapshot.await;
+    sleep_until(expired).await;
+    snapshot.release();
+    Ended::of(command).await.assert(0, "its last users are copied");
 }

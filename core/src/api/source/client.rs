@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use metastore_domain::take_over::Outcome;
 use metastore_messages::{etcdserverpb as pb, mvccpb};
-use metastore_settings::{Login, Password};
+use metastore_settings::{Login, Password, harmless};
 use pb::auth_client::AuthClient;
 use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;
@@ -20,6 +20,7 @@ use tonic::{Request, Response, Status};
 use super::connect::{Access, connect};
 use super::error::{SourceError, Unchanged};
 use super::failure::{CallFailure, Refusal};
+use super::watchdog::{self, Watchdog};
 use crate::api::auth::password_text;
 
 /// For a call that reads little. etcd's own timeout is 7 seconds.
@@ -36,11 +37,13 @@ pub const ANY_KEY: Bytes = Bytes::from_static(b"\0");
 pub struct SourceClient {
     pub url: String,
     pub cluster_id: u64,
-    /// Whether a watch from the compacted revision gets its deletes. etcd does since 3.5.16.
-    pub keeps_compacted_deletes: bool,
+    /// As the member reports it, shortened and escaped.
+    pub version: String,
+    pub(super) is_grpc_proxy: bool,
     /// The member has no quorum, so reads are serializable, and watches require no leader.
     pub is_fenced: bool,
     channel: Channel,
+    pub(super) watchdog: Arc<Watchdog>,
     login: Option<Login>,
     token: Arc<parking_lot::Mutex<Option<AsciiMetadataValue>>>,
     /// Locked during a login, so that calls whose token has expired share the next one.
@@ -80,14 +83,16 @@ impl SourceClient {
         access: &Access,
         token: Option<Token>,
     ) -> Result<Self, SourceError> {
-        let (channel, login) = (connect(url, access).await?, access.login.clone());
+        let (channel, watchdog) = connect(url, access).await?;
         let mut client = Self {
             url: url.to_owned(),
             cluster_id: 0,
-            keeps_compacted_deletes: false,
+            version: String::new(),
+            is_grpc_proxy: false,
             is_fenced: false,
             channel,
-            login,
+            watchdog: Arc::new(watchdog),
+            login: access.login.clone(),
             token: Arc::new(token.clone().and_then(|it| it.0).into()),
             logging_in: Arc::default(),
         };
@@ -95,9 +100,15 @@ impl SourceClient {
             client.log_in(None).await?;
         }
         let send = async |channel, it| MaintenanceClient::new(channel).status(it).await;
-        let status = client.call(TIMEOUT, pb::StatusRequest {}, send).await?;
+        let (status, health) = tokio::join!(
+            client.call(TIMEOUT, pb::StatusRequest {}, send),
+            within(TIMEOUT, watchdog::probe(client.channel.clone()))
+        );
+        let status = status?;
         client.cluster_id = status.header.unwrap_or_default().cluster_id;
-        client.keeps_compacted_deletes = is_at_least(&status.version, [3, 5, 16]);
+        client.version = harmless(&format!("{:.40}", status.version));
+        client.is_grpc_proxy = health
+            .is_err_and(|it| CallFailure::of(&it) == CallFailure::Refused(Refusal::GrpcProxy));
         if client.cluster_id == 0 {
             return Err(SourceError::not_etcd(url, "it has no cluster id"));
         }
@@ -106,6 +117,15 @@ impl SourceClient {
 
     pub fn token(&self) -> Token {
         Token(self.token.lock().clone())
+    }
+
+    pub fn set_token(&self, Token(token): Token) {
+        *self.token.lock() = token;
+    }
+
+    /// Replaces the token by one that has its whole lifetime left.
+    pub async fn log_in_again(&self) -> Result<Token, SourceError> {
+        self.log_in(self.token().0).await.map(Token)
     }
 
     /// The newest revision, by a linearizable read.
@@ -175,13 +195,6 @@ impl SourceClient {
         };
         let renewed = self.call(TIMEOUT, pb::LeaseKeepAliveRequest { id }, send).await?;
         Ok(Some(renewed.ttl).filter(|ttl| *ttl > 0))
-    }
-
-    /// Whether auth is on, and the auth revision.
-    pub async fn auth_status(&self) -> Result<(bool, u64), SourceError> {
-        let send = async |channel, it| AuthClient::new(channel).auth_status(it).await;
-        let status = self.call(TIMEOUT, pb::AuthStatusRequest {}, send).await?;
-        Ok((status.enabled, status.auth_revision.max(1)))
     }
 
     /// The hash at the member's newest revision.
@@ -289,10 +302,6 @@ impl SourceClient {
     }
 }
 
-fn is_at_least(version: &str, least: [u32; 3]) -> bool {
-    version.split(['.', '-']).map_while(|it| it.parse::<u32>().ok()).ge(least)
-}
-
 fn needs_login(status: &Status) -> bool {
     matches!(CallFailure::of(status), CallFailure::Refused(Refusal::Token | Refusal::NoUser))
 }
@@ -303,23 +312,4 @@ pub(super) async fn within<T>(
 ) -> Result<T, Status> {
     let late = |_elapsed| Status::deadline_exceeded(format!("timeout after {limit:?}"));
     timeout(limit, call).await.map_err(late)?
-}
-
-#[cfg(test)]
-mod tests {
-    use super::is_at_least;
-
-    #[test]
-    fn versions_are_compared_by_their_numbers() {
-        for (version, expected) in [
-            ("3.5.16", true),
-            ("3.10.0", true),
-            ("3.6.0-rc.1", true),
-            ("3.5.9", false),
-            ("3.4.37", false),
-            ("", false),
-        ] {
-            assert_eq!(is_at_least(version, [3, 5, 16]), expected, "{version}");
-        }
-    }
 }

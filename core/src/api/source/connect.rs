@@ -1,17 +1,19 @@
 //! Opens one connection to a member of the source.
 
 use std::future::{Ready, ready};
+use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use metastore_domain::follow::catch_up::SEGMENTS_MAX;
 use metastore_settings::{Login, PortTlsSettings, Settings, TlsSettings};
+use tokio::time::timeout;
 use tonic::codegen::Service;
 use tonic::transport::{Channel, Endpoint};
 
 use super::error::SourceError;
+use super::watchdog::{Activity, HANG_TIMEOUT, Monitored, Watchdog};
 use crate::api::transport::dial;
 use crate::tls::{Connection, Outgoing};
 
@@ -20,9 +22,6 @@ const STREAM_WINDOW: u32 = 1 << 20;
 /// The connection's window is that of this many streams, so that streams which are not read never
 /// block the others.
 const STREAMS_MAX: u32 = SEGMENTS_MAX as u32 + 8;
-/// The interval of pings, and their timeout. etcd closes a connection that pings more often than
-/// every 5 seconds, or without a call.
-const PING: Duration = Duration::from_secs(10);
 
 /// How core identifies itself to the source, and verifies the source.
 #[derive(Debug, Clone)]
@@ -42,7 +41,10 @@ impl Access {
 
 /// The channel never connects again: the next process at the URL may contain other data. The files
 /// of TLS are read for each connection.
-pub(super) async fn connect(url: &str, access: &Access) -> Result<Channel, SourceError> {
+pub(super) async fn connect(
+    url: &str,
+    access: &Access,
+) -> Result<(Channel, Watchdog), SourceError> {
     let outgoing = url.starts_with("https://").then(|| Outgoing::load(&access.files, &access.tls));
     let outgoing = outgoing.transpose().map_err(|it| SourceError::Refused(it.to_string()))?;
     // tonic would make a handshake of its own for `https`, and refuses chains that etcd accepts.
@@ -50,14 +52,15 @@ pub(super) async fn connect(url: &str, access: &Access) -> Result<Channel, Sourc
         .map_err(|error| SourceError::of_connection(url, &error))?
         .http2_max_local_error_reset_streams(dial::LATE_FRAMES_MAX)
         .initial_stream_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(STREAMS_MAX * STREAM_WINDOW)
-        .http2_keep_alive_interval(PING)
-        .keep_alive_timeout(PING);
+        .initial_connection_window_size(STREAMS_MAX * STREAM_WINDOW);
     let socket = dial::open(endpoint.uri(), None).await.map_err(|why| {
         SourceError::Unavailable(format!("cannot connect to the source {url}: {why}"))
     })?;
     let connection = match outgoing {
-        Some(tls) => tls.connect(endpoint.uri().host().unwrap_or_default(), socket).await,
+        Some(tls) => {
+            let handshake = tls.connect(endpoint.uri().host().unwrap_or_default(), socket);
+            timeout(HANG_TIMEOUT, handshake).await.map_err(|_late| SourceError::silent(url))?
+        }
         None => Ok(Connection::plain(socket)),
     };
     let connection = connection.map_err(|why| {
@@ -66,8 +69,11 @@ pub(super) async fn connect(url: &str, access: &Access) -> Result<Channel, Sourc
              whether the port requires http://"
         ))
     })?;
+    let activity = Arc::<Activity>::default();
+    let connection = Monitored { connection, activity: Arc::clone(&activity) };
     let channel = endpoint.connect_with_connector(Once(Some(connection))).await;
-    channel.map_err(|error| SourceError::of_connection(url, &error))
+    let channel = channel.map_err(|error| SourceError::of_connection(url, &error))?;
+    Ok((channel.clone(), Watchdog::start(channel, activity)))
 }
 
 /// The connection had ended before the call, so nothing was sent.
@@ -76,10 +82,10 @@ pub(super) async fn connect(url: &str, access: &Access) -> Result<Channel, Sourc
 struct Closed;
 
 /// A connector with one connection.
-struct Once(Option<Connection>);
+struct Once(Option<Monitored>);
 
 impl Service<Uri> for Once {
-    type Response = TokioIo<Connection>;
+    type Response = TokioIo<Monitored>;
     type Error = Closed;
     type Future = Ready<Result<Self::Response, Self::Error>>;
 

@@ -1,5 +1,7 @@
 //! Why a call to the source has failed, in a sentence.
 
+use std::io;
+
 use metastore_domain::Fault;
 use metastore_domain::take_over::Outcome;
 use metastore_messages::cause;
@@ -75,8 +77,15 @@ impl SourceError {
     pub(super) fn of_connection(url: &str, error: &(dyn std::error::Error + 'static)) -> Self {
         let root = cause::root(error);
         let of_io = root.downcast_ref().or_else(|| root.downcast_ref::<h2::Error>()?.get_io());
+        if of_io.is_some_and(|it: &io::Error| it.kind() == io::ErrorKind::TimedOut) {
+            return Self::silent(url);
+        }
         let why = of_io.map_or_else(|| root.to_string(), tls::reason);
         Self::Lost(format!("the connection to the source {url} has failed: {why}"))
+    }
+
+    pub(super) fn silent(url: &str) -> Self {
+        Self::Unavailable(format!("the source {url} does not respond: timeout of the connection"))
     }
 
     /// A connection that ends at its first call may have reached something else.

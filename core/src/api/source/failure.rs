@@ -10,6 +10,9 @@ use tonic::{Code, Status};
 use crate::api::status::{self, StaticStatus};
 use crate::api::transport::{is_of_transport, was_never_sent};
 
+const NO_HEALTH_SERVICE: StaticStatus =
+    StaticStatus { code: Code::Unimplemented, text: "unknown service grpc.health.v1.Health" };
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CallFailure {
     /// No byte of the call has left this process.
@@ -39,6 +42,8 @@ pub(super) enum Refusal {
     FutureRevision,
     /// A change of members could cost the quorum.
     Unhealthy,
+    /// Every member of etcd has gRPC's health service, and `etcd grpc-proxy` does not.
+    GrpcProxy,
 }
 
 impl CallFailure {
@@ -88,6 +93,7 @@ fn refusals() -> impl Iterator<Item = (StaticStatus, Refusal)> {
         (status::FUTURE_REVISION, Refusal::FutureRevision),
         (status::UNHEALTHY, Refusal::Unhealthy),
         (status::TOO_FEW_STARTED, Refusal::Unhealthy),
+        (NO_HEALTH_SERVICE, Refusal::GrpcProxy),
     ]
     .into_iter()
 }

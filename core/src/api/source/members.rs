@@ -1,5 +1,7 @@
 //! The calls with which a take-over examines and fences etcd.
 
+use std::time::Duration;
+
 use metastore_domain::take_over::{Source, SourceMember};
 use metastore_messages::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
@@ -13,6 +15,9 @@ use super::hand_over::Described;
 /// The peer URL of a standby's voter has the standby's cluster id between these. etcd dials only
 /// its own loopback address, at a privileged port that no service uses.
 const VOTER_URL: [&str; 2] = ["http://metastore-", "@127.0.0.1:1"];
+/// etcd may drop a change of members that follows another one closely, and then never responds. The
+/// take-over repeats it after this time, if the members show that it is still missing.
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What one member reports. No member counts as responding yet.
 #[derive(Debug)]
@@ -94,14 +99,14 @@ impl SourceClient {
 
     pub async fn remove_member(&self, id: u64) -> Result<(), Unchanged> {
         let send = async |channel, it| ClusterClient::new(channel).member_remove(it).await;
-        self.change(TIMEOUT, pb::MemberRemoveRequest { id }, send).await.map(drop)
+        self.change(MEMBERS_TIMEOUT, pb::MemberRemoveRequest { id }, send).await.map(drop)
     }
 
     pub async fn add_voter(&self, cluster_id: u64) -> Result<(), Unchanged> {
         let request =
             pb::MemberAddRequest { peer_ur_ls: vec![voter_url(cluster_id)], is_learner: false };
         let send = async |channel, it| ClusterClient::new(channel).member_add(it).await;
-        self.change(TIMEOUT, request, send).await.map(drop)
+        self.change(MEMBERS_TIMEOUT, request, send).await.map(drop)
     }
 }
 

@@ -1,9 +1,10 @@
 //! A client of another cluster, etcd or metastore: the source of a restore or of a standby.
 //!
-//! `connect.rs` opens a connection, and `client.rs` makes the calls. `failure.rs` decides what a
-//! failed call proves, and `error.rs` explains it to the operator. `relay.rs` sends the writes that
-//! a standby forwards, over the connection in `link.rs`. `members.rs` has the calls of a take-over
-//! from etcd, and `hand_over.rs` those to a metastore.
+//! `connect.rs` opens a connection, `watchdog.rs` closes it if the member hangs, and `client.rs`
+//! makes the calls. `failure.rs` decides what a failed call proves, and `error.rs` explains it to
+//! the operator. `support.rs` refuses the sources that a standby cannot follow. `relay.rs` sends
+//! the writes that a standby forwards, over the connection in `link.rs`. `members.rs` has the calls
+//! of a take-over from etcd, and `hand_over.rs` those to a metastore.
 
 mod client;
 mod connect;
@@ -15,8 +16,10 @@ mod members;
 mod raw;
 mod relay;
 mod snapshot;
+mod support;
 mod watch;
 mod watch_decoder;
+mod watchdog;
 
 pub use client::{ANY_KEY, Hashed, Past, SourceClient, Token};
 pub use connect::Access;

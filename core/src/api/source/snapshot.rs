@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use tonic::{Response, Streaming};
 
 use super::client::{LONG_TIMEOUT, RESPONSE_BYTES_MAX, SourceClient, within};
 use super::error::SourceError;
+use super::watchdog::Watchdog;
 use crate::disk::faults::io_fault;
 use crate::replica::HASH_LEN;
 
@@ -26,6 +28,7 @@ pub struct Download {
     url: String,
     first: Bytes,
     rest: Streaming<pb::SnapshotResponse>,
+    _watchdog: Arc<Watchdog>,
 }
 
 impl SourceClient {
@@ -40,7 +43,13 @@ impl SourceClient {
         let (first, rest) = self.call(LONG_TIMEOUT, pb::SnapshotRequest {}, send).await?;
         // The hash at the end is not counted there.
         let bytes = first.remaining_bytes.saturating_add((first.blob.len() + HASH_LEN) as u64);
-        Ok(Download { bytes, url: self.url.clone(), first: first.blob, rest })
+        Ok(Download {
+            bytes,
+            url: self.url.clone(),
+            first: first.blob,
+            rest,
+            _watchdog: Arc::clone(&self.watchdog),
+        })
     }
 }
 

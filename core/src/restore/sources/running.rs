@@ -54,6 +54,10 @@ async fn first_responding(
         let connect = async {
             let client = SourceClient::connect(url, access).await?;
             if to_follow {
+                client.check_supported()?;
+                if !client.reports_auth_revision() {
+                    client.auth_status().await?;
+                }
                 client.check_primary().await?;
             }
             Ok(client)

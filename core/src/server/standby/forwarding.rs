@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::retry::Retry;
-use super::session::{Failure, Session, within};
+use super::session::{CHECK_TIMEOUT, Failure, Session, prompt_revision, within};
 use crate::api::source::{Connected, SourceClient, SourceError};
 use crate::api::standby::Task;
 use crate::api::{Context, Worker};
@@ -15,8 +15,6 @@ use crate::api::{Context, Worker};
 /// How often the connection is checked, unless a request fails. A check takes at least the minimum.
 const INTERVAL: Duration = Duration::from_secs(1);
 const INTERVAL_MIN: Duration = Duration::from_millis(20);
-/// A member that takes longer is replaced. An election at the source takes up to 2 seconds.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 /// etcd appends an entry to its log for each poll of the auth revision.
 const RIGHTS_INTERVAL: Duration = Duration::from_secs(2);
 /// Forwarding stops if a change of users is not copied within this time, which takes a snapshot.
@@ -70,19 +68,21 @@ async fn check(
 ) -> Result<(), SourceError> {
     let follow = context.settings().follow.clone();
     let has_credentials = follow.login.is_some() || follow.tls.client_cert_file.is_some();
-    if has_credentials && rights.asked_at.is_none_or(|it| it.elapsed() > RIGHTS_INTERVAL) {
+    // Without credentials, a source that has enabled auth refuses the forwarded calls itself.
+    let is_needed = has_credentials || !source.reports_auth_revision();
+    if is_needed && rights.asked_at.is_none_or(|it| it.elapsed() > RIGHTS_INTERVAL) {
         let of_source = within(CHECK_TIMEOUT, &source.url, source.auth_status()).await?;
         let own = context.replica.status.auth().brief();
-        if !rights.are_usable(own, of_source, Instant::now()) {
+        if !rights.are_usable(own, of_source.unwrap_or_default(), Instant::now()) {
             let why = format!("the users of the source {} are not copied yet", source.url);
             return Err(SourceError::Unavailable(why));
         }
     }
-    within(CHECK_TIMEOUT, &source.url, source.revision()).await.map(drop)
+    prompt_revision(source).await.map(drop)
 }
 
-/// Ends the leader's session if its member hangs. Forwarded writes wait for its revisions, so the
-/// usual timeouts are too long.
+/// Ends the leader's session if its member responds, but applies nothing, as when its disk hangs.
+/// Forwarded writes wait for its revisions, so the usual timeouts are too long.
 pub(super) async fn detect_hang(session: &Session<'_>) -> Failure {
     loop {
         let before = session.revision();
@@ -90,8 +90,7 @@ pub(super) async fn detect_hang(session: &Session<'_>) -> Failure {
         let is_idle = || session.revision() == before;
         if session.context.settings().follow.forward
             && is_idle()
-            && let Err(error @ SourceError::Unavailable(_)) =
-                within(CHECK_TIMEOUT, &session.source.url, session.source.revision()).await
+            && let Err(error @ SourceError::Unavailable(_)) = prompt_revision(&session.source).await
             && is_idle()
         {
             return error.into();

@@ -14,6 +14,9 @@ use crate::api::source::{ANY_KEY, Access, Described, Past, SourceClient, SourceE
 use crate::api::standby::NEW_COPY;
 use crate::api::{Context, Worker, status};
 
+/// A member that takes longer for a read is replaced. An election there takes up to 2 seconds.
+pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+
 pub(super) struct Session<'w> {
     pub worker: &'w Worker,
     pub context: &'w Context,
@@ -61,13 +64,23 @@ pub(super) async fn within<T>(
     tokio::time::timeout(limit, call).await.map_err(late)?
 }
 
-/// Connects to a member of the cluster that this one is a copy of.
-pub(super) async fn connect(context: &Context, url: &str) -> Result<SourceClient, SourceError> {
-    let source = connect_with(context, url, None).await?;
+/// The source's revision. Fails if the member takes longer than an election does.
+pub(super) async fn prompt_revision(source: &SourceClient) -> Result<i64, SourceError> {
+    within(CHECK_TIMEOUT, &source.url, source.revision()).await
+}
+
+/// Connects to a member of the cluster that this one is a copy of, and checks that it serves reads.
+/// With `token`, logs in only if the source refuses that.
+pub(super) async fn connect(
+    context: &Context,
+    url: &str,
+    token: Option<Token>,
+) -> Result<SourceClient, SourceError> {
+    let source = connect_with(context, url, token).await?;
     if context.replica.status.hand_over().is_some() {
         wait_for_successor(context, &source).await?;
     }
-    Ok(source)
+    prompt_revision(&source).await.map(|_revision| source)
 }
 
 /// Until it accepts writes, the successor may lack this cluster's last revisions and leases. That
@@ -96,6 +109,7 @@ pub(super) async fn connect_with(
 ) -> Result<SourceClient, SourceError> {
     let (access, status) = (Access::of(&context.settings()), &context.replica.status);
     let source = SourceClient::connect_with(url, &access, token).await?;
+    source.check_supported()?;
     let expected = status.standby().map(|it| it.source_cluster_id);
     let expected = expected.or_else(|| Some(status.take_over()?.source_cluster_id)).unwrap_or(0);
     match source.cluster_id {
@@ -113,7 +127,9 @@ pub(super) async fn connect_with(
 impl<'w> Session<'w> {
     pub(super) async fn open(worker: &'w Worker, url: &str) -> Result<Self, Failure> {
         let context = &*worker.context;
-        let session = Self { worker, context, source: connect(context, url).await? };
+        // A login at a member whose disk hangs would wait for the source's own timeout.
+        let source = connect(context, url, context.following.token()).await?;
+        let session = Self { worker, context, source };
         worker.linearize().await?;
         session.verify_history().await.map(|()| session)
     }
@@ -141,7 +157,7 @@ impl<'w> Session<'w> {
             }
             Past::Read(_) | Past::Future => Stop::Diverged,
             // A watch can still begin at the compacted revision.
-            Past::Compacted if source.keeps_compacted_deletes => {
+            Past::Compacted if source.keeps_compacted_deletes() => {
                 match source.get(key, revision + 1).await? {
                     Past::Read(Some(it))
                         if it.mod_revision <= revision && Some(&it) != expected.as_ref() =>

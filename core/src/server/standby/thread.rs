@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::history::History;
 use super::leases::Leases;
 use super::retry::{self, Next, Retry};
-use super::session::{Failure, Session, connect};
+use super::session::{Failure, Session, connect, prompt_revision};
 use super::{forwarding, revisions, role, take_over, users};
 use crate::api::leader::members;
 use crate::api::source::Connected;
@@ -100,9 +100,10 @@ async fn measure_lag(context: &Context, urls: &[String]) {
 }
 
 async fn poll_revision(context: &Context, url: &str) -> Result<Infallible, Failure> {
-    let source = connect(context, url).await?;
+    let source = connect(context, url, None).await?;
     loop {
-        context.following.note_source_revision(source.revision().await?, &context.replica.status);
+        let revision = prompt_revision(&source).await?;
+        context.following.note_source_revision(revision, &context.replica.status);
         context.following.succeed(Task::Lag);
         context.following.set_token(source.token());
         sleep(LAG_INTERVAL).await;

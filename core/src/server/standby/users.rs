@@ -25,11 +25,13 @@ const PAUSE_FACTOR: u32 = 4;
 /// One round. Returns the pause before the next.
 pub(super) async fn copy(session: &Session<'_>) -> Result<Duration, Failure> {
     let status = &session.context.replica.status;
-    let (own, of_source) = (Arc::clone(&status.auth()), session.source.auth_status().await?);
-    if of_source == own.brief() {
+    let own = Arc::clone(&status.auth());
+    let of_source = session.source.auth_status().await?;
+    let has_none = own.users().next().is_none() && own.roles().next().is_none();
+    if of_source.map_or(has_none, |it| it == own.brief()) {
         return Ok(INTERVAL);
     }
-    if of_source.1 < own.switch().revision {
+    if of_source.is_some_and(|(_is_enabled, revision)| revision < own.switch().revision) {
         let url = &session.source.url;
         return Err(Failure::Local(format!(
             "the source {url} has older users than the standby, so it was probably restored; {}",

@@ -181,7 +181,7 @@ async fn compare(Survey { session, .. }: &Survey<'_>) -> Result<Option<String>, 
     if !History::default().is_equal(session).await? {
         return Ok(Some(format!("the standby's hash differs from the source's; {NEW_COPY}")));
     }
-    let (_is_enabled, wanted) = session.source.auth_status().await?;
+    let (_is_enabled, wanted) = session.source.auth_status().await?.unwrap_or_default();
     let copied = poll::until(|| session.context.replica.status.auth().switch().revision >= wanted);
     let has_users = timeout(USERS_TIMEOUT, copied).await.is_ok();
     Ok((!has_users).then(|| {

@@ -10,7 +10,7 @@ use metastore_domain::take_over::Source;
 use metastore_messages::etcdserverpb as pb;
 use metastore_messages::source::Description;
 
-use crate::api::source::{Report, SourceClient, SourceError};
+use crate::api::source::{Report, SourceClient, SourceError, Token};
 use crate::api::{Context, Worker};
 use crate::server::standby::session::{self, Session, within};
 
@@ -27,6 +27,8 @@ pub(super) struct Members<'w> {
     pub failures: Vec<String>,
     /// The leader has responded in the last survey.
     has_leader: bool,
+    /// That of the login before the alarm.
+    token: Option<Token>,
 }
 
 struct Endpoint {
@@ -51,15 +53,17 @@ impl<'w> Members<'w> {
         let urls = worker.context.settings().follow.urls.clone();
         let endpoint = |url| Endpoint { url, client: None, member: None };
         let endpoints = urls.into_iter().map(endpoint).collect();
-        Self { worker, endpoints, failures: Vec::new(), has_leader: false }
+        Self { worker, endpoints, failures: Vec::new(), has_leader: false, token: None }
     }
 
     /// Asks all members at once. `None`: no member responds.
     pub(super) async fn survey(&mut self) -> Option<Survey<'w>> {
         let (worker, context) = (self.worker, &*self.worker.context);
         let limit = if self.has_leader { RETRY_TIMEOUT } else { CONNECT_TIMEOUT };
-        let outcomes =
-            join_all(self.endpoints.iter_mut().map(|it| it.report(context, limit))).await;
+        // A login requires the source's quorum, so a token that is still valid comes first.
+        let token = self.token.clone().or_else(|| context.following.token());
+        let reports = self.endpoints.iter_mut().map(|it| it.report(context, token.clone(), limit));
+        let outcomes = join_all(reports).await;
         self.failures =
             outcomes.iter().filter_map(|it| Some(it.as_ref().err()?.to_string())).collect();
         let reports: Vec<_> = outcomes.into_iter().flatten().collect();
@@ -81,6 +85,15 @@ impl<'w> Members<'w> {
         Some(Survey { source, members, session, description: None })
     }
 
+    /// Gives all connections a new token. A fenced source cannot replace one that expires.
+    pub(super) async fn log_in_again(&mut self, source: &SourceClient) -> Result<(), SourceError> {
+        let token = source.log_in_again().await?;
+        let clients = self.endpoints.iter().filter_map(|it| it.client.as_ref());
+        clients.for_each(|client| client.set_token(token.clone()));
+        self.token = Some(token);
+        Ok(())
+    }
+
     /// Forgets the URLs of a removed member, which may hang while it exits.
     pub(super) fn forget(&mut self, member: u64) {
         self.endpoints.retain(|it| it.member != Some(member));
@@ -96,15 +109,14 @@ impl Endpoint {
     async fn report(
         &mut self,
         context: &Context,
+        token: Option<Token>,
         connect_timeout: Duration,
     ) -> Result<(Report, SourceClient), SourceError> {
         let url = &self.url;
         let client = match self.client.take() {
             Some(client) => client,
-            // A login requires the source's quorum, so a token that is still valid comes first.
             None => {
-                let connecting = session::connect_with(context, url, context.following.token());
-                within(connect_timeout, url, connecting).await?
+                within(connect_timeout, url, session::connect_with(context, url, token)).await?
             }
         };
         let report = within(REPORT_TIMEOUT, url, client.report()).await?;

@@ -11,7 +11,7 @@ use metastore_messages::source as pb;
 use tonic::Status;
 
 use super::leader::leases;
-use super::source::{find_standby, standing};
+use super::source::{Named, identify, standing};
 use super::status;
 use super::wire::response::EncodedResponse;
 use super::worker::call::Call;
@@ -126,10 +126,12 @@ async fn obstacles(worker: &Worker) -> Vec<String> {
 /// Tries the settings with which this member would follow `successor`.
 async fn warnings(worker: &Worker, successor: u64) -> Vec<String> {
     let (context, settings) = (&worker.context, worker.context.settings().clone());
-    let not_following = match find_standby(&settings, context.identity.cluster_id).await {
-        Ok(id) if id == successor => None,
-        Ok(id) => Some(format!("METASTORE_FOLLOW names the cluster {id:x}")),
-        Err(why) => Some(why),
+    let not_following = match identify(&settings, context.identity.cluster_id).await {
+        Named::Standby(id) if id == successor => None,
+        Named::Standby(id) | Named::Primary(id) => {
+            Some(format!("METASTORE_FOLLOW names the cluster {id:x}"))
+        }
+        Named::Nothing(why) => Some(why),
     };
     let is_full = context.replica.status.has_alarm(AlarmKind::NoSpace);
     let not_following = not_following.or(is_full.then(|| "it has the alarm NOSPACE".to_owned()));

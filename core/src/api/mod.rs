@@ -12,6 +12,7 @@ pub mod forward;
 pub mod grpc;
 mod hand_over;
 pub mod http;
+pub mod inspection;
 pub mod leader;
 pub mod limits;
 pub mod peer;

@@ -30,7 +30,7 @@ use super::worker::call::Call;
 use super::worker::context::Context;
 use super::worker::state::Worker;
 use super::{hand_over, status};
-use crate::replica::Unfit;
+use crate::replica::{Unfit, Withheld};
 
 /// Serves one request on the client port. Not `async`: the future would have room for the request
 /// several times, in the task of each call.
@@ -112,7 +112,7 @@ fn start(
     } else if let Some(refused) = member.unfit().and_then(|why| refusal_when_unfit(rpc.rpc, why)) {
         refuse(refused)
     } else if let Some(refused) =
-        member.withholds_data().and_then(|why| refusal_before_catching_up(rpc.rpc, why))
+        member.withholds_data().and_then(|why| refusal_when_withheld(rpc.rpc, why))
     {
         refuse(refused)
     } else {
@@ -148,13 +148,14 @@ fn refusal_when_unfit(rpc: &Rpc, why: Unfit) -> Option<Status> {
     }
 }
 
-/// The error for an RPC while the rights that this member knows may be outdated. It serves only the
-/// RPCs that return no keys, leases or users, and that an operator needs to inspect it or free
-/// space.
-fn refusal_before_catching_up(rpc: &Rpc, why: &str) -> Option<Status> {
+/// The error for an RPC while this member withholds its data. It serves only the RPCs that return
+/// no keys, leases or users, and that an operator needs to inspect it or free space.
+fn refusal_when_withheld(rpc: &Rpc, why: Withheld) -> Option<Status> {
     match (rpc.service, rpc.method) {
         (HEALTH, _) | (CLUSTER, "MemberList") | (MAINTENANCE, "Status" | "Defragment") => None,
-        (KV, "Put" | "Txn" | "DeleteRange" | "Compact") | (LOCK, _) => {
+        (KV, "Put" | "Txn" | "DeleteRange" | "Compact") | (LOCK, _)
+            if why == Withheld::OldRights =>
+        {
             Some(status::unfit_to_write(why))
         }
         _ => Some(status::withheld(why)),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use metastore_domain::follow::Lag;
+use metastore_domain::follow::{Forwarded, Lag};
 use metastore_domain::standby::Stop;
 use metastore_domain::take_over::Phase;
 use metastore_messages::admin as pb;
@@ -69,6 +69,9 @@ pub struct Following {
     /// That of the last connection that has worked.
     token: Mutex<Option<Token>>,
     lag: Mutex<Lag>,
+    pub forwarded: Mutex<Forwarded>,
+    /// The warning of a primary whose setting names another one.
+    second_primary: Mutex<Option<String>>,
     failures: Mutex<BTreeMap<Task, String>>,
     successes: Mutex<BTreeMap<Task, u64>>,
 }
@@ -76,6 +79,15 @@ pub struct Following {
 impl Following {
     pub fn note_source_revision(&self, revision: i64, status: &MemberStatus) {
         self.lag.lock().note(clock::monotonic_ms(), revision, status.visible_revision());
+        self.forwarded.lock().note_source_revision(clock::monotonic_ms(), revision);
+    }
+
+    pub fn second_primary(&self) -> Option<String> {
+        self.second_primary.lock().clone()
+    }
+
+    pub fn set_second_primary(&self, warning: Option<String>) {
+        *self.second_primary.lock() = warning;
     }
 
     pub fn token(&self) -> Option<Token> {
@@ -132,6 +144,7 @@ impl Following {
     /// Forgets an earlier time as a standby.
     pub fn begin(&self) {
         *self.lag.lock() = Lag::since(clock::monotonic_ms());
+        *self.forwarded.lock() = Forwarded::default();
         self.failures.lock().clear();
     }
 

@@ -11,7 +11,7 @@ use tonic::{Code, Status};
 
 use crate::api::auth::passwords::PasswordError;
 use crate::api::limits::TooMany;
-use crate::replica::{Unavailable, Unreadable};
+use crate::replica::{Unavailable, Unreadable, Withheld};
 
 /// An error with a fixed text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -303,9 +303,17 @@ pub fn unfit_to_write(why: impl std::fmt::Display) -> Status {
 pub const EXPORT_ADVICE: &str =
     "if the other members are lost, stop this one and read its data with `metastore-core export`";
 
-/// The error for a read at a member that has not caught up since its start.
-pub fn withheld(why: &str) -> Status {
-    Status::unavailable(format!("metastore: {why}; ask another member, or, {EXPORT_ADVICE}"))
+/// The error for a call at a member that withholds its data.
+pub fn withheld(why: Withheld) -> Status {
+    match why {
+        Withheld::OldRights => Status::unavailable(format!(
+            "metastore: {why}; ask another member, or, {EXPORT_ADVICE}"
+        )),
+        // No retry helps, and clients show only an error that they do not retry.
+        Withheld::NeverWritten => Status::failed_precondition(format!(
+            "metastore: {why}; send requests to the source, and see this member's log"
+        )),
+    }
 }
 
 /// The error for a call that exceeds a rate limit, or gets no permit. It tells gRPC's

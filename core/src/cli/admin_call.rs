@@ -6,13 +6,16 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
+use metastore_core::api::admin::FROM_COMMAND;
 use metastore_domain::Fault;
 use metastore_messages::admin::admin_client::AdminClient;
+use metastore_messages::admin::{ObserveRequest, ObserveResponse};
 use metastore_messages::cause::{nothing_listens, root};
 use metastore_messages::socket_path::ShortPath;
 use metastore_settings::Settings;
+use tonic::metadata::MetadataValue;
 use tonic::transport::{self, Channel, Endpoint};
-use tonic::{Code, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use crate::cli::settings;
 
@@ -61,6 +64,19 @@ where
     F: Future<Output = Result<Response<T>, Status>>,
 {
     call_service(socket, deadline, |channel| call(AdminClient::new(channel)))
+}
+
+/// Asks for core's state. `command` tells core that the caller is not its sidecar.
+pub(crate) fn observe(
+    socket: &Path,
+    deadline: Duration,
+    command: &'static str,
+) -> Result<ObserveResponse, NoResponse> {
+    call(socket, deadline, async |mut client| {
+        let mut request = Request::new(ObserveRequest {});
+        request.metadata_mut().insert(FROM_COMMAND, MetadataValue::from_static(command));
+        client.observe(request).await
+    })
 }
 
 /// [`call`] for another service of the socket.

@@ -17,12 +17,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use metastore_core::api::admin::FROM_COMMAND;
-use metastore_messages::admin::{AlarmKind, ObserveRequest, ObserveResponse, Phase, Process, Role};
+use metastore_messages::admin::{AlarmKind, ObserveResponse, Phase, Process, Role};
 use metastore_messages::http::{self, Response};
 use metastore_settings::{ReadinessMode, Settings};
-use tonic::Request;
-use tonic::metadata::MetadataValue;
 
 use crate::cli::admin_call::{self, NoResponse, settings};
 use crate::cli::output::print_line;
@@ -92,11 +89,7 @@ fn run(probe: Probe, settings: &Settings) -> Finding {
     if let Some(finding) = response.ok().as_ref().and_then(from_sidecar) {
         return finding;
     }
-    let observed = admin_call::call(&settings.admin.socket, CORE_DEADLINE, async |mut client| {
-        let mut request = Request::new(ObserveRequest {});
-        request.metadata_mut().insert(FROM_COMMAND, MetadataValue::from_static("probe"));
-        client.observe(request).await
-    });
+    let observed = admin_call::observe(&settings.admin.socket, CORE_DEADLINE, "probe");
     from_core(probe, &observed, settings.sidecar.health.readiness_mode)
 }
 

@@ -18,13 +18,16 @@ use rustix::io::Errno;
 use rustix::process::getuid;
 
 use crate::cli::output::{EX_USAGE, print_line};
-use crate::cli::settings;
+use crate::cli::{admin_call, settings};
+
+const CORE_DEADLINE: Duration = Duration::from_secs(2);
 
 pub(crate) fn execute(explain: bool) -> ExitCode {
     let Review { settings, mut errors, mut warnings } = settings::review(None);
     let explains_start = explain && errors.is_empty();
     if errors.is_empty() {
         warnings.extend(server::start_warnings(&settings));
+        warnings.extend(server::follow_warning(&settings, || runs_as_standby(&settings)));
         errors.extend(missing_addresses(&settings).chain(missing_directories(&settings)));
         errors.extend(metastore_settings::refused_by_directory(&settings));
         match unwritable(&settings) {
@@ -60,6 +63,12 @@ pub(crate) fn execute(explain: bool) -> ExitCode {
     let counted = |count, what| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
     print_line(&[counted(errors.len(), "error"), counted(warnings.len(), "warning")].join(", "));
     if errors.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EX_USAGE) }
+}
+
+/// `None` unless core runs, and has opened its store.
+fn runs_as_standby(settings: &Settings) -> Option<bool> {
+    let observed = admin_call::observe(&settings.admin.socket, CORE_DEADLINE, "validate");
+    observed.ok().filter(|it| it.requests.is_some()).map(|it| it.standby.is_some())
 }
 
 /// Why this user cannot write to the data directory, and whether that is certain to stop core. It

@@ -19,6 +19,7 @@ use super::open::{Opening, Roster};
 use super::pod::{leave, recover, rejoin, token};
 use super::running::Running;
 use super::signals::{Hangups, Signals};
+use super::standby::unwritten;
 use super::start::steps::{Start, take_with_retry};
 use super::{admin, limits, threads};
 use crate::api::admin::observe::Process;
@@ -157,8 +158,16 @@ async fn prepare_and_serve(
     let worker = &running.workers.admin;
     let prepared = async {
         prepare_to_serve(running, directory).await?;
-        if let Some(password) = running.root_password.clone() {
-            root::ensure(worker, password).await;
+        let (member, root_password) = (Arc::clone(worker), running.root_password.clone());
+        let add_root = async move {
+            if let Some(password) = root_password {
+                root::ensure(&member, password).await;
+            }
+        };
+        if unwritten::applies(&worker.context).await {
+            unwritten::withhold_data(worker, add_root);
+        } else {
+            add_root.await;
         }
         listen()
     };

@@ -1,5 +1,7 @@
 //! A standby sends a write to its source at most once, however the call or the connection ends.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
 use metastore_tests::client::requests::put;
 use metastore_tests::client::{assert_refused, numbered};
@@ -32,7 +34,7 @@ async fn write_beside_impatient_clients(site: &Site, source: String) {
     let standby = standby_of(site, &relays.urls[0], &[FORWARD]).await;
     let client = standby.client();
     let writer = Writer::start(client.clone(), "once");
-    let impatient = Impatient::start(&[standby.url()]);
+    let impatient = Impatient::start(&[standby.url()], Duration::from_millis(100));
     eventually("thousands of writes are forwarded", 3 * LIMIT, async || {
         let forwarded = standby.metric::<u64>("metastore_standby_forwarded_writes_total").await?;
         (forwarded > 6000).then_some(())

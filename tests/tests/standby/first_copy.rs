@@ -67,4 +67,5 @@ async fn a_member_that_may_only_join_copies_nothing() {
     let only_joins = ("METASTORE_INITIAL_CLUSTER_STATE", "existing");
     let mut core = Core::launch(&[("METASTORE_FOLLOW", &source.url()), only_joins]);
     assert_eq!(core.settled().await.and_then(|it| it.code()), Some(65));
+    logged(&core, "To make a new copy of the source, set it to new").await;
 }

@@ -130,16 +130,16 @@ pub(crate) struct Impatient {
 impl Impatient {
     const BURST: usize = 200;
     const PATIENCE: Duration = Duration::from_millis(25);
-    const PAUSE: Duration = Duration::from_millis(100);
 
-    pub(crate) fn start(urls: &[String]) -> Self {
-        let run = async |url: String| {
+    /// `pause` separates the bursts.
+    pub(crate) fn start(urls: &[String], pause: Duration) -> Self {
+        let run = move |url: String| async move {
             let client = Client::new(&url);
             loop {
                 drop(timeout(Self::PATIENCE, Self::burst(&client)).await);
-                sleep(Self::PAUSE).await;
+                sleep(pause).await;
                 Self::die(&url).await;
-                sleep(Self::PAUSE).await;
+                sleep(pause).await;
             }
         };
         Self { _clients: urls.iter().cloned().map(run).collect() }

@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
+use http_body_util::{BodyExt, Full};
 use metastore_tests::client::Client;
 use metastore_tests::cluster::LIMIT;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
-use tokio::sync::{RwLock, RwLockWriteGuard, oneshot, watch};
+use tokio::sync::{OwnedMutexGuard, RwLock, RwLockWriteGuard, oneshot};
 use tokio::task::JoinSet;
 use tonic::Status;
 use tonic::body::Body;
-use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
+use tonic::transport::{Channel, Server};
 use tower::ServiceExt;
 
 /// Whether a call is held before the source gets it, or after the source has executed it.
@@ -36,38 +37,34 @@ struct Trap {
     /// Matching calls that pass first.
     passing: usize,
     sprung: oneshot::Sender<Held>,
-    /// Until the held call is resolved, the standby's repetitions of it wait too.
-    holds_repeats: bool,
+    holds_members: bool,
 }
 
 #[derive(Default)]
 struct Traps {
     set: Mutex<Option<Trap>>,
-    /// The method whose repetitions wait, until the sender is dropped.
-    repeats: Mutex<Option<(&'static str, watch::Receiver<()>)>>,
+    /// Locked while a change of members is held, so that the standby neither repeats it nor sees
+    /// the members meanwhile.
+    members: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// A call that is held. Dropping this resets its stream.
-pub(crate) struct Held {
-    resolved: oneshot::Sender<Option<Status>>,
-    _repeats: watch::Sender<()>,
-}
+pub(crate) struct Held(oneshot::Sender<Option<Status>>);
 
 impl Held {
-    /// The standby may have given up a change of members meanwhile.
     pub(crate) fn release(self) {
-        drop(self.resolved.send(None));
+        self.0.send(None).unwrap();
     }
 
     /// Responds with an error of the proxy's own.
     pub(crate) fn fail(self, error: Status) {
-        self.resolved.send(Some(error)).unwrap();
+        self.0.send(Some(error)).unwrap();
     }
 }
 
 impl Proxies {
     pub(crate) async fn start(members: &[String]) -> Self {
-        let (trap, mut servers, mut urls) = (Arc::default(), JoinSet::new(), Vec::new());
+        let (trap, mut servers, mut urls) = (Arc::<Traps>::default(), JoinSet::new(), Vec::new());
         let ranges = Arc::<RwLock<()>>::default();
         for member in members {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -78,16 +75,18 @@ impl Proxies {
                 let (channel, trap, ranges) =
                     (channel.clone(), Arc::clone(&trap), Arc::clone(&ranges));
                 async move {
-                    let path = request.uri().path().to_owned();
-                    if path.ends_with("/Range") {
+                    if request.uri().path().ends_with("/Range") {
                         drop(ranges.read().await);
                     }
-                    if let Some(error) = pass(&trap, &path, When::Before).await? {
-                        return Ok(error.into_http());
+                    if !request.uri().path().contains("/Member") {
+                        return relay(trap, channel, request).await;
                     }
-                    let response = channel.oneshot(request).await.map_err(|_failed| Reset)?;
-                    let error = pass(&trap, &path, When::After).await?;
-                    Ok::<_, Reset>(error.map_or(response, Status::into_http))
+                    drop(trap.members.lock().await);
+                    // Like a late packet, it arrives even if the standby has given it up.
+                    let (head, body) = request.into_parts();
+                    let body = Full::new(body.collect().await.map_err(|_failed| Reset)?.to_bytes());
+                    let request = http::Request::from_parts(head, Body::new(body));
+                    tokio::spawn(relay(trap, channel, request)).await.unwrap_or(Err(Reset))
                 }
             });
             let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
@@ -123,10 +122,10 @@ impl Proxies {
         when: When,
         method: &'static str,
         passing: usize,
-        holds_repeats: bool,
+        holds_members: bool,
     ) -> impl Future<Output = Held> + use<> {
         let (sprung, held) = oneshot::channel();
-        *self.trap.set.lock() = Some(Trap { method, when, passing, sprung, holds_repeats });
+        *self.trap.set.lock() = Some(Trap { method, when, passing, sprung, holds_members });
         async move { tokio::time::timeout(LIMIT, held).await.expect(method).unwrap() }
     }
 }
@@ -142,22 +141,38 @@ impl std::fmt::Display for Reset {
 
 impl std::error::Error for Reset {}
 
-async fn pass(traps: &Traps, path: &str, when: When) -> Result<Option<Status>, Reset> {
-    let called = path.rsplit('/').next();
-    let repeats = traps.repeats.lock().clone();
-    if let Some((_, mut repeats)) = repeats.filter(|it| Some(it.0) == called) {
-        let _is_resolved = repeats.changed().await;
+async fn relay(
+    traps: Arc<Traps>,
+    channel: Channel,
+    request: http::Request<Body>,
+) -> Result<http::Response<Body>, Reset> {
+    let path = request.uri().path().to_owned();
+    let mut members = None;
+    if let Some(error) = pass(&traps, &path, When::Before, &mut members).await? {
+        return Ok(error.into_http());
     }
+    let response = channel.oneshot(request).await.map_err(|_failed| Reset)?;
+    let error = pass(&traps, &path, When::After, &mut members).await?;
+    Ok(error.map_or(response, Status::into_http))
+}
+
+async fn pass(
+    traps: &Traps,
+    path: &str,
+    when: When,
+    members: &mut Option<OwnedMutexGuard<()>>,
+) -> Result<Option<Status>, Reset> {
     let sprung = traps.set.lock().take_if(|it| {
-        let matches = it.when == when && called == Some(it.method);
+        let matches = it.when == when && path.rsplit('/').next() == Some(it.method);
         let is_due = matches && it.passing == 0;
         it.passing -= usize::from(matches && !is_due);
         is_due
     });
-    let Some(Trap { sprung, method, holds_repeats, .. }) = sprung else { return Ok(None) };
-    let (resolved, resolution) = oneshot::channel();
-    let (repeats, waiting) = watch::channel(());
-    *traps.repeats.lock() = holds_repeats.then_some((method, waiting));
-    drop(sprung.send(Held { resolved, _repeats: repeats }));
-    resolution.await.map_err(|_dropped| Reset)
+    let Some(Trap { sprung, holds_members, .. }) = sprung else { return Ok(None) };
+    if holds_members && members.is_none() {
+        *members = Some(Arc::clone(&traps.members).lock_owned().await);
+    }
+    let (release, released) = oneshot::channel();
+    drop(sprung.send(Held(release)));
+    released.await.map_err(|_dropped| Reset)
 }

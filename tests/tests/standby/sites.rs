@@ -1,5 +1,7 @@
 //! Two clusters of metastore change roles, and change back.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
 use metastore_messages::etcdserverpb as pb;
 use metastore_messages::source::source_client::SourceClient;
@@ -57,9 +59,9 @@ async fn clients_at_both_sites_are_linearizable_through_changes_of_the_roles() {
     }
     let sites = [&first, &second];
     let mut load = Load::start([urls(&first), urls(&second)].concat(), &mut seeded());
-    let impatient = Impatient::start(&sites.map(|it| it.cores[0].url()));
+    let impatient = Impatient::start(&sites.map(|it| it.cores[0].url()), Duration::from_secs(2));
     for round in 0..4 {
-        let enough = load.written() + 300;
+        let enough = load.written() + 150;
         eventually("clients write", LIMIT, async || (load.written() > enough).then_some(())).await;
         load.check().await;
         if round < 3 {

@@ -67,7 +67,7 @@ async fn move_under_load(site: &Site) {
     let standby = three_on(&copy(site, &urls, &[]).await, &variables).await;
     let members: Vec<_> = standby.cores.iter().map(Core::url).collect();
     let mut load = Load::start_with_source(&members, &source.urls, &mut seeded());
-    let impatient = Impatient::start(&members[..1]);
+    let impatient = Impatient::start(&members[..1], Duration::from_secs(1));
     let advances = async |load: &Load| {
         let enough = load.written() + 500;
         eventually("clients write", LIMIT, async || (load.written() > enough).then_some(())).await;

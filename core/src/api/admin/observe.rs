@@ -143,7 +143,7 @@ fn consensus(status: &MemberStatus, process: &Process) -> pb::Consensus {
         leader_commit_index: status.leader_commit_index(),
         unfit: match status.unfit() {
             Some(why) => why.to_string(),
-            None => status.withholds_data().unwrap_or_default().to_owned(),
+            None => status.withholds_data().map(|why| why.to_string()).unwrap_or_default(),
         },
     }
 }

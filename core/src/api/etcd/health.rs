@@ -12,7 +12,7 @@ use tonic::Status;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::wire::response_body::ResponseStream;
 use crate::api::worker::call::Call;
-use crate::replica::MemberStatus;
+use crate::replica::{MemberStatus, Withheld};
 
 /// How often a stream looks for a change of the status.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,7 +41,9 @@ fn known(request: &pb::HealthCheckRequest) -> Result<(), Status> {
 }
 
 fn status(status: &MemberStatus) -> ServingStatus {
-    if status.unfit().is_none() { ServingStatus::Serving } else { ServingStatus::NotServing }
+    let serves =
+        status.unfit().is_none() && status.withholds_data() != Some(Withheld::NeverWritten);
+    if serves { ServingStatus::Serving } else { ServingStatus::NotServing }
 }
 
 fn response(status: ServingStatus) -> EncodedResponse {

@@ -3,9 +3,11 @@
 //!
 //! `route.rs` decides where a request goes. `reads.rs` has the calls that may be repeated, and
 //! `writes.rs` those that may not. `requests.rs` encodes a command for the source, and
-//! `responses.rs` receives its response within the member's memory budget.
+//! `responses.rs` receives its response within the member's memory budget. `recording.rs` notes
+//! the revisions that the writes have caused.
 
 mod reads;
+mod recording;
 mod requests;
 mod responses;
 mod route;

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Status;
 
 use super::route::{self, Kind, RETRY, UNREACHABLE};
-use super::{reads, requests, responses};
+use super::{reads, recording, requests, responses};
 use crate::api::source::{Incoming, Unanswered};
 use crate::api::status;
 use crate::api::telemetry::record::Stage;
@@ -129,9 +129,9 @@ async fn send(
         && let Ok(source) = timeout_at(until, route::source(worker, Kind::Write)).await
     {
         let Some(source) = source? else { return Ok(None) };
-        let (path, framed) = requests::encode(command).ok_or_else(status::unexpected)?;
+        let request = requests::encode(command).ok_or_else(status::unexpected)?;
         context.telemetry.metrics.forwarded_writes.inc();
-        match source.relay(path, framed).await {
+        match recording::relay(&context.following, &source, command, request).await {
             Ok(incoming) => return Ok(Some(incoming)),
             // The source has applied nothing. The fence may be that of a take-over which this
             // member has not seen yet, or which has just been undone.

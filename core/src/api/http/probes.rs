@@ -9,7 +9,7 @@ use tonic::body::Body;
 use super::response::{json, not_found, text};
 use crate::api::worker::context::{Context, ReplicaHandles, Telemetry};
 use crate::api::worker::state::Worker;
-use crate::replica::{Phase, Role};
+use crate::replica::{Phase, Role, Withheld};
 
 const LINEARIZABLE_READ: &str = "linearizable_read";
 
@@ -46,10 +46,15 @@ async fn health(worker: &Worker, query: &str) -> Response<Body> {
         None => StatusCode::OK,
         Some(_) => StatusCode::SERVICE_UNAVAILABLE,
     };
-    let body = serde_json::json!({
+    let mut body = serde_json::json!({
         "health": if reason.is_none() { "true" } else { "false" },
         "reason": reason.unwrap_or_default(),
     });
+    if let Some((body, warning)) =
+        body.as_object_mut().zip(worker.context.following.second_primary())
+    {
+        body.insert("warnings".to_owned(), [warning].into());
+    }
     json(code, &body)
 }
 
@@ -63,6 +68,9 @@ async fn unhealthy(worker: &Worker, excluded: &[&str], is_local: bool) -> Option
     }
     if let Some(why) = status.unfit() {
         return Some(why.to_string());
+    }
+    if !is_local && status.withholds_data() == Some(Withheld::NeverWritten) {
+        return Some(Withheld::NeverWritten.to_string());
     }
     if let Some(why) = worker.context.readiness.accept_failure().filter(|_| !is_local) {
         return Some(why);
@@ -111,7 +119,7 @@ async fn ready(worker: &Worker, reads: bool) -> Vec<Check> {
     if let Some(why) = status.unfit() {
         checks.push(("serving", Err(why.to_string())));
     } else if let Some(why) = status.withholds_data() {
-        checks.push(("serving", Err(why.to_owned())));
+        checks.push(("serving", Err(why.to_string())));
     }
     checks.extend(worker.context.readiness.accept_failure().map(|why| ("accepting", Err(why))));
     if status.phase() == Phase::Replaying {

@@ -4,7 +4,7 @@
 //! | call | allowed for |
 //! |---|---|
 //! | `Packets`, `Files` | a caller that names this cluster and a member |
-//! | `Lease`, `Hash`, changes of members | a connection on which `Packets` or `Files` is open |
+//! | `Lease`, `Hash`, `Inspect`, changes of members | a connection with an open `Packets` or `Files` |
 //! | `Meet`, a request to join | every caller: it has no data yet |
 
 use std::collections::HashMap;
@@ -28,7 +28,6 @@ use tonic::{Request, Response, Status, Streaming};
 use super::calls::{Call, Calls};
 use super::snapshot::Transfers;
 use crate::api::leader::{leases, members};
-use crate::api::status;
 use crate::api::transport::UNCONFIRMED;
 use crate::api::transport::dial::{RESPONSE_TIMEOUT, call_with_timeout};
 use crate::api::transport::peers::{Peer, readable};
@@ -36,6 +35,7 @@ use crate::api::transport::pending::Caller;
 use crate::api::transport::protocol::{DUPLICATE, PROTOCOL, REMOVED, TOO_SMALL};
 use crate::api::worker::context::Context;
 use crate::api::worker::state::Worker;
+use crate::api::{inspection, status};
 use crate::clock;
 use crate::replica::inbox::packet_bytes;
 use crate::replica::{Input, Role};
@@ -354,6 +354,14 @@ impl Peers for PeerService {
         check_handshake(&request)?;
         members::transfer(&self.worker()?.context, request.get_ref().member_id).await?;
         Ok(Response::new(pb::LeadResponse {}))
+    }
+
+    async fn inspect(
+        &self,
+        request: Request<pb::InspectRequest>,
+    ) -> Result<Response<pb::Inspection>, Status> {
+        check_handshake(&request)?;
+        Ok(Response::new(inspection::of_member(&self.worker()?.context, request.get_ref()).await))
     }
 
     async fn hash(

@@ -37,12 +37,13 @@ pub const ANY_KEY: Bytes = Bytes::from_static(b"\0");
 pub struct SourceClient {
     pub url: String,
     pub cluster_id: u64,
+    pub member_id: u64,
     /// As the member reports it, shortened and escaped.
     pub version: String,
     pub(super) is_grpc_proxy: bool,
     /// The member has no quorum, so reads are serializable, and watches require no leader.
     pub is_fenced: bool,
-    channel: Channel,
+    pub(super) channel: Channel,
     pub(super) watchdog: Arc<Watchdog>,
     login: Option<Login>,
     token: Arc<parking_lot::Mutex<Option<AsciiMetadataValue>>>,
@@ -87,6 +88,7 @@ impl SourceClient {
         let mut client = Self {
             url: url.to_owned(),
             cluster_id: 0,
+            member_id: 0,
             version: String::new(),
             is_grpc_proxy: false,
             is_fenced: false,
@@ -105,7 +107,8 @@ impl SourceClient {
             within(TIMEOUT, watchdog::probe(client.channel.clone()))
         );
         let status = status?;
-        client.cluster_id = status.header.unwrap_or_default().cluster_id;
+        let header = status.header.unwrap_or_default();
+        (client.cluster_id, client.member_id) = (header.cluster_id, header.member_id);
         client.version = harmless(&format!("{:.40}", status.version));
         client.is_grpc_proxy = health
             .is_err_and(|it| CallFailure::of(&it) == CallFailure::Refused(Refusal::GrpcProxy));

@@ -30,22 +30,41 @@ pub fn standing(description: &pb::Description, successor: Successor) -> Standing
     successor.standing(standby_of, description.successor.map(recorded))
 }
 
-/// The id of the standby of the cluster `own` that `METASTORE_FOLLOW` names, or why there is none.
-pub async fn find_standby(settings: &Settings, own: u64) -> Result<u64, String> {
+/// What `METASTORE_FOLLOW` names, to a cluster that is not a standby.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Named {
+    /// The id of a standby of that cluster.
+    Standby(u64),
+    /// The id of another cluster that accepts writes.
+    Primary(u64),
+    /// Neither was found, for this reason.
+    Nothing(String),
+}
+
+/// Asks all URLs of `METASTORE_FOLLOW` at once, on behalf of the cluster `own`.
+pub async fn identify(settings: &Settings, own: u64) -> Named {
     const FIND_TIMEOUT: Duration = Duration::from_secs(3);
     let (urls, access) = (&settings.follow.urls, Access::of(settings));
     if urls.is_empty() {
-        return Err("METASTORE_FOLLOW is not set".to_owned());
+        return Named::Nothing("METASTORE_FOLLOW is not set".to_owned());
     }
     let ask = async |url: &String| {
         let client = SourceClient::connect(url, &access).await.map_err(|it| it.to_string())?;
         match client.describe().await.map_err(|it| it.to_string())? {
-            Described::Metastore(it) if it.standby_of == own => Ok(client.cluster_id),
+            Described::Metastore(it) if it.standby_of == own => {
+                Ok(Named::Standby(client.cluster_id))
+            }
+            _ if client.cluster_id != own && client.check_primary().await.is_ok() => {
+                Ok(Named::Primary(client.cluster_id))
+            }
             _ => Err(format!("{url} in METASTORE_FOLLOW is not its standby")),
         }
     };
-    let found = timeout(FIND_TIMEOUT, select_ok(urls.iter().map(|url| Box::pin(ask(url))))).await;
-    Ok(found.map_err(|_elapsed| "no URL in METASTORE_FOLLOW responds")??.0)
+    match timeout(FIND_TIMEOUT, select_ok(urls.iter().map(|url| Box::pin(ask(url))))).await {
+        Ok(Ok((named, _others))) => named,
+        Ok(Err(why)) => Named::Nothing(why),
+        Err(_elapsed) => Named::Nothing("no URL in METASTORE_FOLLOW responds".to_owned()),
+    }
 }
 
 impl SourceClient {

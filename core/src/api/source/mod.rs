@@ -4,13 +4,15 @@
 //! makes the calls. `failure.rs` decides what a failed call proves, and `error.rs` explains it to
 //! the operator. `support.rs` refuses the sources that a standby cannot follow. `relay.rs` sends
 //! the writes that a standby forwards, over the connection in `link.rs`. `members.rs` has the calls
-//! of a take-over from etcd, and `hand_over.rs` those to a metastore.
+//! of a take-over from etcd, `hand_over.rs` those to a metastore, and `limits.rs` those of the
+//! check before either.
 
 mod client;
 mod connect;
 mod error;
 mod failure;
 mod hand_over;
+mod limits;
 mod link;
 mod members;
 mod raw;
@@ -24,7 +26,7 @@ mod watchdog;
 pub use client::{ANY_KEY, Hashed, Past, SourceClient, Token};
 pub use connect::Access;
 pub use error::{SourceError, Unchanged};
-pub use hand_over::{Described, find_standby, standing};
+pub use hand_over::{Described, Named, identify, standing};
 pub use link::{Connected, Link};
 pub use members::{Report, voter_url};
 pub use raw::framed;

@@ -14,7 +14,9 @@ use crate::api::wire::framing::PREFIX_LEN;
 
 /// The key of the field `header`, with which every response of etcd begins.
 const HEADER_TAG: u8 = (1 << 3) | 2;
-/// The longest encoding of that field.
+/// That of a number which follows it.
+const SECOND_TAG: u8 = 2 << 3;
+/// The longest encoding of the header.
 const HEADER_BYTES_MAX: usize = 64;
 /// A delete of millions of keys takes a minute. The client's own deadline usually comes first.
 const WRITE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(300);
@@ -81,6 +83,12 @@ impl Incoming {
         let mut arrived = arrived.freeze();
         let (revision, left) = take_header(&mut arrived).ok_or(status::CONNECTION_LOST)?;
         Ok(Self { revision, left, arrived, body })
+    }
+
+    /// Whether the field after the header is set: `succeeded` of a transaction, or `deleted`. To be
+    /// called before [`Self::next`].
+    pub fn has_second_field(&self) -> bool {
+        self.arrived.first() == Some(&SECOND_TAG)
     }
 
     /// The next part; `None` at the end. After an error the client cannot know the outcome.

@@ -38,6 +38,8 @@ use crate::api::wire::partial_requests::PartialRequests;
 use crate::clock;
 use crate::replica::{Inbox, LeaseKeeper, MemberStatus, Phase, Proposer, Quota, Reader, Role};
 
+/// By how much a message may exceed `METASTORE_MAX_REQUEST_BYTES`, as in etcd.
+pub const MESSAGE_OVERHEAD: usize = 512 << 10;
 /// Memory for responses that wait for their clients.
 const RESPONSE_BYTES: usize = 64 << 20;
 /// The part of [`RESPONSE_BYTES`] that each client gets, however much other clients hold.
@@ -370,7 +372,7 @@ impl Context {
 
     /// The longest message that is accepted from a client, in bytes.
     pub fn max_message_bytes(&self) -> usize {
-        self.settings().limits.max_request_bytes + (512 << 10)
+        self.settings().limits.max_request_bytes + MESSAGE_OVERHEAD
     }
 
     /// The shortest time to live of a lease, in seconds: one and a half election timeouts, rounded

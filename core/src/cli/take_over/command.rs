@@ -29,7 +29,7 @@ const FENCING_TIMEOUT: Duration = Duration::from_secs(30);
 #[command(after_help = "Exit code: 0 if it has worked or would work, 64 for a wrong argument or \
                         setting, 69 if it is refused, undone or unfinished, 74 if saving fails.")]
 pub(crate) struct TakeOver {
-    /// Only report whether it would work, and what it would do to the source
+    /// Only report whether it would work, what it would do to the source, and what to fix first
     #[arg(long, conflicts_with_all = ["cluster_id", "save_to"])]
     check: bool,
     /// The source's cluster id, as a confirmation; --check prints it
@@ -64,6 +64,7 @@ fn check(settings: &Settings) -> Result<(), Fault> {
             print_last_attempt(&state);
             let plan = plan(settings, true)?;
             print_line(&text::plan(&plan));
+            print_other_warnings(&plan);
             refuse_obstacles(&plan)?;
             print_line(&text::invitation(&plan));
         }
@@ -102,6 +103,7 @@ fn begin(settings: &Settings, id: &str, directory: Option<&Path>) -> Result<Take
         ));
     }
     plan.warnings.iter().for_each(|it| print_line(&format!("warning about the source: {it}")));
+    print_other_warnings(&plan);
     // The attempt that has fenced the source has saved it.
     if let Some(directory) = directory.filter(|_| !plan.is_fenced) {
         let saved = save::save(settings, &plan, directory);
@@ -146,6 +148,10 @@ fn print_last_attempt(state: &TakeOverState) {
     if state.phase() == Phase::Undone {
         print_line(&format!("The last attempt was undone: {}.", state.cause));
     }
+}
+
+fn print_other_warnings(plan: &pb::TakeOverPlan) {
+    plan.other_warnings.iter().for_each(|it| print_line(&format!("warning: {it}")));
 }
 
 fn print_notes(state: &TakeOverState, printed: usize) {

@@ -34,6 +34,9 @@ fn of_metastore(plan: &TakeOverPlan) -> String {
 fn of_etcd(plan: &TakeOverPlan) -> String {
     let &TakeOverPlan { source_cluster_id: id, revision, .. } = plan;
     let mut lines = vec![format!("The source is the etcd cluster {id:x}, at revision {revision}.")];
+    if !plan.source_version.is_empty() {
+        lines.push(format!("It runs etcd {}.", plan.source_version));
+    }
     if plan.is_fenced {
         lines.push(
             "An earlier attempt has taken its quorum. A take-over would copy the rest.".into(),
@@ -63,12 +66,16 @@ fn of_etcd(plan: &TakeOverPlan) -> String {
 
 pub(super) fn invitation(plan: &TakeOverPlan) -> String {
     let command = format!("metastore-core take-over --cluster-id {:x}", plan.source_cluster_id);
+    let summary = match plan.warnings.len() + plan.other_warnings.len() {
+        0 => "The take-over would work.".to_owned(),
+        1 => "The take-over would work, but first resolve the warning above.".to_owned(),
+        count => format!("The take-over would work, but first resolve the {count} warnings above."),
+    };
     if plan.is_metastore {
-        return format!("The take-over would work. Run:\n  {command}");
+        return format!("{summary} Run:\n  {command}");
     }
     format!(
-        "The take-over would work. Pause every tool that repairs etcd's members, and run:\n  \
-         {command} --save-to DIR"
+        "{summary} Pause every tool that repairs etcd's members, and run:\n  {command} --save-to DIR"
     )
 }
 
@@ -82,6 +89,7 @@ pub(super) fn finished(state: &TakeOverState) -> String {
     }
     format!(
         "This cluster has taken over from etcd {id:x} after revision {revision}.\nStop and disable \
-         all members of etcd, and remove the METASTORE_FOLLOW settings here."
+         all members of etcd. This cluster needs no restart, and its METASTORE_FOLLOW settings \
+         may be removed at any later one."
     )
 }

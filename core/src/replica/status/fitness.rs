@@ -24,6 +24,23 @@ pub enum Unfit {
     DiskHangs,
 }
 
+/// Why a member serves no data. The texts are in errors and probes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Withheld {
+    /// It has just started, and may have missed the revocation of a right
+    /// (`server/cluster/catch_up.rs`).
+    #[error(
+        "the cluster has users, so this member serves no data until it has caught up with a leader"
+    )]
+    OldRights,
+    /// See `server/standby/unwritten.rs`.
+    #[error(
+        "METASTORE_FOLLOW is set, but this cluster is empty and is not a copy of the source, so it \
+         serves no data"
+    )]
+    NeverWritten,
+}
+
 impl MemberStatus {
     /// `None`: this member can serve, or no other one could. Takes no lock, because each RPC calls
     /// it.
@@ -47,17 +64,19 @@ impl MemberStatus {
         (clock::monotonic_ms() - since_us / 1000 > limit_ms).then_some(Unfit::DiskHangs)
     }
 
-    /// Why this member serves no data; `None` if it does. A member that has just started may have
-    /// missed the revocation of a right (`server/cluster/catch_up.rs`). Takes no lock, because each
-    /// RPC calls it.
-    pub fn withholds_data(&self) -> Option<&'static str> {
+    /// `None` if this member serves data. Takes no lock, because each RPC calls it.
+    pub fn withholds_data(&self) -> Option<Withheld> {
         let fitness = &self.fitness;
+        if fitness.is_never_written.load(Ordering::Acquire) {
+            return Some(Withheld::NeverWritten);
+        }
         let may_have_old_rights = !self.has_caught_up()
             && (self.auth().is_used() || fitness.has_users_in_log.load(Ordering::Relaxed));
-        may_have_old_rights.then_some(
-            "the cluster has users, so this member serves no data until it has caught up with a \
-             leader",
-        )
+        may_have_old_rights.then_some(Withheld::OldRights)
+    }
+
+    pub fn set_never_written(&self, is_never_written: bool) {
+        self.fitness.is_never_written.store(is_never_written, Ordering::Release);
     }
 
     /// This process has applied everything that a leader had committed at some time after its

@@ -32,7 +32,7 @@ mod sent_snapshots;
 mod stored_log;
 mod time;
 
-pub use fitness::Unfit;
+pub use fitness::{Unfit, Withheld};
 pub use liveness::Operation;
 pub use numbers::MemberStatus;
 pub use process::Phase;

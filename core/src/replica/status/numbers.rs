@@ -210,6 +210,7 @@ pub(super) struct Fitness {
     pub(super) is_aside: AtomicBool,
     pub(super) has_caught_up: AtomicBool,
     pub(super) has_users_in_log: AtomicBool,
+    pub(super) is_never_written: AtomicBool,
 }
 
 impl MemberStatus {

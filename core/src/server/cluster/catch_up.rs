@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::api::Worker;
-use crate::replica::Phase;
+use crate::replica::{Phase, Withheld};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -20,7 +20,8 @@ pub(super) async fn with_first_leader(worker: Arc<Worker>) {
     {
         sleep(POLL_INTERVAL).await;
     }
-    let has_refused = status.withholds_data().is_some() && status.phase() == Phase::Serving;
+    let has_refused =
+        status.withholds_data() == Some(Withheld::OldRights) && status.phase() == Phase::Serving;
     status.set_caught_up();
     if has_refused {
         tracing::info!("this member has caught up with a leader, and now serves data");

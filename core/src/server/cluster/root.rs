@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use tonic::Status;
 
 use crate::api::auth::audit::Actor;
+use crate::api::inspection::ROOT_PASSWORD_LOCKS_OUT;
 use crate::api::worker::users::Unready;
 use crate::api::{Worker, status};
 
@@ -23,9 +24,11 @@ const RETRY: Duration = Duration::from_millis(500);
 pub(crate) async fn ensure(worker: &Arc<Worker>, password: Secret) {
     let status = &worker.context.replica.status;
     if status.is_standby() {
-        return tracing::info!(
-            "METASTORE_ROOT_PASSWORD has no effect: a standby has its source's users"
-        );
+        tracing::info!("METASTORE_ROOT_PASSWORD has no effect while this cluster is a standby");
+        if !has_root(worker) {
+            tracing::warn!("{ROOT_PASSWORD_LOCKS_OUT}");
+        }
+        return;
     }
     while !has_root(worker) {
         let why = match worker.check_level(LEVEL_AUTH).await {

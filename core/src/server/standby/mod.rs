@@ -5,7 +5,8 @@
 //! The leader also opens a session with one member of
 //! the source (`session.rs`), in which it copies revisions (`revisions.rs`, `watches.rs`), leases
 //! and users, follows compactions, and compares hashes (`history.rs`). `take_over/` replaces the
-//! source, and `role.rs` reports each change of the role.
+//! source, and `role.rs` reports each change of the role. `unwritten.rs` keeps clients away from a
+//! cluster that should have been a copy.
 
 mod forwarding;
 mod history;
@@ -16,7 +17,9 @@ mod role;
 mod session;
 mod take_over;
 mod thread;
+pub(super) mod unwritten;
 mod users;
 mod watches;
 
+pub use role::follow_warning;
 pub(super) use thread::start;

@@ -1,13 +1,22 @@
 //! Logs the role of the cluster, and warns of settings that do not fit it.
 
 use std::future::pending;
+use std::time::Duration;
 
 use metastore_domain::take_over::SourceKind;
-use metastore_settings::Finding;
+use metastore_settings::{Finding, Settings};
+use tokio::time::sleep;
 
-use crate::api::source::find_standby;
+use crate::api::source::{Named, identify};
+use crate::api::standby::NEW_COPY;
 use crate::api::{Context, Worker};
-use crate::server::limits;
+use crate::replica::Withheld;
+use crate::server::{limits, poll};
+use crate::store::directory::{self, Name};
+use crate::store::snapshot::was_standby;
+
+/// How often a primary asks what `METASTORE_FOLLOW` names. Each time may cost a login there.
+const IDENTIFY_INTERVAL: Duration = Duration::from_secs(15);
 
 pub(super) fn announce_standby(context: &Context) {
     let (settings, status) = (context.settings(), &context.replica.status);
@@ -26,10 +35,19 @@ pub(super) fn announce_standby(context: &Context) {
 
 /// Returns when the cluster is a standby.
 pub(super) async fn while_primary(worker: &Worker) {
-    let (status, mut shown) = (&worker.context.replica.status, None);
+    let (context, status) = (&*worker.context, &worker.context.replica.status);
+    let mut shown = None;
     let warning = async {
         worker.until(|| !status.suspends_leases()).await;
-        shown = unused_setting(&worker.context).await.inspect(|it| limits::warn(status, it));
+        let settings = context.settings().clone();
+        if settings.follow.promote == Some(context.identity.cluster_id) {
+            let reason = "this cluster is not a standby, so it was not promoted";
+            let remedy = "remove the variable, and start all pods with their volumes";
+            let finding = settings.finding("METASTORE_FOLLOW_PROMOTE", reason, remedy);
+            show(context, &mut shown, Some(finding));
+        } else if !settings.follow.urls.is_empty() {
+            watch_named_cluster(context, &settings, &mut shown).await;
+        }
         pending::<()>().await;
     };
     tokio::select! {
@@ -37,26 +55,75 @@ pub(super) async fn while_primary(worker: &Worker) {
         () = worker.until(|| status.is_standby()) => {}
         () = warning => {}
     }
-    shown.inspect(|it| status.withdraw_warning(&it.to_string()));
+    show(context, &mut shown, None);
+    context.following.set_second_primary(None);
 }
 
-/// `METASTORE_FOLLOW` is right in a primary only if it names the site that may take over.
-async fn unused_setting(context: &Context) -> Option<Finding> {
-    let (settings, own) = (context.settings().clone(), context.identity.cluster_id);
-    if settings.follow.promote == Some(own) {
-        let reason = "this cluster is not a standby, so it was not promoted";
-        let remedy = "remove the variable, and start all pods with their volumes";
-        return Some(settings.finding("METASTORE_FOLLOW_PROMOTE", reason, remedy));
+/// `METASTORE_FOLLOW` is right in a primary if it names the site that may take over, and harmless
+/// if it names the source that this cluster has replaced. That source may be revived at any time.
+async fn watch_named_cluster(context: &Context, settings: &Settings, shown: &mut Option<Finding>) {
+    let taken_from = context.replica.status.take_over().map(|it| it.source_kind);
+    if taken_from == Some(SourceKind::Etcd) {
+        tracing::info!(
+            "this cluster has taken over from its source, so it follows nothing and accepts \
+             writes; the METASTORE_FOLLOW settings may be removed"
+        );
     }
-    let reason = match context.replica.status.take_over().map(|it| it.source_kind) {
-        _ if settings.follow.urls.is_empty() => return None,
-        Some(SourceKind::Metastore) => return None,
-        _ if find_standby(&settings, own).await.is_ok() => return None,
-        Some(SourceKind::Etcd) => {
-            "this cluster has taken over from its source, so it follows nothing and accepts writes"
-        }
-        None => "this cluster is not a standby, so it follows nothing and accepts writes",
-    };
-    let remedy = "remove the METASTORE_FOLLOW settings, unless they name a standby of this cluster";
-    Some(settings.finding("METASTORE_FOLLOW", reason, remedy))
+    // A cluster that refuses its clients has a warning of its own.
+    poll::until(|| context.replica.status.withholds_data() != Some(Withheld::NeverWritten)).await;
+    loop {
+        let named = identify(settings, context.identity.cluster_id).await;
+        let finding = match named {
+            Named::Primary(id) => Some(second_primary(settings, id)),
+            Named::Nothing(_) if taken_from.is_none() => Some(settings.finding(
+                "METASTORE_FOLLOW",
+                "this cluster is not a standby, so it follows nothing and accepts writes",
+                "remove the METASTORE_FOLLOW settings, unless they name a standby of this cluster",
+            )),
+            Named::Nothing(_) | Named::Standby(_) => None,
+        };
+        let of_primary = finding.as_ref().filter(|_| matches!(named, Named::Primary(_)));
+        context.following.set_second_primary(of_primary.map(Finding::to_string));
+        show(context, shown, finding);
+        sleep(IDENTIFY_INTERVAL).await;
+    }
+}
+
+fn show(context: &Context, shown: &mut Option<Finding>, finding: Option<Finding>) {
+    if *shown != finding {
+        shown.iter().for_each(|it| context.replica.status.withdraw_warning(&it.to_string()));
+        finding.iter().for_each(|it| limits::warn(&context.replica.status, it));
+        *shown = finding;
+    }
+}
+
+fn second_primary(settings: &Settings, id: u64) -> Finding {
+    let reason = format!(
+        "this cluster is not a standby, so it follows nothing, and the source {id:x} is another \
+         cluster that accepts writes: clients of the two see different data, and can hold the same \
+         lock"
+    );
+    let remedy = format!(
+        "point all clients at one of the two; to keep this cluster's data, remove the \
+         METASTORE_FOLLOW settings, and {NEW_COPY}"
+    );
+    settings.finding("METASTORE_FOLLOW", reason, remedy)
+}
+
+/// What `validate` warns of: the data is not that of a standby, and the source accepts writes.
+/// `is_standby` is the role of a running core. Blocks for up to 3 seconds.
+pub fn follow_warning(
+    settings: &Settings,
+    is_standby: impl FnOnce() -> Option<bool>,
+) -> Option<Finding> {
+    let data = &settings.member.data_dir;
+    let own = directory::cluster_id(data).filter(|_| !settings.follow.urls.is_empty())?;
+    if is_standby().or_else(|| was_standby(&data.join(Name::State)).ok())? {
+        return None;
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
+    let named = runtime.block_on(identify(settings, own));
+    // A name server that does not respond must not delay the command further.
+    runtime.shutdown_background();
+    if let Named::Primary(id) = named { Some(second_primary(settings, id)) } else { None }
 }

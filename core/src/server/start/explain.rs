@@ -95,6 +95,10 @@ pub(super) fn fault(settings: &Settings, refusal: Refusal) -> Fault {
              store, move incoming away"
         }
         Refusal::OnlyJoins if settings.follow.promote.is_some() => NOTHING_TO_PROMOTE,
+        Refusal::OnlyJoins if !settings.follow.urls.is_empty() => {
+            "it is empty, and METASTORE_INITIAL_CLUSTER_STATE=existing allows no new cluster; is the \
+             volume mounted? To make a new copy of the source, set it to new"
+        }
         Refusal::OnlyJoins => {
             "it is empty, and METASTORE_INITIAL_CLUSTER_STATE=existing allows no new cluster; is the \
              volume mounted? To begin with an empty store, set it to new"
@@ -129,6 +133,11 @@ pub(super) fn wait(
             let first = pod.as_ref().map(|it| it.name_of(0));
             let first = first.or(listed.map(|it| it.0.clone()).next()).unwrap_or_default();
             format!("no member has data, and {first} copies the source; see its log")
+        }
+        (Wait::OnlyJoins, _) if !settings.follow.urls.is_empty() => {
+            "no listed member has a cluster, and METASTORE_INITIAL_CLUSTER_STATE=existing allows no new \
+             one; to make a new copy of the source, set it to new on all members"
+                .to_owned()
         }
         (Wait::OnlyJoins, _) => {
             "no listed member has a cluster, and METASTORE_INITIAL_CLUSTER_STATE=existing allows no new one"

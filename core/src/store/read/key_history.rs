@@ -56,3 +56,15 @@ pub fn last_written_keys(rows: &Rows<'_>) -> Result<Vec<Bytes>, Fault> {
     }
     Ok(keys)
 }
+
+/// The first key that `revision` has changed. `None` if that was the delete of a key with a lease,
+/// as when the lease expires, or if the revision is compacted.
+pub fn key_written_at(rows: &Rows<'_>, revision: i64) -> Result<Option<Bytes>, Fault> {
+    let [from, to] = [revision, revision + 1].map(|it| encode_position(Revision::start_of(it)));
+    let events = rows.reads().cursor_in(Order::Ascending, Column::Events, &from, Some(&to))?;
+    let Some((at, row)) = events.row() else { return Ok(None) };
+    let event =
+        codec::decode_event(at, row).ok_or_else(|| codec::damaged_row(Column::Events, at))?;
+    let is_expiry = event.is_delete && event.ended()?.is_some_and(|it| it.fields().lease != 0);
+    Ok((!is_expiry).then(|| Bytes::copy_from_slice(event.key)))
+}

@@ -82,6 +82,13 @@ impl Peers for Incarnation {
         unused()
     }
 
+    async fn inspect(
+        &self,
+        _request: Request<pb::InspectRequest>,
+    ) -> Result<Response<pb::Inspection>, Status> {
+        unused()
+    }
+
     async fn lead(
         &self,
         _request: Request<pb::LeadRequest>,

@@ -40,6 +40,10 @@ impl Peers for Proxy {
         self.member.clone().meet(request.into_inner()).await
     }
 
+    async fn inspect(&self, request: Request<pb::InspectRequest>) -> RpcResult<pb::Inspection> {
+        self.member.clone().inspect(request.into_inner()).await
+    }
+
     async fn lead(&self, request: Request<pb::LeadRequest>) -> RpcResult<pb::LeadResponse> {
         self.member.clone().lead(request.into_inner()).await
     }

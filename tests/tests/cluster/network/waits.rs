@@ -113,6 +113,10 @@ impl Peers for Silent {
         pending().await
     }
 
+    async fn inspect(&self, _request: Request<pb::InspectRequest>) -> RpcResult<pb::Inspection> {
+        pending().await
+    }
+
     async fn lead(&self, _request: Request<pb::LeadRequest>) -> RpcResult<pb::LeadResponse> {
         pending().await
     }

@@ -58,7 +58,16 @@ pub(super) async fn plan<'w>(
         obstacles.extend(of_etcd(members, &survey));
     }
     let (kept_id, voter_url) = (survey.source.reporter, voter_url(own));
-    Ok((pb::TakeOverPlan { kept_id, voter_url, is_fenced, obstacles, ..outline(&survey) }, survey))
+    let source_version = survey.session.source.version.clone();
+    let plan = pb::TakeOverPlan {
+        kept_id,
+        voter_url,
+        is_fenced,
+        obstacles,
+        source_version,
+        ..outline(&survey)
+    };
+    Ok((plan, survey))
 }
 
 async fn of_metastore(

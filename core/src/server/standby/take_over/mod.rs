@@ -1,9 +1,9 @@
 //! Carries out a take-over. `domain/src/take_over/` has the rules.
 //!
 //! `task.rs` serves the operator's requests, and lets any leader continue an attempt. `checks.rs`
-//! runs before an attempt, `fence.rs` until the cluster accepts writes, and `settle.rs` afterwards.
-//! `asking.rs` replaces the last two if the source is metastore. All of them see the source through
-//! `members.rs`.
+//! and `warnings.rs` run before an attempt, `fence.rs` until the cluster accepts writes, and
+//! `settle.rs` afterwards. `asking.rs` replaces the last two if the source is metastore. All of
+//! them see the source through `members.rs`.
 
 mod asking;
 mod checks;
@@ -12,5 +12,6 @@ mod members;
 mod notes;
 mod settle;
 mod task;
+mod warnings;
 
 pub(super) use task::run;

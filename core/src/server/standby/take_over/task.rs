@@ -8,7 +8,7 @@ use tokio::sync::{Mutex, MutexGuard};
 
 use super::members::{Members, Survey};
 use super::notes::Notes;
-use super::{asking, checks, fence, settle};
+use super::{asking, checks, fence, settle, warnings};
 use crate::api::Worker;
 use crate::api::leader::members::ask_for_leadership;
 use crate::api::standby::Task;
@@ -47,9 +47,9 @@ async fn serve(worker: &Worker, leases: &Mutex<Leases>, request: Request, mut re
         Request::Begin { attempt } => attempt,
         Request::Check { is_thorough } => {
             let attempt = TakeOver::next_attempt(context.replica.status.take_over());
-            let checking = Box::pin(checks::plan(&mut members, is_thorough));
+            let checking = Box::pin(check(&mut members, is_thorough));
             let checked = unless_overtaken(worker, attempt, &mut reply, checking).await;
-            return drop(reply.send(checked.map(|(plan, _survey)| plan)));
+            return drop(reply.send(checked));
         }
     };
     let notes = Notes { worker, attempt };
@@ -72,6 +72,14 @@ async fn serve(worker: &Worker, leases: &Mutex<Leases>, request: Request, mut re
         }
         Err(why) => drop(reply.send(Err(why))),
     }
+}
+
+async fn check(members: &mut Members<'_>, is_thorough: bool) -> Result<TakeOverPlan, String> {
+    let (mut plan, survey) = checks::plan(members, is_thorough).await?;
+    if !plan.is_fenced {
+        plan.other_warnings = warnings::find(&survey, &plan).await;
+    }
+    Ok(plan)
 }
 
 fn kind(plan: &TakeOverPlan) -> SourceKind {

@@ -1,0 +1,195 @@
+//! What does not prevent a take-over, but would surprise clients or the operator afterwards.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use metastore_domain::Fault;
+use metastore_domain::follow::forwarded::{Record, WINDOW_MS};
+use metastore_messages::admin::TakeOverPlan;
+use metastore_messages::peer::{InspectRequest, Inspection};
+use metastore_messages::words;
+use metastore_settings::harmless;
+use tokio::time::{sleep, timeout};
+use tonic::Code;
+
+use super::checks::sentences;
+use super::members::Survey;
+use crate::api::Context;
+use crate::api::inspection::{self, TRY_TIMEOUT};
+use crate::api::source::SourceClient;
+use crate::api::transport::{RESPONSE_TIMEOUT, call_with_timeout};
+use crate::api::worker::context::MESSAGE_OVERHEAD;
+use crate::replica::Reader;
+use crate::server::standby::session::Session;
+
+/// For the source's responses to reach the members that have forwarded its last revisions.
+const RESPONSES_TIME: Duration = Duration::from_secs(1);
+/// For this member to copy those revisions.
+const COPY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A member's name, and its report or why there is none.
+type Inspected = (String, Result<Inspection, &'static str>);
+
+pub(super) async fn find(survey: &Survey<'_>, plan: &TakeOverPlan) -> Vec<String> {
+    let Survey { session, source, .. } = survey;
+    let voters = source.members.iter().filter(|it| !it.is_learner && !plan.is_metastore);
+    let request = InspectRequest { source_voters: voters.map(|it| it.id).collect() };
+    sleep(RESPONSES_TIME).await;
+    let inspected = inspect_members(session.context, &request).await;
+    let reports: Vec<_> = inspected.iter().filter_map(|it| it.1.as_ref().ok()).collect();
+    let mut found = Vec::new();
+    // A metastore that will forward keeps serving the clients that stay.
+    let strands_clients = !plan.is_metastore || !plan.warnings.is_empty();
+    if strands_clients && reports.len() == inspected.len() {
+        found.extend(of_direct_writes(session, &reports, source.revision).await);
+    }
+    found.extend(of_members(&inspected));
+    found.extend(of_limits(&session.source, &reports).await);
+    if !plan.is_metastore {
+        found.extend(of_etcd(&session.source).await);
+    }
+    found
+}
+
+async fn inspect_members(context: &Context, request: &InspectRequest) -> Vec<Inspected> {
+    const SILENT: &str = "it does not respond, so neither its settings nor the writes that reach \
+                          the source directly were checked";
+    const OLDER: &str = "it runs an older release, so neither its settings nor the writes that \
+                         reach the source directly were checked";
+    let inspect = async |id| {
+        if id == context.identity.member_id {
+            return Ok(inspection::of_member(context, request).await);
+        }
+        let mut peer = context.peers.client(id).ok_or(SILENT)?;
+        let called =
+            call_with_timeout(TRY_TIMEOUT + RESPONSE_TIMEOUT, peer.inspect(request.clone()));
+        called.await.map_err(|it| if it.code() == Code::Unimplemented { OLDER } else { SILENT })
+    };
+    let members = context.replica.status.members();
+    join_all(members.iter().map(async |it| (harmless(&it.name), inspect(it.id).await))).await
+}
+
+/// Members with the same finding share a sentence.
+fn of_members(inspected: &[Inspected]) -> Vec<String> {
+    const FORWARD: &str = "METASTORE_FOLLOW_FORWARD is not set, although other members have it, so \
+                           it refuses writes";
+    let some_forward = inspected.iter().any(|it| it.1.as_ref().is_ok_and(|it| it.forwards));
+    let mut findings: Vec<(String, Vec<&str>)> = Vec::new();
+    for (name, report) in inspected {
+        let mut own = report
+            .as_ref()
+            .map_or_else(|why| vec![(*why).to_owned()], |it| sentences(&it.warnings));
+        if some_forward && report.as_ref().is_ok_and(|it| !it.forwards) {
+            own.push(FORWARD.to_owned());
+        }
+        for finding in own {
+            match findings.iter_mut().find(|it| it.0 == finding) {
+                Some((_, names)) => names.push(name),
+                None => findings.push((finding, vec![name])),
+            }
+        }
+    }
+    let sentence = |(finding, names): (String, Vec<&str>)| {
+        let members = if names.len() == 1 { "member" } else { "members" };
+        format!("the standby's {members} {}: {finding}", names.join(", "))
+    };
+    findings.into_iter().map(sentence).collect()
+}
+
+async fn of_direct_writes(
+    session: &Session<'_>,
+    reports: &[&Inspection],
+    last: i64,
+) -> Option<String> {
+    let record = |it: &&Inspection| Record {
+        after: it.forwarded_after,
+        words: it.forwarded.iter().map(|(word, bits)| (*word, *bits)).collect(),
+        unanswered: it.unanswered_writes,
+    };
+    let record = reports.iter().map(record).fold(Record::default(), |all, it| all.merge(&it));
+    let _lags = timeout(COPY_TIMEOUT, session.reach(last)).await;
+    let (reader, last) = (session.context.replica.reader.clone(), last.min(session.revision()));
+    let reading = tokio::task::spawn_blocking(move || direct_writes(&reader, &record, last));
+    // A fault of the store stops the member.
+    reading.await.ok()?.ok()?
+}
+
+/// Blocks.
+fn direct_writes(reader: &Reader, record: &Record, last: i64) -> Result<Option<String>, Fault> {
+    let (mut count, mut newest) = (0_u64, None);
+    for revision in record.others(last) {
+        if let Some(key) = reader.key_written_at(revision)? {
+            (count, newest) = (count + 1, Some((revision, key)));
+        }
+    }
+    let count = count.saturating_sub(record.unanswered);
+    Ok(newest.filter(|_| count > 0).map(|(revision, key)| {
+        format!(
+            "clients still write to the source directly: in the last {} seconds it has had {} that \
+             this cluster did not forward, most recently to the key \"{:.200}\" at revision \
+             {revision}; move those clients first, or the take-over cuts them off",
+            WINDOW_MS / 1000,
+            words::counted(count, "write", "writes"),
+            key.escape_ascii().to_string()
+        )
+    }))
+}
+
+/// Compares the source with the lowest limits of the members.
+async fn of_limits(source: &SourceClient, reports: &[&Inspection]) -> Vec<String> {
+    let lowest = |limit: fn(&Inspection) -> u64| reports.iter().map(|it| limit(it)).min();
+    let quota = lowest(|it| u64::try_from(it.quota_bytes).unwrap_or(u64::MAX)).unwrap_or(u64::MAX);
+    let [bytes, operations] = [lowest(|it| it.max_request_bytes), lowest(|it| it.max_txn_ops)]
+        .map(|it| it.and_then(|it| usize::try_from(it).ok()).unwrap_or(usize::MAX));
+    let ((is_full, of_source), has_more_bytes, has_more_operations) = tokio::join!(
+        source.space(),
+        source.accepts_more_bytes(bytes.saturating_add(MESSAGE_OVERHEAD)),
+        source.accepts_more_operations(operations)
+    );
+    let of_source = of_source.map(|it| u64::try_from(it).unwrap_or(u64::MAX));
+    let higher_quota = of_source.filter(|it| *it > quota).map(|it| {
+        let shown = if it == u64::MAX { "unlimited".to_owned() } else { words::bytes(it) };
+        format!(
+            "the source's quota is {shown}, and this cluster's is only {}; raise \
+             METASTORE_QUOTA_BACKEND_BYTES, or expand the volumes",
+            words::bytes(quota)
+        )
+    });
+    let findings = [
+        is_full.then(|| {
+            "the source has the alarm NOSPACE, so it refuses writes, including forwarded ones; free \
+             its space, and run `etcdctl alarm disarm` there"
+                .to_owned()
+        }),
+        higher_quota,
+        has_more_bytes.then(|| {
+            format!(
+                "the source accepts larger requests than this cluster's {bytes} bytes; set \
+                 METASTORE_MAX_REQUEST_BYTES to the source's --max-request-bytes"
+            )
+        }),
+        has_more_operations.then(|| {
+            format!(
+                "the source accepts transactions with more than this cluster's {operations} \
+                 operations; set METASTORE_MAX_TXN_OPS to the source's --max-txn-ops"
+            )
+        }),
+    ];
+    findings.into_iter().flatten().collect()
+}
+
+async fn of_etcd(source: &SourceClient) -> Vec<String> {
+    let of_v2 = source.may_have_v2_keys().await.then(|| {
+        "the source has v2 keys, which are not copied, and metastore does not serve the v2 API; \
+         move their clients to the v3 API or to another etcd first"
+            .to_owned()
+    });
+    let of_version = (!source.keeps_compacted_deletes()).then(|| {
+        format!(
+            "the source is etcd {}, which is older than 3.5.16; if it compacts a revision that the \
+             standby has not copied yet, a new copy may be required, so keep the lag low",
+            source.version
+        )
+    });
+    of_v2.into_iter().chain(of_version).collect()
+}

@@ -21,7 +21,7 @@ use super::net::sockets::{self, Bound, Listener};
 use super::threads::spawn_sharing;
 use crate::api::Worker;
 use crate::api::peer::{Calls, LimitedService, PeerService, keep_link};
-use crate::api::transport::{CallerStream, LATE_FRAMES_MAX, PendingConnections, WINDOW};
+use crate::api::transport::{CallerStream, PendingConnections, WINDOW};
 use crate::tls::{self, Connection, Side, Socket};
 
 /// How often the thread checks whether the list of members has changed.
@@ -181,7 +181,8 @@ async fn serve(service: PeerService, sockets: Vec<Bound>) {
     let server = Server::builder()
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(WINDOW)
-        .http2_max_local_error_reset_streams(LATE_FRAMES_MAX)
+        // One connection has the calls of all clients of a member, who may cancel them.
+        .http2_max_local_error_reset_streams(None)
         .http2_max_pending_accept_reset_streams(Some(PENDING_RESETS_MAX))
         .http2_keepalive_interval(Some(PING))
         .http2_keepalive_timeout(Some(PONG_WITHIN))

@@ -100,6 +100,10 @@ pub async fn change(
                 }
                 sleep(RETRY).await;
             }
+            // These would claim that the change has not been made.
+            Err(refused) if may_be_done && (is_retryable(&refused) || is_unhealthy(&refused)) => {
+                return Err(status::TIMED_OUT.into());
+            }
             result => return result,
         }
     }
@@ -148,9 +152,12 @@ fn means_already_done(refused: &Status, kind: Kind) -> bool {
 
 /// Whether the error may come from a lost or changed leader, so that a retry may succeed.
 fn is_retryable(refused: &Status) -> bool {
-    let is_unhealthy = refused.message() == status::UNHEALTHY.text;
     refused.message() == status::NOT_LEADER.text
-        || refused.code() == Code::Unavailable && !is_unhealthy
+        || refused.code() == Code::Unavailable && !is_unhealthy(refused)
+}
+
+fn is_unhealthy(refused: &Status) -> bool {
+    refused.message() == status::UNHEALTHY.text
 }
 
 /// Makes the change. This member must lead.

@@ -10,7 +10,7 @@ use metastore_domain::follow::catch_up::SEGMENTS_MAX;
 use metastore_settings::{Login, PortTlsSettings, Settings, TlsSettings};
 use tokio::time::timeout;
 use tonic::codegen::Service;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 
 use super::error::SourceError;
 use super::watchdog::{Activity, HANG_TIMEOUT, Monitored, Watchdog};
@@ -48,9 +48,8 @@ pub(super) async fn connect(
     let outgoing = url.starts_with("https://").then(|| Outgoing::load(&access.files, &access.tls));
     let outgoing = outgoing.transpose().map_err(|it| SourceError::Refused(it.to_string()))?;
     // tonic would make a handshake of its own for `https`, and refuses chains that etcd accepts.
-    let endpoint = Endpoint::from_shared(format!("http://{}", dial::authority(url)))
+    let endpoint = dial::shared_endpoint(dial::authority(url))
         .map_err(|error| SourceError::of_connection(url, &error))?
-        .http2_max_local_error_reset_streams(dial::LATE_FRAMES_MAX)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(STREAMS_MAX * STREAM_WINDOW);
     let socket = dial::open(endpoint.uri(), None).await.map_err(|why| {

@@ -2,7 +2,7 @@
 //!
 //! HTTP/2's pings are too slow for this: etcd closes a connection that pings more often than every
 //! 5 seconds. So the watchdog makes a call when the connection is quiet. Any byte counts as a sign
-//! of life, so neither a slow call nor a slow network is mistaken for a hang.
+//! of life, so neither a slow call nor a long download is mistaken for a hang.
 
 use std::io::{self, ErrorKind};
 use std::pin::Pin;

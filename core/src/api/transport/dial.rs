@@ -36,9 +36,6 @@ pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const PING: Duration = Duration::from_secs(5);
 /// The longest response to a single call, for example a part of a file.
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
-/// h2 counts the frames that arrive for cancelled calls over the whole life of a connection, and by
-/// default closes it at 1,024. Any client could then end the calls of all others.
-pub const LATE_FRAMES_MAX: Option<usize> = None;
 
 /// Connects to the member at `url`. The error says why that has failed, without the URL.
 pub async fn dial(url: &str) -> Result<PeersClient<Channel>, String> {
@@ -63,9 +60,8 @@ pub(crate) async fn dial_at(url: &str, address: Option<IpAddr>) -> Result<Dialle
     };
     let authority = authority(url);
     // A host that crashes does not close its connections: pings notice that.
-    let endpoint = Endpoint::from_shared(format!("http://{authority}"))
+    let endpoint = shared_endpoint(authority)
         .map_err(|error| cause::root(&error).to_string())?
-        .http2_max_local_error_reset_streams(LATE_FRAMES_MAX)
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(WINDOW)
         .http2_keep_alive_interval(PING)
@@ -75,6 +71,15 @@ pub(crate) async fn dial_at(url: &str, address: Option<IpAddr>) -> Result<Dialle
     let channel = channel.map_err(|error| cause::root(&error).to_string())?;
     let client = PeersClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
     Ok(Dialled { client, address: reached.get().copied() })
+}
+
+/// For a connection that the calls of all clients share. h2 keeps two accounts of the frames that
+/// arrive for cancelled calls, both over the whole life of a connection, and closes it when one is
+/// used up. Any client could then end the calls of all others. The first account is lifted, and the
+/// second is charged only for streams that h2 remembers.
+pub(crate) fn shared_endpoint(authority: &str) -> Result<Endpoint, tonic::transport::Error> {
+    let endpoint = Endpoint::from_shared(format!("http://{authority}"))?;
+    Ok(endpoint.http2_max_local_error_reset_streams(None).http2_max_concurrent_reset_streams(0))
 }
 
 pub(crate) fn authority(url: &str) -> &str {

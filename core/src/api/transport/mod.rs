@@ -12,8 +12,7 @@ pub(super) mod reach;
 
 pub(crate) use dial::with_cause;
 pub use dial::{
-    LATE_FRAMES_MAX, RESPONSE_TIMEOUT, call_with_timeout, dial, handshake, is_of_transport,
-    was_never_sent,
+    RESPONSE_TIMEOUT, call_with_timeout, dial, handshake, is_of_transport, was_never_sent,
 };
 pub use former_urls::{FormerUrls, MOVED, UNCONFIRMED};
 pub use names::{UNRESOLVED, had_same_address, have_same_address, is_unknown_name};

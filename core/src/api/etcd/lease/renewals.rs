@@ -23,7 +23,7 @@ use crate::api::worker::call::Call;
 /// for another one, the stream is not read.
 const PENDING_MAX: usize = 1024;
 /// The memory of a renewal with its call to another process, and that of its response alone.
-const RENEWAL_BYTES: usize = 8 << 10;
+const RENEWAL_BYTES: usize = 24 << 10;
 const RESPONSE_BYTES: usize = 1 << 10;
 
 type Renewed = Result<EncodedResponse, Status>;
@@ -49,7 +49,8 @@ impl<R> Renewals<R> {
         let budget = &call.worker.context.admission.stream_memory;
         let mut memory = budget.share(&call.record.connection.client);
         let has_user = !call.is_unauthenticated || !call.remote().memory.is_limited();
-        let may_overlap = has_user && self.pending.len() < PENDING_MAX;
+        // Renewals that wait for a lost leader must leave memory for new streams.
+        let may_overlap = has_user && self.pending.len() < PENDING_MAX && memory.is_ample();
         (self.pending.is_empty() || may_overlap && memory.grow(RENEWAL_BYTES)).then_some(memory)
     }
 }

@@ -80,6 +80,11 @@ impl<'w> Members<'w> {
         let (Report { mut source, members, .. }, mut client) =
             reports.into_iter().max_by_key(rank)?;
         source.members.iter_mut().for_each(|it| it.responds = responding.contains(&it.id));
+        if source.leader == source.reporter {
+            // A removal may have succeeded without a response.
+            let is_listed = |id| source.members.iter().any(|it| it.id == id);
+            self.endpoints.retain(|it| it.client.is_some() || it.member.is_none_or(is_listed));
+        }
         client.is_fenced = source.fenced_by().is_some();
         let session = Session { worker, context, source: client };
         Some(Survey { source, members, session, description: None })

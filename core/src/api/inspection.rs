@@ -18,7 +18,7 @@ pub const TRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub const ROOT_PASSWORD_LOCKS_OUT: &str = "METASTORE_ROOT_PASSWORD is set, and the source has no \
     user root, so the first restart after a take-over turns auth on, and locks out every client \
-    that does not log in; remove the setting (auth.rbac.create in the chart)";
+    that does not log in; remove the setting, or set auth.rbac.create=false in the chart";
 
 pub async fn of_member(context: &Context, request: &InspectRequest) -> Inspection {
     let (settings, status) = (context.settings().clone(), &context.replica.status);

@@ -27,7 +27,8 @@ pub(crate) fn execute(explain: bool) -> ExitCode {
     let explains_start = explain && errors.is_empty();
     if errors.is_empty() {
         warnings.extend(server::start_warnings(&settings));
-        warnings.extend(server::follow_warning(&settings, || runs_as_standby(&settings)));
+        let of_follow = server::follow_warnings(&settings, || running_role(&settings));
+        warnings.extend(of_follow.unwrap_or_default());
         errors.extend(missing_addresses(&settings).chain(missing_directories(&settings)));
         errors.extend(metastore_settings::refused_by_directory(&settings));
         match unwritable(&settings) {
@@ -65,10 +66,11 @@ pub(crate) fn execute(explain: bool) -> ExitCode {
     if errors.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EX_USAGE) }
 }
 
-/// `None` unless core runs, and has opened its store.
-fn runs_as_standby(settings: &Settings) -> Option<bool> {
-    let observed = admin_call::observe(&settings.admin.socket, CORE_DEADLINE, "validate");
-    observed.ok().filter(|it| it.requests.is_some()).map(|it| it.standby.is_some())
+/// Whether core is a standby, and its revision. `None` unless it runs, and has opened its store.
+fn running_role(settings: &Settings) -> Option<(bool, i64)> {
+    let observed = admin_call::observe(&settings.admin.socket, CORE_DEADLINE, "validate").ok()?;
+    observed.requests.as_ref()?;
+    Some((observed.standby.is_some(), observed.history?.revision))
 }
 
 /// Why this user cannot write to the data directory, and whether that is certain to stop core. It

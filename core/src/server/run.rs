@@ -164,11 +164,7 @@ async fn prepare_and_serve(
                 root::ensure(&member, password).await;
             }
         };
-        if unwritten::applies(&worker.context).await {
-            unwritten::withhold_data(worker, add_root);
-        } else {
-            add_root.await;
-        }
+        unwritten::guard(worker, add_root).await;
         listen()
     };
     tokio::select! {

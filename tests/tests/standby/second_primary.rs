@@ -60,6 +60,7 @@ async fn a_member_that_was_never_written_refuses_clients_until_it_makes_a_copy()
     source.kill();
     restart_following(&mut core, &source.url()).await;
     assert_refuses_clients(&core).await;
+    Ended::of(core.command(&["validate"])).await.assert(0, "core refuses its clients");
     source.restart().await;
     restart_following(&mut core, &source.url()).await;
     assert_refuses_clients(&core).await;
@@ -81,19 +82,22 @@ async fn a_member_that_was_never_written_refuses_clients_until_it_makes_a_copy()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_members_that_were_never_written_refuse_clients_until_the_setting_is_removed() {
+async fn three_members_that_were_never_written_refuse_clients_while_one_has_the_setting() {
     let source = Core::start().await;
     let mut members = Members::start(3, &[]).await;
-    for core in &mut members.cores {
-        restart_following(core, &source.url()).await;
+    restart_following(&mut members.cores[2], &source.url()).await;
+    for core in &members.cores {
+        let refuses = async || core.client().range(serializable("key")).await.err();
+        eventually("the member refuses clients", LIMIT, refuses).await;
         assert_refuses_clients(core).await;
     }
-    members.cores[0].stop().await;
-    members.cores[0].unset(FOLLOW);
-    members.cores[0].restart().await;
-    members.leader().await;
-    members.client(0).set("first", "").await;
+    logged(&members.cores[0], "another member has it").await;
+    members.cores[2].stop().await;
+    assert_refuses_clients(&members.cores[0]).await;
+    members.cores[2].unset(FOLLOW);
+    members.cores[2].restart().await;
     members.ready().await;
+    members.client(0).set("first", "").await;
     assert!(members.client(2).get("first").await.is_some());
 }
 

@@ -40,7 +40,9 @@ pub(super) async fn relay(
 
 /// Otherwise the revision in the response is that of another write.
 fn has_written(command: &Command, response: &Incoming) -> bool {
-    let writes = |operation: &Operation| !matches!(operation, Operation::Range(_));
+    let changes = |it: &Operation| matches!(it, Operation::Put(_) | Operation::DeleteRange(_));
+    let writes =
+        |it: &Operation| changes(it) || matches!(it, Operation::Txn(txn) if txn.any(&changes));
     match command {
         Command::Put(_) => true,
         Command::DeleteRange(_) => response.has_second_field(),

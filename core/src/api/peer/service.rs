@@ -38,7 +38,7 @@ use crate::api::worker::state::Worker;
 use crate::api::{inspection, status};
 use crate::clock;
 use crate::replica::inbox::packet_bytes;
-use crate::replica::{Input, Role};
+use crate::replica::{Input, Role, Withheld};
 
 /// How often a call checks whether the consensus thread has taken the queued packets, or whether
 /// the caller's `Peer` exists.
@@ -444,6 +444,8 @@ impl Peers for PeerService {
             let availability = context.availability();
             response.is_unavailable = availability == Availability::Unavailable;
             response.is_waiting_to_stop = availability == Availability::Waiting;
+            response.expects_copy = replica.status.withholds_data() == Some(Withheld::NeverWritten)
+                && !context.settings().follow.urls.is_empty();
             let integrity = &replica.status.integrity;
             (response.is_damaged, response.origin) = (integrity.is_damaged(), integrity.origin());
             if check_handshake(&request).is_ok() {

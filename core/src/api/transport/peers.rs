@@ -41,12 +41,13 @@ pub struct Peer {
     responded_at: AtomicI64,
     /// The shortest round trip of the newest connection. Longer ones include queues.
     round_trip: Mutex<Duration>,
-    /// These five are from its last response to `Meet`.
+    /// These six are from its last response to `Meet`.
     availability: Mutex<(Availability, i64)>,
     level: AtomicU32,
     boot: AtomicU64,
     origin: AtomicU64,
     is_damaged: AtomicBool,
+    expects_copy: AtomicBool,
     /// The metastore version from the peer's handshake; empty: not known.
     version: ArcSwap<String>,
     /// Why there is no connection to it, if there is none.
@@ -149,6 +150,11 @@ impl Peer {
         Some(self.level.load(Ordering::Relaxed)).filter(|level| *level > 0)
     }
 
+    /// See `server/standby/unwritten.rs`.
+    pub fn expects_copy(&self) -> bool {
+        self.expects_copy.load(Ordering::Relaxed)
+    }
+
     /// The process that the link has reached; 0: not known.
     pub(crate) fn boot(&self) -> u64 {
         self.boot.load(Ordering::Relaxed)
@@ -159,6 +165,11 @@ impl Peer {
         self.boot.store(introduction.boot, Ordering::Relaxed);
         self.origin.store(introduction.origin, Ordering::Relaxed);
         self.is_damaged.store(introduction.is_damaged, Ordering::Relaxed);
+        // A member that is starting has not examined its setting yet.
+        if introduction.expects_copy || introduction.member_id != 0 && !introduction.is_unavailable
+        {
+            self.expects_copy.store(introduction.expects_copy, Ordering::Relaxed);
+        }
         self.responded_at.store(clock::monotonic_ms(), Ordering::Relaxed);
         let availability = match introduction {
             Introduction { member_id: 0, .. } | Introduction { is_unavailable: true, .. } => {
@@ -350,6 +361,7 @@ impl Peers {
                     boot: AtomicU64::new(0),
                     origin: AtomicU64::new(0),
                     is_damaged: AtomicBool::new(false),
+                    expects_copy: AtomicBool::new(false),
                     version: ArcSwap::default(),
                     trouble: Mutex::new("core is still connecting".to_owned()),
                     arrived: Notify::new(),

@@ -68,8 +68,8 @@ pub(super) fn invitation(plan: &TakeOverPlan) -> String {
     let command = format!("metastore-core take-over --cluster-id {:x}", plan.source_cluster_id);
     let summary = match plan.warnings.len() + plan.other_warnings.len() {
         0 => "The take-over would work.".to_owned(),
-        1 => "The take-over would work, but first resolve the warning above.".to_owned(),
-        count => format!("The take-over would work, but first resolve the {count} warnings above."),
+        1 => "The take-over would work, but first review the warning above.".to_owned(),
+        count => format!("The take-over would work, but first review the {count} warnings above."),
     };
     if plan.is_metastore {
         return format!("{summary} Run:\n  {command}");

@@ -21,5 +21,5 @@ pub(super) mod unwritten;
 mod users;
 mod watches;
 
-pub use role::follow_warning;
+pub use role::follow_warnings;
 pub(super) use thread::start;

@@ -3,6 +3,7 @@
 use std::future::pending;
 use std::time::Duration;
 
+use metastore_domain::Revision;
 use metastore_domain::take_over::SourceKind;
 use metastore_settings::{Finding, Settings};
 use tokio::time::sleep;
@@ -13,7 +14,7 @@ use crate::api::{Context, Worker};
 use crate::replica::Withheld;
 use crate::server::{limits, poll};
 use crate::store::directory::{self, Name};
-use crate::store::snapshot::was_standby;
+use crate::store::snapshot::{flushed_revision, was_standby};
 
 /// How often a primary asks what `METASTORE_FOLLOW` names. Each time may cost a login there.
 const IDENTIFY_INTERVAL: Duration = Duration::from_secs(15);
@@ -104,26 +105,33 @@ fn second_primary(settings: &Settings, id: u64) -> Finding {
          lock"
     );
     let remedy = format!(
-        "point all clients at one of the two; to keep this cluster's data, remove the \
-         METASTORE_FOLLOW settings, and {NEW_COPY}"
+        "point all clients at one of the two; if this cluster's data is needed, remove the \
+         METASTORE_FOLLOW settings; otherwise, {NEW_COPY}"
     );
     settings.finding("METASTORE_FOLLOW", reason, remedy)
 }
 
-/// What `validate` warns of: the data is not that of a standby, and the source accepts writes.
-/// `is_standby` is the role of a running core. Blocks for up to 3 seconds.
-pub fn follow_warning(
+/// What `validate` warns of if the data is not that of a standby. `running` returns whether a
+/// running core is one, and its revision. Blocks for up to 3 seconds.
+pub fn follow_warnings(
     settings: &Settings,
-    is_standby: impl FnOnce() -> Option<bool>,
-) -> Option<Finding> {
-    let data = &settings.member.data_dir;
+    running: impl FnOnce() -> Option<(bool, i64)>,
+) -> Option<Vec<Finding>> {
+    let (data, state) = (&settings.member.data_dir, settings.member.data_dir.join(Name::State));
     let own = directory::cluster_id(data).filter(|_| !settings.follow.urls.is_empty())?;
-    if is_standby().or_else(|| was_standby(&data.join(Name::State)).ok())? {
-        return None;
-    }
+    let stored = || was_standby(&state).ok().zip(flushed_revision(&state).ok());
+    let (false, revision) = running().or_else(stored)? else { return None };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
     let named = runtime.block_on(identify(settings, own));
     // A name server that does not respond must not delay the command further.
     runtime.shutdown_background();
-    if let Named::Primary(id) = named { Some(second_primary(settings, id)) } else { None }
+    let of_source = match named {
+        Named::Standby(_) => return None,
+        Named::Primary(id) => Some(second_primary(settings, id)),
+        Named::Nothing(_) => None,
+    };
+    let reason = "this cluster is not a copy of the source, and has never had a key; unless it has \
+                  a lease, a user or a role, core refuses its clients";
+    let of_empty = settings.finding("METASTORE_FOLLOW", reason, NEW_COPY);
+    Some((revision == Revision::FIRST).then_some(of_empty).into_iter().chain(of_source).collect())
 }

@@ -1,10 +1,14 @@
 //! A cluster that was started once without `METASTORE_FOLLOW` is an empty primary, and copies
 //! nothing. With the setting it refuses its clients, who expect the source's keys and locks.
+//!
+//! One member with the setting suffices. A rollout stops at the first member that is not ready, and
+//! the others would otherwise go on accepting writes.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_domain::Revision;
+use metastore_settings::Finding;
 use tokio::time::timeout;
 
 use crate::api::source::{Named, identify};
@@ -15,39 +19,74 @@ use crate::server::{limits, poll};
 /// How often the member asks whether the setting names its own standby.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Whether the member must refuse its clients.
-pub(crate) async fn applies(context: &Context) -> bool {
+/// Returns when the member may listen. If it refuses clients, `add_root` runs only when that has
+/// ended, because the user would count as a write.
+pub(crate) async fn guard(
+    worker: &Arc<Worker>,
+    add_root: impl Future<Output = ()> + Send + 'static,
+) {
+    let context = Arc::clone(&worker.context);
+    if expects_copy(&context).await {
+        let finding = refuse(&context);
+        tokio::spawn(async move {
+            // This member may have missed the first write, or its standby may have been down.
+            while expects_copy(&context).await {
+                let _is_due = timeout(INTERVAL, poll::until(|| !is_unwritten(&context))).await;
+            }
+            add_root.await;
+            serve(&context, &finding);
+        });
+        return;
+    }
+    add_root.await;
+    if context.settings().follow.urls.is_empty() {
+        tokio::spawn(refuse_with_others(context));
+    }
+}
+
+async fn expects_copy(context: &Context) -> bool {
     let settings = context.settings().clone();
     !settings.follow.urls.is_empty()
         && is_unwritten(context)
         && !matches!(identify(&settings, context.identity.cluster_id).await, Named::Standby(_))
 }
 
-/// Refuses clients until that no longer applies. `add_root` runs only then, because the user would
-/// count as a write.
-pub(crate) fn withhold_data(
-    worker: &Arc<Worker>,
-    add_root: impl Future<Output = ()> + Send + 'static,
-) {
-    let (context, status) = (&worker.context, &worker.context.replica.status);
-    let reason = "this cluster was first started without the setting, so it is not a copy of the \
-                  source; it has never been written, and refuses clients";
-    let remedy = format!("{NEW_COPY}; to use this cluster as it is, remove the setting");
-    let finding = context.settings().finding("METASTORE_FOLLOW", reason, remedy);
+/// For a member without the setting. Returns at the first write.
+async fn refuse_with_others(context: Arc<Context>) {
+    let another_expects_copy = || {
+        let members = context.replica.status.members();
+        members.iter().filter_map(|it| context.peers.get(it.id)).any(|it| it.expects_copy())
+    };
+    loop {
+        poll::until(|| !is_unwritten(&context) || another_expects_copy()).await;
+        if !is_unwritten(&context) {
+            return;
+        }
+        let finding = refuse(&context);
+        poll::until(|| !is_unwritten(&context) || !another_expects_copy()).await;
+        serve(&context, &finding);
+    }
+}
+
+fn refuse(context: &Context) -> Finding {
+    let (settings, status) = (context.settings(), &context.replica.status);
+    let place = if settings.follow.urls.is_empty() { "another member has it, but " } else { "" };
+    let reason = format!(
+        "{place}this cluster was first started without the setting, so it is not a copy of the \
+         source; it has never been written, and refuses clients"
+    );
+    let remedy =
+        format!("{NEW_COPY}; to use this cluster as it is, remove the setting from all members");
+    let finding = settings.finding("METASTORE_FOLLOW", reason, remedy);
     limits::warn(status, &finding);
     status.set_never_written(true);
-    let worker = Arc::clone(worker);
-    tokio::spawn(async move {
-        let (context, status) = (&worker.context, &worker.context.replica.status);
-        // This member may have missed the first write, or its standby may have been down.
-        while applies(context).await {
-            let _is_due = timeout(INTERVAL, poll::until(|| !is_unwritten(context))).await;
-        }
-        add_root.await;
-        status.set_never_written(false);
-        status.withdraw_warning(&finding.to_string());
-        tracing::info!("this cluster has data or a standby, so this member serves clients");
-    });
+    finding
+}
+
+fn serve(context: &Context, finding: &Finding) {
+    context.replica.status.set_never_written(false);
+    context.replica.status.withdraw_warning(&finding.to_string());
+    tracing::info!("METASTORE_FOLLOW no longer keeps this member from serving clients");
 }
 
 /// A lease that has ended without ever having a key leaves no trace.

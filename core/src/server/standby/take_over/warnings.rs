@@ -180,8 +180,8 @@ async fn of_limits(source: &SourceClient, reports: &[&Inspection]) -> Vec<String
 
 async fn of_etcd(source: &SourceClient) -> Vec<String> {
     let of_v2 = source.may_have_v2_keys().await.then(|| {
-        "the source has v2 keys, which are not copied, and metastore does not serve the v2 API; \
-         move their clients to the v3 API or to another etcd first"
+        "the source has v2 keys or v2 users, which are not copied, and metastore does not serve the \
+         v2 API; move their clients to the v3 API or to another etcd first"
             .to_owned()
     });
     let of_version = (!source.keeps_compacted_deletes()).then(|| {

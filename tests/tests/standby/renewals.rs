@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt};
 use metastore_messages::etcdserverpb as pb;
-use metastore_tests::client::Client;
+use metastore_tests::client::{Client, http};
 use metastore_tests::etcd::site::Site;
 use metastore_tests::relay::Relays;
 use tokio::sync::mpsc;
@@ -13,6 +13,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use crate::harness::{FORWARD, standby_of};
 use crate::proxy::{Proxies, When};
+use crate::source::Source;
 
 const TTL: i64 = 10;
 
@@ -58,25 +59,36 @@ async fn ten_thousand_leases_of_one_stream_survive_a_minute_at_a_distant_standby
 
 async fn survive(count: usize, length: Duration) {
     let Some(site) = Site::new() else { return };
-    let etcd = site.etcd().await;
-    let relays = Relays::distant(std::slice::from_ref(&etcd.url));
-    let standby = standby_of(&site, &relays.urls[0], &[FORWARD]).await;
-    let source = etcd.client();
+    let etcd = Source::start(&site, 3, "").await;
+    // A follower passes each renewal on to its leader.
+    let leader = etcd.leader().await;
+    let relays = Relays::distant(&etcd.urls);
+    let standby = standby_of(&site, &relays.urls[(leader + 1) % 3], &[FORWARD]).await;
+    let source = &etcd.clients[leader];
     let grants = stream::iter(0..count).map(|_| source.granted(TTL));
     let ids: Vec<_> = grants.buffered(200).collect().await;
-    keep_alive(&standby.client(), &ids, length).await;
+    let renewals = keep_alive(&standby.client(), &ids, length).await;
     let left = source.leases(pb::LeaseLeasesRequest {}).await.unwrap().leases;
     assert_eq!(left.len(), count);
+    let follower = etcd.urls[(leader + 1) % 3].trim_start_matches("http://");
+    let metrics = http::get(follower, "/metrics").await.unwrap().body;
+    let started = "grpc_server_started_total{grpc_method=\"LeaseKeepAlive\"";
+    let line = metrics.lines().find(|it| it.starts_with(started)).unwrap();
+    let streams: f64 = line.rsplit(' ').next().unwrap().parse().unwrap();
+    assert!(streams < renewals as f64 / 2.0, "{streams} streams for {renewals} renewals");
 }
 
 /// Renews all leases on one stream after each third of their time to live, as etcd's client does.
-async fn keep_alive(client: &Client, ids: &[i64], length: Duration) {
+/// Returns the number of renewals.
+async fn keep_alive(client: &Client, ids: &[i64], length: Duration) -> usize {
     let (requests, queue) = mpsc::unbounded_channel();
     let mut leases = pb::lease_client::LeaseClient::new(client.channel());
     let responses = leases.lease_keep_alive(UnboundedReceiverStream::new(queue)).await;
     let mut responses = responses.unwrap().into_inner();
     let end = Instant::now() + length;
+    let mut renewals = 0;
     while Instant::now() < end {
+        renewals += ids.len();
         let next_round = Instant::now() + Duration::from_secs(TTL as u64) / 3;
         ids.iter().for_each(|&id| requests.send(pb::LeaseKeepAliveRequest { id }).unwrap());
         for id in ids {
@@ -85,4 +97,5 @@ async fn keep_alive(client: &Client, ids: &[i64], length: Duration) {
         }
         sleep_until(next_round).await;
     }
+    renewals
 }

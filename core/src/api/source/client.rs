@@ -11,7 +11,7 @@ use pb::auth_client::AuthClient;
 use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;
 use pb::maintenance_client::MaintenanceClient;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, oneshot};
 use tokio::time::timeout;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
@@ -49,7 +49,12 @@ pub struct SourceClient {
     token: Arc<parking_lot::Mutex<Option<AsciiMetadataValue>>>,
     /// Locked during a login, so that calls whose token has expired share the next one.
     logging_in: Arc<Mutex<()>>,
+    /// Those that wait for the next batch. The callers bound their number.
+    pub(super) renewals: Arc<parking_lot::Mutex<Vec<Renewal>>>,
 }
+
+/// The id of a lease, and who gets its time to live.
+pub(super) type Renewal = (i64, oneshot::Sender<Result<i64, SourceError>>);
 
 /// The result of a login, which is valid at every member of the source. Its `Debug` hides it.
 #[derive(Debug, Clone)]
@@ -97,6 +102,7 @@ impl SourceClient {
             login: access.login.clone(),
             token: Arc::new(token.clone().and_then(|it| it.0).into()),
             logging_in: Arc::default(),
+            renewals: Arc::default(),
         };
         if token.is_none() {
             client.log_in(None).await?;
@@ -183,21 +189,6 @@ impl SourceClient {
         let lease =
             self.call(TIMEOUT, pb::LeaseTimeToLiveRequest { id, keys: false }, send).await?;
         Ok((lease.granted_ttl > 0).then_some((lease.granted_ttl, lease.ttl)))
-    }
-
-    /// Renews a lease. Returns its time to live; `None` if it has ended.
-    pub async fn renew(&self, id: i64) -> Result<Option<i64>, SourceError> {
-        let send = async |channel, request: Request<_>| {
-            let mut client = LeaseClient::new(channel);
-            let renewing = client.lease_keep_alive(request.map(tokio_stream::once));
-            let mut responses = renewing.await?.into_inner();
-            let renewed = responses.message().await?;
-            // A stream that is dropped before its end would be reset.
-            let _end = responses.message().await;
-            renewed.map(Response::new).ok_or_else(|| Status::unavailable("it has ended the stream"))
-        };
-        let renewed = self.call(TIMEOUT, pb::LeaseKeepAliveRequest { id }, send).await?;
-        Ok(Some(renewed.ttl).filter(|ttl| *ttl > 0))
     }
 
     /// The hash at the member's newest revision.

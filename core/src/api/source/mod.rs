@@ -2,10 +2,10 @@
 //!
 //! `connect.rs` opens a connection, `watchdog.rs` closes it if the member hangs, and `client.rs`
 //! makes the calls. `failure.rs` decides what a failed call proves, and `error.rs` explains it to
-//! the operator. `support.rs` refuses the sources that a standby cannot follow. `relay.rs` sends
-//! the writes that a standby forwards, over the connection in `link.rs`. `members.rs` has the calls
-//! of a take-over from etcd, `hand_over.rs` those to a metastore, and `limits.rs` those of the
-//! check before either.
+//! the operator. `support.rs` refuses the sources that a standby cannot follow. `relay.rs` and
+//! `renewals.rs` send the writes and the keep-alives that a standby forwards, over the connection
+//! in `link.rs`. `members.rs` has the calls of a take-over from etcd, `hand_over.rs` those to a
+//! metastore, and `limits.rs` those of the check before either.
 
 mod client;
 mod connect;
@@ -17,6 +17,7 @@ mod link;
 mod members;
 mod raw;
 mod relay;
+mod renewals;
 mod snapshot;
 mod support;
 mod watch;

@@ -15,7 +15,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_FACTOR: u32 = 9;
 /// The calls for a time to live: in one round, and at a time.
 const LOOKUPS_MAX: usize = 2000;
-const CONCURRENT_LOOKUPS: usize = 128;
+const CONCURRENT_LOOKUPS: usize = 64;
 /// An id may end and be granted again between two lists, so each round repeats a few calls.
 const REPEATED_LOOKUPS: usize = 8;
 const LEASES_PER_ENTRY: usize = 2000;

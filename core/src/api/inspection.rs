@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use super::source::{Access, SourceClient};
 use super::standby::NO_URLS;
 use super::worker::context::Context;
+use crate::clock;
 
 /// For a connection to a member of the source, with its login and one read.
 pub const TRY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -24,7 +25,7 @@ pub async fn of_member(context: &Context, request: &InspectRequest) -> Inspectio
     let (settings, status) = (context.settings().clone(), &context.replica.status);
     let of_source = try_source(context, &settings, &request.source_voters).await;
     let of_source = of_source.map(|why| format!("it could not continue a take-over: {why}"));
-    let forwarded = context.following.forwarded.lock().record();
+    let forwarded = context.following.forwarded.lock().record(clock::monotonic_ms());
     Inspection {
         warnings: of_source.into_iter().chain(of_logins(&settings, &status.auth())).collect(),
         forwards: settings.follow.forward,
@@ -33,7 +34,8 @@ pub async fn of_member(context: &Context, request: &InspectRequest) -> Inspectio
         max_txn_ops: settings.limits.max_txn_ops as u64,
         forwarded_after: forwarded.after,
         forwarded: forwarded.words.into_iter().collect(),
-        unanswered_writes: forwarded.unanswered,
+        unanswered_keys: forwarded.unanswered.into_iter().collect(),
+        forwarded_age_ms: forwarded.age_ms,
     }
 }
 

@@ -38,7 +38,7 @@ const ROWS: [Row; 16] = [
     Row {
         name: "serving",
         meaning: "core is neither starting nor stopping",
-        advice: "Core does not serve clients. Wait while the phase changes.",
+        advice: "Core does not serve clients. Wait if it is starting or stopping, or see the warnings.",
     },
     Row {
         name: "data_corruption",

@@ -20,7 +20,7 @@ use crate::source::Source;
 const QUOTA: (&str, &str) = ("METASTORE_QUOTA_BACKEND_BYTES", "3000000000");
 
 /// Panics unless the check passes with one warning for each text.
-async fn assert_warns(core: &Core, texts: &[&str]) {
+async fn assert_warns(core: &Core, texts: &[&str]) -> Ended {
     let checked = check(core).await;
     let warnings: Vec<_> = checked.output.lines().filter(|it| it.starts_with("warning:")).collect();
     assert_eq!(warnings.len(), texts.len(), "{}", checked.output);
@@ -28,6 +28,7 @@ async fn assert_warns(core: &Core, texts: &[&str]) {
         assert!(warnings.iter().any(|it| it.contains(text)), "{text}: {}", checked.output);
     }
     checked.assert(0, if texts.is_empty() { "would work. " } else { "would work, but first" });
+    checked
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -53,9 +54,13 @@ async fn only_writes_that_no_member_has_forwarded_are_reported() {
     let held = proxies.hold(When::After, "Put", 0);
     let (lost, ()) = tokio::join!(client.put(put("lost", "")), async { drop(held.await) });
     lost.unwrap_err();
+    // An unanswered write that has not run must not hide a direct one.
+    let held = proxies.hold(When::Before, "Put", 0);
+    let (lost, ()) = tokio::join!(client.put(put("never", "")), async { drop(held.await) });
+    lost.unwrap_err();
     let has_expired = async || client.get("expires").await.is_none().then_some(());
     eventually("the lease expires", LIMIT, has_expired).await;
-    assert_warns(&standby.cores[0], &[]).await;
+    assert_warns(&standby.cores[0], &[]).await.assert(0, "No client was seen to write");
 
     let revision = etcd.set("/direct\n", "").await;
     // Each response has that revision too.

@@ -1,28 +1,30 @@
 //! Which of the source's recent revisions a member has caused by forwarding a write. The others are
 //! the work of other members, of expired leases, or of clients that have not moved yet.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// How far back a record reaches.
-pub const WINDOW_MS: i64 = 60_000;
+const WINDOW_MS: i64 = 60_000;
 /// And how many revisions it covers at least, if that time has more.
-pub const REVISIONS_MAX: i64 = 100_000;
+const REVISIONS_MAX: i64 = 100_000;
 /// Twice that many bits, for the writes that follow while the records are collected.
 const WORDS_MAX: usize = 2 * REVISIONS_MAX as usize / 64;
+/// The keys of unanswered writes that are kept. With more, the record reaches back less far.
+const UNANSWERED_MAX: usize = 1 << 16;
 
 #[derive(Debug, Default)]
 pub struct Forwarded {
     words: BTreeMap<i64, u64>,
     /// When the source had which revision, about once per second, oldest first.
     samples: VecDeque<Sample>,
-    unanswered: u64,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 struct Sample {
     at_ms: i64,
     revision: i64,
-    unanswered: u64,
+    /// Those until the next sample.
+    unanswered: BTreeSet<u32>,
 }
 
 /// What one member has forwarded, or several together.
@@ -30,17 +32,24 @@ struct Sample {
 pub struct Record {
     /// It says nothing about this revision and earlier ones. 0: the source was never reached.
     pub after: i64,
+    /// How long ago the source had that revision.
+    pub age_ms: i64,
     /// A bit for each revision, by the revision divided by 64.
     pub words: BTreeMap<i64, u64>,
-    /// The writes with an unknown outcome, each of which may have caused another revision.
-    pub unanswered: u64,
+    /// The hashes of the keys of writes with an unknown outcome, whose revisions have no bit.
+    pub unanswered: BTreeSet<u32>,
 }
 
 impl Forwarded {
     pub fn note_source_revision(&mut self, now_ms: i64, revision: i64) {
-        self.samples.push_back(Sample { at_ms: now_ms, revision, unanswered: self.unanswered });
+        self.samples.push_back(Sample { at_ms: now_ms, revision, unanswered: BTreeSet::new() });
         // The newest sample before the window stays, and marks its beginning.
-        while self.samples.get(1).is_some_and(|it| it.at_ms <= now_ms - WINDOW_MS) {
+        while self.samples.get(1).is_some_and(|next| {
+            next.at_ms <= now_ms - WINDOW_MS
+                || next.revision < revision.saturating_sub(REVISIONS_MAX)
+        }) || self.samples.iter().map(|it| it.unanswered.len()).sum::<usize>()
+            >= UNANSWERED_MAX
+        {
             self.samples.pop_front();
         }
     }
@@ -52,32 +61,42 @@ impl Forwarded {
         }
     }
 
-    pub const fn note_unanswered(&mut self) {
-        self.unanswered += 1;
+    pub fn note_unanswered(&mut self, key_hash: u32) {
+        if let Some(newest) =
+            self.samples.back_mut().filter(|it| it.unanswered.len() < UNANSWERED_MAX)
+        {
+            newest.unanswered.insert(key_hash);
+        }
     }
 
-    pub fn record(&self) -> Record {
-        let first = self.samples.front();
+    pub fn record(&self, now_ms: i64) -> Record {
+        let Some(first) = self.samples.front() else { return Record::default() };
         let is_full = self.words.len() == WORDS_MAX;
         let dropped = self.words.keys().next().filter(|_| is_full).map(|word| (word << 6) - 1);
         Record {
-            after: first.map_or(0, |it| it.revision).max(dropped.unwrap_or(0)),
+            after: first.revision.max(dropped.unwrap_or(0)),
+            age_ms: now_ms - first.at_ms,
             words: self.words.clone(),
-            unanswered: self.unanswered - first.map_or(0, |it| it.unanswered),
+            unanswered: self.samples.iter().flat_map(|it| &it.unanswered).copied().collect(),
         }
     }
 }
 
 impl Record {
-    pub fn merge(mut self, other: &Self) -> Self {
-        for (word, bits) in &other.words {
-            *self.words.entry(*word).or_default() |= bits;
+    pub fn merge(mut self, other: Self) -> Self {
+        if other.after != 0 {
+            self.age_ms =
+                if self.after == 0 { other.age_ms } else { self.age_ms.min(other.age_ms) };
         }
-        let unanswered = self.unanswered.saturating_add(other.unanswered);
-        Self { after: self.after.max(other.after), words: self.words, unanswered }
+        self.after = self.after.max(other.after);
+        for (word, bits) in other.words {
+            *self.words.entry(word).or_default() |= bits;
+        }
+        self.unanswered.extend(other.unanswered);
+        self
     }
 
-    /// The revisions up to `last` that were not forwarded, oldest first.
+    /// The revisions up to `last` that have no bit, oldest first.
     pub fn others(&self, last: i64) -> impl Iterator<Item = i64> {
         let has = |revision: i64| {
             self.words.get(&(revision >> 6)).is_some_and(|bits| bits & (1 << (revision & 63)) != 0)
@@ -94,19 +113,30 @@ mod tests {
     #[test]
     fn records_cover_the_last_minute_in_which_all_members_have_run() {
         let mut members = [Forwarded::default(), Forwarded::default()];
-        assert_eq!(members[0].record().others(9).count(), 0);
+        assert_eq!(members[0].record(0).others(9).count(), 0);
         members[0].note_source_revision(0, 10);
-        members[0].note_unanswered();
+        members[0].note_unanswered(7);
         members[1].note_source_revision(1000, 61);
         members[0].note_write(63);
         members[1].note_write(64);
-        let both = members[0].record().merge(&members[1].record());
-        assert_eq!((Vec::from_iter(both.others(66)), both.unanswered), (vec![62, 65, 66], 1));
+        let both = members[0].record(1500).merge(members[1].record(1500)).merge(Record::default());
+        assert_eq!(Vec::from_iter(both.others(66)), [62, 65, 66]);
+        assert_eq!((both.age_ms, both.unanswered), (500, [7].into()));
 
         members[0].note_source_revision(2000, 65);
         members[0].note_source_revision(2000 + WINDOW_MS, 66);
-        let later = members[0].record();
-        assert_eq!((Vec::from_iter(later.others(66)), later.unanswered), (vec![66], 0));
+        let later = members[0].record(2000 + WINDOW_MS);
+        assert_eq!(Vec::from_iter(later.others(66)), [66]);
+        assert_eq!((later.age_ms, later.unanswered), (WINDOW_MS, [].into()));
+    }
+
+    #[test]
+    fn too_many_unanswered_writes_shorten_the_record() {
+        let mut member = Forwarded::default();
+        member.note_source_revision(0, 1);
+        (0..2 * UNANSWERED_MAX as u32).for_each(|hash| member.note_unanswered(hash));
+        member.note_source_revision(1000, 9);
+        assert_eq!(member.record(1000), Record { after: 9, ..Record::default() });
     }
 
     #[test]
@@ -115,6 +145,6 @@ mod tests {
         member.note_source_revision(0, 1);
         (2..=10 * REVISIONS_MAX).for_each(|revision| member.note_write(revision));
         assert_eq!(member.words.len(), WORDS_MAX);
-        assert_eq!(member.record().others(8 * REVISIONS_MAX).count(), 0);
+        assert_eq!(member.record(0).others(8 * REVISIONS_MAX).count(), 0);
     }
 }

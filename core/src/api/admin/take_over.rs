@@ -9,7 +9,7 @@ use crate::api::take_over;
 use crate::api::worker::context::Context;
 
 const NO_STANDBY: &str = "this cluster is not a standby, so it has no source to take over from; \
-                          an empty cluster with METASTORE_FOLLOW becomes a standby";
+                          a cluster becomes one only if it has METASTORE_FOLLOW at its first start";
 
 impl AdminService {
     /// The context, once this member knows the newest attempt.

@@ -8,13 +8,34 @@ use tonic::Code;
 use crate::api::source::{Incoming, SourceClient, Unanswered};
 use crate::api::standby::Following;
 
-/// Counts its write as unanswered when it is dropped, also by a client that cancels its call.
-struct InFlight<'f>(Option<&'f Following>);
+/// Records its write as unanswered when it is dropped, also by a client that cancels its call.
+struct InFlight<'w>(Option<(&'w Following, &'w Command)>);
 
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
-        self.0.inspect(|it| it.forwarded.lock().note_unanswered());
+        let Some((following, command)) = self.0 else { return };
+        let note = |key: &[u8]| following.forwarded.lock().note_unanswered(key_hash(key));
+        match command {
+            Command::Put(put) => note(&put.key),
+            Command::DeleteRange(delete) => note(delete.range.start()),
+            Command::Txn(txn) => {
+                txn.any(&|operation| {
+                    match operation {
+                        Operation::Put(put) => note(&put.key),
+                        Operation::DeleteRange(delete) => note(delete.range.start()),
+                        Operation::Range(_) | Operation::Txn(_) => {}
+                    }
+                    false
+                });
+            }
+            _ => {}
+        }
     }
+}
+
+/// It is part of the peer protocol.
+pub fn key_hash(key: &[u8]) -> u32 {
+    crc32c::crc32c(key)
 }
 
 /// Sends the encoded `command` once, and records the outcome.
@@ -24,7 +45,7 @@ pub(super) async fn relay(
     command: &Command,
     (path, framed): (&'static str, bytes::Bytes),
 ) -> Result<Incoming, Unanswered> {
-    let mut in_flight = InFlight(Some(following));
+    let mut in_flight = InFlight(Some((following, command)));
     let outcome = source.relay(path, framed).await;
     let is_unknown = |code| matches!(code, Code::Unavailable | Code::DeadlineExceeded);
     match &outcome {

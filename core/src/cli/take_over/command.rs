@@ -9,6 +9,7 @@ use metastore_domain::Fault;
 use metastore_messages::admin::take_over_client::TakeOverClient;
 use metastore_messages::admin::take_over_state::Phase;
 use metastore_messages::admin::{self as pb, TakeOverState};
+use metastore_messages::words;
 use metastore_settings::{Settings, harmless};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -64,7 +65,7 @@ fn check(settings: &Settings) -> Result<(), Fault> {
             print_last_attempt(&state);
             let plan = plan(settings, true)?;
             print_line(&text::plan(&plan));
-            print_other_warnings(&plan);
+            print_findings(&plan);
             refuse_obstacles(&plan)?;
             print_line(&text::invitation(&plan));
         }
@@ -103,7 +104,7 @@ fn begin(settings: &Settings, id: &str, directory: Option<&Path>) -> Result<Take
         ));
     }
     plan.warnings.iter().for_each(|it| print_line(&format!("warning about the source: {it}")));
-    print_other_warnings(&plan);
+    print_findings(&plan);
     // The attempt that has fenced the source has saved it.
     if let Some(directory) = directory.filter(|_| !plan.is_fenced) {
         let saved = save::save(settings, &plan, directory);
@@ -150,7 +151,13 @@ fn print_last_attempt(state: &TakeOverState) {
     }
 }
 
-fn print_other_warnings(plan: &pb::TakeOverPlan) {
+fn print_findings(plan: &pb::TakeOverPlan) {
+    if let Some(seconds) = plan.quiet_seconds {
+        let time = words::counted(seconds, "second", "seconds");
+        print_line(&format!(
+            "No client was seen to write to the source directly in the last {time}."
+        ));
+    }
     plan.other_warnings.iter().for_each(|it| print_line(&format!("warning: {it}")));
 }
 

@@ -38,7 +38,8 @@ pub(super) async fn connect(worker: &Worker, urls: &[String]) {
         let Err(mut failure) = keep(worker, url, &mut rights).await;
         // Only the leader stops following: its watch may have the revision that is gone.
         if let Failure::Stop { revision, .. } = failure {
-            let why = format!("the source {url} lacks the standby's revision {revision}");
+            let why =
+                format!("the source {url} cannot continue from the standby's revision {revision}");
             failure = SourceError::Unavailable(why).into();
         }
         let pause = retry.after(context, Task::Forwarding, &failure, urls.len()).pause;

@@ -166,8 +166,9 @@ fn of_etcd(members: &Members<'_>, survey: &Survey<'_>) -> Vec<String> {
             "the source has no leader; start its members, and run the command again".to_owned()
         }
         Obstacle::Silent(id) => format!(
-            "the source's member {} does not respond at any URL of METASTORE_FOLLOW{}; start it, \
-             list its client URL there, or run `etcdctl member remove {id:x}` at the source",
+            "the source's member {} does not respond at any URL of METASTORE_FOLLOW{}; if it was \
+             only slow, run the command again; otherwise start it, list its client URL there, or \
+             run `etcdctl member remove {id:x}` at the source",
             named(&survey.members, id),
             members.failures.iter().map(|it| format!(" ({it})")).collect::<String>()
         ),

@@ -77,7 +77,7 @@ async fn serve(worker: &Worker, leases: &Mutex<Leases>, request: Request, mut re
 async fn check(members: &mut Members<'_>, is_thorough: bool) -> Result<TakeOverPlan, String> {
     let (mut plan, survey) = checks::plan(members, is_thorough).await?;
     if !plan.is_fenced {
-        plan.other_warnings = warnings::find(&survey, &plan).await;
+        warnings::add(&survey, &mut plan).await;
     }
     Ok(plan)
 }

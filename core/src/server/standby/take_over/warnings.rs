@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use metastore_domain::Fault;
-use metastore_domain::follow::forwarded::{Record, WINDOW_MS};
+use metastore_domain::follow::forwarded::Record;
 use metastore_messages::admin::TakeOverPlan;
 use metastore_messages::peer::{InspectRequest, Inspection};
 use metastore_messages::words;
@@ -15,6 +15,7 @@ use tonic::Code;
 use super::checks::sentences;
 use super::members::Survey;
 use crate::api::Context;
+use crate::api::forward::key_hash;
 use crate::api::inspection::{self, TRY_TIMEOUT};
 use crate::api::source::SourceClient;
 use crate::api::transport::{RESPONSE_TIMEOUT, call_with_timeout};
@@ -30,25 +31,33 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(5);
 /// A member's name, and its report or why there is none.
 type Inspected = (String, Result<Inspection, &'static str>);
 
-pub(super) async fn find(survey: &Survey<'_>, plan: &TakeOverPlan) -> Vec<String> {
+enum DirectWrites {
+    None { seconds: u64 },
+    Warning(String),
+}
+
+pub(super) async fn add(survey: &Survey<'_>, plan: &mut TakeOverPlan) {
     let Survey { session, source, .. } = survey;
     let voters = source.members.iter().filter(|it| !it.is_learner && !plan.is_metastore);
     let request = InspectRequest { source_voters: voters.map(|it| it.id).collect() };
     sleep(RESPONSES_TIME).await;
     let inspected = inspect_members(session.context, &request).await;
     let reports: Vec<_> = inspected.iter().filter_map(|it| it.1.as_ref().ok()).collect();
-    let mut found = Vec::new();
+    let found = &mut plan.other_warnings;
     // A metastore that will forward keeps serving the clients that stay.
     let strands_clients = !plan.is_metastore || !plan.warnings.is_empty();
     if strands_clients && reports.len() == inspected.len() {
-        found.extend(of_direct_writes(session, &reports, source.revision).await);
+        match direct_writes(session, &reports, source.revision).await {
+            Some(DirectWrites::None { seconds }) => plan.quiet_seconds = Some(seconds),
+            Some(DirectWrites::Warning(warning)) => found.push(warning),
+            None => {}
+        }
     }
     found.extend(of_members(&inspected));
     found.extend(of_limits(&session.source, &reports).await);
     if !plan.is_metastore {
         found.extend(of_etcd(&session.source).await);
     }
-    found
 }
 
 async fn inspect_members(context: &Context, request: &InspectRequest) -> Vec<Inspected> {
@@ -96,43 +105,48 @@ fn of_members(inspected: &[Inspected]) -> Vec<String> {
     findings.into_iter().map(sentence).collect()
 }
 
-async fn of_direct_writes(
+async fn direct_writes(
     session: &Session<'_>,
     reports: &[&Inspection],
     last: i64,
-) -> Option<String> {
+) -> Option<DirectWrites> {
     let record = |it: &&Inspection| Record {
         after: it.forwarded_after,
+        age_ms: it.forwarded_age_ms,
         words: it.forwarded.iter().map(|(word, bits)| (*word, *bits)).collect(),
-        unanswered: it.unanswered_writes,
+        unanswered: it.unanswered_keys.iter().copied().collect(),
     };
-    let record = reports.iter().map(record).fold(Record::default(), |all, it| all.merge(&it));
-    let _lags = timeout(COPY_TIMEOUT, session.reach(last)).await;
-    let (reader, last) = (session.context.replica.reader.clone(), last.min(session.revision()));
-    let reading = tokio::task::spawn_blocking(move || direct_writes(&reader, &record, last));
+    let record = reports.iter().map(record).reduce(Record::merge)?;
+    if timeout(COPY_TIMEOUT, session.reach(last)).await.is_err() {
+        let lags = "the standby lags behind the source, so the writes that reach the source \
+                    directly were not checked; run the command again later";
+        return Some(DirectWrites::Warning(lags.to_owned()));
+    }
+    let reader = session.context.replica.reader.clone();
+    let reading = tokio::task::spawn_blocking(move || read_direct_writes(&reader, &record, last));
     // A fault of the store stops the member.
-    reading.await.ok()?.ok()?
+    reading.await.ok()?.ok()
 }
 
 /// Blocks.
-fn direct_writes(reader: &Reader, record: &Record, last: i64) -> Result<Option<String>, Fault> {
-    let (mut count, mut newest) = (0_u64, None);
+fn read_direct_writes(reader: &Reader, record: &Record, last: i64) -> Result<DirectWrites, Fault> {
+    let (mut count, mut newest) = (0, None);
     for revision in record.others(last) {
-        if let Some(key) = reader.key_written_at(revision)? {
+        let key = reader.key_written_at(revision)?;
+        if let Some(key) = key.filter(|it| !record.unanswered.contains(&key_hash(it))) {
             (count, newest) = (count + 1, Some((revision, key)));
         }
     }
-    let count = count.saturating_sub(record.unanswered);
-    Ok(newest.filter(|_| count > 0).map(|(revision, key)| {
-        format!(
-            "clients still write to the source directly: in the last {} seconds it has had {} that \
-             this cluster did not forward, most recently to the key \"{:.200}\" at revision \
-             {revision}; move those clients first, or the take-over cuts them off",
-            WINDOW_MS / 1000,
-            words::counted(count, "write", "writes"),
-            key.escape_ascii().to_string()
-        )
-    }))
+    let seconds = u64::try_from(record.age_ms / 1000).unwrap_or(0);
+    let Some((revision, key)) = newest else { return Ok(DirectWrites::None { seconds }) };
+    Ok(DirectWrites::Warning(format!(
+        "clients still write to the source directly: in the last {} it has had {} that this cluster \
+         did not forward, most recently to the key \"{:.200}\" at revision {revision}; the \
+         take-over would cut those clients off, so move them, and check again after a minute",
+        words::counted(seconds, "second", "seconds"),
+        words::counted(count, "write", "writes"),
+        key.escape_ascii().to_string()
+    )))
 }
 
 /// Compares the source with the lowest limits of the members.

@@ -18,7 +18,7 @@ use crate::source::Source;
 const TTL: i64 = 10;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_renewal_does_not_wait_for_the_one_before_and_the_responses_keep_their_order() {
+async fn a_stream_that_stalls_at_the_source_blocks_no_renewal_and_responses_keep_their_order() {
     let Some(site) = Site::new() else { return };
     let etcd = site.etcd().await;
     let proxies = Proxies::start(std::slice::from_ref(&etcd.url)).await;
@@ -31,13 +31,9 @@ async fn a_renewal_does_not_wait_for_the_one_before_and_the_responses_keep_their
     let responses = leases.lease_keep_alive(UnboundedReceiverStream::new(queue)).await;
     let mut responses = responses.unwrap().into_inner();
 
-    let mut held = Vec::new();
-    for id in ids {
-        let holding = proxies.hold(When::After, "LeaseKeepAlive", 0);
-        renew(id);
-        held.push(holding.await);
-    }
-    held.into_iter().rev().for_each(|it| it.release());
+    let stalled = proxies.hold(When::Before, "LeaseKeepAlive", 0);
+    ids.into_iter().for_each(renew);
+    let _stalled = stalled.await;
     drop(requests);
     for (id, ttl) in ids.into_iter().zip([600, 0, 700]) {
         let response = responses.message().await.unwrap().unwrap();

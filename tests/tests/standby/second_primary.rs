@@ -85,6 +85,11 @@ async fn a_member_that_was_never_written_refuses_clients_until_it_makes_a_copy()
 async fn three_members_that_were_never_written_refuse_clients_while_one_has_the_setting() {
     let source = Core::start().await;
     let mut members = Members::start(3, &[]).await;
+    let id = members.client(0).granted(600).await;
+    // The members poll, and must see the lease.
+    tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+    members.client(0).revoke(pb::LeaseRevokeRequest { id }).await.unwrap();
+    members.client(2).revision().await;
     restart_following(&mut members.cores[2], &source.url()).await;
     for core in &members.cores {
         let refuses = async || core.client().range(serializable("key")).await.err();

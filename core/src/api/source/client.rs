@@ -54,7 +54,7 @@ pub struct SourceClient {
 }
 
 /// The id of a lease, and who gets its time to live.
-pub(super) type Renewal = (i64, oneshot::Sender<Result<i64, SourceError>>);
+pub(super) type Renewal = (i64, oneshot::Sender<i64>);
 
 /// The result of a login, which is valid at every member of the source. Its `Debug` hides it.
 #[derive(Debug, Clone)]

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use metastore_messages::etcdserverpb as pb;
-use pb::lease_client::LeaseClient;
+use metastore_messages::etcdserverpb::lease_client::LeaseClient;
+use metastore_messages::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use tokio::sync::oneshot;
-use tokio::time::sleep;
-use tonic::{Request, Response};
+use tokio::time::{sleep, timeout};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::client::{Renewal, SourceClient, TIMEOUT};
 use super::error::SourceError;
@@ -21,6 +21,9 @@ use super::error::SourceError;
 const LINGER: Duration = Duration::from_millis(2);
 /// If etcd's members are 30 ms apart, a follower takes two seconds for this many.
 const BATCH_MAX: usize = 64;
+/// A batch ends if a response takes longer. etcd responds about an expired lease only when it has
+/// revoked it, and the leases behind that one must not expire meanwhile.
+const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl SourceClient {
     /// Renews a lease. Returns its time to live; `None` if it has ended.
@@ -34,46 +37,51 @@ impl SourceClient {
         if is_first {
             tokio::spawn(Arc::clone(&self).send_waiting());
         }
-        let ended = || SourceError::Lost(format!("the source {} has ended the stream", self.url));
-        let ttl = replied.await.map_err(|_dropped| ended())??;
+        let ttl = match replied.await {
+            Ok(ttl) => ttl,
+            // The batch has failed or stalled, so this renewal gets a stream of its own.
+            Err(_dropped) => self.start_renewing(vec![id]).await?.0.ttl,
+        };
         Ok(Some(ttl).filter(|ttl| *ttl > 0))
     }
 
     async fn send_waiting(self: Arc<Self>) {
         sleep(LINGER).await;
-        let mut waiting = std::mem::take(&mut *self.renewals.lock()).into_iter();
-        let next_batch =
-            || Some(Vec::from_iter(waiting.by_ref().take(BATCH_MAX))).filter(|it| !it.is_empty());
-        join_all(std::iter::from_fn(next_batch).map(|batch| self.send_batch(batch))).await;
+        let mut waiting = std::mem::take(&mut *self.renewals.lock()).into_iter().peekable();
+        let mut batches = Vec::new();
+        while waiting.peek().is_some() {
+            batches.push(self.send_batch(waiting.by_ref().take(BATCH_MAX).collect()));
+        }
+        join_all(batches).await;
     }
 
-    /// A renewal that gets no response has its sender dropped.
-    async fn send_batch(&self, mut batch: Vec<Renewal>) {
-        let requests: Vec<_> =
-            batch.iter().map(|it| pb::LeaseKeepAliveRequest { id: it.0 }).collect();
-        let send = async |channel, request: Request<Vec<_>>| {
-            let (count, mut renewed) = (request.get_ref().len(), Vec::new());
+    /// Passes each response on as it arrives. `None`: the rest of the batch was dropped.
+    async fn send_batch(&self, batch: Vec<Renewal>) -> Option<()> {
+        let starting = self.start_renewing(batch.iter().map(|(id, _reply)| *id).collect());
+        let (first, mut rest) = timeout(STALL_TIMEOUT, starting).await.ok()?.ok()?;
+        let mut next = Some(first);
+        for (id, reply) in batch {
+            let _is_cancelled = reply.send(next.filter(|it| it.id == id)?.ttl);
+            // After the last response, this reads the end, so that the stream is not reset.
+            next = timeout(STALL_TIMEOUT, rest.message()).await.ok()?.ok()?;
+        }
+        Some(())
+    }
+
+    /// Sends all requests of a stream, and returns the first response with the rest.
+    async fn start_renewing(
+        &self,
+        ids: Vec<i64>,
+    ) -> Result<(LeaseKeepAliveResponse, Streaming<LeaseKeepAliveResponse>), SourceError> {
+        let send = async |channel, request: Request<Vec<LeaseKeepAliveRequest>>| {
             let mut client = LeaseClient::new(channel);
             let responses = client.lease_keep_alive(request.map(tokio_stream::iter)).await?;
-            let mut responses = responses.into_inner();
-            loop {
-                match responses.message().await {
-                    Ok(Some(response)) if renewed.len() < count => renewed.push(response),
-                    Err(status) if renewed.is_empty() => return Err(status),
-                    _end => return Ok(Response::new(renewed)),
-                }
-            }
+            let mut rest = responses.into_inner();
+            let first = rest.message().await?;
+            let first = first.ok_or_else(|| Status::unavailable("it has ended the stream"))?;
+            Ok(Response::new((first, rest)))
         };
-        let outcome = tokio::select! {
-            outcome = self.call(TIMEOUT, requests, send) => outcome,
-            _cancelled = join_all(batch.iter_mut().map(|it| it.1.closed())) => return,
-        };
-        for (index, (id, reply)) in batch.into_iter().enumerate() {
-            let ttl = match &outcome {
-                Ok(renewed) => renewed.get(index).filter(|it| it.id == id).map(|it| Ok(it.ttl)),
-                Err(error) => Some(Err(error.clone())),
-            };
-            drop(ttl.map(|it| reply.send(it)));
-        }
+        let requests = ids.into_iter().map(|id| LeaseKeepAliveRequest { id }).collect();
+        self.call(TIMEOUT, requests, send).await
     }
 }

@@ -51,19 +51,21 @@ async fn expects_copy(context: &Context) -> bool {
         && !matches!(identify(&settings, context.identity.cluster_id).await, Named::Standby(_))
 }
 
-/// For a member without the setting. Returns at the first write.
+/// For a member without the setting. It runs until the first key, because leases may end.
 async fn refuse_with_others(context: Arc<Context>) {
     let another_expects_copy = || {
         let members = context.replica.status.members();
         members.iter().filter_map(|it| context.peers.get(it.id)).any(|it| it.expects_copy())
     };
+    let has_had_key = || context.replica.status.visible_revision() > Revision::FIRST;
+    let applies = || another_expects_copy() && is_unwritten(&context);
     loop {
-        poll::until(|| !is_unwritten(&context) || another_expects_copy()).await;
-        if !is_unwritten(&context) {
+        poll::until(|| has_had_key() || applies()).await;
+        if has_had_key() {
             return;
         }
         let finding = refuse(&context);
-        poll::until(|| !is_unwritten(&context) || !another_expects_copy()).await;
+        poll::until(|| !applies()).await;
         serve(&context, &finding);
     }
 }
@@ -75,8 +77,9 @@ fn refuse(context: &Context) -> Finding {
         "{place}this cluster was first started without the setting, so it is not a copy of the \
          source; it has never been written, and refuses clients"
     );
-    let remedy =
-        format!("{NEW_COPY}; to use this cluster as it is, remove the setting from all members");
+    let remedy = format!(
+        "{NEW_COPY}; to use this cluster as it is, remove the setting, and restart all members"
+    );
     let finding = settings.finding("METASTORE_FOLLOW", reason, remedy);
     limits::warn(status, &finding);
     status.set_never_written(true);

@@ -22,6 +22,8 @@ use crate::api::worker::call::Call;
 /// The renewals of a stream whose responses are not sent yet. With that many, or without memory
 /// for another one, the stream is not read.
 const PENDING_MAX: usize = 1024;
+/// The same while memory is scarce: 2,000 renewals per second across 30 ms.
+const PENDING_WHEN_SCARCE: usize = 64;
 /// The memory of a renewal with its call to another process, and that of its response alone.
 const RENEWAL_BYTES: usize = 24 << 10;
 const RESPONSE_BYTES: usize = 1 << 10;
@@ -50,7 +52,8 @@ impl<R> Renewals<R> {
         let mut memory = budget.share(&call.record.connection.client);
         let has_user = !call.is_unauthenticated || !call.remote().memory.is_limited();
         // Renewals that wait for a lost leader must leave memory for new streams.
-        let may_overlap = has_user && self.pending.len() < PENDING_MAX && memory.is_ample();
+        let limit = if memory.is_ample() { PENDING_MAX } else { PENDING_WHEN_SCARCE };
+        let may_overlap = has_user && self.pending.len() < limit;
         (self.pending.is_empty() || may_overlap && memory.grow(RENEWAL_BYTES)).then_some(memory)
     }
 }

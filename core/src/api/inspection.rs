@@ -22,7 +22,8 @@ pub const ROOT_PASSWORD_LOCKS_OUT: &str = "METASTORE_ROOT_PASSWORD is set, and t
     that does not log in; remove the setting, or set auth.rbac.create=false in the chart";
 
 pub async fn of_member(context: &Context, request: &InspectRequest) -> Inspection {
-    let (settings, status) = (context.settings().clone(), &context.replica.status);
+    let settings = context.settings().clone();
+    let status = &context.replica.status;
     let of_source = try_source(context, &settings, &request.source_voters).await;
     let of_source = of_source.map(|why| format!("it could not continue a take-over: {why}"));
     let forwarded = context.following.forwarded.lock().record(clock::monotonic_ms());
@@ -41,11 +42,12 @@ pub async fn of_member(context: &Context, request: &InspectRequest) -> Inspectio
 
 /// Why this member does not reach all `voters` of the source with its own settings.
 async fn try_source(context: &Context, settings: &Settings, voters: &[u64]) -> Option<String> {
-    let (urls, access) = (&settings.follow.urls, Access::of(settings));
+    let urls = &settings.follow.urls;
     if urls.is_empty() {
         return Some(NO_URLS.to_owned());
     }
     let expected = context.replica.status.standby()?.source_cluster_id;
+    let access = Access::of(settings);
     let try_url = async |url: &String| {
         let connecting = async {
             let client = SourceClient::connect(url, &access).await?;
@@ -71,7 +73,8 @@ async fn try_source(context: &Context, settings: &Settings, voters: &[u64]) -> O
 /// The settings with which this member would refuse clients that the source accepts. `users` are
 /// those of the source.
 fn of_logins(settings: &Settings, users: &Tables) -> impl Iterator<Item = String> + use<> {
-    let (tls, follow) = (&settings.tls.client, &settings.follow);
+    let tls = &settings.tls.client;
+    let follow = &settings.follow;
     let has_certificate = follow.tls.client_cert_file.is_some();
     let requires_certificates =
         tls.serves_tls && (tls.trusted_ca_file.is_some() || tls.client_cert_auth && !tls.auto_tls);

@@ -256,9 +256,8 @@ pub fn auth(error: AuthError) -> StaticStatus {
     }
 }
 
-/// The `cancel_reason` of a watcher without a right. etcd's Go client matches this text.
-pub fn cancel_reason(error: AuthError) -> String {
-    let StaticStatus { code, text } = auth(error);
+/// The `cancel_reason` of a watcher that gets this error. etcd's Go client matches this text.
+pub fn cancel_reason(StaticStatus { code, text }: StaticStatus) -> String {
     format!("rpc error: code = {code:?} desc = {text}")
 }
 

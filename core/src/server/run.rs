@@ -158,7 +158,8 @@ async fn prepare_and_serve(
     let worker = &running.workers.admin;
     let prepared = async {
         prepare_to_serve(running, directory).await?;
-        let (member, root_password) = (Arc::clone(worker), running.root_password.clone());
+        let member = Arc::clone(worker);
+        let root_password = running.root_password.clone();
         let add_root = async move {
             if let Some(password) = root_password {
                 root::ensure(&member, password).await;

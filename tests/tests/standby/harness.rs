@@ -129,14 +129,14 @@ pub(crate) struct Impatient {
 
 impl Impatient {
     const BURST: usize = 200;
-    const PATIENCE: Duration = Duration::from_millis(25);
+    const TIMEOUT: Duration = Duration::from_millis(25);
 
     /// `pause` separates the bursts.
     pub(crate) fn start(urls: &[String], pause: Duration) -> Self {
         let run = move |url: String| async move {
             let client = Client::new(&url);
             loop {
-                drop(timeout(Self::PATIENCE, Self::burst(&client)).await);
+                drop(timeout(Self::TIMEOUT, Self::burst(&client)).await);
                 sleep(pause).await;
                 Self::die(&url).await;
                 sleep(pause).await;
@@ -156,7 +156,7 @@ impl Impatient {
         let passing = async {
             let (mut near, _) = listener.accept().await?;
             let mut far = TcpStream::connect(url.trim_start_matches("http://")).await?;
-            timeout(Self::PATIENCE, tokio::io::copy_bidirectional(&mut near, &mut far)).await?
+            timeout(Self::TIMEOUT, tokio::io::copy_bidirectional(&mut near, &mut far)).await?
         };
         tokio::select! {
             _ended = passing => {}

@@ -9,7 +9,7 @@ use metastore_tests::etcd::site::Site;
 use metastore_tests::relay::Relays;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
-use tokio_stream::wrappers::UnboundedReceiverStream;
+use tokio_stream::wrappers::ReceiverStream;
 
 use crate::harness::{FORWARD, standby_of};
 use crate::proxy::{Proxies, When};
@@ -25,10 +25,10 @@ async fn a_stream_that_stalls_at_the_source_blocks_no_renewal_and_responses_keep
     let standby = standby_of(&site, &proxies.urls, &[FORWARD]).await;
     let client = standby.client();
     let ids = [client.granted(600).await, 404, client.granted(700).await];
-    let (requests, queue) = mpsc::unbounded_channel();
-    let renew = |id| requests.send(pb::LeaseKeepAliveRequest { id }).unwrap();
+    let (requests, queue) = mpsc::channel(ids.len());
+    let renew = |id| requests.try_send(pb::LeaseKeepAliveRequest { id }).unwrap();
     let mut leases = pb::lease_client::LeaseClient::new(client.channel());
-    let responses = leases.lease_keep_alive(UnboundedReceiverStream::new(queue)).await;
+    let responses = leases.lease_keep_alive(ReceiverStream::new(queue)).await;
     let mut responses = responses.unwrap().into_inner();
 
     let stalled = proxies.hold(When::Before, "LeaseKeepAlive", 0);
@@ -77,16 +77,16 @@ async fn survive(count: usize, length: Duration) {
 /// Renews all leases on one stream after each third of their time to live, as etcd's client does.
 /// Returns the number of renewals.
 async fn keep_alive(client: &Client, ids: &[i64], length: Duration) -> usize {
-    let (requests, queue) = mpsc::unbounded_channel();
+    let (requests, queue) = mpsc::channel(ids.len());
     let mut leases = pb::lease_client::LeaseClient::new(client.channel());
-    let responses = leases.lease_keep_alive(UnboundedReceiverStream::new(queue)).await;
+    let responses = leases.lease_keep_alive(ReceiverStream::new(queue)).await;
     let mut responses = responses.unwrap().into_inner();
     let end = Instant::now() + length;
     let mut renewals = 0;
     while Instant::now() < end {
         renewals += ids.len();
         let next_round = Instant::now() + Duration::from_secs(TTL as u64) / 3;
-        ids.iter().for_each(|&id| requests.send(pb::LeaseKeepAliveRequest { id }).unwrap());
+        ids.iter().for_each(|&id| requests.try_send(pb::LeaseKeepAliveRequest { id }).unwrap());
         for id in ids {
             let response = responses.message().await.unwrap().unwrap();
             assert_eq!((response.id, response.ttl), (*id, TTL));

@@ -12,7 +12,7 @@ use metastore_tests::operator::logged;
 use metastore_tests::relay::{Network, Relays};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-use tokio_stream::wrappers::UnboundedReceiverStream;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request};
 
 use crate::harness::{FORWARD, reaches, standby_of};
@@ -70,8 +70,8 @@ async fn they_end_and_leases_are_still_renewed_if_only_the_revisions_are_missing
     let held = held.await;
     let client = standby.client();
     let led = Watching::led(&client, key_a()).await.unwrap();
-    let (renewals, queue) = mpsc::unbounded_channel();
-    let mut request = Request::new(UnboundedReceiverStream::new(queue));
+    let (renewals, queue) = mpsc::channel(1);
+    let mut request = Request::new(ReceiverStream::new(queue));
     request.metadata_mut().insert("hasleader", "true".parse().unwrap());
     let mut leases = pb::lease_client::LeaseClient::new(client.channel());
     let mut renewed = leases.lease_keep_alive(request).await.unwrap().into_inner();
@@ -81,7 +81,7 @@ async fn they_end_and_leases_are_still_renewed_if_only_the_revisions_are_missing
     // The leader gives up its first watch after 10 seconds.
     let second = proxies.hold(When::Before, "Watch", 0);
     assert_ends_and_is_refused(led, &client).await;
-    renewals.send(pb::LeaseKeepAliveRequest { id }).unwrap();
+    renewals.try_send(pb::LeaseKeepAliveRequest { id }).unwrap();
     assert_eq!(renewed.message().await.unwrap().unwrap().ttl, 600);
     drop((held, second));
     reaches(&standby, revision).await;

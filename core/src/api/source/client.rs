@@ -107,11 +107,8 @@ impl SourceClient {
         if token.is_none() {
             client.log_in(None).await?;
         }
-        let send = async |channel, it| MaintenanceClient::new(channel).status(it).await;
-        let (status, health) = tokio::join!(
-            client.call(TIMEOUT, pb::StatusRequest {}, send),
-            within(TIMEOUT, watchdog::probe(client.channel.clone()))
-        );
+        let health = within(TIMEOUT, watchdog::probe(client.channel.clone()));
+        let (status, health) = tokio::join!(client.status(), health);
         let status = status?;
         let header = status.header.unwrap_or_default();
         (client.cluster_id, client.member_id) = (header.cluster_id, header.member_id);
@@ -135,6 +132,11 @@ impl SourceClient {
     /// Replaces the token by one that has its whole lifetime left.
     pub async fn log_in_again(&self) -> Result<Token, SourceError> {
         self.log_in(self.token().0).await.map(Token)
+    }
+
+    pub(super) async fn status(&self) -> Result<pb::StatusResponse, SourceError> {
+        let send = async |channel, it| MaintenanceClient::new(channel).status(it).await;
+        self.call(TIMEOUT, pb::StatusRequest {}, send).await
     }
 
     /// The newest revision, by a linearizable read.

@@ -63,9 +63,7 @@ impl CallFailure {
 
 /// The refusal that a watcher's `cancel_reason` names.
 pub(super) fn of_cancel_reason(reason: &str) -> Option<Status> {
-    let is_it = |StaticStatus { code, text }: &StaticStatus| {
-        reason == format!("rpc error: code = {code:?} desc = {text}")
-    };
+    let is_it = |known: &StaticStatus| reason == status::cancel_reason(*known);
     refusals().map(|(known, _)| known).find(is_it).map(Status::from)
 }
 

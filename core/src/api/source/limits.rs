@@ -8,7 +8,6 @@ use http_body_util::{BodyExt, Empty};
 use hyper_util::rt::TokioIo;
 use metastore_messages::etcdserverpb as pb;
 use pb::kv_client::KvClient;
-use pb::maintenance_client::MaintenanceClient;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::body::Body;
@@ -38,8 +37,7 @@ struct PaddedRange {
 impl SourceClient {
     /// Whether the source has the alarm NOSPACE, and its quota: negative if it has none.
     pub async fn space(&self) -> (bool, Option<i64>) {
-        let send = async |channel, it| MaintenanceClient::new(channel).status(it).await;
-        let status = self.call(TIMEOUT, pb::StatusRequest {}, send).await.unwrap_or_default();
+        let status = self.status().await.unwrap_or_default();
         let is_full = status.errors.iter().any(|it| it.contains("NOSPACE"));
         if status.db_size_quota != 0 {
             return (is_full, Some(status.db_size_quota));

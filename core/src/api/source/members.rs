@@ -39,8 +39,7 @@ impl SourceClient {
         let send = async |channel, it| ClusterClient::new(channel).member_list(it).await;
         let request = pb::MemberListRequest { linearizable: false };
         let members = self.call(TIMEOUT, request, send).await?.members;
-        let send = async |channel, it| MaintenanceClient::new(channel).status(it).await;
-        let status = self.call(TIMEOUT, pb::StatusRequest {}, send).await?;
+        let status = self.status().await?;
         let member = |it: &pb::Member| SourceMember {
             id: it.id,
             is_learner: it.is_learner,

@@ -36,7 +36,8 @@ pub(super) fn announce_standby(context: &Context) {
 
 /// Returns when the cluster is a standby.
 pub(super) async fn while_primary(worker: &Worker) {
-    let (context, status) = (&*worker.context, &worker.context.replica.status);
+    let context = &*worker.context;
+    let status = &context.replica.status;
     let mut shown = None;
     let warning = async {
         worker.until(|| !status.suspends_leases()).await;
@@ -117,7 +118,8 @@ pub fn follow_warnings(
     settings: &Settings,
     running: impl FnOnce() -> Option<(bool, i64)>,
 ) -> Option<Vec<Finding>> {
-    let (data, state) = (&settings.member.data_dir, settings.member.data_dir.join(Name::State));
+    let data = &settings.member.data_dir;
+    let state = data.join(Name::State);
     let own = directory::cluster_id(data).filter(|_| !settings.follow.urls.is_empty())?;
     let stored = || was_standby(&state).ok().zip(flushed_revision(&state).ok());
     let (false, revision) = running().or_else(stored)? else { return None };

@@ -69,8 +69,8 @@ pub(super) async fn prompt_revision(source: &SourceClient) -> Result<i64, Source
     within(CHECK_TIMEOUT, &source.url, source.revision()).await
 }
 
-/// Connects to a member of the cluster that this one is a copy of, and checks that it serves reads.
-/// With `token`, logs in only if the source refuses that.
+/// Connects to a member of the cluster that this one is a copy of. With `token`, logs in only if
+/// the source refuses that.
 pub(super) async fn connect(
     context: &Context,
     url: &str,
@@ -80,7 +80,7 @@ pub(super) async fn connect(
     if context.replica.status.hand_over().is_some() {
         wait_for_successor(context, &source).await?;
     }
-    prompt_revision(&source).await.map(|_revision| source)
+    Ok(source)
 }
 
 /// Until it accepts writes, the successor may lack this cluster's last revisions and leases. That
@@ -129,6 +129,8 @@ impl<'w> Session<'w> {
         let context = &*worker.context;
         // A login at a member whose disk hangs would wait for the source's own timeout.
         let source = connect(context, url, context.following.token()).await?;
+        // So would the reads below.
+        prompt_revision(&source).await?;
         let session = Self { worker, context, source };
         worker.linearize().await?;
         session.verify_history().await.map(|()| session)

@@ -30,8 +30,11 @@ pub(crate) async fn guard(
         let finding = refuse(&context);
         tokio::spawn(async move {
             // This member may have missed the first write, or its standby may have been down.
-            while expects_copy(&context).await {
+            loop {
                 let _is_due = timeout(INTERVAL, poll::until(|| !is_unwritten(&context))).await;
+                if !expects_copy(&context).await {
+                    break;
+                }
             }
             add_root.await;
             serve(&context, &finding);
@@ -71,7 +74,8 @@ async fn refuse_with_others(context: Arc<Context>) {
 }
 
 fn refuse(context: &Context) -> Finding {
-    let (settings, status) = (context.settings(), &context.replica.status);
+    let settings = context.settings();
+    let status = &context.replica.status;
     let place = if settings.follow.urls.is_empty() { "another member has it, but " } else { "" };
     let reason = format!(
         "{place}this cluster was first started without the setting, so it is not a copy of the \

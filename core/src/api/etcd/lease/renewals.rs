@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, Stream, StreamExt};
 use metastore_messages::etcdserverpb as pb;
 use tokio::task::JoinHandle;
@@ -29,10 +30,11 @@ const RENEWAL_BYTES: usize = 24 << 10;
 const RESPONSE_BYTES: usize = 1 << 10;
 
 type Renewed = Result<EncodedResponse, Status>;
+type Renew = fn(Arc<Call>, i64) -> BoxFuture<'static, Renewed>;
 
-pub(super) struct Renewals<R> {
+pub(super) struct Renewals {
     call: Arc<Call>,
-    renew: R,
+    renew: Renew,
     /// `None` after the last request.
     requests: Option<Messages<pb::LeaseKeepAliveRequest>>,
     /// They are tasks, so that a client which does not read cannot stop them while they hold a
@@ -40,8 +42,12 @@ pub(super) struct Renewals<R> {
     pending: VecDeque<JoinHandle<(Renewed, Share)>>,
 }
 
-impl<R> Renewals<R> {
-    pub(super) fn new(call: Call, requests: Messages<pb::LeaseKeepAliveRequest>, renew: R) -> Self {
+impl Renewals {
+    pub(super) fn new(
+        call: Call,
+        requests: Messages<pb::LeaseKeepAliveRequest>,
+        renew: Renew,
+    ) -> Self {
         Self { call: Arc::new(call), renew, requests: Some(requests), pending: VecDeque::new() }
     }
 
@@ -58,11 +64,7 @@ impl<R> Renewals<R> {
     }
 }
 
-impl<R, F> Stream for Renewals<R>
-where
-    R: Fn(Arc<Call>, Result<pb::LeaseKeepAliveRequest, Status>) -> F + Unpin,
-    F: Future<Output = Renewed> + Send + 'static,
-{
+impl Stream for Renewals {
     type Item = Renewed;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Renewed>> {
@@ -77,12 +79,18 @@ where
             let Some(requests) = &mut self.requests else {
                 return if self.pending.is_empty() { Poll::Ready(None) } else { Poll::Pending };
             };
-            let request = ready!(requests.poll_next_unpin(context));
-            if !matches!(request, Some(Ok(_))) {
-                self.requests = None;
-            }
-            let Some(request) = request else { continue };
-            let mut renewal = Box::pin((self.renew)(Arc::clone(&self.call), request));
+            let mut renewal = match ready!(requests.poll_next_unpin(context)) {
+                Some(Ok(request)) => (self.renew)(Arc::clone(&self.call), request.id),
+                // The error follows the responses to the requests before it.
+                Some(Err(error)) => {
+                    self.requests = None;
+                    Box::pin(async { Err(error) })
+                }
+                None => {
+                    self.requests = None;
+                    continue;
+                }
+            };
             // The leader usually responds at once, and needs no task.
             if self.pending.is_empty()
                 && let Poll::Ready(renewed) = renewal.poll_unpin(context)
@@ -98,7 +106,7 @@ where
     }
 }
 
-impl<R> Drop for Renewals<R> {
+impl Drop for Renewals {
     fn drop(&mut self) {
         self.pending.iter().for_each(JoinHandle::abort);
     }

@@ -70,11 +70,7 @@ pub async fn keep_alive(
         return Err(status::STANDBY_WRITE.into());
     }
     let (needs_leader, context) = (call.needs_leader(), Arc::clone(&call.worker.context));
-    let responses =
-        Renewals::new(call, requests, |call: Arc<Call>, request: Result<_, _>| async move {
-            let pb::LeaseKeepAliveRequest { id } = request?;
-            renew(&call, id).await
-        });
+    let responses = Renewals::new(call, requests, |call, id| Box::pin(renew(call, id)));
     let dismissal = tokio_stream::once(()).then(move |()| {
         let context = Arc::clone(&context);
         async move { Some(Err(context.dismissal(needs_leader).await)) }
@@ -84,7 +80,7 @@ pub async fn keep_alive(
     Ok(Box::pin(responses.merge(dismissal).map_while(identity)))
 }
 
-async fn renew(call: &Call, id: i64) -> Result<EncodedResponse, Status> {
+async fn renew(call: Arc<Call>, id: i64) -> Result<EncodedResponse, Status> {
     call.check_expiry();
     let caller = call.authorize_write(&Need::Lease(Access::Write, id)).await?;
     // Each renewal is a use of the stream's token.

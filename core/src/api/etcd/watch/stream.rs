@@ -235,7 +235,7 @@ impl StreamReader {
             }
             Ok(Err(error)) => {
                 let error = self.worker.context.refuse(call.actor(), error);
-                self.refuse(revision, &status::cancel_reason(error));
+                self.refuse(revision, &status::cancel_reason(status::auth(error)));
             }
             Err(fault) => self.outbox.end(Some(fault)),
         }

@@ -501,7 +501,7 @@ fn revoked_notice(
         header: Some(header::at(context, revision)),
         watch_id,
         canceled: true,
-        cancel_reason: status::cancel_reason(error),
+        cancel_reason: status::cancel_reason(status::auth(error)),
         ..pb::WatchResponse::default()
     })
 }

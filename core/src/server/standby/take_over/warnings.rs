@@ -130,7 +130,8 @@ async fn direct_writes(
 
 /// Blocks.
 fn read_direct_writes(reader: &Reader, record: &Record, last: i64) -> Result<DirectWrites, Fault> {
-    let (mut count, mut newest) = (0, None);
+    let mut count = 0;
+    let mut newest = None;
     for revision in record.others(last) {
         let key = reader.key_written_at(revision)?;
         if let Some(key) = key.filter(|it| !record.unanswered.contains(&key_hash(it))) {

@@ -19,6 +19,8 @@ pub enum ErrorKind {
     Unavailable,
     /// The object store does not allow the request.
     Refused,
+    /// The object store has returned a listing that may be incomplete.
+    BadListing,
     /// An object, or any backup, is not there.
     Missing,
     /// An object is damaged or of a newer format, or the log has a gap.

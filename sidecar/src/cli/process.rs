@@ -65,7 +65,9 @@ pub(super) fn with_repository(
                 ExitCode::from(match error.kind {
                     ErrorKind::Usage | ErrorKind::Ambiguous => EXIT_CONFIGURATION,
                     ErrorKind::Damaged | ErrorKind::Missing => EXIT_DAMAGED,
-                    ErrorKind::Unavailable | ErrorKind::Refused => EXIT_UNAVAILABLE,
+                    ErrorKind::Unavailable | ErrorKind::Refused | ErrorKind::BadListing => {
+                        EXIT_UNAVAILABLE
+                    }
                     ErrorKind::NoSpace | ErrorKind::Local => EXIT_DISK,
                 })
             }

@@ -98,7 +98,7 @@ pub fn download(url: &str, to: &Path, progress: &dyn Fn(Progress)) -> Result<(),
 pub fn fault(error: Error) -> Fault {
     let kind = match error.kind {
         ErrorKind::Usage | ErrorKind::Ambiguous => FaultKind::Setting,
-        ErrorKind::Unavailable | ErrorKind::Refused => FaultKind::Taken,
+        ErrorKind::Unavailable | ErrorKind::Refused | ErrorKind::BadListing => FaultKind::Taken,
         ErrorKind::Missing | ErrorKind::Damaged => FaultKind::Corrupt,
         ErrorKind::NoSpace => FaultKind::Full,
         ErrorKind::Local => FaultKind::Unusable,

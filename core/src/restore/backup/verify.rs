@@ -92,13 +92,12 @@ fn verify_all(
         }
     }
     // An older cluster, or one that runs beside, may have another key. A successor may not.
-    let spans = |archive: &Archive| {
-        retry.run(|| archive.catalog()).map(|it| it.spans()).unwrap_or_default()
-    };
+    let spans =
+        |archive: &Archive| retry.run(|| archive.catalog()).map(|it| it.spans()).map_err(fault);
     for (archive, fault) in locked {
-        let began_ms = spans(archive).iter().map(|it| it.first_ms).min().unwrap_or_default();
-        let is_later = |it: Span| it.last_ms >= began_ms;
-        match proven.iter().any(|it| spans(it).into_iter().any(is_later)) {
+        let began_ms = spans(archive)?.iter().map(|it| it.first_ms).min().unwrap_or_default();
+        let proven_spans = proven.iter().map(|it| spans(it)).collect::<Result<Vec<_>, _>>()?;
+        match proven_spans.iter().flatten().any(|it: &Span| it.last_ms >= began_ms) {
             true => {
                 verified.warnings.push(format!("{} is not verified: {fault}", archive.location()));
             }

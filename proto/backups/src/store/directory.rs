@@ -6,6 +6,8 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use rustix::io::Errno;
+
 /// An object in a listing.
 #[derive(Clone, Debug)]
 pub(super) struct Listed {
@@ -24,10 +26,23 @@ fn is_ours(name: &str) -> bool {
         && name.bytes().all(|it| it.is_ascii_alphanumeric() || b".-".contains(&it))
 }
 
-/// A missing directory is empty.
+/// Follows links. `None`: the entry was deleted meanwhile, or is a broken link or a loop of links.
+fn metadata(path: &Path) -> io::Result<Option<fs::Metadata>> {
+    let is_loop = |error: &io::Error| Errno::from_io_error(error) == Some(Errno::LOOP);
+    match path.metadata() {
+        Err(error) if error.kind() == ErrorKind::NotFound || is_loop(&error) => Ok(None),
+        about => about.map(Some),
+    }
+}
+
+/// A missing directory is empty. A broken link in its place may lead to a volume that is not
+/// mounted, and is an error.
 fn entries(directory: &Path) -> io::Result<impl Iterator<Item = io::Result<(String, PathBuf)>>> {
     let entries = match fs::read_dir(directory) {
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+        Err(error)
+            if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+                && !directory.is_symlink() =>
+        {
             None
         }
         entries => Some(entries?),
@@ -37,13 +52,16 @@ fn entries(directory: &Path) -> io::Result<impl Iterator<Item = io::Result<(Stri
 }
 
 pub(super) fn subdirectories(directory: &Path) -> io::Result<Vec<String>> {
-    let all = entries(directory)?.collect::<io::Result<Vec<_>>>()?;
-    let is_valid = |name: &str| !name.contains(char::is_control);
-    Ok(all
-        .into_iter()
-        .filter(|(name, path)| is_valid(name) && path.is_dir())
-        .map(|it| it.0)
-        .collect())
+    let mut names = Vec::new();
+    for entry in entries(directory)? {
+        let (name, path) = entry?;
+        // An entry that cannot be examined may be a cluster's directory, whose listing then fails.
+        let is_directory = metadata(&path).map_or(true, |it| it.is_some_and(|it| it.is_dir()));
+        if is_directory && !name.contains(char::is_control) {
+            names.push(name);
+        }
+    }
+    Ok(names)
 }
 
 /// Visits the files below `root/name` whose names sort after `after`.
@@ -59,11 +77,7 @@ pub(super) fn walk(
             continue;
         }
         let name = format!("{name}/{last}");
-        let about = match path.metadata() {
-            // It was deleted meanwhile, or is a broken link.
-            Err(error) if error.kind() == ErrorKind::NotFound || path.is_symlink() => continue,
-            about => about?,
-        };
+        let Some(about) = metadata(&path)? else { continue };
         // Below the top, the names of our directories are numbers, or those of documents.
         let is_our_directory =
             last.bytes().all(|it| it.is_ascii_hexdigit()) || last.ends_with(".json");

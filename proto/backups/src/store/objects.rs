@@ -3,6 +3,7 @@
 //! They run on threads of their own, so a caller needs no runtime, and its runtime is never busy
 //! with signing or TLS. Names are relative to the location's prefix.
 
+use std::error::Error as _;
 use std::fs::DirBuilder;
 use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -24,6 +25,7 @@ use tokio::time::timeout;
 
 use super::connect::{Variables, checked, connect};
 use super::directory::{Listed, subdirectories, walk};
+use super::listing::BadPage;
 use super::location::{Location, Service};
 use super::redact;
 use crate::clock::Clocks;
@@ -241,6 +243,10 @@ impl Objects {
     fn failed(&self, action: &str, name: &str, error: &object_store::Error) -> Error {
         let object = format!("{}/{name}", self.location);
         let object = object.trim_end_matches('/');
+        let mut causes = std::iter::successors(error.source(), |it| (*it).source());
+        if let Some(bad) = causes.find_map(|it| it.downcast_ref::<BadPage>()) {
+            return Error::new(ErrorKind::BadListing, format!("cannot {action} {object}: {bad}"));
+        }
         let reason = redact::describe(error, &self.client.secrets);
         let kind = match error {
             object_store::Error::NotFound { .. } if action == "read" => {

@@ -123,14 +123,17 @@ impl Repository {
         for (name, id) in directories.iter().filter_map(|it| Some((it, cluster_id(it)?))) {
             archives.push(below(name)?.unwrap_or_else(|| self.archive(id)));
         }
-        // The other directories may be anybody's, so only an outage counts as an error.
+        // The other directories may be anybody's, so a refusal is no error.
         let is_remote = self.location().directory().is_none();
         for name in directories.iter().filter(|it| cluster_id(it).is_none()).take(RENAMED_MAX) {
             match below(name) {
-                Err(error) if is_remote && error.kind == ErrorKind::Unavailable => {
+                Err(error)
+                    if is_remote
+                        && matches!(error.kind, ErrorKind::Unavailable | ErrorKind::BadListing) =>
+                {
                     return Err(error);
                 }
-                Ok(Some(renamed)) if !is_copy(&renamed, &archives) => {
+                Ok(Some(renamed)) if !is_copy(&renamed, &archives)? => {
                     archives.push(renamed);
                 }
                 Ok(_) | Err(_) => {}
@@ -283,9 +286,10 @@ impl Repository {
 }
 
 /// Whether the directory that is named by the cluster's id still has backups.
-fn is_copy(renamed: &Archive, others: &[Archive]) -> bool {
+fn is_copy(renamed: &Archive, others: &[Archive]) -> Result<bool> {
     let has_name = |it: &&Archive| id_in_name(it.location()) == Some(renamed.cluster_id);
-    others.iter().filter(has_name).any(|it| it.backups().is_ok_and(|all| !all.is_empty()))
+    let Some(original) = others.iter().find(has_name) else { return Ok(false) };
+    Ok(!original.backups()?.is_empty())
 }
 
 fn token_path(token: &str) -> String {

@@ -27,8 +27,10 @@ impl Task {
                 // The proof grows old then, which the alert reports. Backups do not need it.
                 Err(error) => debug!(%error, "the sidecar cannot read the last proof"),
             }
-            let damage = self.archive.damage().unwrap_or_default();
-            self.context.report.update(|it| it.damage = damage);
+            // Known damage stays in the report while the record cannot be read.
+            if let Ok(damage) = self.archive.damage() {
+                self.context.report.update(|it| it.damage = damage);
+            }
         }
     }
 

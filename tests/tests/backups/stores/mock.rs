@@ -41,6 +41,10 @@ pub(super) enum Fault {
     LosesOneSegment,
     /// An outage that begins with the first download of a segment.
     FailsFromLog,
+    /// A listing of this directory has only its first entry, followed by this text.
+    CutsListing(&'static str, &'static str),
+    /// A listing of this directory is this document.
+    ReplacesListing(&'static str, &'static str),
 }
 
 #[derive(Default)]
@@ -147,6 +151,12 @@ impl Mock {
             Fault::RefusesWrites if method != "PUT" => Fault::None,
             Fault::RefusesProof if !target.ends_with("proof.json") => Fault::None,
             Fault::RefusesPrefix if !target.ends_with("/some/prefix") => Fault::None,
+            Fault::CutsListing(directory, _) | Fault::ReplacesListing(directory, _)
+                if !target.contains("list-type=2")
+                    || !target.contains(&format!("{directory}%2F")) =>
+            {
+                Fault::None
+            }
             Fault::Stalls if !is_upload("/files/") => Fault::None,
             fault => fault,
         }
@@ -169,6 +179,14 @@ impl Mock {
             Fault::CutsUploads => return Ok(()),
             Fault::Hangs => return reader.read(&mut [0]).map(drop),
             Fault::Status(status) => (status, refusal()),
+            Fault::ReplacesListing(_, document) => ("200 OK", document.into()),
+            Fault::CutsListing(_, rest) => {
+                let page =
+                    String::from_utf8(self.state.lock().respond(method, target, body).1).unwrap();
+                let first = page.split_inclusive("</Contents>").next().unwrap();
+                let first = first.trim_end_matches("</ListBucketResult>");
+                ("200 OK", format!("{first}{rest}</ListBucketResult>").into())
+            }
             Fault::RequiresChecksums => ("400 Bad Request", refusal()),
             Fault::LimitsBodies(_) => ("413 Content Too Large", Vec::new()),
             Fault::Immutable

@@ -5,6 +5,7 @@ mod buckets;
 mod clocks;
 mod faults;
 mod histories;
+mod listings;
 mod mock;
 mod remote;
 mod sample;

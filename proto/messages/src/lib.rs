@@ -6,13 +6,15 @@
 //! - The volume that both programs use: the names in it ([`data_dir`]), how much of it stays free
 //!   ([`free_space`]), and who may read the files ([`file_modes`]).
 //! - [`web`]: the conventions of both HTTP servers.
-//! - Text for people: numbers ([`words`]), and the usage by prefix ([`usage`]).
+//! - Text for people: numbers ([`words`]), the usage by prefix ([`usage`]), and the lines of a log
+//!   ([`lines`]).
 
 pub mod cause;
 pub mod data_dir;
 pub mod file_modes;
 pub mod free_space;
 pub mod http;
+pub mod lines;
 pub mod rpcs;
 mod secrets;
 pub mod socket_path;

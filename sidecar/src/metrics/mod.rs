@@ -3,6 +3,7 @@
 //! [`families`] has the helpers with which other modules create their metrics.
 
 pub mod core;
+pub mod dropped_lines;
 pub mod families;
 pub mod probes;
 pub mod process;

@@ -2,9 +2,12 @@
 //!
 //! Values that follow from the verdict are set when the text is made. Nothing here does I/O.
 
-use prometheus::core::Collector;
-use prometheus::{Gauge, GaugeVec, IntGauge, Opts, Registry, TextEncoder};
+use std::sync::{Mutex, PoisonError};
 
+use prometheus::core::Collector;
+use prometheus::{Gauge, GaugeVec, IntCounter, IntGauge, Opts, Registry, TextEncoder};
+
+use super::dropped_lines;
 use super::families::{VALID, gauge, gauge_vec, opts};
 use super::probes::ProbeCounts;
 use crate::health::verdict::{Probe, Status, Verdict};
@@ -19,6 +22,8 @@ pub struct Metrics {
     probes: GaugeVec,
     checks: GaugeVec,
     warnings: Gauge,
+    /// Locked while a scrape updates it.
+    dropped_lines: Mutex<IntCounter>,
 }
 
 impl Metrics {
@@ -38,8 +43,16 @@ impl Metrics {
         let checks = opts("check_success", "Whether a check succeeds now; absent where unknown.");
         let checks = GaugeVec::new(checks, &["probe", "check"]).expect(VALID);
         let warnings = gauge("config_warnings", "Warnings about the configuration.");
+        let dropped = opts(
+            "log_lines_dropped_total",
+            "Log lines that were dropped because standard error failed or was not read in time.",
+        );
         Self {
             probe_counts,
+            dropped_lines: Mutex::new(register(
+                &registry,
+                &IntCounter::with_opts(dropped).expect(VALID),
+            )),
             core_up: register(&registry, &IntGauge::with_opts(up).expect(VALID)),
             observation_age: register(&registry, &age),
             probes: register(&registry, &probes),
@@ -52,6 +65,8 @@ impl Metrics {
     /// The text of all families, for this verdict and number of warnings.
     pub fn text(&self, verdict: &Verdict, warnings: usize) -> String {
         self.warnings.set(warnings as f64);
+        let dropped = self.dropped_lines.lock().unwrap_or_else(PoisonError::into_inner);
+        dropped.inc_by(dropped_lines::total().saturating_sub(dropped.get()));
         self.core_up.set(verdict.is_observed().into());
         self.observation_age.set(verdict.age.map_or(-1.0, |age| age.as_secs_f64()));
         // A check that has become unknown loses its last value.

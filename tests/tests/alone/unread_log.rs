@@ -54,3 +54,32 @@ async fn the_last_error_reaches_a_reader_that_is_late() {
     assert!(!core.process().ended().await.success());
     assert!(log.read().contains("core stops: "));
 }
+
+#[tokio::test]
+async fn a_full_pipe_that_does_not_block_loses_no_audit_line() {
+    let mut log = UnreadLog::full();
+    let prelude = format!("{}; dd if=/dev/null oflag=nonblock status=none >&2", log.redirection());
+    let mut core = Core::launch_after(&prelude, &[]);
+    core.ready().await;
+    let mut auth = AuthClient::new(core.client().channel());
+    for number in 0..200 {
+        auth.role_add(AuthRoleAddRequest { name: format!("auditor{number}") }).await.unwrap();
+    }
+    let has_all = async || (log.read().matches("role 'auditor").count() == 200).then_some(());
+    eventually("the log has every line", START_LIMIT, has_all).await;
+    assert_eq!(core.metric::<u64>(DROPPED).await, Some(0));
+}
+
+#[tokio::test]
+async fn lines_that_an_output_refuses_are_counted_once() {
+    for (prelude, outputs) in [("exec 2>/dev/full", "stderr"), ("true", "/dev/full")] {
+        let mut core = Core::launch_after(prelude, &[("METASTORE_LOG_OUTPUTS", outputs)]);
+        core.ready().await;
+        let mut auth = AuthClient::new(core.client().channel());
+        for number in 0..200 {
+            auth.role_add(AuthRoleAddRequest { name: format!("auditor{number}") }).await.unwrap();
+        }
+        let counted = async || core.metric::<u64>(DROPPED).await.filter(|lines| *lines > 200);
+        assert!(eventually("the lines are counted", START_LIMIT, counted).await < 300, "{outputs}");
+    }
+}

@@ -239,7 +239,7 @@ impl Metrics {
 }
 
 fn dropped_log_lines(register: &Register) -> Registered<IntCounter> {
-    let help = "Log lines that were dropped because an output was not read in time.";
+    let help = "Log lines that were dropped because an output failed or was not read in time.";
     register.counter("metastore_log_lines_dropped_total", help)
 }
 

@@ -39,8 +39,9 @@ impl LogFile {
         Ok(Self { path, file, bytes: found.len(), rotation, compressing: None })
     }
 
-    pub(super) fn write(&mut self, line: &[u8]) -> io::Result<()> {
-        let len = line.len() as u64;
+    /// The file for the next line, which has this number of bytes. Rotates first if that is due.
+    pub(super) fn for_line(&mut self, bytes: usize) -> &File {
+        let len = bytes as u64;
         if let Some(rotation) = self.rotation.filter(|it| self.bytes + len > it.bytes_max)
             && self.compressing.as_ref().is_none_or(JoinHandle::is_finished)
         {
@@ -50,7 +51,7 @@ impl LogFile {
             }
         }
         self.bytes += len;
-        self.file.write_all(line)
+        &self.file
     }
 
     fn rotate(&mut self, rotation: LogRotation) -> io::Result<()> {

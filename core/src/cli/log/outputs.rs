@@ -1,16 +1,17 @@
 //! Where the lines of the log go. Until the outputs are open that is standard error, so an operator
 //! sees why settings are refused.
 
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::net::UnixDatagram;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use metastore_messages::lines::LineWriter;
 use metastore_settings::{ConfigError, LogOutput, Settings};
 use tracing::Level;
 
 use super::file::LogFile;
-use super::queue::{Line, Queue};
+use super::queue::{Line, Queue, count_dropped_line};
 use super::redact::without_passwords;
 
 const JOURNAL: &str = "/run/systemd/journal/socket";
@@ -36,21 +37,28 @@ enum Output {
 }
 
 impl Output {
-    fn write(&mut self, Line { level, text, .. }: &Line) -> io::Result<()> {
+    fn write(
+        &mut self,
+        writer: &mut LineWriter,
+        Line { level, text, .. }: &Line,
+    ) -> io::Result<()> {
         match self {
-            Self::Stderr => io::stderr().write_all(text),
-            Self::Stdout => io::stdout().write_all(text),
+            Self::Stderr => writer.write(io::stderr(), text),
+            Self::Stdout => writer.write(io::stdout(), text),
             Self::Journal(socket) => socket.send_to(&entry(*level, text), JOURNAL).map(drop),
-            Self::File(file) => file.write(text),
+            Self::File(file) => writer.write(file.for_line(text.len()), text),
         }
     }
 
     /// Each output has its own thread, so one that blocks does not affect the others.
     fn start(mut self, fallback: Option<Arc<Queue>>) -> io::Result<Arc<Queue>> {
-        let write = move |line| {
-            if let (Err(_), Some(fallback)) = (self.write(&line), &fallback) {
-                fallback.push(line);
+        let mut writer = LineWriter::default();
+        let write = move |line: &Line| {
+            let is_written = self.write(&mut writer, line).is_ok();
+            if let (false, Some(fallback)) = (is_written, &fallback) {
+                fallback.push(line.clone());
             }
+            is_written
         };
         let queue = Arc::<Queue>::default();
         let lines = Arc::clone(&queue);
@@ -94,7 +102,11 @@ pub(super) fn write(line: Line) {
     match OUTPUTS.get() {
         Some(outputs) => outputs.configured.iter().for_each(|queue| queue.push(line.clone())),
         // A closed standard error is no reason to stop.
-        None => drop(Output::Stderr.write(&line)),
+        None => {
+            if Output::Stderr.write(&mut LineWriter::default(), &line).is_err() {
+                count_dropped_line();
+            }
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! The lines that wait for one output of the log. A thread writes them, so a reader that stops
-//! delays no other thread. Lines that do not fit are dropped and counted.
+//! delays no other thread. Lines that do not fit, or that the output refuses, are dropped and
+//! counted.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,6 +17,10 @@ static DROPPED: AtomicU64 = AtomicU64::new(0);
 /// The lines that all outputs have dropped since the start.
 pub(crate) fn dropped_lines() -> u64 {
     DROPPED.load(Ordering::Relaxed)
+}
+
+pub(super) fn count_dropped_line() {
+    DROPPED.fetch_add(1, Ordering::Relaxed);
 }
 
 #[derive(Clone)]
@@ -42,7 +47,7 @@ struct State {
 
 impl State {
     fn count_dropped(&mut self, line: &Line) {
-        DROPPED.fetch_add(1, Ordering::Relaxed);
+        count_dropped_line();
         self.dropped = (self.dropped.0 + 1, self.dropped.1 + u64::from(line.is_audit));
     }
 }
@@ -59,35 +64,41 @@ impl Queue {
         self.changed.notify_all();
     }
 
-    /// Passes each line to `write`. Never returns.
-    pub(super) fn drain(&self, mut write: impl FnMut(Line)) {
+    /// Passes each line to `write`, which returns whether it has succeeded. Never returns.
+    pub(super) fn drain(&self, mut write: impl FnMut(&Line) -> bool) {
         loop {
-            let (line, (lines, audit_lines)) = self.pop();
-            write(line);
-            if lines > 0 {
+            let line = self.pop();
+            // An output that keeps failing would drop the report too, and so cause another one.
+            if !write(&line) {
+                self.state.lock().count_dropped(&line);
+            } else if let Some((lines, audit_lines)) = self.take_dropped() {
                 tracing::warn!(
                     target: "audit",
                     lines,
                     audit_lines,
-                    "log lines were dropped because an output was not read in time"
+                    "log lines were dropped because an output failed or was not read in time"
                 );
             }
         }
     }
 
-    /// The next line. The last one comes with the numbers of dropped lines.
-    fn pop(&self) -> (Line, (u64, u64)) {
+    fn pop(&self) -> Line {
         let mut state = self.state.lock();
         loop {
             if let Some(line) = state.lines.pop_front() {
                 (state.bytes, state.is_writing) = (state.bytes - line.text.len(), true);
-                let is_last = state.lines.is_empty();
-                return (line, if is_last { std::mem::take(&mut state.dropped) } else { (0, 0) });
+                return line;
             }
             state.is_writing = false;
             self.changed.notify_all();
             self.changed.wait(&mut state);
         }
+    }
+
+    /// The numbers of dropped lines and audit lines, once the queue is empty.
+    fn take_dropped(&self) -> Option<(u64, u64)> {
+        let mut state = self.state.lock();
+        (state.lines.is_empty() && state.dropped.0 > 0).then(|| std::mem::take(&mut state.dropped))
     }
 
     /// Waits until all lines are written, and drops those that are left at the `deadline`.
@@ -114,10 +125,9 @@ mod tests {
         (0..3).for_each(|_| queue.push(line(Level::WARN, false)));
         queue.push(line(Level::ERROR, false));
         (0..2).for_each(|_| queue.push(line(Level::INFO, true)));
-        let popped = [(); 4].map(|()| queue.pop());
-        let levels = popped.each_ref().map(|(line, _)| line.level);
+        let levels = [(); 4].map(|()| queue.pop().level);
         assert_eq!(levels, [Level::WARN, Level::WARN, Level::ERROR, Level::INFO]);
-        assert_eq!(popped[3].1, (2, 1));
+        assert_eq!(queue.take_dropped(), Some((2, 1)));
     }
 
     #[test]
@@ -126,7 +136,6 @@ mod tests {
         (0..5).for_each(|_| queue.push(line(Level::INFO, true)));
         queue.flush(Instant::now());
         queue.push(line(Level::ERROR, false));
-        let (next, dropped) = queue.pop();
-        assert_eq!((next.level, dropped), (Level::ERROR, (5, 5)));
+        assert_eq!((queue.pop().level, queue.take_dropped()), (Level::ERROR, Some((5, 5))));
     }
 }

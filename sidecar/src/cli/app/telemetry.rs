@@ -2,12 +2,32 @@
 
 use std::io;
 
+use metastore_messages::lines::LineWriter;
 use metastore_settings::{LogFormat, LogLevel, LogSettings};
 use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::{Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Registry, fmt, registry, reload};
+
+use crate::metrics::dropped_lines;
+
+/// Standard error. The writing thread passes one whole line to each call, and ignores errors.
+#[derive(Default)]
+struct Stderr(LineWriter);
+
+impl io::Write for Stderr {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        if self.0.write(io::stderr(), line).is_err() {
+            dropped_lines::count_failed();
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
 
 /// Changes the log level.
 #[derive(Clone)]
@@ -32,7 +52,8 @@ pub fn start(settings: &LogSettings) -> (Verbosity, WorkerGuard) {
         .lossy(true)
         .buffered_lines_limit(LINES_MAX)
         .thread_name("log")
-        .finish(io::stderr());
+        .finish(Stderr::default());
+    dropped_lines::count_queue(writer.error_counter());
     let (filter, handle) = reload::Layer::new(chosen(settings.level));
     let lines = fmt::layer().with_writer(writer).with_target(false);
     let lines = match settings.format {

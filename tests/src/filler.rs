@@ -58,6 +58,11 @@ pub fn use_up_inodes(volume: &Path) {
     }
 }
 
+/// Gives back the inode with this number of those that [`use_up_inodes`] has taken.
+pub fn free_inode(volume: &Path, number: usize) {
+    std::fs::remove_file(file(volume).join(number.to_string())).unwrap();
+}
+
 /// Gives everything back.
 pub fn free(volume: &Path) {
     let path = file(volume);

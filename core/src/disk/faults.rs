@@ -6,8 +6,16 @@ use std::path::Path;
 
 use metastore_domain::{Fault, FaultKind};
 
+use super::volume::{free_bytes, inodes};
+
 const RESTORE: &str =
     "; restore from a backup or from other members: docs/operations/recovery.md, \"Damaged data\"";
+const FREE_SPACE: &str =
+    "free space or enlarge the volume: docs/operations/space.md, \"Full disk\"";
+/// A start creates fewer files than this.
+const INODES_FEW: u64 = 256;
+/// With fewer free bytes, they may be the cause too.
+const BYTES_FEW: u64 = 64 << 20;
 const RUN_NEWER: &str = "; run the newer version of metastore that wrote it";
 
 /// Data that is damaged or missing. `what` names the file or the row, and says what is wrong with
@@ -67,13 +75,32 @@ pub(crate) fn disk_fault(what: String, kind: ErrorKind) -> Fault {
         ErrorKind::NotADirectory | ErrorKind::AlreadyExists => {
             (FaultKind::Unusable, "METASTORE_DATA_DIR must be a directory")
         }
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => (
-            FaultKind::Full,
-            "free space or enlarge the volume: docs/operations/space.md, \"Full disk\"",
-        ),
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => (FaultKind::Full, FREE_SPACE),
         _ => (FaultKind::Disk, "check the disk, and the log of the kernel"),
     };
     Fault { kind, detail: format!("{what}; {remedy}") }
+}
+
+/// The kernel reports the same error for a lack of bytes and of inodes. This names the inodes if
+/// the volume with `path` has few of them left.
+pub fn with_scarce_resource(fault: Fault, path: &Path) -> Fault {
+    let Some(path) = path.ancestors().find(|it| it.exists()).filter(|_| fault.is_disk_full())
+    else {
+        return fault;
+    };
+    let Some((all, free)) = inodes(path).filter(|(_, free)| *free < INODES_FEW) else {
+        return fault;
+    };
+    let bytes = free_bytes(path);
+    let what =
+        fault.detail.strip_suffix(FREE_SPACE).unwrap_or(&fault.detail).trim_end_matches("; ");
+    let lacks = if bytes < BYTES_FEW { "bytes and inodes" } else { "inodes" };
+    let detail = format!(
+        "{what}; the volume has too few free {lacks}: {free} of {all} inodes and {} MiB are free; \
+         delete files that are not core's, or use a volume with more {lacks}",
+        bytes >> 20
+    );
+    Fault { detail, ..fault }
 }
 
 #[cfg(test)]

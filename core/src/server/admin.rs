@@ -21,6 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::threads::spawn_serving;
 use crate::api::Worker;
 use crate::api::admin::{AdminService, BackupsService};
+use crate::disk::faults::{io_fault, with_scarce_resource};
 use crate::replica::MemberStatus;
 
 /// The user of core and the group of the socket may use it.
@@ -58,6 +59,9 @@ pub(super) fn start(settings: &Settings, status: Arc<MemberStatus>) -> Result<Ad
 
 fn bind(path: &Path) -> Result<StdListener, Fault> {
     let cannot = |verb: &str, error: &std::io::Error| {
+        if error.kind() == std::io::ErrorKind::StorageFull {
+            return Fault::taken(with_scarce_resource(io_fault(path, verb, error), path).detail);
+        }
         Fault::taken(format!(
             "{}: cannot {verb} the admin socket: {error}; set METASTORE_ADMIN_SOCKET to a path \
              where core may write",

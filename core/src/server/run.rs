@@ -26,6 +26,7 @@ use crate::api::admin::observe::Process;
 use crate::api::auth::Secrets;
 use crate::api::worker::context::Hooks;
 use crate::api::{Context, Identity, Worker};
+use crate::disk::faults::with_scarce_resource;
 use crate::disk::private;
 use crate::replica::{MemberStatus, Phase};
 use crate::store::directory::{Aside, Directory, Name};
@@ -49,7 +50,7 @@ pub fn run(
     });
     // A thread may be inside a call of the disk that does not return. It is not waited for.
     runtime.shutdown_background();
-    match outcome? {
+    match outcome.map_err(|fault| with_scarce_resource(fault, &settings.member.data_dir))? {
         End::Stopped => Ok(()),
         End::Restart => {
             (hooks.flush_log)();

@@ -4,6 +4,8 @@ use metastore_messages::etcdserverpb::AlarmType;
 use metastore_messages::etcdserverpb::alarm_request::AlarmAction::{Activate, Deactivate};
 use metastore_tests::data::Values;
 use metastore_tests::eventually::eventually;
+use metastore_tests::member::Core;
+use metastore_tests::volume::Volume;
 
 use crate::filler;
 use crate::pod::{LIMIT, Pod};
@@ -64,4 +66,17 @@ async fn the_alarm_of_an_operator_stays() {
     pod.until_alarms(0).await;
     pod.assert_takes_writes().await;
     pod.core.kill();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_start_without_inodes_names_them() {
+    let Some(volume) = Volume::new(256, "a volume without inodes") else { return };
+    filler::use_up_inodes(&volume.path());
+    // Each start gets further: to the directory, the admin socket, and the store.
+    for freed in 0..5 {
+        let mut core = Core::launch_on(&volume.path().join("data"), &[]);
+        assert!(!core.process().ended().await.success());
+        assert!(core.output().contains("too few free inodes"), "{}", core.output());
+        filler::free_inode(&volume.path(), freed);
+    }
 }

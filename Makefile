@@ -137,6 +137,8 @@ test-cluster: build ## Start clusters 100 times, kill all members 50 times, then
 	  --nocapture late_writes; done; \
 	echo "step: readiness during a minute of overload"; \
 	METASTORE_TESTS_ROUNDS=60 cargo test --workspace --locked --test cluster -- --nocapture overload_makes_no_member_unready; \
+	echo "step: all disks stall for 30 s, ten times"; \
+	METASTORE_TESTS_ROUNDS=10 cargo test --workspace --locked --test cluster -- --nocapture outlive_a_stall; \
 	echo "step: random faults"; \
 	METASTORE_TESTS_SECONDS=$(or $(SECONDS),1800) cargo test --workspace --locked --test cluster -- \
 	  --nocapture --test-threads 1 outlive_random_faults; \

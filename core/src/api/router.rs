@@ -124,9 +124,7 @@ fn start(
 /// Whether a call that requires a leader is refused.
 fn lacks_leader(context: &Context, rpc: &Rpc) -> bool {
     let is_watch = matches!((rpc.service, rpc.method), (WATCH, _) | (ELECTION, "Observe"));
-    context.replica.status.leader() == 0
-        || context.readiness.is_stalled()
-        || is_watch && context.is_stale()
+    context.lacks_leader() || is_watch && context.is_stale()
 }
 
 /// Whether a learner serves this RPC, as in etcd. The handler of `Range` refuses linearizable reads

@@ -26,6 +26,11 @@ impl Driver {
         !self.unsynced.is_empty()
     }
 
+    /// The term that was last appended to the log. Votes for it leave only after a sync.
+    pub fn logged_term(&self) -> u64 {
+        self.node.store().hard_state.term
+    }
+
     /// Whether something was appended that no sync covers.
     pub fn needs_sync(&self) -> bool {
         self.unsynced.needs_sync()

@@ -20,7 +20,7 @@ use super::net::serving;
 use super::net::sockets::{self, Bound, Listener};
 use super::threads::spawn_sharing;
 use crate::api::Worker;
-use crate::api::peer::{Calls, LimitedService, PeerService, keep_link};
+use crate::api::peer::{Calls, LimitedService, PeerService, keep_link, watch_disks};
 use crate::api::transport::{CallerStream, PendingConnections, WINDOW};
 use crate::tls::{self, Connection, Side, Socket};
 
@@ -52,7 +52,12 @@ pub(crate) struct PeerThread {
 impl PeerThread {
     /// The data is open.
     pub(super) fn connect(self, introduction: Introduction, worker: Arc<Worker>) {
-        worker.context.peers.set_unconfirmed(worker.context.settings().has_stored_peer_urls());
+        let peers = &worker.context.peers;
+        let settings = worker.context.settings();
+        peers.set_unconfirmed(settings.has_stored_peer_urls());
+        peers.set_former_urls(relocation::at_start(&settings, 0, &[]));
+        let first_urls = introduction.agreed_members.iter().flat_map(|it| it.peer_urls.clone());
+        peers.first_urls.get_or_init(|| first_urls.collect());
         self.service.connect(introduction, Arc::clone(&worker));
         // The thread lives as long as the process.
         drop(self.worker.send(worker));
@@ -79,6 +84,7 @@ pub(super) fn start(
             // This fails only when the process ends.
             if let Ok(worker) = connected.await {
                 tokio::spawn(Arc::clone(&worker).dispatch_mail());
+                tokio::spawn(watch_disks(Arc::clone(&worker.context)));
                 let every = settings.raft.corrupt_check_time;
                 tokio::spawn(hash_check::run(Arc::clone(&worker), every));
                 tokio::spawn(block_check::run(Arc::clone(&worker.context), every));
@@ -99,16 +105,18 @@ async fn follow(
 ) {
     let context = &worker.context;
     let mut known = Arc::default();
-    let at_start = relocation::at_start(&settings, None);
     let mut is_to_confirm = context.peers.is_unconfirmed();
+    // Until then the list may be old, and a link may lead to a directory that a member has left.
+    let mut was_caught_up = false;
     loop {
+        let has_caught_up = context.replica.status.has_caught_up();
         let members = context.replica.status.members();
         if context.peers.take_due() || !Arc::ptr_eq(&members, &known) {
-            let (removed, own) = (context.replica.status.removed(), context.identity.member_id);
-            let former = context.peers.former_urls().unwrap_or(&at_start);
-            let current = former.remove_from(&members, &settings);
-            for peer in context.peers.follow(&current, &removed, own, &settings.member.cluster) {
-                tokio::spawn(keep_link(Arc::clone(context), peer));
+            let removed = context.replica.status.removed();
+            let mut urls = context.view().urls_to_dial();
+            urls.retain(|id, _| !removed.contains(id));
+            for peer in context.peers.follow(urls, was_caught_up) {
+                tokio::spawn(keep_link(Arc::clone(&worker), peer));
             }
             if members.len() > 1 && !is_serving {
                 bind_late(&service, &settings).await;
@@ -120,6 +128,7 @@ async fn follow(
             }
             known = members;
         }
+        was_caught_up = has_caught_up;
         sleep(POLL_INTERVAL).await;
     }
 }

@@ -19,6 +19,7 @@
 //! | `serializable_read`: core can read its own store | × | for the window | × | × |
 //! | `non_learner` | | | × | |
 //! | `caught_up`: core has applied nearly all entries once since its start | | | × | |
+//! | `disk_responds`: no call of core to its disk hangs | | | | × |
 //! | `writable`: core can write to the data directory | | | | × |
 //! | `disk` (`disk/check.rs`): there is enough free space | | | | × |
 //!
@@ -97,6 +98,12 @@ pub fn evaluate(observation: &Observation, settings: &HealthSettings, now: Insta
         loops.local_read(),
         Check::new("caught_up", Raft, &[Ready], caught_up(current, trend.has_caught_up)).reading(
             current.map(|response| Reading::count(lag_behind_leader(response), LAG_MAX, "entries")),
+        ),
+        Check::new(
+            "disk_responds",
+            Disk,
+            &[Health],
+            liveness.map_or(Status::Unknown, disk_responds),
         ),
         Check::new("writable", Disk, &[Health], check(is_writable)),
     ];
@@ -347,6 +354,13 @@ fn caught_up(current: Option<&ObserveResponse>, has_caught_up: bool) -> Status {
                 applied + lag_behind_leader(response)
             )
         })
+    })
+}
+
+fn disk_responds(liveness: &Liveness) -> Status {
+    let seconds = liveness.operation_age_ms / 1000;
+    ok_if(!liveness.disk_hangs, || {
+        format!("the disk of this member hangs: a {} has taken {seconds}s", liveness.operation)
     })
 }
 

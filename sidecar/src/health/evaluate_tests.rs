@@ -285,6 +285,7 @@ fn other_versions() {
         "serializable_read",
         "serializable_read",
         "caught_up",
+        "disk_responds",
         "writable",
     ];
     assert_eq!(unknown, expected);

@@ -8,7 +8,7 @@ struct Row {
     advice: &'static str,
 }
 
-const ROWS: [Row; 16] = [
+const ROWS: [Row; 17] = [
     Row {
         name: "observed",
         meaning: "the sidecar has a recent response from core",
@@ -79,6 +79,12 @@ const ROWS: [Row; 16] = [
         name: "caught_up",
         meaning: "the member has applied nearly all writes once since its start",
         advice: "The member has started and applies the writes that it missed: wait.",
+    },
+    Row {
+        name: "disk_responds",
+        meaning: "the disk completes core's calls",
+        advice: "Writes wait for the disk, and time out. Check the volume and the kernel's log; a \
+                 restart does not help.",
     },
     Row {
         name: "writable",

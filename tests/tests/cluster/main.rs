@@ -24,5 +24,6 @@ mod random;
 mod readiness;
 mod renewals;
 mod slow_syncs;
+mod stalled_disks;
 mod stepping_aside;
 mod upgrade;

@@ -14,6 +14,8 @@ use metastore_tests::skip::skip;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use crate::harness::preload::Preload;
+
 const DELAY: Duration = Duration::from_millis(100);
 const CLIENTS: usize = 10;
 const PUTS_EACH: usize = 8;
@@ -84,4 +86,31 @@ async fn syncs_overlap_and_each_put_waits_for_one_that_began_after_it() {
         members.ready().await;
         members.assert_have("k", written).await;
     }
+}
+
+/// With 2 MB for each sync, most of them would wait too long and be refused.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn small_writes_get_no_large_ones_refused_on_a_slow_disk() {
+    let disk = Preload::new();
+    let core = Core::start_with(&disk.with(&[])).await;
+    std::fs::write(disk.file("delay"), "600").unwrap();
+    let mut small = JoinSet::new();
+    for _ in 0..4 {
+        let client = core.client();
+        small.spawn(async move {
+            loop {
+                client.set("small", "1").await;
+            }
+        });
+        // Out of step, so that one is always queued. The member also measures its syncs meanwhile.
+        sleep(Duration::from_millis(750)).await;
+    }
+    let client = core.client();
+    let large = (0..200).map(|number| {
+        let client = client.clone();
+        async move { client.put(put(numbered("large", number), vec![b'x'; 100_000])).await }
+    });
+    let outcomes = large.collect::<JoinSet<_>>().join_all().await;
+    let errors: Vec<_> = outcomes.into_iter().filter_map(Result::err).collect();
+    assert!(errors.is_empty(), "{} puts have failed: {:?}", errors.len(), errors[0]);
 }

@@ -152,6 +152,8 @@ async fn a_loop_that_stands_still() {
         observed.operations.push(LongOperation { name: "reclaim".to_owned(), age_ms: 1 });
     });
     check("the consensus loop is inside a slow sync", &pair.sidecar).await;
+    pair.fake.changes(|observed| observed.liveness.as_mut().unwrap().disk_hangs = true);
+    check("a call to the disk has taken more than 5 seconds", &pair.sidecar).await;
 }
 
 #[tokio::test]

@@ -25,7 +25,7 @@ impl Member {
 
     /// Whether other members reach it at one of these URLs.
     pub fn is_at(&self, peer_urls: &[String]) -> bool {
-        self.peer_urls.iter().any(|url| peer_urls.iter().any(|other| is_same_place(url, other)))
+        shares_place(&self.peer_urls, peer_urls)
     }
 }
 
@@ -33,6 +33,16 @@ impl Member {
 pub fn is_same_place<'u>(one: &'u str, other: &'u str) -> bool {
     let place = |url: &'u str| url.split_once("://").map_or(url, |(_scheme, place)| place);
     place(one) == place(other)
+}
+
+/// Whether one of `urls` has the host and port of `url`.
+pub fn is_among(url: &str, urls: &[String]) -> bool {
+    urls.iter().any(|other| is_same_place(url, other))
+}
+
+/// Whether two lists of URLs have a host and port in common.
+pub fn shares_place(one: &[String], other: &[String]) -> bool {
+    one.iter().any(|url| is_among(url, other))
 }
 
 /// A peer URL without its user and password.

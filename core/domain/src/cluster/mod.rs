@@ -2,6 +2,8 @@
 
 pub mod admission;
 pub mod bootstrap;
+pub mod disks;
+pub mod links;
 pub mod member;
 pub mod membership;
 pub mod rollout;

@@ -74,8 +74,6 @@ fn waits_for(peer: Option<&Peer>, progress: Option<&Progress>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
     use crate::api::transport::Peers;
 
@@ -84,8 +82,7 @@ mod tests {
         let behind = Progress { id: 2, lag: 9, is_behind: true };
         assert_eq!(waits_for(None, Some(&behind)), BEHIND);
         assert_eq!(waits_for(None, Some(&Progress { is_behind: false, ..behind })), "");
-        let member = Member { id: 2, ..Member::default() };
-        let added = Peers::default().follow(&[member], &BTreeSet::new(), 1, &[]);
+        let added = Peers::default().follow([(2, Vec::new())].into(), true);
         assert!(waits_for(Some(&added[0]), Some(&behind)).starts_with("a connection: "));
     }
 }

@@ -196,6 +196,7 @@ fn liveness(status: &MemberStatus) -> pb::Liveness {
         local_read_ok,
         local_read_age_ms: age(local_read_at),
         operation: operation.name().to_owned(),
+        disk_hangs: status.disk_hangs(),
         operation_age_ms: match operation {
             Operation::None => 0,
             Operation::LogSync

@@ -32,7 +32,8 @@ pub async fn status(call: Call, _request: pb::StatusRequest) -> Result<EncodedRe
     } else if status.unfit().is_none() {
         errors.extend(context.read_failure().map(|why| format!("metastore: {why}")));
     }
-    errors.extend(status.unfit().map(|why| format!("metastore: {why}")));
+    let hangs = || status.disk_hangs().then_some(Unfit::DiskHangs);
+    errors.extend(status.unfit().or_else(hangs).map(|why| format!("metastore: {why}")));
     errors.extend(status.withholds_data().map(|why| format!("metastore: {why}")));
     for alarm in status.alarms() {
         let kind = match alarm.kind {
@@ -126,7 +127,7 @@ pub async fn defragment(
     _request: pb::DefragmentRequest,
 ) -> Result<EncodedResponse, Status> {
     let replica = &call.worker.context.replica;
-    if replica.status.unfit() == Some(Unfit::DiskHangs) {
+    if replica.status.disk_hangs() {
         return Err(status::unfit(Unfit::DiskHangs));
     }
     if !replica.reclaim.defragment().await {

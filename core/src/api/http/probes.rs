@@ -9,7 +9,7 @@ use tonic::body::Body;
 use super::response::{json, not_found, text};
 use crate::api::worker::context::{Context, ReplicaHandles, Telemetry};
 use crate::api::worker::state::Worker;
-use crate::replica::{Phase, Role, Withheld};
+use crate::replica::{Phase, Role, Unfit, Withheld};
 
 const LINEARIZABLE_READ: &str = "linearizable_read";
 
@@ -68,6 +68,9 @@ async fn unhealthy(worker: &Worker, excluded: &[&str], is_local: bool) -> Option
     }
     if let Some(why) = status.unfit() {
         return Some(why.to_string());
+    }
+    if !is_local && status.disk_hangs() {
+        return Some(Unfit::DiskHangs.to_string());
     }
     if !is_local && status.withholds_data() == Some(Withheld::NeverWritten) {
         return Some(Withheld::NeverWritten.to_string());

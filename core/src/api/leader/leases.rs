@@ -13,6 +13,7 @@ use tonic::{Code, Status};
 
 use super::client;
 use crate::api::status;
+use crate::api::worker::context::Context;
 use crate::api::worker::state::Worker;
 use crate::clock;
 use crate::replica::Unreadable;
@@ -40,7 +41,7 @@ pub async fn ask(
                 return result;
             }
         }
-        if let Some(mut leader) = context.peers.client(context.replica.status.leader()) {
+        if let Some(mut leader) = context.peers.client(renewing_member(context)) {
             // A leader that is gone does not answer, and a new one is elected soon.
             let limit = until.min(Instant::now() + context.settings().raft.election_timeout);
             let request = LeaseRequest { id, renew, client: client::to_wire(caller) };
@@ -59,6 +60,15 @@ pub async fn ask(
             return Err(status::NO_LEADER.into());
         }
         sleep(RETRY).await;
+    }
+}
+
+/// The last leader still renews leases if the disks hang, so that no election completes
+/// (`api/peer/disks.rs`).
+fn renewing_member(context: &Context) -> u64 {
+    match context.replica.status.leader() {
+        0 => context.peers.last_leader(),
+        leader => leader,
     }
 }
 

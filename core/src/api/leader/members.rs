@@ -22,6 +22,7 @@ use tonic::{Code, Status};
 use super::client;
 use crate::api::auth::audit::Actor;
 use crate::api::status;
+use crate::api::transport::may_be_of_original;
 use crate::api::transport::{
     RESPONSE_TIMEOUT, call_with_timeout, handshake, have_same_address, is_of_transport,
     was_never_sent,
@@ -370,7 +371,10 @@ fn check_no_original(context: &Context, request: &MembersRequest) -> Result<(), 
     let others = members.iter().filter(|it| it.id != context.identity.member_id);
     let mut absent =
         others.filter(|it| !context.is_connected(it.id) && !it.is_at(&request.peer_urls));
-    let Some(Member { id, .. }) = absent.find(|it| former.may_be_original(it, &settings)) else {
+    // A new pod dials only the pods of its StatefulSet.
+    let is_of_original =
+        |url| settings.pod.is_none() && may_be_of_original(url, &former, &settings);
+    let Some(Member { id, .. }) = absent.find(|it| it.peer_urls.iter().any(is_of_original)) else {
         return Ok(());
     };
     Err(Status::failed_precondition(format!(

@@ -10,6 +10,21 @@ pub(super) const LANE_MIN: usize = 16;
 /// waits for the large ones before it, and larger groups of those are hardly more efficient.
 pub(super) const LARGE_BESIDE_SMALL: usize = 300;
 
+/// [`LARGE_BESIDE_SMALL`] is enough for syncs of up to 8 ms. A disk that is limited by its
+/// bandwidth needs about that long for 2 MB, and a larger group would only delay the small writes.
+const SYNC_PER_SCALE: Duration = Duration::from_millis(8);
+
+/// The permits of all large writes beside small ones. A small write waits for a sync and a round
+/// trip in any case, so the large ones may use that time.
+pub(super) fn large_beside_small(distance_scale: usize, sync: Duration) -> usize {
+    let for_sync = LARGE_BESIDE_SMALL as u128 * sync.as_micros() / SYNC_PER_SCALE.as_micros();
+    let for_distance = LARGE_BESIDE_SMALL * distance_scale.saturating_sub(1);
+    usize::try_from(for_sync)
+        .unwrap_or(usize::MAX)
+        .max(LARGE_BESIDE_SMALL)
+        .saturating_add(for_distance)
+}
+
 /// The multiple of the usual permits that keeps the rate of writes although other members are up to
 /// `round_trip` away. The memory allows a multiple of `most`.
 pub(super) fn scale(round_trip: Duration, is_leader: bool, most: usize) -> usize {

@@ -25,7 +25,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::admission::{TooMany, Waiting};
-use super::capacity::{LANE_MIN, LARGE_BESIDE_SMALL, scale};
+use super::capacity::{LANE_MIN, LARGE_BESIDE_SMALL, large_beside_small, scale};
 use super::clients::Client;
 use super::lanes::{ByLane, Lane};
 use crate::replica::inbox::{BYTES_MAX, INPUTS_MAX};
@@ -46,8 +46,11 @@ const LISTS_CHECKED_MAX: usize = 8;
 pub struct Permits {
     /// Multiplies [`PERMITS`] and [`CLIENT_MAX`].
     scale: AtomicUsize,
-    /// [`LARGE_BESIDE_SMALL`], multiplied for distant members. It takes no further memory.
+    /// [`LARGE_BESIDE_SMALL`], multiplied for distant members and slow disks. It takes no further
+    /// memory.
     large_beside_small: AtomicUsize,
+    /// The duration of a sync, as far as it does not depend on its bytes.
+    sync: Mutex<Duration>,
     lanes: ByLane<Counts>,
     /// Freed permits are reserved for the first waiting call. Otherwise small commands, which need
     /// a single permit each, would starve a large command.
@@ -127,6 +130,7 @@ impl Default for Permits {
         Self {
             scale: AtomicUsize::new(1),
             large_beside_small: AtomicUsize::new(LARGE_BESIDE_SMALL),
+            sync: Mutex::default(),
             lanes: ByLane::default(),
             is_kept: AtomicBool::new(false),
             lists: Mutex::default(),
@@ -189,12 +193,23 @@ impl Permits {
         timeout(max_wait, permit).await.ok().and_then(Result::ok)
     }
 
-    /// Sets the number of permits for other members that are up to `round_trip` away. The proposal
-    /// queue has space for `scale_max` times the usual number.
-    pub fn follow_distance(&self, round_trip: Duration, is_leader: bool, scale_max: usize) {
+    /// Sets the number of permits for other members that are up to `round_trip` away, and for
+    /// commits whose newest sync took `sync`. The proposal queue has space for `scale_max` times
+    /// the usual number.
+    pub fn follow_latency(
+        &self,
+        round_trip: Duration,
+        sync: Duration,
+        is_leader: bool,
+        scale_max: usize,
+    ) {
         self.scale.store(scale(round_trip, is_leader, scale_max), Relaxed);
-        let large = LARGE_BESIDE_SMALL * scale(round_trip, is_leader, PERMITS);
-        self.large_beside_small.store(large, Relaxed);
+        let distance_scale = scale(round_trip, is_leader, PERMITS);
+        let mut known = self.sync.lock();
+        // A sync of many bytes is slow for that reason, and must not allow even more of them.
+        let was_light = self.taken(Lane::Large) <= 2 * LARGE_BESIDE_SMALL * distance_scale;
+        *known = if was_light { sync } else { sync.min(*known) };
+        self.large_beside_small.store(large_beside_small(distance_scale, *known), Relaxed);
     }
 
     /// Measures how many calls the store serves per second. After a second with spare capacity, the

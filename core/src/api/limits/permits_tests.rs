@@ -265,7 +265,7 @@ fn large_writes_get_fewer_permits_beside_small_ones_unless_members_are_distant()
     let _small = permits.take(&other, 700).unwrap();
     assert_eq!(most(), LARGE_BESIDE_SMALL);
     assert!(permits.take(&one, 3 << 20).is_some(), "a single write may be larger");
-    permits.follow_distance(Duration::from_millis(48), true, 1);
+    permits.follow_latency(Duration::from_millis(48), Duration::ZERO, true, 1);
     assert_eq!(most(), CLIENT_MAX);
 }
 
@@ -289,8 +289,26 @@ fn a_large_member_with_distant_peers_has_more_permits() {
     let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
     let client = client(&clients, 1);
     let most = |scale_max| {
-        permits.follow_distance(Duration::from_millis(48), true, scale_max);
+        permits.follow_latency(Duration::from_millis(48), Duration::ZERO, true, scale_max);
         std::iter::from_fn(|| permits.take(&client, 0)).collect::<Vec<_>>().len()
     };
     assert_eq!([most(8), most(1)], [8 * CLIENT_MAX, CLIENT_MAX]);
+}
+
+#[test]
+fn the_limit_of_large_writes_follows_only_syncs_that_they_have_not_slowed_down() {
+    let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
+    let [one, other] = [1, 2].map(|last| client(&clients, last));
+    let _small = permits.take(&other, 700).unwrap();
+    let mut held = Vec::new();
+    let mut most_after = |sync_ms| {
+        permits.follow_latency(Duration::ZERO, Duration::from_millis(sync_ms), true, 1);
+        held.extend(std::iter::from_fn(|| permits.take(&one, POD)));
+        permits.taken(Lane::Large)
+    };
+    let limits = [2, 20, 50].map(&mut most_after);
+    assert_eq!(
+        limits,
+        [LARGE_BESIDE_SMALL, LARGE_BESIDE_SMALL * 5 / 2, LARGE_BESIDE_SMALL * 5 / 2]
+    );
 }

@@ -12,16 +12,22 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::link_log::{LinkLog, reason};
+use super::moves::Search;
 use crate::api::transport::delivery::Delivery;
 use crate::api::transport::dial::{Dialled, RESPONSE_TIMEOUT, call_with_timeout, dial, with_cause};
+use crate::api::transport::known;
 use crate::api::transport::outbox::Frames;
 use crate::api::transport::peers::Peer;
-use crate::api::transport::protocol::{DUPLICATE, PROTOCOL, REMOVED};
+use crate::api::transport::protocol::{DUPLICATE, PROTOCOL, REMOVED, UNCONFIRMED};
 use crate::api::transport::reach::reach;
-use crate::api::transport::{MOVED, UNCONFIRMED};
 use crate::api::worker::context::Context;
+use crate::api::worker::state::Worker;
 use crate::replica::Input;
 
+/// Why a member with a new peer URL does not dial another member.
+const MOVED: &str = "this data directory may be a copy, because its peer URL has changed, so core does \
+     not dial the stored URL; in a copy, list only copies in METASTORE_INITIAL_CLUSTER; if the member has \
+     moved, list the other members there, or run etcdctl member update for it";
 /// The backoff between connection attempts doubles from 50 ms up to 1 s.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -32,7 +38,9 @@ const MEASURE: Duration = Duration::from_secs(2);
 
 /// Connects to the member, sends what is in its outbox, and connects again when the connection
 /// breaks. Returns when the member was removed, or has other URLs.
-pub async fn keep(context: Arc<Context>, peer: Arc<Peer>) {
+pub async fn keep(worker: Arc<Worker>, peer: Arc<Peer>) {
+    let context = Arc::clone(&worker.context);
+    let mut search = Search::default();
     let (mut pause, mut attempt, mut log) = (PAUSE_MIN, 0, LinkLog::default());
     while is_current(&context, &peer) {
         let since = Instant::now();
@@ -45,7 +53,7 @@ pub async fn keep(context: Arc<Context>, peer: Arc<Peer>) {
         let is_refused = ended.code() == Code::PermissionDenied;
         let has_worked = peer.is_linked() && !is_refused && since.elapsed() > PAUSE_MAX;
         peer.outbox.close();
-        context.peers.unlinked();
+        context.peers.set_due();
         context.telemetry.metrics.peers.disconnected(peer.id);
         let _stopping = context.replica.inbox.put(Input::Unreachable { peer: peer.id });
         let why = reason(&ended);
@@ -63,6 +71,7 @@ pub async fn keep(context: Arc<Context>, peer: Arc<Peer>) {
         } else {
             attempt += 1;
         }
+        search.after_attempt(&worker, &peer).await;
         // The backoff ends early when the peer connects to this member, as it does after a restart.
         drop(timeout(pause, peer.arrived.notified()).await);
         pause = (pause * 2).min(PAUSE_MAX);
@@ -122,11 +131,17 @@ async fn measure(
         sleep(MEASURE).await;
         let (sent, since) = (peer.outbox.sent(), Instant::now());
         if let Ok(response) = call_with_timeout(RESPONSE_TIMEOUT, client.meet(me.clone())).await {
+            // A process that was still starting could not be checked.
+            if response.boot != peer.boot() {
+                return Status::unavailable("the member has started since the connection was made");
+            }
             peer.record_introduction(&response);
             if response.is_overloaded {
                 context.readiness.note_overload();
             }
             context.peers.learn_addresses(&response.addresses);
+            // Its member list may be newer.
+            context.peers.set_due();
             context.telemetry.metrics.peers.round_trip(peer.id, since.elapsed());
             shortest = shortest.min(since.elapsed());
             peer.set_round_trip(shortest);
@@ -151,6 +166,21 @@ fn listen_address(context: &Context) -> Option<IpAddr> {
     addresses.next().map(|it| it.ip()).filter(|it| !it.is_unspecified())
 }
 
+/// Refuses a process that has the peer's id, but does not count as that member. Any other process
+/// refuses the handshake, and gives the reason.
+fn check_reached(
+    context: &Context,
+    peer: &Peer,
+    url: &str,
+    response: &Introduction,
+) -> Result<(), Status> {
+    if response.member_id != peer.id {
+        return Ok(());
+    }
+    let checked = context.view().check_reached(url, &known::process(response));
+    checked.map_err(|refusal| Status::failed_precondition(refusal.to_string()))
+}
+
 /// Opens one connection and sends packets on it. Returns why the connection has ended.
 async fn stream_packets(
     context: &Arc<Context>,
@@ -171,7 +201,11 @@ async fn stream_packets(
         Ok(reached) => reached,
         Err(status) => return status,
     };
+    if let Err(refusal) = check_reached(context, peer, url, &response) {
+        return refusal;
+    }
     peer.record_introduction(&response);
+    url.clone_into(&mut peer.url.lock());
     // A member that has just begun to listen does not know its incarnation yet.
     if response.volume != 0 && response.cluster_id == 0 {
         return Status::unavailable("the member has no data yet");

@@ -4,15 +4,20 @@
 //! Each member opens one stream to each other member, and sends its packets only on that stream. So
 //! the packets of each direction stay in order.
 
+mod callers;
 mod calls;
+mod disks;
 mod link;
 mod link_log;
+mod moves;
 mod service;
 mod sizes;
 mod snapshot;
 
 pub use calls::Calls;
+pub use disks::watch as watch_disks;
 pub use link::{ask_if_removed, keep as keep_link};
+pub use moves::reach_at;
 pub use service::{PeerService, hash_at};
 pub use sizes::LimitedService;
 pub use snapshot::FILES_KEPT;

@@ -3,7 +3,8 @@
 //!
 //! | call | allowed for |
 //! |---|---|
-//! | `Packets`, `Files` | a caller that names this cluster and a member |
+//! | `Packets` | the process that this member reaches at a member's URL (`callers.rs`) |
+//! | `Files` | a caller that names this cluster and a member |
 //! | `Lease`, `Hash`, `Inspect`, changes of members | a connection with an open `Packets` or `Files` |
 //! | `Meet`, a request to join | every caller: it has no data yet |
 
@@ -27,12 +28,12 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::calls::{Call, Calls};
 use super::snapshot::Transfers;
+use super::{callers, disks};
 use crate::api::leader::{leases, members};
-use crate::api::transport::UNCONFIRMED;
-use crate::api::transport::dial::{RESPONSE_TIMEOUT, call_with_timeout};
-use crate::api::transport::peers::{Peer, readable};
+use crate::api::transport::known;
+use crate::api::transport::peers::readable;
 use crate::api::transport::pending::Caller;
-use crate::api::transport::protocol::{DUPLICATE, PROTOCOL, REMOVED, TOO_SMALL};
+use crate::api::transport::protocol::{PROTOCOL, REMOVED, TOO_SMALL, UNCONFIRMED};
 use crate::api::worker::context::Context;
 use crate::api::worker::state::Worker;
 use crate::api::{inspection, status};
@@ -40,11 +41,9 @@ use crate::clock;
 use crate::replica::inbox::packet_bytes;
 use crate::replica::{Input, Role, Withheld};
 
-/// How often a call checks whether the consensus thread has taken the queued packets, or whether
-/// the caller's `Peer` exists.
+/// How often a call checks whether the consensus thread has taken the queued packets.
 const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// After this time without a packet, this member checks whether the caller was removed. Also the
-/// longest wait for the caller's `Peer`.
+/// After this time without a packet, this member checks whether the caller was removed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A caller must complete the handshake within this time.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -113,8 +112,8 @@ impl PeerService {
         self.shared.worker.get().ok_or_else(starting)
     }
 
-    /// Checks the `Hello` of a caller. Returns the id of the member that calls.
-    async fn check(&self, hello: &pb::Hello) -> Result<u64, Status> {
+    /// Checks that the `Hello` of a caller is meant for this member.
+    fn check(&self, hello: &pb::Hello) -> Result<(), Status> {
         let pb::Hello { protocol, cluster_id, from, to, peer_urls, .. } = hello;
         if !peer_urls.is_empty() {
             self.calls.record(Call::From(peer_urls.clone()));
@@ -145,15 +144,7 @@ impl PeerService {
         if context.peers.is_unconfirmed() {
             return Err(Status::unavailable(UNCONFIRMED));
         }
-        check_single(context, hello).await?;
-        let has_leader = context.reaches_leader();
-        if from != to && context.peers.accept(*from, peer_urls.clone(), has_leader) {
-            Ok(*from)
-        } else {
-            Err(Status::permission_denied(format!(
-                "{from:x} is no other member of this cluster, as far as this one knows"
-            )))
-        }
+        Ok(())
     }
 
     /// Refuses only removed members. This member may not know yet that the caller was added.
@@ -164,15 +155,16 @@ impl PeerService {
         }
     }
 
-    /// Takes packets until the connection ends. `version` is that of the sender.
+    /// Takes packets until the connection ends.
     async fn receive(
         &self,
-        from: u64,
+        hello: &pb::Hello,
         number: u64,
-        version: &Arc<String>,
         mut frames: Streaming<pb::Frame>,
     ) -> Result<(), Status> {
         let context = &self.worker()?.context;
+        let from = hello.from;
+        let version = &Arc::new(readable(&hello.version));
         let received = context.telemetry.metrics.peers.received(from);
         loop {
             // Records the version before any packet arrives: followers rarely send each other
@@ -186,6 +178,9 @@ impl PeerService {
             self.check_member(from)?;
             let Ok(frame) = frame else { continue };
             let Some(frame) = frame? else { return Ok(()) };
+            if !context.peers.get(from).is_some_and(|peer| callers::is_reached(&peer, hello)) {
+                return Err(Status::aborted("this member must reach the caller again"));
+            }
             if let Some(packet) = frame.packet {
                 received.inc_by(packet_bytes(&packet));
                 self.take(from, number, packet).await?;
@@ -210,11 +205,8 @@ impl PeerService {
     /// A connection of the member has ended.
     fn left(&self, from: u64, number: u64) {
         let mut newest = self.shared.newest.lock();
-        if newest.get(&from).is_some_and(|it| it.number == number)
-            && let Some(worker) = self.shared.worker.get()
-        {
+        if newest.get(&from).is_some_and(|it| it.number == number) {
             newest.remove(&from);
-            worker.context.peers.left(from);
         }
     }
 
@@ -222,9 +214,8 @@ impl PeerService {
     /// full.
     async fn take(&self, from: u64, number: u64, packet: pb::Packet) -> Result<(), Status> {
         let context = &self.worker()?.context;
-        let peer = timeout(IDLE_TIMEOUT, peer_of(context, from)).await;
         let peer =
-            peer.map_err(|_late| Status::unavailable("this member is busy; connect again"))?;
+            context.peers.get(from).ok_or_else(|| Status::aborted("the members have changed"))?;
         peer.heard();
         if peer.is_refused.swap(false, Ordering::Relaxed) {
             return Err(Status::invalid_argument(
@@ -238,43 +229,6 @@ impl PeerService {
             self.count(from, number, false)?;
         }
         context.replica.inbox.put(Input::Packet { from, packet }).map_err(stopping)
-    }
-}
-
-/// Refuses a second process with the id of a member, such as one on a copy of its data directory.
-///
-/// The member is the process that this member's link reaches: only that one gets entries and
-/// requests for votes. If it answers after the caller's handshake, the caller is not its restart.
-async fn check_single(context: &Context, hello: &pb::Hello) -> Result<(), Status> {
-    let is_other = |boot| boot != 0 && hello.boot != 0 && boot != hello.boot;
-    let linked = context.peers.get(hello.from).filter(|it| it.is_linked() && is_other(it.boot()));
-    let (Some(peer), Some(mut client)) = (linked, context.peers.client(hello.from)) else {
-        return Ok(());
-    };
-    match call_with_timeout(RESPONSE_TIMEOUT, client.meet(pb::Introduction::default())).await {
-        Ok(response) if response.member_id == hello.from && is_other(response.boot) => {
-            let (first, second) = (peer.urls.join(","), hello.peer_urls.join(","));
-            tracing::error!(
-                member = format!("{:x}", hello.from),
-                first,
-                second,
-                "two processes run as the same member, and the second one is refused; stop it, and \
-                 never start a copy of a data directory"
-            );
-            Err(Status::permission_denied(format!("{DUPLICATE}, at {first}")))
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Waits for the `Peer` of a caller, which for a new caller is created shortly after its handshake.
-/// Packets must wait, because a refused packet ends the connection through a flag in the `Peer`.
-async fn peer_of(context: &Context, id: u64) -> Arc<Peer> {
-    loop {
-        if let Some(peer) = context.peers.get(id) {
-            return peer;
-        }
-        sleep(BUSY_POLL_INTERVAL).await;
     }
 }
 
@@ -439,7 +393,12 @@ impl Peers for PeerService {
             (response.member_id, response.boot) =
                 (context.identity.member_id, replica.proposer.boot);
             (response.last_term, response.last_index) = replica.status.log_end();
-            response.is_leader = replica.status.role() == Role::Leader;
+            let disk = disks::own_report(context);
+            response.is_leader = disk.is_leader;
+            response.waits_for_disk = disk.waits_for_disk;
+            response.has_leader = disk.has_leader;
+            response.voted_term = disk.voted_term;
+            response.sync_us = replica.status.last_sync_us();
             response.is_overloaded = response.is_leader && context.readiness.is_leader_overloaded();
             let availability = context.availability();
             response.is_unavailable = availability == Availability::Unavailable;
@@ -451,6 +410,9 @@ impl Peers for PeerService {
             if check_handshake(&request).is_ok() {
                 response.addresses = context.peers.addresses();
             }
+            let list = context.view().own.list;
+            response.applied_index = list.index;
+            response.members = known::to_wire(list);
             let newest = self.shared.newest.lock();
             let inbound = newest.get(&request.get_ref().member_id);
             response.frames_taken = Some(inbound.map_or(0, |it| it.frames_taken));
@@ -469,14 +431,14 @@ impl Peers for PeerService {
             first.map_err(|_late| Status::deadline_exceeded("the handshake timed out"))??;
         let hello = first.and_then(|frame| frame.hello);
         let hello = hello.ok_or_else(|| Status::invalid_argument("no handshake"))?;
-        let (from, version) = (self.check(&hello).await?, Arc::new(readable(&hello.version)));
-        let (_handshake, number) = (caller.complete_handshake(), rand::random());
-        if let Ok(peer) = timeout(IDLE_TIMEOUT, peer_of(&self.worker()?.context, from)).await {
-            peer.called_from(hello.listen_address.parse().unwrap_or(caller.address));
-        }
-        let inbound = Inbound { number, frames_taken: 1, peer_urls: hello.peer_urls };
+        self.check(&hello)?;
+        let _calling = callers::verify(&self.worker()?.context, &hello, caller.address).await?;
+        let from = hello.from;
+        let _handshake = caller.complete_handshake();
+        let number = rand::random();
+        let inbound = Inbound { number, frames_taken: 1, peer_urls: hello.peer_urls.clone() };
         self.shared.newest.lock().insert(from, inbound);
-        let ended = self.receive(from, number, &version, frames).await;
+        let ended = self.receive(&hello, number, frames).await;
         self.left(from, number);
         if ended.is_err() {
             self.worker()?.context.telemetry.metrics.peers.receive_failed(from);

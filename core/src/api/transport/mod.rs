@@ -1,8 +1,9 @@
 //! How this member reaches the other members: addresses, connections and outgoing queues.
 
+mod claims;
 pub(super) mod delivery;
 pub(crate) mod dial;
-mod former_urls;
+pub(super) mod known;
 mod names;
 pub(super) mod outbox;
 pub(super) mod peers;
@@ -14,8 +15,8 @@ pub(crate) use dial::with_cause;
 pub use dial::{
     RESPONSE_TIMEOUT, call_with_timeout, dial, handshake, is_of_transport, was_never_sent,
 };
-pub use former_urls::{FormerUrls, MOVED, UNCONFIRMED};
+pub use known::{may_be_of_original, member_list};
 pub use names::{UNRESOLVED, had_same_address, have_same_address, is_unknown_name};
 pub use peers::{Peer, Peers};
 pub use pending::{CallerStream, PendingConnections};
-pub use protocol::{TOO_SMALL, WINDOW};
+pub use protocol::{TOO_SMALL, UNCONFIRMED, WINDOW};

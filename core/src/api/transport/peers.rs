@@ -1,29 +1,30 @@
 //! The other members of the cluster, and how they are reached.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use metastore_domain::cluster::member::{Member, is_same_place};
+use metastore_domain::cluster::disks::Report;
+use metastore_domain::cluster::links::{Claim, FormerUrls, MemberList, Process, View};
+use metastore_domain::cluster::member::is_among;
 use metastore_domain::cluster::rollout::Availability;
 use metastore_domain::machine::level::LEVEL_FIRST;
 use metastore_messages::peer::peers_client::PeersClient;
 use metastore_messages::peer::{Introduction, Packet};
-use metastore_settings::ListedMember;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tonic::transport::Channel;
 
-use super::former_urls::FormerUrls;
-use super::names;
+use super::claims::Claims;
 use super::outbox::Outbox;
+use super::{known, names};
 use crate::clock;
 
-/// Members that may connect before this one knows them.
-const EARLY_MAX: usize = 8;
+/// A link asks for a report every 2 s.
+const REPORT_AGE_MAX_MS: i64 = 3000;
 /// The most characters that are kept of a peer's version.
 const VERSION_MAX: usize = 32;
 
@@ -48,6 +49,13 @@ pub struct Peer {
     origin: AtomicU64,
     is_damaged: AtomicBool,
     expects_copy: AtomicBool,
+    /// What it last said about its disk, and when, on the monotonic clock.
+    disk: Mutex<(Report, i64)>,
+    sync_us: AtomicU64,
+    /// The URL of the newest connection.
+    pub(crate) url: Mutex<String>,
+    /// Its member list, once it has accepted the handshake of that connection.
+    list: Mutex<Option<MemberList>>,
     /// The metastore version from the peer's handshake; empty: not known.
     version: ArcSwap<String>,
     /// Why there is no connection to it, if there is none.
@@ -65,6 +73,34 @@ pub struct Peer {
 }
 
 impl Peer {
+    fn new(id: u64, urls: Vec<String>, seen_at: Option<IpAddr>) -> Self {
+        Self {
+            id,
+            urls,
+            outbox: Arc::default(),
+            client: Mutex::default(),
+            heard_at: AtomicI64::new(0),
+            responded_at: AtomicI64::new(0),
+            round_trip: Mutex::default(),
+            availability: Mutex::default(),
+            level: AtomicU32::new(0),
+            boot: AtomicU64::new(0),
+            origin: AtomicU64::new(0),
+            is_damaged: AtomicBool::new(false),
+            expects_copy: AtomicBool::new(false),
+            disk: Mutex::default(),
+            sync_us: AtomicU64::new(0),
+            url: Mutex::default(),
+            list: Mutex::default(),
+            version: ArcSwap::default(),
+            trouble: Mutex::new("core is still connecting".to_owned()),
+            arrived: Notify::new(),
+            seen_at: watch::Sender::new(seen_at),
+            reached_at: Mutex::default(),
+            is_refused: AtomicBool::new(false),
+        }
+    }
+
     /// Whether there is a connection to it.
     pub fn is_linked(&self) -> bool {
         self.outbox.is_open()
@@ -109,11 +145,11 @@ impl Peer {
         self.seen(address);
     }
 
-    /// Records that a process with the peer's id has connected from this address. Only a pod is
-    /// dialled there, because each restart changes its address. On a host, a caller whose name
-    /// leads elsewhere may be a cloned machine, and an answer would let it vote.
-    pub(crate) fn called_from(&self, address: IpAddr) {
-        if self.urls.iter().any(|url| names::is_of_kubernetes(url)) {
+    /// Records that a process with the peer's id, which claims `urls`, has connected from this
+    /// address. Only a pod with the member's own name is dialled there, because each restart
+    /// changes its address. On a host, a caller whose name leads elsewhere may be a cloned machine.
+    pub(crate) fn called_from(&self, address: IpAddr, urls: &[String]) {
+        if self.urls.iter().any(|url| names::is_of_kubernetes(url) && is_among(url, urls)) {
             self.seen(address);
         }
     }
@@ -160,9 +196,32 @@ impl Peer {
         self.boot.load(Ordering::Relaxed)
     }
 
+    /// Its report on its disk, if that is recent.
+    pub(crate) fn disk_report(&self) -> Option<Report> {
+        let (report, at_ms) = *self.disk.lock();
+        (at_ms != 0 && clock::monotonic_ms() - at_ms <= REPORT_AGE_MAX_MS).then_some(report)
+    }
+
+    pub(crate) fn record_disk_report(&self, introduction: &Introduction) -> Report {
+        let Introduction { waits_for_disk, is_leader, has_leader, voted_term, sync_us, .. } =
+            *introduction;
+        let report = Report { waits_for_disk, is_leader, has_leader, voted_term };
+        *self.disk.lock() = (report, clock::monotonic_ms());
+        self.sync_us.store(sync_us, Ordering::Relaxed);
+        report
+    }
+
+    /// The duration of the newest sync of its log. 0: not known.
+    pub(crate) fn sync_us(&self) -> u64 {
+        self.sync_us.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn record_introduction(&self, introduction: &Introduction) {
+        self.record_disk_report(introduction);
         self.level.store(introduction.level.max(LEVEL_FIRST), Ordering::Relaxed);
         self.boot.store(introduction.boot, Ordering::Relaxed);
+        let is_accepted = introduction.frames_taken != Some(0);
+        *self.list.lock() = is_accepted.then(|| known::process(introduction).list);
         self.origin.store(introduction.origin, Ordering::Relaxed);
         self.is_damaged.store(introduction.is_damaged, Ordering::Relaxed);
         // A member that is starting has not examined its setting yet.
@@ -191,15 +250,16 @@ pub(crate) fn readable(version: &str) -> String {
 #[derive(Debug, Default)]
 pub struct Peers {
     all: ArcSwap<BTreeMap<u64, Arc<Peer>>>,
-    /// Members that have connected before this member has applied their addition or their new URLs.
-    /// Such a member may be the leader, without which this member can apply nothing.
-    early: Mutex<BTreeMap<u64, Vec<String>>>,
-    /// `early` has changed, or a link has broken.
+    claims: Mutex<Claims>,
+    /// An input of [`Self::view`] has changed, or a link has broken.
     is_due: AtomicBool,
     /// The error with which a member has refused this process as a second one with its id.
     pub(crate) duplicate: OnceLock<String>,
-    former_urls: OnceLock<FormerUrls>,
+    former_urls: Mutex<Option<FormerUrls>>,
+    /// The URLs with which the cluster was bootstrapped, if this member was among the first.
+    pub first_urls: OnceLock<Vec<String>>,
     is_unconfirmed: AtomicBool,
+    last_leader: AtomicU64,
 }
 
 impl Peers {
@@ -245,9 +305,9 @@ impl Peers {
         }
     }
 
-    /// `None` until the log is replayed.
-    pub fn former_urls(&self) -> Option<&FormerUrls> {
-        if self.is_unconfirmed() { Some(&FormerUrls::All) } else { self.former_urls.get() }
+    /// `None` until the thread `peers` has begun.
+    pub fn former_urls(&self) -> Option<FormerUrls> {
+        if self.is_unconfirmed() { Some(FormerUrls::All) } else { self.former_urls.lock().clone() }
     }
 
     /// Whether this member has only a stored peer URL, and no call has shown yet that it is in
@@ -258,12 +318,12 @@ impl Peers {
 
     pub fn set_unconfirmed(&self, is_unconfirmed: bool) {
         self.is_unconfirmed.store(is_unconfirmed, Ordering::Release);
-        self.is_due.store(true, Ordering::Release);
+        self.set_due();
     }
 
-    pub fn set_former_urls(&self, urls: Vec<String>) {
-        self.former_urls.get_or_init(|| FormerUrls::Listed(urls));
-        self.is_due.store(true, Ordering::Release);
+    pub fn set_former_urls(&self, former: FormerUrls) {
+        *self.former_urls.lock() = Some(former);
+        self.set_due();
     }
 
     /// A client for unary calls to the peer `id`.
@@ -271,179 +331,116 @@ impl Peers {
         self.get(id)?.client.lock().clone()
     }
 
+    /// The other member that has led last, for calls while this member knows no leader.
+    pub fn last_leader(&self) -> u64 {
+        self.last_leader.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_last_leader(&self, id: u64) {
+        self.last_leader.store(id, Ordering::Relaxed);
+    }
+
     /// Why this process must end, if another one runs with the same member id.
     pub fn duplicate(&self) -> Option<&str> {
         self.duplicate.get().map(String::as_str)
     }
 
-    /// Records that the caller `id` has connected and is reached at `urls`. Returns whether it is
-    /// accepted. Up to 8 unknown callers are accepted, and only while this member has no leader: an
-    /// unknown caller may then be the leader.
-    pub(crate) fn accept(&self, id: u64, urls: Vec<String>, has_leader: bool) -> bool {
-        let known = self.get(id);
-        if let Some(peer) = &known {
-            peer.arrived.notify_one();
-        }
-        if known.as_ref().is_some_and(|peer| are_among(&urls, &peer.urls)) {
-            return true;
-        }
-        let mut early = self.early.lock();
-        let has_space = !has_leader && early.len() < EARLY_MAX && !urls.is_empty();
-        let may_be = known.is_some() || has_space;
-        if may_be {
-            early.insert(id, urls);
-            self.is_due.store(true, Ordering::Relaxed);
-        }
-        may_be
+    /// Records the handshake of a caller, until the result is dropped. Up to 8 callers may be
+    /// missing from the member list; `None`: there are more.
+    pub(crate) fn claim(&self, id: u64, claim: Claim, is_of_member: bool) -> Option<Calling<'_>> {
+        self.claims.lock().begin(id, claim, is_of_member).then(|| {
+            self.set_due();
+            Calling { peers: self, id }
+        })
     }
 
-    /// The connection of a member has ended. Forgets the URLs from its handshake.
-    pub(crate) fn left(&self, id: u64) {
-        self.early.lock().remove(&id);
+    /// Completes what this process knows with the state of its links.
+    pub(crate) fn view(&self, mut own: Process) -> View {
+        let mut others = Vec::new();
+        for peer in self.all.load().values().filter(|it| it.is_linked()) {
+            let list = peer.list.lock().clone();
+            if let Some(entry) = own.list.members.get_mut(&peer.id) {
+                entry.linked_boot = peer.boot();
+                if list.is_some() {
+                    entry.linked_url.clone_from(&peer.url.lock());
+                }
+            }
+            others.extend(list);
+        }
+        let former = self.former_urls().unwrap_or(FormerUrls::All);
+        View { own, former, others, claims: self.claims.lock().all() }
     }
 
-    /// The link to a member has broken. The member may have other URLs by now.
-    pub(crate) fn unlinked(&self) {
-        self.is_due.store(true, Ordering::Relaxed);
+    /// The URLs of a member may have changed.
+    pub(crate) fn set_due(&self) {
+        self.is_due.store(true, Ordering::Release);
     }
 
     /// Whether [`Self::follow`] has something to do, although the list of members is the same.
     pub fn take_due(&self) -> bool {
-        self.is_due.swap(false, Ordering::Acquire)
+        let has_expired = self.claims.lock().expire(clock::monotonic_ms());
+        self.is_due.swap(false, Ordering::Acquire) || has_expired
     }
 
-    /// Updates the peers from the list of members. `listed` has the URLs of the settings: if all
-    /// members have moved, only the settings know where they are. Returns the members that are new
-    /// or have new URLs: each needs a link. The links of the others end by themselves.
-    pub fn follow(
-        &self,
-        members: &[Member],
-        removed: &BTreeSet<u64>,
-        own: u64,
-        listed: &[ListedMember],
-    ) -> Vec<Arc<Peer>> {
-        let (before, mut added) = (self.all.load_full(), Vec::new());
-        let mut early = self.early.lock();
-        let is_known = |id: u64, urls: &[String]| {
-            members.iter().any(|it| it.id == id && are_among(urls, &it.peer_urls))
-        };
-        early.retain(|id, urls| !removed.contains(id) && !is_known(*id, urls));
-        let others = members.iter().filter(|member| member.id != own);
-        let mut reached: BTreeMap<_, _> =
-            others.clone().map(|member| (member.id, member.peer_urls.clone())).collect();
-        let same_name = |member: &Member| listed.iter().find(|it| it.name == member.name);
-        let of_settings =
-            others.filter_map(|it| same_name(it).map(|listed| (it.id, &listed.peer_urls)));
-        for (id, urls) in of_settings.chain(early.iter().map(|(id, urls)| (*id, urls))) {
-            let known = reached.entry(id).or_default();
-            for url in urls {
-                // A stale setting must not make plain text the fallback of TLS.
-                let has_tls = |it: &String| it.starts_with("https:") && is_same_place(it, url);
-                if !known.contains(url) && !known.iter().any(has_tls) {
-                    known.push(url.clone());
-                }
-            }
-        }
-        let all = reached.into_iter().map(|(id, urls)| {
-            // A link that works is kept, whatever another caller says of the member.
-            let known = before.get(&id).filter(|peer| peer.urls == urls || peer.is_linked());
+    /// Updates the peers from the URLs to dial. Returns the members that are new or have new URLs:
+    /// each needs a link. The links of the others end by themselves.
+    ///
+    /// With `keeps_links`, a link that works outlasts a change of its URLs, because `member update`
+    /// precedes the member's restart.
+    pub fn follow(&self, urls: BTreeMap<u64, Vec<String>>, keeps_links: bool) -> Vec<Arc<Peer>> {
+        let before = self.all.load_full();
+        let mut added = Vec::new();
+        let all = urls.into_iter().map(|(id, urls)| {
+            let known =
+                before.get(&id).filter(|peer| peer.urls == urls || keeps_links && peer.is_linked());
             let peer = known.cloned().unwrap_or_else(|| {
-                let peer = Arc::new(Peer {
-                    id,
-                    urls,
-                    outbox: Arc::default(),
-                    client: Mutex::default(),
-                    heard_at: AtomicI64::new(0),
-                    responded_at: AtomicI64::new(0),
-                    round_trip: Mutex::default(),
-                    availability: Mutex::default(),
-                    level: AtomicU32::new(0),
-                    boot: AtomicU64::new(0),
-                    origin: AtomicU64::new(0),
-                    is_damaged: AtomicBool::new(false),
-                    expects_copy: AtomicBool::new(false),
-                    version: ArcSwap::default(),
-                    trouble: Mutex::new("core is still connecting".to_owned()),
-                    arrived: Notify::new(),
-                    seen_at: watch::Sender::new(
-                        before.get(&id).and_then(|it| *it.seen_at.borrow()),
-                    ),
-                    reached_at: Mutex::default(),
-                    is_refused: AtomicBool::new(false),
-                });
+                let seen_at = before.get(&id).and_then(|it| *it.seen_at.borrow());
+                let peer = Arc::new(Peer::new(id, urls, seen_at));
                 added.push(Arc::clone(&peer));
                 peer
             });
             (id, peer)
         });
-        let all = all.collect();
-        self.all.store(Arc::new(all));
+        self.all.store(Arc::new(all.collect()));
         added
     }
 }
 
-fn are_among(urls: &[String], known: &[String]) -> bool {
-    urls.iter().all(|url| known.contains(url))
+/// An open call of a process that claims to be a member.
+#[derive(Debug)]
+pub(crate) struct Calling<'p> {
+    peers: &'p Peers,
+    id: u64,
+}
+
+impl Drop for Calling<'_> {
+    fn drop(&mut self) {
+        self.peers.claims.lock().end(self.id, clock::monotonic_ms());
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn url(text: &str) -> Vec<String> {
-        vec![text.to_owned()]
-    }
-
-    fn member(id: u64, peer_urls: Vec<String>) -> Member {
-        Member { id, name: id.to_string(), peer_urls, ..Member::default() }
-    }
-
-    fn followed(peers: &Peers, members: &[Member], listed: &[ListedMember]) -> Vec<Vec<String>> {
-        let changed = peers.follow(members, &BTreeSet::new(), 1, listed);
-        changed.into_iter().map(|peer| peer.urls.clone()).collect()
+    fn follow(peers: &Peers, url: &str) -> usize {
+        peers.follow([(2, vec![url.to_owned()])].into(), true).len()
     }
 
     #[test]
-    fn a_member_that_has_moved_is_reached_at_the_urls_that_it_names() {
-        let (peers, old, new) = (Peers::default(), member(2, url("old")), member(2, url("new")));
-        assert_eq!(followed(&peers, std::slice::from_ref(&old), &[]), [["old"]]);
-        assert!(peers.accept(2, url("old"), true) && !peers.take_due());
-        assert!(peers.accept(2, url("new"), true) && peers.take_due());
-        assert_eq!(followed(&peers, &[old], &[]), [["old", "new"]]);
-        assert!(peers.accept(2, url("new"), true) && !peers.take_due());
-        assert_eq!(followed(&peers, &[new], &[]), [["new"]]);
-    }
-
-    #[test]
-    fn members_that_have_all_moved_are_reached_at_the_urls_of_the_settings() {
-        let listed = ListedMember { name: "2".to_owned(), peer_urls: url("new") };
-        let reached = followed(&Peers::default(), &[member(2, url("old"))], &[listed]);
-        assert_eq!(reached, [["old", "new"]]);
-    }
-
-    #[test]
-    fn a_member_with_tls_is_not_called_in_plain_text() {
-        let listed = ListedMember { name: "2".to_owned(), peer_urls: url("http://b:1") };
-        let reached = followed(&Peers::default(), &[member(2, url("https://b:1"))], &[listed]);
-        assert_eq!(reached, [["https://b:1"]]);
-    }
-
-    #[test]
-    fn a_link_that_works_is_not_cut_by_another_caller() {
-        let (peers, members) = (Peers::default(), [member(2, url("old"))]);
-        followed(&peers, &members, &[]);
+    fn a_link_that_works_is_kept_when_the_urls_change() {
+        let peers = Peers::default();
+        assert_eq!([follow(&peers, "old"), follow(&peers, "old")], [1, 0]);
         peers.get(2).unwrap().outbox.open();
-        assert!(peers.accept(2, url("false"), true));
-        assert!(followed(&peers, &members, &[]).is_empty());
+        assert_eq!(follow(&peers, "new"), 0);
         peers.get(2).unwrap().outbox.close();
-        peers.left(2);
-        assert!(followed(&peers, &members, &[]).is_empty());
+        assert_eq!(follow(&peers, "new"), 1);
     }
 
     #[test]
     fn a_member_has_the_version_of_its_newest_handshake() {
-        let (peers, members) = (Peers::default(), [member(2, url("a"))]);
-        followed(&peers, &members, &[]);
+        let peers = Peers::default();
+        follow(&peers, "a");
         let peer = peers.get(2).unwrap();
         assert_eq!((peer.version(), peer.contact_at()), (String::new(), 0));
         for version in ["0.1.0", "0.1.0", "0.2.0"] {
@@ -452,13 +449,5 @@ mod tests {
         }
         let false_one = format!("1.0\u{1b}[2J\n\u{202e}{}", "x".repeat(1000));
         assert_eq!(readable(&false_one), format!("1.0[2J{}", "x".repeat(VERSION_MAX - 6)));
-    }
-
-    #[test]
-    fn only_a_few_members_may_be_unknown_and_only_without_a_leader() {
-        let peers = Peers::default();
-        assert!(!peers.accept(1, url("a"), true));
-        let accepted = (1..100).filter(|id| peers.accept(*id, vec![id.to_string()], false)).count();
-        assert_eq!(accepted, EARLY_MAX);
     }
 }

@@ -10,3 +10,7 @@ pub(crate) const REMOVED: &str = "this member was removed from the cluster";
 pub(crate) const DUPLICATE: &str = "another process runs as this member";
 /// The beginning of the refusal of a snapshot that does not fit on the receiver's volume.
 pub const TOO_SMALL: &str = "the volume of this member is too small";
+/// Why a member without a configured peer URL has no connections.
+pub const UNCONFIRMED: &str = "the member has no configured peer URL and may be a copy, so it waits for \
+     another member to call it at its stored URL; start the other members, and check that they list it; \
+     in a copy, set METASTORE_INITIAL_CLUSTER to the URLs of the copies";

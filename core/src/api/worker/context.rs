@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
+use metastore_domain::cluster::links::{Process, View};
 use metastore_domain::cluster::member::Member;
 use metastore_domain::cluster::rollout::Availability;
 use metastore_domain::rejection::AuthError;
@@ -32,6 +33,7 @@ use crate::api::telemetry::metrics::Metrics;
 use crate::api::telemetry::record::CallRecord;
 use crate::api::telemetry::slow::SlowCalls;
 use crate::api::telemetry::traces::Traces;
+use crate::api::transport::member_list;
 use crate::api::transport::{Peer, Peers};
 use crate::api::usage::{self, Usage};
 use crate::api::wire::partial_requests::PartialRequests;
@@ -200,6 +202,21 @@ impl Context {
         self.peers.get(member).is_some_and(is_active)
     }
 
+    /// The inputs of the rules that decide which process counts as another member.
+    pub fn view(&self) -> View {
+        let status = &self.replica.status;
+        let settings = self.settings();
+        // First, so that the list is at least as new as its index.
+        let index = status.applied_index();
+        self.peers.view(Process {
+            id: self.identity.member_id,
+            boot: self.replica.proposer.boot,
+            advertised: settings.member.advertise_peer_urls.clone(),
+            last_index: status.log_end().1,
+            list: member_list(&status.members(), index, &settings),
+        })
+    }
+
     /// Whether another member leads, as far as this one knows, and cannot be reached.
     pub fn has_lost_leader(&self) -> bool {
         let leader = self.replica.status.leader();
@@ -278,6 +295,17 @@ impl Context {
         peers.map(|peer| peer.round_trip()).max().unwrap_or_default()
     }
 
+    /// The time in which a majority of the voters has completed its newest sync.
+    fn quorum_sync(&self) -> Duration {
+        let status = &self.replica.status;
+        let of = |id| self.peers.get(id).map_or(status.last_sync_us(), |peer| peer.sync_us());
+        let members = status.members();
+        let mut syncs: Vec<_> =
+            members.iter().filter(|it| !it.is_learner).map(|it| of(it.id)).collect();
+        syncs.sort_unstable();
+        Duration::from_micros(syncs.get(syncs.len() / 2).copied().unwrap_or_default())
+    }
+
     /// Updates the statistics of clients once a second. Never returns.
     pub async fn count_seconds(self: Arc<Self>) {
         let AdmissionControl { rates, permits, busiest, .. } = &self.admission;
@@ -296,7 +324,12 @@ impl Context {
             permits.count_second();
             let ReplicaHandles { status, inbox, .. } = &self.replica;
             let is_leader = status.leader() == self.identity.member_id;
-            permits.follow_distance(self.longest_round_trip(), is_leader, inbox.scale());
+            permits.follow_latency(
+                self.longest_round_trip(),
+                self.quorum_sync(),
+                is_leader,
+                inbox.scale(),
+            );
             busiest.sample(rates);
         }
     }

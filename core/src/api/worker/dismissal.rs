@@ -42,7 +42,14 @@ impl Context {
     /// also ends those that require no leader.
     fn reason_to_shed(&self) -> Option<String> {
         let unfit = self.replica.status.unfit().map(|why| why.to_string());
-        unfit.or_else(|| self.read_failure().filter(|_| self.settings().pod.is_some()))
+        let may_shed = || self.settings().pod.is_some() && !self.readiness.are_disks_stalled();
+        unfit.or_else(|| self.read_failure().filter(|_| may_shed()))
+    }
+
+    /// Whether calls that require a leader are refused.
+    pub(crate) fn lacks_leader(&self) -> bool {
+        let lacks_leader = self.replica.status.leader() == 0 || self.readiness.is_stalled();
+        lacks_leader && !self.readiness.are_disks_stalled()
     }
 
     /// Returns the error that ends a stream, when its client should go to another member.
@@ -105,9 +112,12 @@ impl Context {
             // As in etcd.
             let limit = 3 * self.settings().raft.election_timeout;
             let is_leaderless = leaderless_since.is_some_and(|since| since.elapsed() >= limit);
-            if sheds || is_leaderless || self.readiness.is_stalled() {
+            let refuses =
+                sheds || (is_leaderless || self.readiness.is_stalled()) && self.lacks_leader();
+            if refuses {
                 self.is_leaderless.notify_waiters();
             }
+            self.replica.leases.set_refusing(refuses);
             let status = &self.replica.status;
             let has_advanced = status.visible_revision() > revision;
             let misses =
@@ -124,6 +134,7 @@ impl Context {
 #[derive(Default)]
 struct Logged {
     disk: bool,
+    refuses: bool,
     reads: bool,
     accepts: bool,
     is_stale: bool,
@@ -133,14 +144,20 @@ impl Logged {
     fn update(&mut self, context: &Context) {
         let status = &context.replica.status;
         // The consensus thread logs the other reasons to be unfit, and cannot log this one.
-        let hangs = status.unfit() == Some(Unfit::DiskHangs);
+        let hangs = status.disk_hangs();
         match (replace(&mut self.disk, hangs), hangs) {
             (false, true) => tracing::error!(
                 operation = status.operation().0.name(),
-                "the disk of this member hangs, so it refuses clients; check the disk"
+                "the disk of this member hangs; check the disk"
             ),
             (true, false) => tracing::info!("the disk answers again"),
             _ => {}
+        }
+        let refuses = status.unfit() == Some(Unfit::DiskHangs);
+        if !replace(&mut self.refuses, refuses) && refuses {
+            tracing::warn!(
+                "other members can serve, so this one refuses clients until its disk responds"
+            );
         }
         match (replace(&mut self.is_stale, context.is_stale()), self.is_stale) {
             (false, true) => tracing::warn!(

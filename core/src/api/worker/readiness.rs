@@ -25,6 +25,7 @@ pub struct Readiness {
     is_stalled: AtomicBool,
     ticked_at: Mutex<Instant>,
     overloaded_at: Mutex<Option<Instant>>,
+    disks_stalled_at: Mutex<Option<Instant>>,
     not_accepting: Mutex<Option<NotAccepting>>,
 }
 
@@ -43,6 +44,7 @@ impl Readiness {
             is_stalled: AtomicBool::new(false),
             ticked_at: Mutex::new(Instant::now()),
             overloaded_at: Mutex::default(),
+            disks_stalled_at: Mutex::default(),
             not_accepting: Mutex::default(),
         }
     }
@@ -83,6 +85,17 @@ impl Readiness {
 
     pub fn is_leader_overloaded(&self) -> bool {
         self.overloaded_at.lock().is_some_and(|at| at.elapsed() < self.timeout)
+    }
+
+    /// See `Voters::are_stalled` in `domain/src/cluster/disks.rs`.
+    pub fn note_stalled_disks(&self) {
+        *self.disks_stalled_at.lock() = Some(Instant::now());
+    }
+
+    /// Whether the cluster waits for its disks, or for the election after that. No other member
+    /// would serve better, so this one keeps its watches and keep-alives.
+    pub fn are_disks_stalled(&self) -> bool {
+        self.disks_stalled_at.lock().is_some_and(|at| at.elapsed() < self.timeout)
     }
 
     /// A listener calls this repeatedly while it cannot accept connections.

@@ -2,7 +2,7 @@
 //! to the log.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use metastore_domain::Mutation;
 use metastore_domain::lease::clock::LeaseClock;
@@ -63,6 +63,11 @@ pub struct LeaseKeeper {
     deadlines: Mutex<Deadlines>,
     clock: Mutex<LeaseClock>,
     renewal: AtomicRenewal,
+    /// The last term in which this process has led. 0: none.
+    led_term: AtomicU64,
+    /// See [`Self::confirm_until`].
+    confirmed_until_ms: AtomicI64,
+    is_refusing: AtomicBool,
     /// The replica's newest reading of the monotonic clock.
     now_ms: AtomicI64,
     /// Leases whose revocation is in the log and not applied, with the index of that entry.
@@ -85,11 +90,33 @@ impl LeaseKeeper {
     /// Whether a lease may be renewed now. A leader that was stopped for a while does not know
     /// whether another member leads.
     pub fn may_renew(&self, now_ms: i64) -> bool {
-        match self.renewal.load() {
+        let leads = match self.renewal.load() {
             Renewal::NotLeader | Renewal::Suspended => false,
             Renewal::Always => true,
             Renewal::Until(until_ms) => now_ms < until_ms,
-        }
+        };
+        leads || now_ms < self.confirmed_until_ms.load(Ordering::Acquire)
+    }
+
+    pub fn led_term(&self) -> u64 {
+        self.led_term.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_led_term(&self, term: u64) {
+        self.led_term.store(term, Ordering::Release);
+    }
+
+    /// Allows renewals without the consensus thread, which may wait for the disk. A majority must
+    /// have confirmed that [`Self::led_term`] has no successor, less than an election timeout
+    /// before `until_ms`.
+    pub fn confirm_until(&self, until_ms: i64) {
+        self.confirmed_until_ms.fetch_max(until_ms, Ordering::AcqRel);
+    }
+
+    /// While this member refuses keep-alives, the others may refuse them too. So the lease clock
+    /// stands still.
+    pub fn set_refusing(&self, is_refusing: bool) {
+        self.is_refusing.store(is_refusing, Ordering::Relaxed);
     }
 
     /// Whether the log has a revocation of the lease. Another member may have applied it already.
@@ -196,8 +223,7 @@ impl LeaseKeeper {
     /// Sets whether this member renews leases. Unless that is suspended, the lease clock runs for
     /// `span_ms` from `now_ms` on. Each iteration calls this again.
     pub(crate) fn set_renewal(&self, renewal: Renewal, now_ms: i64, span_ms: i64) {
-        let span_ms = if renewal == Renewal::Suspended { 0 } else { span_ms };
-        self.clock.lock().run(now_ms, span_ms);
+        self.run_clock(now_ms, if renewal == Renewal::Suspended { 0 } else { span_ms });
         self.renewal.store(renewal);
     }
 
@@ -205,8 +231,13 @@ impl LeaseKeeper {
     /// busy, so that time counts; a pause of the whole process does not.
     pub fn keep_running(&self, now_ms: i64, span_ms: i64) {
         if self.renewal.load() == Renewal::Always {
-            self.clock.lock().run(now_ms, span_ms);
+            self.run_clock(now_ms, span_ms);
         }
+    }
+
+    fn run_clock(&self, now_ms: i64, span_ms: i64) {
+        let span_ms = if self.is_refusing.load(Ordering::Relaxed) { 0 } else { span_ms };
+        self.clock.lock().run(now_ms, span_ms);
     }
 }
 
@@ -228,6 +259,19 @@ mod tests {
             keeper.set_renewal(renewal, 900, 100);
             let found = (keeper.is_kept_here(), keeper.may_renew(1000));
             assert_eq!(found, (is_kept_here, may_renew), "{renewal:?}");
+        }
+    }
+
+    #[test]
+    fn no_lease_runs_down_while_the_leader_refuses_keep_alives() {
+        let keeper = LeaseKeeper::default();
+        keeper.granted(7, 6, 1000);
+        for (is_refusing, seconds, expired) in [(true, 1..30, vec![]), (false, 30..38, vec![7])] {
+            keeper.set_refusing(is_refusing);
+            for second in seconds.clone() {
+                keeper.set_renewal(Renewal::Until(i64::MAX - 1), 1000 * second, 1000);
+            }
+            assert_eq!(keeper.expired(1000 * seconds.end, 1), expired);
         }
     }
 

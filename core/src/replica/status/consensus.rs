@@ -63,6 +63,16 @@ impl MemberStatus {
         self.consensus.applied_index.load(Ordering::Relaxed)
     }
 
+    /// No vote for a later term has left this member. 0: not known yet.
+    pub fn voted_term(&self) -> u64 {
+        self.consensus.voted_term.load(Ordering::SeqCst)
+    }
+
+    /// To be called before the messages that waited for a sync are sent.
+    pub(in crate::replica) fn set_voted_term(&self, term: u64) {
+        self.consensus.voted_term.store(term, Ordering::SeqCst);
+    }
+
     /// Term and index of the newest entry in the log.
     pub fn log_end(&self) -> (u64, u64) {
         *self.consensus.log_end.lock()

@@ -8,8 +8,9 @@ use crate::raft::RaftStatus;
 
 /// A disk call that takes longer counts as hanging. Writes begin to time out soon after.
 const HANGS_MS: i64 = 5000;
-/// The same for reads. One step may pass millions of deleted rows, at all members at once.
-const READ_HANGS_MS: i64 = 30_000;
+/// A read gets this time in addition. One step may pass millions of deleted rows, at all members at
+/// once.
+const READ_EXTRA_MS: i64 = 25_000;
 
 /// Why a member of a cluster sends its clients to the other members. The texts are in errors and
 /// probes.
@@ -55,13 +56,29 @@ impl MemberStatus {
         if fitness.is_aside.load(Ordering::Relaxed) {
             return Some(Unfit::DiskFull);
         }
+        let can_others_serve = fitness.can_others_serve.load(Ordering::Relaxed);
+        (can_others_serve && self.disk_hangs()).then_some(Unfit::DiskHangs)
+    }
+
+    /// Whether a disk call has taken so long that writes time out.
+    pub fn disk_hangs(&self) -> bool {
+        self.has_waited_for_disk(HANGS_MS)
+    }
+
+    /// Whether a disk call that is under way has taken more than `limit_ms`.
+    pub fn has_waited_for_disk(&self, limit_ms: i64) -> bool {
         let (operation, since_us) = self.operation();
         let limit_ms = match operation {
-            Operation::None => return None,
-            Operation::StoreRead => READ_HANGS_MS,
-            _ => HANGS_MS,
+            Operation::None => return false,
+            Operation::StoreRead => limit_ms + READ_EXTRA_MS,
+            _ => limit_ms,
         };
-        (clock::monotonic_ms() - since_us / 1000 > limit_ms).then_some(Unfit::DiskHangs)
+        clock::monotonic_ms() - since_us / 1000 > limit_ms
+    }
+
+    /// See `Voters::can_serve` in `domain/src/cluster/disks.rs`.
+    pub fn set_others_can_serve(&self, can_serve: bool) {
+        self.fitness.can_others_serve.store(can_serve, Ordering::Relaxed);
     }
 
     /// `None` if this member serves data. Takes no lock, because each RPC calls it.

@@ -35,6 +35,7 @@ impl Replica {
         // deadlines as soon as clients can renew their leases.
         if self.leads() && !self.leases.is_kept_here() {
             self.leases.restart_deadlines(self.now_ms, self.config.election_timeout_ms);
+            self.leases.set_led_term(raft_status.term);
         }
         let step_ms = self.config.election_timeout_ms / 3;
         let has_slept = self.now_ms - self.followed_at > step_ms;

@@ -348,6 +348,9 @@ impl Replica {
         let synced = self.driver.finish(wait, &mut |is_syncing| {
             if is_syncing { status.enter(Operation::LogSync) } else { status.leave() }
         })?;
+        if synced.is_some() || !self.driver.is_syncing() {
+            self.status.set_voted_term(self.driver.logged_term());
+        }
         if let Some(took_us) = synced {
             self.status.set_sync(took_us);
             let synced = (self.config.clock)();

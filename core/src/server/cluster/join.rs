@@ -93,7 +93,7 @@ async fn receive(opening: &Opening, name: &str, joined: MembersResponse) -> Resu
         tracing::info!(member = format!("{id:x}"), "{JOINING}");
         status.set_waiting(JOINING);
     };
-    let source = Source::choose(settings, &relocation::at_start(settings, None), &leader_urls);
+    let source = Source::choose(settings, &relocation::at_start(settings, 0, &[]), &leader_urls);
     let peeked = source.get(settings, request, begins, std::future::pending()).await?;
     let identity = Identity { format: FORMAT, cluster_id, member_id: id, name: name.to_owned() };
     open::adopt(opening, peeked, &identity).map_err(|fault| fault.to_string())

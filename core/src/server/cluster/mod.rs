@@ -11,6 +11,7 @@ pub(super) mod force;
 pub(super) mod hash_check;
 pub(super) mod join;
 pub(super) mod leaving;
+mod own_urls;
 pub(super) mod publishing;
 pub(super) mod relocation;
 pub(super) mod repair;

@@ -1,14 +1,15 @@
 //! Detects that a data directory starts in a new place, and records the URLs at which the other
-//! members were until then. `api/transport/former_urls.rs` explains why they are not dialled.
+//! members were until then. `domain/src/cluster/links/` explains why they are not dialled.
 //!
 //! | the member's peer URL | the directory is in place if |
 //! |---|---|
-//! | is configured | the last start had that URL, or the member list has it |
+//! | is configured | the last start had that URL, or the member list has it or another name of it |
 //! | is taken from the directory, and so is the same in a copy | another member calls it at that URL, or connects from its own stored URL |
 
 use std::sync::Arc;
 
-use metastore_domain::cluster::member::{Member, is_same_place};
+use metastore_domain::cluster::links::{FormerUrls, Start, former_urls};
+use metastore_domain::cluster::member::Member;
 use metastore_messages::peer::Introduction;
 use metastore_settings::Settings;
 use tokio::task::JoinSet;
@@ -16,49 +17,82 @@ use tokio::time::timeout;
 
 use crate::api::Context;
 use crate::api::peer::{Calls, ask_if_removed};
-use crate::api::transport::{FormerUrls, RESPONSE_TIMEOUT, handshake};
+use crate::api::transport::{
+    RESPONSE_TIMEOUT, handshake, have_same_address, may_be_of_original, member_list,
+};
 use crate::store::directory::{Incarnation, read_incarnation};
 
-/// Whether the configured peer URL is that of the last start, or the one at which the cluster
-/// expects the member `own`, as after `etcdctl member update`.
-fn is_in_place(last: &Incarnation, settings: &Settings, own: Option<&Member>) -> bool {
-    let now = &settings.member.advertise_peer_urls;
-    let is_expected =
-        |own: &Member| own.is_at(now) || own.is_at(settings.member.listed_peer_urls());
-    // A pod may have joined a cluster of copies, whose list still contains originals.
-    (settings.pod.is_none() && own.is_some_and(is_expected))
-        || last.advertised.iter().any(|url| now.iter().any(|it| is_same_place(url, it)))
+/// `aliases` are further names of the configured peer URLs.
+fn decide(
+    settings: &Settings,
+    last: &Incarnation,
+    id: u64,
+    members: &[Member],
+    aliases: &[String],
+) -> FormerUrls {
+    let advertised = &settings.member.advertise_peer_urls;
+    let aliases = [advertised, settings.member.listed_peer_urls(), aliases].concat();
+    former_urls(&Start {
+        id,
+        list: &member_list(members, 0, settings),
+        advertised,
+        // A pod may have joined a cluster of copies, whose list still contains originals.
+        aliases: if settings.pod.is_some() { &[] } else { &aliases },
+        last_advertised: &last.advertised,
+        last_former_urls: &last.former_urls,
+    })
 }
 
-/// The URLs that are not dialled until the log is replayed. `own` is this member in the stored
-/// list, if that has been read.
-pub(crate) fn at_start(settings: &Settings, own: Option<&Member>) -> FormerUrls {
+/// The URLs that are not dialled until the log is replayed. `members` is the stored list, if that
+/// has been read, and `id` is this member.
+pub(crate) fn at_start(settings: &Settings, id: u64, members: &[Member]) -> FormerUrls {
     // An unreadable record stops the start elsewhere.
-    match read_incarnation(&settings.member.data_dir).ok().flatten().unwrap_or_default() {
-        last if is_in_place(&last, settings, own) => FormerUrls::Listed(last.former_urls),
-        _ => FormerUrls::All,
-    }
+    let last = read_incarnation(&settings.member.data_dir).ok().flatten().unwrap_or_default();
+    decide(settings, &last, id, members, &[])
 }
 
 /// Those of the stored `urls` at which a start may ask for a snapshot.
 pub(super) fn snapshot_sources(
     settings: &Settings,
-    own: Option<&Member>,
+    id: u64,
+    members: &[Member],
     urls: impl IntoIterator<Item = String>,
 ) -> Vec<String> {
-    let former = at_start(settings, own);
-    urls.into_iter().filter(|url| !former.contains(url, settings)).collect()
+    let former = at_start(settings, id, members);
+    urls.into_iter().filter(|url| !may_be_of_original(url, &former, settings)).collect()
 }
 
 /// The URLs that are not dialled once the log is replayed.
-pub(super) fn after_replay(context: &Context, last: &Incarnation) -> Vec<String> {
-    match is_in_place(last, &context.settings(), own_entry(context).as_ref()) {
-        true => last.former_urls.clone(),
-        false => unconfigured_urls(context),
+pub(super) async fn after_replay(context: &Context, last: &Incarnation) -> Vec<String> {
+    let settings = Arc::clone(&context.settings());
+    let members = context.replica.status.members();
+    let id = context.identity.member_id;
+    let mut aliases = Vec::new();
+    if members.len() > 1 && last.advertised != settings.member.advertise_peer_urls {
+        aliases = timeout(RESPONSE_TIMEOUT, listed_aliases(context)).await.unwrap_or_default();
+    }
+    match decide(&settings, last, id, &members, &aliases) {
+        FormerUrls::Listed(urls) => urls,
+        // A member that was removed has no list.
+        FormerUrls::All => Vec::new(),
     }
 }
 
-fn own_entry(context: &Context) -> Option<Member> {
+/// The listed URLs of this member that resolve to the same address as a configured one.
+async fn listed_aliases(context: &Context) -> Vec<String> {
+    let advertised = context.settings().member.advertise_peer_urls.clone();
+    let mut aliases = Vec::new();
+    for listed in own_entry(context).unwrap_or_default().peer_urls {
+        for url in advertised.iter().filter(|it| **it != listed) {
+            if have_same_address(&listed, url).await {
+                aliases.push(listed.clone());
+            }
+        }
+    }
+    aliases
+}
+
+pub(super) fn own_entry(context: &Context) -> Option<Member> {
     let members = context.replica.status.members();
     members.iter().find(|it| it.id == context.identity.member_id).cloned()
 }
@@ -71,16 +105,7 @@ pub(super) fn urls_of_others(members: &[Member], own: u64) -> Vec<String> {
 fn unconfigured_urls(context: &Context) -> Vec<String> {
     let (settings, members) = (context.settings(), context.replica.status.members());
     let stored = urls_of_others(&members, context.identity.member_id);
-    stored.into_iter().filter(|url| FormerUrls::All.contains(url, &settings)).collect()
-}
-
-/// Removes the URLs of the members that have connected to this one: they belong to its cluster.
-pub(super) fn forget_connected(context: &Context, former_urls: &mut Vec<String>) {
-    for member in context.replica.status.members().iter() {
-        if let Some(peer) = context.peers.get(member.id).filter(|peer| peer.is_linked()) {
-            former_urls.retain(|url| !peer.urls.contains(url));
-        }
-    }
+    stored.into_iter().filter(|url| may_be_of_original(url, &FormerUrls::All, &settings)).collect()
 }
 
 /// Whether a call arrives within 3 s at one of the URLs `own`, or from a member at one of `others`.

@@ -177,6 +177,9 @@ fn inspect(
     if peeked.is_err() || !urls.is_empty() {
         urls.extend(listed_urls(settings));
     }
-    let own = peeked.iter().flat_map(|(_, members)| members).find(|it| it.id == own);
-    (snapshot_sources(settings, own, urls), !peeked.is_err_and(|fault| fault.is_damaged_store()))
+    let members = peeked.as_ref().map_or(&[][..], |(_, members)| members);
+    (
+        snapshot_sources(settings, own, members, urls),
+        !peeked.is_err_and(|fault| fault.is_damaged_store()),
+    )
 }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_domain::Fault;
+use metastore_domain::cluster::links::FormerUrls;
 use metastore_domain::cluster::member::Member;
 use metastore_messages::peer::FilesRequest;
 use metastore_settings::Settings;
@@ -24,7 +25,7 @@ use super::block_check;
 use super::relocation::{is_called, snapshot_sources, urls_of_others};
 use super::transfer::{fetch, report_damage};
 use crate::api::Context;
-use crate::api::transport::{FormerUrls, UNCONFIRMED};
+use crate::api::transport::{UNCONFIRMED, may_be_of_original};
 use crate::clock;
 use crate::disk::faults::cause;
 use crate::disk::volume::free_bytes;
@@ -67,7 +68,8 @@ pub(super) struct Source {
 impl Source {
     pub(super) fn choose(settings: &Settings, former: &FormerUrls, leader_urls: &[String]) -> Self {
         let incoming = Incoming::of(&settings.member.data_dir);
-        let sender = incoming.sender().text().filter(|url| !former.contains(url, settings));
+        let sender =
+            incoming.sender().text().filter(|url| !may_be_of_original(url, former, settings));
         match sender.filter(|url| !leader_urls.contains(url)) {
             Some(url) => Self { urls: vec![url], had_bytes: Some(incoming.received_bytes()) },
             None => Self { urls: leader_urls.to_vec(), had_bytes: None },
@@ -199,9 +201,9 @@ async fn get_while_serving(context: &Context, incoming: &Incoming) -> Result<(),
     let leader = context.peers.get(context.replica.status.leader()).ok_or("there is no leader")?;
     let (settings, request) =
         (context.settings().clone(), request_while_serving(context, incoming)?);
-    let former = context.peers.former_urls().ok_or("the log is not replayed yet")?;
+    let former = context.peers.former_urls().ok_or("core is still starting")?;
     let (source, members) =
-        (Source::choose(&settings, former, &leader.urls), context.replica.status.members());
+        (Source::choose(&settings, &former, &leader.urls), context.replica.status.members());
     let mut peers = members.iter().filter_map(|member| context.peers.get(member.id));
     let sender = peers.find(|peer| source.urls.iter().any(|url| peer.urls.contains(url)));
     let is_lost = another_leads(context, sender.map_or(leader.id, |peer| peer.id));
@@ -258,8 +260,8 @@ pub(crate) async fn replace_different(opening: &Opening) -> Result<(), Fault> {
         peeked => peeked.map(|(applied, members)| (applied.index, members))?,
     };
     // The other members may have new URLs, which only the settings know.
-    let own = members.iter().find(|it| it.id == identity.member_id);
-    let stored = snapshot_sources(settings, own, urls_of_others(&members, identity.member_id));
+    let own = identity.member_id;
+    let stored = snapshot_sources(settings, own, &members, urls_of_others(&members, own));
     let urls = [stored, listed_urls(settings)].concat();
     // The indexes of another history mean nothing.
     let applied_min = if has_diverged { 0 } else { applied_min };

@@ -7,8 +7,8 @@ use crate::health::verdict::Check;
 const ALARMS: [(&str, &[&str]); 2] =
     [("NOSPACE", &["space", "disk"]), ("CORRUPT", &["data_corruption"])];
 
-/// The check that `serializable=true` leaves out.
-const LINEARIZABLE: &str = "linearizable_read";
+/// The checks that `serializable=true` leaves out, because serializable reads work without them.
+const NOT_SERIALIZABLE: [&str; 2] = ["linearizable_read", "disk_responds"];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Parameters {
@@ -40,7 +40,9 @@ impl Parameters {
             meant.is_some_and(|(_, checks)| checks.contains(&check.name))
         };
         let excluded = self.excluded.iter().any(|name| is_alarm(name));
-        self.include(check) && !excluded && !(self.serializable && check.name == LINEARIZABLE)
+        self.include(check)
+            && !excluded
+            && !(self.serializable && NOT_SERIALIZABLE.contains(&check.name))
     }
 
     /// Whether a response has the check.

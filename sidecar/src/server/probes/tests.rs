@@ -247,6 +247,7 @@ async fn health_of_a_serving_core() {
         "space",
         "linearizable_read",
         "serializable_read",
+        "disk_responds",
         "writable",
         "disk",
     ];

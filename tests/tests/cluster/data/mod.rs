@@ -1,8 +1,10 @@
 //! Data that is restored or has no space, and the metrics of its replication.
 
+mod clones;
 mod copies;
 mod disks;
 mod metrics;
+mod moves;
 mod quotas;
 mod recoveries;
 mod restores;

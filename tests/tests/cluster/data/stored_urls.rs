@@ -157,10 +157,10 @@ async fn the_originals_do_not_call_back_a_copy_with_unchanged_settings() {
     let listen = format!("http://127.0.32.9:{}", members.list[1].rsplit(':').next().unwrap());
     let settings = sites[1].with(&[("METASTORE_LISTEN_PEER_URLS", &listen)]);
     let copy = launch_on(&directory.path().join("data"), &members.list, 1, &settings);
-    logged(&copy, CONNECTED).await;
     logged(&copy, "ready to serve client requests").await;
     let write = timeout(Duration::from_secs(3), copy.client().put(put("of the copy", ""))).await;
     assert!(!matches!(write, Ok(Ok(_))), "the copy has completed a quorum");
+    assert!(!copy.output().contains(CONNECTED), "the copy's packets are accepted");
     drop(copy);
 
     members.cores[..2].iter_mut().for_each(Core::launch_again);

@@ -5,6 +5,7 @@
 //! | `getaddrinfo` | `slow-N.test` is 127.0.0.1 after N ms. A name `….pods.test` has the address in the file of that name. Other names do not exist, except that a search domain has 127.0.0.1 for every `….svc.…` without a final dot. No name server is asked |
 //! | `unlink`, `rename` | for a file of the raft log: makes the file `held`, and waits while the file `hold` exists |
 //! | `fsync` | adds the path to the file `synced` |
+//! | `fdatasync` | waits while the file `stall` exists, and then for the milliseconds in the file `delay` |
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::io::Write;
@@ -86,4 +87,14 @@ unsafe extern "C" fn fsync(descriptor: c_int) -> c_int {
         synced.write_all(format!("{}\n", path.display()).as_bytes()).ok();
     }
     unsafe { real::<unsafe extern "C" fn(c_int) -> c_int>(c"fsync")(descriptor) }
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn fdatasync(descriptor: c_int) -> c_int {
+    while file("stall").exists() {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    let delay_ms = std::fs::read_to_string(file("delay")).ok().and_then(|it| it.parse().ok());
+    std::thread::sleep(Duration::from_millis(delay_ms.unwrap_or(0)));
+    unsafe { real::<unsafe extern "C" fn(c_int) -> c_int>(c"fdatasync")(descriptor) }
 }

@@ -1,0 +1,109 @@
+//! What a member does while disks hang. The members tell each other about their disks on threads
+//! that never wait for one, so these rules also work while every consensus loop is blocked.
+
+/// What a voter has recently reported. This member reports to itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Report {
+    /// A call to its disk has taken about an election timeout so far.
+    pub waits_for_disk: bool,
+    pub is_leader: bool,
+    /// It leads, or knows a leader.
+    pub has_leader: bool,
+    /// No vote for a later term has left it. 0: not known.
+    pub voted_term: u64,
+}
+
+/// One element for each voter. `None`: it has not responded recently.
+#[derive(Debug, Clone, Copy)]
+pub struct Voters<'v>(pub &'v [Option<Report>]);
+
+impl Voters<'_> {
+    fn count(self, holds: impl Fn(&Report) -> bool) -> usize {
+        self.0.iter().flatten().filter(|it| holds(it)).count()
+    }
+
+    fn majority(self) -> usize {
+        self.0.len() / 2 + 1
+    }
+
+    /// Whether a majority with working disks has a leader. Only then does a member whose disk hangs
+    /// send its clients away.
+    pub fn can_serve(self) -> bool {
+        self.count(|it| !it.waits_for_disk) >= self.majority()
+            && self.count(|it| !it.waits_for_disk && it.is_leader) > 0
+    }
+
+    /// Whether a majority responds, a disk hangs, and no voter with a working disk has a leader. No
+    /// member has new events then, so none would serve a watch better than this one.
+    pub fn are_stalled(self) -> bool {
+        self.count(|_| true) >= self.majority()
+            && self.count(|it| it.waits_for_disk) > 0
+            && self.count(|it| !it.waits_for_disk && it.has_leader) == 0
+    }
+
+    /// Whether no leader after that of `term` had been elected when the voters were asked. That
+    /// member may then renew leases, even if it has stepped down: a successor restarts all of them.
+    pub fn confirm(self, term: u64) -> bool {
+        self.count(|it| (1..=term).contains(&it.voted_term)) >= self.majority()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `l` leads, `f` follows, `c` is a candidate, a capital letter waits for its disk, and `-`
+    /// does not respond.
+    fn reports(letters: &str) -> Vec<Option<Report>> {
+        let report = |letter: char| Report {
+            waits_for_disk: letter.is_uppercase(),
+            is_leader: letter.eq_ignore_ascii_case(&'l'),
+            has_leader: !letter.eq_ignore_ascii_case(&'c'),
+            voted_term: 0,
+        };
+        letters.chars().map(|letter| (letter != '-').then(|| report(letter))).collect()
+    }
+
+    #[test]
+    fn clients_are_sent_away_only_to_a_working_majority_and_kept_while_none_works() {
+        for (letters, can_serve, are_stalled) in [
+            ("Flf", true, false),
+            ("Llf", true, false),
+            ("Lff", false, false),
+            ("Fl-", false, false),
+            ("FlF", false, false),
+            ("LCc", false, true),
+            ("Lc-", false, true),
+            ("L--", false, false),
+            ("cc-", false, false),
+            ("LFF", false, true),
+            ("FF-", false, true),
+            ("L", false, true),
+            ("FFlff", true, false),
+            ("FFl--", false, false),
+        ] {
+            let reports = reports(letters);
+            let voters = Voters(&reports);
+            assert_eq!(
+                (voters.can_serve(), voters.are_stalled()),
+                (can_serve, are_stalled),
+                "{letters}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_majority_must_have_voted_in_no_later_term() {
+        for (terms, is_confirmed) in [
+            ([Some(5), Some(5), Some(6)], true),
+            ([Some(5), Some(4), None], true),
+            ([Some(5), Some(6), Some(6)], false),
+            ([Some(5), Some(6), None], false),
+            ([Some(5), Some(0), Some(0)], false),
+        ] {
+            let reports =
+                terms.map(|it| it.map(|voted_term| Report { voted_term, ..Report::default() }));
+            assert_eq!(Voters(&reports).confirm(5), is_confirmed, "{terms:?}");
+        }
+    }
+}

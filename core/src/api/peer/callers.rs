@@ -1,0 +1,112 @@
+//! Decides whether a caller is the member whose id it has, by the rules of
+//! `domain/src/cluster/links/`. It is if this member's own link reaches the same process.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use metastore_domain::cluster::links::Claim;
+use metastore_domain::cluster::member::shares_place;
+use metastore_messages::peer::{Hello, Introduction};
+use tokio::time::{sleep, timeout};
+use tonic::Status;
+
+use crate::api::transport::dial::{RESPONSE_TIMEOUT, call_with_timeout};
+use crate::api::transport::peers::{Calling, Peer};
+use crate::api::transport::protocol::DUPLICATE;
+use crate::api::worker::context::Context;
+
+/// How often a handshake checks whether the link has reached its caller.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Waits up to 3 s for the link to the caller, which has connected from `source`. Keep the result
+/// until the call ends.
+pub(super) async fn verify<'c>(
+    context: &'c Context,
+    hello: &Hello,
+    source: IpAddr,
+) -> Result<Calling<'c>, Status> {
+    check_single(context, hello).await?;
+    let calling = record_claim(context, hello).ok_or_else(|| {
+        Status::permission_denied(format!(
+            "{:x} is no other member of this cluster, as far as this one knows",
+            hello.from
+        ))
+    })?;
+    let address = hello.listen_address.parse().unwrap_or(source);
+    let reached = async {
+        let mut is_announced = false;
+        loop {
+            if let Some(peer) = context.peers.get(hello.from) {
+                if !std::mem::replace(&mut is_announced, true) {
+                    peer.called_from(address, &hello.peer_urls);
+                    peer.arrived.notify_one();
+                }
+                if is_reached(&peer, hello) {
+                    return;
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    timeout(RESPONSE_TIMEOUT, reached).await.map_err(|_late| unreached(context, hello))?;
+    Ok(calling)
+}
+
+/// Whether the link has reached the caller. The earliest releases send no boot id.
+pub(super) fn is_reached(peer: &Peer, hello: &Hello) -> bool {
+    [0, peer.boot()].contains(&hello.boot)
+}
+
+/// An unknown caller is recorded only while this member has no leader: it may then be the leader,
+/// without which this member cannot apply its addition.
+fn record_claim<'c>(context: &'c Context, hello: &Hello) -> Option<Calling<'c>> {
+    let is_of_member = context.replica.status.members().iter().any(|it| it.id == hello.from);
+    let may_be_new = context.peers.get(hello.from).is_some()
+        || !context.reaches_leader() && !hello.peer_urls.is_empty();
+    let claim = Claim { boot: hello.boot, urls: hello.peer_urls.clone() };
+    let is_plausible = hello.from != hello.to && (is_of_member || may_be_new);
+    is_plausible.then(|| context.peers.claim(hello.from, claim, is_of_member))?
+}
+
+/// The caller logs this error.
+fn unreached(context: &Context, hello: &Hello) -> Status {
+    let peer = context.peers.get(hello.from);
+    let urls = peer.as_ref().map(|it| it.urls.clone()).unwrap_or_default();
+    if shares_place(&urls, &hello.peer_urls) {
+        let why = peer.and_then(|it| it.trouble()).unwrap_or("another process responds".to_owned());
+        let urls = urls.join(",");
+        return Status::unavailable(format!("this member cannot connect back to {urls}: {why}"));
+    }
+    Status::failed_precondition(format!(
+        "this member does not know the caller's peer URL {}, so the caller may be a copy; if it has \
+         moved, the leader lists the URL once the other members have a quorum (see the leader's \
+         log); without a quorum, add the URL to METASTORE_INITIAL_CLUSTER of the other members",
+        hello.peer_urls.join(",")
+    ))
+}
+
+/// Refuses a second process with the id of a member, such as one on a copy of its data directory.
+///
+/// The member is the process that this member's link reaches: only that one gets entries and
+/// requests for votes. If it answers after the caller's handshake, the caller is not its restart.
+async fn check_single(context: &Context, hello: &Hello) -> Result<(), Status> {
+    let is_other = |boot| boot != 0 && hello.boot != 0 && boot != hello.boot;
+    let linked = context.peers.get(hello.from).filter(|it| it.is_linked() && is_other(it.boot()));
+    let (Some(peer), Some(mut client)) = (linked, context.peers.client(hello.from)) else {
+        return Ok(());
+    };
+    match call_with_timeout(RESPONSE_TIMEOUT, client.meet(Introduction::default())).await {
+        Ok(response) if response.member_id == hello.from && is_other(response.boot) => {
+            let (first, second) = (peer.urls.join(","), hello.peer_urls.join(","));
+            tracing::error!(
+                member = format!("{:x}", hello.from),
+                first,
+                second,
+                "two processes run as the same member, and the second one is refused; stop it, and \
+                 never start a copy of a data directory"
+            );
+            Err(Status::permission_denied(format!("{DUPLICATE}, at {first}")))
+        }
+        _ => Ok(()),
+    }
+}

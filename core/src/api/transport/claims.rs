@@ -1,0 +1,72 @@
+//! What the latest caller with each id has said about itself. `domain/src/cluster/links/` decides
+//! what follows from that.
+
+use std::collections::BTreeMap;
+
+use metastore_domain::cluster::links::Claim;
+
+/// Callers that may be kept although the member list lacks them.
+const UNKNOWN_MAX: usize = 8;
+/// A claim outlasts its call, because this member may need several attempts to reach the caller.
+const KEPT_MS: i64 = 30_000;
+
+#[derive(Debug)]
+struct Kept {
+    claim: Claim,
+    is_of_member: bool,
+    /// The calls with this id that are open.
+    calls: usize,
+    /// When the last call ended, on the monotonic clock.
+    ended_at: i64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Claims(BTreeMap<u64, Kept>);
+
+impl Claims {
+    /// Records the handshake of a call. Returns false if there is no space for an unknown caller.
+    pub(super) fn begin(&mut self, id: u64, claim: Claim, is_of_member: bool) -> bool {
+        let unknown = self.0.iter().filter(|(other, it)| **other != id && !it.is_of_member);
+        if !is_of_member && unknown.count() >= UNKNOWN_MAX {
+            return false;
+        }
+        let calls = self.0.get(&id).map_or(0, |it| it.calls) + 1;
+        self.0.insert(id, Kept { claim, is_of_member, calls, ended_at: 0 });
+        true
+    }
+
+    pub(super) fn end(&mut self, id: u64, now_ms: i64) {
+        if let Some(kept) = self.0.get_mut(&id) {
+            kept.calls = kept.calls.saturating_sub(1);
+            kept.ended_at = now_ms;
+        }
+    }
+
+    /// Forgets the callers that are gone. Returns whether there were any.
+    pub(super) fn expire(&mut self, now_ms: i64) -> bool {
+        let before = self.0.len();
+        self.0.retain(|_, it| it.calls > 0 || now_ms - it.ended_at < KEPT_MS);
+        self.0.len() < before
+    }
+
+    pub(super) fn all(&self) -> BTreeMap<u64, Claim> {
+        self.0.iter().map(|(id, it)| (*id, it.claim.clone())).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_few_callers_may_be_unknown_and_they_are_forgotten_after_their_calls() {
+        let mut claims = Claims::default();
+        let kept = (1..100).filter(|id| claims.begin(*id, Claim::default(), false)).count();
+        assert_eq!(kept, UNKNOWN_MAX);
+        assert!(claims.begin(100, Claim::default(), true));
+        claims.end(1, 5);
+        assert!(!claims.expire(KEPT_MS));
+        assert!(claims.expire(5 + KEPT_MS));
+        assert!(claims.begin(99, Claim::default(), false));
+    }
+}

@@ -1,0 +1,67 @@
+//! The member list, the settings and a peer's introduction, in the form that the rules for links
+//! take (`domain/src/cluster/links/`).
+
+use metastore_domain::cluster::links::{Entry, FormerUrls, MemberList, Process};
+use metastore_domain::cluster::member::{Member, is_among};
+use metastore_messages::peer::{Introduction, KnownMember};
+use metastore_settings::Settings;
+
+/// `members` with the URLs that the settings give them. `index` is the last applied entry.
+pub fn member_list(members: &[Member], index: u64, settings: &Settings) -> MemberList {
+    let entry = |member: &Member| Entry {
+        listed: member.peer_urls.clone(),
+        configured: configured_urls(member, settings),
+        ..Entry::default()
+    };
+    MemberList { index, members: members.iter().map(|it| (it.id, entry(it))).collect() }
+}
+
+fn configured_urls(member: &Member, settings: &Settings) -> Vec<String> {
+    let Some(pod) = &settings.pod else {
+        let listed = settings.member.cluster.iter().find(|it| it.name == member.name);
+        return listed.map(|it| it.peer_urls.clone()).unwrap_or_default();
+    };
+    // The scheme of this pod says nothing about that of another one.
+    if pod.ordinal_at(&member.peer_urls).is_some() {
+        return member.peer_urls.clone();
+    }
+    pod.ordinal_of(&member.name).map(|ordinal| pod.url_of(ordinal)).into_iter().collect()
+}
+
+/// Whether the stored `url` may lead to the cluster from which this directory was copied. A URL of
+/// the settings is the operator's choice.
+pub fn may_be_of_original(url: &String, former: &FormerUrls, settings: &Settings) -> bool {
+    let is_configured = match &settings.pod {
+        Some(pod) => pod.ordinal_at(std::slice::from_ref(url)).is_some(),
+        None => settings.member.cluster.iter().any(|it| is_among(url, &it.peer_urls)),
+    };
+    former.contains(url) && !is_configured
+}
+
+pub(crate) fn to_wire(list: MemberList) -> Vec<KnownMember> {
+    let member = |(id, entry): (u64, Entry)| KnownMember {
+        id,
+        listed_urls: entry.listed,
+        configured_urls: entry.configured,
+        linked_boot: entry.linked_boot,
+        linked_url: entry.linked_url,
+    };
+    list.members.into_iter().map(member).collect()
+}
+
+pub(crate) fn process(introduction: &Introduction) -> Process {
+    let entry = |member: &KnownMember| Entry {
+        listed: member.listed_urls.clone(),
+        configured: member.configured_urls.clone(),
+        linked_boot: member.linked_boot,
+        linked_url: member.linked_url.clone(),
+    };
+    let members = introduction.members.iter().map(|it| (it.id, entry(it))).collect();
+    Process {
+        id: introduction.member_id,
+        boot: introduction.boot,
+        advertised: introduction.peer_urls.clone(),
+        last_index: introduction.last_index,
+        list: MemberList { index: introduction.applied_index, members },
+    }
+}

@@ -1,0 +1,144 @@
+//! Keeps the member list and the data directory up to date when this member's peer URLs change.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use metastore_domain::auth::Caller;
+use metastore_domain::cluster::links::FormerUrls;
+use metastore_domain::cluster::member::is_among;
+use metastore_domain::cluster::membership::MemberChange;
+use metastore_domain::{Command, Fault, Rejection};
+use parking_lot::Mutex;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use super::relocation;
+use crate::api::peer::reach_at;
+use crate::api::{Context, Worker};
+use crate::server::poll;
+use crate::store::directory::{Directory, Incarnation, Name};
+
+/// The pause between attempts to publish new peer URLs.
+const RETRY: Duration = Duration::from_secs(1);
+/// The same while another member is listed at them.
+const TAKEN_RETRY: Duration = Duration::from_secs(60);
+/// A URL that has not led to this process in this many attempts is logged.
+const ATTEMPTS_BEFORE_WARNING: u32 = 10;
+
+/// Decides which stored URLs are not dialled, and stores them before this member's URL is updated:
+/// the member list then no longer shows that it has moved. Returns the record of the last start.
+pub(super) async fn record_former(
+    worker: &Arc<Worker>,
+    directory: &Arc<Directory>,
+) -> Result<Incarnation, Fault> {
+    // After a rollback, an earlier release would dial the addresses in this file.
+    if let Err(fault) = directory.record(Name::Addresses).remove() {
+        tracing::warn!("cannot remove an obsolete file: {fault}");
+    }
+    let last = directory.incarnation()?;
+    let urls = relocation::after_replay(&worker.context, &last).await;
+    worker.context.peers.set_former_urls(FormerUrls::Listed(urls.clone()));
+    let is_suspect = !urls.is_empty();
+    if urls != last.former_urls {
+        update(Arc::clone(directory), |it| it.former_urls = urls).await;
+    }
+    if is_suspect {
+        tokio::spawn(forget_former(Arc::clone(&worker.context), Arc::clone(directory)));
+    }
+    Ok(last)
+}
+
+async fn forget_former(context: Arc<Context>, directory: Arc<Directory>) {
+    poll::until(|| context.view().has_link_at_former_url()).await;
+    context.peers.set_former_urls(FormerUrls::Listed(Vec::new()));
+    update(directory, |it| it.former_urls.clear()).await;
+}
+
+/// Updates the member list if the configured peer URLs have changed since the last start: a new
+/// data directory can replace this member only at a listed URL. Unchanged settings leave the list
+/// alone, because an operator may have edited it with `etcdctl member update`.
+pub(super) async fn follow(worker: &Arc<Worker>, directory: &Arc<Directory>, last: &Incarnation) {
+    let now = worker.context.settings().member.advertise_peer_urls.clone();
+    if last.advertised.is_empty() {
+        update(Arc::clone(directory), |it| it.advertised = now).await;
+    } else if last.advertised != now {
+        tokio::spawn(publish(Arc::clone(worker), Arc::clone(directory), now));
+    }
+}
+
+/// Without a record of its URLs, the next start could not tell this directory from a copy.
+pub(super) async fn record_when_grown(worker: Arc<Worker>, directory: Arc<Directory>) {
+    poll::until(|| worker.context.replica.status.members().len() > 1).await;
+    let now = worker.context.settings().member.advertise_peer_urls.clone();
+    update(directory, |it| it.advertised = now).await;
+}
+
+/// Publishes each of `urls` once it is known to lead to this process. So a typing error never
+/// reaches the member list.
+async fn publish(worker: Arc<Worker>, directory: Arc<Directory>, urls: Vec<String>) {
+    let context = &worker.context;
+    let id = context.identity.member_id;
+    let listed = || relocation::own_entry(context).unwrap_or_default().peer_urls;
+    let is_listed = |urls: &[String]| BTreeSet::from_iter(&listed()) == BTreeSet::from_iter(urls);
+    let mut has_warned = false;
+    let mut attempts = 0;
+    while !is_listed(&urls) {
+        let peer_urls = confirmed(context, &urls, &listed()).await;
+        attempts += u32::from(peer_urls.len() < urls.len());
+        if attempts == ATTEMPTS_BEFORE_WARNING && peer_urls.len() < urls.len() {
+            tracing::warn!(
+                urls = urls.join(","),
+                "a new peer URL does not lead to this member, so it is not published; correct it, or run \
+                 etcdctl member update if only the other members can reach it"
+            );
+        }
+        let mut is_taken = false;
+        if !peer_urls.is_empty() && !is_listed(&peer_urls) {
+            let command = Command::ChangeMember(MemberChange::Update { id, peer_urls });
+            let outcome = worker.propose_for(None, Caller::Member, command).await;
+            is_taken = matches!(outcome, Ok((Err(Rejection::PeerUrlExists), _)));
+        }
+        if is_taken && !std::mem::replace(&mut has_warned, true) {
+            tracing::warn!(
+                urls = urls.join(","),
+                "this member has moved, and the list has another member at its URL: run etcdctl member update"
+            );
+        }
+        sleep(if is_taken { TAKEN_RETRY } else { RETRY }).await;
+    }
+    update(directory, |it| it.advertised = urls).await;
+}
+
+/// Those of `urls` that have the address of a `listed` one, or at which this process is reached.
+async fn confirmed(context: &Context, urls: &[String], listed: &[String]) -> Vec<String> {
+    let view = context.view();
+    let mut confirmed = Vec::new();
+    for url in urls {
+        if is_among(url, listed)
+            || view.is_reached_at(url)
+            || reach_at(url, view.own.boot).await.is_some()
+        {
+            confirmed.push(url.clone());
+        }
+    }
+    confirmed
+}
+
+/// Changes the record for the next start. This member can serve without that.
+async fn update(directory: Arc<Directory>, change: impl FnOnce(&mut Incarnation) + Send + 'static) {
+    /// Several tasks change different fields.
+    static WRITING: Mutex<()> = Mutex::new(());
+    let write = move || {
+        let _writing = WRITING.lock();
+        let mut incarnation = directory.incarnation()?;
+        change(&mut incarnation);
+        directory.write_incarnation(&incarnation)
+    };
+    // The thread itself fails only when the process ends.
+    if let Ok(Err(fault)) = spawn_blocking(write).await {
+        tracing::warn!(
+            "cannot store the peer URLs of this member, the next start tries again: {fault}"
+        );
+    }
+}

@@ -1,0 +1,178 @@
+//! Disks that hang while no other member could serve: clients stay, and the operator is told.
+
+use std::fs;
+use std::time::Duration;
+
+use metastore_messages::etcdserverpb as pb;
+use metastore_messages::etcdserverpb::lease_client::LeaseClient;
+use metastore_messages::health::HealthCheckRequest;
+use metastore_messages::health::health_check_response::ServingStatus;
+use metastore_messages::health::health_client::HealthClient;
+use metastore_tests::client::requests::{put, watch};
+use metastore_tests::client::watching::Watching;
+use metastore_tests::client::{Client, http};
+use metastore_tests::cluster::{LIMIT, Members, launch, launch_on, list};
+use metastore_tests::eventually::eventually;
+use metastore_tests::member::{Core, Sidecar};
+use metastore_tests::operator::logged;
+use metastore_tests::rounds::rounds;
+use metastore_tests::volume::Volume;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Request;
+
+use crate::harness::preload::Preload;
+
+const TTL: Duration = Duration::from_secs(6);
+const STALL: Duration = Duration::from_secs(30);
+const HANGS: &str = "the disk of this member hangs";
+
+/// Renews a lease as etcd's client does, which requires a leader and gives the lease up after a TTL
+/// without a response. Returns only by panicking.
+async fn keep_alive(client: Client, id: i64) {
+    let (requests, stream) = mpsc::channel(1);
+    let mut request = Request::new(ReceiverStream::new(stream));
+    request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+    let opened = LeaseClient::new(client.channel()).lease_keep_alive(request).await;
+    let mut responses = opened.unwrap().into_inner();
+    loop {
+        requests.send(pb::LeaseKeepAliveRequest { id }).await.unwrap();
+        let response = timeout(TTL * 2 / 3, responses.message()).await.expect("a renewal in time");
+        assert!(response.unwrap().unwrap().ttl > 0, "the lease has ended");
+        sleep(TTL / 3).await;
+    }
+}
+
+/// Keeps a write under way, so that the member's disk has something to hang in.
+async fn write(client: Client) {
+    loop {
+        client.put(put("load", "1")).await.ok();
+        sleep(Duration::from_millis(5)).await;
+    }
+}
+
+async fn is_serving(core: &Core) -> bool {
+    let response =
+        HealthClient::new(core.client().channel()).check(HealthCheckRequest::default()).await;
+    response.unwrap().into_inner().status() == ServingStatus::Serving
+}
+
+/// Each member has a watch and a lease through a stall, which lasts until `stall`'s result is
+/// dropped.
+async fn outlive<T>(members: &Members, stall: impl FnOnce() -> T) {
+    let mut clients = JoinSet::new();
+    let mut watches = Vec::new();
+    for client in members.cores.iter().map(Core::client) {
+        let id = client.granted(TTL.as_secs().cast_signed()).await;
+        watches.push(Watching::led(&client, watch("after")).await.unwrap());
+        clients.spawn(keep_alive(client.clone(), id));
+        clients.spawn(write(client));
+    }
+    let scenario = async {
+        sleep(Duration::from_secs(1)).await;
+        let stalled = stall();
+        sleep(STALL).await;
+        for core in &members.cores {
+            assert!(is_serving(core).await);
+        }
+        drop(stalled);
+        let written = async || members.client(0).put(put("after", "1")).await.ok();
+        eventually("writes go on", LIMIT, written).await;
+        for watching in &mut watches {
+            watching.events(1).await;
+        }
+        sleep(TTL).await;
+    };
+    tokio::select! {
+        () = scenario => {}
+        ended = clients.join_next() => panic!("a client has ended: {ended:?}"),
+    }
+}
+
+/// The stall of a [`Preload`]'s syncs.
+struct Stalled<'p>(&'p Preload);
+
+impl<'p> Stalled<'p> {
+    fn begin(disk: &'p Preload) -> Self {
+        fs::write(disk.file("stall"), "").unwrap();
+        Self(disk)
+    }
+}
+
+impl Drop for Stalled<'_> {
+    fn drop(&mut self) {
+        fs::remove_file(self.0.file("stall")).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leases_and_watches_outlive_a_stall_of_all_syncs() {
+    let disk = Preload::new();
+    let members = Members::start(3, &disk.with(&[])).await;
+    for _ in 0..rounds(1) {
+        outlive(&members, || Stalled::begin(&disk)).await;
+    }
+}
+
+/// Here the consensus threads wait too.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leases_and_watches_outlive_a_stall_of_all_writes() {
+    let Some(volume) = Volume::new(2048, "a volume of three members") else { return };
+    let list = list(3);
+    let start = |index: usize| launch_on(&volume.path().join(index.to_string()), &list, index, &[]);
+    let mut members = Members { cores: (0..3).map(start).collect(), list };
+    members.ready().await;
+    for _ in 0..rounds(1) {
+        outlive(&members, || volume.freeze()).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_sends_clients_away_while_the_others_can_serve_them() {
+    let disk = Preload::new();
+    let list = list(3);
+    let variables = |index| if index == 0 { disk.with(&[]) } else { Vec::new() };
+    let start = |index| launch(&list, index, &variables(index));
+    let mut members = Members { cores: (0..3).map(start).collect(), list };
+    members.ready().await;
+    let _stalled = Stalled::begin(&disk);
+    let _writes: JoinSet<_> = members.cores.iter().map(|it| write(it.client())).collect();
+    let serves = async |expected| (is_serving(&members.cores[0]).await == expected).then_some(());
+    eventually("the member refuses clients", LIMIT, async || serves(false).await).await;
+    members.cores[1].pause();
+    eventually("the member takes them again", LIMIT, async || serves(true).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_single_member_reports_its_hung_disk_and_still_serves_reads() {
+    let disk = Preload::new();
+    let core = Core::start_with(&disk.with(&[])).await;
+    let sidecar = Sidecar::start(&core, &[]).await;
+    core.client().set("kept", "1").await;
+    let stalled = Stalled::begin(&disk);
+    let _writes: JoinSet<_> = [write(core.client())].into_iter().collect();
+    let addresses = [core.address(), sidecar.address()];
+    for address in &addresses {
+        eventually("/health names the disk", LIMIT, async || {
+            let health = http::get(address, "/health").await.ok()?;
+            (health.status == 503 && health.body.contains(HANGS)).then_some(())
+        })
+        .await;
+        for path in ["/livez", "/readyz", "/health?serializable=true"] {
+            assert_eq!(http::get(address, path).await.unwrap().status, 200, "{address}{path}");
+        }
+    }
+    let on_page = async || sidecar.probe("/").await.body.contains(HANGS).then_some(());
+    eventually("the page names the disk", LIMIT, on_page).await;
+    logged(&core, HANGS).await;
+    assert!(is_serving(&core).await);
+    assert_eq!(core.client().value("kept").await, "1");
+    drop(stalled);
+    for address in &addresses {
+        let is_healthy =
+            async || http::get(address, "/health").await.ok().filter(|it| it.status == 200);
+        eventually("/health passes again", LIMIT, is_healthy).await;
+    }
+}
